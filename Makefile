@@ -8,32 +8,38 @@ BUILD_PATH := $(PATH):$(CARGO_BIN)
 CARGO := PATH="$(BUILD_PATH)" cargo
 
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
-SIM := $(CARGO) test --locked --workspace --features stegcluster-cluster/simulation --test sim -- --nocapture
+# cargo-nextest adds timeouts, and runs tests side by side (.config/nextest.toml). Without it, the
+# same tests run in `cargo test`. The extra thread is for tests that mostly wait.
+HAS_NEXTEST = $(shell PATH="$(BUILD_PATH)" sh -c 'command -v cargo-nextest')
+NEXTEST = nextest run --test-threads $$(($$(getconf _NPROCESSORS_ONLN) + 1))
+# Always `--workspace`: `--package` selects other features, and compiles dependencies once more.
+TEST = $(CARGO) $(if $(HAS_NEXTEST),$(NEXTEST),test) --locked --workspace
+SIM_TARGET := --features stegcluster-cluster/simulation --test sim
+# The simulation compiles these two crates again. Optimising them pays off after about 80 seeds.
+SIM_OPTIMISED := $(foreach it,host cluster,--config profile.dev.package.stegcluster-$(it).opt-level=2)
+SIM := $(CARGO) test --locked --workspace $(SIM_TARGET) $(SIM_OPTIMISED) -- --nocapture
 STATIC_TARGET := x86_64-unknown-linux-gnu
-BUILT := $(TARGET_DIR)/$(STATIC_TARGET)/release
+BUILT := $(TARGET_DIR)/$(STATIC_TARGET)/dist
 STATIC := $(BUILT)/stegcluster
 FUZZ_TARGETS := $(patsubst fuzz/fuzz_targets/%.rs,%,$(wildcard fuzz/fuzz_targets/*.rs))
-FUZZ := PATH="$(BUILD_PATH)" LSAN_OPTIONS=suppressions="$(CURDIR)/fuzz/lsan.supp" RUSTFLAGS= cargo +nightly fuzz run
+FUZZ := PATH="$(BUILD_PATH)" LSAN_OPTIONS=suppressions="$(CURDIR)/fuzz/lsan.supp" RUSTFLAGS= cargo +nightly fuzz run \
+  --features libfuzzer --target-dir $(TARGET_DIR)/fuzz
 # The directory in which tools for checks and releases are compiled, so that this happens only once.
 TOOLS_DIR := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/stegcluster/tools
 
 VERSION := $(shell sed -n 's/^version *= *"\(.*\)"/\1/p' Cargo.toml | head -n 1)
 # The output directory of `make release`.
-DIST := $(TARGET_DIR)/dist
+DIST := $(TARGET_DIR)/packages
 
-.PHONY: install bench-marks deb rpm test-deb release reproducible cargo-tools help demo drill-all test test-slow browser-test api-test outside-test overload sim sim-soak soak upgrade-test cold-start build static check audit bench bench-codec fuzz screencast clean setup cargo-deny
+.PHONY: install bench-marks deb rpm test-deb release reproducible cargo-tools help demo drill-all test test-slow browser-test api-test outside-test overload sim sim-soak soak upgrade-test cold-start build static check audit bench bench-codec fuzz screencast clean setup cargo-deny cargo-nextest
 
 help: ## Show this list (the default)
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/make \1\t\2/p' Makefile | expand -t 18
 
-# These only help developers, and slow down a first build. The dependencies keep the development
-# profile, so that `make test` reuses them.
-DEMO_OFF := incremental debug debug-assertions overflow-checks
-
 demo: ## Build, start three nodes, hide a file, mark copies, kill the leader, extract and trace
 	@./packaging/setup.sh demo
-	@echo "Compiling. The first time this includes RocksDB, and takes about 16 minutes on two cores."
-	@$(CARGO) build --locked $(foreach it,$(DEMO_OFF),--config profile.dev.package.stegcluster.$(it)=false)
+	@echo "Compiling. The first time this includes RocksDB, and takes about 5 minutes on two cores."
+	@$(CARGO) build --locked --workspace --bin stegcluster
 	@./packaging/demo.sh $(TARGET_DIR)/debug/stegcluster $(TARGET_DIR)/demo
 
 PREFIX ?= /usr/local
@@ -58,25 +64,26 @@ drill-all: $(STEGCLUSTER) ## Inject each fault 5 times, with 3 and 5 nodes; repo
 $(TARGET_DIR)/release/stegcluster:
 	$(MAKE) build
 
+UNIT_TARGETS := --lib --examples --test it
 # The tests in tests/cluster that `make test` runs. `make test-slow` runs all others.
 MAIN_CLUSTER_TESTS := bootstrap:: failover:: image_files:: leader_transfer:: single_node:: solo::both_sides stego:: test_runs::records tokens:: watermarks::
 
 test: setup ## Run the everyday tests: units, commands, real clusters, 50 simulated clusters
 	@./tests/python.sh $(TARGET_DIR)/tmp/reader tests/it/reader.txt || echo 'docs/read_stego.py will not be tested'
 	@echo "test 1/4: compile the tests"
-	$(CARGO) test --locked --no-run --lib --test it --test cluster
+	$(CARGO) test --locked --workspace --no-run $(UNIT_TARGETS) --test cluster
 	@echo "test 2/4: unit tests, commands and doc examples"
-	$(CARGO) test --locked --lib --test it
-	$(CARGO) test --locked --doc
+	$(TEST) $(UNIT_TARGETS)
+	$(CARGO) test --locked --workspace --doc
 	@echo "test 3/4: clusters of real nodes"
-	$(CARGO) test --locked --test cluster -- $(MAIN_CLUSTER_TESTS)
+	$(TEST) --test cluster -- $(MAIN_CLUSTER_TESTS)
 	@echo "test 4/4: 50 simulated clusters"
-	STEGCLUSTER_SIM_RUNS=50 $(SIM) seeds::
+	STEGCLUSTER_SIM_RUNS=50 $(TEST) $(SIM_TARGET) -- seeds::
 
 test-slow: setup ## Run all other tests: disk and network faults, end-to-end, 2000 simulated clusters
 	@./packaging/setup.sh demo
 	@echo "test-slow 1/5: the other tests with real nodes"
-	$(CARGO) test --locked --test cluster -- $(addprefix --skip ,$(MAIN_CLUSTER_TESTS))
+	$(TEST) --test cluster -- $(addprefix --skip ,$(MAIN_CLUSTER_TESTS))
 	@echo "test-slow 2/5: check the responses against the OpenAPI description"
 	@./tests/e2e/api/run.sh $(TARGET_DIR)/debug/stegcluster $(TOOLS_DIR)
 	@echo "test-slow 3/5: the dashboard in a browser"
@@ -85,15 +92,15 @@ test-slow: setup ## Run all other tests: disk and network faults, end-to-end, 20
 	@echo "test-slow 4/5: clients without retries"
 	./tests/e2e/outside/run.py $(TARGET_DIR)/debug/stegcluster
 	@echo "test-slow 5/5: simulation scenarios, mutation tests and $(or $(STEGCLUSTER_SIM_RUNS),2000) seeds"
-	$(SIM)
+	$(TEST) $(SIM_TARGET) $(SIM_OPTIMISED)
 
 browser-test: ## Test the dashboard with three real nodes; skipped if there is no Chromium
 	@./packaging/setup.sh browser
-	$(CARGO) build --locked
+	$(CARGO) build --locked --workspace --bin stegcluster
 	./tests/e2e/browser/run.sh $(TARGET_DIR)/debug/stegcluster
 
 api-test: setup ## Check every response of a node against openapi.json (schemathesis, by pip)
-	$(CARGO) build --locked
+	$(CARGO) build --locked --workspace --bin stegcluster
 	STEGCLUSTER_API_TEST=must ./tests/e2e/api/run.sh $(TARGET_DIR)/debug/stegcluster $(TOOLS_DIR)
 
 # MARKS takes more options, such as MARKS='--only leaks --count 4'. Needs chromium, ffmpeg, pdftoppm and libmagic.
@@ -132,13 +139,14 @@ upgrade-test: PROFILE ?= release
 upgrade-test: setup ## Upgrade three nodes under load, one by one, to the next version
 	mkdir -p $(UPGRADE)
 	for new in 0 1; do \
-	  $(CARGO) build --locked --profile $(PROFILE) $$(test $$new = 0 || echo --features next-format) && \
+	  $(CARGO) build --locked --profile $(PROFILE) --bin stegcluster \
+	    $$(test $(PROFILE) = dev || echo --features jemalloc) $$(test $$new = 0 || echo --features next-format) && \
 	  cp $(TARGET_DIR)/$(subst dev,debug,$(PROFILE))/stegcluster $(UPGRADE)/$$new || exit 1; \
 	done
 	benches/system/upgrade.py --old $(UPGRADE)/0 --new $(UPGRADE)/1
 
 build: setup ## Build target/release/stegcluster
-	$(CARGO) build --locked --release
+	$(CARGO) build --locked --release --features jemalloc --bin stegcluster
 
 # `make static` sets RUSTFLAGS, which replaces the flags in .cargo/config.toml. So it names the
 # CPU again.
@@ -161,7 +169,7 @@ SMALLER := -C link-arg=-Wl,--icf=all -C link-arg=-Wl,-z,pack-relative-relocs \
 static: ## Build one fully static binary for x86-64 Linux
 	./packaging/setup.sh static
 	RUSTFLAGS="-C target-cpu=x86-64-v2 -C target-feature=+crt-static $(REMAP) $(SMALLER)" \
-	  $(CARGO) build --locked --release --target $(STATIC_TARGET)
+	  $(CARGO) build --locked --profile dist --features jemalloc --bin stegcluster --target $(STATIC_TARGET)
 	@ldd $(STATIC) 2>&1 | grep -Eq 'statically linked|not a dynamic executable' \
 	  || { echo "$(STATIC) is not static:"; ldd $(STATIC); exit 1; }
 	@$(STATIC) --version >/dev/null
@@ -175,37 +183,37 @@ release: static cargo-tools ## Build everything for a release: binary, packages,
 reproducible: static ## Build the static binary again in another directory, and compare the bytes
 	./packaging/reproducible.sh $(STATIC) $(TARGET_DIR)/reproducible
 
-deb: release ## Build a release, with the Debian package target/dist/stegcluster_*.deb
-rpm: release ## Build a release, with the RPM package target/dist/stegcluster-*.rpm
+deb: release ## Build a release, with the Debian package target/packages/stegcluster_*.deb
+rpm: release ## Build a release, with the RPM package target/packages/stegcluster-*.rpm
 
 test-deb: release ## Install, upgrade, remove and purge the package on this machine (root; see the script)
 	CARGO_TARGET_DIR="$(abspath $(TARGET_DIR))" PATH="$(BUILD_PATH)" cargo deb --quiet --locked --no-build \
-	  --fast --no-strip --target $(STATIC_TARGET) --deb-version "$(VERSION)+1" --output "$(BUILT)/newer.deb"
+	  --profile dist --fast --no-strip --target $(STATIC_TARGET) --deb-version "$(VERSION)+1" --output "$(BUILT)/newer.deb"
 	./packaging/test-deb.sh "$(DIST)/stegcluster_$(VERSION)-1_amd64.deb" "$(BUILT)/newer.deb"
 
-check: setup cargo-deny ## Check formatting, lints, alert rules, and the licenses and sources of dependencies
+check: setup cargo-deny ## Check formatting, Rust and Python lints, alert rules, and the licenses and sources of dependencies
 	$(CARGO) fmt --all -- --check
-	$(CARGO) clippy --locked --all-targets -- -D warnings
-	$(CARGO) clippy --locked --workspace --features stegcluster-cluster/simulation --test sim -- -D warnings
-	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --locked --lib --no-deps --document-private-items
-	$(CARGO) check --locked --manifest-path fuzz/Cargo.toml --lib
+	$(CARGO) clippy --locked --workspace --all-targets -- -D warnings
+	$(CARGO) clippy --locked --workspace $(SIM_TARGET) -- -D warnings
+	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --locked --workspace --lib --no-deps --document-private-items
 	$(CARGO) deny --log-level error check bans licenses sources
-	@./packaging/setup.sh alerts
+	@./packaging/setup.sh python alerts
+	@./tests/python.sh $(TOOLS_DIR)/ruff tests/ruff.txt
+	$(TOOLS_DIR)/ruff/bin/ruff check --no-cache --config tests/ruff.toml
 	promtool test rules packaging/prometheus/alerts_test.yml
 
 audit: setup cargo-deny ## Look for known vulnerabilities of dependencies; needs the network
 	$(CARGO) deny check advisories
 
 bench-codec: setup ## Measure the codec on a photo of 1920x1080
-	$(CARGO) bench --locked --bench codec
+	$(CARGO) bench --locked --package stegcluster-benches --features jemalloc
 
 fuzz: ## Fuzz all parsers of untrusted input, each for FUZZ_SECONDS (60); needs a nightly Rust
 	@for target in $(FUZZ_TARGETS); do mkdir -p fuzz/corpus/$$target && \
 	  $(FUZZ) $$target fuzz/corpus/$$target fuzz/seeds/$$target -- \
 	  -max_total_time=$(or $(FUZZ_SECONDS),60) -max_len=4096 -timeout=10 || exit 1; done
 
-bench: $(STEGCLUSTER) ## Measure codec and cluster, and update docs/BENCHMARKS.md
-	$(CARGO) bench --locked
+bench: $(STEGCLUSTER) bench-codec ## Measure codec and cluster, and update docs/BENCHMARKS.md
 	benches/system/throughput.py --stegcluster $(STEGCLUSTER) --write docs/BENCHMARKS.md
 	benches/system/idle.py --stegcluster $(STEGCLUSTER)
 	benches/system/ledger.py --stegcluster $(STEGCLUSTER)
@@ -222,9 +230,9 @@ clean: ## Remove the build output
 setup:
 	@./packaging/setup.sh
 
-cargo-deny: setup
-	@PATH="$(BUILD_PATH)" sh -c 'command -v cargo-deny' >/dev/null \
-	  || CARGO_TARGET_DIR="$(TOOLS_DIR)" RUSTFLAGS= $(CARGO) install --locked cargo-deny
+cargo-deny cargo-nextest: setup
+	@PATH="$(BUILD_PATH)" sh -c 'command -v $@' >/dev/null \
+	  || CARGO_TARGET_DIR="$(TOOLS_DIR)" RUSTFLAGS= $(CARGO) install --locked $@
 
 cargo-tools: setup
 	@for tool in cargo-deb cargo-generate-rpm cargo-cyclonedx; do \

@@ -23,11 +23,14 @@ pub fn library() -> Option<&'static Path> {
     let compile = || {
         let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/faulty_io.c");
         let library = Path::new(env!("CARGO_TARGET_TMPDIR")).join("faulty_io.so");
+        // Another test process may be using the library, so replace it in one step.
+        let new = library.with_extension(std::process::id().to_string());
         let mut cc = Command::new("cc");
-        cc.args(["-shared", "-fPIC", "-O2", "-Wall", "-o"]).arg(&library).args([source, "-ldl"]);
+        cc.args(["-shared", "-fPIC", "-O2", "-Wall", "-o"]).arg(&new).args([source, "-ldl"]);
         match cc.status() {
             Ok(status) => {
                 assert!(status.success(), "{source} does not compile");
+                std::fs::rename(&new, &library).unwrap();
                 Some(library)
             }
             Err(error) => {

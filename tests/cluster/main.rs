@@ -1,7 +1,7 @@
 //! Integration tests on local clusters of real node processes.
 //!
 //! `support` starts the processes, waits for conditions and sends HTTP requests. Each test has its
-//! own ports and directory. Clusters run one at a time, because the tests are timing-sensitive.
+//! own ports and directory. `.config/nextest.toml` says which tests may run side by side.
 
 #![allow(clippy::unwrap_used, reason = "test code")]
 

@@ -5,10 +5,10 @@ pub mod form;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::net::TcpListener;
+use std::net::{TcpListener, UdpSocket};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -33,28 +33,58 @@ const LOG_LINES_SHOWN: usize = 40;
 const PAGE_SIZE: usize = 1000;
 
 /// Below the ephemeral range, so that the kernel never reassigns a killed node's port.
-const PORTS: std::ops::Range<u16> = 20_000..32_000;
+const PORTS: Range<u16> = 20_000..32_000;
+
+/// A process claims this many ports at a time.
+const PORT_BLOCK: u16 = 100;
 
 static SERIAL_LOCK: Mutex<()> = Mutex::new(());
-static NEXT_PORT: AtomicU16 = AtomicU16::new(0);
+static CLAIMED_PORTS: Mutex<ClaimedPorts> = Mutex::new(ClaimedPorts::new());
 
-/// Serialises the tests. Hold the guard while a cluster is running.
+/// Serialises the tests of `cargo test`, which share one process. Hold the guard while a cluster is
+/// running. cargo-nextest gives each test a process, and has its own rules in `.config/nextest.toml`.
 pub fn serial_lock() -> MutexGuard<'static, ()> {
     SERIAL_LOCK.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Returns an unused local port. The search offset depends on the PID, to avoid collisions between
-/// concurrent test processes.
+/// The TCP ports that no other test process uses, not even while one of our nodes is down.
+struct ClaimedPorts {
+    /// A process claims a block by binding its first port for UDP, until the process ends.
+    claims: Vec<UdpSocket>,
+    unused: Range<u16>,
+}
+
+impl ClaimedPorts {
+    const fn new() -> Self {
+        Self { claims: Vec::new(), unused: PORTS.start..PORTS.start }
+    }
+
+    fn next(&mut self) -> u16 {
+        while self.unused.is_empty() {
+            let first = self.unused.end;
+            assert!(PORTS.contains(&first), "no free port in {PORTS:?}");
+            let end = first + PORT_BLOCK;
+            self.unused = match UdpSocket::bind(("127.0.0.1", first)) {
+                Ok(claim) => {
+                    self.claims.push(claim);
+                    first..end
+                }
+                Err(_) => end..end,
+            };
+        }
+        self.unused.next().unwrap()
+    }
+}
+
+/// Returns an unused local port.
 pub fn free_port() -> u16 {
-    let first = (std::process::id() % 400) as u16 * 30;
-    for _ in PORTS {
-        let offset = NEXT_PORT.fetch_add(1, Ordering::Relaxed);
-        let port = PORTS.start + (first + offset % PORTS.len() as u16) % PORTS.len() as u16;
+    let mut ports = CLAIMED_PORTS.lock().unwrap_or_else(PoisonError::into_inner);
+    loop {
+        let port = ports.next();
         if TcpListener::bind(("127.0.0.1", port)).is_ok() {
             return port;
         }
     }
-    panic!("no free port in {PORTS:?}");
 }
 
 /// Calls `check` until it returns `Some`. Returns `None` after `timeout`.

@@ -1,17 +1,17 @@
 #!/bin/sh
 # Creates all files of a release from the static binary, which must exist already:
 #
-#   packaging/release.sh BUILT DIST
+#   packaging/release.sh BUILT OUT
 #
-# BUILT is the directory of the binary (target/x86_64-unknown-linux-gnu/release). DIST receives the
+# BUILT is the directory of the binary (target/x86_64-unknown-linux-gnu/dist). OUT receives the
 # results: the binary, a Debian package, an RPM, an archive with manual, completions and licences,
 # the bill of materials (CycloneDX), and SHA256SUMS. The same commit, binary and tools give the same
 # bytes, because every date is that of the commit, or SOURCE_DATE_EPOCH.
 set -eu
 
-[ $# = 2 ] || { echo "usage: packaging/release.sh BUILT DIST" >&2; exit 2; }
+[ $# = 2 ] || { echo "usage: packaging/release.sh BUILT OUT" >&2; exit 2; }
 cd "$(dirname "$0")/.."
-built=$1 dist=$2
+built=$1 out=$2
 target=x86_64-unknown-linux-gnu
 name=stegcluster
 version=$(sed -n 's/^version *= *"\(.*\)"/\1/p' Cargo.toml | head -n 1)
@@ -20,19 +20,19 @@ export SOURCE_DATE_EPOCH LC_ALL=C TZ=UTC
 umask 022
 [ -x "$built/$name" ] || { echo "$built/$name is missing: make static" >&2; exit 1; }
 
-rm -rf "$dist"
-mkdir -p "$dist"
-dist=$(cd "$dist" && pwd)
+rm -rf "$out"
+mkdir -p "$out"
+out=$(cd "$out" && pwd)
 built=$(cd "$built" && pwd)
 # The packaging tools look for the binary in cargo's target directory.
 dir=$(cd "$built/../.." && pwd)
 export CARGO_TARGET_DIR="$dir"
 
 packaging/notices.py $target >"$built/THIRD-PARTY"
-cargo deb --quiet --locked --no-build --no-strip --target $target \
-  --output "$dist/${name}_$version-1_amd64.deb"
-cargo generate-rpm --target $target --target-dir "$dir" \
-  --output "$dist/$name-$version-1.x86_64.rpm"
+cargo deb --quiet --locked --no-build --no-strip --profile dist --target $target \
+  --output "$out/${name}_$version-1_amd64.deb"
+cargo generate-rpm --profile dist --target $target --target-dir "$dir" \
+  --output "$out/$name-$version-1.x86_64.rpm"
 
 # cargo writes a file next to the Cargo.toml of each member of the workspace; the top one describes
 # the binary. It contains the path of this directory, which sed removes.
@@ -41,7 +41,7 @@ root=$(pwd)
 trap 'rm -f "$root/$sbom.json" "$root"/*/"$sbom.json" "$root"/*/*/"$sbom.json"' EXIT
 cargo cyclonedx --quiet --format json --spec-version 1.5 --target $target --no-build-deps \
   --features jemalloc --override-filename "$sbom"
-sed "s|path+file://$root|path+file:///$name|g" "$sbom.json" >"$dist/$sbom.json"
+sed "s|path+file://$root|path+file:///$name|g" "$sbom.json" >"$out/$sbom.json"
 
 # The archive can be unpacked anywhere, so its directory has a name with the version.
 archive=$name-$version-x86_64-linux
@@ -56,11 +56,11 @@ mkdir "$tree/systemd"
 cp packaging/systemd/* "$tree/systemd"
 tar --create --directory "$built" --sort=name --mtime="@$SOURCE_DATE_EPOCH" \
   --owner=0 --group=0 --numeric-owner --mode=u=rwX,go=rX --format=gnu "$archive" \
-  | gzip -9 -n >"$dist/$archive.tar.gz"
+  | gzip -9 -n >"$out/$archive.tar.gz"
 rm -rf "$tree"
 
-cp "$built/$name" "$dist/$name-$version-x86_64-linux"
-cd "$dist"
+cp "$built/$name" "$out/$name-$version-x86_64-linux"
+cd "$out"
 sha256sum -- * >../SHA256SUMS.new
 mv ../SHA256SUMS.new SHA256SUMS
 # SIGNING_KEY is the name of a gpg key. Users check the signature with its public key.

@@ -1,7 +1,7 @@
 # An image with one static binary and nothing else. Build it in the repository, after `make static`:
 #   docker build -t stegcluster -f packaging/docker/Dockerfile .
 FROM scratch
-ARG BINARY=target/x86_64-unknown-linux-gnu/release/stegcluster
+ARG BINARY=target/x86_64-unknown-linux-gnu/dist/stegcluster
 COPY ${BINARY} /stegcluster
 # The user needs to own /data, but must not be root. A new volume gets the owner of the directory that
 # it covers. Without a shell, only COPY can create that directory.

@@ -125,6 +125,20 @@ fn write_until(cluster: &Cluster, except: usize, done: impl Fn() -> bool) {
     panic!("the disk is still not full after many writes");
 }
 
+/// Frees most of the 9 MiB that RocksDB has reserved beyond the end of its write-ahead log. It would
+/// take half a minute of commits to use them up.
+#[cfg(target_os = "linux")]
+fn release_preallocation(wal: &Path) {
+    use rustix::fs::{FallocateFlags, fallocate};
+    // The node is running, so stay clear of what it may be appending.
+    const MARGIN_BYTES: u64 = 256 << 10;
+    const RELEASED_BYTES_MAX: u64 = 64 << 20;
+    let file = File::options().write(true).open(wal).unwrap();
+    let from = file.metadata().unwrap().len() + MARGIN_BYTES;
+    let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+    fallocate(&file, flags, from, RELEASED_BYTES_MAX).unwrap();
+}
+
 #[test]
 #[allow(clippy::print_stderr, reason = "reports a skipped test")]
 fn filling_disk_triggers_a_leadership_transfer_and_then_stops_service() {
@@ -152,6 +166,8 @@ fn filling_disk_triggers_a_leadership_transfer_and_then_stops_service() {
     acknowledged.extend(commit_all(&others(&cluster, 0), "little", 9));
 
     // With no space left, the node stops serving as soon as the database needs another block.
+    #[cfg(target_os = "linux")]
+    release_preallocation(&crate::disks::newest_wal(&cluster.nodes[0].data_dir));
     tmpfs.fill(0);
     let client = cluster.nodes[0].client.clone();
     write_until(&cluster, 0, || client.status().is_none());

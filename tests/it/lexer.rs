@@ -58,7 +58,9 @@ impl Lexer<'_> {
     fn step(&mut self) -> bool {
         let rest = self.rest;
         let Some(first) = rest.chars().next() else { return false };
-        if rest.starts_with("//") {
+        if first.is_whitespace() {
+            self.advance(rest.len() - rest.trim_start().len());
+        } else if rest.starts_with("//") {
             self.advance(rest.find('\n').unwrap_or(rest.len()));
         } else if rest.starts_with("/*") {
             self.advance(block_comment(rest));
@@ -72,8 +74,6 @@ impl Lexer<'_> {
             self.emit(TokenKind::Word(word.to_owned()), word.len());
         } else if rest.starts_with("::") {
             self.emit(TokenKind::PathSep, 2);
-        } else if first.is_whitespace() {
-            self.advance(first.len_utf8());
         } else {
             self.emit(TokenKind::Punct(first), first.len_utf8());
         }
@@ -100,6 +100,9 @@ fn block_comment(rest: &str) -> usize {
 
 /// Parses a string literal of any kind. Returns its text and its whole length.
 fn string(rest: &str) -> Option<(&str, usize)> {
+    if !matches!(rest.as_bytes().first(), Some(b'"' | b'b' | b'c' | b'r')) {
+        return None;
+    }
     let prefix = ["br", "cr", "r", "b", "c", ""].into_iter().find(|prefix| {
         let after = rest.strip_prefix(prefix);
         let raw = prefix.ends_with('r');

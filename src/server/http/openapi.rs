@@ -23,7 +23,8 @@ use crate::service::Service;
 
 #[derive(OpenApi)]
 #[openapi(
-    info(description = "Watermarks images, embeds files in images, and keeps a replicated ledger of \
+    info(title = "stegcluster",
+        description = "Watermarks images, embeds files in images, and keeps a replicated ledger of \
         the results. The body of an error is a `Problem`. An unknown path gets 404. An unsupported \
         method gets 405, and `Allow` lists the supported ones. A node that was paused on purpose \
         responds with 503, except on `/admin`, `/healthz`, `/metrics`, `/cluster/node` and \

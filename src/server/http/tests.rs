@@ -180,6 +180,7 @@ async fn the_description_lists_every_route_and_no_other() {
     }
     assert!(targets.is_empty(), "described, but without a route: {targets:?}");
     assert_eq!(description()["openapi"], "3.1.0");
+    assert_eq!(description()["info"]["title"], "stegcluster");
     assert_eq!(description()["info"]["version"], env!("CARGO_PKG_VERSION"));
 }
 

@@ -15,8 +15,11 @@ NEXTEST = nextest run --test-threads $$(($$(getconf _NPROCESSORS_ONLN) + 1))
 # Always `--workspace`: `--package` selects other features, and compiles dependencies once more.
 TEST = $(CARGO) $(if $(HAS_NEXTEST),$(NEXTEST),test) --locked --workspace
 SIM_TARGET := --features stegcluster-cluster/simulation --test sim
-# The simulation compiles these two crates again. Optimising them pays off after about 80 seeds.
-SIM_OPTIMISED := $(foreach it,host cluster,--config profile.dev.package.stegcluster-$(it).opt-level=2)
+# The simulation compiles `host` and `cluster` again. Level 1 gives the shortest time for compiling
+# and 50 seeds. Longer runs are worth level 2.
+sim_profile = $(foreach it,host cluster,$(addprefix --config profile.dev.package.stegcluster-$(it).,$(1)))
+SIM_SHORT := $(call sim_profile,opt-level=1 incremental=false codegen-units=2)
+SIM_OPTIMISED := $(call sim_profile,opt-level=2)
 SIM := $(CARGO) test --locked --workspace $(SIM_TARGET) $(SIM_OPTIMISED) -- --nocapture
 STATIC_TARGET := x86_64-unknown-linux-gnu
 BUILT := $(TARGET_DIR)/$(STATIC_TARGET)/dist
@@ -64,6 +67,8 @@ drill-all: $(STEGCLUSTER) ## Inject each fault 5 times, with 3 and 5 nodes; repo
 $(TARGET_DIR)/release/stegcluster:
 	$(MAKE) build
 
+# Only the libraries have doc examples. The root package selects the same features as the demo.
+DOC_PACKAGES := $(addprefix --package ,stegcluster stegcluster-imaging stegcluster-stego stegcluster-watermark)
 UNIT_TARGETS := --lib --examples --test it
 # The tests in tests/cluster that `make test` runs. `make test-slow` runs all others.
 MAIN_CLUSTER_TESTS := bootstrap:: failover:: image_files:: leader_transfer:: single_node:: solo::both_sides stego:: test_runs::records tokens:: watermarks::
@@ -74,11 +79,11 @@ test: setup ## Run the everyday tests: units, commands, real clusters, 50 simula
 	$(CARGO) test --locked --workspace --no-run $(UNIT_TARGETS) --test cluster
 	@echo "test 2/4: unit tests, commands and doc examples"
 	$(TEST) $(UNIT_TARGETS)
-	$(CARGO) test --locked --workspace --doc
+	$(CARGO) test --locked $(DOC_PACKAGES) --doc
 	@echo "test 3/4: clusters of real nodes"
 	$(TEST) --test cluster -- $(MAIN_CLUSTER_TESTS)
 	@echo "test 4/4: 50 simulated clusters"
-	STEGCLUSTER_SIM_RUNS=50 $(TEST) $(SIM_TARGET) -- seeds::
+	STEGCLUSTER_SIM_RUNS=50 $(TEST) $(SIM_TARGET) $(SIM_SHORT) -- seeds::
 
 test-slow: setup ## Run all other tests: disk and network faults, end-to-end, 2000 simulated clusters
 	@./packaging/setup.sh demo

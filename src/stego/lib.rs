@@ -315,30 +315,18 @@ impl Codec {
     /// - [`StegoError::Image`] if the image is unreadable or too large. Decoding stops after the
     ///   payload, so later corruption may go undetected.
     pub fn extract(&self, image: &[u8], passphrase: Option<&Passphrase>) -> Result<Secret> {
-        self.extract_bounded(image, passphrase, &mut |_| true)
-    }
-
-    /// Like [`Self::extract`], but with a memory budget for decompression. Calls `reserve` with the
-    /// number of additional bytes before each allocation.
-    ///
-    /// # Errors
-    /// Also [`StegoError::OutOfMemory`] if `reserve` returns false.
-    pub fn extract_bounded(
-        &self,
-        image: &[u8],
-        passphrase: Option<&Passphrase>,
-        reserve: &mut dyn FnMut(u64) -> bool,
-    ) -> Result<Secret> {
+        let reserve = &mut |_| true;
         if is_jpeg(image) {
             return jpeg::extract(image, passphrase, reserve);
         }
-        extract::extract(&mut RowReader::open(image)?, passphrase, reserve)
+        self.extract_from_file(ImageFile::open(image)?, passphrase, reserve)
     }
 
-    /// Like [`Self::extract_bounded`], for a file whose header was read already.
+    /// Like [`Self::extract`], for a file whose header was read already, and with a memory budget for
+    /// decompression. Calls `reserve` with the number of additional bytes before each allocation.
     ///
     /// # Errors
-    /// See [`Self::extract_bounded`].
+    /// Also [`StegoError::OutOfMemory`] if `reserve` returns false.
     pub fn extract_from_file(
         &self,
         image: ImageFile<'_>,

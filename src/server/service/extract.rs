@@ -76,9 +76,7 @@ impl Service {
         };
         let cover = self.probe(cover, &mut permit).await?;
         let cost = cost::compare(cover.info(), image.info());
-        let compare = move |memory| {
-            Ok((analysis::changes_between_files(cover.open()?, image.open()?)?, memory))
-        };
+        let compare = move |memory| Ok((analysis::changes(cover.open()?, image.open()?)?, memory));
         self.run_job(cost, permit.timeout(), compare).await?
     }
 }

@@ -19,7 +19,7 @@ pub use stegcluster_types::analysis::{
 };
 
 pub(crate) use self::quality::compare_decoded;
-pub use self::quality::{ChangeMap, changes, changes_between_files, compare};
+pub use self::quality::{ChangeMap, changes, compare};
 
 use stegcluster_imaging::decode::{Image, ImageFile, is_jpeg};
 use stegcluster_imaging::{ImageError, jpeg_artifacts};

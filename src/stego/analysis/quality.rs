@@ -86,15 +86,7 @@ pub struct ChangeMap {
 ///
 /// # Errors
 /// If either image cannot be decoded.
-pub fn changes(cover: &[u8], stego: &[u8]) -> Result<Option<ChangeMap>, ImageError> {
-    changes_between_files(ImageFile::open(cover)?, ImageFile::open(stego)?)
-}
-
-/// Like [`changes`], for files whose headers were read already.
-///
-/// # Errors
-/// If either image cannot be decoded.
-pub fn changes_between_files(
+pub fn changes(
     cover: ImageFile<'_>,
     stego: ImageFile<'_>,
 ) -> Result<Option<ChangeMap>, ImageError> {

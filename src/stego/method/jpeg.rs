@@ -188,7 +188,7 @@ const PLAN: EmbedPlan =
     EmbedPlan { method: Method::Jpeg, bits: BitsPerSample::ONE, encrypted: false };
 
 /// Extracts the secret from a stego JPEG. For `reserve` and the errors, see
-/// [`crate::Codec::extract_bounded`].
+/// [`crate::Codec::extract_from_file`].
 pub(crate) fn extract(
     file: &[u8],
     passphrase: Option<&Passphrase>,

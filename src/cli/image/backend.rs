@@ -11,9 +11,7 @@ use stegcluster_imaging::decode::CoverFile;
 use stegcluster_imaging::metadata::MetadataPolicy;
 use stegcluster_ops::client::{Client, EmbedRequest};
 use stegcluster_ops::discovery::STATUS_TIMEOUT;
-use stegcluster_stego::{
-    Codec, CoverNeeds, EmbedParams, Passphrase, StegoError, StegoImage, analysis,
-};
+use stegcluster_stego::{Codec, CoverNeeds, EmbedParams, Passphrase, StegoError, StegoImage};
 use stegcluster_types::analysis::StegoQuality;
 use stegcluster_types::{CapacityResponse, Digest, Format, Method};
 
@@ -86,20 +84,21 @@ impl Backend {
             Self::Cluster(client) => client,
             Self::Offline(codec) => {
                 let passphrase = parse_passphrase(request.passphrase)?;
-                let cover = stegcluster_stego::choose_cover(request.cover, &cover_needs(request))?;
+                let chosen = stegcluster_stego::choose_cover(request.cover, &cover_needs(request))?;
+                let cover = CoverFile::new(&chosen.file);
                 let stego = codec.embed(&EmbedParams {
-                    cover: CoverFile::new(&cover.file),
+                    cover,
                     secret: request.secret,
                     name: request.name,
                     passphrase: passphrase.as_ref(),
-                    method: cover.method,
+                    method: chosen.method,
                     format: request.format,
-                    bits: cover.bits,
+                    bits: chosen.bits,
                     seed: id.as_str().as_bytes(),
                     metadata: MetadataPolicy::from_keep(request.keep_metadata),
-                    is_common: cover.is_common,
+                    is_common: chosen.is_common,
                 })?;
-                return offline_output(stego, &cover.file, request);
+                return offline_output(codec, stego, &cover, request);
             }
         };
         let reply = client.embed(client.pick_server(0), id, request)?;
@@ -200,14 +199,15 @@ fn cover_needs<'a>(request: &EmbedRequest<'a>) -> CoverNeeds<'a> {
 
 /// Describes a stego image like a server's response, but without a record.
 fn offline_output(
+    codec: &Codec,
     embedded: StegoImage,
-    cover: &[u8],
+    cover: &CoverFile<'_>,
     request: &EmbedRequest<'_>,
 ) -> Result<EmbedOutput> {
     let image = Vec::from(embedded.file);
     let warnings: Vec<String> = embedded.warnings.iter().map(ToString::to_string).collect();
     let payload_bits = request.secret.len() as u64 * 8;
-    let report = || analysis::compare(cover, &image, payload_bits);
+    let report = || codec.compare(cover, &image, payload_bits);
     let quality = request.report.then(report).transpose()?;
     let json = json!({
         "request_id": null,

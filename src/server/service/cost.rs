@@ -26,6 +26,9 @@ const PLANNING_BYTES_MAX: u64 = 17 * 1800 * 1800;
 /// Memory and work for checking a watermark, which uses at most 1024x1024 pixels.
 const CHECK_BYTES_MAX: u64 = 16 << 20;
 const CHECK_PIXELS: u64 = 2_000_000;
+/// The work for each pixel of an embed, in sixteenths of a `JobCost::work` unit.
+const DECODING_WORK: u64 = 16;
+const REPORTING_WORK: u64 = 128;
 /// The work of reading a header in a child process.
 pub(super) const PROBE_WORK: u64 = 100_000;
 
@@ -44,7 +47,7 @@ pub(super) fn embed(
     let raster = cover.raster_bytes;
     // The `*_work` values are per pixel, in sixteenths of a `JobCost::work` unit.
     let decoding = if cover.pixels_cached { 0 } else { cover.decoding_bytes };
-    let decoding_work = if cover.pixels_cached { 0 } else { 16 };
+    let decoding_work = if cover.pixels_cached { 0 } else { DECODING_WORK };
     // An unencrypted payload that fits in the top 1/64 of the image is cheap: the raster is not
     // copied, and the remaining rows come compressed from the cache. The PNG encoder's memory is
     // still counted, in case of a cache miss.
@@ -60,7 +63,7 @@ pub(super) fn embed(
         _ => (raster + encoding, 12),
     };
     let reporting = if report { 4 * raster } else { 0 };
-    let reporting_work = if report { 128 } else { 0 };
+    let reporting_work = if report { REPORTING_WORK } else { 0 };
     JobCost {
         bytes: decoding + embedding + reporting + secret_bytes + key_bytes(encrypted),
         work: BASE_WORK + cover.pixels * (decoding_work + embedding_work + reporting_work) / 16,

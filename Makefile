@@ -87,6 +87,8 @@ test: setup ## Run the everyday tests: units, commands, real clusters, 50 simula
 
 test-slow: setup ## Run all other tests: disk and network faults, end-to-end, 2000 simulated clusters
 	@./packaging/setup.sh demo
+	@[ "$$(id -u)" = 0 ] && command -v ip >/dev/null \
+	  || echo "test-slow: without root and iproute2, tests that need a namespace or a mount pass without running"
 	@echo "test-slow 1/5: the other tests with real nodes"
 	$(TEST) --test cluster -- $(addprefix --skip ,$(MAIN_CLUSTER_TESTS))
 	@echo "test-slow 2/5: check the responses against the OpenAPI description"

@@ -9,10 +9,10 @@ const NODE_CODE: &[&str] = &["stegcluster-api", "tokio", "rocksdb", "anyhow"];
 
 /// Each crate, and the groups of packages that it must not depend on.
 const FORBIDDEN: &[(&str, &[&[&str]])] = &[
-    ("types", &[IMAGE_CODE, NODE_CODE]),
+    ("types", &[IMAGE_CODE, NODE_CODE, &["stegcluster-fft"]]),
     ("imaging", &[NODE_CODE, &["stegcluster-stego", "stegcluster-watermark"]]),
     ("stego", &[NODE_CODE, &["stegcluster-watermark"]]),
-    ("fft", &[IMAGE_CODE, NODE_CODE]),
+    ("fft", &[IMAGE_CODE, NODE_CODE, &["stegcluster-types"]]),
     ("watermark", &[NODE_CODE, &["stegcluster-stego"]]),
     ("api", &[IMAGE_CODE, &["tokio", "rocksdb", "anyhow"]]),
     ("host", &[IMAGE_CODE, &["openraft", "rocksdb", "anyhow"]]),

@@ -2,12 +2,11 @@
 //! into the node's process, and logs each child.
 
 use std::fs;
-use std::process::Command;
 use std::time::Duration;
 
 use stegcluster_stego::default_cover;
 
-use crate::support::Cluster;
+use crate::support::{Cluster, compile_preload};
 
 const HEIC: &[u8] = include_bytes!("testdata/photo.heic");
 const AVIF: &[u8] = include_bytes!("testdata/photo.avif");
@@ -15,12 +14,8 @@ const AVIF: &[u8] = include_bytes!("testdata/photo.avif");
 #[test]
 fn each_upload_is_probed_once_and_decoded_once() {
     let mut cluster = Cluster::configured(1, &[]);
-    let library = cluster.dir().join("log_spawns.so");
+    let library = compile_preload("log_spawns").unwrap();
     let log = cluster.dir().join("spawns");
-    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/log_spawns.c");
-    let mut cc = Command::new("cc");
-    cc.args(["-shared", "-fPIC", "-Wall", "-o"]).arg(&library).args([source, "-ldl"]);
-    assert!(cc.status().unwrap().success(), "{source} does not compile");
     cluster.nodes[0].env = vec![("LD_PRELOAD", library), ("SPAWN_LOG", log.clone())];
     cluster.start(0);
     cluster.wait_healthy();

@@ -11,7 +11,7 @@ use stegcluster_api::cluster::NodeMode;
 use stegcluster_host::auth::issue;
 use stegcluster_host::clock;
 
-use crate::support::{Client, Cluster, TIMEOUT, commit_all, poll};
+use crate::support::{Client, Cluster, TIMEOUT, commit_all, compile_preload, poll};
 
 const EIO: i32 = 5;
 const EROFS: i32 = 30;
@@ -20,23 +20,11 @@ const EROFS: i32 = 30;
 #[allow(clippy::print_stderr, reason = "reports a skipped test")]
 pub fn library() -> Option<&'static Path> {
     static LIBRARY: OnceLock<Option<PathBuf>> = OnceLock::new();
-    let compile = || {
-        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/faulty_io.c");
-        let library = Path::new(env!("CARGO_TARGET_TMPDIR")).join("faulty_io.so");
-        // Another test process may be using the library, so replace it in one step.
-        let new = library.with_extension(std::process::id().to_string());
-        let mut cc = Command::new("cc");
-        cc.args(["-shared", "-fPIC", "-O2", "-Wall", "-o"]).arg(&new).args([source, "-ldl"]);
-        match cc.status() {
-            Ok(status) => {
-                assert!(status.success(), "{source} does not compile");
-                std::fs::rename(&new, &library).unwrap();
-                Some(library)
-            }
-            Err(error) => {
-                eprintln!("SKIPPED: faulty disks need a C compiler, cc: {error}");
-                None
-            }
+    let compile = || match compile_preload("faulty_io") {
+        Ok(library) => Some(library),
+        Err(error) => {
+            eprintln!("SKIPPED: faulty disks need a C compiler, cc: {error}");
+            None
         }
     };
     LIBRARY.get_or_init(compile).as_deref()

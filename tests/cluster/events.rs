@@ -1,9 +1,10 @@
 //! Tests the `/cluster/events` stream, which the dashboard uses to show elections.
 
 use std::io::{BufRead, BufReader};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::Value;
 use stegcluster_host::clock::{self, Instant};
 
@@ -49,8 +50,8 @@ impl EventStream {
         frames
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Vec<SseEvent>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, Vec<SseEvent>> {
+        self.0.lock()
     }
 
     pub fn find(&self, predicate: impl Fn(&SseEvent) -> bool) -> Option<SseEvent> {

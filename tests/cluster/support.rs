@@ -2,6 +2,8 @@
 
 mod dir;
 pub mod form;
+#[cfg(target_os = "linux")]
+mod preload;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -9,9 +11,9 @@ use std::net::{TcpListener, UdpSocket};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rustix::process::{Pid, Signal, kill_process};
 use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus, Role};
 use stegcluster_api::codec::RecordsResponse;
@@ -21,6 +23,8 @@ use tempfile::TempDir;
 
 pub use dir::copy_dir;
 pub use form::{Field, multipart};
+#[cfg(target_os = "linux")]
+pub use preload::compile_preload;
 
 pub const BINARY: &str = env!("CARGO_BIN_EXE_stegcluster");
 /// How long to wait for a condition.
@@ -44,7 +48,7 @@ static CLAIMED_PORTS: Mutex<ClaimedPorts> = Mutex::new(ClaimedPorts::new());
 /// Serialises the tests of `cargo test`, which share one process. Hold the guard while a cluster is
 /// running. cargo-nextest gives each test a process, and has its own rules in `.config/nextest.toml`.
 pub fn serial_lock() -> MutexGuard<'static, ()> {
-    SERIAL_LOCK.lock().unwrap_or_else(PoisonError::into_inner)
+    SERIAL_LOCK.lock()
 }
 
 /// The TCP ports that no other test process uses, not even while one of our nodes is down.
@@ -78,7 +82,7 @@ impl ClaimedPorts {
 
 /// Returns an unused local port.
 pub fn free_port() -> u16 {
-    let mut ports = CLAIMED_PORTS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut ports = CLAIMED_PORTS.lock();
     loop {
         let port = ports.next();
         if TcpListener::bind(("127.0.0.1", port)).is_ok() {

@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde_json::json;
 use stegcluster_api::cluster::{ClusterStatus, NodeStatus, Role};
 use stegcluster_api::codec::RecordView;
@@ -104,7 +105,7 @@ impl FakeCluster {
     }
 
     fn handle(&self, number: usize, path: &str, key: &str) -> (u16, Vec<u8>) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         let ok = |value: serde_json::Value| (200, value.to_string().into_bytes());
         let missing = (404, br#"{"error":"no such record","code":"not_found"}"#.to_vec());
         match path.split('?').next().unwrap_or_default() {

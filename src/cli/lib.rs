@@ -101,6 +101,7 @@ fn version() -> String {
 
 /// Parses the command line and runs the subcommand.
 pub fn run() -> ExitCode {
+    stegcluster_host::executable::restore_name();
     if let Some(code) = subprocess::run_if_child() {
         return code;
     }

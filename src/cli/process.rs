@@ -3,7 +3,7 @@
 
 use std::net::{SocketAddr, TcpListener};
 use std::os::fd::OwnedFd;
-use std::process::{Child, Command};
+use std::process::Child;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use anyhow::Context as _;
 use parking_lot::Mutex;
 use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, setrlimit};
 use stegcluster_host::rt::sleep_blocking;
-use stegcluster_host::{clock, net};
+use stegcluster_host::{clock, executable, net};
 use stegcluster_ops::client::StopSignal;
 use stegcluster_server::node::signals;
 
@@ -100,8 +100,7 @@ fn terminate(node: Pid) {
 }
 
 fn start(port: Option<&TcpListener>) -> anyhow::Result<Child> {
-    let binary = std::env::current_exe().context("cannot locate this binary")?;
-    let mut command = Command::new(binary);
+    let mut command = executable::command();
     command.args(std::env::args_os().skip(1)).arg("--supervised");
     if let Some(port) = port {
         let port = port.try_clone().context("cannot pass the client port to the node")?;

@@ -9,6 +9,7 @@ pub mod auth;
 pub mod clock;
 pub mod config;
 pub mod datadir;
+pub mod executable;
 pub mod local_node;
 pub mod net;
 pub mod observe;

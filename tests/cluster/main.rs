@@ -40,6 +40,8 @@ mod netns;
 mod pages;
 mod partition;
 mod peer_auth;
+#[cfg(target_os = "linux")]
+mod processes;
 mod queries;
 mod replication;
 #[cfg(target_os = "linux")]

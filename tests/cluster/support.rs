@@ -288,13 +288,17 @@ impl Process {
     /// Runs the binary, in the network namespace `netns` if there is one. Appends its output to
     /// `log`.
     pub fn start(args: &[String], log: &Path, netns: Option<&str>, env: &[EnvVar]) -> Self {
-        let log = File::options().create(true).append(true).open(log).unwrap();
-        let stderr = log.try_clone().unwrap();
-        let mut command = match netns {
+        let command = match netns {
             None => command(args),
             // `ip` replaces itself with the binary, so signals reach the node.
             Some(netns) => clean_command("ip", &["netns", "exec", netns, BINARY], args),
         };
+        Self::spawn(command, log, env)
+    }
+
+    fn spawn(mut command: Command, log: &Path, env: &[EnvVar]) -> Self {
+        let log = File::options().create(true).append(true).open(log).unwrap();
+        let stderr = log.try_clone().unwrap();
         command.envs(env.iter().map(|(name, value)| (name, value)));
         let child = command.stdout(log).stderr(stderr).spawn().unwrap();
         Self(child)
@@ -486,6 +490,13 @@ impl Cluster {
         assert!(!node.is_running(), "{} is already running", node.name);
         let netns = node.host.netns.as_deref();
         node.process = Some(Process::start(&args, &node.log, netns, &node.env));
+    }
+
+    /// Like [`Self::start`], but `launcher` replaces the binary's path in the command line.
+    pub fn start_with(&mut self, index: usize, launcher: &[&str]) {
+        let command = clean_command(launcher[0], &launcher[1..], &self.args(index));
+        let node = &mut self.nodes[index];
+        node.process = Some(Process::spawn(command, &node.log, &node.env));
     }
 
     /// Returns a directory that is deleted with the cluster.

@@ -26,7 +26,7 @@ const LAYERS: &[(&str, Layers)] = &[
     (
         "host",
         &[
-            &["clock", "sim"],
+            &["clock", "executable", "sim"],
             &["observe"],
             &["auth", "rt"],
             &["config", "datadir", "net"],

@@ -19,6 +19,7 @@ use stegcluster_host::auth::issue::{self, CertAuthority};
 use stegcluster_host::auth::{CredentialError, RootCerts};
 use stegcluster_host::clock::{self, Instant};
 use stegcluster_host::datadir::SECRET_FILE;
+use stegcluster_host::executable;
 
 use crate::client::{Client, RetryPolicy, Server, Servers, StopSignal};
 
@@ -40,8 +41,6 @@ pub const NODES_MAX: usize = 9;
 pub enum FleetError {
     #[error("{requested} local nodes: 1 to {max} can be started")]
     Size { requested: usize, max: usize },
-    #[error("cannot locate the current binary: {0}")]
-    Binary(#[source] io::Error),
     #[error("cannot write to {}: {cause}", dir.display())]
     Dir { dir: PathBuf, cause: io::Error },
     /// Certificates could not be created.
@@ -101,7 +100,7 @@ struct FleetNode {
 #[derive(Debug)]
 pub struct Fleet {
     nodes: Vec<FleetNode>,
-    binary: PathBuf,
+    binary: Option<PathBuf>,
     extra_args: Vec<OsString>,
     tls: bool,
     client: Client,
@@ -119,10 +118,7 @@ impl Fleet {
         if !(1..=NODES_MAX).contains(&config.nodes) {
             return Err(FleetError::Size { requested: config.nodes, max: NODES_MAX });
         }
-        let binary = match config.binary {
-            Some(binary) => binary,
-            None => std::env::current_exe().map_err(FleetError::Binary)?,
-        };
+        let binary = config.binary;
         let dir = tempfile::Builder::new()
             .prefix("stegcluster-")
             .tempdir()
@@ -209,9 +205,8 @@ impl Fleet {
             return Ok(started);
         }
         let mut command = self.command(index)?;
-        let process = command
-            .spawn()
-            .map_err(|cause| FleetError::Start { binary: self.binary.clone(), cause })?;
+        let binary = PathBuf::from(command.get_program());
+        let process = command.spawn().map_err(|cause| FleetError::Start { binary, cause })?;
         self.nodes[index].process = Some(process);
         Ok(started)
     }
@@ -386,7 +381,7 @@ impl Fleet {
             let raft_port = node.raft_address.rsplit(':').next().unwrap_or_default();
             format!("{}={}/{raft_port}", node.name, node.server.address())
         };
-        let mut command = Command::new(&self.binary);
+        let mut command = self.binary.as_ref().map_or_else(executable::command, Command::new);
         command.args(["serve", "--id", node.name.as_str(), "--listen", node.server.address()]);
         command.args(["--raft-listen", &node.raft_address, "--log-format", "text", "--temporary"]);
         command.arg("--data-dir").arg(self.dir.path().join(node.name.as_str()));

@@ -1,7 +1,6 @@
 //! Executes admin requests. A fault is injected on its target node. Leadership and membership
 //! changes are forwarded to the leader. Begin with [`run`].
 
-use std::process::Command;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
@@ -16,9 +15,9 @@ use stegcluster_cluster::peer::link::{Lane, Link};
 use stegcluster_cluster::peer::routes::{Access, Rejection, Routes};
 use stegcluster_cluster::raft::{Consensus, MembersError, TransferError};
 use stegcluster_cluster::replica::Replica;
-use stegcluster_host::clock;
 use stegcluster_host::net::faults::IsolatedPeer;
 use stegcluster_host::observe::events::EventKind;
+use stegcluster_host::{clock, executable};
 use tokio::sync::{mpsc, watch};
 
 use super::restart::{RestartRequest, reexec_after};
@@ -419,9 +418,8 @@ fn check_duration(what: &str, ms: u64) -> Result<u64, AdminError> {
 /// itself.
 fn thaw_later(ms: u64) -> Result<(), AdminError> {
     let rejected = |error: std::io::Error| AdminError::Rejected(format!("cannot freeze: {error}"));
-    let binary = std::env::current_exe().map_err(rejected)?;
     let pid = getpid().as_raw_nonzero().to_string();
-    let mut thaw = Command::new(binary);
+    let mut thaw = executable::command();
     thaw.args(["_thaw", &pid, &ms.to_string()]);
     let mut child = thaw.spawn().map_err(rejected)?;
     // Reap the child process, to avoid a zombie.

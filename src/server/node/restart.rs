@@ -8,12 +8,11 @@ use std::ffi::OsString;
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::Command;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use stegcluster_cluster::store::Disk;
-use stegcluster_host::{clock, rt};
+use stegcluster_host::{clock, executable, rt};
 use tokio_util::sync::CancellationToken;
 
 /// How often to check the free space.
@@ -60,8 +59,5 @@ pub(super) fn reexec_after(downtime: Duration) -> io::Error {
 
 /// Re-executes this binary with `arguments`. Returns only on failure.
 pub fn exec(arguments: impl IntoIterator<Item = OsString>) -> io::Error {
-    // If the file was replaced, `/proc/self/exe` still refers to the running binary.
-    let file = std::env::current_exe().ok().filter(|file| file.exists());
-    let mut command = Command::new(file.unwrap_or_else(|| "/proc/self/exe".into()));
-    command.arg0(std::env::args_os().next().unwrap_or_default()).args(arguments).exec()
+    executable::command().args(arguments).exec()
 }

@@ -30,6 +30,8 @@ import sys
 import tempfile
 import time
 
+from nodes import etcd_command
+
 NODES = 3
 WRITE_EVERY_S = 0.005
 LEAD_IN_S = 0.05
@@ -43,21 +45,23 @@ PORTS = range(20000, 32000)
 
 
 class Connections:
-    """Keep-alive HTTP/1.1 connections to one port of 127.0.0.1."""
+    """Keep-alive HTTP/1.1 connections to one port."""
 
-    def __init__(self, port):
+    def __init__(self, port, host="127.0.0.1"):
         self.port = port
+        self.host = host
         self.idle = []
 
     async def post(self, path, body):
-        """Returns the decoded JSON response. Raises an error if there is none or if it is not a
-        200."""
-        fresh = not self.idle
-        pair = await self._open() if fresh else self.idle.pop()
+        """Like `request`, but sends and returns JSON."""
+        return json.loads(await self.request("POST", path, json.dumps(body).encode()))
+
+    async def request(self, method, path, data=b""):
+        """Returns the body of the response. Raises an error if there is none or if it is not a 200."""
+        pair = await self._take()
         reader, writer = pair
         try:
-            data = json.dumps(body).encode()
-            head = f"POST {path} HTTP/1.1\r\nHost: etcd\r\nContent-Length: {len(data)}\r\n\r\n"
+            head = f"{method} {path} HTTP/1.1\r\nHost: {self.host}\r\nContent-Length: {len(data)}\r\n\r\n"
             writer.write(head.encode() + data)
             response = await self._read(reader)
         except BaseException:
@@ -66,8 +70,14 @@ class Connections:
         self.idle.append(pair)
         return response
 
-    async def _open(self):
-        return await asyncio.open_connection("127.0.0.1", self.port)
+    async def _take(self):
+        """Returns an idle connection that the server has not closed, or a new one."""
+        while self.idle:
+            reader, writer = self.idle.pop()
+            if not (reader.at_eof() or writer.is_closing()):
+                return reader, writer
+            writer.close()
+        return await asyncio.open_connection(self.host, self.port)
 
     @staticmethod
     async def _read(reader):
@@ -84,16 +94,23 @@ class Connections:
             await reader.readexactly(2)
         if " 200 " not in lines[0]:
             raise OSError(f"{lines[0]}: {body[:100]!r}")
-        return json.loads(body)
+        return body
 
     def close(self):
         while self.idle:
             self.idle.pop()[1].close()
 
 
-def fresh_put():
-    key = base64.b64encode(os.urandom(12)).decode()
-    return {"key": key, "value": base64.b64encode(b"x" * 100).decode()}
+async def put(connections, key_bytes=12, value_bytes=100):
+    """Writes a new key."""
+    key = base64.b64encode(os.urandom(key_bytes)).decode()
+    await connections.post("/v3/kv/put", {"key": key, "value": base64.b64encode(b"x" * value_bytes).decode()})
+
+
+def raise_file_limit():
+    """Allows a connection for each waiting write."""
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
 
 
 def free_ports(count):
@@ -120,15 +137,10 @@ class Cluster:
         self.connections = [Connections(port) for port in self.client_ports]
 
     def start(self, node):
-        peers = [f"e{n}=http://127.0.0.1:{port}" for n, port in enumerate(self.peer_ports)]
-        client = f"http://127.0.0.1:{self.client_ports[node]}"
-        peer = f"http://127.0.0.1:{self.peer_ports[node]}"
-        command = [
-            self.args.etcd, "--name", f"e{node}", "--data-dir", f"{self.directory}/e{node}",
-            "--listen-client-urls", client, "--advertise-client-urls", client,
-            "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer,
-            "--initial-cluster", ",".join(peers), "--initial-cluster-token", self.directory,
-        ]
+        peers = {f"e{n}": f"127.0.0.1:{port}" for n, port in enumerate(self.peer_ports)}
+        client = f"127.0.0.1:{self.client_ports[node]}"
+        command = etcd_command(self.args.etcd, f"e{node}", f"{self.directory}/e{node}", client, peers)
+        command += ["--initial-cluster-token", self.directory]
         if self.args.heartbeat_ms:
             command += ["--heartbeat-interval", str(self.args.heartbeat_ms)]
         if self.args.election_ms:
@@ -190,40 +202,39 @@ class Cluster:
 class Probe:
     """Sends writes to the surviving nodes, and records when each was sent and acknowledged."""
 
-    def __init__(self, cluster, survivors):
-        self.cluster, self.survivors = cluster, survivors
+    def __init__(self, survivors, every_s=WRITE_EVERY_S):
+        """`survivors` has an async function for each node, which writes once or raises an error."""
+        self.survivors = survivors
+        self.every_s = every_s
         self.acks = []
         self.on_ack = asyncio.Event()
         self.writes = set()
 
-    async def _write(self, connections):
+    async def _write(self, write):
         sent = time.monotonic()
         try:
-            await connections.post("/v3/kv/put", fresh_put())
+            await write()
         except (OSError, EOFError, ValueError):
             return
         self.acks.append((sent, time.monotonic()))
         self.on_ack.set()
 
-    async def _pace(self, connections):
+    async def _pace(self, write):
         waiting = set()
         due = time.monotonic()
         while True:
             if len(waiting) < IN_FLIGHT_MAX:
-                task = asyncio.create_task(self._write(connections))
+                task = asyncio.create_task(self._write(write))
                 for group in (waiting, self.writes):
                     group.add(task)
                     task.add_done_callback(group.discard)
-            due = max(due + WRITE_EVERY_S, time.monotonic())
+            due = max(due + self.every_s, time.monotonic())
             await asyncio.sleep(due - time.monotonic())
 
     async def first_ack_after(self, fault):
         """Returns the milliseconds from the fault to the first acknowledgement, or None if there
         was none."""
-        pacing = [
-            asyncio.create_task(self._pace(self.cluster.connections[node]))
-            for node in self.survivors
-        ]
+        pacing = [asyncio.create_task(self._pace(write)) for write in self.survivors]
         try:
             await asyncio.sleep(LEAD_IN_S)
             at = fault()
@@ -257,8 +268,7 @@ def load(ports, clients):
         while True:
             turn += 1
             try:
-                put = connections[turn % len(ports)].post("/v3/kv/put", fresh_put())
-                await asyncio.wait_for(put, 1.0)
+                await asyncio.wait_for(put(connections[turn % len(ports)]), 1.0)
             except (OSError, EOFError, ValueError, asyncio.TimeoutError):
                 await asyncio.sleep(0.001)
 
@@ -277,9 +287,9 @@ async def measure(args, cluster):
     for number in range(1, args.iterations + 1):
         await asyncio.sleep(random.uniform(0.4, 0.65))
         leader = await cluster.wait_healthy()
-        survivors = [node for node in range(NODES) if node != leader]
+        survivors = [functools.partial(put, cluster.connections[node]) for node in range(NODES) if node != leader]
         fault = cluster.freeze if args.freeze else cluster.kill
-        elapsed = await Probe(cluster, survivors).first_ack_after(functools.partial(fault, leader))
+        elapsed = await Probe(survivors).first_ack_after(functools.partial(fault, leader))
         if args.freeze:
             cluster.kill(leader)
         if elapsed is None:
@@ -316,9 +326,7 @@ def main():
         parser.error("--iterations must be 1 or more")
     if not shutil.which(args.etcd):
         sys.exit(f"there is no {args.etcd}; on Debian: apt install etcd-server")
-    # Each waiting write needs its own connection.
-    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
+    raise_file_limit()
     version = subprocess.run([args.etcd, "--version"], capture_output=True, text=True, check=True)
     directory = tempfile.mkdtemp(prefix="etcd-failover-")
     cluster, writers, done = Cluster(args, directory), None, False

@@ -59,6 +59,16 @@ def fetch(url, data=None, headers=None, timeout=REQUEST_TIMEOUT_S):
         return error.code, error.read()
 
 
+def etcd_command(binary, name, data_dir, client_address, peers):
+    """Returns the command for an etcd node with default settings. `peers` has each node's HOST:PORT by its name."""
+    members = ",".join(f"{peer}=http://{address}" for peer, address in peers.items())
+    return [
+        binary, f"--name={name}", f"--data-dir={data_dir}", f"--initial-cluster={members}",
+        f"--listen-client-urls=http://{client_address}", f"--advertise-client-urls=http://{client_address}",
+        f"--listen-peer-urls=http://{peers[name]}", f"--initial-advertise-peer-urls=http://{peers[name]}",
+    ]
+
+
 class Node:
     def __init__(self, name, directory, http_port, raft_port):
         self.name, self.http_port, self.raft_port = name, http_port, raft_port
@@ -77,8 +87,8 @@ class Node:
         self.spawn(command)
 
     def spawn(self, command, cwd=None):
-        """Runs `command` as this node, without the STEGCLUSTER_ variables of the environment."""
-        clean = {k: v for k, v in os.environ.items() if not k.startswith("STEGCLUSTER_")}
+        """Runs `command` as this node, without the STEGCLUSTER_ and ETCD_ variables of the environment."""
+        clean = {k: v for k, v in os.environ.items() if not k.startswith(("STEGCLUSTER_", "ETCD_"))}
         with open(self.log, "ab") as log:
             self.process = subprocess.Popen(
                 command, cwd=cwd, stdin=subprocess.DEVNULL, stdout=log, stderr=log,

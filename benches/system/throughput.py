@@ -31,7 +31,7 @@ import sys
 import tempfile
 import time
 
-from nodes import Cluster, fetch, free_ports
+from nodes import Cluster, etcd_command, fetch, free_ports
 
 SECRET_BYTES = 50_000
 COVER = os.path.join(os.path.dirname(__file__), "..", "..", "assets", "dandelions.jpg")
@@ -108,17 +108,12 @@ class Etcd:
     def __init__(self, directory):
         ports = free_ports(12)[6:]
         self.ports, peers = ports[:3], ports[3:]
-        cluster = ",".join(f"e{i}=http://127.0.0.1:{peer}" for i, peer in enumerate(peers))
+        addresses = {f"e{i}": f"127.0.0.1:{peer}" for i, peer in enumerate(peers)}
         self.processes = []
-        for i, (port, peer) in enumerate(zip(self.ports, peers, strict=True)):
-            with open(os.path.join(directory, f"e{i}.log"), "wb") as log:
+        for name, port in zip(addresses, self.ports, strict=True):
+            with open(os.path.join(directory, f"{name}.log"), "wb") as log:
                 self.processes.append(subprocess.Popen(
-                    ["etcd", f"--name=e{i}", f"--data-dir={directory}/e{i}",
-                     f"--listen-client-urls=http://127.0.0.1:{port}",
-                     f"--advertise-client-urls=http://127.0.0.1:{port}",
-                     f"--listen-peer-urls=http://127.0.0.1:{peer}",
-                     f"--initial-advertise-peer-urls=http://127.0.0.1:{peer}",
-                     f"--initial-cluster={cluster}"],
+                    etcd_command("etcd", name, f"{directory}/{name}", f"127.0.0.1:{port}", addresses),
                     stdout=log, stderr=log, env={**os.environ, "ETCDCTL_API": "3"},
                 ))
 

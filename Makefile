@@ -34,7 +34,7 @@ VERSION := $(shell sed -n 's/^version *= *"\(.*\)"/\1/p' Cargo.toml | head -n 1)
 # The output directory of `make release`.
 DIST := $(TARGET_DIR)/packages
 
-.PHONY: install bench-marks deb rpm test-deb release reproducible cargo-tools help demo drill-all test test-slow browser-test api-test outside-test overload sim sim-soak soak upgrade-test cold-start build static check audit bench bench-codec fuzz screencast clean setup cargo-deny cargo-nextest
+.PHONY: install bench-links bench-marks deb rpm test-deb release reproducible cargo-tools help demo drill-all test test-slow browser-test api-test outside-test overload sim sim-soak soak upgrade-test cold-start build static check audit bench bench-codec fuzz screencast clean setup cargo-deny cargo-nextest
 
 help: ## Show this list (the default)
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/make \1\t\2/p' Makefile | expand -t 18
@@ -115,6 +115,10 @@ bench-marks: $(STEGCLUSTER) ## Mark, leak, attack and trace photos (PHOTOS=DIR [
 	@./tests/python.sh $(TARGET_DIR)/tmp/watermark benches/system/watermark/requirements.txt
 	@$(TARGET_DIR)/tmp/watermark/bin/python benches/system/watermark/run.py --stegcluster $(abspath $(STEGCLUSTER)) \
 	  --photos $(or $(PHOTOS),$(error PHOTOS=DIR names a directory of photos)) $(if $(BASELINE),--baseline $(BASELINE)) $(MARKS)
+
+# LINKS takes more options, such as LINKS='--links 112ms --minutes 1'. Needs etcd and iproute2.
+bench-links: $(STEGCLUSTER) ## Compare 3 nodes with etcd on five links, from loopback to 1 Mbit/s (9 minutes)
+	benches/system/links.py $(STEGCLUSTER) --json $(TARGET_DIR)/links.json $(LINKS)
 
 outside-test: $(STEGCLUSTER) ## Test 3 nodes with ordinary clients; PHOTOS=DIR for own covers
 	./tests/e2e/outside/run.py $(STEGCLUSTER) $(if $(PHOTOS),--photos $(PHOTOS)) --requests 200

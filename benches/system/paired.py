@@ -30,6 +30,8 @@ WORKLOADS = {
     "png-passphrase": ["--cover", ASSETS / "astronaut.png", "--passphrase-file", "passphrase", "--reqs", "20"],
     "jpeg": ["--cover", ASSETS / "dandelions.jpg", "--reqs", "20"],
 }
+# The faults of `failover-drill`.
+FAILOVERS = {"failover": "crash", "silent-failover": "freeze"}
 
 
 def report(binary, arguments, directory):
@@ -56,8 +58,9 @@ def guide(cluster):
 
 def measure(binary, workload, directory):
     """Returns the figures of one run, by their units."""
-    if workload == "failover":
-        drill = report(binary, ["failover-drill", "--local", "3", "--iterations", "15", "--load", "0"], directory)
+    if workload in FAILOVERS:
+        options = ["--local", "3", "--iterations", "15", "--load", "0", "--faults", FAILOVERS[workload]]
+        drill = report(binary, ["failover-drill", *options], directory)
         return {"ms to the first commit": statistics.median(i["first_commit_ms"] for i in drill["iterations"])}
     cluster = Cluster(directory, 3)
     try:
@@ -84,7 +87,7 @@ def measure(binary, workload, directory):
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("binaries", nargs=2, type=os.path.abspath, metavar="BINARY")
-    parser.add_argument("--only", default=",".join(["failover", "ledger", "guide", *WORKLOADS]),
+    parser.add_argument("--only", default=",".join([*FAILOVERS, "ledger", "guide", *WORKLOADS]),
                         help="default: %(default)s")
     parser.add_argument("--rounds", type=int, default=3)
     args = parser.parse_args()

@@ -7,10 +7,11 @@ idle and under writes in turn, because Raft's own messages help a leader to look
 
 Reports the elections, and how near the followers came to one: how often a follower missed 1, 2, 3...
 probes in a row. An election needs 3 at both followers at once (6 while keepalives arrive).
-Exits with 1 after an election. Needs Linux, unshare, ip and nft.
+Exits with 1 after an election. Needs Linux, unshare and ip; packet loss also needs nft.
 
     benches/system/stability.py target/release/stegcluster --minutes 10
     benches/system/stability.py old/stegcluster new/stegcluster --minutes 2
+    benches/system/stability.py target/release/stegcluster --loss-percent 0    # only saturated CPUs
 """
 
 import argparse
@@ -23,6 +24,7 @@ import sys
 import tempfile
 import time
 
+from network import enter_private_network
 from nodes import Cluster, Writers
 
 PHASE_S = 15
@@ -69,7 +71,8 @@ def run(args, stack):
         cluster.wait_healthy()
         clusters.append(cluster)
     terms = [term(cluster) for cluster in clusters]
-    drop_packets(clusters, args.loss_percent)
+    if args.loss_percent:
+        drop_packets(clusters, args.loss_percent)
     for _ in range(args.busy_loops):
         stack.callback(subprocess.Popen(["sh", "-c", "while :; do :; done"]).kill)
     writers, end = [], time.monotonic() + 60 * args.minutes
@@ -81,8 +84,9 @@ def run(args, stack):
         finally:
             for group in writers[-1]:
                 group.stop()
+    dropped = stop_dropping() if args.loss_percent else 0
     print(f"{args.minutes:g} min, {args.busy_loops} busy loops, "
-          f"{args.loss_percent} % loss ({stop_dropping()} packets dropped)")
+          f"{args.loss_percent} % loss ({dropped} packets dropped)")
     stable = True
     for binary, cluster, before, groups in zip(args.binaries, clusters, terms, zip(*writers, strict=True), strict=True):
         elections = term(cluster) - before
@@ -103,14 +107,10 @@ def main():
     parser.add_argument("--minutes", type=float, default=10, help="duration (10)")
     parser.add_argument("--loss-percent", type=int, default=5, help="in each direction (5)")
     parser.add_argument("--busy-loops", type=int, default=2 * os.cpu_count(), help="(2 per core)")
-    parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
     args = parser.parse_args()
     if args.minutes <= 0:
         parser.error("--minutes must be above 0")
-    if not args.inside:
-        unshare = ["unshare", "-rnpf", "--mount-proc", "--kill-child"]
-        os.execvp("unshare", [*unshare, sys.executable, *sys.argv, "--inside"])
-    subprocess.run(["ip", "link", "set", "lo", "up", "mtu", "1500"], check=True)
+    enter_private_network()
     with contextlib.ExitStack() as stack:
         sys.exit(0 if run(args, stack) else 1)
 

@@ -56,6 +56,11 @@ pub const PROBLEMS: Code = 3;
 /// `analyze`: every image was read, and at least one contains a payload.
 pub const PAYLOAD_FOUND: Code = 3;
 
+/// Returns the code that reports a child's death by `signal`, as a shell does: 137 for SIGKILL.
+pub fn from_signal(signal: i32) -> Code {
+    Code::try_from(128 + signal).unwrap_or(FAILED)
+}
+
 /// Maps a command's error to its exit code.
 pub fn from_error(error: &anyhow::Error) -> Code {
     if let Some(error) = client_error(error) {

@@ -11,6 +11,7 @@ pub mod exit;
 mod files;
 mod help;
 mod image;
+mod init;
 mod ledger;
 mod output;
 mod process;

@@ -2,10 +2,16 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
-use crate::support::{BINARY, Cluster};
+use rustix::process::{Pid, Signal, kill_process};
+
+use crate::netns::skip;
+use crate::support::{BINARY, Cluster, command};
 
 const HEIC: &[u8] = include_bytes!("testdata/photo.heic");
+/// Runs the binary as process 1 of a new namespace, and exits with its code.
+const AS_PROCESS_1: [&str; 5] = ["unshare", "--pid", "--mount-proc", "--kill-child", BINARY];
 
 /// Starts a single node from its own link to the binary, and returns that link.
 fn start_from_link(cluster: &mut Cluster) -> PathBuf {
@@ -56,4 +62,52 @@ fn node_whose_binary_was_deleted_decodes_freezes_and_restarts() {
     assert_eq!(process_name(&cluster.nodes[0].data_dir), "stegcluster");
     // The node rejects this fault if it cannot start the process that resumes it.
     client.fail(r#"{"action":"freeze","duration_ms":300}"#);
+}
+
+/// Starts `size` nodes, each as process 1. Returns `None` if this user may not do that.
+fn containers(size: usize, settings: &[&str]) -> Option<Cluster> {
+    let probe = Command::new(AS_PROCESS_1[0]).args(&AS_PROCESS_1[1..]).arg("--version").output();
+    if !probe.as_ref().is_ok_and(|output| output.status.success()) {
+        skip("process 1", &format!("{probe:?}"));
+        return None;
+    }
+    let mut cluster = Cluster::configured(size, settings);
+    (0..size).for_each(|index| cluster.start_with(index, &AS_PROCESS_1));
+    cluster.wait_healthy();
+    Some(cluster)
+}
+
+fn child_of(parent: u32) -> Option<Pid> {
+    fs::read_dir("/proc").unwrap().flatten().find_map(|process| {
+        let status = fs::read_to_string(process.path().join("status")).ok()?;
+        let pid = Pid::from_raw(process.file_name().to_str()?.parse().ok()?)?;
+        status.contains(&format!("\nPPid:\t{parent}\n")).then_some(pid)
+    })
+}
+
+#[test]
+fn faults_work_on_process_1() {
+    let Some(mut cluster) = containers(3, &["remote_admin=true"]) else { return };
+    let servers = format!("--servers=127.0.0.1:{}", cluster.nodes[0].http_port);
+    let faults = [("stop", None), ("kill", Some(137)), ("term", Some(6))];
+    for (signal, code) in faults {
+        let leader = cluster.wait_healthy();
+        let args = ["kill-leader", &servers, "--signal", signal].map(str::to_owned);
+        let output = command(&args).output().unwrap();
+        assert!(output.status.success(), "{signal}: {output:?}");
+        if code.is_some() {
+            assert_eq!(cluster.wait_exit(leader), code, "{signal}");
+            cluster.start_with(leader, &AS_PROCESS_1);
+        }
+    }
+}
+
+#[test]
+fn process_1_outlives_restarts_and_forwards_sigterm() {
+    for settings in [&[][..], &["supervise=true"]] {
+        let Some(mut cluster) = containers(1, settings) else { return };
+        assert_restarts(&cluster, r#"{"action":"crash","restart_after_ms":10}"#);
+        kill_process(child_of(cluster.nodes[0].pid()).unwrap(), Signal::TERM).unwrap();
+        assert_eq!(cluster.wait_exit(0), Some(0), "{settings:?}");
+    }
 }

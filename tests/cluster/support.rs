@@ -381,6 +381,10 @@ impl Node {
         self.process.is_some()
     }
 
+    pub fn pid(&self) -> u32 {
+        self.process.as_ref().expect("the node was started").0.id()
+    }
+
     /// Returns the process's peak resident set size (`VmHWM`), in MiB.
     pub fn peak_mib(&self) -> u64 {
         let process = self.process.as_ref().expect("the node was started");

@@ -11,7 +11,7 @@ use stegcluster_host::local_node;
 use stegcluster_host::observe::log;
 use stegcluster_server::node::{self, ExitReason};
 
-use crate::{exit, process, term};
+use crate::{exit, init, process, term};
 
 /// A node's id, addresses and data directory. Shared by `serve` and `doctor`.
 #[derive(Debug, Args)]
@@ -193,6 +193,9 @@ impl ServeArgs {
 /// # Errors
 /// The configuration is not valid, or the node failed.
 pub fn run(args: &ServeArgs) -> anyhow::Result<exit::Code> {
+    if init::is_process_1() {
+        return init::run();
+    }
     let resolved = resolve::load(args.layer()?, args.config.as_deref(), environment())?;
     if args.print_config {
         std::io::stdout().lock().write_all(resolved.to_yaml().as_bytes())?;

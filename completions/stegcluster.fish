@@ -169,12 +169,11 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader"
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l to -d 'The new leader [default: the node with the newest log]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l json -d 'Write a report as JSON to this file, `-` for standard output' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l servers -d 'Comma-separated seed nodes, as HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l local -d 'Start this many temporary nodes on this machine, instead of using the cluster' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l clients -d 'Number of clients; with --rate, the maximum [default: 20; 256 with --rate]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l reqs -d 'Requests per client [default: 200, or as many as --duration allows]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l clients -l num-clients -d 'Number of clients; with --rate, the maximum [default: 20; 256 with --rate]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l reqs -l reqs-per-client -d 'Requests per client [default: 200, or as many as --duration allows]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l rate -d 'Run an open loop at this total number of requests per second' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l duration -d 'Duration of the run, excluding warm-up, such as 30s or 5m' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l warm-up -d 'Warm-up time, such as 2s; excluded from the results' -r
@@ -188,6 +187,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l passph
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l seed -d 'Seed for the random secrets' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l json -d 'Also write the report as JSON; `-` is standard output' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l plot -d 'Also write an SVG chart of throughput, latency and leader changes over time' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l servers -l server-list -d 'Comma-separated seed nodes, as HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l tls -d 'Enable TLS on the local nodes, with temporary certificates'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l keep -d 'Keep the data and logs of the local nodes, and print their directory'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l no-retry -d 'Do not retry; count every rejection or timeout as a failure'

@@ -57,14 +57,16 @@ const RESERVED_FDS: u64 = 128;
   stegcluster bench --local 3 --clients 20 --reqs 200
   stegcluster bench --rate 500 --duration 60s --warm-up 5s --plot run.svg --json run.json
   stegcluster bench --mode embed=70,extract=30 --cover photos/ --secret letters/ --verify")]
+#[command(mut_arg("servers", |arg| arg.visible_alias("server-list")))]
 pub struct BenchArgs {
     #[command(flatten)]
     target: TargetArgs,
     /// Number of clients; with --rate, the maximum [default: 20; 256 with --rate]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(CLIENTS_MAX)))]
+    #[arg(visible_alias = "num-clients")]
     clients: Option<u32>,
     /// Requests per client [default: 200, or as many as --duration allows]
-    #[arg(long, value_name = "N", conflicts_with = "rate")]
+    #[arg(long, visible_alias = "reqs-per-client", value_name = "N", conflicts_with = "rate")]
     reqs: Option<u64>,
     /// Run an open loop at this total number of requests per second
     #[arg(long, value_name = "N", value_parser = parse_rate, requires = "duration")]
@@ -286,6 +288,16 @@ mod tests {
         assert_eq!(timed.warm_up, Duration::from_secs(2));
         assert_eq!(plan_for("--duration 30s --reqs 7").requests, Some(7));
         assert!(plan_for("--clients 2000").sticky && !plain.sticky);
+    }
+
+    #[test]
+    fn flags_of_the_deployment_guide_are_aliases() {
+        let urls = "http://172.20.10.2:8081,http://172.20.10.3:8082";
+        let line = format!("--mode embed --num-clients 7 --reqs-per-client 9 --server-list {urls}");
+        let args = parse(&line).unwrap();
+        assert_eq!((args.clients, args.reqs), (Some(7), Some(9)));
+        let servers = args.target.servers.servers.unwrap();
+        assert_eq!(servers.iter().map(|server| server.url()).collect::<Vec<_>>().join(","), urls);
     }
 
     #[test]

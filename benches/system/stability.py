@@ -56,7 +56,7 @@ def misses(cluster):
     counts = collections.Counter()
     for node in cluster.nodes:
         with open(node.log) as log:
-            found = re.findall(r"failed to reach the leader.* attempt=(\d+)", log.read())
+            found = re.findall(r"failed to reach (?:the )?leader.* attempt=(\d+)", log.read())
         counts.update(map(int, found))
     return ", ".join(f"{run}: {count} times" for run, count in sorted(counts.items())) or "never"
 

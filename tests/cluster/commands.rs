@@ -74,6 +74,16 @@ impl Hosts {
         fs::read_to_string(self.dir.path().join(format!("{process}.log"))).unwrap()
     }
 
+    /// Waits until each of `phrases` is in the log of some process.
+    #[track_caller]
+    fn wait_logged(&self, phrases: &[&str]) {
+        let logs = || (0..self.processes.len()).map(|index| self.log(index)).collect::<String>();
+        for phrase in phrases {
+            let found = poll(TIMEOUT, || logs().contains(phrase).then_some(()));
+            assert!(found.is_some(), "no {phrase:?} in:\n{}", logs());
+        }
+    }
+
     fn run(&self, host: usize, line: &str, code: i32, parts: &[&str]) -> Result<String, String> {
         let output = self.command(host, line).output().unwrap();
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -144,6 +154,11 @@ fn deployment_guide_passes_its_four_tests() {
             &[r#""role":"Leader","responds":true,"healthy":true"#],
         );
         hosts.check(1, &curl("/healthz"), 0, &["ok"]);
+        hosts.wait_logged(&[
+            "did not win election for term 1 (1/3 votes)",
+            "is isolated (no peers responding)",
+            "grace period passed. Becoming LEADER anyway",
+        ]);
 
         // Test 2: the nodes form a cluster. Two of them wait for the third.
         hosts.start(1, &serve(1));
@@ -161,12 +176,24 @@ fn deployment_guide_passes_its_four_tests() {
             );
         }
 
+        hosts.wait_logged(&["discovered peer n1", "discovered peer n3", "became LEADER"]);
+
         // Test 3: the leader crashes under load. The command comes from a follower's host.
         let old = hosts.leader();
         let follower = (old + 1) % 3;
-        let bench = hosts.start(old, "stegcluster bench --clients 20 --reqs 200");
+        let urls = [0, 1, 2].map(|at| format!("http://{}:{}", address(at), 8081 + at)).join(",");
+        let flags = "--mode embed --num-clients 20 --reqs-per-client 200";
+        let load = format!("stegcluster bench {flags} --server-list {urls}");
+        let bench = hosts.start(old, &load);
         hosts.wait(old, "stegcluster status --json | grep -E 'test_records.: ?[0-9]{3}'", 0, &[]);
         hosts.check(follower, "stegcluster kill-leader", 0, &["writes resume"]);
+        hosts.wait_logged(&[
+            &format!("failed to reach leader n{} (attempt 1)", old + 1),
+            "is unreachable (3+ failed probes), triggering immediate election",
+            "detected leader timeout, starting election for term",
+            "received vote from n",
+            "won election and became LEADER for term",
+        ]);
         let status = hosts.processes[bench].wait().unwrap();
         let report = hosts.log(bench);
         assert!(status.success() && report.contains("ok 4000, failed 0"), "{report}");

@@ -108,3 +108,16 @@ fn followers_learn_of_a_commit_before_the_next_heartbeat() {
         assert!(reply.is_some(), "{} does not learn of {path}", follower.name);
     }
 }
+
+#[test]
+fn member_without_a_quorum_logs_its_lost_election() {
+    let mut cluster = Cluster::formed(3, &[]);
+    let leader = cluster.wait_healthy();
+    cluster.kill((leader + 1) % 3);
+    cluster.kill(leader);
+    cluster.wait("the last node logs why it does not lead", |cluster| {
+        let log = cluster.nodes[(leader + 2) % 3].log();
+        let phrases = ["no vote from n", "did not win election for term", "(1/3 votes)"];
+        phrases.iter().all(|phrase| log.contains(phrase)).then_some(())
+    });
+}

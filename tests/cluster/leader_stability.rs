@@ -69,7 +69,7 @@ fn leader_unreachable_by_one_follower_is_not_deposed() {
     let [other, isolated] = [1, 2].map(|step| (leader + step) % 3);
     let name = &cluster.nodes[isolated].name;
     let mut committed = BTreeSet::new();
-    let detections = || cluster.nodes[isolated].log().matches("failed to reach the leader").count();
+    let detections = || cluster.nodes[isolated].log().matches("failed to reach leader").count();
     for direction in ["both", "in", "out"] {
         let before = detections();
         let fault =

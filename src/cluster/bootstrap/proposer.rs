@@ -31,6 +31,8 @@ const VOTE_TIMEOUT: Duration = HELLO_TIMEOUT.saturating_mul(2);
 /// A node warns of missing nodes only after this time. Nodes that are started together find each
 /// other sooner.
 const WARN_AFTER: Duration = Duration::from_secs(1);
+/// A waiting node logs this many attempts, one per [`WARN_AFTER`]. By default, solo mode follows.
+const LOGGED_ATTEMPTS_MAX: u32 = 4;
 /// The maximum number of Paxos rounds in [`Bootstrap::form_without`].
 const ATTEMPTS: usize = 5;
 /// The keys of this module's entries in [`Warnings`].
@@ -56,6 +58,34 @@ struct PeerDiscovery {
     missing: BTreeMap<NodeName, Option<String>>,
 }
 
+/// Logs the discovered peers, and the first failed attempts to gather all nodes.
+#[derive(Default)]
+struct ProgressLog {
+    discovered: BTreeSet<NodeName>,
+    attempts: u32,
+}
+
+impl ProgressLog {
+    fn update(&mut self, me: &NodeName, present: &[HelloResponse], nodes: usize, waited: Duration) {
+        for peer in present.iter().map(|hello| &hello.name).filter(|name| *name != me) {
+            if self.discovered.insert(peer.clone()) {
+                tracing::info!(%peer, "discovered peer {peer}");
+            }
+        }
+        let votes = present.len();
+        let is_waiting = votes < nodes && !present.iter().any(HelloResponse::has_cluster);
+        let attempt = self.attempts + 1;
+        if is_waiting && attempt <= LOGGED_ATTEMPTS_MAX && waited >= WARN_AFTER * attempt {
+            self.attempts = attempt;
+            tracing::info!(
+                attempt,
+                "did not win election for term 1 ({votes}/{nodes} votes): the first election \
+                 starts only when all configured nodes respond"
+            );
+        }
+    }
+}
+
 impl Bootstrap {
     /// Waits until this node belongs to a cluster. Persists and returns the cluster id and this
     /// node's Raft id.
@@ -73,8 +103,10 @@ impl Bootstrap {
         tracing::info!(peers = peers.len(), "looking for a cluster, or for all nodes to form one");
         let me = self.acceptor.identity();
         let started = clock::now();
+        let mut progress = ProgressLog::default();
         let membership = loop {
             let PeerDiscovery { present, missing } = self.discover().await;
+            progress.update(&me.node, &present, peers.len() + 1, started.elapsed());
             #[cfg(feature = "simulation")]
             if mutation::is_active(Bug::FormByMajority)
                 && present.len() * 2 > peers.len() + 1

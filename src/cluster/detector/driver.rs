@@ -235,7 +235,7 @@ impl LeaderMonitor<'_> {
         };
         tracing::warn!(
             leader = %self.leader.name, term = self.term.0, attempt, cause = reason,
-            "failed to reach the leader"
+            "failed to reach leader {} (attempt {attempt})", self.leader.name
         );
         let leader = self.leader.name.clone();
         let change = EventKind::Suspected { leader, cause: reason.into(), attempt };

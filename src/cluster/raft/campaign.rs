@@ -42,7 +42,9 @@ pub async fn run_campaigns(
         }
         tracing::warn!(
             term = campaign.term.0 + 1, leader = %campaign.leader_name,
-            "a quorum considers the leader dead; starting an election"
+            "detected leader {} is unreachable ({}+ failed probes), triggering immediate election: \
+             a quorum considers the leader dead",
+            campaign.leader_name, timings.probe_misses
         );
         events.emit(campaign.term, EventKind::Campaigning { node: events.reporter().clone() });
         // Nodes with higher Raft ids wait longer before they retry, to avoid another split vote.

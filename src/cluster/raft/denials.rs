@@ -1,7 +1,9 @@
-//! Records why voters denied this node their vote, to help diagnose a cluster without a leader.
+//! Logs this node's elections, and records why voters denied it their vote. This helps to diagnose
+//! a cluster without a leader.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use openraft::raft::{VoteRequest, VoteResponse};
 use parking_lot::Mutex;
@@ -15,9 +17,25 @@ use crate::peer::PeerError;
 #[derive(Debug, Clone, Default)]
 pub struct VoteDenials {
     by_voter: Arc<Mutex<BTreeMap<NodeName, VoteDenial>>>,
+    /// The term of the last election that was logged.
+    logged_term: Arc<AtomicU64>,
 }
 
 impl VoteDenials {
+    /// Logs the start of the election to which `request` belongs, once for all voters.
+    pub fn log_election(&self, request: &VoteRequest<TypeConfig>) {
+        let term = request.vote.leader_id.term;
+        if self.logged_term.fetch_max(term, Ordering::Relaxed) >= term {
+            return;
+        }
+        let is_first = position(request.last_log_id.as_ref()).term == 0;
+        if is_first || request.leadership_transfer {
+            tracing::info!(term, "starting election for term {term}");
+        } else {
+            tracing::warn!(term, "detected leader timeout, starting election for term {term}");
+        }
+    }
+
     /// Records the response of `voter` to a vote or pre-vote request.
     pub fn record(
         &self,
@@ -35,6 +53,12 @@ impl VoteDenials {
             None => drop(by_voter.remove(voter)),
             Some((reason, cause)) => {
                 let term = request.vote.leader_id.term;
+                // A node without a quorum repeats its pre-vote, so log only changes.
+                if by_voter.get(voter).is_none_or(|old| (old.term, old.reason) != (term, reason)) {
+                    let is_silent = reason == DenialReason::NoResponse;
+                    let outcome = if is_silent { "no vote from" } else { "vote denied by" };
+                    tracing::info!(peer = %voter, term, cause, "{outcome} {voter} for term {term}");
+                }
                 let denial = VoteDenial { by: voter.clone(), term, reason, cause };
                 by_voter.insert(voter.clone(), denial);
             }

@@ -138,14 +138,12 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let term = rpc.vote.leader_id.term;
+        self.denials.log_election(&rpc);
         let response = self.request_vote(VOTE, &rpc, &option).await;
-        match &response {
-            Ok(response) if response.vote_granted => {
-                self.vote.record_granted(RpcKind::Vote);
-                tracing::info!(peer = %self.name, term, "received a vote");
-            }
-            Ok(_) => tracing::info!(peer = %self.name, term, "vote denied"),
-            Err(error) => tracing::info!(peer = %self.name, term, cause = %error, "no vote"),
+        if response.as_ref().is_ok_and(|response| response.vote_granted) {
+            self.vote.record_granted(RpcKind::Vote);
+            let peer = &self.name;
+            tracing::info!(%peer, term, "received vote from {peer} for term {term}");
         }
         response.map_err(rpc_error)
     }

@@ -141,7 +141,7 @@ fn mount_votes(
         event.record(response.vote_granted);
         tracing::info!(
             peer = %envelope.from, term, granted = response.vote_granted,
-            "vote requested"
+            "vote {}", if response.vote_granted { "granted" } else { "denied" }
         );
         let change = EventKind::Voted {
             node: events.reporter().clone(),

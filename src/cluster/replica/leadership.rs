@@ -52,7 +52,7 @@ fn leader_changed(before: &LeaderView, view: &LeaderView, replica: &Replica) {
     let term = view.term.0;
     match &leader {
         Some(_) if view.is_leader() => {
-            tracing::warn!(term, "won the election: this node is the leader")
+            tracing::warn!(term, "won election and became LEADER for term {term}");
         }
         Some(leader) if before.is_leader() => {
             tracing::warn!(%leader, term, "stepped down: another node is the leader");

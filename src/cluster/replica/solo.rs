@@ -31,8 +31,10 @@ pub async fn watch(replica: Replica) {
     let mut rules = SoloRules::new(solo_timings, clock::now());
     // Holds at most one quorum probe.
     let mut probes = FuturesUnordered::new();
+    let mut lost_term = 0;
     loop {
         let now = clock::now();
+        log_lost_election(&replica, &mut lost_term);
         if replica.bootstrap_state.is_rejected() {
             // This node could never drain its journal, so clients must use the members.
             rules = SoloRules::new(solo_timings, now);
@@ -55,6 +57,22 @@ pub async fn watch(replica: Replica) {
                 }
             }
         }
+    }
+}
+
+/// Logs that this node's latest election or pre-vote found no majority, unless its term is
+/// `logged_term`.
+fn log_lost_election(replica: &Replica, logged_term: &mut u64) {
+    let Some(consensus) = replica.consensus.get() else { return };
+    let denials = consensus.denials();
+    let Some(term) = denials.iter().map(|denial| denial.term).max() else { return };
+    let view = consensus.view();
+    let voters = view.voters().count();
+    let votes = voters.saturating_sub(denials.iter().filter(|it| it.term == term).count());
+    let has_won = view.is_leader() && view.term.0 >= term;
+    if term > *logged_term && votes < view.quorum_size() && !has_won {
+        *logged_term = term;
+        tracing::info!(term, "did not win election for term {term} ({votes}/{voters} votes)");
     }
 }
 
@@ -82,9 +100,12 @@ fn apply(replica: &Replica, step: SoloTransition) {
     let records = replica.journal.size().records;
     let change = match step {
         SoloTransition::Begin { isolated } => {
+            let term = replica.views.borrow().term.0;
             tracing::warn!(
                 elapsed_ms = clock::millis(isolated),
-                "no quorum: entering solo mode and storing records in the journal"
+                "no quorum: entering solo mode. This node is isolated (no peers responding) or in a \
+                 minority, and grace period passed. Becoming LEADER anyway for term {term}, of \
+                 itself only: it stores records in its journal"
             );
             EventKind::SoloStarted { node }
         }

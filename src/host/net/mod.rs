@@ -81,7 +81,7 @@ pub struct ListenError {
 fn hint(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::AddrInUse => {
-            "the address is in use; stop the process that holds it, or choose another with --listen or --raft-listen".into()
+            "Address already in use; stop the process that holds it, or choose another with --listen or --raft-listen".into()
         }
         io::ErrorKind::AddrNotAvailable => {
             "this machine does not have that address; choose one that it has with --listen or --raft-listen".into()

@@ -22,6 +22,7 @@
 mod copies;
 #[cfg_attr(feature = "simulation", path = "datadir/files_sim.rs")]
 mod files;
+mod owners;
 mod quarantine;
 mod salvage;
 
@@ -56,6 +57,7 @@ pub const SALVAGE_DIR: &str = "salvage";
 const LOST_AND_FOUND: &str = "lost+found";
 
 pub use copies::{copy, default_copy_path, old_copies};
+pub use owners::{check_access, check_owners};
 pub use quarantine::QuarantinedDir;
 pub use salvage::CorruptDir;
 
@@ -102,10 +104,25 @@ pub enum DataDirError {
         path.display()
     )]
     OtherNode { path: PathBuf, owner: NodeName, node: NodeName },
+    #[error(
+        "{} belongs to {}, so {name} cannot use it. Run the node as the owner of its files, or give \
+         them to {name}: sudo chown -R {user} {}",
+        file.display(), user_name(*owner), dir.display(), name = user_name(*user)
+    )]
+    WrongOwner { dir: PathBuf, file: PathBuf, owner: u32, user: u32 },
+    #[error(
+        "the permissions of {} do not let its owner use it; run chmod -R u+rwX {}",
+        file.display(), dir.display()
+    )]
+    WrongMode { dir: PathBuf, file: PathBuf },
     #[error("{} is corrupt: {cause}", path.display())]
     Corrupt { path: PathBuf, cause: String },
     #[error("cannot {action} {}: {cause}{}", path.display(), hint(cause))]
     Io { action: &'static str, path: PathBuf, cause: io::Error },
+}
+
+fn user_name(uid: u32) -> String {
+    if uid == 0 { "root".to_owned() } else { format!("user {uid}") }
 }
 
 fn hint(cause: &io::Error) -> &'static str {

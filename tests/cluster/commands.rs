@@ -70,6 +70,11 @@ impl Hosts {
         index
     }
 
+    fn stop(&mut self, process: usize) {
+        kill_process(Pid::from_child(&self.processes[process]), Signal::TERM).unwrap();
+        self.processes[process].wait().unwrap();
+    }
+
     fn log(&self, process: usize) -> String {
         fs::read_to_string(self.dir.path().join(format!("{process}.log"))).unwrap()
     }
@@ -365,5 +370,31 @@ fn discovery_sends_no_token_to_the_node_of_another_user() {
         hosts.wait(0, &format!("{AS_NOBODY} {list}"), 0, &[]);
         hosts.check(0, &format!("{AS_OTHER} {list}"), 1, &["token was not sent", "needs a token"]);
         hosts.check(0, &format!("{AS_OTHER} {list} --servers 127.0.0.1:8081"), 0, &[]);
+    });
+}
+
+#[test]
+fn node_and_doctor_name_files_that_root_left_behind() {
+    on_three_hosts(|hosts| {
+        let serve = format!("{AS_NOBODY} stegcluster serve");
+        let doctor = format!("{AS_NOBODY} stegcluster doctor");
+        let root = hosts.start(0, "stegcluster serve");
+        hosts.wait_healthy(0);
+        hosts.stop(root);
+        for (setup, cause) in [
+            ("true", "data belongs to root"),
+            ("chown 65534 data", "data/n1 belongs to root"),
+            ("chown -R 65534 data; chown 0 data/n1/store/CURRENT", "CURRENT belongs to root"),
+        ] {
+            hosts.check(0, setup, 0, &[]);
+            hosts.check(0, &serve, 2, &[cause, "sudo chown -R 65534 ./data"]);
+            hosts.check(0, &doctor, 4, &[cause, "sudo chown -R 65534 ./data"]);
+        }
+        hosts.check(0, "stegcluster doctor", 4, &["CURRENT belongs to root, so user 65534"]);
+        hosts.check(0, "chown -R 65534 ./data/n1; chmod 400 data/n1/store.seq", 0, &[]);
+        hosts.check(0, &serve, 2, &["store.seq", "chmod -R u+rwX ./data/n1"]);
+        hosts.check(0, "chmod -R u+rwX ./data/n1", 0, &[]);
+        hosts.start(0, &serve);
+        hosts.wait_healthy(0);
     });
 }

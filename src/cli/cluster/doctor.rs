@@ -10,6 +10,7 @@ use serde::Serialize;
 use stegcluster_host::config::raw::ConfigError;
 use stegcluster_host::config::resolve::{self, ResolvedConfig};
 use stegcluster_host::datadir::DataDir;
+use stegcluster_host::local_node;
 use stegcluster_ops::client::{Client, RetryPolicy, StopSignal};
 use stegcluster_ops::discovery::SeedServers;
 use stegcluster_ops::doctor::findings::{Finding, Findings, Severity};
@@ -74,6 +75,11 @@ pub fn run(args: DoctorArgs) -> anyhow::Result<exit::Code> {
     }
     let title = if running.is_empty() {
         host::check(&resolved.config, &mut machine);
+        let configured = std::path::absolute(&resolved.config.data_dir).unwrap_or_default();
+        let last = local_node::last_saved().filter(|last| last.data_dir != configured);
+        if let Some(last) = last.filter(|_| !is_described) {
+            host::check_last_used(&last.data_dir, &mut machine);
+        }
         args.title(&resolved)
     } else {
         "this machine (to check its ports and disk, add the flags of `serve`)".to_owned()

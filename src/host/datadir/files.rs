@@ -23,6 +23,8 @@ pub type Lock = File;
 
 /// Creates the data directory if needed, validates it, and locks it.
 pub fn open_dir(path: &Path) -> Result<Lock, DataDirError> {
+    // Check first, because an unreadable file would look like a failed disk or like lost data.
+    super::check_access(path)?;
     fs::create_dir_all(path).map_err(io_error("create data directory", path))?;
     // Check before locking, so that no lock file is created in an unrelated directory.
     reject_foreign(path)?;

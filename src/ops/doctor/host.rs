@@ -35,13 +35,34 @@ const SAMPLE_FSYNC_SLOW_MS: f64 = 20.0;
 pub fn check(config: &ServeConfig, findings: &mut Findings) {
     let owner = DataDir::lock_holder(&config.data_dir);
     ports(config, owner.as_deref(), findings);
-    data_dir(config, owner.as_deref(), findings);
+    let is_usable = owners(&config.data_dir, findings);
+    if is_usable {
+        data_dir(config, owner.as_deref(), findings);
+    }
     peer_auth(config, findings);
     if let Some(space) = datadir::space(&config.data_dir) {
         free_space("free space", space, findings);
     }
-    disk(config, findings);
+    if is_usable {
+        disk(config, findings);
+    }
     open_files("open files", getrlimit(Resource::Nofile).current, findings);
+}
+
+/// Checks the data directory that a node on this host last used, if the command line names no node.
+pub fn check_last_used(dir: &Path, findings: &mut Findings) {
+    if owners(dir, findings) && dir.exists() {
+        let subject = format!("data directory {}", escaped(dir));
+        findings.ok(subject, "used by the last node that ran here");
+    }
+}
+
+/// Checks the owners and permissions of the files in `dir`. Returns true if a node can use them.
+fn owners(dir: &Path, findings: &mut Findings) -> bool {
+    let Err(error) = datadir::check_owners(dir) else { return true };
+    let text = escape_invisible(&error.to_string());
+    findings.add(Severity::Problem, format!("data directory {}", escaped(dir)), text);
+    false
 }
 
 /// Checks the certificates or the secret that nodes use to authenticate each other.

@@ -104,6 +104,10 @@ pub fn serve(config: ServeConfig) -> Result<ExitReason, NodeError> {
             Ok(ExitReason::Stopped)
         }
         Err(error) => {
+            if matches!(error, NodeError::DiskFailed { .. } | NodeError::Store { .. }) {
+                // The owners may have changed while the node ran.
+                stegcluster_host::datadir::check_access(&dir)?;
+            }
             let Some(cause) = error.corruption() else { return Err(error) };
             DataDir::mark_corrupt(&dir, &cause)?;
             if single_node {

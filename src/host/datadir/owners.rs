@@ -1,0 +1,88 @@
+//! Finds files of a data directory that the node's user cannot use, typically because root once ran
+//! the node. Begin with [`check_access`].
+
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{Access, access};
+use rustix::io::Errno;
+use rustix::process::getuid;
+
+use super::{
+    DURABLE_SEQ_FILE, DataDirError, IDENTITY_FILE, LOCK_FILE, MARKER_FILE, PROMISES_FILE,
+    SECRET_FILE, STORE_DIR,
+};
+use crate::auth::access::LOCAL_TOKEN_FILE;
+
+/// The parent of the default data directory. The node creates it too.
+const DEFAULT_PARENT: &str = "data";
+
+/// Checks that this process may use the node's files in `dir`. Blocks on the disk.
+///
+/// # Errors
+/// [`DataDirError::WrongOwner`] or [`DataDirError::WrongMode`], for the first file that it may not
+/// use. Other problems are left to the code that opens the files.
+pub fn check_access(dir: &Path) -> Result<(), DataDirError> {
+    let is_denied = |file: &Path, needed: Access| {
+        let is_in_the_way = needed.contains(Access::EXEC_OK) && file.is_file();
+        !is_in_the_way && access(file, needed) == Err(Errno::ACCESS)
+    };
+    let parent = dir.parent().filter(|parent| parent.ends_with(DEFAULT_PARENT));
+    if let Some(parent) = parent.filter(|parent| is_denied(parent, Access::EXEC_OK)) {
+        return explain(parent, parent, getuid().as_raw());
+    }
+    match node_files(dir).into_iter().find(|(file, needed)| is_denied(file, *needed)) {
+        Some((file, _)) => explain(dir, &file, getuid().as_raw()),
+        None => Ok(()),
+    }
+}
+
+/// Like [`check_access`], but root, who may use any file, checks on behalf of the owner of `dir`.
+///
+/// # Errors
+/// Same as [`check_access`].
+pub fn check_owners(dir: &Path) -> Result<(), DataDirError> {
+    let user = owner(dir).filter(|user| getuid().is_root() && *user != 0);
+    let Some(user) = user else { return check_access(dir) };
+    // An operator may provide the secret, and let the node read it through its group.
+    let mut files = node_files(dir).into_iter().filter(|(file, _)| !file.ends_with(SECRET_FILE));
+    match files.find(|(file, _)| owner(file).is_some_and(|owner| owner != user)) {
+        Some((file, _)) => explain(dir, &file, user),
+        None => Ok(()),
+    }
+}
+
+/// Lists the files that a node opens, with the access that it needs. They need not exist.
+fn node_files(dir: &Path) -> Vec<(PathBuf, Access)> {
+    let read_write = Access::READ_OK | Access::WRITE_OK;
+    let store = dir.join(STORE_DIR);
+    let mut files = vec![
+        (dir.to_owned(), read_write | Access::EXEC_OK),
+        (store.clone(), read_write | Access::EXEC_OK),
+        (dir.join(LOCK_FILE), read_write),
+        (dir.join(DURABLE_SEQ_FILE), read_write),
+        (store.join(LOCK_FILE), read_write),
+    ];
+    let replaced = [IDENTITY_FILE, PROMISES_FILE, SECRET_FILE, MARKER_FILE, LOCAL_TOKEN_FILE];
+    files.extend(replaced.map(|name| (dir.join(name), Access::READ_OK)));
+    let stored = fs::read_dir(store).into_iter().flatten().flatten();
+    files.extend(stored.map(|entry| (entry.path(), Access::READ_OK)));
+    files
+}
+
+fn owner(file: &Path) -> Option<u32> {
+    file.metadata().ok().map(|metadata| metadata.uid())
+}
+
+/// Returns the error for `file` in `dir`, which `user` cannot use. If even its owner is hidden, the
+/// cause is a directory further up, and a change of `dir` would not help.
+fn explain(dir: &Path, file: &Path, user: u32) -> Result<(), DataDirError> {
+    let Some(owner) = owner(file) else { return Ok(()) };
+    let dir = dir.to_owned();
+    let file = file.to_owned();
+    match owner == user {
+        true => Err(DataDirError::WrongMode { dir, file }),
+        false => Err(DataDirError::WrongOwner { dir, file, owner, user }),
+    }
+}

@@ -11,7 +11,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use std::{env, fs, io};
+use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
 use stegcluster_api::cluster::split_addr;
@@ -24,6 +24,7 @@ use crate::auth::access::LOCAL_TOKEN_FILE;
 use crate::clock;
 use crate::config::ServeConfig;
 use crate::config::nodes::can_bind;
+use crate::used_dirs::{self, state_dir};
 
 /// A socket's name is this prefix, a random id, a slash, and the node's client address.
 const PREFIX: &str = "stegcluster/";
@@ -72,6 +73,13 @@ pub fn announce(config: &ServeConfig) {
         data_dir: std::path::absolute(&config.data_dir).unwrap_or_default(),
         ..LocalNode::default()
     };
+    // Version 0.1.0 saved only its last directory, which `save` overwrites.
+    let last = last_saved().filter(|last| last.advertise == node.advertise);
+    for dir in last.iter().chain([&node]).map(|node| &node.data_dir) {
+        if let Err(cause) = used_dirs::remember(config, dir) {
+            tracing::debug!(%cause, "cannot remember the data directory");
+        }
+    }
     if !is_local_only(config)
         && let Err(cause) = save(&node)
     {
@@ -151,13 +159,6 @@ async fn query(name: &str) -> Option<LocalNode> {
             Err(_) => LocalNode { address, ..LocalNode::default() },
         };
     Some(LocalNode { is_trusted, ..node })
-}
-
-/// Returns the state directory, as defined by the XDG Base Directory Specification.
-fn state_dir() -> Option<PathBuf> {
-    let path = |name| env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
-    let base = path("XDG_STATE_HOME").or_else(|| Some(path("HOME")?.join(".local/state")))?;
-    Some(base.join("stegcluster"))
 }
 
 /// Saves `node` in a per-host file, because several hosts may share a home directory.

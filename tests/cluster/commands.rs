@@ -398,3 +398,35 @@ fn node_and_doctor_name_files_that_root_left_behind() {
         hosts.wait_healthy(0);
     });
 }
+
+#[test]
+fn node_and_doctor_name_the_ledger_in_another_working_directory() {
+    on_three_hosts(|hosts| {
+        let old = hosts.dir.path().join("0/data/n1");
+        let cause = format!("its earlier ledger is in {}.", old.display());
+        hosts.check(0, "mkdir other", 0, &[]);
+        let first = hosts.start(0, "stegcluster serve");
+        let cluster = hosts.wait_healthy(0).cluster_uuid;
+        hosts.stop(first);
+        hosts.check(0, "cd other && stegcluster doctor", 4, &[&cause]);
+
+        // The warning also outlasts a restart, when the directory is no longer new.
+        for _ in 0..2 {
+            let node = hosts.start(0, "env -C other stegcluster serve");
+            hosts.wait(0, "stegcluster status", 0, &[&cause]);
+            hosts.check(0, "cd / && ! stegcluster doctor", 0, &[&cause]);
+            assert!(hosts.log(node).contains(&cause), "{}", hosts.log(node));
+            hosts.stop(node);
+        }
+        for (line, is_old) in [
+            ("stegcluster serve".to_owned(), true),
+            (format!("env -C other stegcluster serve --data-dir {}", old.display()), true),
+            ("stegcluster serve --data-dir $PWD/other/data/n1".to_owned(), false),
+        ] {
+            let node = hosts.start(0, &line);
+            let status = hosts.wait_healthy(0);
+            assert_eq!((status.cluster_uuid == cluster, status.warnings), (is_old, vec![]));
+            hosts.stop(node);
+        }
+    });
+}

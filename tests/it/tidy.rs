@@ -30,6 +30,7 @@ const LAYERS: &[(&str, Layers)] = &[
             &["observe"],
             &["auth", "rt"],
             &["config", "datadir", "net"],
+            &["used_dirs"],
             &["local_node"],
         ],
     ),

@@ -10,9 +10,9 @@ use rustix::process::{Resource, getrlimit};
 use stegcluster_api::limits;
 use stegcluster_api::record::escape_invisible;
 use stegcluster_host::auth::{ClusterSecret, Tls};
-use stegcluster_host::clock;
 use stegcluster_host::config::ServeConfig;
 use stegcluster_host::datadir::{self, DataDir, DiskSpace};
+use stegcluster_host::{clock, used_dirs};
 
 use super::findings::{Findings, Severity};
 
@@ -141,6 +141,9 @@ fn data_dir(config: &ServeConfig, owner: Option<&str>, findings: &mut Findings) 
     if let Some(pid) = owner {
         findings.ok(subject, format!("in use by the node itself (process {pid})"));
         return;
+    }
+    if let Some(warning) = used_dirs::warning(config) {
+        findings.add(Severity::Warning, &subject, escape_invisible(&warning));
     }
     match DataDir::peek(path) {
         Ok(None) if path.exists() && !is_empty_dir(path) => findings.problem(

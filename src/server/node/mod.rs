@@ -184,7 +184,7 @@ fn run_until(
 fn prepare_data_dir(config: &ServeConfig, datadir: &DataDir) {
     let path = std::path::absolute(datadir.path()).unwrap_or_else(|_| config.data_dir.clone());
     let dir = path.display();
-    if datadir.identity().cluster_uuid.is_none() && config.peers.is_empty() {
+    if datadir.identity().cluster_uuid.is_none() {
         tracing::info!(%dir, "creating a new, empty ledger; to use an existing one, set --data-dir");
     } else {
         tracing::info!(%dir, "opened the data directory");
@@ -268,8 +268,12 @@ impl Node {
         warn_about_config(config, &replica.warnings);
         let settings = config.clone();
         let warnings = replica.warnings.clone();
-        let opening =
-            move || AccessControl::open(settings.tokens.as_deref(), &settings.data_dir, warnings);
+        let opening = move || {
+            if let Some(warning) = stegcluster_host::used_dirs::warning(&settings) {
+                warnings.set("data_dir", warning);
+            }
+            AccessControl::open(settings.tokens.as_deref(), &settings.data_dir, warnings)
+        };
         let access = runtimes.client.blocking(opening).await?;
         replica.links = replica.links.clone().with_trust(credentials.peers.clone());
         let metrics = Arc::clone(&replica.metrics);

@@ -11,6 +11,7 @@ pub mod ident;
 pub mod keys;
 pub mod ledger_check;
 pub mod limits;
+pub mod machine;
 pub mod problem;
 pub mod record;
 pub mod trace;

@@ -3,6 +3,7 @@
 use itertools::Itertools as _;
 use serde::Serialize;
 use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus, Role};
+use stegcluster_api::machine::address_changes;
 use stegcluster_host::config::nodes::Endpoint;
 
 use crate::client::ClientError;
@@ -80,6 +81,8 @@ pub fn classify<'a>(statuses: &[&'a ClusterStatus]) -> Option<(Health, &'a Clust
 fn merged(best: &ClusterStatus, statuses: &[&ClusterStatus]) -> ClusterStatus {
     let mut merged = best.clone();
     for node in &mut merged.nodes {
+        let entries = statuses.iter().flat_map(|status| &status.nodes);
+        node.new_ip = entries.filter(|it| it.id == node.id).find_map(|it| it.new_ip.clone());
         let mut self_reports = statuses.iter().filter_map(|status| status.own());
         let Some(own) = self_reports.find(|own| own.id == node.id) else { continue };
         // Keep these fields from `best`, because they describe how peers see the node.
@@ -95,16 +98,25 @@ fn merged(best: &ClusterStatus, statuses: &[&ClusterStatus]) -> ClusterStatus {
             ..own.clone()
         };
     }
+    // Each solo node calls itself the leader. That is useful only while no other node does.
+    if merged.nodes.iter().filter(|node| node.role == Role::Leader).count() > 1 {
+        let solo = merged.nodes.iter_mut().filter(|node| node.mode == NodeMode::Solo);
+        solo.for_each(|node| node.role = Role::Unknown);
+    }
     // Group identical warnings, and list the nodes that report each.
     let mut reporters = std::collections::BTreeMap::<&str, Vec<_>>::new();
+    // A node may know only some of the new addresses, so one warning replaces theirs.
+    let moves = address_changes(&merged.nodes);
     for status in statuses {
-        for warning in &status.warnings {
+        let replaced = moves.as_ref().and(address_changes(&status.nodes));
+        for warning in status.warnings.iter().filter(|it| Some(*it) != replaced.as_ref()) {
             reporters.entry(warning).or_default().extend(status.node.as_ref());
         }
     }
     merged.warnings = reporters
         .iter()
         .map(|(warning, nodes)| format!("{}: {warning}", nodes.iter().join(", ")))
+        .chain(moves)
         .collect();
     // Recompute the lag from the self-reported indexes, which are newer than those in `best`.
     let commit = merged.nodes.iter().map(|node| node.commit).max().unwrap_or(0);

@@ -126,6 +126,10 @@ impl Hosts {
         serde_json::from_str(&json).unwrap()
     }
 
+    fn set_address(&self, host: usize, ip: &str) {
+        self.check(host, &format!("ip addr flush eth0 && ip addr add {ip}/24 dev eth0"), 0, &[]);
+    }
+
     fn leader(&self) -> usize {
         self.wait_healthy(0).nodes.iter().position(|node| node.role == Role::Leader).unwrap()
     }
@@ -428,5 +432,55 @@ fn node_and_doctor_name_the_ledger_in_another_working_directory() {
             assert_eq!((status.cluster_uuid == cluster, status.warnings), (is_old, vec![]));
             hosts.stop(node);
         }
+    });
+}
+
+#[test]
+fn status_and_doctor_name_new_addresses_and_their_advice_works() {
+    on_three_hosts(|hosts| {
+        let serve = |host: usize, ips: [&str; 3]| {
+            let peers = [0, 1, 2].map(|at| format!("n{}={}:8081", at + 1, ips[at])).join(",");
+            format!("stegcluster serve --id n{} --peers {peers}", host + 1)
+        };
+        let [first, second, third, spare] = [0, 1, 2, 76].map(address);
+        let nodes =
+            [0, 1, 2].map(|host| hosts.start(host, &serve(host, [&first, &second, &third])));
+        hosts.wait_healthy(0);
+
+        hosts.set_address(1, &spare);
+        let moved = format!("n2 has moved from {second} to {spare}");
+        for host in [1, 0] {
+            hosts.wait(host, "stegcluster status", 1, &[&moved]);
+            let report = hosts.wait(host, "stegcluster doctor", 3, &[&moved, "1 to fix"]);
+            assert!(!report.contains("start that node"), "{report}");
+        }
+
+        // Two machines have swapped their addresses.
+        hosts.set_address(2, &second);
+        hosts.set_address(1, &third);
+        let swapped =
+            format!("from {second} to {third}, and n3 has moved from {third} to {second}");
+        hosts.wait(0, "! stegcluster status", 0, &[&swapped]);
+        hosts.wait(0, "stegcluster doctor", 3, &[&swapped, "1 to fix"]);
+
+        // The advice also reaches the owner of a stopped node.
+        hosts.stop(nodes[0]);
+        hosts.set_address(0, &spare);
+        let doctor = serve(0, [&first, &second, &third]).replace("serve", "doctor");
+        hosts.check(0, &doctor, 3, &[&format!("this machine has {spare}, not {first}")]);
+        hosts.set_address(0, &first);
+        hosts.start(0, &serve(0, [&first, &second, &third]));
+
+        for host in [1, 2] {
+            hosts.stop(nodes[host]);
+            hosts.start(host, &serve(host, [&first, &third, &second]));
+        }
+        hosts.wait(
+            0,
+            "stegcluster status --json | grep -c -e 'has moved' -e 'new_ip.: *\"'",
+            1,
+            &[],
+        );
+        hosts.wait_healthy(0);
     });
 }

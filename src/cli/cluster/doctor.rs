@@ -14,7 +14,7 @@ use stegcluster_host::local_node;
 use stegcluster_ops::client::{Client, RetryPolicy, StopSignal};
 use stegcluster_ops::discovery::SeedServers;
 use stegcluster_ops::doctor::findings::{Finding, Findings, Severity};
-use stegcluster_ops::doctor::{cluster, host, probe};
+use stegcluster_ops::doctor::{address, cluster, host, probe};
 
 use super::serve::{NodeArgs, environment};
 use crate::servers::{self, ServersArgs};
@@ -86,6 +86,13 @@ pub fn run(args: DoctorArgs) -> anyhow::Result<exit::Code> {
     };
     let client = Client::new(discovered.all_servers(), RetryPolicy::default(), StopSignal::new());
     let probes = probe::probe_all(&client, &discovered, timeout);
+    // Without an id, the configuration may describe another machine.
+    let is_local = is_described && (args.node.id.is_some() || resolved.config.data_dir.exists());
+    let configured = is_local.then_some(&resolved.config.advertise);
+    let local_nodes = discovered.local_nodes();
+    for advertised in local_nodes.iter().map(|node| &node.advertise).chain(configured).unique() {
+        address::check_local(advertised, &probes, &mut machine);
+    }
     let mut nodes = Findings::new("cluster");
     cluster::check(&probes, &mut nodes);
     let all_failed = probes.iter().all(|probe| probe.status.is_err());

@@ -186,6 +186,26 @@ mod tests {
     }
 
     #[test]
+    fn solo_node_is_shown_as_leader_only_if_no_other_node_is() {
+        let solo = |name| {
+            let mut status = status(name, Role::Leader, 3);
+            (status.quorum, status.leader_id) = (false, None);
+            for node in &mut status.nodes {
+                let is_own = node.id.as_str() == name;
+                node.role = if is_own { Role::Leader } else { Role::Unknown };
+                node.mode = NodeMode::Solo;
+            }
+            Ok(status)
+        };
+        let leaders = |results: &[_]| {
+            let nodes = assess(results).status.unwrap().nodes;
+            nodes.iter().filter(|node| node.role == Role::Leader).count()
+        };
+        assert_eq!(leaders(&[solo("n1")]), 1);
+        assert_eq!(leaders(&[solo("n1"), solo("n2")]), 0);
+    }
+
+    #[test]
     fn node_without_a_ledger_has_not_diverged() {
         let mut leader = status("n1", Role::Leader, 2);
         leader.nodes[0].ledger_head = Some(stegcluster_types::Digest::default());

@@ -60,6 +60,7 @@ fn detector(node: &NodeStatus) -> String {
 /// Returns the node's state in a word or two.
 pub(super) fn state(node: &NodeStatus) -> String {
     match node.mode {
+        _ if node.new_ip.is_some() => "moved".to_owned(),
         _ if !node.responds => "DOWN".to_owned(),
         NodeMode::Normal if !node.healthy => node.condition.unwrap_or_default().to_string(),
         NodeMode::Normal => "up".to_owned(),
@@ -180,13 +181,14 @@ fn cell(column: &Column, node: &NodeStatus) -> String {
 fn notes(report: &HealthReport, status: &ClusterStatus) -> Vec<StyledLine> {
     let mut notes: Vec<StyledLine> =
         status.warnings.iter().map(|warning| (warning.clone(), Style::Warning)).collect();
-    // Skip this hint during bootstrap, when the nodes' own warnings give better advice.
-    if report.health == Health::NoQuorum && status.cluster_uuid.is_some() {
+    // Skip this hint during bootstrap and after a move, when the warnings give better advice.
+    let has_moved = status.nodes.iter().any(|node| node.new_ip.is_some());
+    if report.health == Health::NoQuorum && status.cluster_uuid.is_some() && !has_moved {
         notes.push((ClientError::no_quorum(status).to_string(), Style::Bad));
     }
     for node in &status.nodes {
         let id = &node.id;
-        if let (false, Some(last_error)) = (node.responds, &node.last_error) {
+        if let (false, None, Some(last_error)) = (node.responds, &node.new_ip, &node.last_error) {
             notes.push((format!("{id} is down: {last_error}"), Style::Bad));
         }
         if let (true, Some(condition)) = (node.responds, node.condition)

@@ -198,8 +198,8 @@ pub enum EnvelopeError {
     )]
     WireFormat { from: NodeName, theirs: u32, oldest: u32, newest: u32 },
     #[error(
-        "{from} sent this to member {to}, but this node is another member: its disk was probably \
-         wiped"
+        "{from} sent this to member {to}, but this node is another member: an address has \
+         changed, or its disk was wiped"
     )]
     WrongMember { from: NodeName, to: RaftId },
     #[error(

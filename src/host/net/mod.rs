@@ -11,6 +11,7 @@ pub mod faults;
 pub mod handshake;
 pub mod min_rate;
 mod noise;
+pub mod own_address;
 pub mod rejections;
 pub mod serve;
 

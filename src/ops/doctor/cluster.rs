@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use itertools::Itertools as _;
-use stegcluster_api::cluster::{ClusterStatus, NodeCondition, NodeMode, NodeReport};
+use stegcluster_api::cluster::{ClusterStatus, NodeCondition, NodeMode, NodeReport, NodeStatus};
 use stegcluster_api::ident::counted;
+use stegcluster_api::machine::address_changes;
 use stegcluster_host::datadir::DiskSpace;
 
+use super::address::moved_nodes;
 use super::election;
 use super::findings::{Findings, Severity};
 use super::host::{FSYNCS_PER_FAILOVER, free_space, open_files};
@@ -26,15 +28,28 @@ const NODE_FSYNC_SLOW_MS: f64 = 50.0;
 /// Runs all cluster checks, and adds their results to `findings`.
 pub fn check(probes: &[NodeProbe], findings: &mut Findings) {
     let names = names(probes);
-    probes.iter().for_each(|probe| reachability(probe, &names, findings));
-    raft_ports(probes, findings);
+    // A new address also causes closed ports and a lost quorum. Report only the cause.
+    let moved = moved_nodes(probes);
+    if let Some(changes) = address_changes(moved.iter().copied()) {
+        findings.add(Severity::Problem, "addresses", changes);
+    }
+    let is_stale = |probe: &&NodeProbe| {
+        let is_old = |node: &&NodeStatus| address(node, node.http_port) == probe.server.address();
+        probe.status.is_err() && moved.iter().any(is_old)
+    };
+    for probe in probes.iter().filter(|probe| !is_stale(probe)) {
+        reachability(probe, &names, findings);
+    }
+    raft_ports(probes, &moved, findings);
     peer_rtts(probes, findings);
     clocks(probes, findings);
     versions(probes, findings);
     settings(probes, findings);
     warnings(probes, findings);
-    probes.iter().for_each(|probe| node_health(probe, findings));
-    election::check(probes, findings);
+    probes.iter().for_each(|probe| node_health(probe, &moved, findings));
+    if moved.is_empty() || statuses(probes).any(|(_, status)| status.quorum) {
+        election::check(probes, findings);
+    }
 }
 
 /// Returns the name and the status of each node that responded.
@@ -86,11 +101,14 @@ fn cause(error: &ClientError) -> String {
 }
 
 /// Checks Raft port connectivity, as reported by the nodes.
-fn raft_ports(probes: &[NodeProbe], findings: &mut Findings) {
+fn raft_ports(probes: &[NodeProbe], moved: &[&NodeStatus], findings: &mut Findings) {
     let mut unreachable: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let mut reached = BTreeSet::new();
     for (reporter, status) in statuses(probes) {
         for node in status.nodes.iter().filter(|node| node.id.as_str() != reporter) {
+            if moved.iter().any(|moved| moved.id == node.id) {
+                continue;
+            }
             let port = format!("{}, {}", node.id, address(node, node.raft_port));
             if let Some(last_error) = &node.last_error {
                 unreachable.entry(port).or_default().push(format!("{reporter} ({last_error})"));
@@ -191,14 +209,15 @@ fn mismatch<'a>(values: impl Iterator<Item = (&'a str, &'a str)>) -> Option<Stri
 /// Adds the warnings that the nodes themselves report.
 fn warnings(probes: &[NodeProbe], findings: &mut Findings) {
     for (name, status) in statuses(probes) {
-        for warning in &status.warnings {
+        let reported = address_changes(&status.nodes);
+        for warning in status.warnings.iter().filter(|it| Some(*it) != reported.as_ref()) {
             findings.add(Severity::Warning, format!("{name} warns"), warning);
         }
     }
 }
 
 /// Checks a node's disk, open files, health and journal.
-fn node_health(probe: &NodeProbe, findings: &mut Findings) {
+fn node_health(probe: &NodeProbe, moved: &[&NodeStatus], findings: &mut Findings) {
     let Some(name) = probe.name() else { return };
     let Some(own) = probe.own() else { return };
     if let Some(report) = &probe.report {
@@ -218,7 +237,9 @@ fn node_health(probe: &NodeProbe, findings: &mut Findings) {
             findings.ok(subject, text);
         }
     }
+    let is_explained = own.condition == Some(NodeCondition::NoQuorum) && !moved.is_empty();
     if let Some(condition) = own.condition.filter(|condition| *condition != NodeCondition::Healthy)
+        && !is_explained
     {
         let advice = match condition {
             NodeCondition::NotReplicating => {

@@ -1,6 +1,7 @@
 //! Assembles a node: opens its ports and files, starts its tasks, and stops them in reverse order.
 //! Begin with [`serve`].
 
+mod address;
 mod admin;
 pub mod recover;
 mod rejoin;

@@ -2,6 +2,7 @@
 //! status is being read, and once a second otherwise. Begin with [`StatusPublisher::publish`].
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use stegcluster_api::cluster::{
     AuthMode, ClusterStatus, NodeCondition, NodeMode, NodeStatus, Role, secret_mismatch, split_addr,
 };
 use stegcluster_api::ident::{NodeName, RaftId, Term};
+use stegcluster_api::machine::address_changes;
 use stegcluster_cluster::detector::Liveness;
 use stegcluster_cluster::peer::PeerError;
 use stegcluster_cluster::peer::link::Lane;
@@ -25,13 +27,14 @@ use stegcluster_host::observe::activity::ActivityFlag;
 use stegcluster_host::observe::events::EventKind;
 use tokio::sync::watch;
 
+use super::address::AddressWatch;
 use super::security::NodeCredentials;
 use super::usage::update_usage;
 use crate::http::PauseGate;
 use crate::service::RequestStats;
 
 const STATUS: &str = "/node/status";
-/// The route for a node's final status before it exits.
+/// The route for the status of a node that peers cannot poll, because it exits or has moved.
 const LAST_STATUS: &str = "/node/last-status";
 /// Timeout for sending the final status. It is short, because it delays the failover.
 const LAST_STATUS_TIMEOUT: Duration = Duration::from_millis(50);
@@ -50,6 +53,8 @@ const FAST_POLL_WINDOW: Duration = Duration::from_secs(2);
 /// Sampling interval for CPU and memory use while the status is being read.
 const USAGE_INTERVAL: Duration = Duration::from_secs(1);
 const USAGE_INTERVAL_IDLE: Duration = Duration::from_secs(5);
+/// How often the node checks its address.
+const MACHINE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The latest poll results for one peer.
 #[derive(Debug, Clone, Default)]
@@ -91,6 +96,8 @@ pub struct StatusPublisher {
     tenure: Arc<Mutex<Option<LeaderTenure>>>,
     peers: Arc<Mutex<PeerMap>>,
     published: watch::Sender<Arc<ClusterStatus>>,
+    /// The address that this machine has instead of the advertised one.
+    new_ip: Arc<Mutex<Option<IpAddr>>>,
 }
 
 impl StatusPublisher {
@@ -111,6 +118,7 @@ impl StatusPublisher {
             tenure: Arc::default(),
             peers: Arc::default(),
             published: watch::Sender::default(),
+            new_ip: Arc::default(),
         };
         let own = publisher.own_status();
         publisher.published.send_replace(Arc::new(publisher.cluster_status(own, &BTreeMap::new())));
@@ -138,11 +146,15 @@ impl StatusPublisher {
 
     /// Pushes the final status to all peers, so that they learn why this node exits.
     pub async fn send_last_status(&self) {
+        self.push_status(LAST_STATUS_TIMEOUT).await;
+    }
+
+    async fn push_status(&self, timeout: Duration) {
         let own = self.own_status();
         let requests = self.peer_addrs().into_values().map(|(_, addr)| {
             let link = self.replica.links.to(addr, Lane::Service);
             let own = &own;
-            async move { link.call::<_, ()>(LAST_STATUS, own, LAST_STATUS_TIMEOUT).await }
+            async move { link.call::<_, ()>(LAST_STATUS, own, timeout).await }
         });
         // Ignore errors: a node that misses the message still notices that this one is gone.
         futures_util::future::join_all(requests).await;
@@ -156,7 +168,22 @@ impl StatusPublisher {
         tokio::select! {
             () = self.poll_peers(&responded) => {}
             () = self.sample_usage() => {}
+            () = self.watch_machine(&responded) => {}
             () = self.publish_changes(responses) => {}
+        }
+    }
+
+    async fn watch_machine(&self, changed: &watch::Sender<()>) {
+        let mut address = AddressWatch::new(&self.replica.config.advertise);
+        loop {
+            let new_ip = address.check(self.published.borrow().quorum);
+            if std::mem::replace(&mut *self.new_ip.lock(), new_ip) != new_ip {
+                changed.send_replace(());
+            }
+            if new_ip.is_some() {
+                self.push_status(MACHINE_INTERVAL).await;
+            }
+            tokio::time::sleep(MACHINE_INTERVAL).await;
         }
     }
 
@@ -385,6 +412,7 @@ impl StatusPublisher {
         let disk_healthy = matches!(condition, NodeCondition::Healthy | NodeCondition::NoQuorum);
         own.healthy = own.mode != NodeMode::Faulted && disk_healthy;
         own.responds = true;
+        own.new_ip = self.new_ip.lock().map(|ip| ip.to_string());
         own.condition = Some(condition);
         if let Some(consensus) = consensus {
             (own.role, own.quorum_ack_ms) = consensus.role();
@@ -444,6 +472,10 @@ impl StatusPublisher {
         match secret_mismatch(&nodes) {
             Some(warning) => self.replica.warnings.set("secrets", warning),
             None => self.replica.warnings.clear("secrets"),
+        }
+        match address_changes(&nodes) {
+            Some(warning) => self.replica.warnings.set("addresses", warning),
+            None => self.replica.warnings.clear("addresses"),
         }
         let commit = nodes.iter().map(|node| node.commit).max().unwrap_or(0);
         for node in &mut nodes {

@@ -188,6 +188,13 @@ pub struct NodeStatus {
     /// 95th percentile of the duration of client requests in the last minute, in milliseconds.
     pub p95_ms: f64,
     pub uptime_s: f64,
+    /// The node's wall clock when it made this entry, in milliseconds since the Unix epoch.
+    #[schema(required)]
+    pub time_ms: Option<u64>,
+    /// How far the node's clock is ahead of the median of all nodes, or how far it has jumped forward
+    /// in the last hour, in milliseconds. Negative if it is behind.
+    #[serde(default)]
+    pub clock_error_ms: i64,
     pub version: String,
 }
 
@@ -336,6 +343,8 @@ impl NodeStatus {
             qps_1m: 0.0,
             p95_ms: 0.0,
             uptime_s: 0.0,
+            time_ms: None,
+            clock_error_ms: 0,
             version: String::new(),
         }
     }

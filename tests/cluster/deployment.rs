@@ -1,4 +1,4 @@
-//! Tests the certificate expiry metrics and the container health check.
+//! Tests the metrics that alerts use, and the container health check.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -9,6 +9,12 @@ use stegcluster_host::auth::issue::{CA_CERT, CertAuthority, NODE_CERT, NODE_KEY}
 use stegcluster_host::clock;
 
 use crate::support::{Cluster, tls_handshake};
+
+/// Returns the value of a node's metric `stegcluster_NAME`.
+fn metric(cluster: &Cluster, index: usize, name: &str) -> Option<f64> {
+    let text = String::from_utf8(cluster.nodes[index].client.get("/metrics").ok()?.body).ok()?;
+    text.split_once(&format!("\nstegcluster_{name} "))?.1.lines().next()?.parse().ok()
+}
 
 fn issue(ca: &CertAuthority, dir: &Path, days: u32) {
     let issued = ca.node(&"n1".parse().unwrap(), &[], days).unwrap();
@@ -66,4 +72,30 @@ fn health_check_of_the_image_finds_its_node_and_reports_readiness() {
         cluster.kill(1);
         cluster.wait("n1 is not ready without a quorum", |_| exits(0, 1));
     });
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn wrong_clock_shows_in_the_status_the_metrics_and_each_mark() {
+    const WARNING: &str = "the clock of n1 seems to be 365 days ahead";
+    let mut cluster = Cluster::configured(3, &[]);
+    let library = crate::support::compile_preload("shift_clock").unwrap();
+    let shift = cluster.dir().join("shift");
+    cluster.nodes[0].env = vec![("LD_PRELOAD", library), ("CLOCK_SHIFT", shift.clone())];
+    // The clock is wrong from the start, so only the peers can reveal that.
+    std::fs::write(&shift, "").unwrap();
+    (0..3).for_each(|index| cluster.start(index));
+    cluster.wait_healthy();
+    let warnings = |index: usize| Some(cluster.nodes[index].client.status()?.warnings.concat());
+    cluster.wait("only n1 warns", |_| {
+        (warnings(0)?.contains(WARNING) && warnings(1)?.is_empty()).then_some(())
+    });
+    let skew_days = metric(&cluster, 0, "clock_skew_seconds").unwrap() / 86_400.0;
+    assert!((skew_days - 365.0).abs() < 0.01, "{skew_days}");
+    let fields = [("file", stegcluster_stego::default_cover()), ("for", b"anna")];
+    let reply = cluster.nodes[0].client.form("/api/mark", &[], &fields).unwrap();
+    assert!(reply.header("x-warning").contains(WARNING), "{:?}", reply.headers);
+
+    std::fs::remove_file(&shift).unwrap();
+    cluster.wait("the warning ends", |_| warnings(0)?.is_empty().then_some(()));
 }

@@ -3,6 +3,8 @@
 
 mod address;
 mod admin;
+mod clock_error;
+mod machine;
 pub mod recover;
 mod rejoin;
 pub mod restart;

@@ -2,7 +2,6 @@
 //! status is being read, and once a second otherwise. Begin with [`StatusPublisher::publish`].
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,7 +26,7 @@ use stegcluster_host::observe::activity::ActivityFlag;
 use stegcluster_host::observe::events::EventKind;
 use tokio::sync::watch;
 
-use super::address::AddressWatch;
+use super::machine::{self, MachineWatch};
 use super::security::NodeCredentials;
 use super::usage::update_usage;
 use crate::http::PauseGate;
@@ -53,8 +52,6 @@ const FAST_POLL_WINDOW: Duration = Duration::from_secs(2);
 /// Sampling interval for CPU and memory use while the status is being read.
 const USAGE_INTERVAL: Duration = Duration::from_secs(1);
 const USAGE_INTERVAL_IDLE: Duration = Duration::from_secs(5);
-/// How often the node checks its address.
-const MACHINE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The latest poll results for one peer.
 #[derive(Debug, Clone, Default)]
@@ -96,8 +93,7 @@ pub struct StatusPublisher {
     tenure: Arc<Mutex<Option<LeaderTenure>>>,
     peers: Arc<Mutex<PeerMap>>,
     published: watch::Sender<Arc<ClusterStatus>>,
-    /// The address that this machine has instead of the advertised one.
-    new_ip: Arc<Mutex<Option<IpAddr>>>,
+    machine: Arc<Mutex<MachineWatch>>,
 }
 
 impl StatusPublisher {
@@ -109,6 +105,7 @@ impl StatusPublisher {
         credentials: NodeCredentials,
     ) -> Self {
         let publisher = Self {
+            machine: Arc::new(Mutex::new(MachineWatch::new(&replica.config.advertise))),
             replica,
             stats,
             pause,
@@ -118,7 +115,6 @@ impl StatusPublisher {
             tenure: Arc::default(),
             peers: Arc::default(),
             published: watch::Sender::default(),
-            new_ip: Arc::default(),
         };
         let own = publisher.own_status();
         publisher.published.send_replace(Arc::new(publisher.cluster_status(own, &BTreeMap::new())));
@@ -174,16 +170,15 @@ impl StatusPublisher {
     }
 
     async fn watch_machine(&self, changed: &watch::Sender<()>) {
-        let mut address = AddressWatch::new(&self.replica.config.advertise);
         loop {
-            let new_ip = address.check(self.published.borrow().quorum);
-            if std::mem::replace(&mut *self.new_ip.lock(), new_ip) != new_ip {
+            let has_quorum = self.published.borrow().quorum;
+            if self.machine.lock().check(&self.replica, has_quorum) {
                 changed.send_replace(());
             }
-            if new_ip.is_some() {
-                self.push_status(MACHINE_INTERVAL).await;
+            if self.machine.lock().has_moved() {
+                self.push_status(machine::CHECK_INTERVAL).await;
             }
-            tokio::time::sleep(MACHINE_INTERVAL).await;
+            tokio::time::sleep(machine::CHECK_INTERVAL).await;
         }
     }
 
@@ -372,6 +367,7 @@ impl StatusPublisher {
                 entry.last_error = Some(format!("{} now belongs to {}", link.addr(), status.id));
             }
             Ok(status) => {
+                self.machine.lock().record_peer(&name, &status, sent_at.elapsed());
                 let received_at = Some(clock::now());
                 let status = Some(status);
                 *entry = PeerStatus { status, received_at, rtt, ..PeerStatus::default() };
@@ -412,7 +408,7 @@ impl StatusPublisher {
         let disk_healthy = matches!(condition, NodeCondition::Healthy | NodeCondition::NoQuorum);
         own.healthy = own.mode != NodeMode::Faulted && disk_healthy;
         own.responds = true;
-        own.new_ip = self.new_ip.lock().map(|ip| ip.to_string());
+        self.machine.lock().describe(&mut own);
         own.condition = Some(condition);
         if let Some(consensus) = consensus {
             (own.role, own.quorum_ack_ms) = consensus.role();

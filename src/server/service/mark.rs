@@ -7,6 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::ident::{RecordId, TokenName};
+use stegcluster_api::machine::clock_warning;
 use stegcluster_api::record::{
     Commitments, Durability, Parent, Recipient, Record, Title, Watermark, WatermarkId,
 };
@@ -141,8 +142,10 @@ impl Service {
                 self.repeat_copy(&receipt.record, input, &permit).await?;
         }
         let MarkedCopy { file, robustness, checks, warnings } = copy;
-        let warnings =
+        let mut warnings: Vec<String> =
             parent_warnings.into_iter().chain(warnings.iter().map(ToString::to_string)).collect();
+        warnings
+            .extend(self.status().own().and_then(|it| clock_warning(&it.id, it.clock_error_ms)));
         Ok(MarkResult { receipt, file, robustness, checks, warnings, memory })
     }
 

@@ -50,6 +50,26 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} saw more than 3 leader changes in 10 minutes"
           description: A healthy cluster has none. The logs show which node suspected the leader, and why.
+      - alert: StegclusterRestarting
+        expr: changes(stegcluster_start_time_seconds[10m]) > 2
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} restarted at least 3 times in 10 minutes"
+          description: Its log shows why it exited. A drill also causes this.
+      - alert: StegclusterDiskFilling
+        expr: stegcluster_disk_free_bytes < 2^30
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has only {{ $value | humanize1024 }}B of free space"
+          description: Free some space. The node stops serving when its disk is full.
+      - alert: StegclusterClockSkew
+        expr: abs(stegcluster_clock_skew_seconds) > 10
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of {{ $labels.instance }} is off by {{ $value | humanizeDuration }}"
+          description: The node writes this time into its records. Check its clock, and run an NTP client.
       - alert: StegclusterSlowDisk
         expr: histogram_quantile(0.99, rate(stegcluster_raft_fsync_seconds_bucket[5m])) > 0.25
         for: 5m

@@ -158,3 +158,34 @@ tests:
             exp_annotations:
               summary: The node certificate of n1 expires within 2 days, or has expired
               description: Nodes and clients reject an expired certificate. Issue a new one (`stegcluster certs`), and copy it over the old one; the node needs no restart.
+  - name: n1 crashes eight times in a minute, fills its disk and has a wrong clock; n2 restarts once
+    interval: 5s
+    input_series:
+      - {series: 'stegcluster_start_time_seconds{instance="n1"}', values: "0x12 61 _ 68 76 _ _ 92 stale 103 103 118x20"}
+      - {series: 'stegcluster_start_time_seconds{instance="n2"}', values: "0x12 _ 66x30"}
+      - {series: 'stegcluster_disk_free_bytes{instance="n1"}', values: "524288000x40"}
+      - {series: 'stegcluster_disk_free_bytes{instance="n2"}', values: "2000000000x40"}
+      - {series: 'stegcluster_clock_skew_seconds{instance="n1"}', values: "0x12 -31536000x30"}
+      - {series: 'stegcluster_clock_skew_seconds{instance="n2"}', values: "0.2x40"}
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: StegclusterRestarting
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: n1}
+            exp_annotations:
+              summary: n1 restarted at least 3 times in 10 minutes
+              description: Its log shows why it exited. A drill also causes this.
+      - eval_time: 3m
+        alertname: StegclusterDiskFilling
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: n1}
+            exp_annotations:
+              summary: n1 has only 500MiB of free space
+              description: Free some space. The node stops serving when its disk is full.
+      - eval_time: 3m
+        alertname: StegclusterClockSkew
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: n1}
+            exp_annotations:
+              summary: The clock of n1 is off by 365d 0h 0m 0s
+              description: The node writes this time into its records. Check its clock, and run an NTP client.

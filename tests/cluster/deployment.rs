@@ -99,3 +99,21 @@ fn wrong_clock_shows_in_the_status_the_metrics_and_each_mark() {
     std::fs::remove_file(&shift).unwrap();
     cluster.wait("the warning ends", |_| warnings(0)?.is_empty().then_some(()));
 }
+
+#[test]
+fn metrics_show_the_free_space_and_each_start() {
+    let mut cluster = Cluster::configured(1, &[]);
+    let now = || clock::unix_ms() as f64 / 1e3;
+    for _ in 0..2 {
+        let before = now();
+        cluster.start(0);
+        let started = cluster.wait("the node serves", |it| metric(it, 0, "start_time_seconds"));
+        assert!((before..=now()).contains(&started), "{before} {started}");
+        let space = stegcluster_host::datadir::space(cluster.dir()).unwrap();
+        cluster.wait("the free space shows", |cluster| {
+            let share = metric(cluster, 0, "disk_free_bytes")? / space.free as f64;
+            (0.5..2.0).contains(&share).then_some(())
+        });
+        cluster.kill(0);
+    }
+}

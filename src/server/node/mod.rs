@@ -301,6 +301,7 @@ impl Node {
         let reload =
             self.credentials.clone().reload_loop(replica.rt.clone(), Arc::clone(&replica.metrics));
         replica.rt.spawn_until_stop("certificates", reload);
+        usage::start_gauges(&replica).map_err(NodeError::Runtime)?;
         let mut routes = Routes::default();
         let (operator, operations) = AdminHandle::channel(OPERATIONS_MAX);
         replica.mount(&mut routes);

@@ -1,8 +1,35 @@
-//! Measures this process's use of CPU and memory.
+//! Measures this process's use of CPU and memory, and the free space for its data.
+
+use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use stegcluster_cluster::replica::Replica;
 use stegcluster_host::observe::metrics::Metrics;
+use stegcluster_host::{datadir, rt};
 use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
+
+const SPACE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Sets the gauge `start_time_seconds`, and updates `disk_free_bytes` until the node stops. Uses a
+/// thread, because `statvfs` may hang on a stuck disk.
+///
+/// # Errors
+/// The thread cannot be started.
+pub fn start_gauges(replica: &Replica) -> std::io::Result<()> {
+    let metrics = Arc::clone(&replica.metrics);
+    metrics.start_time_seconds.set(replica.events.started_ms() as f64 / 1e3);
+    let dir = replica.config.data_dir.clone();
+    let stop = replica.rt.token().clone();
+    rt::start_thread("disk-metric", move || {
+        while !stop.is_cancelled() {
+            if let Some(space) = datadir::space(&dir) {
+                metrics.disk_free_bytes.set(i64::try_from(space.free).unwrap_or(i64::MAX));
+            }
+            rt::sleep_blocking(SPACE_INTERVAL);
+        }
+    })
+}
 
 /// Sets the `process_percent` gauges: CPU since the last call (% of one core), and memory (% of
 /// host memory). Returns `None` if the OS does not report them.

@@ -153,13 +153,13 @@ pub fn fit(cover: &[u8], needs: &CoverNeeds<'_>) -> Result<CoverFit> {
     Ok(CoverFit { steps: 0, method: Some(default.method), bits: Some(default.bits.get()) })
 }
 
-/// Returns the number of steps that enlarges `cover` to the size of `image`, if any.
+/// Returns the number of steps that enlarges `cover` to the size of `image`, if any. `image` is an
+/// upright shape.
 ///
 /// # Errors
-/// If the header of either image is not valid.
-pub fn steps_between(cover: &[u8], image: &[u8]) -> Result<Option<u32>> {
+/// If the cover's header is not valid.
+pub fn steps_between(cover: &[u8], image: Shape) -> Result<Option<u32>> {
     let cover = ImageFile::open(cover)?.upright_shape();
-    let image = ImageFile::open(image)?.upright_shape();
     let sizes = (0..).map(|steps| (steps, enlarged(cover, steps)));
     let mut possible = sizes.take_while(|(_, shape)| shape.pixels() <= image.pixels());
     let is_same = |shape: &Shape| (shape.width, shape.height) == (image.width, image.height);
@@ -288,19 +288,18 @@ mod tests {
     #[test]
     fn cover_is_enlarged_by_mirroring() {
         let cover = stegcluster_imaging::synthetic::dataset(0).unwrap();
+        let shape = |file: &[u8]| ImageFile::open(file).unwrap().upright_shape();
         let sizes = [(0, (320, 240)), (1, (320, 300)), (4, (320, 480)), (6, (640, 360))];
         for (steps, size) in sizes {
             let larger = enlarge(&cover, steps).unwrap();
-            assert_eq!(steps_between(&cover, &larger).unwrap(), Some(steps));
+            assert_eq!(steps_between(&cover, shape(&larger)).unwrap(), Some(steps));
             let info = capacity(&larger, None, None, false).unwrap().cover;
             assert_eq!((info.width, info.height), size);
         }
         let twice = ImageFile::open(&enlarge(&cover, 8).unwrap()).unwrap().decode().unwrap();
         let pixel = |x: usize, y: usize| &twice.raster[(y * 640 + x) * 3..][..3];
         assert_eq!(pixel(3, 5), pixel(636, 474));
-        assert_eq!(
-            steps_between(&cover, &stegcluster_imaging::synthetic::dataset(1).unwrap()).unwrap(),
-            None
-        );
+        let other = stegcluster_imaging::synthetic::dataset(1).unwrap();
+        assert_eq!(steps_between(&cover, shape(&other)).unwrap(), None);
     }
 }

@@ -587,7 +587,7 @@ fn exif_orientation_is_applied() {
     assert_eq!(extract(&stego.png, None), Ok(b"secret".to_vec()));
     let larger = enlarge(&cover, 4).unwrap();
     assert_eq!(decode(&larger).shape.width, 40);
-    assert_eq!(steps_between(&cover, &larger), Ok(Some(4)));
+    assert_eq!(steps_between(&cover, decode(&larger).shape), Ok(Some(4)));
 }
 
 #[test]

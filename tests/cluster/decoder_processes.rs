@@ -39,4 +39,5 @@ fn each_upload_is_probed_once_and_decoded_once() {
     expect("/api/extract", &[("file", HEIC)], 422, 2);
     expect("/api/capacity", &[("cover", HEIC)], 200, 2);
     expect("/api/compare", &[("file", AVIF), ("cover", HEIC)], 200, 4);
+    expect("/api/compare", &[("file", AVIF)], 200, 2);
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use stegcluster_stego::analysis::{self, ChangeMap};
-use stegcluster_stego::{Passphrase, Secret};
+use stegcluster_stego::{Passphrase, Secret, StegoError};
 
 use super::{Permit, Result, Service, cost};
 use crate::pool::Reservation;
@@ -64,14 +64,16 @@ impl Service {
         mut permit: Permit,
     ) -> Result<(Option<ChangeMap>, Reservation)> {
         let image = self.probe(image, &mut permit).await?;
-        let cover = match cover {
-            Some(cover) => cover,
+        let (cover, image) = match cover {
+            Some(cover) => (cover, image),
             None => {
                 let default = self.deps().default_cover.clone();
-                let upload = image.bytes().clone();
-                let probe = move || stegcluster_stego::steps_between(&default, &upload);
-                let steps = self.blocking(probe).await?.unwrap_or_default();
-                self.default_cover(steps, permit.timeout()).await?.0
+                let find_steps = move || {
+                    let shape = image.open()?.upright_shape();
+                    Ok::<_, StegoError>((stegcluster_stego::steps_between(&default, shape)?, image))
+                };
+                let (steps, image) = self.blocking(find_steps).await?;
+                (self.default_cover(steps.unwrap_or_default(), permit.timeout()).await?.0, image)
             }
         };
         let cover = self.probe(cover, &mut permit).await?;

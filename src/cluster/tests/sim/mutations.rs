@@ -1,17 +1,30 @@
 //! Mutation tests: the property checkers must catch each injected bug.
 
+use std::sync::Arc;
+use std::time::Duration;
+
+use stegcluster_host::config::SnapshotConfig;
+use stegcluster_host::sim;
 use stegcluster_host::sim::mutation::Bug;
 
-use crate::run::{RunOptions, run};
+use crate::cluster::Cluster;
+use crate::faults::Fault;
+use crate::properties::liveness;
+use crate::run::{RunOptions, RunResult, run, scenario};
 use crate::schedule::FaultMix;
 
 /// Maximum number of seeds to try per bug.
 const SEEDS_MAX: u64 = 1000;
 
-/// Runs seeds with the bug until one fails in the expected way.
+/// Runs random schedules with the bug until one fails in the expected way.
 fn assert_caught(bug: Bug, mix: FaultMix, expected: &[&str]) {
+    assert_caught_by(bug, expected, |seed| run(seed, RunOptions { mix, bug: Some(bug) }));
+}
+
+/// Calls `run_seed` with one seed after another, until a run fails in the expected way.
+fn assert_caught_by(bug: Bug, expected: &[&str], run_seed: impl Fn(u64) -> RunResult) {
     for seed in 1..=SEEDS_MAX {
-        let outcome = run(seed, RunOptions { mix, bug: Some(bug) });
+        let outcome = run_seed(seed);
         if let Some(first) = outcome.violations.first() {
             assert!(
                 expected.iter().any(|part| first.contains(part)),
@@ -25,9 +38,35 @@ fn assert_caught(bug: Bug, mix: FaultMix, expected: &[&str]) {
     panic!("{bug:?} was not caught by {SEEDS_MAX} seeds");
 }
 
+/// Partitions the leader of five nodes from three followers. They elect a new leader, and also
+/// request a vote from the fourth follower, which still receives keepalives.
+///
+/// No client writes. Otherwise that follower has the newest log, and denies its vote for that
+/// reason. This is why random schedules rarely test the lease.
+async fn elect_beside_a_follower_with_a_lease(_seed: u64) -> (Arc<Cluster>, Duration) {
+    const HOSTS: usize = 5;
+    let cluster = Arc::new(Cluster::new(&[None; HOSTS], SnapshotConfig::default()));
+    cluster.hosts.iter().for_each(|host| host.start());
+    if liveness::await_healthy(&cluster).await.is_some() {
+        // Wait until all logs are equal, and every follower watches the leader.
+        sim::advance(Duration::from_secs(2)).await;
+        let leader = cluster.leader().unwrap();
+        for step in 1..=3 {
+            Fault::BlockBoth(leader, (leader + step) % HOSTS).begin(&cluster).await;
+        }
+        sim::advance(Duration::from_secs(3)).await;
+    }
+    (cluster, Duration::ZERO)
+}
+
 #[test]
 fn a_vote_without_evidence_is_caught() {
-    assert_caught(Bug::VoteWithoutEvidence, FaultMix::Partitions, &["did not suspect"]);
+    let bug = Bug::VoteWithoutEvidence;
+    assert_caught_by(bug, &["did not suspect"], |seed| {
+        let correct = scenario(seed, None, elect_beside_a_follower_with_a_lease);
+        assert!(correct.violations.is_empty(), "{}", crate::seeds::report(seed, &correct));
+        scenario(seed, Some(bug), elect_beside_a_follower_with_a_lease)
+    });
 }
 
 #[test]

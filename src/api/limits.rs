@@ -153,6 +153,8 @@ pub const LOG_CACHE_ENTRIES_MAX: usize = 8192;
 pub const EVENTS_MAX: usize = 1024;
 /// Number of past events retained for new subscribers.
 pub const EVENTS_HISTORY_MAX: usize = 500;
+/// Log lines that may wait for standard error. Further lines are dropped.
+pub const LOG_LINES_MAX: usize = 4096;
 /// Maximum number of peer addresses whose traffic is counted.
 pub const TRAFFIC_PEERS_MAX: usize = 64;
 /// Maximum size of the token file.

@@ -128,7 +128,9 @@ pub fn run() -> ExitCode {
         }
     };
     let report = |error| output::fail(exit::from_error(&error), &format!("{error:#}"));
-    ExitCode::from(result.unwrap_or_else(report))
+    let code = result.unwrap_or_else(report);
+    stegcluster_host::observe::log::flush();
+    ExitCode::from(code)
 }
 
 impl Command {

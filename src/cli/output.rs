@@ -10,7 +10,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use itertools::Itertools as _;
 use serde::Serialize;
 use stegcluster_api::record::is_invisible;
-use stegcluster_host::observe::log::escape_controls;
+use stegcluster_host::observe::log::{self, escape_controls};
 
 use super::exit;
 use super::files::{self, EscapedPath as _};
@@ -56,10 +56,13 @@ pub fn print_summary(result: &Path, text: &str) {
     if files::is_stdio(result) { progress(text.trim_end()) } else { print(text) }
 }
 
-/// Prints `stegcluster: {message}` to stderr.
+/// Prints `stegcluster: {message}` to stderr. In a node, the line follows its queued log lines.
 pub fn error(message: &dyn Display) {
     let message = sanitize(&escape_controls(&message.to_string(), "\n\t", false));
-    above_progress_bar(|| writeln!(std::io::stderr().lock(), "stegcluster: {message}"));
+    match log::stderr_queue() {
+        Some(queue) => queue.push(format!("stegcluster: {message}\n").as_bytes()),
+        None => above_progress_bar(|| writeln!(std::io::stderr().lock(), "stegcluster: {message}")),
+    }
 }
 
 /// Prints a warning about the file at `path` to stderr.

@@ -109,7 +109,7 @@ fn replaced_node_without_the_secret_is_not_ready() {
     (0..2).for_each(|index| cluster.start(index));
     cluster.wait("the rejected node is not ready", |cluster| readyz(cluster, 503));
     assert_eq!(cluster.nodes[2].client.commit("a").unwrap().status, 503);
-    assert!(cluster.nodes[2].log().contains("copy the file cluster.secret"));
+    cluster.wait_for_log(2, "copy the file cluster.secret");
 }
 
 #[test]
@@ -168,7 +168,7 @@ fn bootstrap_waits_for_all_nodes_or_members_form() {
             let status = cluster.nodes[index].client.status()?;
             status.warnings.iter().any(|warning| warning.contains(missing)).then_some(())
         });
-        assert!(cluster.nodes[index].log().contains(missing));
+        cluster.wait_for_log(index, missing);
     }
     check(&run(&cluster, &["status"]), 2, &["NO QUORUM", "members form --without n3"]);
     let form = |cluster: &Cluster, missing: &str| {

@@ -172,7 +172,7 @@ fn filling_disk_triggers_a_leadership_transfer_and_then_stops_service() {
     let client = cluster.nodes[0].client.clone();
     write_until(&cluster, 0, || client.status().is_none());
     acknowledged.extend(commit_all(&others(&cluster, 0), "without", 9));
-    assert!(cluster.nodes[0].log().contains("No space left on device"), "no cause logged");
+    cluster.wait_for_log(0, "No space left on device");
 
     fs::remove_file(tmpfs.filler()).unwrap();
     cluster.wait_healthy();

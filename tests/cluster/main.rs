@@ -11,6 +11,7 @@ mod backup;
 mod bench;
 #[cfg(target_os = "linux")]
 mod bit_flips;
+mod blocked_log;
 mod bootstrap;
 #[cfg(target_os = "linux")]
 mod commands;

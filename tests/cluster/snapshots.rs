@@ -20,7 +20,7 @@ fn node_behind_the_compacted_log_catches_up_by_snapshot() {
     cluster.start(2);
     cluster.wait_healthy();
     cluster.assert_replicated(&acknowledged);
-    assert!(cluster.nodes[2].log().contains(RECEIVED));
+    cluster.wait_for_log(2, RECEIVED);
     // Log replication must resume after the snapshot.
     acknowledged.extend(commit_all(&[&cluster.nodes[2].client], "after", 20));
     cluster.assert_replicated(&acknowledged);

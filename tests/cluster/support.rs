@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::net::{TcpListener, UdpSocket};
 use std::ops::Range;
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
@@ -304,6 +305,12 @@ impl Process {
         Self(child)
     }
 
+    /// Runs the binary with this standard output and standard error.
+    pub fn with_output(args: &[String], output: &OwnedFd) -> Self {
+        let output = || output.try_clone().unwrap();
+        Self(command(args).stdout(output()).stderr(output()).spawn().unwrap())
+    }
+
     /// Sends SIGKILL, and waits for the process to exit.
     pub fn kill(&mut self) {
         self.0.kill().unwrap();
@@ -503,6 +510,11 @@ impl Cluster {
         node.process = Some(Process::spawn(command, &node.log, &node.env));
     }
 
+    /// Starts a node that writes to `output` instead of its log file.
+    pub fn start_with_output(&mut self, index: usize, output: &OwnedFd) {
+        self.nodes[index].process = Some(Process::with_output(&self.args(index), output));
+    }
+
     /// Returns a directory that is deleted with the cluster.
     pub fn dir(&self) -> &Path {
         self.dir.path()
@@ -552,6 +564,11 @@ impl Cluster {
                 self.running().map(|node| (&node.name, node.client.status())).collect();
             panic!("{what}: timed out after {TIMEOUT:?}; statuses: {statuses:#?}")
         })
+    }
+
+    /// Waits until a node's log contains `text`. A node writes its log in the background.
+    pub fn wait_for_log(&self, index: usize, text: &str) {
+        self.wait(text, |cluster| cluster.nodes[index].log().contains(text).then_some(()));
     }
 
     pub fn running(&self) -> impl Iterator<Item = &Node> {

@@ -69,7 +69,7 @@ fn records_of_a_run_are_invisible_and_survive_solo_mode_restarts_and_snapshots()
     (0..3).for_each(|index| cluster.start(index));
     cluster.wait_healthy();
     wait_for_count(&cluster, |count| count == 154);
-    assert!(cluster.nodes[2].log().contains("snapshot received"));
+    cluster.wait_for_log(2, "snapshot received");
     assert_eq!(end(&client, "one")["deleted"], 151);
     wait_for_count(&cluster, |count| count == 3);
     for (index, node) in cluster.nodes.iter().enumerate() {

@@ -87,6 +87,7 @@ const LIBRARIES: &[(&str, &[&str])] = &[
     ("snow", &["src/host/auth/secret.rs"]),
     ("tiff", &["src/imaging/codecs/"]),
     ("tokio_rustls", &["src/host/net/handshake.rs"]),
+    ("tracing_appender", &["src/host/observe/log_queue.rs"]),
     ("tracing_subscriber", &["src/host/observe/log.rs"]),
     ("ureq", &["src/ops/client/"]),
     ("warp", &["src/server/http/"]),

@@ -1,16 +1,28 @@
 //! Sets up text or JSON logging to standard error. See [`init`].
 //!
+//! All lines pass a [`LogQueue`], so logging never blocks. A process that logs must not write to
+//! standard error in any other way, and must call [`flush`] before it exits.
+//!
 //! Fields that many log lines share have fixed names: `node peer leader term index record attempt
 //! elapsed_ms cause`. So a search for `leader=n2` finds every line about that leader.
 
+use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::{self, Write};
+use std::panic::PanicHookInfo;
 use std::str::FromStr;
+use std::sync::{Arc, OnceLock};
 
+use tracing::Subscriber;
 use tracing_subscriber::Layer;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
+
+use super::log_queue::LogQueue;
+
+/// The queue in front of standard error. [`init`] creates it.
+static STDERR: OnceLock<Arc<LogQueue>> = OnceLock::new();
 
 /// How log lines are written.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -82,22 +94,81 @@ pub fn check_filter(filter: &str) -> Result<(), String> {
 /// # Errors
 /// The filter does not parse, or logging was started before.
 pub fn init(format: LogFormat, filter: &str, colour: bool) -> Result<(), String> {
+    let queue = STDERR.get_or_init(|| Arc::new(LogQueue::new(io::stderr())));
+    let subscriber = subscriber(format, filter, colour, Arc::clone(queue))?;
+    subscriber.try_init().map_err(|error| error.to_string())?;
+    std::panic::set_hook(Box::new(|panic| report_panic(queue, panic)));
+    Ok(())
+}
+
+/// Returns the queue in front of standard error, or `None` if this process does not log.
+pub fn stderr_queue() -> Option<&'static LogQueue> {
+    STDERR.get().map(Arc::as_ref)
+}
+
+/// Waits until the queued lines are written, or briefly if standard error is blocked.
+pub fn flush() {
+    if let Some(queue) = stderr_queue() {
+        queue.flush();
+    }
+}
+
+/// Replaces the default panic hook, which would block on standard error. Ignores the log filter.
+fn report_panic(queue: &LogQueue, panic: &PanicHookInfo<'_>) {
+    let thread = std::thread::current();
+    let name = thread.name().unwrap_or("unnamed");
+    let mut text = escape_controls(&format!("thread '{name}' {panic}\n"), "\n", false);
+    let backtrace = Backtrace::capture();
+    if backtrace.status() == BacktraceStatus::Captured {
+        text += &backtrace.to_string();
+    }
+    queue.push(text.as_bytes());
+    // The process ends with its main thread.
+    if name == "main" {
+        queue.flush();
+    }
+}
+
+/// Returns the subscriber that [`init`] installs, but with any `queue`.
+///
+/// # Errors
+/// The filter does not parse.
+pub fn subscriber(
+    format: LogFormat,
+    filter: &str,
+    colour: bool,
+    queue: Arc<LogQueue>,
+) -> Result<impl Subscriber + Send + Sync + use<>, String> {
+    let writer = move || QueueWriter(Arc::clone(&queue));
     let filter = Targets::from_str(&format!("{BASE_FILTER},{filter}"))
         .map_err(|error| format!("log filter {filter:?}: {error}"))?;
     let filter = translate_old_paths(&filter);
     let layer = fmt::layer().with_target(false);
     let layer = match format {
         LogFormat::Text => {
-            let writer = move || EscapingWriter { inner: io::stderr(), colour };
+            let writer = move || EscapingWriter { inner: writer(), colour };
             layer.with_writer(writer).with_ansi(colour).boxed()
         }
         LogFormat::Json => {
-            let layer = layer.with_writer(io::stderr).json().flatten_event(true);
+            let layer = layer.with_writer(writer).json().flatten_event(true);
             layer.with_current_span(false).boxed()
         }
     };
-    let subscriber = tracing_subscriber::registry().with(layer.with_filter(filter));
-    subscriber.try_init().map_err(|error| error.to_string())
+    Ok(tracing_subscriber::registry().with(layer.with_filter(filter)))
+}
+
+/// Queues each write as one line.
+struct QueueWriter(Arc<LogQueue>);
+
+impl Write for QueueWriter {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        self.0.push(line);
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// Returns `filter` with a level for each of the [`MOVED_MODULES`] under its current path.

@@ -3,6 +3,7 @@
 pub mod activity;
 pub mod events;
 pub mod log;
+pub mod log_queue;
 pub mod metrics;
 pub mod traffic;
 pub mod warnings;

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use super::log;
+
 /// At most one warning per subject. Clones share their state.
 #[derive(Debug, Clone, Default)]
 pub struct Warnings {
@@ -24,6 +26,17 @@ impl Warnings {
     /// Removes the warning for `subject`, if any.
     pub fn clear(&self, subject: &'static str) {
         self.by_subject.lock().remove(subject);
+    }
+
+    /// Sets a warning while standard error is blocked, and clears it afterwards.
+    pub fn check_log(&self) {
+        if log::stderr_queue().is_some_and(|queue| queue.is_blocked()) {
+            let message = "standard error is blocked, so log lines may be lost: press Ctrl-Q in \
+                           the node's terminal, or check the program that reads its log";
+            self.set("log", message.to_owned());
+        } else {
+            self.clear("log");
+        }
     }
 
     /// Returns all warnings, sorted by subject.

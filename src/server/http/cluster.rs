@@ -112,6 +112,7 @@ pub async fn leaderz(service: Service) -> HttpResult {
 pub async fn metrics(service: Service) -> HttpResult {
     let deps = service.deps();
     deps.metrics.sync_traffic(&deps.traffic);
+    deps.metrics.sync_log();
     let text = deps.metrics.render();
     Ok(reply::bytes(StatusCode::OK, "text/plain; version=0.0.4", text.into()))
 }

@@ -51,7 +51,7 @@ pub(super) fn reexec() -> io::Error {
 }
 
 /// Like [`reexec`], but the node stays down for `downtime`. This is as abrupt as SIGKILL: the
-/// kernel ends all threads and closes all connections, and nothing is flushed.
+/// kernel ends all threads and closes all connections, and only the log is flushed.
 pub(super) fn reexec_after(downtime: Duration) -> io::Error {
     let wait = ["_restart", &downtime.as_millis().to_string(), "--"].map(OsString::from);
     exec(wait.into_iter().chain(std::env::args_os().skip(1)))
@@ -59,5 +59,6 @@ pub(super) fn reexec_after(downtime: Duration) -> io::Error {
 
 /// Re-executes this binary with `arguments`. Returns only on failure.
 pub fn exec(arguments: impl IntoIterator<Item = OsString>) -> io::Error {
+    stegcluster_host::observe::log::flush();
     executable::command().args(arguments).exec()
 }

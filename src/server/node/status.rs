@@ -294,6 +294,7 @@ impl StatusPublisher {
     }
 
     fn update_warnings(&self) {
+        self.replica.warnings.check_log();
         let Some(consensus) = self.replica.consensus.get() else { return };
         if let Some(leader) = consensus.diverged_from() {
             let warning = format!(

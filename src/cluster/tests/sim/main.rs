@@ -8,6 +8,7 @@
 #![allow(clippy::unwrap_used, reason = "test code")]
 #![allow(clippy::print_stdout, reason = "reports seeds, traces and totals")]
 
+mod blocked_log;
 mod bootstrap;
 mod clients;
 mod cluster;

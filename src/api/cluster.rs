@@ -227,6 +227,10 @@ pub enum NodeCondition {
     /// The stored data is corrupt: the node stops, and rejoins as a new member.
     #[serde(rename = "corrupt disk")]
     CorruptDisk,
+    /// The node's Raft runtime has stopped responding, so the node knows nothing current. Only the
+    /// node itself reports this. To its peers it is down.
+    #[serde(rename = "stuck runtime")]
+    StuckRuntime,
 }
 
 display_as_json!(NodeCondition);
@@ -297,6 +301,11 @@ impl ClusterStatus {
     /// Returns the responding node's entry.
     pub fn own(&self) -> Option<&NodeStatus> {
         self.nodes.iter().find(|node| Some(&node.id) == self.node.as_ref())
+    }
+
+    /// Returns the responding node's condition.
+    pub fn own_condition(&self) -> Option<NodeCondition> {
+        self.own()?.condition
     }
 }
 

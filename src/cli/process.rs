@@ -97,6 +97,8 @@ pub fn supervise(listen: SocketAddr) -> anyhow::Result<exit::Code> {
 fn terminate(node: Pid) {
     // Ignore errors: the node may have just exited.
     let _ = kill_process(node, Signal::TERM);
+    // A frozen node handles the signal only once it runs again.
+    let _ = kill_process(node, Signal::CONT);
 }
 
 fn start(port: Option<&TcpListener>) -> anyhow::Result<Child> {

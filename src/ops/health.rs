@@ -2,7 +2,7 @@
 
 use itertools::Itertools as _;
 use serde::Serialize;
-use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus, Role};
+use stegcluster_api::cluster::{ClusterStatus, NodeCondition, NodeMode, NodeStatus, Role};
 use stegcluster_api::machine::address_changes;
 use stegcluster_host::config::nodes::Endpoint;
 
@@ -58,9 +58,11 @@ pub fn assess(results: &[StatusResult]) -> HealthReport {
 
 /// Returns the overall health and the most authoritative status, or `None` if `statuses` is empty.
 pub fn classify<'a>(statuses: &[&'a ClusterStatus]) -> Option<(Health, &'a ClusterStatus)> {
-    // Prefer a node with a quorum, then the latest term, then the leader itself.
+    // Prefer a current status, then a quorum, then the latest term, then the leader itself.
     let rank = |status: &&ClusterStatus| {
-        (status.quorum, status.term, status.leader_id.is_some() && status.leader_id == status.node)
+        let is_current = status.own_condition() != Some(NodeCondition::StuckRuntime);
+        let leads = status.leader_id.is_some() && status.leader_id == status.node;
+        (is_current, status.quorum, status.term, leads)
     };
     let best = statuses.iter().copied().max_by_key(rank)?;
     let settled = || best.healthy && statuses.iter().all(|status| status.quorum);

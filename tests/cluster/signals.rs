@@ -1,7 +1,9 @@
-//! Tests SIGHUP: a daemon keeps running, and a node attached to a terminal exits.
+//! Tests signals. SIGTERM ends even a node that hangs. After SIGHUP, a daemon keeps running, and a
+//! node attached to a terminal exits.
 
 use std::process::{Command, Stdio};
 
+use rustix::process::{Pid, Signal, kill_process};
 use stegcluster_host::datadir::DataDir;
 
 use crate::support::{BINARY, Cluster, TIMEOUT, poll};
@@ -47,4 +49,31 @@ fn node_exits_when_its_terminal_closes() {
     cluster.start(0);
     cluster.wait_healthy();
     assert_eq!(cluster.terminate(0), Some(0));
+}
+
+#[test]
+fn sigterm_ends_a_node_that_hangs() {
+    let dir = tempfile::tempdir().unwrap();
+    // Reading a FIFO blocks until somebody writes to it.
+    let cover = dir.path().join("cover");
+    assert!(Command::new("mkfifo").arg(&cover).status().unwrap().success());
+    let mut cluster = Cluster::configured(1, &[&format!("cover={}", cover.display())]);
+    cluster.start(0);
+    cluster.wait("the node starts", |it| DataDir::peek(&it.nodes[0].data_dir).ok()?);
+    assert_eq!(cluster.terminate(0), None, "a signal ends the process");
+    assert!(cluster.nodes[0].log().contains("hangs while it stops"));
+}
+
+#[test]
+fn sigterm_ends_a_supervisor_whose_node_is_frozen() {
+    let mut cluster = Cluster::formed(1, &["supervise=true"]);
+    let node = DataDir::lock_holder(&cluster.nodes[0].data_dir).unwrap();
+    let node = Pid::from_raw(node.parse().unwrap()).unwrap();
+    kill_process(node, Signal::STOP).unwrap();
+    cluster.nodes[0].terminate();
+    let code = cluster.try_wait_exit(0, TIMEOUT);
+    if code.is_none() {
+        kill_process(node, Signal::KILL).unwrap();
+    }
+    assert_eq!(code, Some(0));
 }

@@ -61,6 +61,7 @@ fn detector(node: &NodeStatus) -> String {
 pub(super) fn state(node: &NodeStatus) -> String {
     match node.mode {
         _ if node.new_ip.is_some() => "moved".to_owned(),
+        _ if node.condition == Some(NodeCondition::StuckRuntime) => "STUCK".to_owned(),
         _ if !node.responds => "DOWN".to_owned(),
         NodeMode::Normal if !node.healthy => node.condition.unwrap_or_default().to_string(),
         NodeMode::Normal => "up".to_owned(),

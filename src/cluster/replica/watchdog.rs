@@ -114,6 +114,7 @@ impl Watchdog {
             // These conditions are detected and logged elsewhere.
             NodeCondition::FailedDisk
             | NodeCondition::CorruptDisk
+            | NodeCondition::StuckRuntime
             | NodeCondition::NotReplicating => {}
             NodeCondition::NoQuorum => tracing::warn!(
                 limit_ms = clock::millis(self.limits.quorum),

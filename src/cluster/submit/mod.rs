@@ -320,6 +320,7 @@ async fn wait_until_unhealthy(health: &Health, is_leader: bool, needs_disk: bool
             is_leader || needs_disk
         }
         NodeCondition::NoQuorum | NodeCondition::NotReplicating => is_leader,
+        NodeCondition::StuckRuntime => true,
     };
     let found = conditions.wait_for(is_unhealthy).await.map(|condition| *condition);
     match found {

@@ -245,6 +245,7 @@ fn node_health(probe: &NodeProbe, moved: &[&NodeStatus], findings: &mut Findings
             NodeCondition::NotReplicating => {
                 "check its link to the leader (MTU, firewall) and its log"
             }
+            NodeCondition::StuckRuntime => "restart this node; SIGTERM ends it within seconds",
             _ => "see its log and the kernel log; until it is healthy, other nodes lead",
         };
         findings.problem(format!("health of {name}"), condition, advice);

@@ -39,7 +39,7 @@ struct Leadership {
 #[utoipa::path(
     method(get, head), path = "/cluster/status", tag = "Cluster",
     responses(
-        (status = 200, description = "At most one status interval old.", body = ClusterStatus),
+        (status = 200, description = "At most two seconds old. If the Raft runtime is stuck, the status says only that.", body = ClusterStatus),
     ),
 )]
 pub async fn status(service: Service) -> HttpResult {
@@ -57,11 +57,16 @@ pub async fn node(service: Service) -> HttpResult {
 }
 
 /// Checks that the process is alive.
+///
+/// Responds with 503 only if the Raft runtime is stuck. A restart then helps.
 #[utoipa::path(
     method(get, head), path = "/healthz", tag = "Health",
     responses((status = 200, description = "The check succeeded.", body = Liveness)),
 )]
 pub async fn healthz(service: Service) -> HttpResult {
+    if service.is_stuck() {
+        return Err(HttpError::Stuck);
+    }
     let node = service.deps().node.clone();
     Ok(reply::ok(&Liveness { status: "ok", node, version: env!("CARGO_PKG_VERSION") }))
 }
@@ -113,6 +118,6 @@ pub async fn metrics(service: Service) -> HttpResult {
     let deps = service.deps();
     deps.metrics.sync_traffic(&deps.traffic);
     deps.metrics.sync_log();
-    let text = deps.metrics.render();
+    let text = service.expire_metrics(deps.metrics.render());
     Ok(reply::bytes(StatusCode::OK, "text/plain; version=0.0.4", text.into()))
 }

@@ -90,6 +90,8 @@ pub enum HttpError {
     NotLeader { leader: Option<NodeName>, address: Option<String>, redirect: Option<String> },
     #[error("this node cannot serve: it has no quorum, or is unhealthy; see `stegcluster status`")]
     NotReady,
+    #[error("this node's Raft runtime is stuck; if this lasts, restart the node")]
+    Stuck,
 }
 
 impl warp::reject::Reject for HttpError {}
@@ -137,7 +139,7 @@ fn classify(error: &HttpError) -> (StatusCode, Code) {
         HttpError::NotMultipart => (S::BAD_REQUEST, Code::BadRequest),
         HttpError::NotLeader { redirect: Some(_), .. } => (S::TEMPORARY_REDIRECT, Code::NotLeader),
         HttpError::NotLeader { redirect: None, .. } => (S::SERVICE_UNAVAILABLE, Code::NotLeader),
-        HttpError::NotReady => (S::SERVICE_UNAVAILABLE, Code::NotReady),
+        HttpError::NotReady | HttpError::Stuck => (S::SERVICE_UNAVAILABLE, Code::NotReady),
     }
 }
 

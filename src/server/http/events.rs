@@ -18,7 +18,6 @@ use stegcluster_host::clock;
 use stegcluster_host::net::conn_limit::ConnPermit;
 use stegcluster_host::observe::events::{Event, EventKind, SequencedEvent};
 use stegcluster_host::observe::traffic::TrafficWatch;
-use tokio::sync::watch;
 use tokio_stream::wrappers::{BroadcastStream, errors::BroadcastStreamRecvError};
 use utoipa::IntoParams;
 
@@ -29,6 +28,8 @@ use crate::service::Service;
 /// Minimum interval between non-urgent `status` or `traffic` events, so that browsers do not redraw
 /// on every commit.
 const THROTTLE_INTERVAL: Duration = Duration::from_millis(100);
+/// Maximum interval between `status` events. A status that expires causes no update.
+const STATUS_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// How often to send an empty comment. Proxies would otherwise close an idle connection.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
@@ -89,8 +90,7 @@ pub async fn events(
     };
     service.record_status_read();
     let reader = service.clone();
-    let states =
-        statuses(service.deps().status.clone()).inspect(move |_| reader.record_status_read());
+    let states = statuses(service.clone()).inspect(move |_| reader.record_status_read());
     let updates = stream::select(states, stream::iter(traffic).flatten());
     let comments = stream::repeat(()).then(|()| async {
         tokio::time::sleep(KEEPALIVE_INTERVAL).await;
@@ -153,12 +153,14 @@ fn changes(
 /// other updates at most once per [`THROTTLE_INTERVAL`].
 ///
 /// A slow client skips intermediate updates, because the watch channel holds only the latest.
-fn statuses(statuses: watch::Receiver<Arc<ClusterStatus>>) -> impl Stream<Item = Frame> {
+fn statuses(service: Service) -> impl Stream<Item = Frame> {
+    let statuses = service.deps().status.clone();
     let last: Option<(Arc<ClusterStatus>, clock::Instant)> = None;
-    stream::unfold((statuses, last), |(mut statuses, last)| async move {
+    stream::unfold((service, statuses, last), |(service, mut statuses, last)| async move {
         if let Some((last, at)) = &last {
             let due = *at + THROTTLE_INTERVAL;
-            statuses.changed().await.ok()?;
+            let changed = tokio::time::timeout(STATUS_INTERVAL_MAX, statuses.changed()).await;
+            changed.unwrap_or(Ok(())).ok()?;
             while !is_urgent(last, &statuses.borrow_and_update()) && clock::now() < due {
                 tokio::select! {
                     () = tokio::time::sleep_until(due) => {}
@@ -166,9 +168,10 @@ fn statuses(statuses: watch::Receiver<Arc<ClusterStatus>>) -> impl Stream<Item =
                 }
             }
         }
-        let status = Arc::clone(&statuses.borrow_and_update());
+        statuses.mark_unchanged();
+        let status = service.status();
         let frame = frame("status", &*status, None);
-        Some((frame, (statuses, Some((status, clock::now())))))
+        Some((frame, (service, statuses, Some((status, clock::now())))))
     })
 }
 
@@ -228,8 +231,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn new_leader_is_sent_immediately_and_counters_are_throttled() {
-        let (publish, receiver) = watch::channel(published(1, 0));
-        let mut frames = Box::pin(statuses(receiver));
+        let node = crate::service::testing::TestService::new();
+        let publish = &node.status;
+        publish.send_replace(published(1, 0));
+        let mut frames = Box::pin(statuses(node.service.clone()));
         assert!(text(&mut frames).await.contains("\"commit\":0"));
         let started = clock::now();
         // Only the last commit index is sent, at the end of the interval.

@@ -125,7 +125,7 @@ fn complete(operation: &mut Value, method: &Method, path: &str) {
         (has_form, &[415]),
         (path.contains('{'), &[404]),
         (path.starts_with("/api/"), &[500]),
-        (!["/healthz", "/cluster/node", "/cluster/status"].contains(&path), &[503]),
+        (!["/cluster/node", "/cluster/status"].contains(&path), &[503]),
     ];
     let responses = &mut operation["responses"];
     for status in rules.iter().filter(|(applies, _)| *applies).flat_map(|(_, statuses)| *statuses) {

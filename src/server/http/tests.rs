@@ -105,6 +105,7 @@ fn router_with_access(
         stats: RequestStats::default(),
         status: watch::channel(status).1,
         status_reads: ActivityFlag::new(std::time::Duration::from_secs(3)),
+        status_refreshes: ActivityFlag::new(crate::service::testing::STATUS_LIFETIME),
         admin: AdminHandle::channel(1).0,
         events: EventBus::new(node),
         traffic: TrafficCounters::default(),
@@ -960,6 +961,45 @@ async fn health_readiness_and_leadership_are_distinct() {
     assert_eq!(json["leader_address"], "127.0.0.1:9999");
     fixture.node.set_leader(Some("n1"));
     assert_eq!(statuses(&fixture).await, [200, 200, 200]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn status_of_a_stuck_runtime_expires_on_every_route() {
+    use stegcluster_api::cluster::NodeStatus;
+    let fixture = Fixture::new();
+    fixture.node.set_leader(Some("n1"));
+    let own = NodeStatus::unknown("n1".parse().unwrap(), "127.0.0.1:1", "127.0.0.1:2");
+    let own = NodeStatus { healthy: true, voter: true, ..own };
+    fixture.node.status.send_modify(|status| std::sync::Arc::make_mut(status).nodes.push(own));
+    let deps = fixture.node.service.deps();
+    deps.metrics.cluster_quorum.set(1);
+    deps.metrics.peer_healthy.with_label_values(&["n2"]).set(1);
+    let events = request("GET", "/cluster/events", &[], Full::new(Bytes::new()).boxed());
+    let mut frames = fixture.server.clone().handle(events).await.into_body().into_data_stream();
+    let mut check = async |is_current: bool| {
+        for path in ["/healthz", "/readyz", "/leaderz"] {
+            assert_eq!(fixture.get(path).await.status() == 200, is_current, "{path}");
+        }
+        let status = fixture.get("/cluster/status").await.json();
+        assert_eq!(status["quorum"], is_current);
+        assert_eq!(status["nodes"][0]["healthy"], is_current);
+        assert_eq!(status["leader_id"] == "n1", is_current);
+        let metrics = String::from_utf8(fixture.get("/metrics").await.body.to_vec()).unwrap();
+        for series in ["cluster_quorum", "peer_healthy{peer=\"n2\"}"] {
+            let line = format!("\nstegcluster_{series} {}\n", u8::from(is_current));
+            assert!(metrics.contains(&line), "{line}");
+        }
+        let mut frame = String::new();
+        while !frame.starts_with("event:status") {
+            frame = String::from_utf8(frames.next().await.unwrap().unwrap().to_vec()).unwrap();
+        }
+        assert_eq!(frame.contains("stuck runtime"), !is_current, "{frame}");
+    };
+    check(true).await;
+    tokio::time::advance(crate::service::testing::STATUS_LIFETIME).await;
+    check(false).await;
+    deps.status_refreshes.touch();
+    check(true).await;
 }
 
 #[tokio::test]

@@ -4,6 +4,7 @@
 mod address;
 mod admin;
 mod clock_error;
+mod liveness;
 mod machine;
 pub mod recover;
 mod rejoin;
@@ -80,7 +81,11 @@ pub enum ExitReason {
 pub fn serve(config: ServeConfig) -> Result<ExitReason, NodeError> {
     let stop = CancellationToken::new();
     let signalled = stop.clone();
-    signals::on_stop(move || signalled.cancel(), signals::log_sighup)
+    let on_stop = move || {
+        signalled.cancel();
+        liveness::enforce_stop();
+    };
+    signals::on_stop(on_stop, signals::log_sighup)
         .map_err(|error| NodeError::Signals(error.to_string()))?;
     let disk = Disk::default();
     let restart = RestartRequest::default();
@@ -365,6 +370,7 @@ impl Node {
             stats,
             status,
             status_reads,
+            status_refreshes: publisher.refreshes.clone(),
             admin,
             events: self.replica.events,
             traffic: self.replica.links.traffic().clone(),

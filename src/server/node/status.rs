@@ -26,6 +26,7 @@ use stegcluster_host::observe::activity::ActivityFlag;
 use stegcluster_host::observe::events::EventKind;
 use tokio::sync::watch;
 
+use super::liveness::{STATUS_AGE_MAX, refresh_status};
 use super::machine::{self, MachineWatch};
 use super::security::NodeCredentials;
 use super::usage::update_usage;
@@ -89,6 +90,8 @@ pub struct StatusPublisher {
     credentials: NodeCredentials,
     /// Tracks recent reads of the status.
     readers: ActivityFlag,
+    /// Active while the published status is current.
+    pub refreshes: ActivityFlag,
     started: clock::Instant,
     tenure: Arc<Mutex<Option<LeaderTenure>>>,
     peers: Arc<Mutex<PeerMap>>,
@@ -111,6 +114,7 @@ impl StatusPublisher {
             pause,
             credentials,
             readers: ActivityFlag::new(READER_WINDOW),
+            refreshes: ActivityFlag::new(STATUS_AGE_MAX),
             started: clock::now(),
             tenure: Arc::default(),
             peers: Arc::default(),
@@ -165,6 +169,7 @@ impl StatusPublisher {
             () = self.poll_peers(&responded) => {}
             () = self.sample_usage() => {}
             () = self.watch_machine(&responded) => {}
+            () = refresh_status(&self.replica, &responded, &self.refreshes) => {}
             () = self.publish_changes(responses) => {}
         }
     }

@@ -20,6 +20,7 @@ mod listing;
 mod mark;
 mod records;
 mod stats;
+mod status;
 mod test_runs;
 #[cfg(test)]
 pub(crate) mod testing;
@@ -44,7 +45,7 @@ pub use self::mark::{MarkRequest, MarkResult};
 pub use self::stats::{NodeSettings, RequestStats};
 pub use self::trace::TraceRequest;
 
-use stegcluster_api::cluster::{ClusterStatus, NodeMode};
+use stegcluster_api::cluster::ClusterStatus;
 use stegcluster_api::ident::{NodeName, TokenName};
 use stegcluster_api::limits;
 use stegcluster_cluster::submit::LedgerAccess;
@@ -87,9 +88,12 @@ pub struct ServiceDeps {
     pub metrics: Arc<Metrics>,
     /// Request rate and latency. Written by `http`, and read by `node` for the status.
     pub stats: RequestStats,
+    /// The last published status. Read it with [`Service::status`], because it expires.
     pub status: watch::Receiver<Arc<ClusterStatus>>,
     /// Tracks status reads. `node` refreshes the status more often while it has readers.
     pub status_reads: ActivityFlag,
+    /// Active while the Raft runtime refreshes `status`.
+    pub status_refreshes: ActivityFlag,
     pub admin: AdminHandle,
     pub events: EventBus,
     /// Counts the messages that this node sends to its peers.
@@ -246,29 +250,6 @@ impl Service {
     /// Returns the URL scheme of this cluster's nodes: `https` or `http`.
     pub fn scheme(&self) -> &'static str {
         if self.deps().ca.is_some() { "https" } else { "http" }
-    }
-
-    /// Returns the cluster as this node sees it now.
-    pub fn status(&self) -> Arc<ClusterStatus> {
-        Arc::clone(&self.deps().status.borrow())
-    }
-
-    /// Records a status read, which temporarily raises the status refresh rate.
-    pub fn record_status_read(&self) {
-        self.deps().status_reads.touch();
-    }
-
-    /// Returns whether this node leads a cluster that has a quorum.
-    pub fn is_leader(&self) -> bool {
-        let status = self.deps().status.borrow();
-        status.quorum && status.leader_id.as_ref() == Some(&self.deps().node)
-    }
-
-    /// Returns whether this node is in solo mode and healthy.
-    pub fn is_solo(&self) -> bool {
-        let status = self.deps().status.borrow();
-        let own = status.nodes.iter().find(|node| node.id == self.deps().node);
-        own.is_some_and(|own| own.mode == NodeMode::Solo && own.healthy)
     }
 
     /// Sends an admin operation to the node and waits for the outcome.

@@ -29,6 +29,9 @@ use super::admin::{AdminHandle, AdminJob};
 use super::{RequestStats, Service, ServiceDeps};
 use crate::pool::Pool;
 
+/// How long the status of a [`TestService`] is current.
+pub(crate) const STATUS_LIFETIME: Duration = Duration::from_secs(3600);
+
 /// A cluster of one node that commits immediately. It uses the real `apply` on a store in memory.
 #[derive(Default)]
 pub(crate) struct MemoryLedger {
@@ -153,6 +156,7 @@ impl TestService {
             stats: RequestStats::default(),
             status: status_rx,
             status_reads: ActivityFlag::new(Duration::from_secs(3)),
+            status_refreshes: ActivityFlag::new(STATUS_LIFETIME),
             admin,
             events: EventBus::new(node),
             traffic: TrafficCounters::default(),

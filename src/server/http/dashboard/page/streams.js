@@ -28,6 +28,8 @@ class Stream {
     this.state = "connecting";
     this.receivedAt = performance.now();
     this.opened = false;
+    /** The node's Raft runtime is stuck, so it knows nothing about the others. */
+    this.stuck = false;
     this.brokenAt = 0;
     this.attempt = 0;
     this.stopped = false;
@@ -88,7 +90,9 @@ class Stream {
     if (event === "status") {
       const status = JSON.parse(data);
       this.setNode(status.node);
-      if (this.state !== "open") {
+      const stuck = status.nodes.some((node) => node.condition === "stuck runtime");
+      if (this.state !== "open" || this.stuck !== stuck) {
+        this.stuck = stuck;
         this.state = "open";
         this.opened = true;
         this.attempt = 0;
@@ -184,7 +188,8 @@ function reconcile(status) {
 }
 
 function choosePrimary() {
-  const open = [...all].filter((stream) => stream.state === "open");
+  const connected = [...all].filter((stream) => stream.state === "open");
+  const open = connected.every((stream) => stream.stuck) ? connected : connected.filter((stream) => !stream.stuck);
   const current = open.find((stream) => stream.node === state.primary);
   const best = open.find((stream) => stream.home) ?? current ?? open[0];
   if (!best) {

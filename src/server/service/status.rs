@@ -1,0 +1,94 @@
+//! Serves the status that the Raft runtime publishes, but only while it is current. Begin with
+//! [`Service::status`].
+
+use std::sync::Arc;
+
+use stegcluster_api::cluster::{ClusterStatus, NodeCondition, Role};
+
+use super::Service;
+
+const STUCK_WARNING: &str = "this node's Raft runtime is stuck, so it knows nothing current about \
+                             the cluster. If this lasts, restart the node";
+
+/// The gauges that claim health or leadership. They are 0 while the status has expired.
+const HEALTH_GAUGES: [&str; 5] = [
+    "stegcluster_cluster_healthy",
+    "stegcluster_cluster_quorum",
+    "stegcluster_cluster_can_lose",
+    "stegcluster_peer_healthy",
+    "stegcluster_raft_is_leader",
+];
+
+impl Service {
+    /// Returns the cluster as this node sees it now. If the Raft runtime is stuck, the status says
+    /// so, and claims no leader, quorum or health.
+    pub fn status(&self) -> Arc<ClusterStatus> {
+        let status = Arc::clone(&self.deps().status.borrow());
+        if self.is_stuck() { Arc::new(expired(&status)) } else { status }
+    }
+
+    /// Returns true if the Raft runtime has stopped refreshing the status.
+    pub fn is_stuck(&self) -> bool {
+        !self.deps().status_refreshes.is_active()
+    }
+
+    /// Records a status read, which temporarily raises the status refresh rate.
+    pub fn record_status_read(&self) {
+        self.deps().status_reads.touch();
+    }
+
+    /// Returns whether this node leads a cluster that has a quorum.
+    pub fn is_leader(&self) -> bool {
+        let status = self.status();
+        status.quorum && status.leader_id.as_ref() == Some(&self.deps().node)
+    }
+
+    /// Returns whether this node is in solo mode and healthy.
+    pub fn is_solo(&self) -> bool {
+        let solo = stegcluster_api::cluster::NodeMode::Solo;
+        self.status().own().is_some_and(|own| own.mode == solo && own.healthy)
+    }
+
+    /// Returns `metrics`, in the Prometheus text format, without claims that have expired.
+    pub fn expire_metrics(&self, metrics: String) -> String {
+        if !self.is_stuck() {
+            return metrics;
+        }
+        let expire = |line: &str| {
+            let name = line.split(['{', ' ']).next().unwrap_or_default();
+            match line.rsplit_once(' ') {
+                Some((series, _)) if HEALTH_GAUGES.contains(&name) => format!("{series} 0\n"),
+                _ => format!("{line}\n"),
+            }
+        };
+        metrics.lines().map(expire).collect()
+    }
+}
+
+/// Returns what remains true of an old status: the members, and their last known positions.
+fn expired(status: &ClusterStatus) -> ClusterStatus {
+    let mut status = ClusterStatus {
+        leader_id: None,
+        leader_address: None,
+        leader_since_ms: None,
+        healthy: false,
+        quorum: false,
+        can_lose: 0,
+        warnings: vec![STUCK_WARNING.to_owned()],
+        ..status.clone()
+    };
+    for node in &mut status.nodes {
+        let is_own = status.node.as_ref() == Some(&node.id);
+        node.responds = is_own;
+        node.healthy = false;
+        node.condition = is_own.then_some(NodeCondition::StuckRuntime);
+        node.role = Role::Unknown;
+        node.leader = None;
+        node.detector = None;
+        node.last_contact_ms = None;
+        node.last_error = None;
+        node.rtt_ms = None;
+        node.quorum_ack_ms = None;
+    }
+    status
+}

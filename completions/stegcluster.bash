@@ -685,7 +685,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__healthcheck)
-            opts="-h --token-file --ca --help"
+            opts="-h --solo --token-file --ca --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0

@@ -98,6 +98,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l json 
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand healthcheck" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand healthcheck" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand healthcheck" -l solo -d 'Also accept a node in solo mode'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand healthcheck" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l servers -d 'Comma-separated seed nodes, as HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
@@ -345,7 +346,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup" -s h -l 
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand restore" -l servers -d 'Comma-separated seed nodes, as HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand restore" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand restore" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand restore" -l secret-file -d 'The secret that the backup was made with (a cluster.secret or --secret-file). Needed to decrypt the watermark keys, unless this cluster has the same secret' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand restore" -l secret-file -d 'The secret that the backup was made with (a cluster.secret or --secret-file). Needed to decrypt the watermark keys, unless this cluster has the same secret, or `backup` saved it beside the file' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand restore" -l partial -d 'Restore the rest even if the secret or a key is lost, or if two records claim one copy. The exit code is still 1'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand restore" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand restore" -s h -l help -d 'Print help (see more with \'--help\')'

@@ -9,6 +9,6 @@ COPY --chown=65532:65532 packaging/docker/data /data
 USER 65532:65532
 VOLUME /data
 EXPOSE 8081 5001
-HEALTHCHECK --interval=10s --timeout=5s --start-period=30s CMD ["/stegcluster", "healthcheck"]
+HEALTHCHECK --interval=10s --timeout=5s --start-period=30s CMD ["/stegcluster", "healthcheck", "--solo"]
 ENTRYPOINT ["/stegcluster"]
 CMD ["serve", "--listen", "0.0.0.0:8081", "--data-dir", "/data/node"]

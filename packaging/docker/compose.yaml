@@ -12,7 +12,7 @@ x-node: &node
   # Gives the node time to transfer leadership and to finish in-flight requests.
   stop_grace_period: 30s
   healthcheck:
-    test: [CMD, /stegcluster, healthcheck]
+    test: [CMD, /stegcluster, healthcheck, --solo]
     interval: 5s
     timeout: 5s
     start_period: 30s

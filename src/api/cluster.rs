@@ -114,7 +114,8 @@ pub struct NodeStatus {
     pub http_port: u16,
     #[schema(maximum = 65535)]
     pub raft_port: u16,
-    /// A node in solo mode reports `Leader`, although it has no followers.
+    /// A node in solo mode reports `Leader`, although it has no followers. Before their cluster
+    /// has formed, only one of the nodes that reach each other does. The others report `Candidate`.
     pub role: Role,
     /// True if the reporting node can reach this node.
     pub responds: bool,

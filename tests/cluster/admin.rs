@@ -102,7 +102,7 @@ fn replaced_node_without_the_secret_is_not_ready() {
     (0..3).for_each(|index| cluster.kill(index));
     std::fs::remove_dir_all(&cluster.nodes[2].data_dir).unwrap();
     let readyz = |cluster: &Cluster, status| {
-        cluster.nodes[2].client.get("/readyz").ok().filter(|reply| reply.status == status)
+        cluster.nodes[2].client.get("/readyz?solo=true").ok().filter(|reply| reply.status == status)
     };
     cluster.start(2);
     cluster.wait("the node enters solo mode", |cluster| readyz(cluster, 200));

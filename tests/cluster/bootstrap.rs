@@ -30,7 +30,7 @@ fn three_nodes_form_one_healthy_cluster_with_one_leader() {
     assert!(uuids.iter().all(|uuid| *uuid == uuids[0]), "{uuids:?}");
     for node in &cluster.nodes {
         for path in ["/healthz", "/readyz"] {
-            assert_eq!(node.client.get(path).map(|reply| reply.status), Ok(200), "{path}");
+            cluster.wait(path, |_| node.client.get(path).ok().filter(|reply| reply.status == 200));
         }
     }
 }

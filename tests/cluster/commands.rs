@@ -171,7 +171,7 @@ fn deployment_guide_passes_its_four_tests() {
 
         // Test 2: the nodes form a cluster. Two of them wait for the third.
         hosts.start(1, &serve(1));
-        let waiting = ["not formed yet, waiting for n3", "8081 Unknown solo", "8082 Unknown solo"];
+        let waiting = ["not formed yet, waiting for n3", "8081 Leader solo", "8082 Candidate solo"];
         assert_80_cols(&hosts.wait(1, "stegcluster status", 2, &waiting));
         hosts.start(2, &serve(2));
         for host in 0..3 {

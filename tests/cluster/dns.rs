@@ -153,8 +153,7 @@ impl DnsLan {
 
     fn assert_commands_succeed(&self, index: usize) {
         for args in [&[BINARY, "status", SERVERS][..], &[BINARY, "healthcheck"]] {
-            let output = self.run(index, args);
-            assert!(output.status.success(), "{output:?}");
+            self.wait(args[1], || self.run(index, args).status.success().then_some(()));
         }
     }
 

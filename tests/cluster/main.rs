@@ -44,6 +44,7 @@ mod peer_auth;
 #[cfg(target_os = "linux")]
 mod processes;
 mod queries;
+mod readiness;
 mod replication;
 #[cfg(target_os = "linux")]
 mod salvage;

@@ -63,6 +63,8 @@ fn await_solo(cluster: &Cluster, index: usize) {
     let status = cluster.nodes[index].client.status().unwrap();
     assert_eq!((status.quorum, status.leader_id), (false, None));
     assert_eq!(status_of(cluster.nodes[index].client.get("/leaderz")), 503);
+    assert_eq!(status_of(cluster.nodes[index].client.get("/readyz")), 503);
+    assert_eq!(status_of(cluster.nodes[index].client.get("/readyz?solo=true")), 200);
 }
 
 /// Waits until the cluster is healthy and all journals are empty.
@@ -85,9 +87,13 @@ fn first_node_of_three_goes_solo_after_five_seconds_and_loses_nothing() {
     let client = cluster.nodes[0].client.clone();
     let up = poll(TIMEOUT, || client.get("/healthz").ok().map(|_| clock::now()));
     let up = up.unwrap();
-    assert_eq!(status_of(client.get("/readyz")), 503);
+    assert_eq!(status_of(client.get("/readyz?solo=true")), 503);
     let ready = poll(TIMEOUT, || {
-        client.get("/readyz").ok().filter(|reply| reply.status == 200).map(|_| clock::now())
+        client
+            .get("/readyz?solo=true")
+            .ok()
+            .filter(|reply| reply.status == 200)
+            .map(|_| clock::now())
     });
     let ready = ready.expect("the node enters solo mode");
     assert!(ready - spawned >= *SOLO_DELAY.start(), "after {:?}", ready - spawned);

@@ -13,8 +13,9 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Check that the node on this host serves requests
 ///
-/// Requests /readyz, which needs no token. The container image uses this as its health check. To
-/// check the whole cluster, use `status`.
+/// Requests /readyz, which needs no token: the node must be a voter that has caught up and reaches
+/// a quorum. The container image uses this, with --solo, as its health check. To check the whole
+/// cluster, use `status`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster healthcheck
@@ -23,6 +24,9 @@ pub struct HealthcheckArgs {
     /// The node to check: HOST:PORT or a URL [default: the nodes on this host]
     #[arg(value_name = "SERVER")]
     server: Option<Servers>,
+    /// Also accept a node in solo mode
+    #[arg(long)]
+    solo: bool,
     #[command(flatten)]
     auth: AuthArgs,
 }
@@ -47,7 +51,7 @@ fn check(args: &HealthcheckArgs) -> anyhow::Result<()> {
     };
     let client = Client::new(servers, RetryPolicy::default(), StopSignal::new());
     for server in client.servers().iter() {
-        client.ready(server, TIMEOUT)?;
+        client.ready(server, args.solo, TIMEOUT)?;
         output::print(&format!("{server} is ready\n"));
     }
     Ok(())

@@ -384,6 +384,15 @@ impl Consensus {
         metrics.membership_config.membership().get_joint_config().clone()
     }
 
+    /// Returns true if this node is in every voter set. During joint consensus, a new voter is in
+    /// only one, and cannot yet take the place of the voter that it replaces.
+    pub fn is_full_voter(&self) -> bool {
+        let metrics = self.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        let sets = metrics.membership_config.membership().get_joint_config();
+        !sets.is_empty() && sets.iter().all(|voters| voters.contains(&self.ctx.me.0))
+    }
+
     /// Waits until this node has applied `index`.
     ///
     /// # Errors

@@ -353,9 +353,15 @@ impl Client {
         self.send_once(server, &RawRequest::get("/cluster/status"), timeout)
     }
 
-    /// Succeeds if `server` is ready to serve requests.
-    pub fn ready(&self, server: &Server, timeout: Duration) -> ClientResult<serde::de::IgnoredAny> {
-        self.send_once(server, &RawRequest::get("/readyz"), timeout)
+    /// Succeeds if a write to `server` reaches a quorum, or with `accept_solo`, its journal.
+    pub fn ready(
+        &self,
+        server: &Server,
+        accept_solo: bool,
+        timeout: Duration,
+    ) -> ClientResult<serde::de::IgnoredAny> {
+        let path = if accept_solo { "/readyz?solo=true" } else { "/readyz" };
+        self.send_once(server, &RawRequest::get(path), timeout)
     }
 
     /// Returns the settings of `server` and the resources of its host.

@@ -97,7 +97,7 @@ mod tests {
             RetryPolicy { connect_timeout: timeout, ..RetryPolicy::default() },
             StopSignal::new(),
         );
-        match client.ready(client.servers().nth(0), timeout) {
+        match client.ready(client.servers().nth(0), false, timeout) {
             Ok(_) => None,
             Err(ClientError::Untrusted { cause, .. }) => Some(cause),
             Err(other) => panic!("{other:?}"),

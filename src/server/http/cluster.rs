@@ -1,10 +1,10 @@
 //! Handlers for status, health checks and metrics.
 
 use http::StatusCode;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use stegcluster_api::cluster::{ClusterStatus, NodeReport};
 use stegcluster_api::ident::NodeName;
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 
 use super::error::HttpError;
 use super::{HttpResult, reply};
@@ -16,6 +16,16 @@ struct Liveness {
     status: &'static str,
     node: NodeName,
     version: &'static str,
+}
+
+// Unknown parameters are ignored, because some probes add one to bypass caches.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct ReadyQuery {
+    /// Also accept a node in solo mode, which stores a write only on its own disk.
+    #[serde(default)]
+    #[param(default = false)]
+    solo: bool,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -71,21 +81,17 @@ pub async fn healthz(service: Service) -> HttpResult {
     Ok(reply::ok(&Liveness { status: "ok", node, version: env!("CARGO_PKG_VERSION") }))
 }
 
-/// Checks that this node can serve, with a quorum or in solo mode.
+/// Checks that a write to this node reaches a quorum.
+///
+/// For load balancers and rolling updates. The node must be a healthy voter that has caught up.
 #[utoipa::path(
-    method(get, head), path = "/readyz", tag = "Health",
-    responses((status = 200, description = "The node can serve.", body = Readiness)),
+    method(get, head), path = "/readyz", tag = "Health", params(ReadyQuery),
+    responses((status = 200, description = "The node is ready.", body = Readiness)),
 )]
-pub async fn readyz(service: Service) -> HttpResult {
-    let status = service.status();
-    let node = &service.deps().node;
-    let unhealthy = status.nodes.iter().any(|own| own.id == *node && !own.healthy);
-    if (status.quorum && !unhealthy) || service.is_solo() {
-        let leader = status.leader_id.clone();
-        Ok(reply::ok(&Readiness { status: "ready", leader, solo: !status.quorum }))
-    } else {
-        Err(HttpError::NotReady)
-    }
+pub async fn readyz(service: Service, query: ReadyQuery) -> HttpResult {
+    let status = service.readiness(query.solo)?;
+    let leader = status.leader_id.clone();
+    Ok(reply::ok(&Readiness { status: "ready", leader, solo: !status.quorum }))
 }
 
 /// Checks that this node is the leader.

@@ -18,8 +18,8 @@ use stegcluster_stego::StegoError;
 use stegcluster_watermark::WatermarkError;
 
 use super::reply::{self, Response};
-use crate::service::ServiceError;
 use crate::service::admin::AdminError;
+use crate::service::{NotReady, ServiceError};
 
 /// `WWW-Authenticate` of every 401 (RFC 6750, section 3).
 pub const CHALLENGE: &str = "Bearer realm=\"stegcluster\"";
@@ -88,8 +88,8 @@ pub enum HttpError {
     NotMultipart,
     #[error("this node is not the leader")]
     NotLeader { leader: Option<NodeName>, address: Option<String>, redirect: Option<String> },
-    #[error("this node cannot serve: it has no quorum, or is unhealthy; see `stegcluster status`")]
-    NotReady,
+    #[error("this node is not ready: {0}; see `stegcluster status`")]
+    NotReady(#[from] NotReady),
     #[error("this node's Raft runtime is stuck; if this lasts, restart the node")]
     Stuck,
 }
@@ -139,7 +139,7 @@ fn classify(error: &HttpError) -> (StatusCode, Code) {
         HttpError::NotMultipart => (S::BAD_REQUEST, Code::BadRequest),
         HttpError::NotLeader { redirect: Some(_), .. } => (S::TEMPORARY_REDIRECT, Code::NotLeader),
         HttpError::NotLeader { redirect: None, .. } => (S::SERVICE_UNAVAILABLE, Code::NotLeader),
-        HttpError::NotReady | HttpError::Stuck => (S::SERVICE_UNAVAILABLE, Code::NotReady),
+        HttpError::NotReady(_) | HttpError::Stuck => (S::SERVICE_UNAVAILABLE, Code::NotReady),
     }
 }
 
@@ -337,7 +337,8 @@ mod tests {
             (HttpError::TooManyStreams(ConnLimitError::Total), 503, true),
             (HttpError::TooManyStreams(ConnLimitError::PerClient), 429, true),
             (HttpError::Faulted, 503, true),
-            (HttpError::NotReady, 503, true),
+            (NotReady::Solo.into(), 503, true),
+            (HttpError::Stuck, 503, true),
             (not_leader(Some("http://127.0.0.1:8082/admin/restore")), 307, false),
             (not_leader(None), 503, true),
         ] {
@@ -409,7 +410,7 @@ mod tests {
         };
         let values = [0.0, 1.0, 1.2, 7.0, 1000.0].map(|queue_s| after(&busy, queue_s));
         assert_eq!(values, ["1", "1", "2", "7", "30"]);
-        assert_eq!(after(&HttpError::NotReady, 7.0), "1");
+        assert_eq!(after(&NotReady::Solo.into(), 7.0), "1");
     }
 
     async fn problem(error: HttpError) -> Problem {

@@ -85,7 +85,7 @@ fn node_routes() -> Vec<Route> {
         route("node", path!("cluster" / "node").and(even_if_paused()).then(cluster::node)),
         route("status", path!("cluster" / "status").and(even_if_paused()).then(cluster::status)),
         route("healthz", path!("healthz").and(even_if_paused()).then(cluster::healthz)),
-        route("readyz", path!("readyz").and(get()).then(cluster::readyz)),
+        route("readyz", path!("readyz").and(get()).and(query()).then(cluster::readyz)),
         route("leaderz", path!("leaderz").and(get()).then(cluster::leaderz)),
         route("metrics", path!("metrics").and(even_if_paused()).then(cluster::metrics)),
         route("dashboard", path::end().and(with_headers()).then(dashboard::index)),

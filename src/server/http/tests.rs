@@ -106,6 +106,7 @@ fn router_with_access(
         status: watch::channel(status).1,
         status_reads: ActivityFlag::new(std::time::Duration::from_secs(3)),
         status_refreshes: ActivityFlag::new(crate::service::testing::STATUS_LIFETIME),
+        is_caught_up: Arc::default(),
         admin: AdminHandle::channel(1).0,
         events: EventBus::new(node),
         traffic: TrafficCounters::default(),
@@ -963,14 +964,39 @@ async fn health_readiness_and_leadership_are_distinct() {
     assert_eq!(statuses(&fixture).await, [200, 200, 200]);
 }
 
+#[tokio::test]
+async fn only_a_caught_up_voter_is_ready_unless_solo_mode_is_accepted() {
+    use stegcluster_api::cluster::NodeMode::{Forming, Joining, Normal, Solo};
+    let fixture = Fixture::new();
+    let cluster = Some(stegcluster_api::ident::ClusterUuid(clock::uuid_v4()));
+    for (mode, cluster_uuid, voter, is_caught_up, expected) in [
+        (Normal, cluster, true, true, [200, 200]),
+        (Normal, cluster, true, false, [503, 503]),
+        (Joining, cluster, false, false, [503, 503]),
+        (Forming, None, false, false, [503, 503]),
+        (Solo, cluster, true, false, [503, 200]),
+        (Solo, None, false, false, [503, 200]),
+        (Solo, cluster, false, false, [503, 503]),
+    ] {
+        fixture.node.set_leader(matches!(mode, Normal | Joining).then_some("n2"));
+        fixture.node.status.send_modify(|status| {
+            let status = std::sync::Arc::make_mut(status);
+            status.cluster_uuid = cluster_uuid;
+            status.nodes[0].mode = mode;
+            status.nodes[0].voter = voter;
+        });
+        let deps = fixture.node.service.deps();
+        deps.is_caught_up.store(is_caught_up, std::sync::atomic::Ordering::Relaxed);
+        let get = async |path| fixture.get(path).await.status();
+        let statuses = [get("/readyz").await, get("/readyz?solo=true").await];
+        assert_eq!(statuses, expected, "{mode}, {cluster_uuid:?}, voter: {voter}");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn status_of_a_stuck_runtime_expires_on_every_route() {
-    use stegcluster_api::cluster::NodeStatus;
     let fixture = Fixture::new();
     fixture.node.set_leader(Some("n1"));
-    let own = NodeStatus::unknown("n1".parse().unwrap(), "127.0.0.1:1", "127.0.0.1:2");
-    let own = NodeStatus { healthy: true, voter: true, ..own };
-    fixture.node.status.send_modify(|status| std::sync::Arc::make_mut(status).nodes.push(own));
     let deps = fixture.node.service.deps();
     deps.metrics.cluster_quorum.set(1);
     deps.metrics.peer_healthy.with_label_values(&["n2"]).set(1);

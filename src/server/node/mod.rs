@@ -6,6 +6,7 @@ mod admin;
 mod clock_error;
 mod liveness;
 mod machine;
+mod readiness;
 pub mod recover;
 mod rejoin;
 pub mod restart;
@@ -370,6 +371,7 @@ impl Node {
             stats,
             status,
             status_reads,
+            is_caught_up: Arc::clone(&publisher.is_caught_up),
             status_refreshes: publisher.refreshes.clone(),
             admin,
             events: self.replica.events,

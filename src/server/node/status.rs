@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -28,6 +29,7 @@ use tokio::sync::watch;
 
 use super::liveness::{STATUS_AGE_MAX, refresh_status};
 use super::machine::{self, MachineWatch};
+use super::readiness::{CatchUp, role_without_cluster};
 use super::security::NodeCredentials;
 use super::usage::update_usage;
 use crate::http::PauseGate;
@@ -92,6 +94,8 @@ pub struct StatusPublisher {
     readers: ActivityFlag,
     /// Active while the published status is current.
     pub refreshes: ActivityFlag,
+    /// True while this node is a voter that has caught up.
+    pub is_caught_up: Arc<AtomicBool>,
     started: clock::Instant,
     tenure: Arc<Mutex<Option<LeaderTenure>>>,
     peers: Arc<Mutex<PeerMap>>,
@@ -115,6 +119,7 @@ impl StatusPublisher {
             credentials,
             readers: ActivityFlag::new(READER_WINDOW),
             refreshes: ActivityFlag::new(STATUS_AGE_MAX),
+            is_caught_up: Arc::default(),
             started: clock::now(),
             tenure: Arc::default(),
             peers: Arc::default(),
@@ -260,6 +265,7 @@ impl StatusPublisher {
         let mut solo = self.replica.solo.subscribe();
         let mut conditions = self.replica.health.subscribe();
         let mut healthy: BTreeMap<NodeName, bool> = BTreeMap::new();
+        let mut catch_up = CatchUp::default();
         loop {
             let changed = tokio::select! {
                 responded = responses.changed() => responded,
@@ -267,6 +273,7 @@ impl StatusPublisher {
                 changed = verdicts.changed() => changed,
                 changed = solo.changed() => changed,
                 changed = conditions.changed() => changed,
+                () = catch_up.wait_for_target(&self.replica.views) => Ok(()),
             };
             if changed.is_err() {
                 return;
@@ -294,6 +301,8 @@ impl StatusPublisher {
                     self.report_health(node);
                 }
             }
+            let votes = self.replica.consensus.get().is_some_and(Consensus::is_full_voter);
+            self.is_caught_up.store(catch_up.update(&status, votes), Ordering::Relaxed);
             self.published.send_replace(Arc::new(status));
         }
     }
@@ -433,13 +442,13 @@ impl StatusPublisher {
         own.term = view.term.0;
         own.leader = view.leader_member().map(|leader| leader.name.clone());
         if own.mode == NodeMode::Solo {
-            // A solo node reports itself as leader. The exception is a node that has not joined a
-            // cluster yet but can reach a peer.
-            let responds =
-                |peer: &PeerStatus| peer.received_at.is_some() && peer.last_error.is_none();
-            let waits = consensus.is_none() && self.peers.lock().values().any(responds);
-            own.role = if waits { Role::Unknown } else { Role::Leader };
+            own.role = Role::Leader;
             own.leader = None;
+        }
+        if consensus.is_none() {
+            let peers = self.peers.lock();
+            let responding = peers.values().filter(|peer| peer.last_error.is_none());
+            own.role = role_without_cluster(&own, responding.flat_map(|peer| &peer.status));
         }
         own.journal = self.replica.journal.size().records;
         // Do not publish the fingerprint of a secret that authenticates peers.

@@ -31,6 +31,7 @@ mod upload;
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -43,6 +44,7 @@ pub use self::extract::ExtractResult;
 pub use self::listing::ListRequest;
 pub use self::mark::{MarkRequest, MarkResult};
 pub use self::stats::{NodeSettings, RequestStats};
+pub use self::status::NotReady;
 pub use self::trace::TraceRequest;
 
 use stegcluster_api::cluster::ClusterStatus;
@@ -94,6 +96,8 @@ pub struct ServiceDeps {
     pub status_reads: ActivityFlag,
     /// Active while the Raft runtime refreshes `status`.
     pub status_refreshes: ActivityFlag,
+    /// True while this node is a voter that has caught up.
+    pub is_caught_up: Arc<AtomicBool>,
     pub admin: AdminHandle,
     pub events: EventBus,
     /// Counts the messages that this node sends to its peers.

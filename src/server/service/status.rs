@@ -2,8 +2,9 @@
 //! [`Service::status`].
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use stegcluster_api::cluster::{ClusterStatus, NodeCondition, Role};
+use stegcluster_api::cluster::{ClusterStatus, NodeCondition, NodeMode, Role};
 
 use super::Service;
 
@@ -18,6 +19,21 @@ const HEALTH_GAUGES: [&str; 5] = [
     "stegcluster_peer_healthy",
     "stegcluster_raft_is_leader",
 ];
+
+/// Why a load balancer should send no requests to this node.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum NotReady {
+    #[error("it is unhealthy ({0})")]
+    Unhealthy(NodeCondition),
+    #[error("it is in solo mode, so a write reaches only its own disk (?solo=true accepts that)")]
+    Solo,
+    #[error("it is not a voter yet")]
+    NotVoter,
+    #[error("it reaches no quorum")]
+    NoQuorum,
+    #[error("it has not caught up with the leader")]
+    Behind,
+}
 
 impl Service {
     /// Returns the cluster as this node sees it now. If the Raft runtime is stuck, the status says
@@ -43,10 +59,27 @@ impl Service {
         status.quorum && status.leader_id.as_ref() == Some(&self.deps().node)
     }
 
-    /// Returns whether this node is in solo mode and healthy.
-    pub fn is_solo(&self) -> bool {
-        let solo = stegcluster_api::cluster::NodeMode::Solo;
-        self.status().own().is_some_and(|own| own.mode == solo && own.healthy)
+    /// Returns the status if this node is a voter that has caught up, and a write to it reaches a
+    /// quorum. With `accept_solo`, solo mode is enough, except on a node that is joining a cluster.
+    ///
+    /// # Errors
+    /// See [`NotReady`].
+    pub fn readiness(&self, accept_solo: bool) -> Result<Arc<ClusterStatus>, NotReady> {
+        let status = self.status();
+        let own = status.own().ok_or(NotReady::NoQuorum)?;
+        let condition = own.condition.unwrap_or_default();
+        let is_joining = status.cluster_uuid.is_some() && !own.voter;
+        let is_caught_up = self.deps().is_caught_up.load(Ordering::Relaxed);
+        match own.mode {
+            NodeMode::Faulted => Err(NotReady::NoQuorum),
+            _ if !own.healthy => Err(NotReady::Unhealthy(condition)),
+            _ if is_joining => Err(NotReady::NotVoter),
+            NodeMode::Solo if accept_solo => Ok(status),
+            NodeMode::Solo => Err(NotReady::Solo),
+            _ if !status.quorum => Err(NotReady::NoQuorum),
+            _ if !is_caught_up => Err(NotReady::Behind),
+            _ => Ok(status),
+        }
     }
 
     /// Returns `metrics`, in the Prometheus text format, without claims that have expired.

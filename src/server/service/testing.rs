@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use stegcluster_api::cluster::ClusterStatus;
+use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus};
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::record::{Durability as Recorded, Record};
 use stegcluster_cluster::ledger::apply::Applier;
@@ -157,6 +157,7 @@ impl TestService {
             status: status_rx,
             status_reads: ActivityFlag::new(Duration::from_secs(3)),
             status_refreshes: ActivityFlag::new(STATUS_LIFETIME),
+            is_caught_up: Arc::new(AtomicBool::new(true)),
             admin,
             events: EventBus::new(node),
             traffic: TrafficCounters::default(),
@@ -171,6 +172,9 @@ impl TestService {
     pub(crate) fn set_leader(&self, leader: Option<&str>) {
         self.status.send_modify(|status| {
             let status = Arc::make_mut(status);
+            let own = NodeStatus::unknown("n1".parse().unwrap(), "127.0.0.1:1", "127.0.0.1:2");
+            let mode = NodeMode::Normal;
+            status.nodes = vec![NodeStatus { mode, healthy: true, voter: true, ..own }];
             status.term = 3;
             status.quorum = leader.is_some();
             status.leader_id = leader.map(|leader| leader.parse().unwrap());

@@ -228,6 +228,10 @@ pub enum NodeCondition {
     /// The stored data is corrupt: the node stops, and rejoins as a new member.
     #[serde(rename = "corrupt disk")]
     CorruptDisk,
+    /// The node's files were deleted or replaced while it ran. It has left Raft, and acknowledges
+    /// nothing. It keeps running, because a backup can still read the open files.
+    #[serde(rename = "missing files")]
+    MissingFiles,
     /// The node's Raft runtime has stopped responding, so the node knows nothing current. Only the
     /// node itself reports this. To its peers it is down.
     #[serde(rename = "stuck runtime")]
@@ -311,6 +315,11 @@ impl ClusterStatus {
 }
 
 impl NodeStatus {
+    /// Returns true if the node runs without its files, so that a restart would lose its data.
+    pub fn is_missing_files(&self) -> bool {
+        self.responds && self.condition == Some(NodeCondition::MissingFiles)
+    }
+
     /// Returns a placeholder status with only the node's name and addresses.
     pub fn unknown(id: NodeName, http_addr: &str, raft_addr: &str) -> Self {
         let (ip, http_port) = split_addr(http_addr);

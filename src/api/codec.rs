@@ -17,6 +17,9 @@ pub const TEST_RUN: &str = "x-test-run";
 /// The header that carries a [`Durability`]: the required minimum in a request, and the achieved
 /// level in an image response.
 pub const DURABILITY: &str = "x-durability";
+/// The request header with a secret for the keys in a backup. Only a node whose files are missing
+/// uses it, because the cluster's secret may be lost with them.
+pub const BACKUP_SECRET: &str = "x-backup-secret";
 
 /// The response header that estimates how long a large image request would be queued on this node,
 /// in milliseconds. Sent with successful embed, extract, mark and trace responses.

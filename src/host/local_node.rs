@@ -10,6 +10,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::time::Duration;
 use std::{fs, io};
 
@@ -32,6 +33,9 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 const MESSAGE_BYTES_MAX: u64 = 64 * 1024;
 /// Commands read at most this many sockets or files.
 const NODES_MAX: usize = 256;
+
+/// The admin token of the node in this process, once it has one.
+static ADMIN_TOKEN: OnceLock<String> = OnceLock::new();
 
 /// The details that a node sends to CLI commands on its host. Does not derive `Debug`, which would
 /// leak the token.
@@ -95,6 +99,14 @@ pub fn announce(config: &ServeConfig) {
     }
 }
 
+/// Keeps the admin token from `file` in memory, so that `backup` gets it even if the data directory
+/// is deleted. Blocks on the disk.
+pub fn keep_admin_token(file: &Path) {
+    if let Ok(token) = fs::read_to_string(file) {
+        ADMIN_TOKEN.get_or_init(|| token);
+    }
+}
+
 fn is_local_only(config: &ServeConfig) -> bool {
     config.peers.is_empty() || config.raft_listen.ip().is_loopback()
 }
@@ -121,7 +133,8 @@ fn listen(local: SocketAddr, node: LocalNode, token_file: Option<PathBuf>) -> io
                 continue;
             };
             let file = token_file.as_ref().filter(|_| is_trusted(&stream));
-            let admin_token = file.and_then(|file| fs::read_to_string(file).ok());
+            let read = |file| ADMIN_TOKEN.get().cloned().or_else(|| fs::read_to_string(file).ok());
+            let admin_token = file.and_then(read);
             let message = serde_json::to_vec(&LocalNode { admin_token, ..node.clone() });
             // Ignore errors: the command may have exited.
             let _ = timeout(TIMEOUT, stream.write_all(&message.unwrap_or_default())).await;

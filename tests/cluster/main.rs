@@ -34,6 +34,7 @@ mod image_files;
 mod leader_stability;
 mod leader_transfer;
 mod life_cycle;
+mod missing_files;
 #[cfg(target_os = "linux")]
 mod netns;
 #[cfg(target_os = "linux")]

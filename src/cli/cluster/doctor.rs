@@ -69,6 +69,9 @@ pub fn run(args: DoctorArgs) -> anyhow::Result<exit::Code> {
     // match them if node flags were given, or if its data directory is in use.
     let is_described =
         args.node.is_set() || DataDir::lock_holder(&resolved.config.data_dir).is_some();
+    // A node without files has no lock file. The host checks would advise to stop its process.
+    let mut own_rows = discovered.nodes.iter().filter_map(|(_, status)| status.own());
+    let is_described = is_described && !own_rows.any(|own| own.is_missing_files());
     let running = if is_described { Vec::new() } else { discovered.local_nodes() };
     for node in &running {
         machine.ok(format!("node at {}", node.address), "runs on this host");

@@ -63,6 +63,7 @@ pub(super) fn state(node: &NodeStatus) -> String {
         _ if node.new_ip.is_some() => "moved".to_owned(),
         _ if node.condition == Some(NodeCondition::StuckRuntime) => "STUCK".to_owned(),
         _ if !node.responds => "DOWN".to_owned(),
+        _ if node.is_missing_files() => NodeCondition::MissingFiles.to_string(),
         NodeMode::Normal if !node.healthy => node.condition.unwrap_or_default().to_string(),
         NodeMode::Normal => "up".to_owned(),
         NodeMode::Forming | NodeMode::Joining | NodeMode::Solo | NodeMode::Faulted => {

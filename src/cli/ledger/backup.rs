@@ -1,7 +1,7 @@
 //! `stegcluster backup`: downloads a backup, and checks that it restores everything.
 
 use std::fs::File;
-use std::io::{BufReader, Seek as _};
+use std::io::{BufReader, Seek as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use stegcluster_api::cluster::{NodeStatus, secret_mismatch};
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::ident::counted;
 use stegcluster_cluster::ledger::backup::{self, BackupHeader, BackupSummary};
+use stegcluster_host::auth::{ClusterSecret, SecretText};
 use stegcluster_host::clock;
 use stegcluster_ops::client::{Client, ClientError, Server};
 use stegcluster_ops::discovery::{Cluster, STATUS_TIMEOUT};
@@ -25,6 +26,9 @@ use crate::{exit, files, output};
 /// keys, and all records that the reachable nodes had acknowledged. If something is missing, the
 /// exit code is 1, and the rest is saved as FILE.incomplete. Run this on the host of a member, or
 /// with an admin token.
+///
+/// A node whose files were deleted while it runs is backed up as with --stale. If the cluster's
+/// secret was in those files, the keys get a new one, which is saved beside FILE.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster backup --out ledger.jsonl
@@ -75,7 +79,10 @@ pub fn run(args: &BackupArgs) -> Result<exit::Code> {
     if members.iter().flat_map(|member| &member.secret_file).any(is_out) {
         bail!("{} is the cluster's secret; choose another --out", args.out.escaped());
     }
-    if !args.stale {
+    // Such a node has no quorum, and may have the only copy of the ledger.
+    let without_files = members.iter().filter(|member| member.status.is_missing_files());
+    let without_files: Vec<Server> = without_files.filter_map(|it| it.server.clone()).collect();
+    if !args.stale && without_files.is_empty() {
         require_quorum(client.servers(), &stop)?;
         let deadline = clock::now() + DRAIN_TIMEOUT;
         while members.iter().any(|it| it.status.responds && it.status.journal > 0)
@@ -88,24 +95,9 @@ pub fn run(args: &BackupArgs) -> Result<exit::Code> {
     let context = || format!("cannot write {}", args.out.escaped());
     // Write to a temporary file, and rename it only after verification.
     let mut temporary = files::temp_sibling(&args.out, 0o600).with_context(context)?;
-    let consistency = if args.stale { Consistency::Stale } else { Consistency::Linearizable };
-    // Without tokens, only a member on this host sends its ledger. But a stale backup of a named
-    // node must not come from another one.
-    let may_skip = !args.stale || args.servers.servers.is_none();
-    let should_try_next = |error: &ClientError| match error {
-        ClientError::Rejected { status: 401 | 403, .. } => may_skip,
-        error => error.is_retryable(),
-    };
-    let mut copied = Err(ClientError::Stopped);
-    for server in client.servers().iter() {
-        temporary.as_file_mut().set_len(0).with_context(context)?;
-        temporary.rewind().with_context(context)?;
-        copied = client.ledger(server, consistency, &mut temporary).map(|bytes| (server, bytes));
-        if !copied.as_ref().is_err_and(should_try_next) {
-            break;
-        }
-    }
-    let (server, bytes) = copied?;
+    let new_secret = SecretText::generate();
+    let copied = download(args, &client, &without_files, &new_secret, temporary.as_file_mut());
+    let (server, bytes) = copied.with_context(context)??;
     temporary.as_file().sync_all().with_context(context)?;
     let mut reader = BufReader::new(temporary.reopen().with_context(context)?);
     let BackupSummary { header, defect } =
@@ -119,15 +111,74 @@ pub fn run(args: &BackupArgs) -> Result<exit::Code> {
     // An incomplete backup is better than none, but must not replace a complete one.
     let is_complete = problems.is_empty();
     let out = args.out.with_added_extension(if is_complete { "" } else { "incomplete" });
+    let secret_file = save_secret(&new_secret, &header, &out)?;
     files::persist(temporary, &out, args.force || !is_complete).with_context(context)?;
     sync_parent(&out).with_context(context)?;
     let records = counted(header.state.head.records, "record");
     let head = verify::describe_head(&header);
     let out = out.escaped();
     output::print(&format!("{records}, {bytes} bytes, written to {out}; {head}\n"));
-    print_notes(&header, source.first().copied(), &others, args.stale);
+    let source = source.first().copied();
+    print_secret(&header, source, secret_file.as_deref());
+    print_notes(source, &others, args.stale || without_files.contains(server));
     problems.iter().for_each(|problem| output::error(&format!("incomplete backup: {problem}")));
     Ok(if is_complete { exit::OK } else { exit::FAILED })
+}
+
+/// Writes the ledger of the first server that sends one to `file`. Returns that server, and the
+/// number of bytes. The servers `without_files` send a stale copy, and may seal it with `secret`.
+fn download<'a>(
+    args: &BackupArgs,
+    client: &'a Client,
+    without_files: &[Server],
+    secret: &SecretText,
+    file: &mut File,
+) -> std::io::Result<Result<(&'a Server, u64), ClientError>> {
+    // Without tokens, only a member on this host sends its ledger. But a stale backup of a named
+    // node must not come from another one.
+    let may_skip = !args.stale || args.servers.servers.is_none();
+    let should_try_next = |error: &ClientError| match error {
+        ClientError::Rejected { status: 401 | 403, .. } => may_skip,
+        error => error.is_retryable(),
+    };
+    let mut servers: Vec<&Server> = client.servers().iter().collect();
+    // Prefer a complete backup to a stale one.
+    servers.sort_by_key(|server| !args.stale && without_files.contains(server));
+    let mut copied = Err(ClientError::Stopped);
+    for server in servers {
+        file.set_len(0)?;
+        file.rewind()?;
+        let secret = without_files.contains(server).then_some(secret);
+        let is_stale = args.stale || secret.is_some();
+        let consistency = if is_stale { Consistency::Stale } else { Consistency::Linearizable };
+        copied = client.ledger(server, consistency, secret, file).map(|bytes| (server, bytes));
+        if !copied.as_ref().is_err_and(should_try_next) {
+            break;
+        }
+    }
+    Ok(copied)
+}
+
+/// Returns where the secret of the backup `file` is, if [`run`] has created one for it.
+pub(super) fn own_secret_file(file: &Path, header: &BackupHeader) -> Option<PathBuf> {
+    let fingerprint = u32::from_str_radix(header.secret_fingerprint.as_ref()?, 16).ok()?;
+    Some(file.with_file_name(format!("backup-{fingerprint:08x}.secret")))
+}
+
+/// Saves `secret` beside the backup `file` if it seals that backup's keys, and returns its path.
+fn save_secret(secret: &SecretText, header: &BackupHeader, file: &Path) -> Result<Option<PathBuf>> {
+    let fingerprint =
+        ClusterSecret::from_bytes(secret.expose().as_bytes()).map(|it| it.fingerprint());
+    let path = own_secret_file(file, header).filter(|_| header.secret_fingerprint == fingerprint);
+    let Some(path) = path else { return Ok(None) };
+    let save = || {
+        let mut temporary = files::temp_sibling(&path, 0o600)?;
+        writeln!(temporary, "{}", secret.expose())?;
+        temporary.as_file().sync_all()?;
+        files::persist(temporary, &path, false)
+    };
+    save().with_context(|| format!("cannot write {}", path.escaped()))?;
+    Ok(Some(path))
 }
 
 /// Returns the state of each member: from the member itself, or else as its peers last saw it.
@@ -163,14 +214,15 @@ fn missing_records(other: &NodeStatus, header: &BackupHeader) -> Option<String> 
     Some(format!("{cause}; reconnect the nodes, or also back up {id} with --stale and --servers"))
 }
 
-/// Says what else to keep, and what could not be checked.
-fn print_notes(
-    header: &BackupHeader,
-    source: Option<&MemberState>,
-    others: &[&MemberState],
-    stale: bool,
-) {
-    if let Some(fingerprint) = &header.secret_fingerprint {
+/// Says which secret to keep. `own_file` has the secret that was created for this backup, if any.
+fn print_secret(header: &BackupHeader, source: Option<&MemberState>, own_file: Option<&Path>) {
+    if let Some(file) = own_file {
+        let keys = counted(header.key_ids.len(), "watermark key");
+        let file = file.escaped();
+        output::print(&format!(
+            "{keys}, sealed with a new secret; keep {file} beside the backup\n"
+        ));
+    } else if let Some(fingerprint) = &header.secret_fingerprint {
         let file =
             source.and_then(|it| Some(format!("{} on {}", it.secret_file.as_ref()?, it.status.id)));
         output::print(&format!(
@@ -180,6 +232,10 @@ fn print_notes(
             file.as_deref().unwrap_or("that secret"),
         ));
     }
+}
+
+/// Says what could not be checked.
+fn print_notes(source: Option<&MemberState>, others: &[&MemberState], stale: bool) {
     // The peers may not have noticed yet that a member is down.
     for other in others.iter().filter(|other| other.server.is_none() || !other.status.responds) {
         output::eprint(&format!(

@@ -39,7 +39,8 @@ pub struct RestoreArgs {
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// The secret that the backup was made with (a cluster.secret or --secret-file). Needed to
-    /// decrypt the watermark keys, unless this cluster has the same secret
+    /// decrypt the watermark keys, unless this cluster has the same secret, or `backup` saved it
+    /// beside the file
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
     /// Restore the rest even if the secret or a key is lost, or if two records claim one copy. The
@@ -107,7 +108,8 @@ pub fn run(args: &RestoreArgs) -> Result<exit::Code> {
 /// Sends the keys. Without `--secret-file`, leaves them sealed for the cluster to decrypt.
 fn restore_keys(client: &Client, header: &BackupHeader, args: &RestoreArgs) -> Result<()> {
     let mut request = WatermarkKeysRequest::default();
-    if let Some(file) = &args.secret_file {
+    let beside = super::backup::own_secret_file(&args.file, header).filter(|file| file.is_file());
+    if let Some(file) = args.secret_file.as_ref().or(beside.as_ref()) {
         request.plain = verify::open_keys(header, file)?.into_iter().map(String::from).collect();
     } else {
         request.sealed = header.watermark_keys.clone();

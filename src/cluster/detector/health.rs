@@ -32,18 +32,27 @@ impl Health {
         *self.condition.borrow()
     }
 
+    /// Returns true once the node's files were deleted or replaced.
+    pub fn is_missing_files(&self) -> bool {
+        self.condition() == NodeCondition::MissingFiles
+    }
+
     /// Subscribes to condition changes.
     pub fn subscribe(&self) -> watch::Receiver<NodeCondition> {
         self.condition.subscribe()
     }
 
-    /// Sets the condition, and returns the previous one if it changed. `FailedDisk` and
-    /// `CorruptDisk` are fatal and are never overwritten.
+    /// Sets the condition, and returns the previous one if it changed. `FailedDisk`,
+    /// `CorruptDisk` and `MissingFiles` are fatal and are never overwritten.
     pub fn set(&self, condition: NodeCondition) -> Option<NodeCondition> {
         let mut before = None;
         self.condition.send_if_modified(|current| {
-            let is_fatal =
-                matches!(current, NodeCondition::FailedDisk | NodeCondition::CorruptDisk);
+            let is_fatal = matches!(
+                current,
+                NodeCondition::FailedDisk
+                    | NodeCondition::CorruptDisk
+                    | NodeCondition::MissingFiles
+            );
             if *current != condition && !is_fatal {
                 before = Some(std::mem::replace(current, condition));
             }

@@ -223,7 +223,8 @@ impl Consensus {
         // copy of a live member's data, and contacting that cluster would make the live member
         // appear rolled back.
         if !consensus.ctx.peers.is_empty() {
-            rt.spawn_until_stop("peer checks", this().check_peers());
+            let checking = consensus.ctx.disk.clone().run_until_failure(this().check_peers());
+            rt.spawn_until_stop("peer checks", async { checking.await.unwrap_or_default() });
         }
         rt.spawn_until_stop("replication monitor", this().monitor(replication));
         rt.spawn_until_stop("step down", this().step_down_when_stalled());

@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use super::Consensus;
 use super::peer_check::HealthReport;
 use super::progress::{LeaderSample, ProgressTracker, VoterProgress};
-use super::types::{TRANSFER, TypeConfig};
+use super::types::{TRANSFER, TypeConfig, Vote};
 use crate::peer::link::Lane;
 use crate::view::{LeaderView, Member, ReplicationHealth, publish};
 
@@ -135,17 +135,35 @@ impl Consensus {
             if !is_stalled(&self.view()) || self.is_transferring() {
                 continue;
             }
-            let Member { raft_id, name, raft_addr, .. } = successor;
-            tracing::warn!(peer = %name, "this leader cannot replicate to a majority: stepping down");
-            // Omit the log id: the successor would wait for entries that it cannot receive. The
-            // election still guarantees that the winner has all committed entries.
-            let request = TransferLeaderRequest::<TypeConfig>::new(vote, raft_id.0, None);
-            let link = self.ctx.links.to_member(raft_id, raft_addr, Lane::Vote);
-            let response: Result<TransferLeaderResponse<TypeConfig>, _> =
-                link.call(TRANSFER, &request, timeout).await;
-            if let Err(cause) = response {
-                tracing::warn!(peer = %name, %cause, "the voter did not take over");
-            }
+            let peer = &successor.name;
+            tracing::warn!(%peer, "this leader cannot replicate to a majority: stepping down");
+            self.request_election(vote, successor, timeout).await;
+        }
+    }
+
+    /// Stops Raft in a process that keeps running. If this node was the leader, it tells another
+    /// voter to take over, because the followers' failure detectors would notice nothing.
+    pub async fn resign(&self) {
+        let timeout = Duration::from_millis(self.ctx.timings.election_timeout_min_ms);
+        let vote = self.raft.metrics().borrow_watched().vote;
+        self.shutdown().await;
+        let was_leader = vote.committed && vote.leader_id.voted_for == self.me().0;
+        if was_leader && let Some(successor) = self.successor(timeout).await {
+            self.request_election(vote, successor, timeout).await;
+        }
+    }
+
+    /// Tells `successor` to start an election that replaces the leader of `vote`.
+    async fn request_election(&self, vote: Vote, successor: Member, timeout: Duration) {
+        let Member { raft_id, name, raft_addr, .. } = successor;
+        // Omit the log id: the successor would wait for entries that it cannot receive. The
+        // election still guarantees that the winner has all committed entries.
+        let request = TransferLeaderRequest::<TypeConfig>::new(vote, raft_id.0, None);
+        let link = self.ctx.links.to_member(raft_id, raft_addr, Lane::Vote);
+        let response: Result<TransferLeaderResponse<TypeConfig>, _> =
+            link.call(TRANSFER, &request, timeout).await;
+        if let Err(cause) = response {
+            tracing::warn!(peer = %name, %cause, "the voter did not take over");
         }
     }
 

@@ -98,7 +98,13 @@ pub fn mount(
 }
 
 pub(super) fn get_consensus(cell: &ConsensusCell) -> Result<Consensus, Rejection> {
-    cell.get().cloned().ok_or_else(|| Rejection::unavailable("this node is still starting"))
+    let consensus =
+        cell.get().ok_or_else(|| Rejection::unavailable("this node is still starting"))?;
+    // A node whose files are missing keeps running, but must not count as a voter.
+    match consensus.ctx.disk.failure() {
+        Some(cause) => Err(Rejection::unavailable(cause)),
+        None => Ok(consensus.clone()),
+    }
 }
 
 fn mount_votes(

@@ -52,6 +52,13 @@ pub enum NodeError {
          empty data directory to rejoin its cluster", dir.display()
     )]
     DiskFailed { dir: PathBuf, cause: String },
+    /// The node's files were deleted or replaced. It keeps running, for a backup.
+    #[error(
+        "{cause} while this node was running, so it acknowledges nothing more. Do not stop or \
+         restart it yet: it may have the only copy of some records. First run `stegcluster backup \
+         --out FILE` on its machine. Then see \"Missing files\" in RUNBOOK.md"
+    )]
+    MissingFiles { cause: StoreError },
     /// Data that this node must keep is corrupt or lost, and there is no other node with a copy.
     #[error(
         "{dir}: this node's data is corrupt or lost: {cause}. There are no peers to restore it \
@@ -98,6 +105,7 @@ impl NodeError {
         let text = cause.to_string();
         match cause {
             StoreError::Full(_) => Self::DiskFull { dir },
+            StoreError::Missing { .. } => Self::MissingFiles { cause: cause.clone() },
             error if error.is_corruption() => Self::Corrupt { dir, cause: text },
             _ => Self::DiskFailed { dir, cause: text },
         }
@@ -120,6 +128,7 @@ impl NodeError {
             | Self::DiskFull { .. }
             | Self::DiskFailed { .. }
             | Self::Corrupt { .. }
+            | Self::MissingFiles { .. }
             | Self::BadDisk { .. }
             | Self::Removed { .. }
             | Self::Failed(_) => false,

@@ -307,11 +307,12 @@ impl Replica {
     }
 
     /// Publishes the disk's condition, and returns the matching fatal error.
-    fn on_disk_error(&self, cause: &StoreError) -> NodeError {
+    pub fn on_disk_error(&self, cause: &StoreError) -> NodeError {
         let error = NodeError::from_store(&self.config.data_dir, cause);
         let condition = match error {
             NodeError::DiskFull { .. } => NodeCondition::FullDisk,
             NodeError::Corrupt { .. } => NodeCondition::CorruptDisk,
+            NodeError::MissingFiles { .. } => NodeCondition::MissingFiles,
             _ => NodeCondition::FailedDisk,
         };
         // `run` may call this twice for one error, which should be reported once.
@@ -362,7 +363,8 @@ impl Replica {
             let replica = self.clone();
             let consensus = consensus.clone();
             self.rt.spawn_until_stop("membership", async move {
-                if replica.stay_until_removed(&consensus).await {
+                let staying = replica.stay_until_removed(&consensus);
+                if replica.disk.clone().run_until_failure(staying).await == Some(true) {
                     // Sending fails if the node is already stopping.
                     let _ = removed_tx.send(());
                 }

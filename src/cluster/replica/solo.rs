@@ -35,7 +35,7 @@ pub async fn watch(replica: Replica) {
     loop {
         let now = clock::now();
         log_lost_election(&replica, &mut lost_term);
-        if replica.bootstrap_state.is_rejected() {
+        if replica.bootstrap_state.is_rejected() || replica.health.is_missing_files() {
             // This node could never drain its journal, so clients must use the members.
             rules = SoloRules::new(solo_timings, now);
             replica.metrics.solo.set(0);

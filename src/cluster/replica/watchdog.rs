@@ -114,6 +114,7 @@ impl Watchdog {
             // These conditions are detected and logged elsewhere.
             NodeCondition::FailedDisk
             | NodeCondition::CorruptDisk
+            | NodeCondition::MissingFiles
             | NodeCondition::StuckRuntime
             | NodeCondition::NotReplicating => {}
             NodeCondition::NoQuorum => tracing::warn!(

@@ -114,8 +114,17 @@ impl Disk {
         }
     }
 
+    /// Runs `work` until the store fails. Returns `None` if it failed first.
+    pub async fn run_until_failure<T>(self, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            _ = self.failed() => None,
+            output = work => Some(output),
+        }
+    }
+
     /// Records an error. Only the first one is kept.
-    fn record_error(&self, cause: &StoreError) {
+    pub fn record_error(&self, cause: &StoreError) {
         if matches!(cause, StoreError::Full(_)) {
             self.free_space.send_replace(FreeSpace::Exhausted);
         }
@@ -245,8 +254,11 @@ impl<S: Store> Reader for WatchedStore<S> {
 
 impl<S: Store> Store for WatchedStore<S> {
     fn write(&self, batch: Batch, durability: WriteDurability) -> Result<()> {
-        if let Some(cause) = self.disk.failure() {
-            return Err(cause);
+        match self.disk.failure() {
+            // Still apply the committed entries, so that a backup has all acknowledged records.
+            Some(StoreError::Missing { .. }) if durability == WriteDurability::Buffered => {}
+            Some(cause) => return Err(cause),
+            None => {}
         }
         let batch = batch.map_values(add_checksum);
         let written = self.disk.apply_faults().and_then(|()| self.inner.write(batch, durability));
@@ -258,7 +270,12 @@ impl<S: Store> Store for WatchedStore<S> {
     }
 
     fn compact(&self) -> Result<bool> {
+        self.check_files()?;
         self.disk.track(self.inner.compact())
+    }
+
+    fn check_files(&self) -> Result<()> {
+        self.disk.track(self.inner.check_files())
     }
 }
 

@@ -10,6 +10,7 @@ mod log_writer;
 mod memory;
 
 use std::ops::ControlFlow;
+use std::path::PathBuf;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -39,6 +40,10 @@ pub enum StoreError {
          are lost"
     )]
     Lost { expected: u64, found: u64 },
+    /// A file of the open store is no longer in its place. Reads still work, but a restart would
+    /// not find what was written.
+    #[error("{} was deleted or replaced", file.display())]
+    Missing { file: PathBuf },
 }
 
 impl StoreError {
@@ -242,6 +247,14 @@ pub trait Store: Reader + Send + Sync + 'static {
     /// The disk failed.
     fn compact(&self) -> Result<bool> {
         Ok(true)
+    }
+
+    /// Checks that a restart would find the store's files. A store without files always passes.
+    ///
+    /// # Errors
+    /// [`StoreError::Missing`]
+    fn check_files(&self) -> Result<()> {
+        Ok(())
     }
 }
 

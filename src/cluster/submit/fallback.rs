@@ -107,6 +107,7 @@ impl FallbackLedger {
     }
 
     async fn put_local(&self, record: Record, min: Durability) -> Result<Receipt, SubmitError> {
+        self.submitter.check_files()?;
         if min == Durability::Quorum {
             return Err(SubmitError::Solo);
         }
@@ -116,6 +117,7 @@ impl FallbackLedger {
     }
 
     async fn barrier(&self) -> Result<(), SubmitError> {
+        self.submitter.check_files()?;
         let reading = async {
             let mut sizes = self.journal.watch_size();
             let drained = sizes.wait_for(|size| size.records == 0);

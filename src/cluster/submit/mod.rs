@@ -196,6 +196,7 @@ impl Submitter {
         let mut views = self.views.clone();
         let mut backoff = BACKOFF_MIN;
         loop {
+            self.check_files()?;
             let view = Arc::clone(&views.borrow_and_update());
             if let Some(leader) = self.leader(&view) {
                 let unhealthy = wait_until_unhealthy(&self.health, view.is_leader(), needs_disk);
@@ -226,6 +227,14 @@ impl Submitter {
                 return Err(self.no_quorum(timeout));
             }
         }
+    }
+
+    /// Fails if this node's files are missing. It then knows no leader, and must not wait for one.
+    fn check_files(&self) -> Result<(), SubmitError> {
+        if self.health.is_missing_files() {
+            return Err(SubmitError::Unhealthy { condition: NodeCondition::MissingFiles });
+        }
+        Ok(())
     }
 
     fn no_quorum(&self, waited: Duration) -> SubmitError {
@@ -320,7 +329,7 @@ async fn wait_until_unhealthy(health: &Health, is_leader: bool, needs_disk: bool
             is_leader || needs_disk
         }
         NodeCondition::NoQuorum | NodeCondition::NotReplicating => is_leader,
-        NodeCondition::StuckRuntime => true,
+        NodeCondition::MissingFiles | NodeCondition::StuckRuntime => true,
     };
     let found = conditions.wait_for(is_unhealthy).await.map(|condition| *condition);
     match found {
@@ -335,6 +344,10 @@ async fn while_healthy<T>(health: &Health, work: impl Future<Output = T>) -> Res
     tokio::select! {
         biased;
         condition = wait_until_unhealthy(health, true, true) => {
+            if condition == NodeCondition::MissingFiles {
+                // Another voter is taking over, so the sender should retry.
+                return Err(Rejection::unavailable(condition));
+            }
             Err(Rejection { status: NO_QUORUM, reason: condition.to_string() })
         }
         result = work => Ok(result),

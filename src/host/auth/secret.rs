@@ -155,6 +155,11 @@ impl SecretText {
         Ok(())
     }
 
+    /// Returns the secret as text.
+    pub fn expose(&self) -> &str {
+        &self.0
+    }
+
     /// Returns the file contents: two checksummed copies of the secret, in separate disk sectors.
     pub fn to_file(&self) -> Vec<u8> {
         let line = format!("{} {}\n", self.0, checksum(&self.0));

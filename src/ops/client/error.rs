@@ -40,6 +40,19 @@ pub enum ClientError {
     Stopped,
 }
 
+/// Says what to do if any of `nodes` runs without its files.
+pub fn missing_files_advice<'a>(nodes: impl Iterator<Item = &'a NodeStatus>) -> Option<String> {
+    let names: Vec<&str> =
+        nodes.filter(|node| node.is_missing_files()).map(|node| node.id.as_str()).collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "the files of {} were deleted or replaced. Stop no node before `stegcluster backup \
+             --out FILE` has saved the ledger. Then see \"Missing files\" in RUNBOOK.md",
+            names.join(", ")
+        )
+    })
+}
+
 impl ClientError {
     /// Parses an error response. Falls back to the body's first line if it is not a JSON error.
     pub fn rejected(server: &str, status: u16, retry_after: Option<Duration>, body: &[u8]) -> Self {
@@ -57,6 +70,9 @@ impl ClientError {
 
     /// Explains why the node that sent `status` has no quorum, and what to do.
     pub fn no_quorum(status: &ClusterStatus) -> Self {
+        if let Some(advice) = missing_files_advice(status.nodes.iter()) {
+            return Self::NoQuorum { advice };
+        }
         let is_formed = status.cluster_uuid.is_some();
         let nodes = status.nodes.iter().filter(|node| node.voter || !is_formed);
         let down: Vec<&NodeStatus> = nodes.clone().filter(|node| !node.responds).collect();

@@ -73,7 +73,9 @@ impl Drop for EventSubscriber {
 fn follow(server: &Server, agent: &Agent, stop: &StopSignal, on_event: impl Fn(Instant, Event)) {
     loop {
         let timeout = Duration::from_secs(2);
-        if let Ok(body) = transport::stream(agent, server.url(), "/cluster/events", None, timeout) {
+        if let Ok(body) =
+            transport::stream(agent, server.url(), "/cluster/events", None, None, timeout)
+        {
             for line in BufReader::new(body).lines().map_while(Result::ok) {
                 let at = clock::now();
                 if let Some(event) = parse_event(&line) {

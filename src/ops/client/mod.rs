@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use ureq::Agent;
 
-pub use error::{ClientError, RetryError};
+pub use error::{ClientError, RetryError, missing_files_advice};
 pub use servers::{AdminRelay, ParseServerError, Server, Servers};
 pub use stop::{Interrupt, StopGuard, StopSignal};
 pub use test_run::TestRun;
@@ -41,6 +41,7 @@ use stegcluster_api::filter::RecordFilter;
 use stegcluster_api::ident::{RecordId, Term};
 use stegcluster_api::record::{Durability, Recipient, Record, Title};
 use stegcluster_api::trace::TraceResponse;
+use stegcluster_host::auth::SecretText;
 use stegcluster_host::clock::{self, Instant};
 use stegcluster_types::{Background, CapacityResponse, CopyFormat, Method, OutputFormat};
 use transport::{RawRequest, RawResponse};
@@ -380,7 +381,8 @@ impl Client {
     }
 
     /// Streams the whole ledger of `server` to `sink`. Returns the number of bytes written. There
-    /// is no timeout once the response has begun.
+    /// is no timeout once the response has begun. A server whose files are missing may seal the
+    /// keys with `secret`.
     ///
     /// This is an admin request. It uses the node's admin token if `server` runs on this host.
     ///
@@ -390,12 +392,14 @@ impl Client {
         &self,
         server: &Server,
         consistency: Consistency,
+        secret: Option<&SecretText>,
         sink: &mut dyn std::io::Write,
     ) -> ClientResult<u64> {
         let path = format!("/api/ledger?consistency={consistency}");
         let timeout = self.policy.attempt_timeout;
+        let header = secret.map(|secret| (stegcluster_api::codec::BACKUP_SECRET, secret.expose()));
         let open = |server: &Server, token| {
-            transport::stream(&self.agent, server.url(), &path, token, timeout)
+            transport::stream(&self.agent, server.url(), &path, token, header, timeout)
         };
         let mut body = match open(server, None) {
             Err(error @ ClientError::Rejected { status: 401 | 403, .. }) => {

@@ -135,9 +135,13 @@ pub fn stream(
     server: &str,
     path: &str,
     token: Option<&Token>,
+    header: Option<(&str, &str)>,
     timeout: Duration,
 ) -> ClientResult<impl io::Read + use<>> {
     let mut request = agent.get(format!("{server}{path}"));
+    if let Some((name, value)) = header {
+        request = request.header(name, value);
+    }
     if let Some(token) = token {
         request = request.header("authorization", token.bearer());
     }

@@ -245,6 +245,10 @@ fn node_health(probe: &NodeProbe, moved: &[&NodeStatus], findings: &mut Findings
             NodeCondition::NotReplicating => {
                 "check its link to the leader (MTU, firewall) and its log"
             }
+            NodeCondition::MissingFiles => {
+                "do not stop it yet: first run `stegcluster backup --out FILE` on its machine, \
+                 then see \"Missing files\" in RUNBOOK.md"
+            }
             NodeCondition::StuckRuntime => "restart this node; SIGTERM ends it within seconds",
             _ => "see its log and the kernel log; until it is healthy, other nodes lead",
         };

@@ -196,6 +196,7 @@ fn classify_service(error: &ServiceError) -> (StatusCode, Code) {
 
 fn classify_store(error: &StoreError) -> (StatusCode, Code) {
     match error {
+        StoreError::Missing { .. } => (StatusCode::SERVICE_UNAVAILABLE, Code::NotReady),
         StoreError::Io(_)
         | StoreError::Full(_)
         | StoreError::Locked(_)

@@ -4,13 +4,15 @@ use std::fmt::Display;
 use std::str::FromStr;
 
 use futures_util::stream;
+use http::HeaderMap;
 use percent_encoding::percent_decode_str;
 use serde::Deserialize;
-use stegcluster_api::codec::{Consistency, RecordView, RecordsResponse};
+use stegcluster_api::codec::{BACKUP_SECRET, Consistency, RecordView, RecordsResponse};
 use stegcluster_api::filter::{RecordFilter, Since};
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::limits::{RECORDS_PAGE, RECORDS_PAGE_MAX, SEARCH_BYTES_MAX};
 use stegcluster_api::record::Recipient;
+use stegcluster_host::auth::ClusterSecret;
 use stegcluster_host::clock;
 use stegcluster_host::net::conn_limit::ConnPermit;
 use stegcluster_types::Digest;
@@ -101,12 +103,22 @@ fn parse<T: FromStr<Err: Display>>(
 /// JSON lines: a header, one line per record in commit order, and a last line with the number of
 /// records and the CRC-32 of all previous lines. A missing last line indicates truncation.
 /// A stale export includes the node's journal. Responds with 400 if the keys cannot be sealed.
+///
+/// A node whose files are missing may have lost the cluster's secret too. It then seals the keys
+/// with `X-Backup-Secret`, if that has at least 16 bytes. All other nodes ignore the header.
 #[utoipa::path(
-    get, path = "/api/ledger", tag = "Ledger", params(ReadQuery),
+    get, path = "/api/ledger", tag = "Ledger",
+    params(ReadQuery, ("X-Backup-Secret" = Option<String>, Header, nullable = false)),
     responses((status = 200, description = "The ledger.", content((String = "application/jsonl")))),
 )]
-pub async fn export(service: Service, query: ReadQuery, permit: ConnPermit) -> HttpResult {
-    let mut chunks = service.export(query.consistency).await?;
+pub async fn export(
+    service: Service,
+    headers: HeaderMap,
+    query: ReadQuery,
+    permit: ConnPermit,
+) -> HttpResult {
+    let secret = headers.get(BACKUP_SECRET).and_then(|it| ClusterSecret::from_bytes(it.as_bytes()));
+    let mut chunks = service.export(query.consistency, secret).await?;
     let chunks = stream::poll_fn(move |task| {
         let _permit = &permit;
         chunks.poll_recv(task)

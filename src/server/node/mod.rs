@@ -6,6 +6,7 @@ mod admin;
 mod clock_error;
 mod liveness;
 mod machine;
+mod missing_files;
 mod readiness;
 pub mod recover;
 mod rejoin;
@@ -37,6 +38,7 @@ use stegcluster_host::auth::access::AccessControl;
 use stegcluster_host::clock;
 use stegcluster_host::config::ServeConfig;
 use stegcluster_host::datadir::{DataDir, DataDirError, make_private, old_copies};
+use stegcluster_host::local_node;
 use stegcluster_host::net::faults::FaultGate;
 use stegcluster_host::net::handshake::PortSecurity;
 use stegcluster_host::net::min_rate::RatePolicy;
@@ -282,6 +284,7 @@ impl Node {
                 warnings.set("data_dir", warning);
             }
             AccessControl::open(settings.tokens.as_deref(), &settings.data_dir, warnings)
+                .inspect(|access| local_node::keep_admin_token(access.local_token_path()))
         };
         let access = runtimes.client.blocking(opening).await?;
         replica.links = replica.links.clone().with_trust(credentials.peers.clone());
@@ -324,7 +327,7 @@ impl Node {
         let (port, listen_error) =
             self.serve_ports(routes, operator, &publisher, stats, pause, config);
         let result = tokio::select! {
-            result = replica.run(stop) => result,
+            result = missing_files::run_replica(&replica, stop) => result,
             Ok(error) = listen_error => Err(NodeError::Listen(error)),
         };
         if !result.as_ref().is_err_and(NodeError::is_disk) {

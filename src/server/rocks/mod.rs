@@ -19,6 +19,7 @@
 
 mod carve;
 mod durable_seq;
+mod file_watch;
 #[cfg(test)]
 mod tests;
 mod wal;
@@ -26,6 +27,7 @@ mod wal;
 use std::fs::File;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -37,12 +39,14 @@ use rocksdb::{
 };
 
 pub(crate) use self::carve::carve;
+pub(crate) use self::file_watch::require as require_file;
 use stegcluster_cluster::store::{
     Batch, Column, Reader, Result, Store, StoreError, Visitor, WriteDurability, WriteOp,
 };
 use stegcluster_host::rt::sleep_blocking;
 
 use self::durable_seq::SeqFile;
+use self::file_watch::{FileWatch, is_absent};
 
 /// Size of the block cache, which all columns share. It can be small, because records are small and
 /// are mostly read soon after they were written.
@@ -86,11 +90,14 @@ pub struct RequiredFiles {
 
 /// A [`Store`] on RocksDB, with one column family per [`Column`].
 pub struct RocksStore {
-    db: DB,
+    /// Shared only to keep it open forever: see `Drop`.
+    db: Arc<DB>,
     /// Locked during each write, so that the sequence number after a synced write is exact. This
     /// costs nothing, since RocksDB also writes one batch at a time. `None` if the store is open
     /// read-only.
     seq_file: Option<Mutex<SeqFile>>,
+    /// `None` if the store is open read-only.
+    files: Option<FileWatch>,
 }
 
 impl RocksStore {
@@ -123,7 +130,9 @@ impl RocksStore {
             return Err(StoreError::Lost { expected: durable.writes, found });
         }
         let seq_file = SeqFile::open(&seq_path, found)?;
-        Ok(Self { db, seq_file: Some(Mutex::new(seq_file)) })
+        let files = FileWatch::new(dir)
+            .map_err(|error| StoreError::Io(format!("{}: {error}", dir.display())))?;
+        Ok(Self { db: Arc::new(db), seq_file: Some(Mutex::new(seq_file)), files: Some(files) })
     }
 
     /// Returns the number of the oldest write-ahead log file that the database still needs. `dir`
@@ -151,7 +160,7 @@ impl RocksStore {
             let (options, columns) = Self::options(false, mode);
             // `false`: accept an existing write-ahead log, and read it too.
             match DB::open_cf_descriptors_read_only(&options, dir, columns, false) {
-                Ok(db) => return Ok(Self { db, seq_file: None }),
+                Ok(db) => return Ok(Self { db: Arc::new(db), seq_file: None, files: None }),
                 // A running node may have deleted a log since the manifest was read.
                 Err(_) if attempt < READ_ATTEMPTS => attempt += 1,
                 Err(error) => return Err(store_error(error)),
@@ -174,7 +183,9 @@ impl RocksStore {
         options.set_max_background_jobs(2);
         options.set_keep_log_file_num(4);
         options.set_max_log_file_size(1024 * 1024);
-        options.set_max_open_files(512);
+        // Keep every table open, so that a backup can read them even after they were deleted.
+        options.set_max_open_files(-1);
+        options.set_max_file_opening_threads(2);
         options.set_bytes_per_sync(1024 * 1024);
         let cache = Cache::new_lru_cache(BLOCK_CACHE_BYTES);
         let columns = Column::ALL.map(|column| {
@@ -209,7 +220,32 @@ impl RocksStore {
     }
 
     fn io_error(&self, error: &std::io::Error) -> StoreError {
-        StoreError::Io(format!("{}: {error}", self.db.path().display()))
+        self.explain(StoreError::Io(format!("{}: {error}", self.db.path().display())))
+    }
+
+    /// Returns [`StoreError::Missing`] instead of `error` if files are missing. After any other
+    /// error the node would exit, and lose the files that it has open.
+    fn explain(&self, error: StoreError) -> StoreError {
+        self.check_files().err().unwrap_or(error)
+    }
+
+    /// Runs `check`. If it fails, RocksDB deletes no more files: the directory may now be a copy,
+    /// whose files it would take for obsolete ones.
+    fn watch(&self, check: impl FnOnce(&FileWatch) -> Result<()>) -> Result<()> {
+        self.files.as_ref().map_or(Ok(()), check).inspect_err(|_| {
+            // This only increments a counter, and cannot fail.
+            let _ = self.db.disable_file_deletions();
+        })
+    }
+
+    fn check_tables(&self) -> Result<()> {
+        let tables = || {
+            let tables = self.db.live_files().unwrap_or_default().into_iter();
+            tables.map(|table| self.db.path().join(table.name.trim_start_matches('/')))
+        };
+        // List the tables again, because a compaction may have replaced one meanwhile.
+        let missing = tables().find(|file| is_absent(file) && tables().any(|live| live == *file));
+        missing.map_or(Ok(()), |file| Err(StoreError::Missing { file }))
     }
 
     fn scan_with(
@@ -277,9 +313,12 @@ impl Store for RocksStore {
         };
         options.set_sync(durability == WriteDurability::Synced);
         let seq_file = seq_file.lock();
-        self.db.write_opt(raw, &options).map_err(store_error)?;
+        self.db.write_opt(raw, &options).map_err(|error| self.explain(store_error(error)))?;
         match durability {
-            WriteDurability::Synced => seq_file.record(self.db.latest_sequence_number()),
+            WriteDurability::Synced => {
+                self.watch(FileWatch::check_last_write)?;
+                seq_file.record(self.db.latest_sequence_number())
+            }
             WriteDurability::Buffered => Ok(()),
         }
     }
@@ -303,7 +342,7 @@ impl Store for RocksStore {
         }
         let mut old_files = self.files("log")?;
         for column in Column::ALL {
-            self.db.flush_cf(self.column(column)).map_err(store_error)?;
+            self.db.flush_cf(self.column(column)).map_err(|e| self.explain(store_error(e)))?;
         }
         old_files.extend(self.files("sst")?);
         let mut options = CompactOptions::default();
@@ -327,6 +366,19 @@ impl Store for RocksStore {
         // Make the deletions durable.
         File::open(self.db.path()).and_then(|dir| dir.sync_all()).map_err(|e| self.io_error(&e))?;
         Ok(true)
+    }
+
+    fn check_files(&self) -> Result<()> {
+        self.watch(|files| files.check_all().and_then(|()| self.check_tables()))
+    }
+}
+
+impl Drop for RocksStore {
+    fn drop(&mut self) {
+        // The directory may now be a copy. Closing would write this database's manifest into it.
+        if self.check_files().is_err() {
+            Box::leak(Box::new(Arc::clone(&self.db)));
+        }
     }
 }
 

@@ -219,7 +219,7 @@ fn open_without_flushes(dir: &Path) -> RocksStore {
     });
     let db = DB::open_cf_descriptors(&options, dir, columns).unwrap();
     let seq_file = SeqFile::open(&durable_seq::path_for(dir), db.latest_sequence_number()).unwrap();
-    RocksStore { db, seq_file: Some(Mutex::new(seq_file)) }
+    RocksStore { db: Arc::new(db), seq_file: Some(Mutex::new(seq_file)), files: None }
 }
 
 #[test]
@@ -390,4 +390,94 @@ fn openraft_suite_on_rocksdb() {
 fn openraft_suite_in_memory() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(Suite::test_all(MemoryBuilder)).unwrap();
+}
+
+fn put_synced(store: &RocksStore, key: &[u8]) -> Result<()> {
+    let mut batch = Batch::default();
+    batch.put(Column::Log, key, *b"value");
+    store.write(batch, WriteDurability::Synced)
+}
+
+fn copy_files(from: &Path, to: &Path) {
+    fs::create_dir_all(to).unwrap();
+    for file in fs::read_dir(from).unwrap().flatten() {
+        fs::copy(file.path(), to.join(file.file_name())).unwrap();
+    }
+}
+
+fn remove_files(store: &Path, name_part: &str) {
+    let files = fs::read_dir(store).unwrap().flatten();
+    let files = files.filter(|file| file.file_name().to_string_lossy().contains(name_part));
+    files.for_each(|file| fs::remove_file(file.path()).unwrap());
+}
+
+#[test]
+fn deleted_or_replaced_files_are_noticed_and_stay_readable() {
+    /// Gets the store's directory, and an older copy of it.
+    type Fault = fn(&Path, &Path);
+    let replace: Fault = |store, older| {
+        fs::remove_dir_all(store).unwrap();
+        fs::rename(older, store).unwrap();
+    };
+    let faults: [(&str, bool, Fault); 9] = [
+        ("deleted", true, |store, _| fs::remove_dir_all(store).unwrap()),
+        ("renamed", true, |store, _| fs::rename(store, store.with_extension("old")).unwrap()),
+        ("replaced", true, replace),
+        ("no log", true, |store, _| remove_files(store, ".log")),
+        ("overwritten", false, |store, older| copy_files(older, store)),
+        ("no tables", false, |store, _| remove_files(store, ".sst")),
+        ("no manifest", false, |store, _| remove_files(store, "MANIFEST")),
+        ("no CURRENT", false, |store, _| remove_files(store, "CURRENT")),
+        ("no seq file", false, |store, _| fs::remove_file(durable_seq::path_for(store)).unwrap()),
+    ];
+    for (name, fails_next_write, fault) in faults {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("store");
+        let older = dir.path().join("older");
+        let store = RocksStore::open(&path).unwrap();
+        put_synced(&store, b"a").unwrap();
+        // This creates a table, and begins another log.
+        assert!(store.compact().unwrap());
+        put_synced(&store, b"b").unwrap();
+        copy_files(&path, &older);
+        put_synced(&store, b"c").unwrap();
+        remove_files(&path, "LOCK");
+        store.check_files().unwrap();
+
+        fault(&path, &older);
+        let written = put_synced(&store, b"d");
+        assert!(!fails_next_write || matches!(written, Err(StoreError::Missing { .. })), "{name}");
+        assert!(matches!(store.check_files(), Err(StoreError::Missing { .. })), "{name}");
+        assert_eq!(keys(&store, b"a", b"d"), [b"a", b"b", b"c"], "{name}");
+    }
+}
+
+#[test]
+fn closing_a_replaced_store_leaves_the_replacement_intact() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("store");
+    let older = dir.path().join("older");
+    let store = RocksStore::open(&path).unwrap();
+    put_synced(&store, b"a").unwrap();
+    assert!(store.compact().unwrap());
+    copy_files(&path, &older);
+    put_synced(&store, b"b").unwrap();
+    assert!(store.compact().unwrap());
+    fs::remove_dir_all(&path).unwrap();
+    copy_files(&older, &path);
+    drop(store);
+    assert_eq!(keys(&RocksStore::open_read_only(&path).unwrap(), b"a", b"z"), [b"a"]);
+}
+
+#[test]
+fn flushes_and_compactions_are_not_taken_for_missing_files() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = RocksStore::open(&dir.path().join("store")).unwrap();
+    std::thread::scope(|scope| {
+        let compacting = scope.spawn(|| (0..20).for_each(|_| assert!(store.compact().is_ok())));
+        while !compacting.is_finished() {
+            put_synced(&store, b"a").unwrap();
+            store.check_files().unwrap();
+        }
+    });
 }

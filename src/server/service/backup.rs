@@ -3,7 +3,7 @@
 use std::io;
 
 use bytes::Bytes;
-use stegcluster_api::cluster::RestoreResponse;
+use stegcluster_api::cluster::{NodeCondition, RestoreResponse};
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::record::Record;
 use stegcluster_cluster::ledger::backup::BackupInput;
@@ -23,16 +23,18 @@ pub type ExportChunk = io::Result<Bytes>;
 impl Service {
     /// Streams a backup of this node's ledger, journal and keys. A linearizable export first waits
     /// for the read barrier, which drains the journal. Dropping the receiver cancels the export.
+    /// `offered` is the client's secret, for a node that has lost its own with its files.
     ///
     /// # Errors
     /// The read barrier failed, or the keys cannot be sealed. After a later failure, the stream
     /// ends with an error.
-    pub async fn export(&self, consistency: Consistency) -> Result<mpsc::Receiver<ExportChunk>> {
+    pub async fn export(
+        &self,
+        consistency: Consistency,
+        offered: Option<ClusterSecret>,
+    ) -> Result<mpsc::Receiver<ExportChunk>> {
         let known = self.ledger_view(consistency).await?;
-        if !self.watermark_keys().await?.is_empty() {
-            self.check_secret_file().await?;
-        }
-        let secret = self.deps().secret.secret().cloned();
+        let secret = self.backup_secret(offered).await?;
         let solo = self.deps().ledger.journal();
         let template =
             Record::blank(clock::uuid_v7().into(), self.deps().node.clone(), clock::unix_ms());
@@ -53,6 +55,25 @@ impl Service {
             .await;
         });
         Ok(chunks)
+    }
+
+    /// Returns the secret that seals the keys in a backup.
+    async fn backup_secret(&self, offered: Option<ClusterSecret>) -> Result<Option<ClusterSecret>> {
+        let condition = self.status().own_condition();
+        if offered.is_some() && condition == Some(NodeCondition::MissingFiles) {
+            // A generated secret is in the data directory, which is gone or will be replaced.
+            let file = self.deps().info.secret_file.clone();
+            let is_kept = self.deps().secret.is_configured()
+                && self.blocking(move || file.is_file()).await
+                && self.check_secret_file().await.is_ok();
+            if !is_kept {
+                return Ok(offered);
+            }
+        }
+        if !self.watermark_keys().await?.is_empty() {
+            self.check_secret_file().await?;
+        }
+        Ok(self.deps().secret.secret().cloned())
     }
 
     /// Checks that the file that an operator would keep still has the secret in this node's memory.

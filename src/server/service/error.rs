@@ -47,7 +47,8 @@ pub enum ServiceError {
     NoSecret,
     #[error(
         "no file has the secret that seals the watermark keys ({cause}); put the file back, or \
-         restart all nodes with a new --secret-file"
+         restart all nodes with a new --secret-file. If the whole data directory is gone, do not \
+         restart: run `stegcluster backup` on this node's machine"
     )]
     SecretFileChanged { cause: String },
     #[error(transparent)]

@@ -45,7 +45,9 @@ impl Service {
 
     /// Returns true if the Raft runtime has stopped refreshing the status.
     pub fn is_stuck(&self) -> bool {
+        // Never advise a restart of a node whose files are missing. It claims no health anyway.
         !self.deps().status_refreshes.is_active()
+            && self.deps().status.borrow().own_condition() != Some(NodeCondition::MissingFiles)
     }
 
     /// Records a status read, which temporarily raises the status refresh rate.

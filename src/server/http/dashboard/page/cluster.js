@@ -172,7 +172,7 @@ function summary(all) {
   const { status } = state;
   const me = status.nodes.find((node) => node.id === status.node);
   if (silent) return ["bad", `No node responds. This page shows the state at ${silentSince}; retrying.`];
-  if (me?.condition === "stuck runtime") return ["bad", status.warnings.map(sentence).join(" ")];
+  if (["stuck runtime", "missing files"].includes(me?.condition)) return ["bad", status.warnings.map(sentence).join(" ")];
   if (!status.cluster_uuid && status.warnings?.length) return ["warn", status.warnings.map(sentence).join(" ")];
   if (me?.mode === "solo") return ["warn", `${me.id} reaches no quorum and is in solo mode. It drains its journal when the others are back.`];
   if (!status.quorum) return ["bad", "No quorum: writes wait until a majority of the voters reach each other."];

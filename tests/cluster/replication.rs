@@ -64,29 +64,57 @@ fn rolled_back_node_waits_for_the_peer_that_has_its_lost_records() {
     cluster.assert_replicated(&acknowledged);
 }
 
-#[test]
-fn node_keeps_its_records_after_an_undetected_rollback_of_a_peer() {
-    let mut cluster = Cluster::formed(3, &["solo_after=never"]);
+/// Rolls a node back, so that it forms a quorum with a node that was down. The third node has seen
+/// `elections` more terms and 10 more records, and returns after `later` records. It must keep its
+/// records, and the others their quorum.
+fn diverge(settings: &[&str], elections: usize, later: usize) {
+    let mut cluster = Cluster::formed(3, &[&["solo_after=never"], settings].concat());
     let intact = cluster.wait_healthy();
-    let (restored, behind) = ((intact + 1) % 3, (intact + 2) % 3);
+    let restored = (intact + 1) % 3;
+    let behind = (intact + 2) % 3;
     cluster.kill(behind);
-    let snapshot = cluster.dir().join("snapshot");
-    cluster.nodes[restored].freeze();
-    copy(&cluster.nodes[restored].data_dir, &snapshot);
-    cluster.nodes[restored].thaw();
-    let lost = commit_all(&[&cluster.nodes[intact].client], "forgotten", 3);
-    cluster.kill(intact);
+    let snapshot = snapshot(&mut cluster, restored);
+    for _ in 0..elections {
+        cluster.wait("a leadership transfer", |cluster| {
+            let reply = cluster.nodes[intact].client.post("/admin/transfer-leader", &[], &[]);
+            reply.ok().filter(|reply| reply.status == 200)
+        });
+    }
+    let lost = commit_all(&[&cluster.nodes[intact].client], "forgotten", 10);
+    cluster.caught_up(intact);
+    cluster.terminate(intact);
     restore(&mut cluster, restored, &snapshot);
     cluster.start(behind);
     cluster.wait_healthy();
-    commit_all(&[&cluster.nodes[behind].client], "later", 6);
+    let mut acknowledged = commit_all(&[&cluster.nodes[behind].client], "later", later);
     cluster.start(intact);
-    let client = &cluster.nodes[intact].client;
-    let status = cluster.wait("the node reports the divergence", |_| {
-        client.status().filter(|status| status.warnings.concat().contains("diverged"))
+    for node in &cluster.nodes {
+        let status = cluster.wait("each node reports the divergence", |_| {
+            node.client.status().filter(|status| status.warnings.concat().contains("diverged"))
+        });
+        assert!(!status.healthy);
+    }
+    acknowledged.extend(commit_all(&[&cluster.nodes[restored].client], "meanwhile", 3));
+    assert_eq!(cluster.nodes[intact].client.record_ids().unwrap(), lost);
+
+    cluster.kill(intact);
+    cluster.wipe(intact);
+    cluster.start(intact);
+    cluster.wait_healthy();
+    cluster.wait("the warning is gone", |cluster| {
+        cluster.nodes[behind].client.status().filter(|it| it.healthy && it.warnings.is_empty())
     });
-    assert!(!status.healthy);
-    assert_eq!(client.record_ids().unwrap(), lost);
+    cluster.assert_replicated(&acknowledged);
+}
+
+#[test]
+fn diverged_node_that_needs_a_snapshot_is_reported() {
+    diverge(&["snapshots.every_entries=10", "snapshots.keep_entries=0"], 0, 40);
+}
+
+#[test]
+fn diverged_node_with_a_newer_log_does_not_depose_the_leader() {
+    diverge(&[], 4, 1);
 }
 
 #[test]

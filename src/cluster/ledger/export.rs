@@ -14,7 +14,7 @@ use stegcluster_api::record::Record;
 use stegcluster_host::sim::mutation::{self, Bug};
 
 use super::apply::put_record;
-use super::chain::{ChainHead, head_at};
+use super::chain::ChainHead;
 use super::keys;
 use super::query::scan_chain;
 use super::state::LedgerState;
@@ -133,18 +133,12 @@ impl StagedLedger {
         self.state.generation
     }
 
-    /// Checks that the current ledger is a prefix of this one. Ledgers are append-only, so a
-    /// missing or different record indicates forgery.
+    /// Returns true if the current ledger is a prefix of this one.
     ///
     /// # Errors
-    /// This ledger was forged, or the store failed.
-    pub fn check_extends_current(&self, reader: &dyn Reader) -> Result<(), StoreError> {
-        let own = LedgerState::load(reader)?.head;
-        if head_at(reader, self.state.generation, own.records)? == Some(own) {
-            return Ok(());
-        }
-        let cause = format!("it does not begin with the {} records of this node", own.records);
-        Err(StoreError::corrupt("a snapshot", cause))
+    /// The store failed.
+    pub fn extends_current(&self, reader: &dyn Reader) -> Result<bool, StoreError> {
+        self.state.extends(reader, LedgerState::load(reader)?.head)
     }
 
     /// Returns a batch that makes this ledger current and deletes the previous one.
@@ -380,7 +374,7 @@ mod tests {
         let store: Arc<dyn Store> = Arc::new(filled(5));
         for (records, complete) in [(4, false), (5, true), (9, true)] {
             let sent = imported(&store, &exported(&filled(records))).finish().unwrap();
-            assert_eq!(sent.check_extends_current(&*store).is_ok(), complete, "{records} records");
+            assert_eq!(sent.extends_current(&*store).unwrap(), complete, "{records} records");
         }
     }
 

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use stegcluster_api::ident::{InstanceUuid, NodeName, RaftId};
 use stegcluster_host::auth::WatermarkKey;
 
-use super::chain::ChainHead;
+use super::chain::{ChainHead, head_at};
 use super::keys;
 use crate::store::{Batch, Column, Reader, StoreError, load};
 
@@ -64,6 +64,14 @@ impl LedgerState {
     /// The store failed, or its data is corrupt.
     pub fn load(reader: &dyn Reader) -> Result<Self, StoreError> {
         Ok(load(reader, Column::Meta, STATE_KEY, "the ledger's state")?.unwrap_or_default())
+    }
+
+    /// Returns true if this ledger begins with the records of a ledger that has this `head`.
+    ///
+    /// # Errors
+    /// The store failed, or its data is corrupt.
+    pub fn extends(&self, reader: &dyn Reader, head: ChainHead) -> Result<bool, StoreError> {
+        Ok(head_at(reader, self.generation, head.records)? == Some(head))
     }
 
     /// Adds the state to `batch`. Fails only if it cannot be serialized.

@@ -7,6 +7,7 @@
 
 mod campaign;
 mod denials;
+mod divergence;
 mod leader_transfer;
 pub mod log_store;
 mod members;
@@ -35,7 +36,7 @@ pub mod testing;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -51,7 +52,7 @@ pub use rpc::{ConsensusCell, mount};
 pub use snapshot::mount as mount_snapshots;
 use state_machine::{SharedHead, StateMachine};
 use stegcluster_api::cluster::{Role, VoteDenial};
-use stegcluster_api::ident::{ClusterUuid, NodeName, RaftId};
+use stegcluster_api::ident::{ClusterUuid, RaftId};
 use stegcluster_api::limits::READS_PER_ROUND_MAX;
 use stegcluster_host::clock;
 use stegcluster_host::config::{PeerConfig, SnapshotConfig, Timings};
@@ -136,8 +137,7 @@ pub struct Consensus {
     head: SharedHead,
     log: log_store::LogStore,
     rollback: Arc<rollback::RollbackGuard>,
-    /// The leader that tried to overwrite a committed entry. Once set, this node follows no leader.
-    diverged_from: Arc<OnceLock<NodeName>>,
+    comparisons: divergence::Comparisons,
     checks: Arc<peer_check::PeerChecks>,
 }
 
@@ -213,7 +213,7 @@ impl Consensus {
             head,
             log,
             rollback,
-            diverged_from: Arc::default(),
+            comparisons: divergence::Comparisons::default(),
             checks: Arc::default(),
         };
         let rt = consensus.rt();
@@ -239,11 +239,6 @@ impl Consensus {
     /// The node must then stop, and rejoin as a new member. Cancel-safe.
     pub async fn wait_for_rollback(&self) -> String {
         self.rollback.detected().await
-    }
-
-    /// Returns the leader that tried to overwrite this node's committed entries, if any.
-    pub fn diverged_from(&self) -> Option<&NodeName> {
-        self.diverged_from.get()
     }
 
     /// Returns this node's Raft id.

@@ -2,6 +2,7 @@
 //! leader. Begin with [`Consensus::check_peers`].
 //!
 //! Both sides announce their addresses (`peer::addresses`) and compare checkpoints (`rollback`).
+//! The first check after a disconnection also compares their ledgers (`divergence`).
 //! The request also carries a [`HealthReport`] for `monitor`. It is padded to a full packet, so
 //! that even an idle cluster detects an MTU black hole (RFC 2923).
 
@@ -16,6 +17,7 @@ use stegcluster_host::clock::{self, Instant};
 use tokio::sync::watch;
 
 use super::Consensus;
+use super::divergence::LedgerPosition;
 use super::log_store::DurableState;
 use super::rollback::Checkpoint;
 use super::types::position;
@@ -42,6 +44,12 @@ pub struct Handshake {
     mine: Option<Checkpoint>,
     /// The receiver's last checkpoint, as stored by the sender.
     yours: Option<Checkpoint>,
+    /// Only in an unpadded check and its response. Version 0.1.0 never sends it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    ledger: Option<LedgerPosition>,
+    /// The receiver's Raft id, if the sender knows that their ledgers have diverged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    diverged: Option<RaftId>,
 }
 
 /// A member's report on its own health.
@@ -154,10 +162,12 @@ impl Consensus {
 
     async fn check(&self, link: &Link, peer: &NodeName, padding: usize) -> Result<(), PeerError> {
         let report = self.checks.own.borrow().clone();
-        let request: PeerCheckRequest = (self.handshake(peer), report, " ".repeat(padding));
+        let ledger = if padding == 0 { self.ledger_position().await } else { None };
+        let request: PeerCheckRequest = (self.handshake(peer, ledger), report, " ".repeat(padding));
         let timeout = Duration::from_millis(self.ctx.timings.election_timeout_min_ms);
         let response: Handshake = link.call(CHECK, &request, timeout).await?;
-        self.accept_handshake(peer, &response).await;
+        self.compare(peer, &response).await;
+        self.accept_handshake(peer, &response, true).await;
         Ok(())
     }
 
@@ -175,6 +185,7 @@ impl Consensus {
         if view.member(from.raft_id).is_some_and(|member| member.name != *peer) {
             return Err(Rejection::forbidden(format!("{peer} is not member {}", from.raft_id)));
         }
+        let mut ledger = None;
         let replaces = |member: &&Member| member.name == *peer && member.raft_id > from.raft_id;
         if let Some(successor) = view.members.iter().rfind(replaces) {
             // Prevent two running nodes with the same name from replacing each other repeatedly.
@@ -184,13 +195,27 @@ impl Consensus {
                 return Err(Rejection::forbidden(reason));
             }
         } else {
-            self.accept_handshake(peer, &handshake).await;
+            ledger = self.compare(peer, &handshake).await;
+            // Only the peer may be able to detect a divergence. Its next check has the result.
+            let is_compared = handshake.ledger.is_none_or(|theirs| theirs.applied.is_none());
+            self.accept_handshake(peer, &handshake, is_compared).await;
             self.checks.update(from.raft_id, |peer| peer.report = Some((clock::now(), report)));
         }
-        Ok(self.handshake(peer))
+        Ok(self.handshake(peer, ledger))
     }
 
-    fn handshake(&self, peer: &NodeName) -> Handshake {
+    /// Stores what `handshake` shows about a divergence. If it has the position of the peer's
+    /// ledger, returns this node's position.
+    async fn compare(&self, peer: &NodeName, handshake: &Handshake) -> Option<LedgerPosition> {
+        let raft_id = handshake.from.raft_id;
+        let has_diverged = handshake.diverged == Some(self.me());
+        if has_diverged || self.comparisons.diverged(peer).is_some() {
+            self.comparisons.record(peer, raft_id, has_diverged);
+        }
+        self.compare_ledgers(peer, raft_id, handshake.ledger?).await
+    }
+
+    fn handshake(&self, peer: &NodeName, ledger: Option<LedgerPosition>) -> Handshake {
         let view = self.view();
         let guard = &self.rollback;
         if let Some(seen) = guard.peer_checkpoint(peer) {
@@ -215,16 +240,23 @@ impl Consensus {
             },
             mine: guard.is_verified(peer).then(|| guard.checkpoint(term, index)),
             yours: guard.peer_checkpoint(peer).filter(|_| is_member),
+            ledger,
+            diverged: self.comparisons.diverged(peer),
         }
     }
 
-    async fn accept_handshake(&self, peer: &NodeName, handshake: &Handshake) {
+    /// Stores the peer's addresses and checkpoint. Checks for a rollback once both sides have
+    /// compared their ledgers.
+    async fn accept_handshake(&self, peer: &NodeName, handshake: &Handshake, is_compared: bool) {
         let state = self.raft.with_raft_state(|state| {
             (state.vote_ref().leader_id.term, position(state.log_ids.last()).index)
         });
         // An error means that Raft has stopped.
         let Ok((term, index)) = state.await else { return };
-        self.rollback.verify(peer, handshake.yours, self.rollback.checkpoint(term, index));
+        // After a divergence, it is too late to rejoin. That would only cost this side its quorum.
+        if is_compared && self.comparisons.diverged(peer).is_none() {
+            self.rollback.verify(peer, handshake.yours, self.rollback.checkpoint(term, index));
+        }
         if let Some(checkpoint) = handshake.mine {
             self.rollback.record(peer, checkpoint);
         }

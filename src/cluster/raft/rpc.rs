@@ -35,7 +35,7 @@ use crate::peer::routes::{Access, PeerResponse, Rejection, Routes, streamed};
 /// Holds the [`Consensus`] handle once the node belongs to a cluster.
 pub type ConsensusCell = Arc<OnceLock<Consensus>>;
 
-const DIVERGED: &str = "this node has committed entries that the leader lacks";
+const DIVERGED: &str = "the ledgers of the two nodes have diverged";
 
 type AppendRpc = AppendEntriesRequest<TypeConfig>;
 type TransferRpc = TransferLeaderRequest<TypeConfig>;
@@ -75,7 +75,9 @@ pub fn mount(
         let contact = contact.clone();
         let faults = faults.clone();
         routes.raw(APPEND_ALL, Access::Members, move |envelope, body| async move {
-            Ok(handle_append_stream(get_consensus(&cell)?, envelope, contact, faults, body))
+            let consensus = get_consensus(&cell)?;
+            check_not_diverged(&consensus, &envelope.from)?;
+            Ok(handle_append_stream(consensus, envelope, contact, faults, body))
         });
     }
     mount_votes(routes, cell, contact, suspicion, events);
@@ -166,7 +168,7 @@ fn mount_votes(
 /// Rejects a Raft message in any of these cases:
 ///
 /// - The Raft id in `vote` belongs to a known member other than the sender.
-/// - This node's committed log has diverged from a leader's.
+/// - This node's committed log has diverged from the sender's.
 /// - This node has not passed the disk rollback check with the sender.
 pub(super) fn check_sender(
     consensus: &Consensus,
@@ -179,13 +181,18 @@ pub(super) fn check_sender(
         let reason = format!("{from} sent this message in the name of {}", other.name);
         return Err(Rejection::forbidden(reason));
     }
-    if consensus.diverged_from().is_some() {
-        return Err(Rejection::forbidden(DIVERGED));
-    }
+    check_not_diverged(consensus, from)?;
     if !consensus.rollback.is_verified(from) {
         return Err(Rejection::unavailable("this node is checking its disk for a rollback"));
     }
     Ok(())
+}
+
+fn check_not_diverged(consensus: &Consensus, from: &NodeName) -> Result<(), Rejection> {
+    match consensus.comparisons.diverged(from) {
+        Some(_) => Err(Rejection::forbidden(DIVERGED)),
+        None => Ok(()),
+    }
 }
 
 /// Like [`check_sender`], but also rejects an append that would overwrite committed entries. This
@@ -193,7 +200,7 @@ pub(super) fn check_sender(
 fn check_append(consensus: &Consensus, from: &NodeName, rpc: &AppendRpc) -> Result<(), Rejection> {
     check_sender(consensus, from, &rpc.vote)?;
     if consensus.log.overwrites_committed(rpc) {
-        consensus.diverged_from.get_or_init(|| from.clone());
+        consensus.comparisons.record(from, leader_of(&rpc.vote), true);
         return Err(Rejection::forbidden(DIVERGED));
     }
     Ok(())

@@ -108,7 +108,8 @@ pub fn mount(routes: &mut Routes, cell: &ConsensusCell, contact: &LastContact) {
             let guard = lock.lock_owned().await;
             let rt = consensus.rt().clone();
             let task = rt.spawn("snapshot", async move {
-                let result = install(&consensus, &contact, header, rest, body).await;
+                let result =
+                    install(&consensus, &contact, &envelope.from, header, rest, body).await;
                 drop(guard);
                 result
             });
@@ -139,11 +140,13 @@ fn with_keepalives(
 async fn install(
     consensus: &Consensus,
     contact: &LastContact,
+    peer: &NodeName,
     header: SnapshotHeader,
     rest: Bytes,
     mut body: Incoming,
 ) -> InstallResult {
-    let SnapshotHeader { vote, meta } = header;
+    let vote = header.vote;
+    let meta = header.meta.clone();
     let (applied, own_vote) = {
         let metrics = consensus.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -171,6 +174,7 @@ async fn install(
     };
     let (imported, ()) = tokio::join!(importing, feeding);
     let imported = imported.map_err(|error| error.to_string())?;
+    let imported = consensus.check_snapshot(peer, &header, imported).await?;
     let generation = imported.generation();
     let index = meta.last_log_id.map_or(0, |last| last.index());
     tracing::info!(index, records = imported.head().records, "snapshot received from the leader");

@@ -246,9 +246,7 @@ pub fn receive(
             let chunk = chunk.map_err(|error| StoreError::corrupt("a snapshot's stream", error))?;
             importer.push(&chunk)?;
         }
-        let imported = importer.finish()?;
-        imported.check_extends_current(&**store)?;
-        Ok(imported)
+        importer.finish()
     };
     import().or_else(|error| {
         discard(&**store, generation)?;

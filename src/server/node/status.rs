@@ -311,10 +311,13 @@ impl StatusPublisher {
     fn update_warnings(&self) {
         self.replica.warnings.check_log();
         let Some(consensus) = self.replica.consensus.get() else { return };
-        if let Some(leader) = consensus.diverged_from() {
+        let peers = itertools::join(consensus.diverged_peers(), ", ");
+        if peers.is_empty() {
+            self.replica.warnings.clear("diverged");
+        } else {
             let warning = format!(
-                "the ledgers have diverged: this node has acknowledged records that {leader} \
-                 lacks. Keep its data directory, and see \"Diverged ledgers\" in RUNBOOK.md"
+                "the ledgers have diverged: this node has other records than {peers}. Keep all \
+                 data directories, and see \"Diverged ledgers\" in RUNBOOK.md"
             );
             self.replica.warnings.set("diverged", warning);
         }

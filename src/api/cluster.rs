@@ -61,7 +61,7 @@ pub struct ClusterStatus {
     /// When this node learned about the current leader, in milliseconds since the Unix epoch.
     #[schema(required)]
     pub leader_since_ms: Option<u64>,
-    /// True if writes commit, every node is a healthy voter, and the cluster tolerates as many
+    /// True if writes commit, every member is a healthy voter, and the cluster tolerates as many
     /// failures as its size allows.
     pub healthy: bool,
     /// True while this node reaches a leader that commits writes.

@@ -37,8 +37,17 @@ pub fn check(probes: &[NodeProbe], findings: &mut Findings) {
         let is_old = |node: &&NodeStatus| address(node, node.http_port) == probe.server.address();
         probe.status.is_err() && moved.iter().any(is_old)
     };
+    let has_quorum = statuses(probes).any(|(_, status)| status.quorum);
     for probe in probes.iter().filter(|probe| !is_stale(probe)) {
-        reachability(probe, &names, findings);
+        let address = probe.server.address();
+        let is_down = matches!(probe.status, Err(ClientError::NotSent { .. }));
+        if has_quorum && is_down && !names.contains_key(address) {
+            let advice = "if its node was removed or has moved, correct cluster.yaml, --peers or \
+                          --servers";
+            findings.warn(address, "does not respond, and is not the address of a member", advice);
+        } else {
+            reachability(probe, &names, findings);
+        }
     }
     raft_ports(probes, &moved, findings);
     peer_rtts(probes, findings);

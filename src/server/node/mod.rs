@@ -7,6 +7,7 @@ mod clock_error;
 mod liveness;
 mod machine;
 mod missing_files;
+mod non_members;
 mod readiness;
 pub mod recover;
 mod rejoin;

@@ -31,6 +31,7 @@ use super::liveness::{STATUS_AGE_MAX, refresh_status};
 use super::machine::{self, MachineWatch};
 use super::missing_files::StatusMessage;
 use super::readiness::{CatchUp, role_without_cluster};
+use super::non_members::RemovedNodes;
 use super::security::NodeCredentials;
 use super::usage::update_usage;
 use crate::http::PauseGate;
@@ -100,6 +101,7 @@ pub struct StatusPublisher {
     started: clock::Instant,
     tenure: Arc<Mutex<Option<LeaderTenure>>>,
     peers: Arc<Mutex<PeerMap>>,
+    removed: RemovedNodes,
     published: watch::Sender<Arc<ClusterStatus>>,
     machine: Arc<Mutex<MachineWatch>>,
 }
@@ -124,6 +126,7 @@ impl StatusPublisher {
             started: clock::now(),
             tenure: Arc::default(),
             peers: Arc::default(),
+            removed: RemovedNodes::default(),
             published: watch::Sender::default(),
         };
         let own = publisher.own_status();
@@ -176,6 +179,7 @@ impl StatusPublisher {
             () = self.sample_usage() => {}
             () = self.watch_machine(&responded) => {}
             () = refresh_status(&self.replica, &responded, &self.refreshes) => {}
+            () = self.removed.track(&self.replica) => {}
             () = self.publish_changes(responses) => {}
         }
     }
@@ -360,13 +364,14 @@ impl StatusPublisher {
     }
 
     /// Returns the names and the HTTP and Raft addresses of all other nodes: members, and
-    /// configured nodes that are not members yet.
+    /// configured nodes that are not members yet. Omits nodes that were removed.
     fn peer_addrs(&self) -> BTreeMap<NodeName, (String, String)> {
         let config = &self.replica.config;
         let view = self.replica.views.borrow();
         let members = view.members.iter().map(|it| (&it.name, &it.http_addr, &it.raft_addr));
+        let configured = config.nodes().filter(|(name, ..)| !self.removed.contains(name));
         // A member's addresses replace the configured ones.
-        let others = config.nodes().chain(members).filter(|(name, ..)| **name != config.id);
+        let others = configured.chain(members).filter(|(name, ..)| **name != config.id);
         others.map(|(name, http, raft)| (name.clone(), (http.clone(), raft.clone()))).collect()
     }
 
@@ -505,8 +510,10 @@ impl StatusPublisher {
         // Also count the healthy voters, because the leader's figure may not reflect a recent
         // failure.
         let can_lose = if quorum { view.can_lose().min(spare(voters_up)) } else { 0 };
-        let is_healthy =
-            |node: &NodeStatus| node.healthy && node.voter && node.mode != NodeMode::Solo;
+        let is_healthy = |node: &NodeStatus| {
+            let is_member = view.members.iter().any(|member| member.name == node.id);
+            !is_member || (node.healthy && node.voter && node.mode != NodeMode::Solo)
+        };
         let healthy =
             quorum && can_lose == spare(view.voters().count()) && nodes.iter().all(is_healthy);
         let config = &self.replica.config;

@@ -128,6 +128,8 @@ impl std::str::FromStr for NewNode {
 /// Interval between status requests during a membership change.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long the leader may take to count the voters again after a change.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Slightly longer than the server's timeout for a membership change.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(70);
 
@@ -223,7 +225,23 @@ impl MemberChange {
         }
     }
 
+    /// Prints `result`, and how many nodes the cluster can lose after the change.
+    fn log_result(&self, result: &str) -> Result<()> {
+        let deadline = clock::now() + SETTLE_TIMEOUT;
+        let mut status = self.status()?;
+        while !is_settled(&status) && clock::now() < deadline && !self.stop.wait(POLL_INTERVAL) {
+            status = self.status().unwrap_or(status);
+        }
+        self.log(&format!("{result}; the cluster can lose {}", status.can_lose));
+        Ok(())
+    }
+
     fn replace(&self, old: &NodeName, new: &NewNode) -> Result<()> {
+        ensure!(
+            *old != new.name,
+            "a node with the same name replaces {old} by itself: start it with an empty data \
+             directory, and watch it with members add"
+        );
         // If the old node is down, it may block the new node's promotion to voter. In that case,
         // remove the old node while the new one is still a learner.
         if find_node(&self.status()?, old).is_some_and(|node| !node.healthy) {
@@ -239,8 +257,7 @@ impl MemberChange {
         let name = &new.name;
         let server = &self.client.servers().default_to_https(new.server.clone());
         if find_node(&self.status()?, name).is_some_and(|node| node.voter && node.healthy) {
-            self.log(&format!("{name} is a voter already"));
-            return Ok(());
+            return self.log_result(&format!("{name} is a voter"));
         }
         let mut last_line = String::new();
         let mut log = |text: String| {
@@ -276,7 +293,7 @@ impl MemberChange {
             );
             match find_node(status, name) {
                 Some(node) if node.voter && node.healthy => {
-                    log(format!("{name} is a voter; the cluster can lose {}", status.can_lose));
+                    self.log_result(&format!("{name} is a voter"))?;
                     return Ok(true);
                 }
                 Some(node) if node.voter => log(format!("{name} is a voter")),
@@ -310,21 +327,21 @@ impl MemberChange {
             let request = TransferRequest { to: None };
             self.log(&self.client.transfer(&request)?.done);
         }
-        if !node.healthy {
+        // A node with a diverged ledger responds, but in solo mode.
+        let is_replicating = node.healthy && node.mode != NodeMode::Solo;
+        if !is_replicating {
+            let state = if node.healthy { "is in solo mode" } else { "does not respond" };
             self.log(&format!(
-                "{name} does not respond, and may hold records that only it has: keep its data \
+                "{name} {state}, and may hold records that only it has: keep its data \
                  directory, and start it once more; it then drains its journal and exits"
             ));
         }
         self.submit(MembersAction::Remove, name)?;
         self.wait(&format!("waiting for {name} to be removed"), |status| {
-            let removed = find_node(status, name).is_none_or(|node| !node.voter);
-            if removed {
-                self.log(&format!("{name} is removed; the cluster can lose {}", status.can_lose));
-            }
-            Ok(removed)
+            Ok(find_node(status, name).is_none_or(|node| !node.voter))
         })?;
-        if node.healthy {
+        self.log_result(&format!("{name} is removed"))?;
+        if is_replicating {
             self.log(&format!("{name} stops by itself; its data directory is no longer needed"));
         }
         Ok(())
@@ -336,7 +353,7 @@ impl MemberChange {
         self.wait("waiting for the new cluster to have a leader", |status| {
             let leader = status.leader_id.as_ref().filter(|_| status.quorum);
             if let Some(leader) = leader {
-                self.log(&format!("{leader} leads; the cluster can lose {}", status.can_lose));
+                self.log_result(&format!("{leader} leads"))?;
             }
             Ok(leader.is_some())
         })
@@ -347,6 +364,14 @@ impl MemberChange {
         self.log(&self.client.members(&request)?.done);
         Ok(())
     }
+}
+
+/// Returns true if `can_lose` counts every healthy voter. It is lower during a membership change,
+/// and until a new voter has exchanged a peer check with all others.
+fn is_settled(status: &ClusterStatus) -> bool {
+    let voters = || status.nodes.iter().filter(|node| node.voter);
+    let healthy = voters().filter(|node| node.healthy).count();
+    status.quorum && status.can_lose as usize >= healthy.saturating_sub(voters().count() / 2 + 1)
 }
 
 fn find_node<'a>(status: &'a ClusterStatus, name: &NodeName) -> Option<&'a NodeStatus> {
@@ -368,6 +393,21 @@ fn serve_command(new: &NewNode, status: &ClusterStatus) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn result_waits_until_every_healthy_voter_counts() {
+        for (healthy, can_lose, expected) in
+            [(5, 0, false), (5, 1, false), (5, 2, true), (3, 0, true)]
+        {
+            let node = |index| {
+                let node = NodeStatus::unknown(format!("n{index}").parse().unwrap(), "a:1", "a:2");
+                NodeStatus { voter: true, healthy: index < healthy, ..node }
+            };
+            let nodes = (0..5).map(node).collect();
+            let status = ClusterStatus { nodes, quorum: true, can_lose, ..Default::default() };
+            assert_eq!(is_settled(&status), expected, "{healthy} healthy, can lose {can_lose}");
+        }
+    }
 
     #[test]
     fn start_command_keeps_the_brackets_of_ipv6_addresses() {

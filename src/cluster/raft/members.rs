@@ -25,6 +25,9 @@ const LAG_MAX: u64 = 300;
 /// Timeout for checking that the voters of a new configuration respond.
 const LIVENESS_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// How long a removal waits for another membership change to finish.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// The interval between attempts to leave a joint configuration.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -177,7 +180,9 @@ impl Consensus {
     /// See [`MembersError`]. After `NotLeader` or `Failed`, the removal may be incomplete and must
     /// be retried.
     pub async fn remove(&self, name: &NodeName) -> Result<(), MembersError> {
-        let Ok(_guard) = self.members_lock.try_lock() else { return Err(MembersError::Busy) };
+        // A promotion that is already visible may still hold the lock, as in `members replace`.
+        let locking = tokio::time::timeout(LOCK_TIMEOUT, self.members_lock.lock());
+        let Ok(_guard) = locking.await else { return Err(MembersError::Busy) };
         self.leave_joint().await?;
         let view = self.view_as_leader()?;
         let leaving: Vec<&Member> = view.members.iter().filter(|m| m.name == *name).collect();

@@ -63,6 +63,17 @@ async fn the_new_node_of_a_replaced_member_is_promoted() {
 }
 
 #[tokio::test]
+async fn removal_waits_for_another_membership_change() {
+    let consensus = single_node().await;
+    let name = "n9".parse().unwrap();
+    let other_change = consensus.members_lock.lock().await;
+    let mut removing = Box::pin(consensus.remove(&name));
+    assert!(futures_util::poll!(&mut removing).is_pending());
+    drop(other_change);
+    assert!(matches!(removing.await, Err(MembersError::NoSuchMember { .. })));
+}
+
+#[tokio::test]
 async fn only_the_leader_can_transfer_leadership() {
     let consensus = single_node().await;
     let (rt, cell) = (consensus.rt().clone(), Arc::new(OnceLock::from(consensus.clone())));

@@ -93,6 +93,22 @@ fn backup_saves_the_own_journal_and_fails_for_another() {
 }
 
 #[test]
+fn stale_backup_of_a_named_node_never_comes_from_another() {
+    let (_dir, [file, _]) = paths();
+    let cluster = Cluster::formed(3, &[]);
+    let node = &cluster.nodes[0];
+    // The node rejects a further stream with 429, which is retryable.
+    let address = format!("127.0.0.1:{}", node.http_port);
+    let mut streams = Vec::new();
+    while node.client.get("/api/ledger").unwrap().status == 200 {
+        streams.push(node.client.stream("/cluster/events", &[]));
+    }
+    let args = ["backup", "--stale", "--servers", &address, "--out", &file].map(str::to_owned);
+    let output = crate::support::command(&args).output().unwrap();
+    assert!(!output.status.success() && !fs::exists(&file).unwrap(), "{output:?}");
+}
+
+#[test]
 fn resumed_restore_through_a_follower_keeps_the_head_across_a_failover() {
     let (_dir, [file, _]) = paths();
     let records: Vec<_> = (0..4000).rev().map(|id| blank(&id.to_string())).collect();

@@ -12,7 +12,7 @@ use stegcluster_api::ident::counted;
 use stegcluster_cluster::ledger::backup::{self, BackupHeader, BackupSummary};
 use stegcluster_host::auth::{ClusterSecret, SecretText};
 use stegcluster_host::clock;
-use stegcluster_ops::client::{Client, ClientError, Server};
+use stegcluster_ops::client::{Client, ClientError, Server, Servers};
 use stegcluster_ops::discovery::{Cluster, STATUS_TIMEOUT};
 
 use super::verify;
@@ -68,7 +68,8 @@ struct MemberState {
 pub fn run(args: &BackupArgs) -> Result<exit::Code> {
     files::check_overwrite(&args.out, args.force)?;
     let cluster = args.servers.cluster()?;
-    let (client, stop) = connect(cluster.servers().with_relays(cluster.relays()), ATTEMPT_TIMEOUT)?;
+    let (client, stop) =
+        connect(sources(args, &cluster).with_relays(cluster.relays()), ATTEMPT_TIMEOUT)?;
     let client = client.with_attempt_timeout(ATTEMPT_TIMEOUT);
     let mut members = survey(&cluster, &client);
     let is_out = |secret: &String| {
@@ -197,6 +198,15 @@ fn survey(cluster: &Cluster, client: &Client) -> Vec<MemberState> {
     });
     let last_seen = |status| MemberState { status, server: None, secret_file: None };
     reachable.chain(cluster.unreachable().cloned().map(last_seen)).collect()
+}
+
+/// Returns the servers that may send the ledger. A stale backup of a named node must not come from
+/// another one, which may lack its records.
+fn sources(args: &BackupArgs, cluster: &Cluster) -> Servers {
+    let all = cluster.servers();
+    let Some(named) = args.servers.servers.as_ref().filter(|_| args.stale) else { return all };
+    let is_named = |server: &&Server| named.iter().any(|it| it.address() == server.address());
+    all.with_list(all.iter().filter(is_named).cloned()).unwrap_or(all)
 }
 
 /// Describes the records that `other` is known to have, and that the backup lacks.

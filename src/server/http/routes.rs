@@ -53,7 +53,13 @@ fn api_routes() -> Vec<Route> {
     let capacity = warp::post().and(unpaused_service()).and(form::<CapacityForm>()).then(capacity);
     let capacity = allow("GET, POST").and(default_capacity.or(capacity).unify());
     let record = path!("api" / "records" / String).and(get()).and(query());
-    let export = get().and(headers()).and(query()).and(stream_permit()).then(records::export);
+    // A backup is an admin request, so it works on a paused node.
+    let export = allow("GET")
+        .and(service())
+        .and(headers())
+        .and(query())
+        .and(stream_permit())
+        .then(records::export);
     let run = || path!("api" / "test-runs" / String / ..).boxed();
     vec![
         route("api_commit", path!("api" / "commit").and(write()).then(commit)),

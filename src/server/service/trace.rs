@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use itertools::Itertools as _;
+use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus};
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::record::{ChainHead, Record, WatermarkId};
 use stegcluster_api::trace::{
@@ -27,6 +28,8 @@ const SCORES_MAX: usize = 1000;
 /// A fingerprint with a lower score than this looks absent, not weak.
 const NOISE_SCORE_MAX: f32 = 3.0;
 const IS_ORIGINAL: &str = "this file is the original";
+const IS_UNRECORDED: &str =
+    "the watermark is one of this cluster, but the ledger has no record of it";
 
 /// A request to trace an image.
 pub struct TraceRequest {
@@ -85,6 +88,7 @@ impl Service {
             (_, Err(error)) => return Err(error),
         };
         traced.warnings.extend(unknown.iter().map(ToString::to_string));
+        mention_unread_nodes(&mut traced, &self.status());
         Ok(TraceResponse { head, ..traced })
     }
 
@@ -171,6 +175,30 @@ fn response(sha256: Digest) -> TraceResponse {
         head: ChainHead::default(),
         ledger_empty: false,
         warnings: Vec::new(),
+    }
+}
+
+/// If a record is missing from `traced`, names the nodes that may have it. A node in solo mode may
+/// even have the only copy of the watermark's key, so that no watermark is found.
+fn mention_unread_nodes(traced: &mut TraceResponse, status: &ClusterStatus) {
+    let is_unread = |node: &&NodeStatus| {
+        let has_own_records = !node.responds || node.journal > 0 || node.mode == NodeMode::Solo;
+        has_own_records && Some(&node.id) != status.node.as_ref()
+    };
+    let nodes = status.nodes.iter().filter(is_unread).map(|node| &node.id).join(", ");
+    if nodes.is_empty() {
+        return;
+    }
+    let hint = format!(
+        "the copy may be recorded only on {nodes} (unreachable, or with records from solo mode); \
+         trace it again when the cluster is healthy"
+    );
+    let is_unrecorded = |lead: &Lead| lead.kind == LeadKind::Unrecorded;
+    if !traced.is_traced() && !traced.leads.iter().any(is_unrecorded) {
+        traced.warnings.push(hint.clone());
+    }
+    for lead in traced.leads.iter_mut().filter(|lead| is_unrecorded(lead)) {
+        lead.message = format!("{IS_UNRECORDED}; {hint}");
     }
 }
 
@@ -375,9 +403,8 @@ fn stray_lead(
     ledger: &KnownRecords,
 ) -> Result<Lead> {
     let Some(record) = ledger.by_watermark(id)?.filter(|_| stray != Stray::Unrecorded) else {
-        let message = "the watermark is one of this cluster, but the ledger has no record of it; \
-                       the copy may be newer than a restored backup, or forged";
-        let message = message.to_owned();
+        let message =
+            format!("{IS_UNRECORDED}; the copy may be newer than a restored backup, or forged");
         return Ok(Lead { kind: LeadKind::Unrecorded, mark: Some(id), record: None, message });
     };
     let next_step = next_step(originals.contains(&record.cover_sha256));
@@ -405,4 +432,45 @@ fn in_chain_order(mut named: Vec<NamedCopy>) -> Vec<Record> {
         ordered.push(waiting.remove(waiting.iter().position(is_next).unwrap_or(0)));
     }
     ordered
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the status that n1 reports, after `change` was applied to the healthy node n2.
+    fn status(change: fn(&mut NodeStatus)) -> ClusterStatus {
+        let mut nodes = ["n1", "n2"].map(|name| {
+            let node = NodeStatus::unknown(name.parse().unwrap(), "a:1", "a:2");
+            NodeStatus { responds: true, mode: NodeMode::Normal, ..node }
+        });
+        nodes[0].journal = 1;
+        change(&mut nodes[1]);
+        ClusterStatus { node: "n1".parse().ok(), nodes: nodes.into(), ..ClusterStatus::default() }
+    }
+
+    #[test]
+    fn missing_record_is_attributed_to_the_nodes_that_may_have_it() {
+        let nothing = response(Digest::sha256(b""));
+        let message = "forged".to_owned();
+        let lead = Lead { kind: LeadKind::Unrecorded, mark: None, record: None, message };
+        let unrecorded = TraceResponse { leads: vec![lead], ..nothing.clone() };
+        let explained = |traced: &TraceResponse, change| {
+            let mut traced = traced.clone();
+            mention_unread_nodes(&mut traced, &status(change));
+            traced
+        };
+        let changes: [fn(&mut NodeStatus); 3] = [
+            |node| node.responds = false,
+            |node| node.journal = 1,
+            |node| node.mode = NodeMode::Solo,
+        ];
+        for change in changes {
+            let message = &explained(&unrecorded, change).leads[0].message;
+            assert!(message.contains("only on n2 (") && !message.contains("forged"), "{message}");
+            assert!(explained(&nothing, change).warnings[0].contains("only on n2 ("));
+        }
+        assert_eq!(explained(&unrecorded, |_| {}), unrecorded);
+        assert_eq!(explained(&nothing, |_| {}), nothing);
+    }
 }

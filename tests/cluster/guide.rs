@@ -1,13 +1,14 @@
-//! Runs the shell examples of the documentation on three hosts in network namespaces, and compares
+//! Runs the shell examples of the documentation on hosts in network namespaces, and compares
 //! their output with the documented output. Numbers are ignored.
 //!
 //! Attributes after `sh` in a code fence control where and how the block runs:
 //!
-//! - `n1`, `n2`, `n3` or `all`: the machine.
+//! - `n1` to `n5`: the machine. `all` stands for the first three.
 //! - `stays`: each line starts a node, which keeps running.
 //! - `beside`: the command runs in the background while the next blocks run.
 //! - `joins`: first wait for the background command to exit.
 //! - `until`: repeat the block until it prints the content of the next `text` block.
+//! - `diagnoses`: `status` and `doctor` may report problems with their exit codes.
 //!
 //! In a `text` block, a line `…` stands for any lines.
 //!
@@ -26,13 +27,14 @@ use crate::netns::{Lan, address, skip};
 use crate::pages::{Block, blocks};
 use crate::support::{BINARY, TIMEOUT, poll, serial_lock};
 
-const GETTING_STARTED: &str = include_str!("../../docs/GETTING_STARTED.md");
+pub const GETTING_STARTED: &str = include_str!("../../docs/GETTING_STARTED.md");
 const README: &str = include_str!("../../README.md");
-const OPERATE: &str = include_str!("../../docs/OPERATE.md");
 const LEARN_RAFT: &str = include_str!("../../docs/LEARN_RAFT.md");
 /// The `photo.jpg` of the examples, and the README's `assets/dandelions.jpg`.
 const PHOTO: &[u8] = include_bytes!("../../assets/dandelions.jpg");
-const MACHINES: [&str; 3] = ["n1", "n2", "n3"];
+const MACHINES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
+/// The machines that `all` stands for.
+const FOUNDERS: [&str; 3] = ["n1", "n2", "n3"];
 /// External tools that the examples use.
 const TOOLS: [&str; 4] = ["curl", "jpegtran", "jq", "openssl"];
 
@@ -79,16 +81,18 @@ fn lines_match(page: &[String], output: &[String]) -> bool {
     }
 }
 
-/// Three machines and their processes.
-struct Machines<'a> {
-    lan: &'a Lan,
+/// The machines and their processes.
+pub struct Machines<'a> {
+    pub lan: &'a Lan,
+    /// A script that each shell reads first.
+    pub profile: Option<PathBuf>,
     dir: TempDir,
     nodes: Vec<Child>,
     background: Option<Child>,
 }
 
 impl Machines<'_> {
-    fn home(&self, machine: &str) -> PathBuf {
+    pub fn home(&self, machine: &str) -> PathBuf {
         self.dir.path().join(machine)
     }
 
@@ -113,11 +117,13 @@ impl Machines<'_> {
             .current_dir(self.home(machine))
             .env("PATH", format!("{}:{path}", bin.display()))
             .env("NO_COLOR", "1")
+            .env("HOME", self.home(machine))
+            .envs(self.profile.iter().map(|profile| ("BASH_ENV", profile)))
             .stdin(Stdio::null());
         command
     }
 
-    fn run(&self, machine: &str, script: &str) -> Output {
+    pub fn run(&self, machine: &str, script: &str) -> Output {
         let environment = self.home(machine).join(".environment");
         // `-a` exports every variable, so that `export -p` shows it.
         let script = format!("set -ea\n{script}\nexport -p > {}", environment.display());
@@ -137,7 +143,7 @@ impl Machines<'_> {
         assert!(status.success(), "the background command exited with {status}: {}", self.logs());
     }
 
-    fn logs(&self) -> String {
+    pub fn logs(&self) -> String {
         let read = |machine| fs::read_to_string(self.home(machine).join("log"));
         MACHINES.iter().filter_map(|machine| read(machine).ok()).collect()
     }
@@ -154,14 +160,24 @@ impl Drop for Machines<'_> {
     }
 }
 
-/// Runs the block on its machine, and compares what it prints with `expected`.
-fn run(machines: &mut Machines<'_>, page: &str, block: &Block, expected: Option<&Block>) {
+/// Runs the block on its machines, and compares what it prints with `expected`. Returns all output.
+pub fn run(
+    machines: &mut Machines<'_>,
+    page: &str,
+    block: &Block,
+    expected: Option<&Block>,
+) -> String {
     let line = block.line;
+    let mut printed = String::new();
+    // Exit codes 1 to 3 report on the cluster.
+    let lenient = "set +e; trap '[ $? -le 3 ] || exit' ERR\n";
+    let script = format!("{}{}", if block.is("diagnoses") { lenient } else { "" }, block.text);
     if block.is("joins") {
         machines.join();
     }
-    let targets = MACHINES.iter().filter(|machine| block.is(machine) || block.is("all"));
-    for machine in targets {
+    let is_target =
+        |machine: &&str| block.is(machine) || (block.is("all") && FOUNDERS.contains(machine));
+    for machine in MACHINES.into_iter().filter(is_target) {
         if block.is("stays") {
             block.text.lines().for_each(|line| machines.start_node(machine, line));
         } else if block.is("beside") {
@@ -175,7 +191,7 @@ fn run(machines: &mut Machines<'_>, page: &str, block: &Block, expected: Option<
                     && expected.is_none_or(|page| output_matches(&page.text, &stdout))
             };
             let mut attempt = || {
-                let output = machines.run(machine, &block.text);
+                let output = machines.run(machine, &script);
                 let done = is_expected(&output);
                 last = Some(output);
                 done.then_some(())
@@ -191,8 +207,15 @@ fn run(machines: &mut Machines<'_>, page: &str, block: &Block, expected: Option<
                 last.status,
                 expected.map_or("", |expected| &expected.text)
             );
+            printed = printed + &stdout + &stderr;
         }
     }
+    printed
+}
+
+/// Returns the documented output of `blocks[index]`.
+pub fn expected_output(blocks: &[Block], index: usize) -> Option<&Block> {
+    blocks.get(index + 1).filter(|next| next.language == "text" && next.words.is_empty())
 }
 
 /// Runs every block that specifies a machine. Returns the number of blocks run.
@@ -200,10 +223,8 @@ fn run_page(machines: &mut Machines<'_>, name: &str, page: &str) -> usize {
     let blocks = blocks(page);
     let mut commands = 0;
     for (index, block) in blocks.iter().enumerate() {
-        let expected =
-            blocks.get(index + 1).filter(|next| next.language == "text" && next.words.is_empty());
         if block.language == "sh" && !block.words.is_empty() {
-            run(machines, name, block, expected);
+            run(machines, name, block, expected_output(&blocks, index));
             commands += 1;
         } else if block.is("logged") {
             let logs = masked(&machines.logs());
@@ -216,20 +237,26 @@ fn run_page(machines: &mut Machines<'_>, name: &str, page: &str) -> usize {
     commands
 }
 
-/// Runs `test` on three fresh machines. Skips it if tools or namespaces are unavailable.
 fn on_three_machines(name: &str, test: impl FnOnce(&mut Machines<'_>)) {
+    on_machines(name, FOUNDERS.len(), &[], test);
+}
+
+/// Runs `test` on `count` fresh machines. Skips it if the usual tools, the other `tools` or
+/// namespaces are unavailable.
+pub fn on_machines(name: &str, count: usize, tools: &[&str], test: impl FnOnce(&mut Machines<'_>)) {
     let _lock = serial_lock();
     let has = |tool: &&str| Command::new(tool).arg("--version").output().is_ok();
-    if let Some(missing) = TOOLS.iter().find(|tool| !has(tool)) {
+    if let Some(missing) = TOOLS.iter().chain(tools).find(|tool| !has(tool)) {
         return skip(name, &format!("{missing} is not installed"));
     }
-    let lan = match Lan::new("guide") {
+    let lan = match Lan::with_hosts("guide", count) {
         Ok(lan) => lan,
         Err(reason) => return skip(name, &reason),
     };
     let dir = TempDir::new().unwrap();
-    let mut machines = Machines { lan: &lan, dir, nodes: Vec::new(), background: None };
-    for machine in MACHINES {
+    let mut machines =
+        Machines { lan: &lan, profile: None, dir, nodes: Vec::new(), background: None };
+    for machine in &MACHINES[..count] {
         fs::create_dir(machines.home(machine)).unwrap();
         fs::write(machines.home(machine).join("photo.jpg"), PHOTO).unwrap();
     }
@@ -274,20 +301,5 @@ fn learn_raft_examples_work() {
     on_three_machines("LEARN_RAFT", |machines| {
         let commands = run_page(machines, "LEARN_RAFT.md", LEARN_RAFT);
         assert!(commands >= 12, "only {commands} blocks of commands were found");
-    });
-}
-
-/// OPERATE.md uses the cluster that GETTING_STARTED.md starts.
-#[test]
-fn operate_examples_work() {
-    on_three_machines("OPERATE", |machines| {
-        let blocks = blocks(GETTING_STARTED);
-        let last_start = blocks.iter().rposition(|block| block.is("stays")).unwrap();
-        let starts = blocks[..=last_start].iter().filter(|block| !block.words.is_empty());
-        for block in starts {
-            run(machines, "GETTING_STARTED.md", block, None);
-        }
-        let commands = run_page(machines, "OPERATE.md", OPERATE);
-        assert!(commands >= 4, "only {commands} blocks of commands were found");
     });
 }

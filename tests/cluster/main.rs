@@ -48,6 +48,8 @@ mod queries;
 mod readiness;
 mod replication;
 #[cfg(target_os = "linux")]
+mod runbook;
+#[cfg(target_os = "linux")]
 mod salvage;
 mod secrets;
 mod signals;

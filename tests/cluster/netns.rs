@@ -21,17 +21,22 @@ const SHORT_TIMEOUT: Duration = Duration::from_millis(700);
 /// Disables solo mode, which other tests cover.
 const NO_SOLO: &[&str] = &["solo_after=never"];
 
-/// Three network namespaces, each linked to a hub by a veth pair. Deleted on drop.
+/// Network namespaces, each linked to a hub by a veth pair. Deleted on drop.
 pub struct Lan {
     pub hub: String,
     pub spokes: Vec<String>,
 }
 
 impl Lan {
-    /// Creates the namespaces, or returns the error output of `ip`.
+    /// Creates the namespaces of three hosts, or returns the error output of `ip`.
     pub fn new(tag: &str) -> Result<Self, String> {
+        Self::with_hosts(tag, 3)
+    }
+
+    /// Like [`Self::new`], but for any number of hosts.
+    pub fn with_hosts(tag: &str, hosts: usize) -> Result<Self, String> {
         let name = |suffix: &str| format!("stegcluster-{}-{tag}-{suffix}", std::process::id());
-        let spokes = ["n1", "n2", "n3"].map(name).to_vec();
+        let spokes = (1..=hosts).map(|number| name(&format!("n{number}"))).collect();
         let lan = Self { hub: name("hub"), spokes };
         ip(&["netns", "add", &lan.hub])?;
         let hub = ["-n", &lan.hub];

@@ -56,7 +56,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l data-d
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l config -d 'A cluster.yaml with any of these settings' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l cover -d 'Default cover, for requests that include none [default: a built-in photo]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l solo-after -d 'Time without a quorum before the node enters solo mode, or `never` [default: 5s]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l timings -d 'Timing preset: lan, or wan for high-latency links [default: lan]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l timings -d 'Lower bounds of the timeouts, which follow the network: lan or wan [default: lan]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l tokens -d 'Require client tokens. The file has one ROLE NAME TOKEN per line, where ROLE is monitor, read, embed or admin. It is reloaded when it changes' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l tls-dir -d 'Enable TLS on both ports, with ca.pem, node.pem and node.key from this directory (see `stegcluster certs`)' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l tls-ca -d 'The CA of all nodes, instead of ca.pem in --tls-dir' -r

@@ -97,7 +97,7 @@ pub struct ServeArgs {
     /// Time without a quorum before the node enters solo mode, or `never` [default: 5s]
     #[arg(long, value_name = "TIME")]
     solo_after: Option<String>,
-    /// Timing preset: lan, or wan for high-latency links [default: lan]
+    /// Lower bounds of the timeouts, which follow the network: lan or wan [default: lan]
     #[arg(long, value_name = "PRESET")]
     timings: Option<String>,
     /// Restart the node after a crash

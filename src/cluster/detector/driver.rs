@@ -20,11 +20,12 @@ use tokio::sync::{Notify, mpsc, watch};
 
 use super::rules::{Action, Event, FailureKind, LivenessTracker};
 use super::scheduler_lag::SchedulerLag;
-use super::suspicion_poll::{self, PROBE, WATCH};
+use super::suspicion_poll::{self, WATCH};
+use super::timeouts::Timeouts;
 use super::timer::precise_sleep;
 use super::{DetectorContext, LeaderLiveness, Liveness};
-use crate::peer::PeerError;
-use crate::peer::link::Lane;
+use crate::peer::link::{Lane, Link};
+use crate::peer::{PROBE, PeerError};
 use crate::view::{LeaderView, Member, publish};
 
 /// If a probe's timer fires more than this late, this process was starved of CPU, and the probe
@@ -49,6 +50,12 @@ const KEEPALIVES_PER_PROBE: u32 = 10;
 /// A probe is cancelled only after this many probe timeouts. A late response still shows that the
 /// leader is alive, and cancelling would close the connection.
 const PROBE_LIFETIME: u32 = 5;
+/// A leader that is silent for longer than this had an outage. A shorter silence is a stall of the
+/// link, such as a Wi-Fi scan, which is likely to recur.
+const STALL_MAX: Duration = Duration::from_secs(1);
+/// The RTO after a stall is the stall divided by this. A leader may be silent for three RTOs, so
+/// the next stall may be half as long again.
+const RTOS_PER_STALL: u32 = 2;
 /// Maximum number of probes in flight. Each has its own connection.
 const PROBES_MAX: usize = 16;
 /// A keepalive may be late by one eighth of the interval.
@@ -211,11 +218,11 @@ impl LeaderMonitor<'_> {
         self.publish();
         self.is_logged &= self.rules.failure().is_some();
         match action {
-            None => false,
+            // Start polling the other voters as soon as the watch connection closes. This saves a
+            // round trip, because refused connections usually confirm a crash.
+            None => matches!(event, Event::WatchClosed { .. }),
             Some(Action::Report { attempt, cause }) => {
                 self.report(attempt, cause);
-                // Start polling the other voters at the first refused connection. This saves time,
-                // because further refusals usually confirm the crash.
                 attempt == 1 && cause == FailureKind::Crashed
             }
             Some(Action::DeclareDead(cause)) => {
@@ -253,15 +260,32 @@ async fn run_watch(
     signals: &WatchSignals,
 ) {
     let timings = &ctx.timings;
-    let probe_interval = Duration::from_millis(timings.probe_interval_ms);
     let open_timeout = Duration::from_millis(timings.probe_timeout_ms) * OPEN_TIMEOUT_FACTOR;
     let link = ctx.links.to_member(leader.raft_id, &leader.raft_addr, Lane::Watch);
+    let reconnect_interval = Duration::from_millis(timings.reconnect_interval_ms);
+    let mut attempts = FuturesUnordered::new();
     let mut opened = false;
     let mut refusals = 0;
     let mut resets = 0;
     loop {
-        let event = match link.open_watch(WATCH, open_timeout).await {
+        let is_dead = ctx.suspicion.dead_leader() == Some(leader.raft_id);
+        let is_confirming = opened && !is_dead && refusals < timings.probe_misses;
+        if attempts.is_empty() {
+            attempts.push(link.open_watch(WATCH, open_timeout));
+        }
+        // While a crash is being confirmed, do not wait a round trip for each refusal.
+        let may_overlap = is_confirming && attempts.len() < timings.probe_misses as usize;
+        let result = tokio::select! {
+            biased;
+            Some(result) = attempts.next() => result,
+            () = tokio::time::sleep(reconnect_interval), if may_overlap => {
+                attempts.push(link.open_watch(WATCH, open_timeout));
+                continue;
+            }
+        };
+        let event = match result {
             Ok(mut body) => {
+                attempts.clear();
                 opened = true;
                 refusals = 0;
                 resets = 0;
@@ -306,6 +330,7 @@ async fn run_watch(
                 continue;
             }
         }
+        let probe_interval = Timeouts::derive(timings, link.rto()).probe_interval;
         let delay = if !opened {
             // The watch connection is unavailable. Rely on probes, and retry later.
             probe_interval * REOPEN_INTERVALS
@@ -351,8 +376,7 @@ async fn probe(
 ) {
     let link = &ctx.links.to_member(leader.raft_id, &leader.raft_addr, Lane::Probe);
     let timings = &ctx.timings;
-    let timeout = Duration::from_millis(timings.probe_timeout_ms);
-    let interval = Duration::from_millis(timings.probe_interval_ms);
+    let timeouts = || Timeouts::derive(timings, link.rto());
     // A longer grace period is useless, because Raft's election timer would fire first.
     let grace_max = Duration::from_millis(timings.election_timeout_min_ms);
     let mut lag = SchedulerLag::new(grace_max, clock::now());
@@ -362,7 +386,11 @@ async fn probe(
     let mut next_probe = clock::now();
     let mut skipped = 0;
     let mut responded = true;
-    let next_due = || clock::now() + interval + interval / KEEPALIVE_SLACK;
+    let mut stall = StallDetector::default();
+    let next_due = || {
+        let interval = timeouts().probe_interval;
+        clock::now() + interval + interval / KEEPALIVE_SLACK
+    };
     loop {
         let due = pending.front().map_or(next_probe, |probe| next_probe.min(probe.deadline));
         let event = tokio::select! {
@@ -375,6 +403,7 @@ async fn probe(
                     signals.probe_failed.send_replace(true);
                 }
                 let Ok(()) = response else { continue };
+                stall.on_acked(link);
                 next_probe = next_due();
                 responded = true;
                 Some(Event::ProbeAcked { sent })
@@ -397,6 +426,7 @@ async fn probe(
                     Some(_) if due.elapsed() > LAG_MAX => continue,
                     Some(PendingProbe { sent, .. }) => {
                         ctx.metrics.detector_missed_probes_total.inc();
+                        stall.on_missed(sent);
                         Some(Event::ProbeMissed { sent })
                     }
                     None => None,
@@ -412,13 +442,43 @@ async fn probe(
         let sent = clock::now();
         let grace = lag.grace(clock::now());
         ctx.metrics.detector_probe_grace_seconds.set(grace.as_secs_f64());
-        next_probe = sent + interval + grace;
+        let Timeouts { probe_interval, probe_timeout, .. } = timeouts();
+        next_probe = sent + probe_interval + grace;
+        let mut lifetime = probe_timeout * PROBE_LIFETIME + grace;
+        if responded {
+            // If the link has just become slow, this probe measures by how much.
+            lifetime = lifetime.max(STALL_MAX);
+        }
         skipped = 0;
         responded = false;
         if probes.len() < PROBES_MAX {
-            pending.push_back(PendingProbe { sent, deadline: sent + timeout + grace });
-            let lifetime = timeout * PROBE_LIFETIME + grace;
+            pending.push_back(PendingProbe { sent, deadline: sent + probe_timeout + grace });
             probes.push(async move { (sent, link.call::<_, ()>(PROBE, &(), lifetime).await) });
+        }
+    }
+}
+
+/// Learns from false suspicions: if a silent leader responds again in the same term, the link's RTO
+/// grows. This is the rule of an eventually perfect failure detector (Chandra and Toueg, 1996).
+#[derive(Default)]
+struct StallDetector {
+    acked_at: Option<Instant>,
+    /// When the first probe was sent that the leader missed since `acked_at`.
+    silent_since: Option<Instant>,
+}
+
+impl StallDetector {
+    fn on_missed(&mut self, sent: Instant) {
+        if self.acked_at <= Some(sent) {
+            self.silent_since.get_or_insert(sent);
+        }
+    }
+
+    fn on_acked(&mut self, link: &Link) {
+        self.acked_at = Some(clock::now());
+        let silence = self.silent_since.take().map(|since| since.elapsed());
+        if let Some(stall) = silence.filter(|silence| *silence <= STALL_MAX) {
+            link.raise_rto(stall / RTOS_PER_STALL);
         }
     }
 }

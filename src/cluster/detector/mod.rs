@@ -1,5 +1,6 @@
 //! The failure detector: detects a dead leader faster than Raft's election timer. Begin with
 //! `rules`, the state machine without I/O. `health` evaluates this node's own health.
+//! `timeouts` adapts the detector to the network.
 //!
 //! It detects two kinds of failure. If the leader crashes, its connections close and new ones are
 //! refused. If it hangs or is partitioned, probes time out. Raft's election timer covers all other
@@ -14,6 +15,7 @@ pub mod health;
 mod rules;
 mod scheduler_lag;
 mod suspicion_poll;
+mod timeouts;
 mod timer;
 
 use std::sync::Arc;
@@ -25,6 +27,7 @@ use tokio::sync::{mpsc, watch};
 pub use self::rules::FailureKind;
 pub use driver::run;
 pub use suspicion_poll::mount;
+pub use timeouts::Timeouts;
 
 use stegcluster_api::cluster::LeaderState;
 use stegcluster_api::ident::{NodeName, RaftId, Term};

@@ -17,12 +17,13 @@ use stegcluster_host::config::Timings;
 use stegcluster_host::net::faults::{PeerRef, TrafficFlow};
 use tokio::time::MissedTickBehavior;
 
+use super::timeouts::Timeouts;
 use super::{DetectorContext, ElectionRequest, Suspicion};
+use crate::peer::PROBE;
 use crate::peer::link::{Lane, LinkPool};
 use crate::peer::routes::{Access, Routes, keepalive_response};
 
 pub const WATCH: &str = "/detector/watch";
-pub const PROBE: &str = "/detector/probe";
 const SUSPECT: &str = "/detector/suspect";
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -47,32 +48,44 @@ pub fn mount(
     views: &tokio::sync::watch::Receiver<std::sync::Arc<crate::view::LeaderView>>,
     timings: &Timings,
 ) {
-    let token = links.rt().token().clone();
-    let faults = links.faults().clone();
+    let timings = *timings;
     let started = clock::now();
-    let interval = Duration::from_millis(timings.probe_interval_ms);
+    let watch_links = links.clone();
+    let watch_views = views.clone();
     routes.raw(WATCH, Access::Members, move |envelope, _| {
+        let links = watch_links;
+        let stopped = links.rt().token().clone().cancelled_owned();
         // Send the keepalives to all followers at the same instants, to save wake-ups.
-        let mut keepalives = tokio::time::interval_at(started, interval);
-        keepalives.set_missed_tick_behavior(MissedTickBehavior::Skip);
-        let is_allowed = move || faults.allows(PeerRef::Name(&envelope.from), TrafficFlow::Out);
-        async move { Ok(keepalive_response(token.cancelled_owned(), keepalives, is_allowed)) }
+        let tick = Duration::from_millis(timings.probe_interval_ms);
+        let mut ticks = tokio::time::interval_at(started, tick);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        let mut waited = Duration::ZERO;
+        let is_due = move || {
+            let view = watch_views.borrow();
+            let follower = view.members.iter().rfind(|member| member.name == envelope.from);
+            let round_trip = follower.and_then(|follower| links.round_trip(&follower.raft_addr));
+            let timeouts = Timeouts::derive(&timings, round_trip.unwrap_or_default().rto);
+            waited += tick;
+            // Skip this tick if the next one is early enough.
+            if waited + tick <= timeouts.keepalive_interval {
+                return false;
+            }
+            waited = Duration::ZERO;
+            links.faults().allows(PeerRef::Name(&envelope.from), TrafficFlow::Out)
+        };
+        async move { Ok(keepalive_response(stopped, ticks, is_due)) }
     });
     // This handler runs on the Raft runtime, so a response shows that the runtime is not stuck.
     routes.json(PROBE, Access::Members, |_, (): ()| async { Ok(()) });
     let suspicion = suspicion.clone();
     let views = views.clone();
-    let timeout = evidence_timeout(timings);
+    let links = links.clone();
     routes.json(SUSPECT, Access::Members, move |_, request: SuspicionPollRequest| async move {
+        let timeout = Timeouts::derive(&timings, links.rto_max()).evidence_wait;
         let dead = suspicion.wait_until_dead(request.leader, request.term, timeout).await;
         let view = views.borrow();
         Ok(SuspicionPollResponse { me: view.me.unwrap_or_default(), dead, last_log: view.last_log })
     });
-}
-
-/// Returns how long a voter waits for its own failure detector to confirm that the leader is dead.
-fn evidence_timeout(timings: &Timings) -> Duration {
-    Duration::from_millis(timings.evidence_wait_ms())
 }
 
 /// Polls the other voters, and requests a campaign if a quorum agrees. Nodes with more up-to-date
@@ -108,7 +121,8 @@ pub(super) async fn run(ctx: &DetectorContext, leader: RaftId, leader_name: &Nod
         if response.dead {
             agreed += 1;
             let theirs = (response.last_log, std::cmp::Reverse(response.me));
-            let ours = (view.last_log, std::cmp::Reverse(me));
+            // The last entries of the leader may have arrived since the poll began.
+            let ours = (ctx.views.borrow().last_log, std::cmp::Reverse(me));
             ahead += u32::from(theirs > ours);
         }
         // Do not stop at a quorum: a later response may have a more up-to-date log.
@@ -120,8 +134,9 @@ pub(super) async fn run(ctx: &DetectorContext, leader: RaftId, leader_name: &Nod
         );
         return;
     }
+    let timeouts = Timeouts::derive(&ctx.timings, ctx.links.rto_max());
     if ahead > 0 {
-        let delay = Duration::from_millis(ctx.timings.stagger_ms) * ahead;
+        let delay = timeouts.stagger * ahead;
         let mut views = ctx.views.clone();
         let elected = views.wait_for(|view| view.term > term || view.leader != Some(leader));
         if tokio::time::timeout(delay, elected).await.is_ok() {
@@ -129,7 +144,7 @@ pub(super) async fn run(ctx: &DetectorContext, leader: RaftId, leader_name: &Nod
         }
     }
     // The other voters agree, but this node's own detector may not have fired yet.
-    if ctx.suspicion.wait_until_dead(leader, term, evidence_timeout(&ctx.timings)).await {
+    if ctx.suspicion.wait_until_dead(leader, term, timeouts.evidence_wait).await {
         let campaign = ElectionRequest { leader, leader_name: leader_name.clone(), term };
         // If the channel is full, a campaign is already in progress.
         let _ = ctx.campaigns.try_send(campaign);

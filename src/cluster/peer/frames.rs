@@ -1,9 +1,15 @@
 //! Message framing for streaming HTTP bodies. Begin with [`encode_frame`] and [`FrameReader`].
 //!
 //! A frame is one line: the CRC-32 of the JSON in eight hexadecimal digits, a space, and the JSON,
-//! which is written without line breaks.
+//! which is written without line breaks. A compressed frame has a `z` in place of the space, and
+//! then the number of bytes that follow the line. They are the JSON in DEFLATE (RFC 1951).
+
+use std::io::{Read, Write};
 
 use bytes::{Buf, Bytes, BytesMut};
+use flate2::Compression;
+use flate2::read::DeflateDecoder;
+use flate2::write::DeflateEncoder;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
 use serde::Serialize;
@@ -11,6 +17,13 @@ use stegcluster_api::limits::PEER_BODY_BYTES_MAX;
 
 /// The length of the checksum and the space after it.
 const PREFIX_BYTES: usize = 9;
+/// Replaces the space in a compressed frame.
+const COMPRESSED: u8 = b'z';
+/// Only frames of these sizes are compressed. Smaller ones fit into one packet anyway. The upper
+/// bound limits the memory that a small frame can claim.
+const COMPRESSED_BYTES_MIN: usize = 1024;
+const COMPRESSED_BYTES_MAX: usize = 256 * 1024;
+const COMPRESSION_LEVEL: u32 = 3;
 
 /// Why a frame could not be read.
 #[derive(Debug, thiserror::Error)]
@@ -36,6 +49,19 @@ pub fn encode_frame(message: &impl Serialize) -> Result<Bytes, serde_json::Error
     line[..PREFIX_BYTES - 1].copy_from_slice(format!("{crc:08x}").as_bytes());
     line.push(b'\n');
     Ok(line.into())
+}
+
+/// Compresses a frame from [`encode_frame`], if that is worth it. Version 0.1.0 cannot read the
+/// result.
+pub fn compress_frame(frame: Bytes) -> Bytes {
+    if !(COMPRESSED_BYTES_MIN..=COMPRESSED_BYTES_MAX).contains(&frame.len()) {
+        return frame;
+    }
+    let mut encoder = DeflateEncoder::new(Vec::new(), Compression::new(COMPRESSION_LEVEL));
+    let written = encoder.write_all(&frame[PREFIX_BYTES..frame.len() - 1]);
+    let Ok(deflated) = written.and_then(|()| encoder.finish()) else { return frame };
+    let length = format!("{}\n", deflated.len());
+    [&frame[..PREFIX_BYTES - 1], &[COMPRESSED], length.as_bytes(), &deflated].concat().into()
 }
 
 /// Reads a body frame by frame.
@@ -67,15 +93,18 @@ where
     pub async fn next(&mut self) -> Result<Option<Bytes>, FrameError> {
         loop {
             let found = self.buffer[self.searched..].iter().position(|byte| *byte == b'\n');
-            if let Some(at) = found {
-                let line = self.buffer.split_to(self.searched + at).freeze();
-                self.buffer.advance(1);
-                self.searched = 0;
-                return decode_frame(line).map(Some);
-            }
-            self.searched = self.buffer.len();
+            self.searched = found.map_or(self.buffer.len(), |at| self.searched + at);
             if self.searched > PEER_BODY_BYTES_MAX + PREFIX_BYTES {
                 return Err(FrameError::TooLong);
+            }
+            if found.is_some() {
+                let deflated_bytes = deflated_bytes(&self.buffer[..self.searched])?;
+                if self.buffer.len() > self.searched + deflated_bytes {
+                    let line = self.buffer.split_to(self.searched).freeze();
+                    self.buffer.advance(1);
+                    self.searched = 0;
+                    return decode_frame(&line, &self.buffer.split_to(deflated_bytes)).map(Some);
+                }
             }
             match self.body.frame().await {
                 Some(Ok(frame)) => {
@@ -91,15 +120,31 @@ where
     }
 }
 
-/// Checks a frame without its line break, and returns its JSON.
-fn decode_frame(mut line: Bytes) -> Result<Bytes, FrameError> {
-    if line.len() < PREFIX_BYTES {
-        return Err(FrameError::Checksum);
+/// Returns how many bytes of the frame follow its `line`.
+fn deflated_bytes(line: &[u8]) -> Result<usize, FrameError> {
+    if line.get(PREFIX_BYTES - 1) != Some(&COMPRESSED) {
+        return Ok(0);
     }
-    let json = line.split_off(PREFIX_BYTES);
+    let digits = std::str::from_utf8(&line[PREFIX_BYTES..]).ok();
+    let bytes = digits.and_then(|digits| digits.parse().ok());
+    bytes.filter(|bytes| *bytes <= 2 * COMPRESSED_BYTES_MAX).ok_or(FrameError::Checksum)
+}
+
+/// Checks a frame, and returns its JSON. `line` has no line break.
+fn decode_frame(line: &Bytes, deflated: &[u8]) -> Result<Bytes, FrameError> {
+    let json = match line.get(PREFIX_BYTES - 1) {
+        Some(b' ') => line.slice(PREFIX_BYTES..),
+        Some(&COMPRESSED) => {
+            let mut json = Vec::new();
+            let mut decoder = DeflateDecoder::new(deflated).take(COMPRESSED_BYTES_MAX as u64);
+            decoder.read_to_end(&mut json).map_err(|_| FrameError::Checksum)?;
+            json.into()
+        }
+        _ => return Err(FrameError::Checksum),
+    };
     let crc = std::str::from_utf8(&line[..PREFIX_BYTES - 1]).ok();
     let crc = crc.and_then(|digits| u32::from_str_radix(digits, 16).ok());
-    if line.last() != Some(&b' ') || crc != Some(crc32fast::hash(&json)) {
+    if crc != Some(crc32fast::hash(&json)) {
         return Err(FrameError::Checksum);
     }
     Ok(json)
@@ -131,10 +176,14 @@ mod tests {
     #[tokio::test]
     async fn frames_round_trip_with_any_chunk_size() {
         let messages = ["", "a", "line\nbreak", &"long ".repeat(999)];
-        let bytes = frames(&messages);
+        let plain = frames(&messages);
+        let compress = |message| compress_frame(encode_frame(message).unwrap());
+        let compressed: Vec<u8> = messages.iter().flat_map(compress).collect();
+        assert!(compressed.len() < plain.len() / 10);
+        let bytes = [compressed, plain].concat();
         for size in [1, 2, 7, 64, bytes.len()] {
             let mut reader = chunked(&bytes, size);
-            for message in messages {
+            for message in messages.repeat(2) {
                 let json = reader.next().await.unwrap().unwrap();
                 assert_eq!(serde_json::from_slice::<String>(&json).unwrap(), message);
             }
@@ -158,6 +207,32 @@ mod tests {
             assert!(if at == 0 { matches!(cut, Ok(None)) } else { cut.is_err() }, "{at}: {cut:?}");
         }
         assert!(matches!(chunked(b"\n", 1).next().await, Err(FrameError::Checksum)));
+    }
+
+    #[tokio::test]
+    async fn corrupt_compressed_frame_never_gives_another_message() {
+        let message = "long ".repeat(999);
+        let json = serde_json::to_vec(&message).unwrap();
+        let whole = compress_frame(encode_frame(&message).unwrap());
+        for at in 0..whole.len() {
+            for bit in 0..8 {
+                let mut corrupt = whole.to_vec();
+                corrupt[at] ^= 1 << bit;
+                // The padding bits of DEFLATE change nothing.
+                let read = chunked(&corrupt, 5).next().await;
+                assert!(read.is_err() || read.unwrap().unwrap() == json, "byte {at}, bit {bit}");
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn decompression_bomb_is_rejected() {
+        let json = vec![b'1'; 4 * COMPRESSED_BYTES_MAX];
+        let mut encoder = DeflateEncoder::new(Vec::new(), Compression::default());
+        encoder.write_all(&json).unwrap();
+        let deflated = encoder.finish().unwrap();
+        let line = format!("{:08x}z{}\n", crc32fast::hash(&json), deflated.len());
+        assert!(chunked(&[line.as_bytes(), &deflated].concat(), 64).next().await.is_err());
     }
 
     #[tokio::test]

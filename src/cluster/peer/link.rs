@@ -1,7 +1,7 @@
 //! Sends messages to other nodes. Begin with [`LinkPool::to`] and [`Link::call`].
 //!
-//! Each peer has several *lanes* with separate connections, so that a large batch of entries or a
-//! snapshot never delays a heartbeat or a vote.
+//! Each peer has several *lanes* with separate connections, so that a heartbeat or a vote never
+//! waits behind entries or a snapshot. `timeouts` adapts each timeout to the link.
 
 use std::collections::BTreeMap;
 use std::error::Error as StdError;
@@ -24,11 +24,12 @@ use stegcluster_host::net::dial::{self, Body, Connection, DialError};
 use stegcluster_host::net::faults::{FaultGate, PeerRef, TrafficFlow};
 use stegcluster_host::observe::traffic::{PeerCounts, RpcOutcome, TrafficCounters};
 use stegcluster_host::rt::RaftRt;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
-use super::PeerError;
 use super::addresses::PeerAddresses;
 use super::envelope::{self, LocalPeer};
+use super::round_trip::{RTO_MAX, RoundTripEstimator};
+use super::{PROBE, PeerError};
 
 /// The purpose of a connection. Messages on the same lane may delay each other, but messages on
 /// different lanes never do.
@@ -44,6 +45,8 @@ pub enum Lane {
     Watch,
     /// The periodic check between any two members.
     Check,
+    /// The probe that measures the round-trip time after a timeout.
+    Measurement,
     /// Admin requests. They bypass injected network faults, so that they can clear those faults.
     Admin,
 }
@@ -64,6 +67,16 @@ pub struct LinkPool {
     idle: Arc<Mutex<IdlePool>>,
     traffic: TrafficCounters,
     versions: Arc<Mutex<BTreeMap<String, PeerVersion>>>,
+    /// By Raft address. `timeouts` has the methods.
+    pub(super) round_trips: Arc<Mutex<BTreeMap<String, PeerRoundTrips>>>,
+}
+
+/// The round-trip measurements of one peer.
+#[derive(Default)]
+pub(super) struct PeerRoundTrips {
+    pub estimator: RoundTripEstimator,
+    /// A probe on [`Lane::Measurement`] is in flight.
+    pub is_measuring: bool,
 }
 
 /// The wire format that a peer announced in its last response.
@@ -90,6 +103,7 @@ impl LinkPool {
             addresses: PeerAddresses::default(),
             idle,
             versions: Arc::default(),
+            round_trips: Arc::default(),
             traffic: TrafficCounters::default(),
         }
     }
@@ -201,7 +215,7 @@ impl LinkPool {
 /// Sends messages to one peer on one lane. Cheap to clone.
 #[derive(Clone)]
 pub struct Link {
-    links: LinkPool,
+    pub(super) links: LinkPool,
     addr: String,
     lane: Lane,
     to: Option<RaftId>,
@@ -214,6 +228,11 @@ impl Link {
     /// Returns a link to the same member at `addr`, where the peer must be `name`.
     pub fn redirected(&self, addr: &str, name: &NodeName) -> Self {
         Self { to: self.to, expected: Some(name.clone()), ..self.links.to(addr, self.lane) }
+    }
+
+    /// Returns a link to the same peer on another lane.
+    pub(super) fn on_lane(&self, lane: Lane) -> Self {
+        Self { lane, ..self.clone() }
     }
 
     /// Returns TCP's maximum segment size on this link, if it has an idle connection.
@@ -246,7 +265,8 @@ impl Link {
         self.counts.granted(kind);
     }
 
-    /// Sends `body` as JSON to `path` and reads the response, all within `timeout`.
+    /// Sends `body` as JSON to `path` and reads the response, all within the
+    /// [extended](Self::extended) `timeout`.
     ///
     /// # Errors
     /// See [`PeerError`]. After any error except `Refused` and `Rejected`, the message may have
@@ -267,7 +287,7 @@ impl Link {
     }
 
     /// Like [`Link::call`], but with a streaming body and only an idle timeout. Calls `on_progress`
-    /// for each chunk sent or received.
+    /// for each chunk sent or received, and `on_received` with each chunk of the response.
     ///
     /// # Errors
     /// See [`PeerError`].
@@ -277,6 +297,7 @@ impl Link {
         body: Body,
         idle_timeout: Duration,
         on_progress: impl Fn() + Send + Sync + 'static,
+        on_received: impl Fn(&[u8]) + Send,
     ) -> Result<A, PeerError> {
         let (notify, mut progress) = watch::channel(());
         let notify = Arc::new(move || {
@@ -293,11 +314,15 @@ impl Link {
             let response = sent.response.map(|body| {
                 body.map_frame(move |frame| {
                     notify();
+                    if let Some(data) = frame.data_ref() {
+                        on_received(data);
+                    }
                     frame
                 })
             });
             self.read(response).await
         };
+        let idle_timeout = self.extended(idle_timeout);
         let idle =
             async { while tokio::time::timeout(idle_timeout, progress.changed()).await.is_ok() {} };
         self.counted(self.kind(path), async {
@@ -328,7 +353,7 @@ impl Link {
     pub(super) fn kind(&self, path: &str) -> RpcKind {
         match (self.lane, path) {
             (Lane::Probe, _) => RpcKind::Probe,
-            (_, "/detector/probe") => RpcKind::Other,
+            (_, PROBE) => RpcKind::Other,
             (Lane::Heartbeat, _) => RpcKind::Heartbeat,
             (Lane::Snapshot, _) => RpcKind::Snapshot,
             (_, "/raft/append" | "/raft/append-all") => RpcKind::Append,
@@ -357,18 +382,10 @@ impl Link {
         result
     }
 
-    pub(super) async fn with_timeout<T>(
-        &self,
-        timeout: Duration,
-        rpc: impl Future<Output = Result<T, PeerError>>,
-    ) -> Result<T, PeerError> {
-        tokio::time::timeout(timeout, rpc).await.map_err(|_| self.timeout_error(timeout))?
-    }
-
     /// Sends one request. If the peer rejects the wire format because its version has changed,
     /// sends the request again in the right format. This is safe, because the peer did not process
     /// the first one.
-    async fn send_bytes(
+    pub(super) async fn send_bytes(
         &self,
         method: Method,
         path: &str,
@@ -401,7 +418,7 @@ impl Link {
         };
         let mut connection = match self.links.take_idle(&(self.addr.clone(), self.lane)) {
             Some(connection) => connection,
-            None => self.dial().await?,
+            None => self.dial(is_reusable).await?,
         };
         let mut request = Request::new(body);
         *request.method_mut() = method;
@@ -416,12 +433,17 @@ impl Link {
         if let Some(crc) = crc {
             envelope::put_checksum(headers, crc);
         }
+        let sent = clock::now();
         let mut response = connection
             .sender
             .send_request(request)
             .await
             .map_err(|error| self.connection_error(&error))?;
         self.apply_faults(TrafficFlow::In).await;
+        // The handlers of these lanes wait for nothing.
+        if matches!(self.lane, Lane::Probe | Lane::Check | Lane::Measurement) {
+            self.record_round_trip(sent);
+        }
         let newest = envelope::newest_format(response.headers());
         self.links.record_version(&self.addr, newest);
         let wrong_format = self.links.sender.format_for(Some(newest)) != wire;
@@ -437,12 +459,34 @@ impl Link {
         }
     }
 
-    async fn dial(&self) -> Result<Connection, PeerError> {
+    /// Opens a connection in a task of its own. If the caller gives up, the connection goes to the
+    /// pool, so that a request with a short timeout succeeds at its next attempt.
+    async fn dial(&self, is_reusable: bool) -> Result<Connection, PeerError> {
         // A handshake needs both directions, so inbound faults apply too.
         self.apply_faults(TrafficFlow::In).await;
+        let (sender, dialled) = oneshot::channel();
+        let link = self.clone();
+        self.rt().spawn_until_stop("dial", async move {
+            if let Err(Ok(connection)) = sender.send(link.connect().await)
+                && is_reusable
+            {
+                link.links.put_idle((link.addr.clone(), link.lane), connection);
+            }
+        });
+        dialled.await.unwrap_or_else(|_| Err(self.unreachable("this node is stopping")))
+    }
+
+    async fn connect(&self) -> Result<Connection, PeerError> {
         let LinkPool { rt, trust, .. } = &self.links;
         let expected = self.expected.clone().or_else(|| self.links.expected_name(&self.addr));
-        let dialled = dial::http(rt, &self.addr, PEER_DIAL_TIMEOUT, trust, expected.as_ref()).await;
+        let timeout = match self.lane {
+            Lane::Measurement => RTO_MAX,
+            _ => self.extended(PEER_DIAL_TIMEOUT),
+        };
+        let dialled = dial::http(rt, &self.addr, timeout, trust, expected.as_ref()).await;
+        if matches!(dialled, Err(DialError::Timeout(_))) && self.lane != Lane::Measurement {
+            self.measure_in_background();
+        }
         dialled.map_err(|error| match error {
             DialError::Refused => PeerError::Refused { peer: self.addr.clone() },
             DialError::Untrusted(cause) => PeerError::Untrusted { peer: self.addr.clone(), cause },

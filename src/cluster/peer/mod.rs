@@ -9,11 +9,22 @@ pub mod addresses;
 pub mod envelope;
 pub mod frames;
 pub mod link;
+pub mod round_trip;
 pub mod routes;
 pub mod stream;
 #[cfg(test)]
 #[cfg(not(feature = "simulation"))]
 pub(crate) mod testing;
+mod timeouts;
+pub mod window;
+
+/// The route that responds immediately, to show that the Raft runtime runs. The failure detector
+/// mounts it.
+pub const PROBE: &str = "/detector/probe";
+
+/// The round trips that are added to a timeout: the TCP handshake, our handshake, the request, and
+/// one retransmission.
+pub const ROUND_TRIPS_PER_REQUEST: u32 = 4;
 
 /// Why a message to another node failed.
 #[derive(Debug, Clone, thiserror::Error)]

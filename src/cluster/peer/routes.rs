@@ -236,11 +236,11 @@ fn respond(status: StatusCode, body: impl Into<Bytes>) -> PeerResponse {
 }
 
 /// Returns a response that stays open until `until` completes, so that the peer notices immediately
-/// when this node stops. Sends one byte per tick of `keepalives` while `is_allowed` returns true.
+/// when this node stops. Sends one byte at each tick of `keepalives` at which `is_due` returns true.
 pub fn keepalive_response(
     until: impl Future<Output = ()> + Send + 'static,
     mut keepalives: Interval,
-    is_allowed: impl Fn() -> bool + Send + 'static,
+    mut is_due: impl FnMut() -> bool + Send + 'static,
 ) -> PeerResponse {
     let mut until = Box::pin(until);
     streamed(stream::poll_fn(move |context| {
@@ -248,7 +248,7 @@ pub fn keepalive_response(
             return Poll::Ready(None);
         }
         while keepalives.poll_tick(context).is_ready() {
-            if is_allowed() {
+            if is_due() {
                 return Poll::Ready(Some(Ok(Bytes::from_static(b"."))));
             }
         }

@@ -5,10 +5,9 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::stream;
-use http::{Method, StatusCode};
+use futures_util::{StreamExt, stream};
+use http::{HeaderValue, Method, StatusCode};
 use hyper::body::Incoming;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
 use stegcluster_api::traffic::RpcKind;
 use stegcluster_host::net::dial;
@@ -17,8 +16,13 @@ use stegcluster_host::observe::traffic::RpcOutcome;
 use tokio::sync::mpsc;
 
 use super::PeerError;
-use super::frames::{FrameError, FrameReader, encode_frame};
+use super::frames::{FrameError, FrameReader};
 use super::link::Link;
+use super::routes::PeerResponse;
+
+/// The response header with which a peer announces that it reads compressed frames.
+const ACCEPT_FRAMES: &str = "x-stegcluster-accept-frames";
+const DEFLATE: &str = "deflate";
 
 /// Capacity of the outgoing queue. The sender blocks when it is full.
 const QUEUED_FRAMES_MAX: usize = 2;
@@ -28,6 +32,8 @@ pub struct StreamSender {
     link: Link,
     kind: RpcKind,
     frames: mpsc::Sender<Result<Bytes, io::Error>>,
+    /// True if the peer reads compressed frames.
+    pub accepts_compression: bool,
 }
 
 /// The receiving half of a stream.
@@ -39,42 +45,56 @@ pub struct StreamReceiver {
     delayed: Option<Bytes>,
 }
 
+/// Announces in the response to a stream that this node reads compressed frames.
+pub fn accept_compression(mut response: PeerResponse) -> PeerResponse {
+    response.headers_mut().insert(ACCEPT_FRAMES, HeaderValue::from_static(DEFLATE));
+    response
+}
+
 impl Link {
-    /// Opens a stream to `path`. The peer must accept it within `timeout`.
+    /// Opens a stream to `path`. The frame `first` is sent with the request, which saves a round
+    /// trip. The peer must accept the stream within the [extended](Self::extended) `timeout`.
     ///
     /// # Errors
-    /// See [`PeerError`]. No message was sent.
+    /// See [`PeerError`].
     pub async fn open_stream(
         &self,
         path: &str,
+        first: Bytes,
         timeout: Duration,
     ) -> Result<(StreamSender, StreamReceiver), PeerError> {
         let (frames, mut queue) = mpsc::channel(QUEUED_FRAMES_MAX);
-        let body = dial::streamed(stream::poll_fn(move |context| queue.poll_recv(context)));
-        let sent = self.with_timeout(timeout, self.send(Method::POST, path, body, None)).await?;
-        if sent.response.status() != StatusCode::OK {
-            let reason = "it does not accept a stream of messages".to_owned();
-            return Err(self.rejected(sent.response.status(), reason));
-        }
-        let link = self.clone();
+        let rest = stream::poll_fn(move |context| queue.poll_recv(context));
+        let body = dial::streamed(stream::iter([Ok(first)]).chain(rest));
         let kind = self.kind(path);
-        let responses = FrameReader::new(sent.response.into_body());
-        let sender = StreamSender { link: link.clone(), kind, frames };
+        self.counts.sent(kind);
+        let opening = async {
+            let response = self.send(Method::POST, path, body, None).await?.response;
+            match response.status() {
+                StatusCode::OK => Ok(response),
+                status => Err(self.rejected(status, "it does not accept a stream".to_owned())),
+            }
+        };
+        let opened = self.with_timeout(timeout, opening).await;
+        let response = opened.inspect_err(|_| self.counts.completed(kind, RpcOutcome::Lost))?;
+        let accepts_compression =
+            response.headers().get(ACCEPT_FRAMES).is_some_and(|value| value == DEFLATE);
+        let link = self.clone();
+        let responses = FrameReader::new(response.into_body());
+        let sender = StreamSender { link: link.clone(), kind, frames, accepts_compression };
         Ok((sender, StreamReceiver { link, kind, responses, delayed: None }))
     }
 }
 
 impl StreamSender {
-    /// Sends `message` after all earlier ones.
+    /// Sends `frame` after all earlier ones.
     ///
     /// # Errors
-    /// The connection is closed, or the message cannot be serialized.
+    /// The connection is closed.
     ///
     /// # Cancel safety
-    /// If cancelled, the message may or may not be sent.
-    pub async fn send<M: Serialize>(&self, message: &M) -> Result<(), PeerError> {
-        let frame = encode_frame(message)
-            .map_err(|error| self.link.malformed(format!("cannot serialize: {error}")))?;
+    /// If cancelled, the frame may or may not be sent.
+    pub async fn send(&self, frame: Bytes) -> Result<(), PeerError> {
         self.link.counts.sent(self.kind);
         self.link.apply_faults(TrafficFlow::Out).await;
         let sent = self.frames.send(Ok(frame)).await;
@@ -101,6 +121,18 @@ impl StreamReceiver {
         let Some(json) = self.delayed.take() else { return Ok(None) };
         self.link.counts.completed(self.kind, RpcOutcome::Responded);
         serde_json::from_slice(&json).map(Some).map_err(|error| self.link.malformed(error))
+    }
+
+    /// Like [`Self::recv`], but fails after the [extended](Link::extended) `timeout`.
+    ///
+    /// # Errors
+    /// [`PeerError::Timeout`], or like [`Self::recv`].
+    pub async fn recv_within<A: DeserializeOwned>(
+        &mut self,
+        timeout: Duration,
+    ) -> Result<Option<A>, PeerError> {
+        let link = self.link.clone();
+        link.with_timeout(timeout, self.recv()).await
     }
 
     /// Adds `messages` to the traffic counter of lost requests.

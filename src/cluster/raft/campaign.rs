@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 
 use super::Consensus;
 use super::rpc::ConsensusCell;
-use crate::detector::ElectionRequest;
+use crate::detector::{ElectionRequest, Timeouts};
 use crate::view::LeaderView;
 
 /// The maximum number of elections after one report of a dead leader. After that, Raft's own
@@ -48,7 +48,8 @@ pub async fn run_campaigns(
         );
         events.emit(campaign.term, EventKind::Campaigning { node: events.reporter().clone() });
         // Nodes with higher Raft ids wait longer before they retry, to avoid another split vote.
-        let timeout = spacing + Duration::from_millis(timings.stagger_ms) * rank(&view, &campaign);
+        let timeouts = Timeouts::derive(&timings, consensus.ctx.links.rto_max());
+        let timeout = timeouts.campaign_spacing + timeouts.stagger * rank(&view, &campaign);
         for election in 1..=ELECTIONS_MAX {
             last = Some(clock::now());
             metrics.raft_campaigns_total.inc();

@@ -27,8 +27,7 @@ use crate::view::{LeaderView, Member};
 pub const VOTER_STATUS: &str = "/raft/voter-status";
 
 const RPC_TIMEOUT: Duration = Duration::from_millis(300);
-/// How long a successor has to take over. This is enough for three round trips in a wide-area
-/// network and two slow fsyncs.
+/// How long a successor has to take over. This is enough for two slow fsyncs.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum number of successors to try.
 const ATTEMPTS_MAX: usize = 2;
@@ -168,8 +167,9 @@ impl Consensus {
     }
 
     /// Waits for a leader in a term after `old.term`, by watching the local view and polling the
-    /// voters. Returns `None` after `timeout`.
+    /// voters. Returns `None` after `timeout`, plus some round trips.
     async fn next_leader(&self, old: &LeaderView, timeout: Duration) -> Option<(NodeName, Term)> {
+        let timeout = self.ctx.links.extended(timeout);
         let mut views = self.views();
         let local = async {
             let next = views.wait_for(|view| view.term > old.term && view.leader.is_some());

@@ -17,6 +17,7 @@ use stegcluster_host::rt::RaftRt;
 #[cfg(feature = "simulation")]
 use stegcluster_host::sim::mutation::{self, Bug};
 
+use super::state_machine::AppliedState;
 use super::types::{Entry, LogId, TypeConfig, Vote};
 use crate::store::{Batch, Column, LogWriter, Reader, Store, StoreError, decode, load, try_scan};
 
@@ -29,6 +30,8 @@ pub(super) const PURGED_KEY: &[u8] = b"raft/purged";
 struct LogCache {
     vote: Option<Vote>,
     committed: Option<LogId>,
+    /// The value of `committed` that was last written.
+    committed_written: Option<LogId>,
     purged: Option<LogId>,
     last: Option<LogId>,
     /// The newest entries, and every entry that is not on the disk yet.
@@ -67,9 +70,11 @@ impl LogStore {
         let first = purged.map_or(0, |purged| purged.index() + 1);
         let first = first.max(end.saturating_sub(LOG_CACHE_ENTRIES_MAX as u64));
         let recent = read_range(&*store, first, u64::MAX)?;
+        let committed_written = load(&*store, Column::Meta, COMMITTED_KEY, "the commit position")?;
         let cache = LogCache {
             vote: load(&*store, Column::Meta, VOTE_KEY, "the vote")?,
-            committed: load(&*store, Column::Meta, COMMITTED_KEY, "the commit position")?,
+            committed: AppliedState::load(&*store)?.applied.max(committed_written),
+            committed_written,
             purged,
             last,
             recent: recent.into_iter().map(|entry| (entry.log_id().index(), entry)).collect(),
@@ -98,6 +103,16 @@ impl LogStore {
         // Log ids are ordered by term first.
         request.vote.leader_id.term >= vote.leader_id.term
             && ids.take_while(|id| id.index() <= committed.index()).any(|id| id > committed)
+    }
+
+    /// Returns up to `count_max` entries after `prev`, from the log of the leader of `term`.
+    /// Returns `None` if this is not that log, or if `prev` is not among its cached entries.
+    pub fn entries_after(&self, prev: LogId, term: u64, count_max: usize) -> Option<Vec<Entry>> {
+        let cache = self.cache();
+        let mut entries = cache.recent.range(prev.index()..).map(|(_, entry)| entry);
+        let has_prev = entries.next()?.log_id() == prev;
+        let is_leaders_log = cache.last?.committed_leader_id().term == term;
+        (has_prev && is_leaders_log).then(|| entries.take(count_max).cloned().collect())
     }
 
     fn cache(&self) -> MutexGuard<'_, LogCache> {
@@ -224,10 +239,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
-        let mut batch = Batch::default();
-        batch.put_json(Column::Meta, COMMITTED_KEY, "the commit position", &committed)?;
-        // This is only a hint for the next start, so it needs no fsync of its own.
-        self.writer.write_buffered(batch).await?;
+        // This is only a hint for the next start, and the applied position is nearly as new. So it
+        // is written with the next entries, which saves waking the writer's thread.
         self.cache().committed = committed;
         Ok(())
     }
@@ -252,6 +265,15 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 last = Some(log_id);
             }
             cache.last = last.or(cache.last);
+            if last.is_some() && cache.committed != cache.committed_written {
+                cache.committed_written = cache.committed;
+                batch.put_json(
+                    Column::Meta,
+                    COMMITTED_KEY,
+                    "the commit position",
+                    &cache.committed,
+                )?;
+            }
         }
         let Some(last) = last else {
             callback.io_completed(Ok(()));

@@ -5,10 +5,13 @@
 //! and [`LogWriter`], which writes it), `state_machine`, and the messages between nodes (`network`
 //! sends them, `rpc` receives them). `progress` defines the health of the cluster.
 
+mod batches;
 mod campaign;
 mod denials;
 mod divergence;
+mod heartbeat;
 mod leader_transfer;
+mod log_match;
 pub mod log_store;
 mod members;
 mod monitor;
@@ -189,7 +192,13 @@ impl Consensus {
             Arc::clone(&head),
         );
         let denials = denials::VoteDenials::default();
-        let network = network::Network::new(links.clone(), denials.clone(), Arc::clone(&rollback));
+        let network = network::Network {
+            links: links.clone(),
+            denials: denials.clone(),
+            rollback: Arc::clone(&rollback),
+            log: log.clone(),
+            voter_logs: log_match::VoterLogs::default(),
+        };
         let raft = Raft::new(ctx.me.0, Arc::new(options), network, log.clone(), machine)
             .await
             .map_err(|error| StartError::State(error.to_string()))?;
@@ -249,6 +258,11 @@ impl Consensus {
     /// Returns the cluster's id.
     pub fn cluster(&self) -> ClusterUuid {
         self.ctx.cluster
+    }
+
+    /// Returns the connections to the peers.
+    pub fn links(&self) -> &LinkPool {
+        &self.ctx.links
     }
 
     /// Returns the Raft runtime.

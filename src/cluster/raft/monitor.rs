@@ -45,6 +45,7 @@ impl Consensus {
                 let progress = progress.get_or_insert_with(|| {
                     ProgressTracker::new(self.me(), term, self.lease(), now)
                 });
+                progress.timeout = self.lease();
                 is_new = now - progress.elected < tick;
                 // A new leader withholds its report until its first commit, which the extra
                 // messages would delay.
@@ -62,8 +63,9 @@ impl Consensus {
         }
     }
 
+    /// Returns how long a member may take to acknowledge a message.
     fn lease(&self) -> Duration {
-        Duration::from_millis(self.ctx.timings.election_timeout_max_ms)
+        self.ctx.links.extended(Duration::from_millis(self.ctx.timings.election_timeout_max_ms))
     }
 
     /// Returns the members that this node reaches, and the reports that it has received recently.
@@ -125,14 +127,18 @@ impl Consensus {
         let mut views = self.views();
         while views.wait_for(|view| is_stalled(view)).await.is_ok() {
             let vote = self.raft.metrics().borrow_watched().vote;
+            let committed = self.view().committed;
             // Check twice: voters that have just reconnected need time to catch up.
             let had_successor = self.successor(timeout).await.is_some();
             let recovered = async { views.wait_for(|view| !is_stalled(view)).await.is_ok() };
-            if tokio::time::timeout(timeout, recovered).await.is_ok() || !had_successor {
+            let recovery_timeout = self.ctx.links.extended(timeout);
+            if tokio::time::timeout(recovery_timeout, recovered).await.is_ok() || !had_successor {
                 continue;
             }
             let Some(successor) = self.successor(timeout).await else { continue };
-            if !is_stalled(&self.view()) || self.is_transferring() {
+            // Followers that lag on a full link would lag under any leader.
+            let view = self.view();
+            if !is_stalled(&view) || view.committed > committed || self.is_transferring() {
                 continue;
             }
             let peer = &successor.name;

@@ -5,25 +5,30 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{Stream, StreamExt};
+use futures_util::{FutureExt, Stream, StreamExt};
 use openraft::base::{BoxFuture, BoxStream};
+use openraft::entry::RaftEntry;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{AnyError, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use stegcluster_api::ident::{NodeName, RaftId};
 use stegcluster_api::traffic::RpcKind;
+use stegcluster_host::clock;
 
 use super::denials::VoteDenials;
-use super::pipeline::{self, APPEND, rpc_error};
+use super::heartbeat::Heartbeats;
+use super::log_match::{MatchFinder, VoterLogs};
+use super::log_store::LogStore;
+use super::pipeline::{APPEND, AppendResult, EntryRange, Replicator, rpc_error};
 use super::rollback::RollbackGuard;
 use super::snapshot;
 use super::state_machine::SnapshotData;
 use super::types::{
-    MemberNode, PRE_VOTE, Snapshot, SnapshotHeader, TRANSFER, TypeConfig, VOTE, Vote,
+    LogId, MemberNode, PRE_VOTE, Snapshot, SnapshotHeader, TRANSFER, TypeConfig, VOTE, Vote,
 };
 use crate::peer::PeerError;
 use crate::peer::link::{Lane, Link, LinkPool};
@@ -32,28 +37,31 @@ use crate::peer::link::{Lane, Link, LinkPool};
 /// would delay a returning node needlessly.
 const BACKOFF: Duration = Duration::from_millis(20);
 
+/// A follower has this many heartbeat intervals to store a batch of entries.
+const HEARTBEATS_PER_APPEND_TIMEOUT: u32 = 2;
+
 /// How long a new commit index waits to be piggybacked on entries. Followers need the index only to
 /// apply entries, so the delay does little harm.
 const COMMIT_LINGER: Duration = Duration::from_millis(2);
 
 /// openraft's network factory: creates a [`RaftClient`] for each peer.
 pub struct Network {
-    links: LinkPool,
-    denials: VoteDenials,
-    rollback: Arc<RollbackGuard>,
+    pub links: LinkPool,
+    pub denials: VoteDenials,
+    pub rollback: Arc<RollbackGuard>,
+    pub log: LogStore,
+    pub voter_logs: VoterLogs,
 }
 
 impl Network {
-    /// Creates a factory whose clients share `links`.
-    pub fn new(links: LinkPool, denials: VoteDenials, rollback: Arc<RollbackGuard>) -> Self {
-        Self { links, denials, rollback }
-    }
-
-    fn client(&self, target: u64, node: &MemberNode, entries: Lane) -> RaftClient {
+    fn client(&self, target: u64, node: &MemberNode, lane: Lane, appender: Appender) -> RaftClient {
         let to = |lane| self.links.to_member(RaftId(target), &node.raft_addr, lane);
         RaftClient {
             name: node.name.clone(),
-            entries: to(entries),
+            target: RaftId(target),
+            appends: to(lane),
+            appender,
+            voter_logs: self.voter_logs.clone(),
             vote: to(Lane::Vote),
             snapshot: to(Lane::Snapshot),
             denials: self.denials.clone(),
@@ -66,18 +74,28 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = RaftClient;
 
     async fn new_client(&mut self, target: u64, node: &MemberNode) -> RaftClient {
-        self.client(target, node, Lane::Entries)
+        let finder = MatchFinder::new(RaftId(target), self.log.clone(), self.voter_logs.clone());
+        self.client(target, node, Lane::Entries, Appender::Entries(Replicator::new(Some(finder))))
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &MemberNode) -> RaftClient {
-        self.client(target, node, Lane::Heartbeat)
+        self.client(target, node, Lane::Heartbeat, Appender::Heartbeats(Heartbeats::default()))
     }
+}
+
+/// What a client sends `AppendEntries` requests for.
+enum Appender {
+    Entries(Replicator),
+    Heartbeats(Heartbeats),
 }
 
 /// The links to one peer, one for each kind of message.
 pub struct RaftClient {
     name: NodeName,
-    entries: Link,
+    target: RaftId,
+    appends: Link,
+    appender: Appender,
+    voter_logs: VoterLogs,
     vote: Link,
     snapshot: Link,
     denials: VoteDenials,
@@ -113,23 +131,35 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.entries.refreshed().call(APPEND, &rpc, option.soft_ttl()).await.map_err(rpc_error)
+        self.appends.refreshed().call(APPEND, &rpc, option.soft_ttl()).await.map_err(rpc_error)
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<
-        's,
-        Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RpcError>>, RpcError>,
-    >
+    ) -> BoxFuture<'s, Result<BoxStream<'s, AppendResult>, RpcError>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        let sending =
-            pipeline::send(self.entries.refreshed(), Box::pin(coalesce(input)), option.soft_ttl());
-        Box::pin(async move { Ok(sending) })
+        let link = self.appends.refreshed();
+        let results = match &mut self.appender {
+            Appender::Entries(replicator) => {
+                let timeout = option.hard_ttl() * HEARTBEATS_PER_APPEND_TIMEOUT;
+                replicator.send(link, Box::pin(coalesce(input)), timeout)
+            }
+            Appender::Heartbeats(heartbeats) => {
+                let mut input = input;
+                let result = async move {
+                    let request = input.next().await?;
+                    let range = EntryRange::new(&request);
+                    let response = heartbeats.send(link, request, option.soft_ttl()).await;
+                    Some(response.map_err(rpc_error).and_then(|it| range.to_result(it)))
+                };
+                Box::pin(result.into_stream().filter_map(std::future::ready))
+            }
+        };
+        Box::pin(async move { Ok(results) })
     }
 
     async fn vote(
@@ -140,7 +170,8 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
         let term = rpc.vote.leader_id.term;
         self.denials.log_election(&rpc);
         let response = self.request_vote(VOTE, &rpc, &option).await;
-        if response.as_ref().is_ok_and(|response| response.vote_granted) {
+        if let Ok(VoteResponse { vote_granted: true, last_log_id, .. }) = &response {
+            self.voter_logs.record(self.target, term, *last_log_id);
             self.vote.record_granted(RpcKind::Vote);
             let peer = &self.name;
             tracing::info!(%peer, term, "received vote from {peer} for term {term}");
@@ -195,10 +226,14 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
 
 /// Drops a request without entries if another follows within [`COMMIT_LINGER`]. This is safe,
 /// because openraft treats acknowledgements as cumulative.
+///
+/// Requests with uncommitted entries also raise the commit index at most once in that time, so that a busy
+/// follower applies several entries together. The commit of those entries then sends the newest
+/// index.
 fn coalesce(
     requests: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
 ) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> {
-    futures_util::stream::unfold(requests.fuse(), |mut requests| async move {
+    let requests = futures_util::stream::unfold(requests.fuse(), |mut requests| async move {
         let mut request = requests.next().await?;
         while request.entries.is_empty() {
             match tokio::time::timeout(COMMIT_LINGER, requests.next()).await {
@@ -207,29 +242,40 @@ fn coalesce(
             }
         }
         Some((request, requests))
+    });
+    let mut announced: Option<AnnouncedCommit> = None;
+    requests.map(move |mut request| {
+        let has_uncommitted = request.entries.last().map(RaftEntry::log_id) > request.leader_commit;
+        let recent = announced.filter(|commit| commit.at.elapsed() < COMMIT_LINGER);
+        match recent {
+            Some(commit) if has_uncommitted => request.leader_commit = commit.log_id,
+            _ => {
+                announced =
+                    Some(AnnouncedCommit { log_id: request.leader_commit, at: clock::now() })
+            }
+        }
+        request
     })
+}
+
+/// The newest commit index that was sent to a follower.
+#[derive(Clone, Copy)]
+struct AnnouncedCommit {
+    log_id: Option<LogId>,
+    at: clock::Instant,
 }
 
 #[cfg(test)]
 mod tests {
-    use openraft::entry::RaftEntry as _;
-    use openraft::vote::RaftLeaderId as _;
     use tokio::sync::mpsc;
 
     use super::*;
-    use crate::raft::types::{Entry, LogId};
-
-    fn id(term: u64, index: u64) -> LogId {
-        let leader = openraft::impls::leader_id_std::LeaderId::new(term, 1);
-        LogId::new(leader.to_committed(), index)
-    }
+    use crate::raft::testing::{append_request, log_id};
 
     fn request(index: u64, entries: u64, committed: u64) -> AppendEntriesRequest<TypeConfig> {
         AppendEntriesRequest {
-            vote: Vote::new_committed(1, 1),
-            prev_log_id: Some(id(1, index)),
-            entries: (1..=entries).map(|next| Entry::new_blank(id(1, index + next))).collect(),
-            leader_commit: Some(id(1, committed)),
+            leader_commit: Some(log_id(committed)),
+            ..append_request(index, entries)
         }
     }
 
@@ -242,13 +288,16 @@ mod tests {
             sender.send(append).await.unwrap();
         }
         let mut next = async || coalesced.next().await.map(|r| (r.entries.len(), r.leader_commit));
-        assert_eq!(next().await, Some((2, Some(id(1, 5)))));
+        assert_eq!(next().await, Some((2, Some(log_id(5)))));
         let started = tokio::time::Instant::now();
-        assert_eq!(next().await, Some((0, Some(id(1, 6)))));
+        assert_eq!(next().await, Some((0, Some(log_id(6)))));
         assert_eq!(started.elapsed(), COMMIT_LINGER);
-        sender.send(request(7, 0, 7)).await.unwrap();
+        // These entries follow too soon to raise the commit index.
+        sender.send(request(7, 1, 7)).await.unwrap();
+        assert_eq!(next().await, Some((1, Some(log_id(6)))));
+        sender.send(request(8, 0, 8)).await.unwrap();
         drop(sender);
-        assert_eq!(next().await, Some((0, Some(id(1, 7)))));
+        assert_eq!(next().await, Some((0, Some(log_id(8)))));
         assert_eq!(next().await, None);
     }
 }

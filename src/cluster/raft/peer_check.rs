@@ -129,8 +129,9 @@ impl Consensus {
                     only_unpadded_ok = false;
                     let now = Some(clock::now());
                     self.checks.update(id, |peer| (peer.reached, peer.large_lost) = (now, 0));
-                    // Wait for the next interval, or until the report changes.
-                    let _ = tokio::time::timeout(interval, own.changed()).await;
+                    // Wait for the next interval, or until the report changes. A slow link gets
+                    // fewer checks.
+                    let _ = tokio::time::timeout(interval + link.rto(), own.changed()).await;
                 }
             }
             self.checks.update(id, |peer| match result {

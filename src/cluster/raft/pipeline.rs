@@ -1,25 +1,34 @@
 //! Pipelines `AppendEntries` requests to a follower (Raft dissertation, section 10.2.2). Begin with
-//! [`send`].
+//! [`Replicator::send`].
 //!
-//! openraft replicates in sessions. Most need only one request, for example to find the last
-//! matching entry or to send a new commit index. So the first request is a unary RPC, and the
-//! second opens an ordered stream. Any error ends the session, and openraft starts a new one from
-//! the end of the follower's log.
+//! openraft replicates in sessions. A *probe* has only one request, to find the last matching entry
+//! or to send a new commit index, and is a unary RPC. Any other session is an ordered stream. Any
+//! error ends the session, and openraft starts a new one from the end of the follower's log.
+//!
+//! Requests are split into batches that fit a [`SendWindow`]. The follower responds to each batch,
+//! so a session times out only if it makes no progress.
 
+use std::pin::Pin;
 use std::time::Duration;
 
-use futures_util::{Stream, StreamExt, stream};
+use bytes::Bytes;
+use futures_util::{FutureExt, Stream, StreamExt, stream};
 use openraft::AnyError;
 use openraft::base::BoxStream;
 use openraft::entry::RaftEntry;
 use openraft::errors::{NetworkError, RPCError, Unreachable};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult};
-use tokio::sync::mpsc;
+use openraft::raft::StreamAppendResult;
+use stegcluster_host::clock;
+use tokio::sync::{mpsc, watch};
 
-use super::types::{Entry, LogId, TypeConfig, position};
+use super::batches::Batches;
+use super::log_match::{self, MatchFinder};
+use super::types::{AppendRequest, AppendResponse, LogId, TypeConfig};
 use crate::peer::PeerError;
+use crate::peer::frames::{compress_frame, encode_frame};
 use crate::peer::link::Link;
 use crate::peer::stream::{StreamReceiver, StreamSender};
+use crate::peer::window::SendWindow;
 
 /// The route for one `AppendEntries` request.
 pub const APPEND: &str = "/raft/append";
@@ -30,12 +39,14 @@ pub const APPEND_ALL: &str = "/raft/append-all";
 /// waiting entries are batched into the next one.
 pub(super) const IN_FLIGHT_MAX: usize = 8;
 
-/// A new leader first assumes that a follower lacks at most this many entries of earlier terms.
-const OLD_ENTRIES_SENT: usize = 32;
+/// A batch's timeout grows by the time that it takes at this rate, which is 128 kbit/s.
+const BYTES_PER_S_MIN: f64 = 16_000.0;
+/// Batches are compressed while responses take at least this long. On a faster link, compression
+/// would cost more time than it saves.
+const COMPRESSION_DELAY_MIN: Duration = Duration::from_millis(20);
 
-type Request = AppendEntriesRequest<TypeConfig>;
-type Response = AppendEntriesResponse<TypeConfig>;
-type AppendResult = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+pub(super) type AppendResult = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+type Requests = Pin<Box<dyn Stream<Item = AppendRequest> + Send>>;
 
 pub(super) fn rpc_error(error: PeerError) -> RPCError<TypeConfig> {
     match error {
@@ -46,111 +57,168 @@ pub(super) fn rpc_error(error: PeerError) -> RPCError<TypeConfig> {
     }
 }
 
-/// Sends the requests in `input` and yields their results in order. The stream ends after the first
-/// error or unsuccessful response. `timeout` applies to each response.
-pub(super) fn send<S>(link: Link, input: S, timeout: Duration) -> BoxStream<'static, AppendResult>
-where
-    S: Stream<Item = Request> + Send + Unpin + 'static,
-{
-    let session = Some(PipelineState::Unary { link, requests: input, timeout, sent_first: false });
-    Box::pin(stream::unfold(session, |session| async move { session?.next().await }))
+/// Returns the timeout of a batch of `bytes` bytes.
+fn batch_timeout(timeout: Duration, bytes: usize) -> Duration {
+    timeout + Duration::from_secs_f64(bytes as f64 / BYTES_PER_S_MIN)
 }
 
-enum PipelineState<S> {
-    /// No stream is open yet. The first request is a unary RPC, and the second opens the stream.
-    Unary {
+/// Replicates to one follower, one session at a time.
+pub(super) struct Replicator {
+    finder: Option<MatchFinder>,
+    /// The end of the follower's log, only while openraft's bisection approaches it.
+    matched: Option<LogId>,
+    /// True if the follower accepted the last batch. Otherwise a session begins with a unary RPC,
+    /// whose connection survives a rejection.
+    is_accepting: bool,
+}
+
+/// The state of a session between two results.
+enum Session {
+    New(Requests),
+    /// No stream is open yet.
+    Waiting(Backlog),
+    Pipelined(Box<Pipeline>),
+}
+
+/// A result, and the session if it can continue.
+type Step = (AppendResult, Option<Session>);
+
+impl Replicator {
+    pub fn new(finder: Option<MatchFinder>) -> Self {
+        Self { finder, matched: None, is_accepting: false }
+    }
+
+    /// Sends `requests`, and yields the result of each batch in order. The stream ends after the
+    /// first error or unsuccessful response. The follower has `timeout` to store each batch.
+    pub fn send(
+        &mut self,
         link: Link,
-        requests: S,
+        requests: Requests,
         timeout: Duration,
-        sent_first: bool,
-    },
-    Pipelined(Pipeline),
-}
-
-type PipelineStep<S> = Option<(AppendResult, Option<PipelineState<S>>)>;
-
-impl<S> PipelineState<S>
-where
-    S: Stream<Item = Request> + Send + Unpin + 'static,
-{
-    async fn next(self) -> PipelineStep<S> {
-        let (link, mut requests, timeout, sent_first) = match self {
-            Self::Unary { link, requests, timeout, sent_first } => {
-                (link, requests, timeout, sent_first)
-            }
-            Self::Pipelined(pipeline) => return pipeline.next().await,
-        };
-        let request = requests.next().await?;
-        if sent_first {
-            return match link.open_stream(APPEND_ALL, timeout).await {
-                Ok(halves) => Pipeline::new(&link, halves, request, requests, timeout).next().await,
-                Err(error) => Some((Err(rpc_error(error)), None)),
+    ) -> BoxStream<'_, AppendResult> {
+        let start = (self, link, Some(Session::New(requests)));
+        Box::pin(stream::unfold(start, move |(this, link, session)| async move {
+            let (result, session) = match session? {
+                Session::New(requests) => this.begin(&link, requests, timeout).await?,
+                Session::Waiting(backlog) => Pipeline::open(&link, backlog, timeout).await?,
+                Session::Pipelined(pipeline) => pipeline.next().await?,
             };
+            this.is_accepting = matches!(result, Ok(Ok(_)));
+            Some((result, (this, link, session)))
+        }))
+    }
+
+    async fn begin(&mut self, link: &Link, requests: Requests, timeout: Duration) -> Option<Step> {
+        let matched = self.matched.take();
+        let mut requests = requests.peekable();
+        let first = requests.next().await?;
+        #[allow(clippy::disallowed_methods, reason = "`peek` is cancel-safe")]
+        let is_probe = matches!(Pin::new(&mut requests).peek().now_or_never(), Some(None));
+        if is_probe {
+            return Some((self.probe(link, first, matched, timeout).await, None));
         }
-        let sent = EntryRange::new(&request);
-        match append_tail_first(&link, &request, timeout).await {
-            Ok(response) => {
-                let (result, proceed) = sent.to_result(response);
-                let unary = Self::Unary { link, requests, timeout, sent_first: true };
-                Some((result, proceed.then_some(unary)))
-            }
-            Err(error) => Some((Err(rpc_error(error)), None)),
+        let mut backlog = Backlog { batches: Batches::new(first), requests: Box::pin(requests) };
+        if self.is_accepting {
+            return Pipeline::open(link, backlog, timeout).await;
         }
+        Some(match send_batch(link, &mut backlog.batches, timeout).await? {
+            Ok((sent, response)) => sent.to_step(response, Session::Waiting(backlog)),
+            Err(error) => (Err(rpc_error(error)), None),
+        })
+    }
+
+    /// Sends the first batch of a probe, unless `matched` already tells its result.
+    async fn probe(
+        &mut self,
+        link: &Link,
+        probe: AppendRequest,
+        mut matched: Option<LogId>,
+        timeout: Duration,
+    ) -> AppendResult {
+        let range = EntryRange::new(&probe);
+        let finder = self.finder.as_ref().filter(|_| !probe.entries.is_empty());
+        if let Some(request) = finder.and_then(|finder| finder.first_request(&probe))
+            && let Some(result) = send_batch(link, &mut Batches::new(request), timeout).await
+        {
+            let (sent, response) = result.map_err(rpc_error)?;
+            matched = sent.last.filter(|_| response == AppendResponse::Success);
+        }
+        if let Some(response) = matched.and_then(|matched| log_match::respond(&probe, matched)) {
+            self.matched = matched;
+            return range.to_result(response);
+        }
+        let result = send_batch(link, &mut Batches::new(probe), timeout).await;
+        let (sent, response) = result.expect("a request has a first batch").map_err(rpc_error)?;
+        sent.to_result(response)
     }
 }
 
-/// Sends only the tail of a request with many entries from earlier terms. Falls back to the full
-/// request on a conflict.
-///
-/// A new openraft leader bisects each follower's log, sending full batches that the follower
-/// usually has. A follower that accepts the tail has all earlier entries (Log Matching Property,
-/// Raft paper, section 5.3).
-async fn append_tail_first(
+/// Sends the next batch as a unary RPC. Returns `None` if there is none.
+async fn send_batch(
     link: &Link,
-    request: &Request,
+    batches: &mut Batches,
     timeout: Duration,
-) -> Result<Response, PeerError> {
-    let is_old = |entry: &Entry| position(Some(&entry.log_id())).term < request.vote.leader_id.term;
-    let skipped = request.entries.partition_point(is_old).saturating_sub(OLD_ENTRIES_SENT);
-    if let ([.., prev], tail) = request.entries.split_at(skipped) {
-        let tail = Request { prev_log_id: Some(prev.log_id()), entries: tail.to_vec(), ..*request };
-        let response: Response = link.call(APPEND, &tail, timeout).await?;
-        if !response.is_conflict() {
-            return Ok(response);
-        }
-    }
-    link.call(APPEND, request, timeout).await
+) -> Option<Result<(EntryRange, AppendResponse), PeerError>> {
+    let bytes_max = SendWindow::default().message_bytes_max();
+    let batch = batches.next_batch(bytes_max)?;
+    let bytes = if batch.entries.is_empty() { 0 } else { bytes_max };
+    let response = link.call(APPEND, &batch, batch_timeout(timeout, bytes)).await;
+    Some(response.map(|response| (EntryRange::new(&batch), response)))
 }
 
 /// The log range `(prev, last]` of one request.
 #[derive(Debug, Clone, Copy)]
-struct EntryRange {
+pub(super) struct EntryRange {
     prev: Option<LogId>,
     last: Option<LogId>,
 }
 
 impl EntryRange {
-    fn new(request: &Request) -> Self {
+    pub fn new(request: &AppendRequest) -> Self {
         let last = request.entries.last().map(RaftEntry::log_id);
         Self { prev: request.prev_log_id, last: last.or(request.prev_log_id) }
     }
 
-    /// Converts a response for openraft. Also returns whether the session can continue.
-    fn to_result(self, response: Response) -> (AppendResult, bool) {
-        let proceed = match &response {
-            AppendEntriesResponse::Success => true,
-            AppendEntriesResponse::PartialSuccess(last) => *last == self.last,
-            AppendEntriesResponse::Conflict | AppendEntriesResponse::HigherVote(_) => false,
-        };
+    /// Converts a response for openraft.
+    pub fn to_result(self, response: AppendResponse) -> AppendResult {
         if self.prev.is_none() && response.is_conflict() {
             // A request that starts at the first log entry cannot conflict.
-            let error = PeerError::Malformed {
+            return Err(rpc_error(PeerError::Malformed {
                 peer: "the follower".into(),
                 cause: "it reported a conflict at the start of the log".into(),
-            };
-            return (Err(rpc_error(error)), false);
+            }));
         }
-        (Ok(response.into_stream_result(self.prev, self.last)), proceed)
+        Ok(response.into_stream_result(self.prev, self.last))
+    }
+
+    /// Converts a response. The session continues only if the follower stored the whole range.
+    fn to_step(self, response: AppendResponse, session: Session) -> Step {
+        let result = self.to_result(response);
+        let is_complete = self.is_stored(&result);
+        (result, is_complete.then_some(session))
+    }
+
+    fn is_stored(self, result: &AppendResult) -> bool {
+        matches!(result, Ok(Ok(last)) if *last == self.last)
+    }
+}
+
+/// The entries of a session that have not been sent yet.
+struct Backlog {
+    batches: Batches,
+    requests: Requests,
+}
+
+impl Backlog {
+    /// Waits for entries or a commit index, and returns them as a frame of about `bytes_max` bytes
+    /// at most. Returns `None` at the end of the session.
+    async fn next_frame(&mut self, bytes_max: usize) -> Option<(EntryRange, Bytes)> {
+        if self.batches.is_empty() {
+            self.batches = Batches::new(self.requests.next().await?);
+        }
+        let batch = self.batches.next_batch(bytes_max)?;
+        let frame = encode_frame(&batch).expect("the log stores its entries as JSON");
+        Some((EntryRange::new(&batch), frame))
     }
 }
 
@@ -159,53 +227,57 @@ struct Pipeline {
     receiver: StreamReceiver,
     /// The requests that await a response, oldest first.
     in_flight: mpsc::Receiver<EntryRange>,
+    window: watch::Sender<SendWindow>,
     timeout: Duration,
 }
 
 impl Pipeline {
-    fn new<S>(
-        link: &Link,
-        (sender, receiver): (StreamSender, StreamReceiver),
-        first: Request,
-        rest: S,
-        timeout: Duration,
-    ) -> Self
-    where
-        S: Stream<Item = Request> + Send + Unpin + 'static,
-    {
+    /// Opens the stream with the next batch, and returns the result of that batch.
+    async fn open(link: &Link, mut backlog: Backlog, timeout: Duration) -> Option<Step> {
+        let mut window = SendWindow::default();
+        let (first, frame) = backlog.next_frame(window.message_bytes_max()).await?;
+        window.on_sent(frame.len(), clock::now());
+        let (sender, receiver) = match link.open_stream(APPEND_ALL, frame, timeout).await {
+            Ok(halves) => halves,
+            Err(error) => return Some((Err(rpc_error(error)), None)),
+        };
+        let window = watch::Sender::new(window);
         // Subtract one: `Self::next` takes a request out of the channel before its response
         // arrives, and that request is still in flight.
         let (sent, in_flight) = mpsc::channel(IN_FLIGHT_MAX - 1);
+        sent.try_send(first).expect("the channel is empty");
+        let own_window = window.clone();
         link.rt().spawn_until_stop("entries", async move {
             tokio::select! {
                 biased;
                 // The pipeline was dropped. Leave the remaining requests for its replacement.
                 () = sent.closed() => {}
-                () = send_all(sender, first, rest, &sent) => {}
+                _ = send_all(sender, backlog, &own_window, &sent) => {}
             }
         });
-        Self { receiver, in_flight, timeout }
+        Box::new(Self { receiver, in_flight, window, timeout }).next().await
     }
 
-    async fn next<S>(mut self) -> PipelineStep<S> {
+    async fn next(mut self: Box<Self>) -> Option<Step> {
         let (sent, received) = tokio::select! {
             biased;
             sent = self.in_flight.recv() => {
                 let sent = sent?;
-                let received = tokio::time::timeout(self.timeout, self.receiver.recv()).await;
-                let timed_out = |_| Err(self.receiver.link.timeout_error(self.timeout));
-                (Some(sent), received.unwrap_or_else(timed_out))
+                let bytes = self.window.borrow().oldest_bytes().unwrap_or(0);
+                (Some(sent), self.receiver.recv_within(batch_timeout(self.timeout, bytes)).await)
             }
             // The other task may have sent a message since `in_flight` was read above.
-            result = self.receiver.recv::<Response>() => (self.in_flight.try_recv().ok(), result),
+            result = self.receiver.recv() => (self.in_flight.try_recv().ok(), result),
         };
         let error = match (sent, received) {
             (Some(sent), Ok(Some(response))) => {
-                let (result, proceed) = sent.to_result(response);
-                if !proceed {
+                let result = sent.to_result(response);
+                if !sent.is_stored(&result) {
                     self.receiver.record_lost(self.in_flight.len());
+                    return Some((result, None));
                 }
-                return Some((result, proceed.then_some(PipelineState::Pipelined(self))));
+                self.window.send_modify(|window| window.on_acknowledged(clock::now()));
+                return Some((result, Some(Session::Pipelined(self))));
             }
             // The follower closed the stream with no request in flight.
             (None, Ok(None)) => return None,
@@ -218,22 +290,25 @@ impl Pipeline {
     }
 }
 
-/// Sends `first` and then `rest`, with at most [`IN_FLIGHT_MAX`] requests in flight.
+/// Sends the backlog within the window, with at most [`IN_FLIGHT_MAX`] requests in flight. Returns
+/// `None` when the session is over. [`Pipeline::next`] detects a failure by the missing response.
 async fn send_all(
     sender: StreamSender,
-    first: Request,
-    mut rest: impl Stream<Item = Request> + Unpin,
+    mut backlog: Backlog,
+    window: &watch::Sender<SendWindow>,
     sent: &mpsc::Sender<EntryRange>,
-) {
-    let mut next = Some(first);
-    while let Some(request) = next {
-        let range = EntryRange::new(&request);
-        // Neither error needs reporting. A closed `sent` means that the session is over, and
-        // `Pipeline::next` detects a failed send by the missing response.
-        if sent.send(range).await.is_err() || sender.send(&request).await.is_err() {
-            return;
-        }
-        next = rest.next().await;
+) -> Option<()> {
+    let mut changes = window.subscribe();
+    loop {
+        // Wait before taking the next entries, so that those that arrive meanwhile share a batch.
+        let slot = sent.reserve().await.ok()?;
+        let bytes_max = changes.wait_for(SendWindow::is_open).await.ok()?.message_bytes_max();
+        let (range, frame) = backlog.next_frame(bytes_max).await?;
+        window.send_modify(|window| window.on_sent(frame.len(), clock::now()));
+        slot.send(range);
+        let is_slow = window.borrow().last_delay() >= Some(COMPRESSION_DELAY_MIN);
+        let compresses = is_slow && sender.accepts_compression;
+        sender.send(if compresses { compress_frame(frame) } else { frame }).await.ok()?;
     }
 }
 
@@ -246,7 +321,6 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use futures_util::stream;
-    use openraft::vote::RaftLeaderId as _;
     use stegcluster_host::net::faults::FaultGate;
     use stegcluster_host::rt::RaftRt;
     use tokio::sync::{mpsc, watch};
@@ -258,7 +332,7 @@ mod tests {
     use crate::peer::link::{Lane, LinkPool};
     use crate::peer::routes::{Access, Rejection, Routes, streamed};
     use crate::peer::testing;
-    use crate::raft::types::Vote;
+    use crate::raft::testing::{append_request, log_id as id};
 
     /// A timeout so long that no test reaches it.
     const TIMEOUT: Duration = Duration::from_secs(20);
@@ -282,11 +356,11 @@ mod tests {
         _stop: CancellationToken,
     }
 
-    fn respond(number: usize, behavior: &Behavior) -> Option<Response> {
+    fn respond(number: usize, behavior: &Behavior) -> Option<AppendResponse> {
         Some(match behavior {
-            Behavior::ConflictAt(at) if *at == number => AppendEntriesResponse::Conflict,
+            Behavior::ConflictAt(at) if *at == number => AppendResponse::Conflict,
             Behavior::CloseAt(at) if *at == number => return None,
-            _ => AppendEntriesResponse::Success,
+            _ => AppendResponse::Success,
         })
     }
 
@@ -294,9 +368,9 @@ mod tests {
         let rt = RaftRt::new(tokio::runtime::Handle::current());
         let (unary_calls, mut routes) = (Arc::new(AtomicUsize::new(0)), Routes::default());
         let count = Arc::clone(&unary_calls);
-        routes.json(APPEND, Access::Joiners, move |_, _: Request| {
+        routes.json(APPEND, Access::Joiners, move |_, _: AppendRequest| {
             count.fetch_add(1, Ordering::Relaxed);
-            async { Ok(Response::Success) }
+            async { Ok(AppendResponse::Success) }
         });
         let (received, messages) = watch::channel(0);
         let reading = rt.clone();
@@ -307,7 +381,7 @@ mod tests {
             rt.spawn("follower", async move {
                 let mut frames = FrameReader::new(body);
                 while let Ok(Some(json)) = frames.next().await {
-                    serde_json::from_slice::<Request>(&json).unwrap();
+                    serde_json::from_slice::<AppendRequest>(&json).unwrap();
                     received.send_modify(|received| *received += 1);
                     let number = *received.borrow();
                     let _ = sender.send(number).await;
@@ -331,18 +405,14 @@ mod tests {
         FakeFollower { link, links, unary_calls, messages, _stop: stop }
     }
 
-    fn id(index: u64) -> LogId {
-        LogId::new(openraft::impls::leader_id_std::LeaderId::new(1, 1).to_committed(), index)
+    /// Returns `count` messages with one entry each. The first one has entry `first`.
+    fn requests(first: u64, count: u64) -> Requests {
+        Box::pin(stream::iter((first..first + count).map(|index| append_request(index - 1, 1))))
     }
 
-    /// Returns `count` messages with one entry each. The first one has entry `first`.
-    fn requests(first: u64, count: u64) -> impl Stream<Item = Request> + Send + Unpin + 'static {
-        stream::iter((first..first + count).map(|index| AppendEntriesRequest {
-            vote: Vote::new_committed(1, 1),
-            prev_log_id: index.checked_sub(1).map(id),
-            entries: vec![Entry::new_blank(id(index))],
-            leader_commit: None,
-        }))
+    /// Runs a session of a new replicator.
+    fn send(link: Link, requests: Requests, timeout: Duration) -> BoxStream<'static, AppendResult> {
+        Box::leak(Box::new(Replicator::new(None))).send(link, requests, timeout)
     }
 
     /// Returns the last log id of each successful append, and the final error, if any.
@@ -398,7 +468,7 @@ mod tests {
         assert_eq!(end.as_deref(), Some(format!("Conflict({})", id(3)).as_str()));
         // Nothing comes before the first entry of a log, so a conflict there is an error.
         let first = EntryRange { prev: None, last: Some(id(0)) };
-        assert!(first.to_result(AppendEntriesResponse::Conflict).0.is_err());
+        assert!(first.to_result(AppendResponse::Conflict).is_err());
     }
 
     #[tokio::test]
@@ -411,10 +481,10 @@ mod tests {
         let (_release, released) = watch::channel(false);
         let silent = follower(Behavior::Blocked(released)).await;
         let short = Duration::from_millis(150);
-        let more = requests(1, 3).chain(stream::pending());
+        let more = Box::pin(requests(1, 3).chain(stream::pending()));
         let (successes, end) = collect(send(silent.link.clone(), more, short)).await;
         assert_eq!(successes, ids(1..2));
-        assert!(end.unwrap().contains("did not respond within 150 ms"));
+        assert!(end.unwrap().contains("did not respond within"));
         let lost: u64 = silent
             .links
             .traffic()
@@ -427,29 +497,30 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn new_leader_sends_old_entries_only_to_a_follower_that_lacks_them() {
-        for (follower_last, expected) in [(499, OLD_ENTRIES_SENT), (7, OLD_ENTRIES_SENT + 500)] {
-            let rt = RaftRt::new(tokio::runtime::Handle::current());
-            let (received, mut routes) = (Arc::new(AtomicUsize::new(0)), Routes::default());
-            let count = Arc::clone(&received);
-            routes.json(APPEND, Access::Joiners, move |_, request: Request| {
-                count.fetch_add(request.entries.len(), Ordering::Relaxed);
-                let matches = request.prev_log_id <= Some(id(follower_last));
-                async move { Ok(if matches { Response::Success } else { Response::Conflict }) }
-            });
-            let (addr, _stop) =
-                testing::serve(&rt, routes, LocalPeer::new("n2".parse().unwrap())).await;
-            let links =
-                LinkPool::new(rt, LocalPeer::new("n1".parse().unwrap()), FaultGate::default());
-            let request = Request {
-                vote: Vote::new_committed(2, 1),
-                prev_log_id: Some(id(0)),
-                entries: (1..=500).map(|index| Entry::new_blank(id(index))).collect(),
-                leader_commit: None,
-            };
-            let responses = send(links.to(addr, Lane::Entries), stream::iter([request]), TIMEOUT);
-            assert_eq!(collect(responses).await, (vec![Some(id(500))], None));
-            assert_eq!(received.load(Ordering::Relaxed), expected);
-        }
+    async fn large_request_is_sent_in_batches_that_stop_at_the_window() {
+        let (release, released) = watch::channel(false);
+        let follower = follower(Behavior::Blocked(released)).await;
+        let mut messages = follower.messages.clone();
+        let large = stream::iter([append_request(0, 3000), append_request(3000, 1)]);
+        let sending = collect(send(follower.link.clone(), Box::pin(large), TIMEOUT));
+        let watching = async {
+            messages.wait_for(|received| *received >= 4).await.unwrap();
+            let more = messages.wait_for(|received| *received > 5);
+            let more = tokio::time::timeout(Duration::from_millis(50), more).await;
+            assert!(more.is_err(), "too many bytes in flight: {more:?}");
+            release.send(true).unwrap();
+        };
+        let ((successes, end), ()) = tokio::join!(sending, watching);
+        assert_eq!((successes.last(), end), (Some(&Some(id(3001))), None));
+        assert!(successes.len() > 5 && successes.is_sorted(), "{successes:?}");
+    }
+
+    #[tokio::test]
+    async fn probe_sends_one_batch_and_reports_only_that() {
+        let follower = follower(Behavior::CloseAt(1)).await;
+        let probe = Box::pin(stream::iter([append_request(0, 1000)]));
+        let (successes, end) = collect(send(follower.link.clone(), probe, TIMEOUT)).await;
+        assert!(matches!(successes[..], [Some(last)] if last < id(200)), "{successes:?}");
+        assert_eq!((follower.unary_calls.load(Ordering::Relaxed), end), (1, None));
     }
 }

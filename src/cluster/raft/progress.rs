@@ -72,7 +72,7 @@ pub struct ProgressTracker {
     pub term: Term,
     pub elected: Instant,
     /// How long an entry may stay unacknowledged.
-    timeout: Duration,
+    pub timeout: Duration,
     /// The commit index, and when it last advanced or equalled the last log index.
     commit: (Option<u64>, Instant),
     /// Each voter's lag, and when it last replicated.

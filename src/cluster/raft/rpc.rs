@@ -7,9 +7,7 @@ use std::sync::{Arc, OnceLock};
 
 use futures_util::{StreamExt, stream};
 use hyper::body::Incoming;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest,
-};
+use openraft::raft::{AppendEntriesResponse, TransferLeaderRequest, VoteRequest};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use stegcluster_api::ident::{NodeName, RaftId, Term};
@@ -26,18 +24,18 @@ use super::leader_transfer::VOTER_STATUS;
 use super::peer_check::CHECK;
 use super::pipeline::{APPEND, APPEND_ALL, IN_FLIGHT_MAX};
 use super::reads::FOLLOWS;
-use super::types::{PRE_VOTE, TRANSFER, TypeConfig, VOTE, Vote};
+use super::types::{AppendRequest, PRE_VOTE, TRANSFER, TypeConfig, VOTE, Vote};
 use crate::detector::{LastContact, Suspicion};
 use crate::peer::envelope::Envelope;
 use crate::peer::frames::{FrameReader, encode_frame};
 use crate::peer::routes::{Access, PeerResponse, Rejection, Routes, streamed};
+use crate::peer::stream::accept_compression;
 
 /// Holds the [`Consensus`] handle once the node belongs to a cluster.
 pub type ConsensusCell = Arc<OnceLock<Consensus>>;
 
 const DIVERGED: &str = "the ledgers of the two nodes have diverged";
 
-type AppendRpc = AppendEntriesRequest<TypeConfig>;
 type TransferRpc = TransferLeaderRequest<TypeConfig>;
 type VoteRpc = VoteRequest<TypeConfig>;
 
@@ -65,7 +63,7 @@ pub fn mount(
     faults: &FaultGate,
 ) {
     let last_contact = contact.clone();
-    route(routes, APPEND, cell, move |consensus, envelope, rpc: AppendRpc| async move {
+    route(routes, APPEND, cell, move |consensus, envelope, rpc: AppendRequest| async move {
         check_append(&consensus, &envelope.from, &rpc)?;
         last_contact.record(leader_of(&rpc.vote), term_of(&rpc.vote));
         consensus.raft.append_entries(rpc).await.map_err(Rejection::unavailable)
@@ -197,7 +195,11 @@ fn check_not_diverged(consensus: &Consensus, from: &NodeName) -> Result<(), Reje
 
 /// Like [`check_sender`], but also rejects an append that would overwrite committed entries. This
 /// node may have their only copy.
-fn check_append(consensus: &Consensus, from: &NodeName, rpc: &AppendRpc) -> Result<(), Rejection> {
+fn check_append(
+    consensus: &Consensus,
+    from: &NodeName,
+    rpc: &AppendRequest,
+) -> Result<(), Rejection> {
     check_sender(consensus, from, &rpc.vote)?;
     if consensus.log.overwrites_committed(rpc) {
         consensus.comparisons.record(from, leader_of(&rpc.vote), true);
@@ -249,7 +251,7 @@ fn handle_append_stream(
     let responses = responses.take_until(ended.clone().cancelled_owned());
     // End `requests` when the response is dropped, or openraft's task could wait forever.
     let guard = ended.drop_guard();
-    streamed(responses.then(move |result| {
+    accept_compression(streamed(responses.then(move |result| {
         let _guard = &guard;
         permits.add_permits(1);
         let faults = faults.clone();
@@ -259,7 +261,7 @@ fn handle_append_stream(
             let response = AppendEntriesResponse::from(result.map_err(io::Error::other)?);
             encode_frame(&response).map_err(io::Error::other)
         }
-    }))
+    })))
 }
 
 /// An incoming stream of `AppendEntries` requests.
@@ -275,7 +277,7 @@ struct AppendStream {
 
 impl AppendStream {
     /// Returns the next request, or `None` at the end of the stream.
-    async fn next(&mut self) -> Result<Option<AppendRpc>, Rejection> {
+    async fn next(&mut self) -> Result<Option<AppendRequest>, Rejection> {
         // The semaphore is never closed, so this cannot fail.
         if let Ok(permit) = self.permits.acquire().await {
             permit.forget();
@@ -285,7 +287,7 @@ impl AppendStream {
             return Ok(None);
         };
         self.faults.wait_allowed(PeerRef::Name(&self.envelope.from), TrafficFlow::In).await;
-        let request: AppendRpc = serde_json::from_slice(&json)
+        let request: AppendRequest = serde_json::from_slice(&json)
             .map_err(|error| Rejection::bad_request(format!("message: {error}")))?;
         check_append(&self.consensus, &self.envelope.from, &request)?;
         self.contact.record(leader_of(&request.vote), term_of(&request.vote));

@@ -2,10 +2,12 @@
 //!
 //! The leader streams the ledger in one request: begin with [`send`]. The follower installs it in a
 //! task that outlives the connection: see [`mount`]. Meanwhile it sends a keepalive every second,
-//! so the transfer needs only an idle timeout.
+//! so the transfer needs only an idle timeout. It also acknowledges what it has read, so that the
+//! leader can keep the transfer within a [`SendWindow`]. Both are white space before the JSON of
+//! the response.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,10 +19,11 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::raft::SnapshotResponse;
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::limits::PEER_BODY_TIMEOUT;
+use stegcluster_host::clock;
 use stegcluster_host::net::dial::{self, Body};
 #[cfg(feature = "simulation")]
 use stegcluster_host::sim::mutation::{self, Bug};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 use super::Consensus;
 use super::rpc::{ConsensusCell, check_sender, get_consensus, leader_of, term_of};
@@ -30,6 +33,7 @@ use crate::detector::LastContact;
 use crate::ledger::export::discard;
 use crate::peer::link::Link;
 use crate::peer::routes::{Access, Rejection, Routes, streamed};
+use crate::peer::window::SendWindow;
 
 const SNAPSHOT: &str = "/raft/snapshot";
 
@@ -40,6 +44,13 @@ const KEEPALIVE_INTERVAL: Duration =
 const RETRY_INTERVAL: Duration =
     Duration::from_millis(if cfg!(feature = "simulation") { 10 } else { 200 });
 const HEADER_BYTES_MAX: usize = 64 * 1024;
+
+/// The first byte of the response, if the follower acknowledges. Version 0.1.0 does not.
+const ACKNOWLEDGING: u8 = b'\n';
+/// The follower sends this byte for every [`BYTES_PER_ACK`] bytes of the ledger that it has read.
+const ACK: u8 = b'\t';
+const BYTES_PER_ACK: usize = 1024;
+const KEEPALIVE: u8 = b' ';
 
 /// The follower's final response. An error explains why the snapshot was not installed.
 type InstallResult = Result<SnapshotResponse<TypeConfig>, String>;
@@ -62,7 +73,7 @@ pub async fn send(
     let mut line = serde_json::to_vec(header).map_err(|error| AnyError::new(&error))?;
     line.push(b'\n');
     let line = Bytes::from(line);
-    let mut body = with_header(line.clone(), ledger);
+    let mut ledger = Some(ledger);
     let mut warned = false;
     let mut warn_once = |cause: &str| {
         if !std::mem::replace(&mut warned, true) {
@@ -72,7 +83,15 @@ pub async fn send(
     loop {
         let activity = activity.clone();
         let link = link.refreshed();
-        match link.call_streaming(SNAPSHOT, body, IDLE_TIMEOUT, move || activity.touch()).await {
+        let pacing = Arc::new(watch::Sender::new(Pacing::default()));
+        // A retry has only the header, to learn whether the first attempt was installed.
+        let ledger = ledger.take().unwrap_or_else(|| mpsc::channel(1).1);
+        let body = paced_body(line.clone(), ledger, Arc::downgrade(&pacing));
+        let on_received = |bytes: &[u8]| pacing.send_modify(|pacing| pacing.on_received(bytes));
+        let on_progress = move || activity.touch();
+        let result =
+            link.call_streaming(SNAPSHOT, body, IDLE_TIMEOUT, on_progress, on_received).await;
+        match result {
             Ok(InstallResult::Ok(response)) => return Ok(response),
             Ok(InstallResult::Err(reason)) => {
                 warn_once(&reason);
@@ -81,13 +100,81 @@ pub async fn send(
             Err(error) => warn_once(&error.to_string()),
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
-        // Retry with the header only, to learn whether the first attempt was installed.
-        body = with_header(line.clone(), mpsc::channel(1).1);
     }
 }
 
-fn with_header(line: Bytes, mut ledger: mpsc::Receiver<Chunk>) -> Body {
-    let ledger = stream::poll_fn(move |context| ledger.poll_recv(context));
+/// The leader's account of one snapshot transfer.
+#[derive(Default)]
+struct Pacing {
+    window: SendWindow,
+    /// Whether the follower acknowledges. `None` until its response begins.
+    acknowledges: Option<bool>,
+    /// The follower has read this much, and less than [`BYTES_PER_ACK`] more.
+    acknowledged_bytes: usize,
+    /// The size of all messages that have left the window.
+    retired_bytes: usize,
+}
+
+impl Pacing {
+    fn is_open(&self) -> bool {
+        self.acknowledges == Some(false) || self.window.is_open()
+    }
+
+    fn on_sent(&mut self, bytes: usize) {
+        if self.acknowledges != Some(false) {
+            self.window.on_sent(bytes, clock::now());
+        }
+    }
+
+    fn on_received(&mut self, response: &[u8]) {
+        self.acknowledges = self.acknowledges.or(response.first().map(|it| *it == ACKNOWLEDGING));
+        self.acknowledged_bytes += response.iter().filter(|it| **it == ACK).count() * BYTES_PER_ACK;
+        while let Some(bytes) = self.window.oldest_bytes()
+            && self.retired_bytes + bytes < self.acknowledged_bytes + BYTES_PER_ACK
+        {
+            self.retired_bytes += bytes;
+            self.window.on_acknowledged(clock::now());
+        }
+    }
+}
+
+/// The part of a snapshot that has not been sent yet.
+struct Unsent {
+    chunk: Bytes,
+    ledger: mpsc::Receiver<Chunk>,
+    /// Gone once the request has ended or was cancelled.
+    pacing: Weak<watch::Sender<Pacing>>,
+}
+
+impl Unsent {
+    /// Waits until the window is open, and returns the next bytes.
+    async fn next(&mut self) -> Option<Chunk> {
+        while self.chunk.is_empty() {
+            self.chunk = match self.ledger.recv().await? {
+                Ok(chunk) => chunk,
+                Err(error) => return Some(Err(error)),
+            };
+        }
+        Some(self.take_message().await.ok_or_else(|| io::Error::other("the request has ended")))
+    }
+
+    async fn take_message(&mut self) -> Option<Bytes> {
+        let mut changes = self.pacing.upgrade()?.subscribe();
+        let bytes_max = changes.wait_for(Pacing::is_open).await.ok()?.window.message_bytes_max();
+        let message = self.chunk.split_to(bytes_max.min(self.chunk.len()));
+        self.pacing.upgrade()?.send_modify(|pacing| pacing.on_sent(message.len()));
+        Some(message)
+    }
+}
+
+fn paced_body(
+    line: Bytes,
+    ledger: mpsc::Receiver<Chunk>,
+    pacing: Weak<watch::Sender<Pacing>>,
+) -> Body {
+    let unsent = Unsent { chunk: Bytes::new(), ledger, pacing };
+    let ledger =
+        stream::unfold(unsent, |mut unsent| async { Some((unsent.next().await?, unsent)) });
     dial::streamed(stream::iter([Ok(line)]).chain(ledger))
 }
 
@@ -99,6 +186,7 @@ pub fn mount(routes: &mut Routes, cell: &ConsensusCell, contact: &LastContact) {
         let consensus = get_consensus(&cell)?;
         let (header, rest) = read_header(&mut body).await?;
         check_sender(&consensus, &envelope.from, &header.vote)?;
+        let (read_bytes, reading) = watch::channel(0);
         let installing = async move {
             // Receive one snapshot at a time. Hold the lock until openraft has installed it.
             let lock = Arc::clone(&consensus.snapshot_lock);
@@ -109,30 +197,41 @@ pub fn mount(routes: &mut Routes, cell: &ConsensusCell, contact: &LastContact) {
             let rt = consensus.rt().clone();
             let task = rt.spawn("snapshot", async move {
                 let result =
-                    install(&consensus, &contact, &envelope.from, header, rest, body).await;
+                    install(&consensus, &contact, &envelope.from, header, rest, body, &read_bytes)
+                        .await;
                 drop(guard);
                 result
             });
             task.await.unwrap_or_else(|error| Err(error.to_string()))
         };
-        Ok(streamed(with_keepalives(installing)))
+        let start = stream::iter([Ok(Bytes::from_static(&[ACKNOWLEDGING]))]);
+        Ok(streamed(start.chain(report_progress(installing, reading))))
     });
 }
 
-/// Streams a space every [`KEEPALIVE_INTERVAL`] until `installing` ends, and then its result as
-/// JSON.
-fn with_keepalives(
+/// Streams acknowledgements for `read_bytes`, or else a keepalive every [`KEEPALIVE_INTERVAL`],
+/// until `installing` ends. Then streams its result as JSON.
+fn report_progress(
     installing: impl Future<Output = InstallResult> + Send + 'static,
+    read_bytes: watch::Receiver<usize>,
 ) -> impl Stream<Item = io::Result<Bytes>> + Send + 'static {
-    stream::unfold(Some(Box::pin(installing)), |installing| async move {
-        let mut installing = installing?;
-        match tokio::time::timeout(KEEPALIVE_INTERVAL, &mut installing).await {
-            Err(_) => Some((Ok(Bytes::from_static(b" ")), Some(installing))),
-            Ok(result) => {
+    stream::unfold(Some((Box::pin(installing), read_bytes, 0)), |state| async move {
+        let (mut installing, mut read_bytes, acks_sent) = state?;
+        let acks_due = async {
+            let read = read_bytes.wait_for(|bytes| bytes / BYTES_PER_ACK > acks_sent).await.ok()?;
+            Some(*read / BYTES_PER_ACK - acks_sent)
+        };
+        let acks = tokio::select! {
+            biased;
+            result = &mut installing => {
                 let json = serde_json::to_vec(&result).map_err(io::Error::other);
-                Some((json.map(Bytes::from), None))
+                return Some((json.map(Bytes::from), None));
             }
-        }
+            Some(acks) = acks_due => acks,
+            () = tokio::time::sleep(KEEPALIVE_INTERVAL) => 0,
+        };
+        let bytes = if acks == 0 { vec![KEEPALIVE] } else { vec![ACK; acks] };
+        Some((Ok(bytes.into()), Some((installing, read_bytes, acks_sent + acks))))
     })
 }
 
@@ -144,6 +243,7 @@ async fn install(
     header: SnapshotHeader,
     rest: Bytes,
     mut body: Incoming,
+    read_bytes: &watch::Sender<usize>,
 ) -> InstallResult {
     let vote = header.vote;
     let meta = header.meta.clone();
@@ -165,6 +265,7 @@ async fn install(
         while let Some(chunk) = next.transpose() {
             contact.record(leader_of(&vote), term_of(&vote));
             let broken = chunk.is_err();
+            read_bytes.send_modify(|bytes| *bytes += chunk.as_ref().map_or(0, Bytes::len));
             // If `send` fails, the importer has stopped and returns its own error.
             if sender.send(chunk).await.is_err() || broken {
                 break;
@@ -219,5 +320,30 @@ async fn next_chunk(body: &mut Incoming) -> io::Result<Option<Bytes>> {
         Some(Err(error)) => {
             Err(io::Error::other(format!("the connection broke during the snapshot: {error}")))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn window_opens_although_the_last_bytes_are_never_acknowledged() {
+        let mut pacing = Pacing::default();
+        pacing.on_sent(40 * BYTES_PER_ACK + 7);
+        pacing.on_received(&[ACKNOWLEDGING]);
+        pacing.on_received(&[ACK; 39]);
+        assert!(!pacing.is_open());
+        pacing.on_received(&[ACK]);
+        assert!(pacing.is_open());
+    }
+
+    #[test]
+    fn follower_that_does_not_acknowledge_is_not_paced() {
+        let mut pacing = Pacing::default();
+        pacing.on_sent(1 << 20);
+        assert!(!pacing.is_open());
+        pacing.on_received(&[KEEPALIVE]);
+        assert!(pacing.is_open());
     }
 }

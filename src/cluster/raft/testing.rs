@@ -1,8 +1,10 @@
-//! Starts the leader of a cluster, for tests.
+//! Starts the leader of a cluster, and makes its messages, for tests.
 #![allow(clippy::unwrap_used, reason = "tests; clippy does not see that in simulations")]
 
 use std::sync::Arc;
 
+use openraft::entry::RaftEntry as _;
+use openraft::vote::RaftLeaderId as _;
 use stegcluster_api::ident::ClusterUuid;
 use stegcluster_host::clock;
 use stegcluster_host::config::{SnapshotConfig, Timings};
@@ -10,6 +12,7 @@ use stegcluster_host::net::faults::FaultGate;
 use stegcluster_host::rt::RaftRt;
 use tokio::sync::watch;
 
+use super::types::{AppendRequest, Entry, LogId, Vote};
 use super::{Consensus, RaftContext};
 use crate::peer::envelope::LocalPeer;
 use crate::peer::link::LinkPool;
@@ -68,4 +71,19 @@ pub async fn single_node() -> Consensus {
     // Raft rejects membership changes until the leader's first entry is committed.
     consensus.wait_applied(1).await.unwrap();
     consensus
+}
+
+/// Returns the log id of entry `index`, in term 1.
+pub fn log_id(index: u64) -> LogId {
+    LogId::new(openraft::impls::leader_id_std::LeaderId::new(1, 1).to_committed(), index)
+}
+
+/// Returns a request with `entries` blank entries after entry `prev`, all in term 1.
+pub fn append_request(prev: u64, entries: u64) -> AppendRequest {
+    AppendRequest {
+        vote: Vote::new_committed(1, 1),
+        prev_log_id: Some(log_id(prev)),
+        entries: (1..=entries).map(|next| Entry::new_blank(log_id(prev + next))).collect(),
+        leader_commit: None,
+    }
 }

@@ -60,6 +60,8 @@ pub type LogId = openraft::LogId<CommittedLeaderId>;
 pub type Vote = openraft::Vote<LeaderId>;
 pub type Entry =
     openraft::Entry<CommittedLeaderId, openraft::EntryPayload<Command, u64, MemberNode>>;
+pub type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
+pub type AppendResponse = openraft::raft::AppendEntriesResponse<TypeConfig>;
 pub type StoredMembership = openraft::StoredMembership<CommittedLeaderId, u64, MemberNode>;
 pub type Membership = openraft::Membership<u64, MemberNode>;
 pub type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, u64, MemberNode>;

@@ -487,7 +487,8 @@ async fn initialize_cluster(consensus: Consensus, membership: MemberIdentity) {
     let mut views = consensus.views();
     if rank > 0 {
         let has_leader = views.wait_for(|view| view.leader.is_some());
-        let wait = FOUNDER_STAGGER * u32::try_from(rank).unwrap_or(u32::MAX);
+        let wait =
+            consensus.links().extended(FOUNDER_STAGGER) * u32::try_from(rank).unwrap_or(u32::MAX);
         if tokio::time::timeout(wait, has_leader).await.is_ok() {
             return;
         }
@@ -496,7 +497,7 @@ async fn initialize_cluster(consensus: Consensus, membership: MemberIdentity) {
         return;
     }
     // Wait until the others can vote: a failed election would cost an election timeout.
-    consensus.wait_for_founders(&founders, READY_TIMEOUT).await;
+    consensus.wait_for_founders(&founders, consensus.links().extended(READY_TIMEOUT)).await;
     if let Err(error) = consensus.initialize(&founders).await {
         tracing::error!(cause = %error, "the cluster could not be initialised");
     }

@@ -46,7 +46,7 @@ pub async fn watch(replica: Replica) {
             apply(&replica, step);
         }
         if probes.is_empty() && rules.should_probe(now, &observation) {
-            let probe = submitter.probe_quorum(probe_timeout);
+            let probe = submitter.probe_quorum(replica.links.extended(probe_timeout));
             probes.push(async move { (now, probe.await) });
         }
         tokio::select! {

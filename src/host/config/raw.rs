@@ -70,12 +70,12 @@ settings! {
     CONNECTIONS_PER_CLIENT_MAX = "connections_per_client_max": "Maximum number of client connections from one address. Behind a load balancer, set it to the number that the balancer opens.";
     LOG_FORMAT = "log.format": "text or json.";
     LOG_FILTER = "log.filter": "A level such as info, or per-module levels: info,stegcluster::consensus::raft=debug.";
-    PRESET = "timings.preset": "Defaults for all timings: lan, or wan for nodes that are far apart.";
+    PRESET = "timings.preset": "Lower bounds for all timeouts, which grow with the measured round trips: lan, or wan for round trips over 700 ms.";
     HEARTBEAT_INTERVAL_MS = "timings.heartbeat_interval_ms": "Time between two heartbeats from the leader, in milliseconds.";
     ELECTION_TIMEOUT_MIN_MS = "timings.election_timeout_min_ms": "Lower bound of Raft's randomized election timeout, in milliseconds.";
     ELECTION_TIMEOUT_MAX_MS = "timings.election_timeout_max_ms": "Upper bound of Raft's randomized election timeout, in milliseconds.";
-    PROBE_INTERVAL_MS = "timings.probe_interval_ms": "Time between two probes of the leader, in milliseconds.";
-    PROBE_TIMEOUT_MS = "timings.probe_timeout_ms": "Timeout of one probe of the leader, in milliseconds.";
+    PROBE_INTERVAL_MS = "timings.probe_interval_ms": "Shortest time between two probes of the leader, in milliseconds.";
+    PROBE_TIMEOUT_MS = "timings.probe_timeout_ms": "Shortest timeout of one probe of the leader, in milliseconds.";
     PROBE_MISSES = "timings.probe_misses": "Number of failed probes in a row after which a follower suspects the leader.";
     CAMPAIGN_SPACING_MS = "timings.campaign_spacing_ms": "Minimum time between two campaigns of one node, in milliseconds.";
     FSYNC_TRANSFER_MS = "timings.fsync_transfer_ms": "A leader transfers leadership when a write to its log takes longer than this, in milliseconds.";

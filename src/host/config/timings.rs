@@ -1,5 +1,7 @@
 //! Timings of Raft and the failure detector: presets, overrides and validation. The detector must
 //! always fire before Raft's election timeout.
+//!
+//! These are lower bounds: a node extends its timeouts by the round trips that it measures.
 
 use std::time::Duration;
 
@@ -14,10 +16,10 @@ use super::source::Result;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TimingPreset {
-    /// A single site, with RTTs under about 10 ms.
+    /// The fastest failover that the network allows, for RTTs up to about 700 ms.
     #[default]
     Lan,
-    /// Distant sites, with RTTs up to about 300 ms.
+    /// Long timeouts from the start, for even slower links or for links with long stalls.
     Wan,
 }
 

@@ -42,20 +42,26 @@ const BACKLOG_MAX: usize = 1024;
 const RETRANSMIT_MS: u64 = 200;
 /// The largest segment that passes an MTU black hole.
 const SMALL_BYTES_MAX: usize = 1400;
+/// The Ethernet, IP and TCP headers of a packet.
+const HEADER_BYTES: usize = 66;
 const FIRST_EPHEMERAL_PORT: u16 = 40_000;
 
-/// Latency and loss of a link, in one direction.
+/// Latency, loss and bandwidth of a link, in one direction.
 #[derive(Debug, Clone, Copy)]
 pub struct LinkQuality {
     /// Minimum and maximum segment delay.
     pub delay_ms: (u64, u64),
     /// Percentage of segments that are lost and retransmitted.
     pub loss_percent: u64,
+    /// The mean of a further, exponentially distributed delay.
+    pub jitter_ms: u64,
+    /// The bandwidth, if it is limited. All connections share one queue without a limit.
+    pub kbit_per_s: Option<u32>,
 }
 
 impl Default for LinkQuality {
     fn default() -> Self {
-        Self { delay_ms: (0, 1), loss_percent: 0 }
+        Self { delay_ms: (0, 1), loss_percent: 0, jitter_ms: 0, kbit_per_s: None }
     }
 }
 
@@ -65,6 +71,8 @@ struct Link {
     /// The start of the current partition, if any.
     down_since: Option<Instant>,
     drops_large: bool,
+    /// When the queue of a link with limited bandwidth will be empty.
+    busy_until: Option<Instant>,
 }
 
 #[derive(Default)]
@@ -144,8 +152,9 @@ impl Net {
         self.links.entry((from, to)).or_insert(Link { quality, ..Link::default() })
     }
 
-    /// Returns the arrival time of a segment sent now, or `None` if `to` is unreachable.
-    fn arrival(&mut self, from: IpAddr, to: IpAddr) -> Option<Instant> {
+    /// Returns the arrival time of a segment of `bytes` bytes that is sent now, or `None` if `to` is
+    /// unreachable.
+    fn arrival(&mut self, from: IpAddr, to: IpAddr, bytes: usize) -> Option<Instant> {
         if self.kernel(to).off {
             return None;
         }
@@ -153,13 +162,22 @@ impl Net {
         if link.down_since.is_some() {
             return None;
         }
-        let (min, max) = link.quality.delay_ms;
-        let loss = link.quality.loss_percent;
+        let LinkQuality { delay_ms: (min, max), loss_percent, jitter_ms, kbit_per_s } =
+            link.quality;
         let ms = random::draw(|rng| {
-            let lost = if rng.chance(loss) { RETRANSMIT_MS } else { 0 };
-            rng.range(min..=max) + lost
+            let lost = if rng.chance(loss_percent) { RETRANSMIT_MS + 2 * min } else { 0 };
+            let jitter = if jitter_ms == 0 { 0 } else { exponential(rng, jitter_ms) };
+            rng.range(min..=max) + lost + jitter
         });
-        Some(clock::now() + Duration::from_millis(ms))
+        let mut departure = clock::now();
+        if let Some(kbit_per_s) = kbit_per_s {
+            let packets = bytes / SMALL_BYTES_MAX + 1;
+            let bits = 8 * (bytes + packets * HEADER_BYTES) as u64;
+            let start = link.busy_until.map_or(departure, |busy| busy.max(departure));
+            departure = start + Duration::from_millis(bits) / kbit_per_s;
+            link.busy_until = Some(departure);
+        }
+        Some(departure + Duration::from_millis(ms))
     }
 
     fn is_reachable(&mut self, from: IpAddr, to: IpAddr) -> bool {
@@ -173,6 +191,13 @@ impl Net {
     }
 }
 
+/// Draws from the exponential distribution with this mean.
+fn exponential(rng: &mut random::Rng, mean: u64) -> u64 {
+    const STEPS: u64 = 1_000_000;
+    let uniform = rng.range(1..=STEPS) as f64 / STEPS as f64;
+    (-uniform.ln() * mean as f64) as u64
+}
+
 fn send(pipe: &Arc<Mutex<Pipe>>, mut segment: Segment) {
     let (from, to, broken) = {
         let pipe = pipe.lock();
@@ -184,9 +209,9 @@ fn send(pipe: &Arc<Mutex<Pipe>>, mut segment: Segment) {
     let (sender_down, peer_rebooted, arrival) = with(|net| {
         let sender_down = net.kernel(from.0).off || net.kernel(from.0).boot != from.1;
         let peer_rebooted = !net.kernel(to.0).off && net.kernel(to.0).boot != to.1;
-        let is_large = matches!(&segment, Segment::Data(bytes) if bytes.len() > SMALL_BYTES_MAX);
-        let dropped = is_large && net.link(from.0, to.0).drops_large;
-        (sender_down, peer_rebooted, net.arrival(from.0, to.0).filter(|_| !dropped))
+        let bytes = if let Segment::Data(bytes) = &segment { bytes.len() } else { 0 };
+        let dropped = bytes > SMALL_BYTES_MAX && net.link(from.0, to.0).drops_large;
+        (sender_down, peer_rebooted, net.arrival(from.0, to.0, bytes).filter(|_| !dropped))
     });
     if sender_down {
         return;
@@ -242,7 +267,7 @@ fn send_reset(back: &Arc<Mutex<Pipe>>) {
         let back = back.lock();
         (back.from.0, back.to.0)
     };
-    let Some(arrival) = with(|net| net.arrival(from, to)) else { return };
+    let Some(arrival) = with(|net| net.arrival(from, to, 0)) else { return };
     let mut back = back.lock();
     if std::mem::replace(&mut back.broken, true) {
         return;
@@ -276,7 +301,7 @@ impl TcpStream {
         let to = addr.ip();
         loop {
             wait_reachable(from, to).await;
-            let (forward, back) = with(|net| (net.arrival(from, to), net.arrival(to, from)));
+            let (forward, back) = with(|net| (net.arrival(from, to, 0), net.arrival(to, from, 0)));
             let (Some(forward), Some(back)) = (forward, back) else { continue };
             tokio::time::sleep_until(forward + (back - clock::now())).await;
             let listener = with(|net| {

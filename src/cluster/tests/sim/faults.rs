@@ -40,6 +40,10 @@ pub enum Fault {
     Delay(u64),
     /// This percentage of segments is lost and retransmitted.
     Loss(u64),
+    /// Delays each segment by a random time with this mean, in milliseconds.
+    Jitter(u64),
+    /// Limits each link to this many kbit/s.
+    Bandwidth(u32),
     SlowDisk(usize, u64),
     SlowDisks(u64),
     StuckDisk(usize),
@@ -89,6 +93,8 @@ impl Fault {
             | Self::Split(_, _)
             | Self::Bridge(_)
             | Self::Loss(_)
+            | Self::Jitter(_)
+            | Self::Bandwidth(_)
             | Self::SlowDisks(_)
             | Self::Wipe(_)
             | Self::Rollback(_)
@@ -134,9 +140,17 @@ impl Fault {
             Self::PowerOff(host) => hosts[host].power_off(),
             Self::PowerOffAll => hosts.iter().for_each(|host| host.power_off()),
             Self::Freeze(host) => process::freeze(hosts[host].ip),
-            Self::Delay(ms) => quality(cluster, LinkQuality { delay_ms: (0, ms), loss_percent: 0 }),
+            Self::Delay(ms) => {
+                quality(cluster, LinkQuality { delay_ms: (0, ms), ..LinkQuality::default() })
+            }
             Self::Loss(percent) => {
-                quality(cluster, LinkQuality { delay_ms: (0, 1), loss_percent: percent });
+                quality(cluster, LinkQuality { loss_percent: percent, ..LinkQuality::default() });
+            }
+            Self::Jitter(ms) => {
+                quality(cluster, LinkQuality { jitter_ms: ms, ..LinkQuality::default() });
+            }
+            Self::Bandwidth(kbit) => {
+                quality(cluster, LinkQuality { kbit_per_s: Some(kbit), ..LinkQuality::default() });
             }
             Self::SlowDisk(host, ms) => {
                 cluster.checks.lock().lease.set_slow_disks(true);
@@ -232,7 +246,9 @@ impl Fault {
                 }
             }
             Self::Freeze(host) => process::thaw(hosts[host].ip),
-            Self::Delay(_) | Self::Loss(_) => quality(cluster, LinkQuality::default()),
+            Self::Delay(_) | Self::Loss(_) | Self::Jitter(_) | Self::Bandwidth(_) => {
+                quality(cluster, LinkQuality::default())
+            }
             Self::SlowDisk(host, _) | Self::StuckDisk(host) | Self::FailingDisk(host) => {
                 disk::repair(hosts[host].ip);
                 cluster.checks.lock().lease.set_slow_disks(false);
@@ -318,7 +334,8 @@ fn drop_large(cluster: &Cluster, host: usize, other: Option<usize>, drops: bool)
     }
 }
 
-fn quality(cluster: &Cluster, quality: LinkQuality) {
+/// Sets the quality of all links.
+pub fn quality(cluster: &Cluster, quality: LinkQuality) {
     for (a, b) in cluster.links() {
         net::set_quality(cluster.hosts[a].ip, cluster.hosts[b].ip, quality);
     }

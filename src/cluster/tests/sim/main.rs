@@ -17,6 +17,7 @@ mod faults;
 mod health;
 mod host;
 mod joining;
+mod links;
 mod members;
 mod mutations;
 mod properties;

@@ -195,7 +195,7 @@ async fn random_run(seed: u64, mix: FaultMix) -> (Arc<Cluster>, Duration) {
     let delay_ms = (0, schedule.delay_ms);
     sim::disk::set_default(schedule.fsync_ms);
     sim::net::set_reset_rate(schedule.reset_rate);
-    sim::net::set_default_quality(LinkQuality { delay_ms, loss_percent: 0 });
+    sim::net::set_default_quality(LinkQuality { delay_ms, ..LinkQuality::default() });
     let stop = StopFlag::default();
     let mut clients = Vec::new();
     for client in 1..=schedule.writers {

@@ -26,7 +26,16 @@ where
     F: Fn(Arc<Cluster>, usize) -> Fut + Send + Copy + 'static,
     Fut: Future<Output = ()>,
 {
-    for seed in 1..=10 {
+    with_seeds(10, hosts, body);
+}
+
+/// Like [`with_cluster`], for this many seeds.
+pub fn with_seeds<F, Fut>(seeds: u64, hosts: usize, body: F)
+where
+    F: Fn(Arc<Cluster>, usize) -> Fut + Send + Copy + 'static,
+    Fut: Future<Output = ()>,
+{
+    for seed in 1..=seeds {
         let outcome = scenario(seed, None, move |_| async move {
             let cluster = Arc::new(Cluster::new(&vec![SOLO_AFTER; hosts], Default::default()));
             cluster.hosts.iter().for_each(|host| host.start());
@@ -51,7 +60,7 @@ pub fn ensure(cluster: &Cluster, condition: bool, message: impl FnOnce() -> Stri
 }
 
 /// Returns the simulated milliseconds until a write through a surviving node is acknowledged.
-async fn failover_ms(cluster: &Arc<Cluster>, failed: usize) -> f64 {
+pub async fn failover_ms(cluster: &Arc<Cluster>, failed: usize) -> f64 {
     let started = clock::now();
     let survivor = cluster.hosts[(failed + 1) % cluster.hosts.len()].clone();
     while clients::put_new(cluster, &survivor, Durability::Quorum).await.is_none() {}
@@ -267,7 +276,7 @@ fn both_sides_of_a_partition_embed_for_a_minute_and_nothing_is_lost_or_duplicate
 }
 
 /// Returns the simulated milliseconds until a new record is acknowledged.
-async fn put_ms(cluster: Arc<Cluster>, host: Arc<Host>) -> Option<f64> {
+pub async fn put_ms(cluster: Arc<Cluster>, host: Arc<Host>) -> Option<f64> {
     let started = clock::now();
     let put = clients::put_new(&cluster, &host, Durability::Quorum).await;
     put.map(|_| clock::millis(started.elapsed()))
@@ -278,7 +287,8 @@ fn writes_are_pipelined_on_slow_networks() {
     const ONE_WAY_MS: u64 = 10;
     with_cluster(3, |cluster, leader| async move {
         for (a, b) in cluster.links() {
-            let quality = LinkQuality { delay_ms: (ONE_WAY_MS, ONE_WAY_MS), loss_percent: 0 };
+            let quality =
+                LinkQuality { delay_ms: (ONE_WAY_MS, ONE_WAY_MS), ..LinkQuality::default() };
             net::set_quality(cluster.hosts[a].ip, cluster.hosts[b].ip, quality);
         }
         let host = cluster.hosts[leader].clone();

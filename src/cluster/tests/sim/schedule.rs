@@ -236,7 +236,7 @@ impl Schedule {
     fn fault(&mut self, leader: usize) -> Fault {
         let host = self.victim(leader);
         let other = self.other(host);
-        let all = 0..=23;
+        let all = 0..=25;
         let kind = match self.mix {
             FaultMix::All | FaultMix::BriefOutages => self.rng.range(all),
             FaultMix::Power => *self.rng.pick(&[2, 3, 3, 15, 15]),
@@ -267,6 +267,8 @@ impl Schedule {
             21 => Fault::Resets(self.rng.range(1..=30)),
             22 => Fault::DropLarge(host, None),
             23 => Fault::DropLarge(host, Some(other)),
+            24 => Fault::Jitter(self.rng.range(5..=100)),
+            25 => Fault::Bandwidth(*self.rng.pick(&[256, 1000, 8000])),
             19 => Fault::ClockJump(host, self.rng.range(0..=7_200_000) as i64 - 3_600_000),
             _ => Fault::KillAll,
         }

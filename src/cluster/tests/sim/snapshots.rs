@@ -71,7 +71,7 @@ async fn send(replica: Replica, to: Member, body: Vec<u8>, complete: bool, timeo
         }
     });
     let body = streamed(stream::poll_fn(move |context| chunks.poll_recv(context)));
-    let sending = link.call_streaming::<Value>("/raft/snapshot", body, timeout, || {});
+    let sending = link.call_streaming::<Value>("/raft/snapshot", body, timeout, || {}, |_| {});
     let _ = tokio::time::timeout(timeout, sending).await;
 }
 
@@ -155,26 +155,22 @@ fn large_snapshot_reaches_a_slow_node_during_writes() {
             sent.iter()
                 .any(|sent: &stegcluster_api::traffic::TrafficDelta| sent.kind == RpcKind::Snapshot)
         };
-        let slow = |ms| {
-            net::set_quality(
-                host.ip,
-                newcomer.ip,
-                LinkQuality { delay_ms: (ms, ms), loss_percent: 0 },
-            )
+        let limit = |kbit_per_s| {
+            let quality = LinkQuality { kbit_per_s, ..LinkQuality::default() };
+            net::set_quality(host.ip, newcomer.ip, quality);
         };
-        slow(30);
+        limit(Some(350));
         newcomer.start();
         while !snapshots(sent.take_deltas()) {
             sim::advance(Duration::from_millis(1)).await;
         }
-        // Slow the link only after the connection is open, so that each chunk still arrives.
-        sim::advance(Duration::from_millis(40)).await;
-        slow(20_000);
         let started = clock::now();
         let stored = || clients::ledger_of(newcomer).map_or(0, |(count, _)| count);
         while stored() == 0 && started.elapsed() < Duration::from_secs(500) {
             clients::put_new(&cluster, &host, Durability::Quorum).await.unwrap();
             sim::advance(Duration::from_secs(1)).await;
+            let rto = replica.links.rto_max();
+            assert!(rto < Duration::from_millis(800), "the snapshot delays messages by {rto:?}");
         }
         let elapsed = started.elapsed();
         println!("the snapshot transfer took {elapsed:?}");
@@ -182,7 +178,7 @@ fn large_snapshot_reaches_a_slow_node_during_writes() {
         if stored() == 0 {
             cluster.checks.violation("the ledger did not arrive".into());
         }
-        slow(1);
+        limit(None);
         wait_until(|| joiner_is_voter(&cluster, leader) == Some(true)).await;
         liveness::await_healthy(&cluster).await;
         (cluster, Duration::ZERO)

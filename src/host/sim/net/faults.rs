@@ -57,7 +57,7 @@ pub fn set_reset_rate(per_thousand: u64) {
     with(|net| net.resets = per_thousand);
 }
 
-/// Sets the latency and loss of a link, in one direction.
+/// Sets the quality of a link, in one direction.
 pub fn set_quality(from: IpAddr, to: IpAddr, quality: LinkQuality) {
     with(|net| net.link(from, to).quality = quality);
 }

@@ -1,0 +1,102 @@
+//! Extends every timeout of a [`Link`] by the measured round-trip time, so that callers need to
+//! allow only for the peer's own work. `round_trip` has the estimator.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::Method;
+use stegcluster_host::clock;
+
+use super::link::{Lane, Link, LinkPool};
+use super::round_trip::{RTO_MAX, RoundTrip};
+use super::{PROBE, PeerError, ROUND_TRIPS_PER_REQUEST};
+
+impl LinkPool {
+    /// Returns the measurements of the link to the Raft address `addr`, if there are any.
+    pub fn round_trip(&self, addr: &str) -> Option<RoundTrip> {
+        self.round_trips.lock().get(addr)?.estimator.estimate(clock::now())
+    }
+
+    /// Returns the RTO of the slowest link.
+    pub fn rto_max(&self) -> Duration {
+        let now = clock::now();
+        let peers = self.round_trips.lock();
+        let estimates = peers.values().filter_map(|peer| peer.estimator.estimate(now));
+        estimates.map(|estimate| estimate.rto).max().unwrap_or_default()
+    }
+
+    /// Returns `timeout`, plus the time that a request may spend on the slowest link.
+    pub fn extended(&self, timeout: Duration) -> Duration {
+        timeout + self.rto_max() * ROUND_TRIPS_PER_REQUEST
+    }
+}
+
+impl Link {
+    /// Returns the RTO of this link, or zero if nothing was measured yet.
+    pub fn rto(&self) -> Duration {
+        self.links.round_trip(self.addr()).map_or(Duration::ZERO, |estimate| estimate.rto)
+    }
+
+    /// Raises the RTO of this link to at least `rto`. It shrinks again as after a slow sample.
+    pub fn raise_rto(&self, rto: Duration) {
+        let mut peers = self.links.round_trips.lock();
+        peers.entry(self.addr().to_owned()).or_default().estimator.raise(rto, clock::now());
+    }
+
+    /// Returns `timeout`, plus the time that a request may spend on this link.
+    pub fn extended(&self, timeout: Duration) -> Duration {
+        timeout + self.rto() * ROUND_TRIPS_PER_REQUEST
+    }
+
+    /// Runs `rpc` for at most the [extended](Self::extended) `timeout`. If the RTO grows meanwhile,
+    /// so does the limit.
+    ///
+    /// # Errors
+    /// [`PeerError::Timeout`], or the error of `rpc`.
+    pub async fn with_timeout<T>(
+        &self,
+        timeout: Duration,
+        rpc: impl Future<Output = Result<T, PeerError>>,
+    ) -> Result<T, PeerError> {
+        let started = clock::now();
+        let mut rpc = std::pin::pin!(rpc);
+        let mut limit = timeout;
+        loop {
+            if let Ok(result) = tokio::time::timeout_at(started + limit, &mut rpc).await {
+                return result;
+            }
+            let extended = self.extended(timeout);
+            if extended <= started.elapsed() {
+                self.measure_in_background();
+                return Err(self.timeout_error(limit));
+            }
+            limit = extended;
+        }
+    }
+
+    /// Records the round trip of a request that was sent at `sent`, on an open connection.
+    pub(super) fn record_round_trip(&self, sent: clock::Instant) {
+        let mut peers = self.links.round_trips.lock();
+        peers.entry(self.addr().to_owned()).or_default().estimator.record(sent, clock::now());
+    }
+
+    /// Sends one probe with a long timeout, unless one is in flight. If all requests time out, they
+    /// give no sample, and the timeouts could never grow.
+    pub(super) fn measure_in_background(&self) {
+        let mut peers = self.links.round_trips.lock();
+        let peer = peers.entry(self.addr().to_owned()).or_default();
+        if std::mem::replace(&mut peer.is_measuring, true) {
+            return;
+        }
+        drop(peers);
+        let link = self.on_lane(Lane::Measurement);
+        self.rt().spawn_until_stop("measurement", async move {
+            let probe = link.send_bytes(Method::POST, PROBE, Bytes::from_static(b"null"));
+            // Ignore the result: any response is a sample, even a rejection.
+            let _ = tokio::time::timeout(RTO_MAX, probe).await;
+            if let Some(peer) = link.links.round_trips.lock().get_mut(link.addr()) {
+                peer.is_measuring = false;
+            }
+        });
+    }
+}

@@ -140,6 +140,11 @@ pub struct NodeStatus {
     /// Null for the reporting node itself.
     #[schema(required)]
     pub rtt_ms: Option<f64>,
+    /// What the reporting node has measured on its link to this node. Null for the reporting node
+    /// itself, and before the first measurement.
+    #[serde(default)]
+    #[schema(required)]
+    pub link: Option<LinkStatus>,
     /// Why the last request to this node's Raft port failed.
     #[schema(required)]
     pub last_error: Option<String>,
@@ -197,6 +202,21 @@ pub struct NodeStatus {
     #[serde(default)]
     pub clock_error_ms: i64,
     pub version: String,
+}
+
+/// The round trips to a peer (RFC 6298) and the timeouts derived from them, in milliseconds.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct LinkStatus {
+    /// The smoothed round-trip time.
+    pub srtt_ms: f64,
+    /// The mean deviation of the round-trip time.
+    pub rttvar_ms: f64,
+    /// Hardly any round trip takes longer. This grows at once, and shrinks within a minute.
+    pub rto_ms: f64,
+    /// The timeout of the failure detector's probes, if the peer leads.
+    pub probe_timeout_ms: f64,
+    /// About how long the peer may be silent as the leader, before it is considered dead.
+    pub silence_max_ms: f64,
 }
 
 /// A node's own health.
@@ -343,6 +363,7 @@ impl NodeStatus {
             lag: 0,
             last_contact_ms: None,
             rtt_ms: None,
+            link: None,
             last_error: None,
             last_log: LogPosition::default(),
             denied: Vec::new(),

@@ -2,7 +2,9 @@
 
 use itertools::Itertools as _;
 use serde::Serialize;
-use stegcluster_api::cluster::{ClusterStatus, NodeCondition, NodeMode, NodeStatus, Role};
+use stegcluster_api::cluster::{
+    ClusterStatus, LinkStatus, NodeCondition, NodeMode, NodeStatus, Role,
+};
 use stegcluster_api::machine::address_changes;
 use stegcluster_host::config::nodes::Endpoint;
 
@@ -91,6 +93,8 @@ fn merged(best: &ClusterStatus, statuses: &[&ClusterStatus]) -> ClusterStatus {
         *node = NodeStatus {
             last_contact_ms: node.last_contact_ms,
             rtt_ms: node.rtt_ms,
+            // A node has no link to itself, so take the one that another node has measured.
+            link: node.link.or_else(|| measured_link(node, statuses)),
             last_error: node.last_error.clone(),
             healthy: node.healthy && own.healthy,
             responds: node.responds,
@@ -126,6 +130,11 @@ fn merged(best: &ClusterStatus, statuses: &[&ClusterStatus]) -> ClusterStatus {
         node.lag = commit.saturating_sub(node.applied);
     }
     merged
+}
+
+fn measured_link(node: &NodeStatus, statuses: &[&ClusterStatus]) -> Option<LinkStatus> {
+    let reports = statuses.iter().flat_map(|status| &status.nodes);
+    reports.filter(|report| report.id == node.id).find_map(|report| report.link)
 }
 
 /// Lists disagreements about the cluster id, leader, voters, ledger and connectivity.

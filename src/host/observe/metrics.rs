@@ -102,6 +102,7 @@ metrics! {
     peer_requests_total: IntCounterVec::new(["peer", "message", "outcome"]), "Messages to peers: ok, rejected or lost.";
     detector_missed_probes_total: IntCounter::with_opts(), "Leader probes that timed out.";
     detector_probe_grace_seconds: Gauge::with_opts(), "Time added to the probe timeout to compensate for scheduler lag.";
+    peer_link_seconds: GaugeVec::new(["peer", "value"]), "The link to a peer: its measured srtt, rttvar and rto (RFC 6298), and the derived probe_timeout and silence_max.";
     peer_healthy: IntGaugeVec::new(["peer"]), "1 if the peer responds and replicates.";
     certificate_expiry_timestamp_seconds: IntGaugeVec::new(["certificate"]), "Unix time at which a certificate in use expires: node, client or ca. The earliest one if a file has several.";
     start_time_seconds: Gauge::with_opts(), "Unix time at which this node started.";

@@ -19,9 +19,9 @@ use crate::units::duration;
 
 /// Warn above this clock skew, which makes record timestamps from different nodes incomparable.
 const SKEW_MAX_MS: f64 = 1000.0;
-/// Warn if the round-trip time exceeds this fraction of the failure detector's probe timeout.
-/// Jitter could then make probes of a healthy leader time out.
-const RTT_SHARE_MAX: f64 = 0.5;
+/// Warn above this round-trip time, as a fraction of Raft's election timeout. A vote must arrive
+/// within that timeout, which does not follow the network.
+const RTT_SHARE_MAX: f64 = 0.7;
 /// On a healthy disk, the p99 that a running node reports is less than this.
 const NODE_FSYNC_SLOW_MS: f64 = 50.0;
 
@@ -142,19 +142,26 @@ fn raft_ports(probes: &[NodeProbe], moved: &[&NodeStatus], findings: &mut Findin
 fn peer_rtts(probes: &[NodeProbe], findings: &mut Findings) {
     let round_trips = statuses(probes).flat_map(|(reporter, status)| {
         let healthy = status.nodes.iter().filter(|node| node.healthy);
-        healthy.filter_map(move |node| Some((node.rtt_ms?, reporter, &node.id)))
+        healthy.filter_map(move |node| Some((node.link?, reporter, &node.id)))
     });
-    let Some((rtt, from, to)) = round_trips.max_by(|a, b| a.0.total_cmp(&b.0)) else { return };
+    let slowest = round_trips.max_by(|a, b| a.0.srtt_ms.total_cmp(&b.0.srtt_ms));
+    let Some((link, from, to)) = slowest else { return };
     let timeout = probes
         .iter()
-        .filter_map(|probe| probe.report.as_ref()?.settings.get("timings.probe_timeout_ms"))
+        .filter_map(|probe| probe.report.as_ref()?.settings.get("timings.election_timeout_min_ms"))
         .find_map(|text| text.parse::<f64>().ok());
-    let text = format!("at most {}, from {from} to {to}", duration(rtt));
+    let text = format!(
+        "at most {} with a jitter of {}, from {from} to {to}; a leader may be silent for {}",
+        duration(link.srtt_ms),
+        duration(link.rttvar_ms),
+        duration(link.silence_max_ms)
+    );
     match timeout {
-        Some(timeout) if rtt > timeout * RTT_SHARE_MAX => findings.warn(
+        Some(timeout) if link.srtt_ms > timeout * RTT_SHARE_MAX => findings.warn(
             "round trips",
-            format!("{text}; a probe times out after {timeout:.0} ms"),
-            "if the nodes are far apart, start all with --timings wan; else find the busy machine",
+            format!("{text}; an election fails if a vote takes {timeout:.0} ms"),
+            "find the busy machine or link; if the link is always this slow, start all nodes with \
+             --timings wan",
         ),
         _ => findings.ok("round trips", text),
     }

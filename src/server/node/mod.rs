@@ -4,6 +4,7 @@
 mod address;
 mod admin;
 mod clock_error;
+mod links;
 mod liveness;
 mod machine;
 mod missing_files;

@@ -10,7 +10,8 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use stegcluster_api::cluster::{
-    AuthMode, ClusterStatus, NodeCondition, NodeMode, NodeStatus, Role, secret_mismatch, split_addr,
+    AuthMode, ClusterStatus, LinkStatus, NodeCondition, NodeMode, NodeStatus, Role,
+    secret_mismatch, split_addr,
 };
 use stegcluster_api::ident::{NodeName, RaftId, Term};
 use stegcluster_api::machine::address_changes;
@@ -27,11 +28,12 @@ use stegcluster_host::observe::activity::ActivityFlag;
 use stegcluster_host::observe::events::EventKind;
 use tokio::sync::watch;
 
+use super::links;
 use super::liveness::{STATUS_AGE_MAX, refresh_status};
 use super::machine::{self, MachineWatch};
 use super::missing_files::StatusMessage;
-use super::readiness::{CatchUp, role_without_cluster};
 use super::non_members::RemovedNodes;
+use super::readiness::{CatchUp, role_without_cluster};
 use super::security::NodeCredentials;
 use super::usage::update_usage;
 use crate::http::PauseGate;
@@ -292,10 +294,12 @@ impl StatusPublisher {
                 if !known {
                     // This fails only if there is no such metric.
                     let _ = self.replica.metrics.peer_healthy.remove_label_values(&[name.as_str()]);
+                    links::remove_metrics(&self.replica.metrics, name);
                 }
                 known
             });
             let metrics = &self.replica.metrics;
+            links::export(metrics, &status.nodes);
             metrics.cluster_healthy.set(i64::from(status.healthy));
             metrics.cluster_quorum.set(i64::from(status.quorum));
             metrics.cluster_can_lose.set(i64::from(status.can_lose));
@@ -486,7 +490,8 @@ impl StatusPublisher {
         let mut nodes = vec![own];
         for (name, (http_addr, raft_addr)) in self.peer_addrs() {
             let peer = peers.get(&name).cloned().unwrap_or_default();
-            nodes.push(peer_status(name, &http_addr, &raft_addr, peer, &view));
+            let link = links::status(&self.replica, &raft_addr);
+            nodes.push(peer_status(name, &http_addr, &raft_addr, peer, link, &view));
         }
         nodes.sort_by(|a, b| a.id.cmp(&b.id));
         match secret_mismatch(&nodes) {
@@ -573,15 +578,18 @@ fn peer_status(
     http_addr: &str,
     raft_addr: &str,
     peer: PeerStatus,
+    link: Option<LinkStatus>,
     view: &LeaderView,
 ) -> NodeStatus {
     let age = peer.received_at.map(|at| at.elapsed());
-    let in_time = peer.pending_since.is_none_or(|since| since.elapsed() < UNHEALTHY_AFTER);
+    let timeout = links::extended(UNHEALTHY_AFTER, link);
+    let in_time = peer.pending_since.is_none_or(|since| since.elapsed() < timeout);
     let mut node =
         peer.status.unwrap_or_else(|| NodeStatus::unknown(name.clone(), http_addr, raft_addr));
     (node.ip, node.http_port) = split_addr(http_addr);
     node.last_contact_ms = age.map(clock::millis);
     node.rtt_ms = peer.rtt.map(clock::millis);
+    node.link = link;
     node.last_error = peer.last_error;
     node.responds = !peer.refused && !peer.dead && in_time && age.is_some();
     node.healthy &= node.responds;

@@ -224,6 +224,19 @@ fn fetch_statuses(servers: Option<Servers>, timeout: Duration) -> Vec<(Server, S
     client.servers().iter().cloned().zip(client.statuses(timeout)).collect()
 }
 
+/// Estimates the longest round trip to the nodes, from `responses` that took `elapsed` to fetch.
+/// This host often runs a node itself, so the links between the nodes count too.
+fn round_trip(responses: &[(Server, StatusResult)], elapsed: Duration) -> Duration {
+    let statuses = responses.iter().filter_map(|(_, response)| response.as_ref().ok());
+    let peers = statuses.clone().flat_map(|status| &status.nodes).filter(|node| node.responds);
+    let between_nodes = peers.filter_map(|node| node.link).filter_map(|link| {
+        Duration::try_from_secs_f64((link.srtt_ms + 4.0 * link.rttvar_ms) / 1000.0).ok()
+    });
+    // One round trip for the connection, and one for the request.
+    let own = (statuses.count() == responses.len()).then_some(elapsed / 2);
+    between_nodes.chain(own).max().unwrap_or_default()
+}
+
 impl Cluster {
     /// Queries `seeds`, filters their responses with `accept`, then queries the remaining members.
     fn query(
@@ -231,7 +244,9 @@ impl Cluster {
         timeout: Duration,
         mut accept: impl FnMut(&ClusterStatus) -> bool,
     ) -> Self {
+        let started = clock::now();
         let responses = fetch_statuses(Some(seeds.clone()), timeout);
+        let seeds = seeds.with_round_trip(round_trip(&responses, started.elapsed()));
         let mut cluster = Self {
             local_nodes: None,
             seeds,

@@ -56,7 +56,7 @@ const QUORUM_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeouts and retry limits of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RetryPolicy {
-    /// Timeout for connecting. A live node on the same network accepts within a few ms.
+    /// Timeout for connecting. On a slow network, [`Servers::with_round_trip`] extends it.
     pub connect_timeout: Duration,
     /// Timeout for one attempt, including the response body.
     pub attempt_timeout: Duration,
@@ -166,6 +166,8 @@ impl Client {
     /// Creates a client. Triggering `stop` aborts all its current and future requests.
     pub fn new(servers: Servers, policy: RetryPolicy, stop: StopSignal) -> Self {
         let states = Arc::new(Mutex::new(vec![ServerState::default(); servers.len()]));
+        let connect_timeout = policy.connect_timeout + servers.slack;
+        let policy = RetryPolicy { connect_timeout, ..policy };
         let agent = transport::agent(policy.connect_timeout, &servers, &stop);
         Self {
             agent,
@@ -424,7 +426,7 @@ impl Client {
         request: &RawRequest,
         timeout: Duration,
     ) -> ClientResult<T> {
-        transport::send(&self.agent, server.url(), request, timeout)?.json()
+        transport::send(&self.agent, server.url(), request, timeout + self.servers.slack)?.json()
     }
 
     /// Tries the servers in turn until success, a permanent error, or the retry policy's limits.

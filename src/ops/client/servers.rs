@@ -1,6 +1,7 @@
 //! Parses `--servers`: the addresses of the nodes.
 
 use std::str::FromStr;
+use std::time::Duration;
 
 use derive_more::Display;
 use itertools::Itertools as _;
@@ -9,6 +10,14 @@ use stegcluster_host::auth::RootCerts;
 use ureq::http::Uri;
 
 use super::token::Token;
+
+/// The default timeouts are too short for round trips of at least this.
+const SLOW_ROUND_TRIP: Duration = Duration::from_millis(200);
+const ROUND_TRIP_MAX: Duration = Duration::from_secs(2);
+/// The handshakes of TCP and TLS, the request, and one retransmission.
+const ROUND_TRIPS_PER_REQUEST: u32 = 4;
+/// TCP resends a lost connection request after this time (RFC 6298, section 2.1).
+const SYN_RETRANSMISSION: Duration = Duration::from_secs(1);
 
 /// An invalid server address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -115,6 +124,8 @@ pub struct Servers {
     /// The CAs that `https://` servers are checked against.
     pub(super) roots: Option<RootCerts>,
     pub(super) relays: Vec<AdminRelay>,
+    /// Added to the timeouts for connecting and for single requests. Zero on a fast network.
+    pub(super) slack: Duration,
 }
 
 impl Servers {
@@ -127,7 +138,7 @@ impl Servers {
         if list.is_empty() {
             Err(ParseServerError::None)
         } else {
-            Ok(Self { list, token: None, roots: None, relays: Vec::new() })
+            Ok(Self { list, token: None, roots: None, relays: Vec::new(), slack: Duration::ZERO })
         }
     }
 
@@ -141,6 +152,15 @@ impl Servers {
     pub fn with_list(&self, servers: impl IntoIterator<Item = Server>) -> Option<Self> {
         let list = dedup(servers);
         (!list.is_empty()).then(|| Self { list, ..self.clone() })
+    }
+
+    /// Extends the timeouts if a round trip to these servers may take `round_trip`.
+    pub fn with_round_trip(self, round_trip: Duration) -> Self {
+        if round_trip < SLOW_ROUND_TRIP {
+            return self;
+        }
+        let slack = round_trip.min(ROUND_TRIP_MAX) * ROUND_TRIPS_PER_REQUEST + SYN_RETRANSMISSION;
+        Self { slack: slack.max(self.slack), ..self }
     }
 
     /// Sends admin requests through `relays`.

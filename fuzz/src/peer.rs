@@ -4,7 +4,7 @@ use http::header::{HeaderMap, HeaderName, HeaderValue};
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use stegcluster_api::cluster::{MembersRequest, TransferRequest};
+use stegcluster_api::admin::{MembersRequest, TransferRequest};
 use stegcluster_api::ident::{ClusterUuid, RaftId};
 use stegcluster_api::record::Record;
 use stegcluster_cluster::bootstrap::message::{

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use stegcluster_api::cluster::AdminResponse;
+use stegcluster_api::admin::AdminResponse;
 
 use crate::support::{Client, Cluster, Node, find_node};
 

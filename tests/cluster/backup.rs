@@ -3,7 +3,8 @@
 use std::fs;
 
 use serde_json::{Value, json};
-use stegcluster_api::cluster::{NodeMode, RestoreResponse};
+use stegcluster_api::admin::RestoreResponse;
+use stegcluster_api::cluster::NodeMode;
 use stegcluster_api::keys::KeysResponse;
 use stegcluster_api::record::Record;
 use stegcluster_api::trace::{MatchKind, TraceResponse};

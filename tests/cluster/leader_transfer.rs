@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use stegcluster_api::cluster::AdminResponse;
+use stegcluster_api::admin::AdminResponse;
 use stegcluster_api::problem::{Code, Problem};
 
 use crate::support::{Client, Cluster, TIMEOUT, command, commit_all, poll};

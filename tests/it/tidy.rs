@@ -75,7 +75,7 @@ const LIBRARIES: &[(&str, &[&str])] = &[
     ("openraft", &["src/cluster/raft/"]),
     ("openraft_rt_tokio", &["src/cluster/raft/"]),
     ("plotters", &["src/ops/plot.rs"]),
-    ("prometheus", &["src/server/node/status.rs", "src/host/observe/"]),
+    ("prometheus", &["src/server/node/status/", "src/host/observe/"]),
     // Simulated code must draw its random numbers from the seed.
     ("rand", &["src/cluster/raft/sim_runtime.rs", "src/ops/"]),
     ("rcgen", &["src/host/auth/"]),

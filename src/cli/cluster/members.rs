@@ -4,10 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use itertools::Itertools as _;
-use stegcluster_api::cluster::{
-    ClusterStatus, FormClusterRequest, MembersAction, MembersRequest, NodeMode, NodeStatus, Role,
-    TransferRequest,
-};
+use stegcluster_api::admin::{FormClusterRequest, MembersAction, MembersRequest, TransferRequest};
+use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus, Role};
 use stegcluster_api::ident::{NodeName, counted};
 use stegcluster_host::clock::{self, Instant};
 use stegcluster_ops::client::{Client, ClientError, Server, StopSignal};

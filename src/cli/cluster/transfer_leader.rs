@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use serde::Serialize;
-use stegcluster_api::cluster::{TransferReport, TransferRequest};
+use stegcluster_api::admin::{TransferReport, TransferRequest};
 use stegcluster_api::ident::NodeName;
 
 use crate::files::is_stdio;

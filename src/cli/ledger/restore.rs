@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use indicatif::ProgressBar;
-use stegcluster_api::cluster::{RestoreResponse, WatermarkKeysRequest};
+use stegcluster_api::admin::{RestoreResponse, WatermarkKeysRequest};
 use stegcluster_api::ident::counted;
 use stegcluster_api::limits::{RECORDS_PAGE_MAX, RESTORE_BYTES_MAX};
 use stegcluster_api::record::Record;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use itertools::Itertools as _;
 use openraft::async_runtime::WatchReceiver;
 use serde::{Deserialize, Serialize};
-use stegcluster_api::cluster::TransferReport;
+use stegcluster_api::admin::TransferReport;
 use stegcluster_api::ident::{LogPosition, NodeName, Term};
 use stegcluster_host::clock;
 use stegcluster_host::config::Timings;

@@ -12,7 +12,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use stegcluster_api::cluster::{NodeCondition, TransferReport};
+use stegcluster_api::admin::TransferReport;
+use stegcluster_api::cluster::NodeCondition;
 use stegcluster_api::ident::Term;
 use stegcluster_api::limits;
 use stegcluster_host::auth::PeerAuth;

@@ -4,7 +4,7 @@
 //! Dropped traffic behaves as if a cable were unplugged: the sender waits until its own deadline.
 //! Messages that are pending when the fault ends are delivered, like TCP retransmissions.
 
-use stegcluster_api::cluster::Direction;
+use stegcluster_api::admin::Direction;
 use stegcluster_api::ident::NodeName;
 use tokio::sync::watch;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use stegcluster_api::cluster::{
+use stegcluster_api::admin::{
     AdminResponse, FailRequest, FormClusterRequest, MembersRequest, RestoreRequest,
     RestoreResponse, TransferRequest, WatermarkKeysRequest,
 };

@@ -1,7 +1,8 @@
 //! Injects a fault into the leader and measures the failover.
 
 use rand::RngExt as _;
-use stegcluster_api::cluster::{ClusterStatus, Direction};
+use stegcluster_api::admin::Direction;
+use stegcluster_api::cluster::ClusterStatus;
 use stegcluster_api::ident::Term;
 use stegcluster_host::clock::{self, Instant, millis};
 

@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use rand::seq::IteratorRandom as _;
-use stegcluster_api::cluster::{ClusterStatus, Direction, NodeMode};
+use stegcluster_api::admin::Direction;
+use stegcluster_api::cluster::{ClusterStatus, NodeMode};
 use stegcluster_api::record::Durability;
 use stegcluster_host::clock::{self, Instant, millis};
 

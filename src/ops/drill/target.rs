@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::time::Duration;
 
-use stegcluster_api::cluster::{Direction, FailRequest, FaultAction, TransferRequest};
+use stegcluster_api::admin::{Direction, FailRequest, FaultAction, TransferRequest};
 use stegcluster_api::ident::NodeName;
 use stegcluster_host::clock::{self, Instant};
 

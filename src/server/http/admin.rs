@@ -1,7 +1,7 @@
 //! Admin handlers: fault injection, leadership transfer, membership changes and restore from a
 //! backup. `auth` authorizes the requests.
 
-use stegcluster_api::cluster::{
+use stegcluster_api::admin::{
     AdminResponse, FailRequest, FormClusterRequest, MembersRequest, RestoreRequest,
     RestoreResponse, TransferRequest, WatermarkKeysRequest,
 };

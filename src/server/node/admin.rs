@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use itertools::Itertools as _;
 use rustix::process::{Signal, getpid, kill_process};
-use stegcluster_api::cluster::{
+use stegcluster_api::admin::{
     Direction, FailRequest, FaultAction, FormClusterRequest, MembersAction, MembersRequest,
 };
 use stegcluster_api::ident::{NodeName, TokenName};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use stegcluster_api::cluster::{
+use stegcluster_api::admin::{
     FailRequest, FormClusterRequest, MembersRequest, RestoreRequest, TransferReport,
     TransferRequest,
 };

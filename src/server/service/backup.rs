@@ -3,7 +3,8 @@
 use std::io;
 
 use bytes::Bytes;
-use stegcluster_api::cluster::{NodeCondition, RestoreResponse};
+use stegcluster_api::admin::RestoreResponse;
+use stegcluster_api::cluster::NodeCondition;
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::record::Record;
 use stegcluster_cluster::ledger::backup::BackupInput;

@@ -6,7 +6,8 @@
 use std::cmp::Reverse;
 use std::time::{Duration, UNIX_EPOCH};
 
-use stegcluster_api::cluster::{NodeCondition, WatermarkKeysRequest};
+use stegcluster_api::admin::WatermarkKeysRequest;
+use stegcluster_api::cluster::NodeCondition;
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::keys::{KeyInfo, KeysResponse};
 use stegcluster_api::limits::SUBMIT_TIMEOUT;

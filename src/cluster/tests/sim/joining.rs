@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use stegcluster_api::cluster::Direction;
+use stegcluster_api::admin::Direction;
 use stegcluster_api::record::Durability;
 use stegcluster_cluster::view::LeaderView;
 use stegcluster_host::clock;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::stream;
 use serde_json::{Value, json};
-use stegcluster_api::cluster::Direction;
+use stegcluster_api::admin::Direction;
 use stegcluster_api::record::Durability;
 use stegcluster_api::traffic::RpcKind;
 use stegcluster_cluster::ledger::Command;

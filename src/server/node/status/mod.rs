@@ -1,6 +1,8 @@
 //! This node's view of the cluster status. It polls its peers several times a second while the
 //! status is being read, and once a second otherwise. Begin with [`StatusPublisher::publish`].
 
+mod report;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,20 +11,13 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
-use stegcluster_api::cluster::{
-    AuthMode, ClusterStatus, LinkStatus, NodeCondition, NodeMode, NodeStatus, Role,
-    secret_mismatch, split_addr,
-};
+use stegcluster_api::cluster::{ClusterStatus, NodeCondition, NodeStatus};
 use stegcluster_api::ident::{NodeName, RaftId, Term};
-use stegcluster_api::machine::address_changes;
-use stegcluster_cluster::detector::Liveness;
 use stegcluster_cluster::peer::PeerError;
 use stegcluster_cluster::peer::link::Lane;
 use stegcluster_cluster::peer::routes::{Access, Routes};
 use stegcluster_cluster::raft::Consensus;
 use stegcluster_cluster::replica::Replica;
-use stegcluster_cluster::view::LeaderView;
-use stegcluster_host::auth::ClusterSecret;
 use stegcluster_host::clock;
 use stegcluster_host::observe::activity::ActivityFlag;
 use stegcluster_host::observe::events::EventKind;
@@ -33,7 +28,7 @@ use super::liveness::{STATUS_AGE_MAX, refresh_status};
 use super::machine::{self, MachineWatch};
 use super::missing_files::StatusMessage;
 use super::non_members::RemovedNodes;
-use super::readiness::{CatchUp, role_without_cluster};
+use super::readiness::CatchUp;
 use super::security::NodeCredentials;
 use super::usage::update_usage;
 use crate::http::PauseGate;
@@ -404,225 +399,6 @@ impl StatusPublisher {
         }
         name
     }
-
-    fn mode(&self, consensus: Option<&Consensus>, view: &LeaderView) -> NodeMode {
-        if self.pause.is_paused() {
-            return NodeMode::Faulted;
-        }
-        // Report solo mode even if an injected network fault caused it, because clients need to
-        // know.
-        if self.replica.solo.is_on() {
-            return NodeMode::Solo;
-        }
-        if self.replica.links.faults().is_isolated() {
-            return NodeMode::Faulted;
-        }
-        let voter = is_voter(view);
-        match consensus {
-            None => NodeMode::Forming,
-            Some(_) if voter => NodeMode::Normal,
-            Some(_) => NodeMode::Joining,
-        }
-    }
-
-    fn own_status(&self) -> NodeStatus {
-        let view = Arc::clone(&self.replica.views.borrow());
-        let consensus = self.replica.consensus.get();
-        let config = &self.replica.config;
-        let mut own =
-            NodeStatus::unknown(config.id.clone(), &config.advertise, &config.raft_advertise);
-        own.mode = self.mode(consensus, &view);
-        let condition = self.replica.health.condition();
-        let disk_healthy = matches!(condition, NodeCondition::Healthy | NodeCondition::NoQuorum);
-        own.healthy = own.mode != NodeMode::Faulted && disk_healthy;
-        own.responds = true;
-        self.machine.lock().describe(&mut own);
-        own.condition = Some(condition);
-        if let Some(consensus) = consensus {
-            (own.role, own.quorum_ack_ms) = consensus.role();
-            own.write_age_ms =
-                consensus.writing_since().map(|since| clock::millis(since.elapsed()));
-            own.transferring = consensus.is_transferring();
-            if !self.has_quorum(&view) {
-                own.denied = consensus.denials();
-            }
-            let head = consensus.head();
-            (own.records, own.ledger_head) = (head.records, Some(head.hash));
-        }
-        own.last_log = view.last_log;
-        own.raft_id = view.me.map(|me| me.0);
-        own.voter = own.mode == NodeMode::Normal || (own.mode == NodeMode::Solo && is_voter(&view));
-        own.term = view.term.0;
-        own.leader = view.leader_member().map(|leader| leader.name.clone());
-        if own.mode == NodeMode::Solo {
-            own.role = Role::Leader;
-            own.leader = None;
-        }
-        if consensus.is_none() {
-            let peers = self.peers.lock();
-            let responding = peers.values().filter(|peer| peer.last_error.is_none());
-            own.role = role_without_cluster(&own, responding.flat_map(|peer| &peer.status));
-        }
-        own.journal = self.replica.journal.size().records;
-        // Do not publish the fingerprint of a secret that authenticates peers.
-        let secret = self.credentials.secret.secret().filter(|_| self.credentials.tls.is_some());
-        own.secret_fingerprint = secret.map(ClusterSecret::fingerprint);
-        own.test_records = self.replica.metrics.test_records.get().unsigned_abs();
-        own.commit = view.committed;
-        own.applied = view.applied;
-        own.last_contact_ms = Some(0.0);
-        own.fsync_p99_ms = quantile_ms(&self.replica.metrics.raft_fsync_seconds, 0.99);
-        own.detector = Some(self.replica.verdict.liveness().into());
-        let usage = |resource| self.replica.metrics.process_percent.with_label_values(&[resource]);
-        (own.cpu_pct, own.mem_pct) = (usage("cpu").get(), usage("memory").get());
-        own.qps_1m = self.stats.qps_1m();
-        own.p95_ms = self.stats.p95_ms();
-        own.uptime_s = self.started.elapsed().as_secs_f64();
-        own.version = env!("CARGO_PKG_VERSION").to_owned();
-        own
-    }
-
-    /// Builds the cluster status. The leader and the voters come from this node's Raft view.
-    fn cluster_status(&self, own: NodeStatus, peers: &PeerMap) -> ClusterStatus {
-        let view = Arc::clone(&self.replica.views.borrow());
-        // A solo node reports no leader, even if it still receives heartbeats.
-        let leader = view.leader_member().filter(|_| own.mode != NodeMode::Solo);
-        let mut nodes = vec![own];
-        for (name, (http_addr, raft_addr)) in self.peer_addrs() {
-            let peer = peers.get(&name).cloned().unwrap_or_default();
-            let link = links::status(&self.replica, &raft_addr);
-            nodes.push(peer_status(name, &http_addr, &raft_addr, peer, link, &view));
-        }
-        nodes.sort_by(|a, b| a.id.cmp(&b.id));
-        match secret_mismatch(&nodes) {
-            Some(warning) => self.replica.warnings.set("secrets", warning),
-            None => self.replica.warnings.clear("secrets"),
-        }
-        match address_changes(&nodes) {
-            Some(warning) => self.replica.warnings.set("addresses", warning),
-            None => self.replica.warnings.clear("addresses"),
-        }
-        let commit = nodes.iter().map(|node| node.commit).max().unwrap_or(0);
-        for node in &mut nodes {
-            node.lag = commit.saturating_sub(node.applied);
-            if node.healthy && node.mode != NodeMode::Solo && view.is_stalled(&node.id) {
-                (node.healthy, node.condition) = (false, Some(NodeCondition::NotReplicating));
-            }
-        }
-        let voters_up = nodes.iter().filter(|node| node.voter && node.healthy).count();
-        let quorum = self.has_quorum(&view);
-        let spare = |voters: usize| voters.saturating_sub(view.quorum_size()) as u32;
-        // Also count the healthy voters, because the leader's figure may not reflect a recent
-        // failure.
-        let can_lose = if quorum { view.can_lose().min(spare(voters_up)) } else { 0 };
-        let is_healthy = |node: &NodeStatus| {
-            let is_member = view.members.iter().any(|member| member.name == node.id);
-            !is_member || (node.healthy && node.voter && node.mode != NodeMode::Solo)
-        };
-        let healthy =
-            quorum && can_lose == spare(view.voters().count()) && nodes.iter().all(is_healthy);
-        let config = &self.replica.config;
-        let advertised = view.is_leader().then_some(&config.advertise);
-        ClusterStatus {
-            cluster_name: config.cluster_name.clone(),
-            cluster_uuid: self.replica.links.sender().cluster(),
-            node: Some(config.id.clone()),
-            term: view.term.0,
-            leader_id: leader.map(|leader| leader.name.clone()),
-            leader_address: leader.map(|leader| advertised.unwrap_or(&leader.http_addr).clone()),
-            leader_since_ms: self.leader_since(leader.map(|leader| leader.raft_id), view.term),
-            quorum,
-            can_lose,
-            healthy,
-            warnings: [self.credentials.warnings(), self.replica.warnings.list()].concat(),
-            access: if config.tokens.is_some() { AuthMode::Tokens } else { AuthMode::Open },
-            nodes,
-        }
-    }
-
-    fn leader_since(&self, leader: Option<RaftId>, term: Term) -> Option<u64> {
-        let leader = leader?;
-        let mut tenure = self.tenure.lock();
-        let known = tenure.filter(|tenure| (tenure.leader, tenure.term) == (leader, term));
-        let now =
-            known.unwrap_or_else(|| LeaderTenure { leader, term, since_ms: clock::unix_ms() });
-        *tenure = Some(now);
-        Some(now.since_ms)
-    }
-
-    fn has_quorum(&self, view: &LeaderView) -> bool {
-        let replica = &self.replica;
-        if replica.links.faults().is_isolated() || replica.solo.is_on() || !view.is_committing() {
-            return false;
-        }
-        let Some(consensus) = replica.consensus.get() else { return false };
-        let lease_ms = replica.config.timings.election_timeout_max_ms as f64;
-        if view.is_leader() {
-            let stuck = replica.health.condition() == NodeCondition::StuckDisk;
-            let acked = consensus.role().1.is_some_and(|ms| ms < lease_ms);
-            return !stuck && (view.voters().count() <= 1 || acked);
-        }
-        let dead = matches!(replica.verdict.liveness(), Liveness::Dead(_));
-        let recent = replica.contact.age().is_some_and(|age| clock::millis(age) < lease_ms);
-        view.leader.is_some() && !dead && recent
-    }
-}
-
-/// Returns true if this node is a voter.
-fn is_voter(view: &LeaderView) -> bool {
-    view.me.and_then(|me| view.member(me)).is_some_and(|member| member.voter)
-}
-
-fn peer_status(
-    name: NodeName,
-    http_addr: &str,
-    raft_addr: &str,
-    peer: PeerStatus,
-    link: Option<LinkStatus>,
-    view: &LeaderView,
-) -> NodeStatus {
-    let age = peer.received_at.map(|at| at.elapsed());
-    let timeout = links::extended(UNHEALTHY_AFTER, link);
-    let in_time = peer.pending_since.is_none_or(|since| since.elapsed() < timeout);
-    let mut node =
-        peer.status.unwrap_or_else(|| NodeStatus::unknown(name.clone(), http_addr, raft_addr));
-    (node.ip, node.http_port) = split_addr(http_addr);
-    node.last_contact_ms = age.map(clock::millis);
-    node.rtt_ms = peer.rtt.map(clock::millis);
-    node.link = link;
-    node.last_error = peer.last_error;
-    node.responds = !peer.refused && !peer.dead && in_time && age.is_some();
-    node.healthy &= node.responds;
-    let member = view.members.iter().find(|member| member.name == name);
-    node.voter = member.is_some_and(|member| member.voter);
-    // Use the peer's self-reported Raft id only while the membership is unknown.
-    let known = view.members.is_empty().then_some(node.raft_id).flatten();
-    node.raft_id = member.map(|member| member.raft_id.0).or(known);
-    let leads = member.is_some_and(|member| view.leader == Some(member.raft_id));
-    if leads {
-        node.role = Role::Leader;
-    } else if !node.healthy {
-        node.role = Role::Unknown;
-    } else if node.role == Role::Leader && view.leader.is_some() && node.term <= view.term.0 {
-        // The peer sent this status before the current leader was elected.
-        node.role = Role::Follower;
-    }
-    node
-}
-
-/// Returns the quantile in milliseconds, rounded up to the bound of its bucket. `None` if there are
-/// no samples, or if the quantile is above the last bound.
-fn quantile_ms(histogram: &prometheus::Histogram, quantile: f64) -> Option<f64> {
-    use prometheus::core::Metric;
-    let metric = histogram.metric();
-    let histogram = metric.get_histogram();
-    let rank = histogram.get_sample_count() as f64 * quantile;
-    if histogram.get_sample_count() == 0 {
-        return None;
-    }
-    let bucket =
-        histogram.get_bucket().iter().find(|bucket| bucket.cumulative_count() as f64 >= rank);
-    bucket.map(|bucket| bucket.upper_bound() * 1e3)
 }
 
 #[cfg(test)]
@@ -630,6 +406,8 @@ mod tests {
     use stegcluster_cluster::view::Member;
 
     use super::super::testing::unjoined_replica;
+    use stegcluster_cluster::view::LeaderView;
+
     use super::*;
 
     #[tokio::test]

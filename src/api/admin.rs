@@ -1,0 +1,200 @@
+//! The request and response bodies of the admin routes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use stegcluster_types::{Digest, display_as_json};
+use utoipa::ToSchema;
+
+use crate::ident::{NodeName, RecordId};
+use crate::record::KeyId;
+
+/// A fault to inject, for drills.
+/// - `crash`: The process exits immediately, as on SIGKILL.
+/// - `pause`: Clients get 503 until restored. Status, metrics and admin requests still work.
+/// - `freeze`: The process stops, as by SIGSTOP, for `duration_ms`.
+/// - `isolate`: Peer traffic is dropped until restored.
+/// - `term`: The process shuts down gracefully, as on SIGTERM. Its exit code makes the supervisor
+///   restart it.
+/// - `disk-stall`: Database writes hang until restored.
+/// - `disk-slow`: Each database write takes `delay_ms` longer until restored.
+/// - `disk-full`: Database writes fail for lack of space for `duration_ms`. The node stops serving,
+///   and restarts when there is space.
+/// - `deafen`: The Raft port refuses new connections until restored. Open connections stay.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum FaultAction {
+    Crash,
+    Pause,
+    Freeze,
+    Isolate,
+    Term,
+    #[serde(rename = "disk-stall")]
+    DiskStall,
+    #[serde(rename = "disk-slow")]
+    DiskSlow,
+    #[serde(rename = "disk-full")]
+    DiskFull,
+    Deafen,
+}
+
+display_as_json!(FaultAction);
+
+/// The direction in which traffic is dropped, as seen from the failing node.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Direction {
+    /// Messages from peers do not arrive.
+    In,
+    /// Messages to peers do not arrive.
+    Out,
+    #[default]
+    Both,
+}
+
+/// Body of `POST /admin/fail`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct FailRequest {
+    pub action: FaultAction,
+    /// The node that should fail. Default: the node that gets the request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<NodeName>,
+    /// How long the fault lasts, in milliseconds. Default: 2000 for `freeze`, 5000 for `disk-full`,
+    /// and until `/admin/restore` for `pause`, `isolate`, `deafen`, `disk-stall` and `disk-slow`.
+    /// All active network faults end together, at the time set by the latest one. The same holds
+    /// for disk faults.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub duration_ms: Option<u64>,
+    /// Only for `crash` and `term`: a node without `--supervise` restarts itself after this many
+    /// milliseconds. Default: it stays down.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(maximum = 600000)]
+    pub restart_after_ms: Option<u64>,
+    /// Only for `disk-slow`: how much longer each write takes, in milliseconds. Default: 800.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub delay_ms: Option<u64>,
+    /// Only for `isolate`: the peers whose traffic is dropped. If empty, the traffic of all peers
+    /// is dropped.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub peers: Vec<NodeName>,
+    /// Only for `isolate`. Default: both directions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub direction: Option<Direction>,
+}
+
+impl FailRequest {
+    /// Returns a request in which every option has its default.
+    pub fn new(action: FaultAction) -> Self {
+        Self {
+            action,
+            node: None,
+            duration_ms: None,
+            restart_after_ms: None,
+            delay_ms: None,
+            peers: Vec::new(),
+            direction: None,
+        }
+    }
+}
+
+/// Body of `POST /admin/restore`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RestoreRequest {
+    /// The node whose faults should end. Default: the node that gets the request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<NodeName>,
+}
+
+/// Body of `POST /admin/transfer-leader`. Without `to`, the most up-to-date follower becomes the
+/// leader.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TransferRequest {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub to: Option<NodeName>,
+}
+
+/// A membership change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum MembersAction {
+    /// Removes the node from the cluster permanently.
+    Remove,
+    /// Makes a learner a voter.
+    Promote,
+}
+
+/// Body of `POST /admin/members`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct MembersRequest {
+    pub action: MembersAction,
+    pub node: NodeName,
+}
+
+/// Body of `POST /admin/form`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct FormClusterRequest {
+    /// Configured nodes that will never start and never belonged to a cluster.
+    pub without: BTreeSet<NodeName>,
+}
+
+/// Response to `POST /admin/records`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RestoreResponse {
+    /// Number of records that were added to the ledger.
+    pub added: u64,
+    /// Number of records that the ledger already had.
+    pub present: u64,
+    /// Records that were rejected, because another record has their watermark or their copy.
+    pub conflicts: Vec<RecordId>,
+    /// The new id of each added or present record whose own id belongs to another record. Use the
+    /// new ids in later erasure records.
+    #[schema(value_type = Object)]
+    pub renamed: BTreeMap<RecordId, RecordId>,
+    /// The head of the ledger's hash chain afterwards.
+    pub head: Digest,
+}
+
+/// Body of `POST /admin/mark-keys`: the watermark keys from a backup.
+// No `Debug`: it would leak the keys.
+#[derive(Clone, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct WatermarkKeysRequest {
+    /// Encrypted keys, copied from the backup. This cluster's secret must be able to decrypt them.
+    #[serde(default)]
+    pub sealed: Vec<String>,
+    /// The backup's `key_ids`. Needed with `sealed`.
+    #[serde(default)]
+    pub ids: Vec<KeyId>,
+    /// Keys that the client has already decrypted, in base64.
+    #[serde(default)]
+    pub plain: Vec<String>,
+}
+
+/// Response to an admin request.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct AdminResponse {
+    /// The node that executed the request or forwarded it to the leader.
+    pub node: NodeName,
+    /// A human-readable description of the outcome.
+    pub done: String,
+    /// Only for `transfer-leader`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transfer: Option<TransferReport>,
+}
+
+/// A completed leadership transfer.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct TransferReport {
+    pub old_leader: NodeName,
+    /// Equal to `old_leader` if that node was the leader already.
+    pub new_leader: NodeName,
+    /// The term of the new leader.
+    pub term: u64,
+    /// Milliseconds from the start of the transfer until the old leader learned of the new one.
+    pub elapsed_ms: f64,
+}

@@ -100,10 +100,18 @@ fn stale_backup_of_a_named_node_never_comes_from_another() {
     let node = &cluster.nodes[0];
     // The node rejects a further stream with 429, which is retryable.
     let address = format!("127.0.0.1:{}", node.http_port);
-    let mut streams = Vec::new();
-    while node.client.get("/api/ledger").unwrap().status == 200 {
-        streams.push(node.client.stream("/cluster/events", &[]));
+    let open_stream = |_| {
+        let mut stream = std::net::TcpStream::connect(&address).unwrap();
+        let request = format!("GET /cluster/events HTTP/1.1\r\nHost: {address}\r\n\r\n");
+        std::io::Write::write_all(&mut stream, request.as_bytes()).unwrap();
+        stream
+    };
+    let count = stegcluster_api::limits::STREAMS_PER_ADDRESS_MAX;
+    let streams: Vec<_> = (0..count).map(open_stream).collect();
+    for stream in &streams {
+        stream.peek(&mut [0]).unwrap();
     }
+    assert_eq!(node.client.get("/api/ledger").unwrap().status, 429);
     let args = ["backup", "--stale", "--servers", &address, "--out", &file].map(str::to_owned);
     let output = crate::support::command(&args).output().unwrap();
     assert!(!output.status.success() && !fs::exists(&file).unwrap(), "{output:?}");

@@ -205,6 +205,7 @@ scenarios! {
     drill_and_measure,
     prometheus "prometheus",
     nginx "nginx",
+    haproxy "haproxy",
 }
 
 /// Returns what `section` asks an operator to do, and no block of `claims` runs.

@@ -11,7 +11,7 @@ use stegcluster_host::clock;
 use crate::support::{Cluster, tls_handshake};
 
 /// Returns the value of a node's metric `stegcluster_NAME`.
-fn metric(cluster: &Cluster, index: usize, name: &str) -> Option<f64> {
+pub fn metric(cluster: &Cluster, index: usize, name: &str) -> Option<f64> {
     let text = String::from_utf8(cluster.nodes[index].client.get("/metrics").ok()?.body).ok()?;
     text.split_once(&format!("\nstegcluster_{name} "))?.1.lines().next()?.parse().ok()
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use stegcluster_api::cluster::{NodeCondition, Role};
 
+use crate::deployment::metric;
 use crate::support::{Client, Cluster, Host, commit_all};
 
 /// An unassigned MAC address. Packets sent to it are lost.
@@ -264,7 +265,7 @@ fn leader_behind_an_mtu_black_hole_steps_down_and_is_reported() {
             (stalled && status.warnings.concat().contains("MTU")).then_some(status)
         });
         assert_eq!((status.quorum, status.healthy, status.can_lose), (true, false, 0));
-        assert!(other.get("/metrics").unwrap().text().contains("stegcluster_cluster_healthy 0"));
+        assert_eq!(metric(cluster, (old + 1) % 3, "cluster_healthy"), Some(0.0));
         assert_eq!(other.get("/readyz").unwrap().status, 200);
         cluster.wait("the old leader is not ready", |cluster| {
             cluster.nodes[old].client.get("/readyz").ok().filter(|reply| reply.status == 503)

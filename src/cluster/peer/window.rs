@@ -11,7 +11,8 @@ use stegcluster_host::clock::Instant;
 
 /// The smallest window. It takes 66 ms to send at 1 Mbit/s.
 const BYTES_MIN: usize = 8 * 1024;
-const BYTES_INITIAL: usize = 32 * 1024;
+/// About TCP's initial window (RFC 6928).
+const BYTES_INITIAL: usize = 16 * 1024;
 const BYTES_MAX: usize = 1024 * 1024;
 /// A window holds at least this many messages, so that acknowledgements keep arriving.
 const MESSAGES_PER_WINDOW: usize = 4;

@@ -155,7 +155,7 @@ async fn handle_join(consensus: &Consensus, join: JoinRequest) -> JoinResult {
     let admitting = consensus.clone();
     consensus.rt().spawn("admit", async move {
         match admitting.admit(&member).await {
-            Ok(()) => tracing::info!(peer = %member.name, "the node is a voter"),
+            Ok(()) => {}
             // These errors are transient, and the node retries.
             Err(
                 MembersError::Busy

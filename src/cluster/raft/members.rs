@@ -157,6 +157,7 @@ impl Consensus {
         ];
         // `false`: a replaced voter leaves the cluster, instead of becoming a learner.
         self.raft.change_membership(ChangeMembers::Batch(changes), false).await?;
+        tracing::info!(peer = %name, "the node is a voter");
         Ok(())
     }
 

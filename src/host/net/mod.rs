@@ -82,7 +82,8 @@ pub struct ListenError {
 fn hint(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::AddrInUse => {
-            "Address already in use; stop the process that holds it, or choose another with --listen or --raft-listen".into()
+            // Do not advise to stop the process: it may be a node with the last copy of its files.
+            "Address already in use; `stegcluster doctor` shows by what, and --listen or --raft-listen chooses another".into()
         }
         io::ErrorKind::AddrNotAvailable => {
             "this machine does not have that address; choose one that it has with --listen or --raft-listen".into()

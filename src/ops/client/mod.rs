@@ -58,7 +58,8 @@ const QUORUM_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct RetryPolicy {
     /// Timeout for connecting. On a slow network, [`Servers::with_round_trip`] extends it.
     pub connect_timeout: Duration,
-    /// Timeout for one attempt, including the response body.
+    /// Timeout for one attempt, including the response body. An attempt with a large upload may
+    /// take longer, as long as it makes progress.
     pub attempt_timeout: Duration,
     /// Timeout for the request, including all retries.
     pub total_timeout: Duration,

@@ -14,6 +14,8 @@ enum MockAction {
     Respond(String),
     /// Reads the request, then closes the connection without a response.
     HangUp,
+    /// Sends each byte of a response after a delay.
+    Trickle(String, Duration),
 }
 
 fn respond(status: &str, headers: &str, body: &str) -> MockAction {
@@ -53,6 +55,14 @@ impl MockServer {
                         stream.write_all(text.as_bytes()).unwrap();
                     }
                     MockAction::HangUp => {}
+                    MockAction::Trickle(text, delay) => {
+                        stream.set_nodelay(true).unwrap();
+                        for byte in text.bytes() {
+                            if stopped.wait(*delay) || stream.write_all(&[byte]).is_err() {
+                                break;
+                            }
+                        }
+                    }
                 }
             }
         });
@@ -297,4 +307,40 @@ fn fails_fast_if_no_server_accepts_a_connection() {
     let policy = RetryPolicy { outage_timeout: Some(Duration::from_secs(5)), ..policy };
     let response = Client::new(servers, policy, StopSignal::new()).commit(0, &id()).unwrap();
     assert_eq!(response.attempts, 2);
+}
+
+/// Returns a server whose response takes 40 times `delay`.
+fn slow_server(delay: Duration) -> MockServer {
+    let response = "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}";
+    MockServer::start(vec![MockAction::Trickle(response.into(), delay)])
+}
+
+fn upload(client: &Client, bytes: usize, timeout: Duration) -> ClientResult<serde_json::Value> {
+    let request = RawRequest::post("/", "image/png", vec![0; bytes]);
+    client.send_once(client.servers().nth(0), &request, timeout)
+}
+
+#[test]
+fn large_request_times_out_only_without_progress() {
+    let large = transport::SMALL_BODY_BYTES_MAX + 1;
+    let timeout = Duration::from_millis(500);
+    let slow = slow_server(timeout / 30);
+    assert!(upload(&client(&[&slow.server]), large, timeout).is_ok());
+    assert!(upload(&client(&[&slow.server]), 1, timeout).is_err());
+    let stalled = slow_server(Duration::from_secs(60));
+    let error = upload(&client(&[&stalled.server]), large, timeout / 10).unwrap_err();
+    assert!(error.to_string().contains("timed out"), "{error}");
+}
+
+#[test]
+fn slow_round_trips_extend_the_timeout() {
+    let timeout = Duration::from_millis(100);
+    let slow = slow_server(timeout / 10);
+    let succeeds = |round_trip_ms| {
+        let servers = Servers::new([slow.server.clone()]).unwrap();
+        let servers = servers.with_round_trip(Duration::from_millis(round_trip_ms));
+        upload(&Client::new(servers, RetryPolicy::default(), StopSignal::new()), 1, timeout).is_ok()
+    };
+    assert!(succeeds(600));
+    assert!(!succeeds(1));
 }

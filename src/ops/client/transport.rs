@@ -25,6 +25,9 @@ const IDLE_CONNECTIONS_MAX: usize = 1024;
 /// Size of a connection's read buffer and of its write buffer. They are small, because a load test
 /// may have thousands of connections.
 const BUFFER_BYTES: usize = 32 * 1024;
+/// A body of this size takes half a second at 1 Mbit/s. A request with a larger one times out only
+/// if it makes no progress.
+pub(super) const SMALL_BODY_BYTES_MAX: usize = 64 * 1024;
 
 /// A request that can be sent to any server.
 pub(crate) struct RawRequest {
@@ -55,7 +58,12 @@ impl RawRequest {
         for (name, value) in &self.headers {
             request = request.header(*name, value);
         }
-        request.config().timeout_global(Some(timeout)).build()
+        let config = request.config();
+        if self.body.as_ref().is_some_and(|body| body.len() > SMALL_BODY_BYTES_MAX) {
+            config.timeout_per_write(Some(timeout)).timeout_per_read(Some(timeout)).build()
+        } else {
+            config.timeout_global(Some(timeout)).build()
+        }
     }
 }
 

@@ -43,6 +43,9 @@ const HEARTBEATS_PER_APPEND_TIMEOUT: u32 = 2;
 /// How long a new commit index waits to be piggybacked on entries. Followers need the index only to
 /// apply entries, so the delay does little harm.
 const COMMIT_LINGER: Duration = Duration::from_millis(2);
+/// While entries keep coming, followers learn a new commit index at most this often. That also
+/// delays a linearizable read on a follower.
+const COMMIT_INTERVAL: Duration = Duration::from_millis(5);
 
 /// openraft's network factory: creates a [`RaftClient`] for each peer.
 pub struct Network {
@@ -227,9 +230,9 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
 /// Drops a request without entries if another follows within [`COMMIT_LINGER`]. This is safe,
 /// because openraft treats acknowledgements as cumulative.
 ///
-/// Requests with uncommitted entries also raise the commit index at most once in that time, so that a busy
-/// follower applies several entries together. The commit of those entries then sends the newest
-/// index.
+/// Requests with uncommitted entries raise the commit index at most once per [`COMMIT_INTERVAL`], so
+/// that a busy follower applies several entries together. The commit of those entries then sends
+/// the newest index.
 fn coalesce(
     requests: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
 ) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> {
@@ -246,7 +249,7 @@ fn coalesce(
     let mut announced: Option<AnnouncedCommit> = None;
     requests.map(move |mut request| {
         let has_uncommitted = request.entries.last().map(RaftEntry::log_id) > request.leader_commit;
-        let recent = announced.filter(|commit| commit.at.elapsed() < COMMIT_LINGER);
+        let recent = announced.filter(|commit| commit.at.elapsed() < COMMIT_INTERVAL);
         match recent {
             Some(commit) if has_uncommitted => request.leader_commit = commit.log_id,
             _ => {

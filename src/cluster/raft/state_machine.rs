@@ -97,6 +97,8 @@ pub struct StateMachine {
     metrics: Arc<Metrics>,
     activity: SnapshotActivity,
     head: SharedHead,
+    /// What the last batch wrote to the store, so that the next one need not parse it again.
+    position: Option<AppliedState>,
 }
 
 /// The cached head of the hash chain, for callers that must not block on the disk.
@@ -107,17 +109,24 @@ type ApplyItem = (Entry, Option<ApplyResponder<TypeConfig>>);
 impl StateMachine {
     /// Creates the state machine for `store`. It updates `head` after every change.
     pub fn new(rt: RaftRt, store: Arc<dyn Store>, metrics: Arc<Metrics>, head: SharedHead) -> Self {
-        Self { rt, store, metrics, activity: SnapshotActivity::default(), head }
+        Self { rt, store, metrics, activity: SnapshotActivity::default(), head, position: None }
     }
 
     fn set_head(&self, head: ChainHead) {
         *self.head.lock() = head;
     }
 
-    async fn apply_batch(&self, entries: Vec<ApplyItem>) -> Result<(), StoreError> {
+    async fn apply_batch(&mut self, entries: Vec<ApplyItem>) -> Result<(), StoreError> {
         let store = Arc::clone(&self.store);
         let metrics = Arc::clone(&self.metrics);
-        let head = self.rt.blocking(move || apply_entries(&*store, &metrics, entries)).await?;
+        let cached = self.position.take();
+        let apply = move || -> Result<_, StoreError> {
+            let mut position = cached.map_or_else(|| AppliedState::load(&*store), Ok)?;
+            let head = apply_entries(&*store, &metrics, &mut position, entries)?;
+            Ok((position, head))
+        };
+        let (position, head) = self.rt.blocking(apply).await?;
+        self.position = Some(position);
         self.set_head(head);
         Ok(())
     }
@@ -169,9 +178,9 @@ fn read_snapshot(
 fn apply_entries(
     store: &dyn Store,
     metrics: &Metrics,
+    position: &mut AppliedState,
     entries: Vec<ApplyItem>,
 ) -> Result<ChainHead, StoreError> {
-    let mut position = AppliedState::load(store)?;
     let mut applier = Applier::new(store, LedgerState::load(store)?);
     let mut responses = Vec::with_capacity(entries.len());
     let mut records = 0;
@@ -296,6 +305,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         meta: &SnapshotMeta,
         snapshot: SnapshotData,
     ) -> Result<(), io::Error> {
+        self.position = None;
         let store = Arc::clone(&self.store);
         let position =
             AppliedState { applied: meta.last_log_id, membership: meta.last_membership.clone() };

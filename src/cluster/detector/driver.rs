@@ -9,6 +9,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::try_join_all;
 use futures_util::stream::FuturesUnordered;
 use http_body_util::BodyExt;
 use stegcluster_api::ident::{RaftId, Term};
@@ -39,6 +40,9 @@ const FAST_REFUSALS_MAX: u32 = 12;
 /// After this many connection resets, the leader is dialled less often. An exiting process resets
 /// connections only briefly, so the leader is probably alive but at its connection limit.
 const FAST_RESETS_MAX: u32 = 100;
+/// A crash is confirmed with this many more dials than it needs refusals, because TCP resends a lost
+/// connection request only after a second.
+const SPARE_DIALS: usize = 2;
 /// Timeout for opening the leader's keepalive stream, as a multiple of the probe timeout.
 const OPEN_TIMEOUT_FACTOR: u32 = 10;
 /// Delay between attempts to open the leader's keepalive stream, as a multiple of the probe
@@ -164,13 +168,11 @@ async fn keep_connected(ctx: &DetectorContext, leader: RaftId) {
             if member.raft_id == leader || Some(member.raft_id) == view.me {
                 continue;
             }
-            for lane in [Lane::Vote, Lane::Entries, Lane::Heartbeat] {
+            let probes = [Lane::Vote, Lane::Entries, Lane::Heartbeat].map(|lane| async move {
                 let link = ctx.links.to_member(member.raft_id, &member.raft_addr, lane);
-                if link.call::<_, ()>(PROBE, &(), timeout).await.is_err() {
-                    connected = false;
-                    break;
-                }
-            }
+                link.call::<_, ()>(PROBE, &(), timeout).await
+            });
+            connected &= try_join_all(probes).await.is_ok();
         }
     }
 }
@@ -274,7 +276,8 @@ async fn run_watch(
             attempts.push(link.open_watch(WATCH, open_timeout));
         }
         // While a crash is being confirmed, do not wait a round trip for each refusal.
-        let may_overlap = is_confirming && attempts.len() < timings.probe_misses as usize;
+        let may_overlap =
+            is_confirming && attempts.len() < timings.probe_misses as usize + SPARE_DIALS;
         let result = tokio::select! {
             biased;
             Some(result) = attempts.next() => result,

@@ -24,7 +24,7 @@ use stegcluster_host::net::dial::{self, Body, Connection, DialError};
 use stegcluster_host::net::faults::{FaultGate, PeerRef, TrafficFlow};
 use stegcluster_host::observe::traffic::{PeerCounts, RpcOutcome, TrafficCounters};
 use stegcluster_host::rt::RaftRt;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Notify, oneshot, watch};
 
 use super::addresses::PeerAddresses;
 use super::envelope::{self, LocalPeer};
@@ -65,6 +65,8 @@ pub struct LinkPool {
     names: Arc<RwLock<BTreeMap<String, NodeName>>>,
     addresses: PeerAddresses,
     idle: Arc<Mutex<IdlePool>>,
+    /// Notified whenever a connection becomes idle.
+    became_idle: Arc<Notify>,
     traffic: TrafficCounters,
     versions: Arc<Mutex<BTreeMap<String, PeerVersion>>>,
     /// By Raft address. `timeouts` has the methods.
@@ -102,6 +104,7 @@ impl LinkPool {
             names,
             addresses: PeerAddresses::default(),
             idle,
+            became_idle: Arc::default(),
             versions: Arc::default(),
             round_trips: Arc::default(),
             traffic: TrafficCounters::default(),
@@ -202,12 +205,23 @@ impl LinkPool {
         std::iter::from_fn(|| connections.pop()).find(|connection| connection.is_ready_for(&key.0))
     }
 
+    async fn wait_for_idle(&self, key: &(String, Lane)) -> Connection {
+        loop {
+            let became_idle = self.became_idle.notified();
+            if let Some(connection) = self.take_idle(key) {
+                return connection;
+            }
+            became_idle.await;
+        }
+    }
+
     fn put_idle(&self, key: (String, Lane), connection: Connection) {
         let mut idle = self.idle.lock();
         let connections = idle.entry(key).or_default();
         connections.retain(|connection| !connection.sender.is_closed());
         if connections.len() < PEER_IDLE_MAX {
             connections.push(connection);
+            self.became_idle.notify_waiters();
         }
     }
 }
@@ -416,9 +430,12 @@ impl Link {
             PeerAuth::Open | PeerAuth::Tls(_) => true,
             PeerAuth::Secret(keyring) => keyring.outgoing_key().is_cluster_secret,
         };
-        let mut connection = match self.links.take_idle(&(self.addr.clone(), self.lane)) {
-            Some(connection) => connection,
-            None => self.dial(is_reusable).await?,
+        let key = (self.addr.clone(), self.lane);
+        // A new connection takes two round trips, so a busy one often becomes idle sooner.
+        let mut connection = tokio::select! {
+            biased;
+            connection = self.links.wait_for_idle(&key) => connection,
+            dialled = self.dial(is_reusable) => dialled?,
         };
         let mut request = Request::new(body);
         *request.method_mut() = method;

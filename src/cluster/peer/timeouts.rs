@@ -5,11 +5,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::Method;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use stegcluster_host::clock;
 
 use super::link::{Lane, Link, LinkPool};
 use super::round_trip::{RTO_MAX, RoundTrip};
 use super::{PROBE, PeerError, ROUND_TRIPS_PER_REQUEST};
+
+/// A hedged request is repeated after this many round-trip times, but not before the minimum.
+const HEDGE_ROUND_TRIPS: f64 = 1.5;
+const HEDGE_DELAY_MIN: Duration = Duration::from_millis(100);
 
 impl LinkPool {
     /// Returns the measurements of the link to the Raft address `addr`, if there are any.
@@ -74,6 +80,31 @@ impl Link {
         }
     }
 
+    /// Like [`Link::call`], but sends an idempotent request again on another connection if the
+    /// response is late (Dean and Barroso, The Tail at Scale, 2013). That is faster than TCP's
+    /// retransmission of a lost packet.
+    ///
+    /// # Errors
+    /// The error of the first request.
+    pub async fn call_hedged<Q: Serialize, A: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &Q,
+        timeout: Duration,
+    ) -> Result<A, PeerError> {
+        let round_trip = self.links.round_trip(self.addr()).unwrap_or_default().smoothed;
+        let hedge = async {
+            tokio::time::sleep(round_trip.mul_f64(HEDGE_ROUND_TRIPS).max(HEDGE_DELAY_MIN)).await;
+            // Status requests keep a connection of this lane open.
+            self.on_lane(Lane::Service).call(path, body, timeout).await
+        };
+        tokio::select! {
+            biased;
+            result = self.call(path, body, timeout) => result,
+            Ok(response) = hedge => Ok(response),
+        }
+    }
+
     /// Records the round trip of a request that was sent at `sent`, on an open connection.
     pub(super) fn record_round_trip(&self, sent: clock::Instant) {
         let mut peers = self.links.round_trips.lock();
@@ -98,5 +129,38 @@ impl Link {
                 peer.is_measuring = false;
             }
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    use stegcluster_host::net::faults::FaultGate;
+    use stegcluster_host::rt::RaftRt;
+
+    use super::*;
+    use crate::peer::envelope::LocalPeer;
+    use crate::peer::routes::{Access, Routes};
+    use crate::peer::testing;
+
+    #[tokio::test]
+    async fn hedged_request_succeeds_although_the_first_one_is_lost() {
+        let rt = RaftRt::new(tokio::runtime::Handle::current());
+        let requests = Arc::new(AtomicU32::new(0));
+        let mut routes = Routes::default();
+        routes.json("/count", Access::Joiners, move |_, (): ()| async move {
+            match requests.fetch_add(1, Ordering::Relaxed) {
+                0 => std::future::pending().await,
+                earlier => Ok(earlier),
+            }
+        });
+        let (addr, _stop) =
+            testing::serve(&rt, routes, LocalPeer::new("n2".parse().unwrap())).await;
+        let links = LinkPool::new(rt, LocalPeer::new("n1".parse().unwrap()), FaultGate::default());
+        let link = links.to(addr, Lane::Vote);
+        let earlier: u32 = link.call_hedged("/count", &(), Duration::from_secs(20)).await.unwrap();
+        assert_eq!(earlier, 1);
     }
 }

@@ -12,12 +12,12 @@ use stegcluster_host::clock::Instant;
 /// The smallest window. It takes 66 ms to send at 1 Mbit/s.
 const BYTES_MIN: usize = 8 * 1024;
 /// About TCP's initial window (RFC 6928).
-const BYTES_INITIAL: usize = 16 * 1024;
+pub const BYTES_INITIAL: usize = 16 * 1024;
 const BYTES_MAX: usize = 1024 * 1024;
 /// A window holds at least this many messages, so that acknowledgements keep arriving.
 const MESSAGES_PER_WINDOW: usize = 4;
 /// A message of this size takes about a millisecond to encode, which blocks the Raft runtime.
-const MESSAGE_BYTES_MAX: usize = 64 * 1024;
+pub const MESSAGE_BYTES_MAX: usize = 64 * 1024;
 /// The transfer may raise the delay to this multiple of the base delay, plus [`QUEUE_DELAY`]. Part
 /// of that is jitter and retransmissions, not a queue.
 const DELAY_FACTOR: f64 = 1.5;
@@ -34,7 +34,7 @@ struct Unacknowledged {
     sent: Instant,
 }
 
-/// The congestion window of one transfer. Bytes are counted before compression.
+/// The congestion window of one transfer. Bytes are counted after compression.
 #[derive(Debug, Clone)]
 pub struct SendWindow {
     limit_bytes: usize,

@@ -50,6 +50,9 @@ pub struct VoterStatus {
     pub term: Term,
     pub leader: Option<NodeName>,
     pub last_log: LogPosition,
+    /// The commit index. Version 0.1.0 does not send it.
+    #[serde(default)]
+    pub committed: Option<u64>,
     /// Age of the oldest pending write, in milliseconds; 0 if there is none.
     pub stalled_ms: f64,
     /// True if the disk is full or nearly full.
@@ -98,6 +101,7 @@ impl Consensus {
             term: view.term,
             leader: view.leader_member().map(|leader| leader.name.clone()),
             last_log,
+            committed: Some(view.committed),
             stalled_ms: age.map_or(0.0, clock::millis),
             disk_full: self.ctx.disk.free_space() != FreeSpace::Enough,
         }
@@ -298,7 +302,14 @@ mod tests {
         let leader = Some("n1".parse().unwrap());
         (
             voter(number),
-            Ok(VoterStatus { term: Term(3), leader, last_log, stalled_ms, disk_full: false }),
+            Ok(VoterStatus {
+                term: Term(3),
+                leader,
+                last_log,
+                committed: None,
+                stalled_ms,
+                disk_full: false,
+            }),
         )
     }
 

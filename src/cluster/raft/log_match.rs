@@ -1,20 +1,24 @@
-//! Finds where a follower's log matches that of a new leader, in one round trip. Begin with
+//! Finds where a follower's log matches that of a new leader, in one or two round trips. Begin with
 //! [`MatchFinder::first_request`].
 //!
 //! openraft bisects the log, with a round trip for each step. But a voter names its last entry when
-//! it votes, so the leader sends it the entries after that one. The response tells the leader the
-//! follower's whole log (Log Matching Property, Raft paper, section 5.3), and [`respond`] then
-//! answers the steps of the bisection without the network.
+//! it votes, and any other follower is asked for it. The leader sends the entries after that one.
+//! The response tells it up to where the logs are equal (Log Matching Property, Raft paper, section
+//! 5.3), and [`respond`] then answers the steps of the bisection without the network.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use openraft::entry::RaftEntry;
 use parking_lot::Mutex;
-use stegcluster_api::ident::RaftId;
+use stegcluster_api::ident::{LogPosition, RaftId};
 
+use super::leader_transfer::{VOTER_STATUS, VoterStatus};
 use super::log_store::LogStore;
-use super::types::{AppendRequest, AppendResponse, LogId};
+use super::types::{AppendRequest, AppendResponse, LogId, position};
+use crate::peer::PeerError;
+use crate::peer::link::Link;
 
 /// More entries than this do not fit into a first batch.
 const ENTRIES_MAX: usize = 128;
@@ -42,20 +46,47 @@ pub(super) struct MatchFinder {
     follower: RaftId,
     log: LogStore,
     voter_logs: VoterLogs,
+    is_done: bool,
 }
 
 impl MatchFinder {
     pub fn new(follower: RaftId, log: LogStore, voter_logs: VoterLogs) -> Self {
-        Self { follower, log, voter_logs }
+        Self { follower, log, voter_logs, is_done: false }
     }
 
-    /// Returns a request with the entries that the follower lacked when it voted, to be sent in
-    /// place of `probe`. Returns it at most once in a term, and only if the logs agree.
-    pub fn first_request(&self, probe: &AppendRequest) -> Option<AppendRequest> {
-        let term = probe.vote.leader_id.term;
+    /// Returns a request with the entries that the follower lacks, to be sent in place of `probe`.
+    /// Returns it at most once, and only if the logs agree at a recent entry.
+    ///
+    /// # Errors
+    /// The follower had to be asked, and did not respond within `timeout`.
+    pub async fn first_request(
+        &mut self,
+        link: &Link,
+        probe: &AppendRequest,
+        timeout: Duration,
+    ) -> Result<Option<AppendRequest>, PeerError> {
+        if self.is_done {
+            return Ok(None);
+        }
         let voter_log = self.voter_logs.0.lock().remove(&self.follower);
-        let prev = voter_log.filter(|log| log.term == term)?.last?;
-        let entries = self.log.entries_after(prev, term, ENTRIES_MAX)?;
+        let voted = voter_log.filter(|log| log.term == probe.vote.leader_id.term);
+        let mut prev = voted.and_then(|log| self.find(position(log.last.as_ref())));
+        if prev.is_none() {
+            let status: VoterStatus = link.call(VOTER_STATUS, &(), timeout).await?;
+            // The log of a former leader often ends with entries that were never committed.
+            prev = self.find(status.last_log).or_else(|| self.log.cached_id(status.committed?));
+        }
+        self.is_done = true;
+        Ok(prev.and_then(|prev| self.request_after(prev, probe)))
+    }
+
+    /// Returns the id of this node's entry at `end`, if that entry is recent.
+    fn find(&self, end: LogPosition) -> Option<LogId> {
+        self.log.cached_id(end.index).filter(|id| position(Some(id)) == end)
+    }
+
+    fn request_after(&self, prev: LogId, probe: &AppendRequest) -> Option<AppendRequest> {
+        let entries = self.log.entries_after(prev, probe.vote.leader_id.term, ENTRIES_MAX)?;
         Some(AppendRequest { prev_log_id: Some(prev), entries, ..*probe })
     }
 }

@@ -105,6 +105,11 @@ impl LogStore {
             && ids.take_while(|id| id.index() <= committed.index()).any(|id| id > committed)
     }
 
+    /// Returns the id of the entry at `index`, if that entry is cached.
+    pub fn cached_id(&self, index: u64) -> Option<LogId> {
+        self.cache().recent.get(&index).map(Entry::log_id)
+    }
+
     /// Returns up to `count_max` entries after `prev`, from the log of the leader of `term`.
     /// Returns `None` if this is not that log, or if `prev` is not among its cached entries.
     pub fn entries_after(&self, prev: LogId, term: u64, count_max: usize) -> Option<Vec<Entry>> {

@@ -115,7 +115,8 @@ impl RaftClient {
     ) -> Result<VoteResponse<TypeConfig>, PeerError> {
         let link = self.vote.refreshed();
         let response = if self.rollback.is_verified(&self.name) {
-            link.call(path, request, option.soft_ttl()).await
+            // openraft gives up on a vote before TCP has resent a packet on a slow link.
+            link.call_hedged(path, request, option.soft_ttl()).await
         } else {
             Err(link.unreachable("it has not responded since this node started"))
         };

@@ -28,7 +28,7 @@ use crate::peer::PeerError;
 use crate::peer::frames::{compress_frame, encode_frame};
 use crate::peer::link::Link;
 use crate::peer::stream::{StreamReceiver, StreamSender};
-use crate::peer::window::SendWindow;
+use crate::peer::window::{BYTES_INITIAL, MESSAGE_BYTES_MAX, SendWindow};
 
 /// The route for one `AppendEntries` request.
 pub const APPEND: &str = "/raft/append";
@@ -39,11 +39,14 @@ pub const APPEND_ALL: &str = "/raft/append-all";
 /// waiting entries are batched into the next one.
 pub(super) const IN_FLIGHT_MAX: usize = 8;
 
+/// The size of a batch that the follower may well reject.
+const PROBE_BYTES_MAX: usize = 4 * 1024;
 /// A batch's timeout grows by the time that it takes at this rate, which is 128 kbit/s.
 const BYTES_PER_S_MIN: f64 = 16_000.0;
 /// Batches are compressed while responses take at least this long. On a faster link, compression
 /// would cost more time than it saves.
 const COMPRESSION_DELAY_MIN: Duration = Duration::from_millis(20);
+const COMPRESSION_RATIO_MAX: usize = 8;
 
 pub(super) type AppendResult = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
 type Requests = Pin<Box<dyn Stream<Item = AppendRequest> + Send>>;
@@ -121,7 +124,7 @@ impl Replicator {
         if self.is_accepting {
             return Pipeline::open(link, backlog, timeout).await;
         }
-        Some(match send_batch(link, &mut backlog.batches, timeout).await? {
+        Some(match send_batch(link, &mut backlog.batches, PROBE_BYTES_MAX, timeout).await? {
             Ok((sent, response)) => sent.to_step(response, Session::Waiting(backlog)),
             Err(error) => (Err(rpc_error(error)), None),
         })
@@ -136,9 +139,11 @@ impl Replicator {
         timeout: Duration,
     ) -> AppendResult {
         let range = EntryRange::new(&probe);
-        let finder = self.finder.as_ref().filter(|_| !probe.entries.is_empty());
-        if let Some(request) = finder.and_then(|finder| finder.first_request(&probe))
-            && let Some(result) = send_batch(link, &mut Batches::new(request), timeout).await
+        if let Some(finder) = self.finder.as_mut().filter(|_| !probe.entries.is_empty())
+            && let Some(request) =
+                finder.first_request(link, &probe, timeout).await.map_err(rpc_error)?
+            && let Some(result) =
+                send_batch(link, &mut Batches::new(request), BYTES_INITIAL, timeout).await
         {
             let (sent, response) = result.map_err(rpc_error)?;
             matched = sent.last.filter(|_| response == AppendResponse::Success);
@@ -147,7 +152,8 @@ impl Replicator {
             self.matched = matched;
             return range.to_result(response);
         }
-        let result = send_batch(link, &mut Batches::new(probe), timeout).await;
+        let bytes_max = if matched.is_some() { BYTES_INITIAL } else { PROBE_BYTES_MAX };
+        let result = send_batch(link, &mut Batches::new(probe), bytes_max, timeout).await;
         let (sent, response) = result.expect("a request has a first batch").map_err(rpc_error)?;
         sent.to_result(response)
     }
@@ -157,9 +163,9 @@ impl Replicator {
 async fn send_batch(
     link: &Link,
     batches: &mut Batches,
+    bytes_max: usize,
     timeout: Duration,
 ) -> Option<Result<(EntryRange, AppendResponse), PeerError>> {
-    let bytes_max = SendWindow::default().message_bytes_max();
     let batch = batches.next_batch(bytes_max)?;
     let bytes = if batch.entries.is_empty() { 0 } else { bytes_max };
     let response = link.call(APPEND, &batch, batch_timeout(timeout, bytes)).await;
@@ -236,11 +242,13 @@ impl Pipeline {
     async fn open(link: &Link, mut backlog: Backlog, timeout: Duration) -> Option<Step> {
         let mut window = SendWindow::default();
         let (first, frame) = backlog.next_frame(window.message_bytes_max()).await?;
-        window.on_sent(frame.len(), clock::now());
+        let started = clock::now();
+        window.on_sent(frame.len(), started);
         let (sender, receiver) = match link.open_stream(APPEND_ALL, frame, timeout).await {
             Ok(halves) => halves,
             Err(error) => return Some((Err(rpc_error(error)), None)),
         };
+        let opening = started.elapsed();
         let window = watch::Sender::new(window);
         // Subtract one: `Self::next` takes a request out of the channel before its response
         // arrives, and that request is still in flight.
@@ -252,7 +260,7 @@ impl Pipeline {
                 biased;
                 // The pipeline was dropped. Leave the remaining requests for its replacement.
                 () = sent.closed() => {}
-                _ = send_all(sender, backlog, &own_window, &sent) => {}
+                _ = send_all(sender, backlog, &own_window, &sent, opening) => {}
             }
         });
         Box::new(Self { receiver, in_flight, window, timeout }).next().await
@@ -292,23 +300,31 @@ impl Pipeline {
 
 /// Sends the backlog within the window, with at most [`IN_FLIGHT_MAX`] requests in flight. Returns
 /// `None` when the session is over. [`Pipeline::next`] detects a failure by the missing response.
+/// `opening` is how long it took to open the stream.
 async fn send_all(
     sender: StreamSender,
     mut backlog: Backlog,
     window: &watch::Sender<SendWindow>,
     sent: &mpsc::Sender<EntryRange>,
+    opening: Duration,
 ) -> Option<()> {
     let mut changes = window.subscribe();
+    // That of the last frame predicts how many entries fit into the next.
+    let mut compression_ratio = 1;
     loop {
         // Wait before taking the next entries, so that those that arrive meanwhile share a batch.
         let slot = sent.reserve().await.ok()?;
         let bytes_max = changes.wait_for(SendWindow::is_open).await.ok()?.message_bytes_max();
-        let (range, frame) = backlog.next_frame(bytes_max).await?;
+        let json_bytes_max = (bytes_max * compression_ratio).min(MESSAGE_BYTES_MAX);
+        let (range, json) = backlog.next_frame(json_bytes_max).await?;
+        let json_bytes = json.len();
+        let delay = window.borrow().last_delay().unwrap_or(opening);
+        let compresses = delay >= COMPRESSION_DELAY_MIN && sender.accepts_compression;
+        let frame = if compresses { compress_frame(json) } else { json };
+        compression_ratio = (json_bytes / frame.len()).clamp(1, COMPRESSION_RATIO_MAX);
         window.send_modify(|window| window.on_sent(frame.len(), clock::now()));
         slot.send(range);
-        let is_slow = window.borrow().last_delay() >= Some(COMPRESSION_DELAY_MIN);
-        let compresses = is_slow && sender.accepts_compression;
-        sender.send(if compresses { compress_frame(frame) } else { frame }).await.ok()?;
+        sender.send(frame).await.ok()?;
     }
 }
 

@@ -12,6 +12,7 @@ use stegcluster_host::sim::{self, process};
 use crate::clients;
 use crate::cluster::Cluster;
 use crate::faults::{Fault, quality};
+use crate::joining::wait_until;
 use crate::properties::liveness;
 use crate::run::{scenario, spawn};
 use crate::scenarios::{ensure, failover_ms, put_ms, with_seeds};
@@ -117,6 +118,28 @@ fn crashed_leader_with_a_long_log_is_replaced_within_six_round_trips() {
         ensure(&cluster, ms <= (12 * ONE_WAY_MS) as f64, || {
             format!("writes resumed after {ms} ms")
         });
+    });
+}
+
+#[test]
+fn former_leader_with_a_long_log_catches_up_without_a_search() {
+    const ROUND_TRIP: Duration = Duration::from_millis(300);
+    with_seeds(SEEDS, 3, |cluster, leader| async move {
+        fill(&cluster, leader, 5000).await;
+        quality(&cluster, link(ROUND_TRIP.as_millis() as u64 / 2, 0, 0));
+        write_for(&cluster, ADAPTATION * 2).await;
+        let old = cluster.leader().unwrap();
+        Fault::Kill(old).begin(&cluster).await;
+        failover_ms(&cluster, old).await;
+        let last_log =
+            |host: usize| Some(cluster.hosts[host].running()?.replica.views.borrow().last_log);
+        let target = last_log(cluster.leader().unwrap());
+        Fault::Kill(old).end(&cluster).await;
+        let started = clock::now();
+        wait_until(|| last_log(old) >= target).await;
+        // A bisection alone would take ten round trips.
+        let elapsed = started.elapsed();
+        ensure(&cluster, elapsed < ROUND_TRIP * 9, || format!("it caught up after {elapsed:?}"));
     });
 }
 

@@ -74,9 +74,9 @@ UNIT_TARGETS := --lib --examples --test it
 MAIN_CLUSTER_TESTS := bootstrap:: failover:: image_files:: leader_transfer:: single_node:: solo::both_sides stego:: test_runs::records tokens:: watermarks::
 
 test: setup ## Run the everyday tests: units, commands, real clusters, 50 simulated clusters
-	@./tests/python.sh $(TARGET_DIR)/tmp/reader tests/it/reader.txt || echo 'docs/read_stego.py will not be tested'
-	@echo "test 1/4: compile the tests"
-	$(CARGO) test --locked --workspace --no-run $(UNIT_TARGETS) --test cluster
+	@echo "test 1/4: compile the tests, and meanwhile install what docs/read_stego.py needs"
+	@{ ./tests/python.sh $(TARGET_DIR)/tmp/reader tests/it/reader.txt || echo 'docs/read_stego.py will not be tested'; } & \
+	  $(CARGO) test --locked --workspace --no-run $(UNIT_TARGETS) --test cluster; code=$$?; wait; exit $$code
 	@echo "test 2/4: unit tests, commands and doc examples"
 	$(TEST) $(UNIT_TARGETS)
 	$(CARGO) test --locked $(DOC_PACKAGES) --doc
@@ -156,8 +156,15 @@ upgrade-test: setup ## Upgrade three nodes under load, one by one, to the next v
 	done
 	benches/system/upgrade.py --old $(UPGRADE)/0 --new $(UPGRADE)/1
 
+# No request spends time in these crates. They are not in Cargo.toml, where `dist` would inherit them.
+COLD_CRATES := asn1-rs chrono chrono-tz clap_builder clap_complete clap_mangen console der-parser \
+  encoding_rs indicatif jxl-jbr nom num-bigint plotters plotters-svg raw-cpuid rcgen serde_yaml \
+  stegcluster sysinfo time unsafe-libyaml utoipa x509-parser
+
 build: setup ## Build target/release/stegcluster
-	$(CARGO) build --locked --release --features jemalloc --bin stegcluster
+	@MAKEFILES="$(CURDIR)/packaging/jemalloc.mk" $(CARGO) build --locked --release --features jemalloc \
+	  --bin stegcluster --config profile.release.package.tikv-jemalloc-sys.opt-level=1 \
+	  $(foreach it,$(COLD_CRATES),--config profile.release.package.$(it).opt-level=0)
 
 # `make static` sets RUSTFLAGS, which replaces the flags in .cargo/config.toml. So it names the
 # CPU again.

@@ -102,6 +102,22 @@ fn backup_saves_the_journal_of_a_solo_node_whose_store_is_deleted() {
 }
 
 #[test]
+fn node_whose_journal_is_only_in_memory_is_not_removed() {
+    let mut cluster = Cluster::formed(3, &["solo_after=2100ms"]);
+    for index in 1..3 {
+        cluster.kill(index);
+    }
+    cluster.wait("solo mode", |it| it.own_status(0).filter(|own| own.mode == NodeMode::Solo));
+    commit_all(&[&cluster.nodes[0].client], "solo", 1);
+    fs::remove_dir_all(&cluster.nodes[0].data_dir).unwrap();
+    wait_missing(&cluster, 0);
+    (1..3).for_each(|index| cluster.start(index));
+    wait_missing(&cluster, 0);
+    cluster.wait("a quorum", |it| it.nodes[1].client.status().filter(|status| status.quorum));
+    expect_output(&cluster, &["members", "remove", "n1"], 1, "Stop no node before");
+}
+
+#[test]
 fn idle_single_node_notices_a_missing_identity_and_continues_once_it_is_back() {
     let mut cluster = Cluster::formed(1, &["supervise=true"]);
     let acknowledged = commit_all(&[&cluster.nodes[0].client], "before", 3);

@@ -8,7 +8,7 @@ use stegcluster_api::admin::{FormClusterRequest, MembersAction, MembersRequest, 
 use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus, Role};
 use stegcluster_api::ident::{NodeName, counted};
 use stegcluster_host::clock::{self, Instant};
-use stegcluster_ops::client::{Client, ClientError, Server, StopSignal};
+use stegcluster_ops::client::{Client, ClientError, Server, StopSignal, missing_files_advice};
 use stegcluster_ops::health;
 
 use super::status_table;
@@ -320,6 +320,11 @@ impl MemberChange {
             "{name} holds {} from solo mode; wait until its journal is drained",
             counted(node.journal, "record")
         );
+        // Such a node may have the only copy of its records in memory.
+        let files_advice = missing_files_advice([node].into_iter().filter(|node| node.responds));
+        if let Some(advice) = files_advice.as_ref().filter(|_| node.journal > 0) {
+            bail!("{name} holds {} from solo mode: {advice}", counted(node.journal, "record"));
+        }
         if status.leader_id.as_ref() == Some(name) {
             self.log(&format!("{name} leads: transferring leadership first"));
             let request = TransferRequest { to: None };
@@ -327,7 +332,9 @@ impl MemberChange {
         }
         // A node with a diverged ledger responds, but in solo mode.
         let is_replicating = node.healthy && node.mode != NodeMode::Solo;
-        if !is_replicating {
+        if let Some(advice) = files_advice {
+            self.log(&advice);
+        } else if !is_replicating {
             let state = if node.healthy { "is in solo mode" } else { "does not respond" };
             self.log(&format!(
                 "{name} {state}, and may hold records that only it has: keep its data \

@@ -34,7 +34,7 @@ use parking_lot::Mutex;
 use rocksdb::properties::MIN_LOG_NUMBER_TO_KEEP;
 use rocksdb::{
     BlockBasedOptions, BottommostLevelCompaction, Cache, ColumnFamily, ColumnFamilyDescriptor,
-    CompactOptions, DB, DBRecoveryMode, Direction, IteratorMode, Options, ReadOptions,
+    CompactOptions, DB, DBRecoveryMode, Direction, IteratorMode, LiveFile, Options, ReadOptions,
     SnapshotWithThreadMode, WriteBatch, WriteOptions,
 };
 
@@ -239,13 +239,16 @@ impl RocksStore {
     }
 
     fn check_tables(&self) -> Result<()> {
-        let tables = || {
-            let tables = self.db.live_files().unwrap_or_default().into_iter();
-            tables.map(|table| self.db.path().join(table.name.trim_start_matches('/')))
+        let tables = || self.db.live_files().unwrap_or_default().into_iter();
+        let path = |table: &LiveFile| self.db.path().join(table.name.trim_start_matches('/'));
+        let is_damaged = |table: &LiveFile| {
+            let file = path(table);
+            is_absent(&file) || file.metadata().is_ok_and(|file| file.len() < table.size as u64)
         };
         // List the tables again, because a compaction may have replaced one meanwhile.
-        let missing = tables().find(|file| is_absent(file) && tables().any(|live| live == *file));
-        missing.map_or(Ok(()), |file| Err(StoreError::Missing { file }))
+        let is_live = |table: &LiveFile| tables().any(|live| live.name == table.name);
+        let missing = tables().find(|table| is_damaged(table) && is_live(table));
+        missing.map_or(Ok(()), |table| Err(StoreError::Missing { file: path(&table) }))
     }
 
     fn scan_with(

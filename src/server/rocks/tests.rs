@@ -453,6 +453,17 @@ fn deleted_or_replaced_files_are_noticed_and_stay_readable() {
 }
 
 #[test]
+fn truncated_table_is_noticed() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = RocksStore::open(&dir.path().join("store")).unwrap();
+    put_synced(&store, b"a").unwrap();
+    assert!(store.compact().unwrap());
+    store.check_files().unwrap();
+    fs::write(&store.files("sst").unwrap()[0], "short").unwrap();
+    assert!(matches!(store.check_files(), Err(StoreError::Missing { .. })));
+}
+
+#[test]
 fn closing_a_replaced_store_leaves_the_replacement_intact() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("store");

@@ -152,8 +152,15 @@ fn download<'a>(
         let secret = without_files.contains(server).then_some(secret);
         let is_stale = args.stale || secret.is_some();
         let consistency = if is_stale { Consistency::Stale } else { Consistency::Linearizable };
-        copied = client.ledger(server, consistency, secret, file).map(|bytes| (server, bytes));
-        if !copied.as_ref().is_err_and(should_try_next) {
+        let result = client.ledger(server, consistency, secret, file).map(|bytes| (server, bytes));
+        let is_final = !result.as_ref().is_err_and(should_try_next);
+        // Nodes on other hosts deny access, which must not hide why an export has failed.
+        let hides_cause = matches!(result, Err(ClientError::Rejected { status: 401 | 403, .. }))
+            && matches!(copied, Err(ClientError::NoResponse { .. }));
+        if !hides_cause {
+            copied = result;
+        }
+        if is_final {
             break;
         }
     }

@@ -14,7 +14,8 @@ use stegcluster_host::local_node::{self, LocalNode};
 use stegcluster_host::rt::sleep_blocking;
 
 use crate::client::{
-    AdminRelay, Client, ClientError, RetryPolicy, Server, Servers, StopSignal, Token,
+    AdminRelay, Client, ClientError, RetryPolicy, SLOW_ROUND_TRIP, Server, Servers, StopSignal,
+    Token,
 };
 use crate::health::{self, Health, HealthReport, StatusResult};
 use crate::quorum;
@@ -224,6 +225,27 @@ fn fetch_statuses(servers: Option<Servers>, timeout: Duration) -> Vec<(Server, S
     client.servers().iter().cloned().zip(client.statuses(timeout)).collect()
 }
 
+/// Fetches the status of all `seeds`. Also returns them with timeouts that suit the network.
+fn fetch_from_seeds(seeds: Servers, timeout: Duration) -> (Servers, Vec<(Server, StatusResult)>) {
+    let fetch = |seeds: Servers| {
+        let started = clock::now();
+        let responses = fetch_statuses(Some(seeds.clone()), timeout);
+        (seeds.with_round_trip(round_trip(&responses, started.elapsed())), responses)
+    };
+    let (seeds, responses) = fetch(seeds);
+    if may_be_slow_link(&responses) {
+        fetch(seeds.with_round_trip(SLOW_ROUND_TRIP))
+    } else {
+        (seeds, responses)
+    }
+}
+
+/// Returns true if no server responded, and some connection timed out.
+fn may_be_slow_link(responses: &[(Server, StatusResult)]) -> bool {
+    let errors = responses.iter().filter_map(|(_, response)| response.as_ref().err()).collect_vec();
+    errors.len() == responses.len() && errors.iter().any(|error| error.is_connect_timeout())
+}
+
 /// Estimates the longest round trip to the nodes, from `responses` that took `elapsed` to fetch.
 /// This host often runs a node itself, so the links between the nodes count too.
 fn round_trip(responses: &[(Server, StatusResult)], elapsed: Duration) -> Duration {
@@ -244,9 +266,7 @@ impl Cluster {
         timeout: Duration,
         mut accept: impl FnMut(&ClusterStatus) -> bool,
     ) -> Self {
-        let started = clock::now();
-        let responses = fetch_statuses(Some(seeds.clone()), timeout);
-        let seeds = seeds.with_round_trip(round_trip(&responses, started.elapsed()));
+        let (seeds, responses) = fetch_from_seeds(seeds, timeout);
         let mut cluster = Self {
             local_nodes: None,
             seeds,
@@ -506,4 +526,22 @@ impl Cluster {
 
 fn is_same_node(a: &ClusterStatus, b: &ClusterStatus) -> bool {
     (&a.node, a.cluster_uuid) == (&b.node, b.cluster_uuid)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_connect_timeouts_without_any_response_suggest_a_slow_link() {
+        let server: Server = "10.0.0.1:8081".parse().unwrap();
+        let failed = |cause: &str| {
+            let error = ClientError::NotSent { server: server.to_string(), cause: cause.into() };
+            (server.clone(), Err(error))
+        };
+        let timed_out = || failed("connection timed out");
+        assert!(may_be_slow_link(&[failed("connection refused"), timed_out()]));
+        assert!(!may_be_slow_link(&[failed("connection refused")]));
+        assert!(!may_be_slow_link(&[(server.clone(), Ok(ClusterStatus::default())), timed_out()]));
+    }
 }

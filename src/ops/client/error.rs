@@ -40,6 +40,9 @@ pub enum ClientError {
     Stopped,
 }
 
+/// The cause of [`ClientError::NotSent`] after the connect timeout.
+pub(super) const CONNECT_TIMED_OUT: &str = "connection timed out";
+
 /// Says what to do if any of `nodes` runs without its files.
 pub fn missing_files_advice<'a>(nodes: impl Iterator<Item = &'a NodeStatus>) -> Option<String> {
     let names: Vec<&str> =
@@ -54,6 +57,11 @@ pub fn missing_files_advice<'a>(nodes: impl Iterator<Item = &'a NodeStatus>) -> 
 }
 
 impl ClientError {
+    /// Returns true if no connection was established in time.
+    pub(crate) fn is_connect_timeout(&self) -> bool {
+        matches!(self, Self::NotSent { cause, .. } if cause == CONNECT_TIMED_OUT)
+    }
+
     /// Parses an error response. Falls back to the body's first line if it is not a JSON error.
     pub fn rejected(server: &str, status: u16, retry_after: Option<Duration>, body: &[u8]) -> Self {
         let problem: Option<Problem> = serde_json::from_slice(body).ok();

@@ -24,6 +24,7 @@ use std::time::Duration;
 use ureq::Agent;
 
 pub use error::{ClientError, RetryError, missing_files_advice};
+pub(crate) use servers::SLOW_ROUND_TRIP;
 pub use servers::{AdminRelay, ParseServerError, Server, Servers};
 pub use stop::{Interrupt, StopGuard, StopSignal};
 pub use test_run::TestRun;

@@ -12,7 +12,7 @@ use ureq::http::Uri;
 use super::token::Token;
 
 /// The default timeouts are too short for round trips of at least this.
-const SLOW_ROUND_TRIP: Duration = Duration::from_millis(200);
+pub(crate) const SLOW_ROUND_TRIP: Duration = Duration::from_millis(200);
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(2);
 /// The handshakes of TCP and TLS, the request, and one retransmission.
 const ROUND_TRIPS_PER_REQUEST: u32 = 4;

@@ -12,6 +12,7 @@ use ureq::http::Response;
 use ureq::unversioned::transport::DefaultConnector;
 use ureq::{Agent, Body, RequestBuilder, Timeout};
 
+use super::error::CONNECT_TIMED_OUT;
 use super::resolver::{CachedResolver, DnsMiddleware};
 use super::servers::Servers;
 use super::stop::StopSignal;
@@ -202,7 +203,7 @@ fn classify(server: &str, error: &ureq::Error) -> ClientError {
             }
             _ => unknown(describe(error)),
         },
-        ureq::Error::Timeout(Timeout::Connect) => not_sent("connection timed out".into()),
+        ureq::Error::Timeout(Timeout::Connect) => not_sent(CONNECT_TIMED_OUT.into()),
         ureq::Error::Timeout(Timeout::Resolve) => not_sent("timed out".into()),
         ureq::Error::Timeout(_) => unknown("timed out".into()),
         ureq::Error::HostNotFound | ureq::Error::ConnectionFailed | ureq::Error::BadUri(_) => {

@@ -1,4 +1,4 @@
-//! Finds nodes whose machines have got another IP address. Begin with [`moved_nodes`].
+//! Finds nodes whose machines have got another IP address. Begin with `moved_nodes`.
 
 use std::net::{IpAddr, ToSocketAddrs as _};
 

@@ -484,8 +484,10 @@ impl Link {
         let (sender, dialled) = oneshot::channel();
         let link = self.clone();
         self.rt().spawn_until_stop("dial", async move {
-            if let Err(Ok(connection)) = sender.send(link.connect().await)
+            // The pool would discard a connection that is not ready yet.
+            if let Err(Ok(mut connection)) = sender.send(link.connect().await)
                 && is_reusable
+                && connection.sender.ready().await.is_ok()
             {
                 link.links.put_idle((link.addr.clone(), link.lane), connection);
             }

@@ -18,7 +18,15 @@ const SEEDS_MAX: u64 = 1000;
 
 /// Runs random schedules with the bug until one fails in the expected way.
 fn assert_caught(bug: Bug, mix: FaultMix, expected: &[&str]) {
-    assert_caught_by(bug, expected, |seed| run(seed, RunOptions { mix, bug: Some(bug) }));
+    assert_caught_by(bug, expected, |seed| {
+        let outcome = run(seed, RunOptions { mix, bug: Some(bug) });
+        if !outcome.violations.is_empty() {
+            // The bug must be the cause.
+            let correct = run(seed, RunOptions { mix, bug: None });
+            assert!(correct.violations.is_empty(), "{}", crate::seeds::report(seed, &correct));
+        }
+        outcome
+    });
 }
 
 /// Calls `run_seed` with one seed after another, until a run fails in the expected way.
@@ -94,7 +102,8 @@ fn entries_that_count_before_they_are_synced_are_caught() {
 
 #[test]
 fn two_snapshots_in_one_generation_are_caught() {
-    let expected = ["lost", "missed", "not the same", "counts"];
+    // A node whose ledger was deleted may also stop following.
+    let expected = ["lost", "missed", "not the same", "counts", "not healthy"];
     assert_caught(Bug::ReuseGeneration, FaultMix::Snapshots, &expected);
 }
 

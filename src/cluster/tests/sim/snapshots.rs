@@ -169,8 +169,15 @@ fn large_snapshot_reaches_a_slow_node_during_writes() {
         while stored() == 0 && started.elapsed() < Duration::from_secs(500) {
             clients::put_new(&cluster, &host, Durability::Quorum).await.unwrap();
             sim::advance(Duration::from_secs(1)).await;
-            let rto = replica.links.rto_max();
-            assert!(rto < Duration::from_millis(800), "the snapshot delays messages by {rto:?}");
+            // Without pacing, the queue of this link would grow to many seconds.
+            let view = replica.views.borrow().clone();
+            let links =
+                view.members.iter().filter_map(|it| replica.links.round_trip(&it.raft_addr));
+            let delay = links.map(|link| link.smoothed).max().unwrap();
+            assert!(
+                delay < Duration::from_millis(600),
+                "the snapshot delays messages by {delay:?}"
+            );
         }
         let elapsed = started.elapsed();
         println!("the snapshot transfer took {elapsed:?}");

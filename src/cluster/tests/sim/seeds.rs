@@ -22,7 +22,7 @@ const PROGRESS_INTERVAL: u64 = 250;
 /// With this many runs, every kind of fault must occur.
 const COVERAGE_RUNS: u64 = 150;
 /// Number of `Fault` variants that `schedule` generates.
-const FAULT_KINDS: usize = 28;
+const FAULT_KINDS: usize = 30;
 /// Number of trace lines to show for a failed run.
 const TRACE_TAIL_LINES: usize = 60;
 

@@ -529,7 +529,12 @@ impl Link {
         let connection = pooled
             .filter(|pooled| pooled.is_reusable)
             .and_then(|pooled| pooled.connection.lock().take());
-        if let Some(connection) = connection {
+        if let Some(mut connection) = connection {
+            // The pool would discard a connection that is not ready yet. After a rejection, it may
+            // never be, because the peer need not read the whole request.
+            if status == StatusCode::OK {
+                let _ = connection.sender.ready().await;
+            }
             self.links.put_idle((self.addr.clone(), self.lane), connection);
         }
         if status != StatusCode::OK {

@@ -162,6 +162,10 @@ async fn keep_connected(ctx: &DetectorContext, leader: RaftId) {
     loop {
         // A peer closes connections that are idle for `HEADER_READ_TIMEOUT`.
         tokio::time::sleep(if connected { HEADER_READ_TIMEOUT / 3 } else { retry }).await;
+        // An election is about to need these connections.
+        if ctx.suspicion.liveness() != Liveness::Alive {
+            continue;
+        }
         let view = ctx.views.borrow().clone();
         connected = true;
         for member in &view.members {

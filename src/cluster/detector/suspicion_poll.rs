@@ -106,7 +106,7 @@ pub(super) async fn run(ctx: &DetectorContext, leader: RaftId, leader_name: &Nod
             let request = &request;
             async move {
                 let response =
-                    link.call::<_, SuspicionPollResponse>(SUSPECT, request, timeout).await;
+                    link.call_hedged::<_, SuspicionPollResponse>(SUSPECT, request, timeout).await;
                 if response.as_ref().is_ok_and(|response| response.dead) {
                     link.record_granted(RpcKind::SuspicionPoll);
                 }
@@ -148,5 +148,7 @@ pub(super) async fn run(ctx: &DetectorContext, leader: RaftId, leader_name: &Nod
         let campaign = ElectionRequest { leader, leader_name: leader_name.clone(), term };
         // If the channel is full, a campaign is already in progress.
         let _ = ctx.campaigns.try_send(campaign);
+        // Delay the next poll, which would take the connection that the vote request needs.
+        tokio::time::sleep(Duration::from_millis(ctx.timings.campaign_spacing_ms)).await;
     }
 }

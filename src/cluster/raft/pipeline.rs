@@ -142,17 +142,19 @@ impl Replicator {
         if let Some(finder) = self.finder.as_mut().filter(|_| !probe.entries.is_empty())
             && let Some(request) =
                 finder.first_request(link, &probe, timeout).await.map_err(rpc_error)?
-            && let Some(result) =
-                send_batch(link, &mut Batches::new(request), BYTES_INITIAL, timeout).await
+            && let Some(batch) = Batches::new(request).next_batch(BYTES_INITIAL)
         {
-            let (sent, response) = result.map_err(rpc_error)?;
-            matched = sent.last.filter(|_| response == AppendResponse::Success);
+            // A new leader accepts no writes until this request has succeeded.
+            let sending = link.call_hedged(APPEND, &batch, batch_timeout(timeout, BYTES_INITIAL));
+            let response: AppendResponse = sending.await.map_err(rpc_error)?;
+            matched = EntryRange::new(&batch).last.filter(|_| response == AppendResponse::Success);
         }
         if let Some(response) = matched.and_then(|matched| log_match::respond(&probe, matched)) {
             self.matched = matched;
             return range.to_result(response);
         }
-        let bytes_max = if matched.is_some() { BYTES_INITIAL } else { PROBE_BYTES_MAX };
+        let is_promising = matched.is_some() || self.is_accepting;
+        let bytes_max = if is_promising { BYTES_INITIAL } else { PROBE_BYTES_MAX };
         let result = send_batch(link, &mut Batches::new(probe), bytes_max, timeout).await;
         let (sent, response) = result.expect("a request has a first batch").map_err(rpc_error)?;
         sent.to_result(response)

@@ -492,7 +492,7 @@ impl Link {
                 link.links.put_idle((link.addr.clone(), link.lane), connection);
             }
         });
-        dialled.await.unwrap_or_else(|_| Err(self.unreachable("this node is stopping")))
+        dialled.await.unwrap_or_else(|_| Err(self.stopping_error()))
     }
 
     async fn connect(&self) -> Result<Connection, PeerError> {
@@ -568,6 +568,11 @@ impl Link {
     /// Returns [`PeerError::Unreachable`] for this peer.
     pub fn unreachable(&self, cause: impl std::fmt::Display) -> PeerError {
         PeerError::Unreachable { peer: self.addr.clone(), cause: cause.to_string() }
+    }
+
+    /// Returns the error of a request that ended because this node stops.
+    pub fn stopping_error(&self) -> PeerError {
+        self.unreachable("this node is stopping")
     }
 
     /// Returns [`PeerError::Malformed`] for this peer.

@@ -105,6 +105,18 @@ impl Link {
         }
     }
 
+    /// Runs `rpc` until it ends or this node stops. For requests that have a task of their own.
+    ///
+    /// # Errors
+    /// [`PeerError::Unreachable`] if this node stops, or the error of `rpc`.
+    pub async fn until_stop<T>(
+        &self,
+        rpc: impl Future<Output = Result<T, PeerError>>,
+    ) -> Result<T, PeerError> {
+        let result = self.rt().token().run_until_cancelled(rpc).await;
+        result.unwrap_or_else(|| Err(self.stopping_error()))
+    }
+
     /// Records the round trip of a request that was sent at `sent`, on an open connection.
     pub(super) fn record_round_trip(&self, sent: clock::Instant) {
         let mut peers = self.links.round_trips.lock();

@@ -68,10 +68,8 @@ impl Heartbeats {
         if self.in_flight.len() < IN_FLIGHT_MAX {
             let own_link = link.clone();
             self.in_flight.push(link.rt().spawn("heartbeat", async move {
-                let stop = own_link.rt().token();
-                let result = stop.run_until_cancelled(own_link.call(APPEND, &request, lifetime));
-                let stopping = || Err(own_link.unreachable("this node is stopping"));
-                Completion { prev_log_id, sent, result: result.await.unwrap_or_else(stopping) }
+                let result = own_link.until_stop(own_link.call(APPEND, &request, lifetime)).await;
+                Completion { prev_log_id, sent, result }
             }));
         }
         let deadline = sent + timeout;

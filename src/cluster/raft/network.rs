@@ -135,10 +135,9 @@ async fn send_vote(
 ) -> Result<VoteResponse<TypeConfig>, PeerError> {
     let own_link = link.clone();
     let sending = link.rt().spawn("vote", async move {
-        let stop = own_link.rt().token();
-        stop.run_until_cancelled(own_link.call_hedged(path, &request, timeout)).await
+        own_link.until_stop(own_link.call_hedged(path, &request, timeout)).await
     });
-    sending.await.ok().flatten().unwrap_or_else(|| Err(link.unreachable("this node is stopping")))
+    sending.await.unwrap_or_else(|_| Err(link.stopping_error()))
 }
 
 type RpcError = RPCError<TypeConfig>;

@@ -176,8 +176,13 @@ pub fn require(file: &Path) -> Result<()> {
     if is_absent(file) { Err(StoreError::Missing { file: file.to_owned() }) } else { Ok(()) }
 }
 
+/// Returns true if `file` is known not to exist, or to be shorter than `bytes`.
+pub fn is_absent_or_truncated(file: &Path, bytes: u64) -> bool {
+    file.metadata().map_or_else(|error| means_absent(&error), |metadata| metadata.len() < bytes)
+}
+
 /// Returns true if `file` is known not to exist.
-pub fn is_absent(file: &Path) -> bool {
+fn is_absent(file: &Path) -> bool {
     file.metadata().is_err_and(|error| means_absent(&error))
 }
 

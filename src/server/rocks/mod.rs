@@ -46,7 +46,7 @@ use stegcluster_cluster::store::{
 use stegcluster_host::rt::sleep_blocking;
 
 use self::durable_seq::SeqFile;
-use self::file_watch::{FileWatch, is_absent};
+use self::file_watch::{FileWatch, is_absent_or_truncated};
 
 /// Size of the block cache, which all columns share. It can be small, because records are small and
 /// are mostly read soon after they were written.
@@ -241,10 +241,7 @@ impl RocksStore {
     fn check_tables(&self) -> Result<()> {
         let tables = || self.db.live_files().unwrap_or_default().into_iter();
         let path = |table: &LiveFile| self.db.path().join(table.name.trim_start_matches('/'));
-        let is_damaged = |table: &LiveFile| {
-            let file = path(table);
-            is_absent(&file) || file.metadata().is_ok_and(|file| file.len() < table.size as u64)
-        };
+        let is_damaged = |table: &LiveFile| is_absent_or_truncated(&path(table), table.size as u64);
         // List the tables again, because a compaction may have replaced one meanwhile.
         let is_live = |table: &LiveFile| tables().any(|live| live.name == table.name);
         let missing = tables().find(|table| is_damaged(table) && is_live(table));

@@ -138,33 +138,26 @@ fn download<'a>(
     // Without tokens, only a member on this host sends its ledger. But a stale backup of a named
     // node must not come from another one.
     let may_skip = !args.stale || args.servers.servers.is_none();
-    let should_try_next = |error: &ClientError| match error {
-        ClientError::Rejected { status: 401 | 403, .. } => may_skip,
-        error => error.is_retryable(),
+    let should_try_next = |error: &ClientError| {
+        if error.is_access_denied() { may_skip } else { error.is_retryable() }
     };
     let mut servers: Vec<&Server> = client.servers().iter().collect();
     // Prefer a complete backup to a stale one.
     servers.sort_by_key(|server| !args.stale && without_files.contains(server));
-    let mut copied = Err(ClientError::Stopped);
+    let mut errors = Vec::new();
     for server in servers {
         file.set_len(0)?;
         file.rewind()?;
         let secret = without_files.contains(server).then_some(secret);
         let is_stale = args.stale || secret.is_some();
         let consistency = if is_stale { Consistency::Stale } else { Consistency::Linearizable };
-        let result = client.ledger(server, consistency, secret, file).map(|bytes| (server, bytes));
-        let is_final = !result.as_ref().is_err_and(should_try_next);
-        // Nodes on other hosts deny access, which must not hide why an export has failed.
-        let hides_cause = matches!(result, Err(ClientError::Rejected { status: 401 | 403, .. }))
-            && matches!(copied, Err(ClientError::NoResponse { .. }));
-        if !hides_cause {
-            copied = result;
-        }
-        if is_final {
-            break;
+        match client.ledger(server, consistency, secret, file) {
+            Ok(bytes) => return Ok(Ok((server, bytes))),
+            Err(error) if should_try_next(&error) => errors.push(error),
+            Err(error) => return Ok(Err(error)),
         }
     }
-    Ok(copied)
+    Ok(Err(ClientError::most_informative(errors)))
 }
 
 /// Returns where the secret of the backup `file` is, if [`run`] has created one for it.

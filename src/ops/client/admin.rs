@@ -124,16 +124,11 @@ impl Client {
             let mut request = RawRequest::post(path, "application/json", body.clone());
             request.headers.extend(token.map(|token| ("authorization", token.bearer())));
             match self.send_once(server, &request, self.policy.attempt_timeout) {
-                Err(
-                    error @ (ClientError::NotSent { .. }
-                    | ClientError::Rejected { status: 401 | 403, .. }),
-                ) => errors.push(error),
+                Err(error @ ClientError::NotSent { .. }) => errors.push(error),
+                Err(error) if error.is_access_denied() => errors.push(error),
                 response => return response,
             }
         }
-        Err(errors
-            .into_iter()
-            .min_by_key(ClientError::is_unreachable)
-            .unwrap_or(ClientError::Stopped))
+        Err(ClientError::most_informative(errors))
     }
 }

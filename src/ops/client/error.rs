@@ -62,6 +62,19 @@ impl ClientError {
         matches!(self, Self::NotSent { cause, .. } if cause == CONNECT_TIMED_OUT)
     }
 
+    /// Returns true if the server wants a token, or another one.
+    pub fn is_access_denied(&self) -> bool {
+        matches!(self, Self::Rejected { status: 401 | 403, .. })
+    }
+
+    /// Picks the error to report after a request has failed on several servers. A server that
+    /// tried the request tells more than one that denied access, and that more than an unreachable
+    /// one. Among equals, the first counts.
+    pub fn most_informative(errors: impl IntoIterator<Item = Self>) -> Self {
+        let rank = |error: &Self| (matches!(error, Self::NotSent { .. }), error.is_access_denied());
+        errors.into_iter().min_by_key(rank).unwrap_or(Self::Stopped)
+    }
+
     /// Parses an error response. Falls back to the body's first line if it is not a JSON error.
     pub fn rejected(server: &str, status: u16, retry_after: Option<Duration>, body: &[u8]) -> Self {
         let problem: Option<Problem> = serde_json::from_slice(body).ok();
@@ -203,6 +216,17 @@ mod tests {
         assert!(!error.is_retryable());
         assert_eq!(rejected(502, "").to_string(), "http://a:1: 502: no reason given");
         assert_eq!(rejected(500, "oops\nmore").to_string(), "http://a:1: 500: oops");
+    }
+
+    #[test]
+    fn denied_access_and_unreachable_servers_do_not_hide_a_failure() {
+        let server = "http://a:1".to_owned();
+        let broken = ClientError::NoResponse { server: server.clone(), cause: "reset".into() };
+        let down = ClientError::NotSent { server, cause: "refused".into() };
+        let denied = rejected(403, "");
+        let errors = [down.clone(), denied.clone(), broken.clone(), denied.clone()];
+        assert_eq!(ClientError::most_informative(errors), broken);
+        assert_eq!(ClientError::most_informative([down, denied.clone()]), denied);
     }
 
     #[test]

@@ -30,6 +30,8 @@ const STATUS_DELAY: Duration = Duration::from_millis(700);
 /// How long to wait for a node that is still starting.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(3);
 const STARTUP_POLL: Duration = Duration::from_millis(100);
+/// Hardly any round trip exceeds the mean by this many mean deviations (K in RFC 6298).
+const RTO_VARIATIONS: f64 = 4.0;
 /// The error message if discovery finds no cluster.
 const NOT_FOUND: &str = "no node runs on this host; start one with `stegcluster serve`, or \
                              name your cluster with --servers or STEGCLUSTER_CONFIG";
@@ -252,7 +254,7 @@ fn round_trip(responses: &[(Server, StatusResult)], elapsed: Duration) -> Durati
     let statuses = responses.iter().filter_map(|(_, response)| response.as_ref().ok());
     let peers = statuses.clone().flat_map(|status| &status.nodes).filter(|node| node.responds);
     let between_nodes = peers.filter_map(|node| node.link).filter_map(|link| {
-        Duration::try_from_secs_f64((link.srtt_ms + 4.0 * link.rttvar_ms) / 1000.0).ok()
+        Duration::try_from_secs_f64((link.srtt_ms + RTO_VARIATIONS * link.rttvar_ms) / 1000.0).ok()
     });
     // One round trip for the connection, and one for the request.
     let own = (statuses.count() == responses.len()).then_some(elapsed / 2);

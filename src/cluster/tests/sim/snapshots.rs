@@ -133,6 +133,8 @@ fn follower_ledger_survives_interrupted_snapshots() {
 
 #[test]
 fn large_snapshot_reaches_a_slow_node_during_writes() {
+    /// The initial window of 16 KiB alone takes 375 ms on this link.
+    const SMOOTHED_DELAY_MAX: Duration = Duration::from_millis(600);
     let outcome = scenario(1, None, move |_| async move {
         let cluster = cluster_with_joiner(SMALL_LOG).await;
         let leader = cluster.leader().unwrap();
@@ -174,10 +176,7 @@ fn large_snapshot_reaches_a_slow_node_during_writes() {
             let links =
                 view.members.iter().filter_map(|it| replica.links.round_trip(&it.raft_addr));
             let delay = links.map(|link| link.smoothed).max().unwrap();
-            assert!(
-                delay < Duration::from_millis(600),
-                "the snapshot delays messages by {delay:?}"
-            );
+            assert!(delay < SMOOTHED_DELAY_MAX, "the snapshot delays messages by {delay:?}");
         }
         let elapsed = started.elapsed();
         println!("the snapshot transfer took {elapsed:?}");

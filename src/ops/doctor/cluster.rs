@@ -266,7 +266,8 @@ fn node_health(probe: &NodeProbe, moved: &[&NodeStatus], findings: &mut Findings
                  then see \"Missing files\" in RUNBOOK.md"
             }
             NodeCondition::StuckRuntime => "restart this node; SIGTERM ends it within seconds",
-            _ => "see its log and the kernel log; until it is healthy, other nodes lead",
+            NodeCondition::NoQuorum => "check its links to the other voters, and that they run",
+            _ => "check its disk; see its log and the kernel log",
         };
         findings.problem(format!("health of {name}"), condition, advice);
     }

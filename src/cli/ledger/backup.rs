@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result, bail};
 use stegcluster_api::cluster::{NodeStatus, secret_mismatch};
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::ident::counted;
+use stegcluster_api::problem::Code;
 use stegcluster_cluster::ledger::backup::{self, BackupHeader, BackupSummary};
 use stegcluster_host::auth::{ClusterSecret, SecretText};
 use stegcluster_host::clock;
@@ -98,7 +99,7 @@ pub fn run(args: &BackupArgs) -> Result<exit::Code> {
     let mut temporary = files::temp_sibling(&args.out, 0o600).with_context(context)?;
     let new_secret = SecretText::generate();
     let copied = download(args, &client, &without_files, &new_secret, temporary.as_file_mut());
-    let (server, bytes) = copied.with_context(context)??;
+    let (server, bytes) = copied.with_context(context)?.map_err(with_advice)?;
     temporary.as_file().sync_all().with_context(context)?;
     let mut reader = BufReader::new(temporary.reopen().with_context(context)?);
     let BackupSummary { header, defect } =
@@ -158,6 +159,21 @@ fn download<'a>(
         }
     }
     Ok(Err(ClientError::most_informative(errors)))
+}
+
+/// Adds what to do after a failed download.
+fn with_advice(error: ClientError) -> anyhow::Error {
+    match error {
+        ClientError::Rejected { server, code: Some(Code::NoQuorum), .. } => {
+            let advice = format!("{server} may lack records. To save what it has, add --stale");
+            ClientError::NoQuorum { advice }.into()
+        }
+        ClientError::NoResponse { .. } => anyhow::Error::new(error).context(
+            "the node did not send its whole ledger. Its log names the cause; for damaged files, \
+             see RUNBOOK.md",
+        ),
+        _ => error.into(),
+    }
 }
 
 /// Returns where the secret of the backup `file` is, if [`run`] has created one for it.

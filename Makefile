@@ -34,7 +34,7 @@ VERSION := $(shell sed -n 's/^version *= *"\(.*\)"/\1/p' Cargo.toml | head -n 1)
 # The output directory of `make release`.
 DIST := $(TARGET_DIR)/packages
 
-.PHONY: install bench-links bench-marks deb rpm test-deb release reproducible cargo-tools help demo drill-all test test-slow browser-test api-test outside-test overload sim sim-soak soak upgrade-test cold-start build static check audit bench bench-codec fuzz screencast clean setup cargo-deny cargo-nextest
+.PHONY: install attacks bench-links bench-marks deb rpm test-deb release reproducible cargo-tools help demo drill-all test test-slow browser-test api-test outside-test overload sim sim-soak soak upgrade-test cold-start build static check audit bench bench-codec fuzz screencast clean setup cargo-deny cargo-nextest
 
 help: ## Show this list (the default)
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/make \1\t\2/p' Makefile | expand -t 18
@@ -126,6 +126,11 @@ outside-test: $(STEGCLUSTER) ## Test 3 nodes with ordinary clients; PHOTOS=DIR f
 overload: $(STEGCLUSTER) ## Send 3 nodes 10 times the load they can handle, for OVERLOAD_MINUTES (5)
 	./benches/system/overload.py $(STEGCLUSTER) --minutes $(or $(OVERLOAD_MINUTES),5) \
 	  --out $(TARGET_DIR)/overload
+
+# ATTACKS takes more options, such as ATTACKS='--minutes 1 --attacks idle slow-tiff'.
+attacks: $(STEGCLUSTER) ## Attack 3 nodes in eight ways at once, while a client marks and traces (5 minutes)
+	@./tests/python.sh $(TARGET_DIR)/tmp/attacks benches/system/attacks.txt
+	$(TARGET_DIR)/tmp/attacks/bin/python benches/system/attacks.py $(STEGCLUSTER) $(ATTACKS)
 
 sim: setup ## Test simulated clusters only; STEGCLUSTER_SIM_SEED=7 replays run 7
 	$(SIM)

@@ -46,28 +46,24 @@ pub(super) struct MatchFinder {
     follower: RaftId,
     log: LogStore,
     voter_logs: VoterLogs,
-    is_done: bool,
 }
 
 impl MatchFinder {
     pub fn new(follower: RaftId, log: LogStore, voter_logs: VoterLogs) -> Self {
-        Self { follower, log, voter_logs, is_done: false }
+        Self { follower, log, voter_logs }
     }
 
     /// Returns a request with the entries that the follower lacks, to be sent in place of `probe`.
-    /// Returns it at most once, and only if the logs agree at a recent entry.
+    /// Returns `None` unless the logs agree at a recent entry.
     ///
     /// # Errors
     /// The follower had to be asked, and did not respond within `timeout`.
     pub async fn first_request(
-        &mut self,
+        &self,
         link: &Link,
         probe: &AppendRequest,
         timeout: Duration,
     ) -> Result<Option<AppendRequest>, PeerError> {
-        if self.is_done {
-            return Ok(None);
-        }
         let voter_log = self.voter_logs.0.lock().remove(&self.follower);
         let voted = voter_log.filter(|log| log.term == probe.vote.leader_id.term);
         let mut prev = voted.and_then(|log| self.find(position(log.last.as_ref())));
@@ -76,7 +72,6 @@ impl MatchFinder {
             // The log of a former leader often ends with entries that were never committed.
             prev = self.find(status.last_log).or_else(|| self.log.cached_id(status.committed?));
         }
-        self.is_done = true;
         Ok(prev.and_then(|prev| self.request_after(prev, probe)))
     }
 

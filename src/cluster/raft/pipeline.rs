@@ -67,6 +67,7 @@ fn batch_timeout(timeout: Duration, bytes: usize) -> Duration {
 
 /// Replicates to one follower, one session at a time.
 pub(super) struct Replicator {
+    /// `None` once it has done its work.
     finder: Option<MatchFinder>,
     /// The end of the follower's log, only while openraft's bisection approaches it.
     matched: Option<LogId>,
@@ -139,15 +140,10 @@ impl Replicator {
         timeout: Duration,
     ) -> AppendResult {
         let range = EntryRange::new(&probe);
-        if let Some(finder) = self.finder.as_mut().filter(|_| !probe.entries.is_empty())
-            && let Some(request) =
-                finder.first_request(link, &probe, timeout).await.map_err(rpc_error)?
-            && let Some(batch) = Batches::new(request).next_batch(BYTES_INITIAL)
-        {
-            // A new leader accepts no writes until this request has succeeded.
-            let sending = link.call_hedged(APPEND, &batch, batch_timeout(timeout, BYTES_INITIAL));
-            let response: AppendResponse = sending.await.map_err(rpc_error)?;
-            matched = EntryRange::new(&batch).last.filter(|_| response == AppendResponse::Success);
+        if let Some(finder) = self.finder.as_ref().filter(|_| !probe.entries.is_empty()) {
+            // Keep the finder after an error. A node that has just started rejects entries briefly.
+            matched = find_match(finder, link, &probe, timeout).await.map_err(rpc_error)?;
+            self.finder = None;
         }
         if let Some(response) = matched.and_then(|matched| log_match::respond(&probe, matched)) {
             self.matched = matched;
@@ -159,6 +155,25 @@ impl Replicator {
         let (sent, response) = result.expect("a request has a first batch").map_err(rpc_error)?;
         sent.to_result(response)
     }
+}
+
+/// Sends the entries that the follower lacks, if `finder` knows them. Returns up to where the
+/// follower's log then matches.
+async fn find_match(
+    finder: &MatchFinder,
+    link: &Link,
+    probe: &AppendRequest,
+    timeout: Duration,
+) -> Result<Option<LogId>, PeerError> {
+    let request = finder.first_request(link, probe, timeout).await?;
+    let Some(batch) = request.and_then(|request| Batches::new(request).next_batch(BYTES_INITIAL))
+    else {
+        return Ok(None);
+    };
+    // A new leader accepts no writes until this request has succeeded.
+    let response: AppendResponse =
+        link.call_hedged(APPEND, &batch, batch_timeout(timeout, BYTES_INITIAL)).await?;
+    Ok(EntryRange::new(&batch).last.filter(|_| response == AppendResponse::Success))
 }
 
 /// Sends the next batch as a unary RPC. Returns `None` if there is none.

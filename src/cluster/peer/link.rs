@@ -290,9 +290,20 @@ impl Link {
         Q: Serialize + ?Sized,
         A: DeserializeOwned,
     {
-        let json = serde_json::to_vec(body)
-            .map_err(|error| self.malformed(format!("cannot serialize: {error}")))?;
-        let json = Bytes::from(json);
+        self.call_encoded(path, self.encode(body)?, timeout).await
+    }
+
+    pub(super) fn encode(&self, body: &(impl Serialize + ?Sized)) -> Result<Bytes, PeerError> {
+        let json = serde_json::to_vec(body).map(Bytes::from);
+        json.map_err(|error| self.malformed(format!("cannot serialize: {error}")))
+    }
+
+    pub(super) async fn call_encoded<A: DeserializeOwned>(
+        &self,
+        path: &str,
+        json: Bytes,
+        timeout: Duration,
+    ) -> Result<A, PeerError> {
         let rpc = async {
             let response = self.send_bytes(Method::POST, path, json).await?;
             self.read(response).await

@@ -84,23 +84,32 @@ impl Link {
     /// response is late (Dean and Barroso, The Tail at Scale, 2013). That is faster than TCP's
     /// retransmission of a lost packet.
     ///
+    /// The first request continues if the second one wins, or if the caller gives up. Cancelling it
+    /// would close the connection that the next request on this lane needs.
+    ///
     /// # Errors
     /// The error of the first request.
-    pub async fn call_hedged<Q: Serialize, A: DeserializeOwned>(
+    pub async fn call_hedged<Q: Serialize, A: DeserializeOwned + Send + 'static>(
         &self,
-        path: &str,
+        path: &'static str,
         body: &Q,
         timeout: Duration,
     ) -> Result<A, PeerError> {
+        let json = self.encode(body)?;
+        let link = self.clone();
+        let first_json = json.clone();
+        let first = self.rt().spawn("hedged", async move {
+            link.until_stop(link.call_encoded(path, first_json, timeout)).await
+        });
         let round_trip = self.links.round_trip(self.addr()).unwrap_or_default().smoothed;
         let hedge = async {
             tokio::time::sleep(round_trip.mul_f64(HEDGE_ROUND_TRIPS).max(HEDGE_DELAY_MIN)).await;
             // Status requests keep a connection of this lane open.
-            self.on_lane(Lane::Service).call(path, body, timeout).await
+            self.on_lane(Lane::Service).call_encoded(path, json, timeout).await
         };
         tokio::select! {
             biased;
-            result = self.call(path, body, timeout) => result,
+            result = first => result.unwrap_or_else(|_| Err(self.stopping_error())),
             Ok(response) = hedge => Ok(response),
         }
     }

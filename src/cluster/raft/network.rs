@@ -115,29 +115,14 @@ impl RaftClient {
     ) -> Result<VoteResponse<TypeConfig>, PeerError> {
         let link = self.vote.refreshed();
         let response = if self.rollback.is_verified(&self.name) {
-            send_vote(link, path, request.clone(), option.soft_ttl()).await
+            // TCP would resend a lost packet only after openraft's fixed timeout.
+            link.call_hedged(path, request, option.soft_ttl()).await
         } else {
             Err(link.unreachable("it has not responded since this node started"))
         };
         self.denials.record(&self.name, request, &response);
         response
     }
-}
-
-/// Sends a vote or pre-vote request so that it copes with openraft's fixed timeout on a slow link.
-/// The request is hedged, because TCP would resend a lost packet too late. And it has a task of its
-/// own, so that its connection is still open for the next election if openraft gives up.
-async fn send_vote(
-    link: Link,
-    path: &'static str,
-    request: VoteRequest<TypeConfig>,
-    timeout: Duration,
-) -> Result<VoteResponse<TypeConfig>, PeerError> {
-    let own_link = link.clone();
-    let sending = link.rt().spawn("vote", async move {
-        own_link.until_stop(own_link.call_hedged(path, &request, timeout)).await
-    });
-    sending.await.unwrap_or_else(|_| Err(link.stopping_error()))
 }
 
 type RpcError = RPCError<TypeConfig>;

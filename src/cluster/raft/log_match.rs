@@ -20,7 +20,7 @@ use super::types::{AppendRequest, AppendResponse, LogId, position};
 use crate::peer::PeerError;
 use crate::peer::link::Link;
 
-/// More entries than this do not fit into a first batch.
+/// A follower that lacks more entries than this gets the others over a stream, which is faster.
 const ENTRIES_MAX: usize = 128;
 
 /// The end of a voter's log when it voted for this node in `term`.

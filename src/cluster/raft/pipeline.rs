@@ -149,8 +149,7 @@ impl Replicator {
             self.matched = matched;
             return range.to_result(response);
         }
-        let is_promising = matched.is_some() || self.is_accepting;
-        let bytes_max = if is_promising { BYTES_INITIAL } else { PROBE_BYTES_MAX };
+        let bytes_max = if matched.is_some() { BYTES_INITIAL } else { PROBE_BYTES_MAX };
         let result = send_batch(link, &mut Batches::new(probe), bytes_max, timeout).await;
         let (sent, response) = result.expect("a request has a first batch").map_err(rpc_error)?;
         sent.to_result(response)
@@ -165,15 +164,20 @@ async fn find_match(
     probe: &AppendRequest,
     timeout: Duration,
 ) -> Result<Option<LogId>, PeerError> {
-    let request = finder.first_request(link, probe, timeout).await?;
-    let Some(batch) = request.and_then(|request| Batches::new(request).next_batch(BYTES_INITIAL))
-    else {
-        return Ok(None);
-    };
-    // A new leader accepts no writes until this request has succeeded.
-    let response: AppendResponse =
-        link.call_hedged(APPEND, &batch, batch_timeout(timeout, BYTES_INITIAL)).await?;
-    Ok(EntryRange::new(&batch).last.filter(|_| response == AppendResponse::Success))
+    let Some(request) = finder.first_request(link, probe, timeout).await? else { return Ok(None) };
+    let mut batches = Batches::new(request);
+    let mut matched = None;
+    // openraft's own probes would send only eight entries per round trip.
+    while let Some(batch) = batches.next_batch(BYTES_INITIAL) {
+        // A new leader commits nothing until these requests have succeeded.
+        let response: AppendResponse =
+            link.call_hedged(APPEND, &batch, batch_timeout(timeout, BYTES_INITIAL)).await?;
+        if response != AppendResponse::Success {
+            break;
+        }
+        matched = EntryRange::new(&batch).last;
+    }
+    Ok(matched)
 }
 
 /// Sends the next batch as a unary RPC. Returns `None` if there is none.

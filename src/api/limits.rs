@@ -59,10 +59,13 @@ pub const MEMORY_MIB_MAX: u64 = 16 * 1024 * 1024;
 /// MiB buffers each, and a 16 MiB cache), the log's cache, connection buffers, the built-in
 /// images, code, threads, and the allocator's reserve. Requests and covers share the rest.
 pub const MEMORY_RESERVED_MIB: u64 = 128;
-/// Default limit on open client connections. Excess connections get 503 with `Retry-After` and are
-/// closed. An encrypted port closes them without a response, for this and all other connection
-/// limits.
+/// Default limit on open client connections. A further connection evicts an idle one. If there is
+/// none, it gets 503 with `Retry-After` and is closed. An encrypted port closes it without a
+/// response, for this and all other connection limits.
 pub const CLIENT_CONNECTIONS_MAX: usize = 4096;
+/// Lowers the default of [`CLIENT_CONNECTIONS_MAX`] on a node with little memory. The buffers of a
+/// connection take up to about 64 KiB, so this gives them at most an eighth of `memory_mib`.
+pub const CLIENT_CONNECTIONS_PER_MIB: u64 = 2;
 /// Default limit on client connections per IP address or IPv6 /64 (HTTP 429). Half of the total, so
 /// that a load balancer gets many connections but cannot take them all.
 pub const CLIENT_CONNECTIONS_PER_ADDRESS_MAX: usize = 2048;
@@ -78,7 +81,7 @@ pub const PEER_CONNECTIONS_MAX: usize = 2560;
 /// one host.
 pub const PEER_CONNECTIONS_PER_ADDRESS_MAX: usize = 2304;
 /// Buffer size of a client connection, per direction.
-pub const CLIENT_BUFFER_BYTES: usize = 64 * 1024;
+pub const CLIENT_BUFFER_BYTES: usize = 32 * 1024;
 /// Buffer size of a peer connection, per direction. Sized for log replication.
 pub const PEER_BUFFER_BYTES: usize = 512 * 1024;
 
@@ -102,6 +105,15 @@ pub const BODY_DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
 pub const PEER_BODY_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Maximum size of a bootstrap or join message, and of any message from a non-member.
 pub const JOIN_BODY_BYTES_MAX: usize = 64 * 1024;
+/// Maximum number of connections to the Raft port that have not authenticated. A further one evicts
+/// the oldest of the address that has the most.
+pub const UNAUTHENTICATED_CONNECTIONS_MAX: usize = 256;
+/// How much a peer without the cluster secret may send over one connection, with all framing. Its
+/// largest message is a bootstrap config, with about 200 bytes for each founder.
+pub const UNAUTHENTICATED_BYTES_MAX: usize = 16 * 1024;
+/// How long a peer without the cluster secret may take for the head of its only request, and again
+/// for the body.
+pub const UNAUTHENTICATED_READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for receiving a peer message other than a snapshot.
 pub const PEER_BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of idle connections pooled per peer and lane (see `cluster::peer`).
@@ -167,7 +179,8 @@ pub const TOKEN_BYTES_MIN: usize = 16;
 pub const TOKEN_BYTES_MAX: usize = 512;
 /// Maximum burst of invalid tokens from one IP address (HTTP 429).
 pub const AUTH_FAILURES_MAX: u32 = 20;
-/// An IP address that sent too many invalid tokens may try one more token per interval.
+/// An IP address that sent too many invalid tokens gets 401 for one more per interval, and 429 for
+/// the others.
 pub const AUTH_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 /// Maximum number of IP addresses that are rate-limited individually. The rest share one bucket.
 pub const AUTH_ADDRESSES_MAX: usize = 10_000;

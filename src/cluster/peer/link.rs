@@ -10,13 +10,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use parking_lot::{Mutex, RwLock};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use stegcluster_api::ident::{NodeName, RaftId};
-use stegcluster_api::limits::{PEER_BODY_BYTES_MAX, PEER_DIAL_TIMEOUT, PEER_IDLE_MAX};
+use stegcluster_api::limits::{
+    JOIN_BODY_BYTES_MAX, PEER_BODY_BYTES_MAX, PEER_DIAL_TIMEOUT, PEER_IDLE_MAX,
+};
 use stegcluster_api::traffic::RpcKind;
 use stegcluster_host::auth::{PeerAuth, SecretText, tls_errors};
 use stegcluster_host::clock::{self, Instant};
@@ -27,6 +29,7 @@ use stegcluster_host::rt::RaftRt;
 use tokio::sync::{Notify, oneshot, watch};
 
 use super::addresses::PeerAddresses;
+use super::body::read_body;
 use super::envelope::{self, LocalPeer};
 use super::round_trip::{RTO_MAX, RoundTripEstimator};
 use super::{PROBE, PeerError};
@@ -532,11 +535,12 @@ impl Link {
         let status = response.status();
         let crc = envelope::get_checksum(response.headers());
         let pooled = response.extensions_mut().remove::<PooledConnection>();
-        let body = Limited::new(response.into_body(), PEER_BODY_BYTES_MAX)
-            .collect()
-            .await
-            .map_err(|error| self.unreachable(error))?
-            .to_bytes();
+        // A connection is not reusable if it was opened without the secret. Anybody may be at its
+        // other end.
+        let is_authenticated = pooled.as_ref().is_none_or(|pooled| pooled.is_reusable);
+        let bytes_max = if is_authenticated { PEER_BODY_BYTES_MAX } else { JOIN_BODY_BYTES_MAX };
+        let body = read_body(response.into_body(), bytes_max).await;
+        let body = body.map_err(|error| self.unreachable(format!("the response: {error}")))?;
         let connection = pooled
             .filter(|pooled| pooled.is_reusable)
             .and_then(|pooled| pooled.connection.lock().take());

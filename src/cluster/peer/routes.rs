@@ -13,17 +13,20 @@ use std::task::Poll;
 use bytes::Bytes;
 use futures_util::{Stream, stream};
 use http::{Request, Response, StatusCode};
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use stegcluster_api::limits::{JOIN_BODY_BYTES_MAX, PEER_BODY_BYTES_MAX, PEER_BODY_TIMEOUT};
+use stegcluster_api::limits::{
+    JOIN_BODY_BYTES_MAX, PEER_BODY_BYTES_MAX, PEER_BODY_TIMEOUT, UNAUTHENTICATED_READ_TIMEOUT,
+};
 use stegcluster_host::net::dial::{self, Body};
 use stegcluster_host::net::faults::{FaultGate, PeerRef, TrafficFlow};
 use stegcluster_host::net::rejections::RejectionLog;
 use stegcluster_host::net::serve::ConnInfo;
 use tokio::time::Interval;
 
+use super::body::read_body;
 use super::envelope::{self, Envelope, LocalPeer};
 
 /// A response to a peer.
@@ -95,12 +98,14 @@ impl Routes {
                 (Access::Members, Some(_)) => PEER_BODY_BYTES_MAX,
                 (Access::Joiners | Access::Anyone, _) | (_, None) => JOIN_BODY_BYTES_MAX,
             };
-            let reading = Limited::new(body, bytes_max).collect();
-            let bytes = tokio::time::timeout(PEER_BODY_TIMEOUT, reading)
+            let timeout = match envelope.unauthenticated {
+                true => UNAUTHENTICATED_READ_TIMEOUT,
+                false => PEER_BODY_TIMEOUT,
+            };
+            let bytes = tokio::time::timeout(timeout, read_body(body, bytes_max))
                 .await
                 .map_err(|_| Rejection::bad_request("body: read timed out"))?
-                .map_err(|error| Rejection::bad_request(format!("body: {error}")))?
-                .to_bytes();
+                .map_err(|error| Rejection::bad_request(format!("body: {error}")))?;
             if !envelope.checksum_matches(&bytes) {
                 return Err(Rejection::bad_request("message: wrong or missing checksum"));
             }

@@ -142,8 +142,9 @@ pub fn resolve(layers: &Layers) -> Result<ResolvedConfig> {
     let timeout_s =
         merge.integer(key::QUEUE_TIMEOUT_S, timeout_s, 1..=limits::QUEUE_TIMEOUT_S_MAX)?;
     let range = 1..=limits::CONNECTIONS_CONFIGURED_MAX;
-    let connections_max =
-        merge.integer(key::CONNECTIONS_MAX, limits::CLIENT_CONNECTIONS_MAX, range.clone())?;
+    let affordable = (memory_mib * limits::CLIENT_CONNECTIONS_PER_MIB) as usize;
+    let connections_max = limits::CLIENT_CONNECTIONS_MAX.min(affordable);
+    let connections_max = merge.integer(key::CONNECTIONS_MAX, connections_max, range.clone())?;
     let per_ip = limits::CLIENT_CONNECTIONS_PER_ADDRESS_MAX.min(connections_max);
     let SnapshotConfig { every_entries, keep_entries } = SnapshotConfig::default();
 

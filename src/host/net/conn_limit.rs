@@ -1,4 +1,4 @@
-//! Limits concurrent connections or streams, in total and per client IP address. Begin with
+//! Limits concurrent streams, in total and per client IP address. Begin with
 //! [`ConnLimiter::acquire`].
 
 use std::collections::HashMap;

@@ -6,8 +6,9 @@ use std::io;
 use itertools::Itertools as _;
 use rustls::pki_types::ServerName;
 use stegcluster_api::ident::NodeName;
+use stegcluster_api::limits::{BODY_BYTES_MAX, UNAUTHENTICATED_BYTES_MAX};
 use stegcluster_api::problem::{Code, Problem};
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::TcpStream;
@@ -37,6 +38,17 @@ pub enum PortSecurity {
     Clients(Option<Tls>),
     /// The Raft port.
     Peers(PeerAuth),
+}
+
+impl PortSecurity {
+    /// Returns how much a rejected connection may still send. A client reads its error response
+    /// only after its upload.
+    pub(super) fn discarded_bytes_max(&self) -> u64 {
+        match self {
+            Self::Clients(_) => BODY_BYTES_MAX,
+            Self::Peers(_) => UNAUTHENTICATED_BYTES_MAX as u64,
+        }
+    }
 }
 
 /// Returns the error text for a client that sends plain HTTP to an encrypted port.
@@ -157,20 +169,25 @@ async fn reject(stream: TcpStream, security: &PortSecurity) -> HandshakeError {
         PortSecurity::Peers(_) => ("403 Forbidden\r\ncontent-type: text/plain", hint.to_owned()),
     };
     // Ignore errors: the client may have disconnected.
-    let _ = respond(stream, head, &body).await;
+    let _ = respond(stream, head, &body, security.discarded_bytes_max()).await;
     HandshakeError::rejected("it speaks plain HTTP")
 }
 
 /// Sends an HTTP response, where `head` is the status and headers. Then reads until EOF, because
 /// closing with unread data sends a reset that can discard the response. Has no timeout.
-pub(super) async fn respond(mut stream: TcpStream, head: &str, body: &str) -> io::Result<()> {
+pub(super) async fn respond(
+    mut stream: impl ReadWrite,
+    head: &str,
+    body: &str,
+    discarded_bytes_max: u64,
+) -> io::Result<()> {
     let response = format!(
         "HTTP/1.1 {head}\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
         body.len()
     );
     stream.write_all(response.as_bytes()).await?;
     stream.shutdown().await?;
-    tokio::io::copy(&mut stream, &mut tokio::io::sink()).await.map(drop)
+    tokio::io::copy(&mut stream.take(discarded_bytes_max), &mut tokio::io::sink()).await.map(drop)
 }
 
 #[cfg(test)]

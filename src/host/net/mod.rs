@@ -5,6 +5,7 @@
 //! authentication and encryption.
 
 pub mod conn_limit;
+mod conn_table;
 pub mod dial;
 pub mod dns;
 pub mod faults;

@@ -9,6 +9,7 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use stegcluster_api::limits::UNAUTHENTICATED_BYTES_MAX;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 
 use super::TcpStream;
@@ -108,7 +109,9 @@ pub(super) async fn accept(
     stream.write_all(&response).await?;
     stream.flush().await?;
     let cipher = handshake.finish().map_err(HandshakeError::rejected)?;
-    Ok((NoiseStream::new(stream, cipher), anonymous))
+    let mut stream = NoiseStream::new(stream, cipher);
+    stream.remaining_bytes = anonymous.then_some(UNAUTHENTICATED_BYTES_MAX);
+    Ok((stream, anonymous))
 }
 
 /// An encrypted connection after the handshake. See the module's documentation.
@@ -120,6 +123,9 @@ pub struct NoiseStream {
     incoming: Box<[u8]>,
     decrypted: usize,
     read: usize,
+    /// How much more an anonymous peer may send. Framing counts too, because even an empty frame
+    /// costs CPU time.
+    remaining_bytes: Option<usize>,
     /// The plaintext of the current frame. The reader has taken the first `consumed` bytes.
     plaintext: Vec<u8>,
     consumed: usize,
@@ -136,6 +142,7 @@ impl NoiseStream {
             incoming: vec![0; 2 * FRAME_MAX].into(),
             decrypted: 0,
             read: 0,
+            remaining_bytes: None,
             plaintext: Vec::new(),
             consumed: 0,
             outgoing: Vec::new(),
@@ -162,6 +169,10 @@ impl NoiseStream {
     fn poll_frame(&mut self, context: &mut Context<'_>) -> Poll<io::Result<bool>> {
         loop {
             if let Some(frame) = self.next_frame()? {
+                if let Some(remaining) = &mut self.remaining_bytes {
+                    let rest = remaining.checked_sub(LENGTH_BYTES + frame.len());
+                    *remaining = rest.ok_or(io::ErrorKind::QuotaExceeded)?;
+                }
                 self.plaintext.resize(frame.len(), 0);
                 let len = self.cipher.decrypt(&self.incoming[frame.clone()], &mut self.plaintext);
                 let len = len.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
@@ -263,8 +274,11 @@ mod tests {
     use crate::net::TcpListener;
 
     async fn pair() -> (NoiseStream, NoiseStream) {
-        let secret =
-            Keyring::configured(ClusterSecret::from_bytes(b"sixteen bytes or more").unwrap());
+        let secret = ClusterSecret::from_bytes(b"sixteen bytes or more").unwrap();
+        pair_with(Keyring::configured(secret)).await
+    }
+
+    async fn pair_with(secret: Keyring) -> (NoiseStream, NoiseStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap();
         let dialling =
@@ -291,6 +305,20 @@ mod tests {
         let mut response = [0; 6];
         client.read_exact(&mut response).await.unwrap();
         assert_eq!(&response, b"result");
+    }
+
+    #[tokio::test]
+    async fn empty_frames_count_towards_the_limit_of_an_anonymous_peer() {
+        let (mut client, mut server) = pair_with(Keyring::default()).await;
+        let writing = async {
+            for _ in 0..UNAUTHENTICATED_BYTES_MAX / NoiseCipher::TAG_BYTES {
+                assert_eq!(client.write(&[]).await.unwrap(), 0);
+            }
+            client.write_all(b"x").await.unwrap();
+            client.flush().await.unwrap();
+        };
+        let ((), read) = tokio::join!(writing, server.read_u8());
+        assert_eq!(read.unwrap_err().kind(), io::ErrorKind::QuotaExceeded);
     }
 
     #[tokio::test]

@@ -2,14 +2,17 @@
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::TryFutureExt as _;
 use http::header::{CONNECTION, HeaderValue};
 use http::{Request, Response};
-use hyper::body::Incoming;
+use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -20,9 +23,10 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::TcpListener;
-use super::conn_limit::{ConnLimitError, ConnLimiter};
+use super::conn_limit::ConnLimitError;
+use super::conn_table::{ConnEntry, ConnTable, RequestGuard, TrackedStream};
 use super::faults::FaultGate;
-use super::handshake::{self, EstablishedConn, PortSecurity};
+use super::handshake::{self, EstablishedConn, PortSecurity, ReadWrite};
 use super::min_rate::{MinRateStream, RatePolicy};
 use super::noise::HandshakeError;
 use super::rejections::RejectionLog;
@@ -31,10 +35,10 @@ use crate::auth::{CertNames, PeerAuth};
 /// Limits of one port.
 #[derive(Debug, Clone)]
 pub struct ServeLimits {
-    /// Maximum open connections. Excess connections are closed, after an HTTP error if the port is
-    /// unencrypted.
+    /// Maximum open connections. A further connection evicts an idle one. If there is none, it is
+    /// closed, after an HTTP error if the port is unencrypted.
     pub connections_max: usize,
-    /// Maximum open connections from one IP address.
+    /// Maximum open connections from one IP address. At most 7/8 of `connections_max` apply.
     pub connections_per_client_max: usize,
     /// Buffer size of each connection in each direction.
     pub buffer_bytes: usize,
@@ -52,13 +56,16 @@ pub struct ServeLimits {
 impl ServeLimits {
     /// Returns the HTTP/1.1 settings. hyper follows RFC 9112, section 6.3: it rejects conflicting
     /// `Content-Length` values with 400, and prefers `Transfer-Encoding` to a length.
-    fn http(&self) -> http1::Builder {
+    fn http(&self, anonymous: bool) -> http1::Builder {
         let mut http = http1::Builder::new();
         http.timer(TokioTimer::new())
             .header_read_timeout(self.header_read_max)
             .max_header_size(limits::HEAD_BYTES_MAX)
             .max_headers(limits::HEADERS_MAX)
             .max_buf_size(self.buffer_bytes);
+        if anonymous {
+            http.header_read_timeout(limits::UNAUTHENTICATED_READ_TIMEOUT).keep_alive(false);
+        }
         http
     }
 }
@@ -70,6 +77,11 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 const REJECTIONS_MAX: usize = 64;
 /// Timeout for sending the error response on an excess connection.
 const REJECTION_TIMEOUT: Duration = Duration::from_secs(1);
+/// How many rejections may take [`REJECTION_TIMEOUT`] at once. Clients that never close their
+/// connections would otherwise stop the accept loop.
+const SLOW_REJECTIONS_MAX: usize = REJECTIONS_MAX / 2;
+/// Timeout for all further rejections.
+const FAST_REJECTION_TIMEOUT: Duration = Duration::from_millis(5);
 
 /// The addresses and peer identity of an accepted connection.
 #[derive(Debug, Clone)]
@@ -99,11 +111,16 @@ pub async fn serve<F, S, B>(
     F: Fn(ConnInfo) -> S + Send + Sync + 'static,
     S: Service<Request<Incoming>, Response = Response<B>, Error = Infallible> + Send + 'static,
     S::Future: Send + 'static,
-    B: hyper::body::Body<Data = Bytes> + Send + 'static,
+    B: Body<Data = Bytes> + Send + 'static,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
     let slots = Arc::new(Semaphore::new(limits.connections_max + REJECTIONS_MAX));
-    let limiter = ConnLimiter::new(limits.connections_max, limits.connections_per_client_max);
+    let waiting_max = match &security {
+        PortSecurity::Clients(_) | PortSecurity::Peers(PeerAuth::Open) => usize::MAX,
+        PortSecurity::Peers(_) => limits::UNAUTHENTICATED_CONNECTIONS_MAX,
+    };
+    let table =
+        ConnTable::new(limits.connections_max, limits.connections_per_client_max, waiting_max);
     let connections = TaskTracker::new();
     let mut gated = GatedListener::new(listener, gate);
     let closing = CancellationToken::new();
@@ -112,50 +129,75 @@ pub async fn serve<F, S, B>(
     let serve_one = |AcceptedConn { stream, client, slot }| {
         // A dual-stack listener reports IPv4 clients as `::ffff:a.b.c.d`.
         let client = SocketAddr::new(client.ip().to_canonical(), client.port());
-        let permit = match limiter.acquire(client.ip()) {
-            Ok(permit) => permit,
-            Err(limit) => {
-                // An encrypted port closes silently: an error response would need an expensive
-                // handshake.
-                if acceptor.is_plain() {
-                    reject(&connections, AcceptedConn { stream, client, slot }, limit);
-                }
-                return;
-            }
-        };
+        let admitted = table.admit(client.ip());
         let service_for = Arc::clone(&service_for);
         let acceptor = Arc::clone(&acceptor);
         let stop = stop.clone();
         let closing = closing.clone();
-        let http = limits.http();
-        let rate = limits.min_write_rate.clone();
-        let drain_max = limits.drain_max;
+        let limits = limits.clone();
         let serving = async move {
-            let _permits = (slot, permit);
-            let Ok(local) = stream.local_addr() else { return };
-            let Some(session) = acceptor.handshake(stream, client, &closing).await else { return };
-            let EstablishedConn { stream, cert_names, anonymous } = session;
-            let inner = service_for(ConnInfo { addr: client, local, cert_names, anonymous });
-            let stream = TokioIo::new(MinRateStream::new(stream, rate));
-            let service = service_fn(move |request| {
-                let stop = stop.clone();
-                inner.call(request).map_ok(move |response| close_on_shutdown(response, &stop))
-            });
-            let connection = http.serve_connection(stream, service);
-            let mut connection = std::pin::pin!(connection);
-            let result = tokio::select! {
-                result = connection.as_mut() => result,
-                () = closing.cancelled() => {
-                    // Let the request in progress finish, then close.
-                    connection.as_mut().graceful_shutdown();
-                    match timeout(drain_max, connection).await {
-                        Ok(result) => result,
-                        Err(_) => return,
+            let _slot = slot;
+            let entry = match admitted {
+                Ok(entry) => entry,
+                Err(limit) => {
+                    // An encrypted port closes silently: an error response would need an expensive
+                    // handshake.
+                    if acceptor.is_plain() {
+                        acceptor.reject(stream, client, limit).await;
                     }
+                    return;
                 }
             };
-            if let Err(error) = result {
-                tracing::trace!(%client, cause = %error, "connection ended");
+            let Ok(local) = stream.local_addr() else { return };
+            let session = acceptor.handshake(stream, client, &entry, &closing).await;
+            let Some(EstablishedConn { mut stream, cert_names, anonymous }) = session else {
+                return;
+            };
+            let is_peer_port = matches!(acceptor.security, PortSecurity::Peers(_));
+            if is_peer_port && !anonymous {
+                entry.protect();
+            }
+            let inner = service_for(ConnInfo { addr: client, local, cert_names, anonymous });
+            let is_unused = Arc::new(AtomicBool::new(true));
+            let service = service_fn({
+                let entry = Arc::clone(&entry);
+                let is_unused = Arc::clone(&is_unused);
+                move |request| {
+                    is_unused.store(false, Ordering::Relaxed);
+                    // An anonymous peer may be evicted even during its request.
+                    let guard = (!anonymous).then(|| entry.begin_request());
+                    let stop = stop.clone();
+                    inner.call(request).map_ok(move |response| {
+                        close_on_shutdown(response, &stop)
+                            .map(|body| GuardedBody { body: Box::pin(body), _guard: guard })
+                    })
+                }
+            });
+            {
+                let inner = MinRateStream::new(&mut stream, limits.min_write_rate.clone());
+                let io = TokioIo::new(TrackedStream { inner, entry: Arc::clone(&entry) });
+                let connection = limits.http(anonymous).serve_connection(io, service);
+                let mut connection = std::pin::pin!(connection);
+                let result = tokio::select! {
+                    biased;
+                    () = entry.evicted.cancelled() => Ok(()),
+                    result = connection.as_mut() => result,
+                    () = closing.cancelled() => {
+                        // Let the request in progress finish, then close.
+                        connection.as_mut().graceful_shutdown();
+                        match timeout(limits.drain_max, connection).await {
+                            Ok(result) => result,
+                            Err(_) => return,
+                        }
+                    }
+                };
+                if let Err(error) = result {
+                    tracing::trace!(%client, cause = %error, "connection ended");
+                }
+            }
+            // The first request may be on its way, and clients do not retry that one by themselves.
+            if entry.evicted.is_cancelled() && is_unused.load(Ordering::Relaxed) {
+                acceptor.reject(stream, client, ConnLimitError::PerClient).await;
             }
         };
         #[cfg(feature = "simulation")]
@@ -181,40 +223,62 @@ pub async fn serve<F, S, B>(
     connections.wait().await;
 }
 
-/// Spawns a task that responds to an excess connection with 503 or 429.
-fn reject(connections: &TaskTracker, accepted: AcceptedConn, limit: ConnLimitError) {
-    let AcceptedConn { stream, client, slot } = accepted;
-    tracing::debug!(%client, ?limit, "connection limit reached");
-    let (status, error) = match limit {
-        ConnLimitError::Total => {
-            ("503 Service Unavailable", "all connections of this node are in use")
-        }
-        ConnLimitError::PerClient => {
-            ("429 Too Many Requests", "too many connections from this address")
-        }
-    };
-    let head = format!("{status}\r\nretry-after: 1\r\ncontent-type: application/json");
-    let body = format!("{{\"error\":\"{error}; try again shortly\",\"code\":\"busy\"}}");
-    let responding = async move {
-        let _slot = slot;
-        let _ = timeout(REJECTION_TIMEOUT, handshake::respond(stream, &head, &body)).await;
-    };
-    #[cfg(feature = "simulation")]
-    let responding = crate::sim::process::hosted(responding);
-    let _task = connections.spawn(responding);
-    #[cfg(feature = "simulation")]
-    crate::sim::process::register_task(_task.abort_handle());
+/// The body of a response, which keeps its request in progress.
+struct GuardedBody<B> {
+    body: Pin<Box<B>>,
+    _guard: Option<RequestGuard>,
 }
 
-/// Runs the handshake on incoming connections, and logs failures.
+impl<B: Body> Body for GuardedBody<B> {
+    type Data = B::Data;
+    type Error = B::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<B::Data>, B::Error>>> {
+        self.body.as_mut().poll_frame(context)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+/// Runs the handshake on incoming connections and logs failures, or rejects the connections.
 struct Acceptor {
     security: PortSecurity,
     rejections: RejectionLog,
+    slow_rejections: Semaphore,
 }
 
 impl Acceptor {
     fn new(security: PortSecurity) -> Self {
-        Self { security, rejections: RejectionLog::default() }
+        let slow_rejections = Semaphore::new(SLOW_REJECTIONS_MAX);
+        Self { security, rejections: RejectionLog::default(), slow_rejections }
+    }
+
+    /// Responds to an excess connection with 503 or 429.
+    async fn reject(&self, stream: impl ReadWrite, client: SocketAddr, limit: ConnLimitError) {
+        tracing::debug!(%client, ?limit, "connection limit reached");
+        let (status, error) = match limit {
+            ConnLimitError::Total => {
+                ("503 Service Unavailable", "all connections of this node are in use")
+            }
+            ConnLimitError::PerClient => {
+                ("429 Too Many Requests", "too many connections from this address")
+            }
+        };
+        let head = format!("{status}\r\nretry-after: 1\r\ncontent-type: application/json");
+        let body = format!("{{\"error\":\"{error}; try again shortly\",\"code\":\"busy\"}}");
+        let permit = self.slow_rejections.try_acquire().ok();
+        let duration = if permit.is_some() { REJECTION_TIMEOUT } else { FAST_REJECTION_TIMEOUT };
+        let bytes_max = self.security.discarded_bytes_max();
+        let _ = timeout(duration, handshake::respond(stream, &head, &body, bytes_max)).await;
     }
 
     /// Returns true if connections need no handshake.
@@ -227,12 +291,14 @@ impl Acceptor {
         &self,
         stream: super::TcpStream,
         client: SocketAddr,
+        entry: &ConnEntry,
         closing: &CancellationToken,
     ) -> Option<EstablishedConn> {
         let pending = timeout(HANDSHAKE_TIMEOUT, handshake::accept(stream, &self.security));
         let session = tokio::select! {
             biased;
             session = pending => session,
+            () = entry.evicted.cancelled() => return None,
             () = closing.cancelled() => return None,
         };
         let timed_out = || HandshakeError::Io(std::io::ErrorKind::TimedOut.into());

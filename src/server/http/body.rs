@@ -23,6 +23,10 @@ use stegcluster_host::net;
 type ChunkPoll = Poll<Option<Result<Bytes, UploadError>>>;
 type BoxError = Box<dyn Error + Send + Sync>;
 
+/// The parser prepares its search for the boundary again for each chunk, so a long one costs CPU
+/// time. RFC 2046 allows 70 bytes.
+const BOUNDARY_BYTES_MAX: usize = 256;
+
 /// Limits for reading a body.
 #[derive(Debug, Clone, Copy)]
 pub struct BodyLimits {
@@ -117,7 +121,9 @@ impl Upload {
 
     /// Returns the multipart boundary, or `None` if the body is not a form.
     pub fn boundary(&self) -> Option<String> {
-        multer::parse_boundary(self.content_type.as_ref()?.to_str().ok()?).ok()
+        multer::parse_boundary(self.content_type.as_ref()?.to_str().ok()?)
+            .ok()
+            .filter(|boundary| boundary.len() <= BOUNDARY_BYTES_MAX)
     }
 
     /// Returns the body as a stream of chunks.

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::str::FromStr;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::TryStreamExt;
 use multer::Multipart;
 use stegcluster_api::limits::{
@@ -19,8 +19,8 @@ use crate::service::{Permit, ServiceError};
 
 /// Memory to reserve at first for a body without a declared length, in bytes.
 pub const UNDECLARED_BYTES: u64 = 64 * 1024;
-/// How long a body may reserve its full declared length. The reservation then shrinks to the bytes
-/// received, so that slow senders cannot tie up memory.
+/// How long a body may reserve its full declared length. The reservation then shrinks to the
+/// buffers in use, so that slow senders cannot tie up memory.
 const RESERVATION_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Reads a body, and reserves memory for it while it arrives.
@@ -30,12 +30,14 @@ struct MeteredReader<'a> {
     /// Until this time, memory for the whole declared length is reserved.
     reserved_until: Option<Instant>,
     read_bytes: u64,
+    /// The unused capacity of the buffer that is being filled.
+    spare_bytes: u64,
 }
 
 impl<'a> MeteredReader<'a> {
     fn new(upload: &'a Upload, permit: &'a mut Permit) -> Self {
         let reserved_until = Some(Instant::now() + RESERVATION_TIMEOUT);
-        Self { upload, permit, reserved_until, read_bytes: 0 }
+        Self { upload, permit, reserved_until, read_bytes: 0, spare_bytes: 0 }
     }
 
     /// Waits for the next chunk. If `reserved_until` passes meanwhile, releases the memory reserved
@@ -47,26 +49,45 @@ impl<'a> MeteredReader<'a> {
                 return chunk;
             }
             self.reserved_until = None;
-            self.permit.shrink(self.read_bytes + UNDECLARED_BYTES);
+            self.permit.shrink(self.read_bytes + self.spare_bytes + UNDECLARED_BYTES);
         }
         chunk.await
     }
 
-    /// Counts `bytes` as received, and waits until memory is reserved for them.
-    async fn reserve(&mut self, bytes: u64) -> Result<(), HttpError> {
-        self.read_bytes += bytes;
-        if self.read_bytes > self.permit.bytes() {
-            // Reserve 50 % extra for buffer growth.
-            match self.permit.grow_to(self.read_bytes + self.read_bytes / 2).await {
-                // The 50 % margin exceeds the memory limit, so reserve only the bytes received.
+    /// Appends `chunk` to `buffer`. If the buffer must grow, first waits until memory is reserved
+    /// for its whole capacity: the allocator may give it pages that are already resident.
+    async fn append(&mut self, buffer: &mut Vec<u8>, chunk: &[u8]) -> Result<(), HttpError> {
+        let other_bytes = self.read_bytes - buffer.len() as u64;
+        let needed = (buffer.len() + chunk.len()) as u64;
+        if needed > buffer.capacity() as u64 {
+            let body_bytes = self.upload.declared_bytes()?.unwrap_or(BODY_BYTES_MAX);
+            let mut capacity = next_capacity(needed, body_bytes.saturating_sub(other_bytes));
+            match self.permit.grow_to(other_bytes + capacity).await {
+                // The spare capacity exceeds the memory limit, so reserve only the bytes received.
                 Err(ServiceError::MemoryLimit { .. }) => {
-                    self.permit.grow_to(self.read_bytes).await?
+                    capacity = needed;
+                    self.permit.grow_to(other_bytes + capacity).await?;
                 }
                 result => result?,
             }
+            buffer.reserve_exact(capacity as usize - buffer.len());
         }
+        buffer.extend_from_slice(chunk);
+        self.read_bytes += chunk.len() as u64;
+        self.spare_bytes = (buffer.capacity() - buffer.len()) as u64;
         Ok(())
     }
+}
+
+/// Returns the capacity for `needed` bytes of a value that may have up to `bytes_max`. It is less
+/// than twice `needed`, whatever length the client has declared. The capacities are halves of
+/// `bytes_max`, so a buffer and its copy together use no more pages than the new capacity.
+fn next_capacity(needed: u64, bytes_max: u64) -> u64 {
+    let mut capacity = bytes_max.max(needed);
+    while capacity / 2 >= needed.max(1) {
+        capacity /= 2;
+    }
+    capacity
 }
 
 /// Fields that hold a file. All others are short texts.
@@ -206,12 +227,10 @@ impl MeteredReader<'_> {
     async fn part(&mut self, mut part: multer::Field<'_>, name: &str) -> Result<Bytes, HttpError> {
         let is_file = FILE_FIELDS.contains(&name);
         let mut value = if is_file {
-            // The file cannot be longer than the rest of the body. Reserving too much is harmless,
-            // because unused pages take no memory.
-            BytesMut::with_capacity(self.remaining_bytes()?)
+            Vec::new()
         } else {
             // Preallocate: reallocation would leave unzeroed copies of a passphrase in memory.
-            BytesMut::with_capacity(FIELD_BYTES_MAX)
+            Vec::with_capacity(FIELD_BYTES_MAX)
         };
         while let Some(chunk) = self.next(part.chunk()).await.map_err(malformed)? {
             let length = chunk.len();
@@ -223,15 +242,13 @@ impl MeteredReader<'_> {
                     "the field `{name}` is longer than {FIELD_BYTES_MAX} bytes"
                 )));
             }
-            self.reserve(length as u64).await?;
-            value.extend_from_slice(&chunk);
+            self.append(&mut value, &chunk).await?;
         }
-        Ok(value.freeze())
-    }
-
-    fn remaining_bytes(&self) -> Result<usize, HttpError> {
-        let declared = self.upload.declared_bytes()?.unwrap_or_default();
-        Ok(usize::try_from(declared.saturating_sub(self.read_bytes)).unwrap_or_default())
+        if is_file {
+            value.shrink_to_fit();
+        }
+        self.spare_bytes = 0;
+        Ok(value.into())
     }
 }
 
@@ -251,21 +268,21 @@ pub async fn read_body(
     }
     let reading = async {
         let mut body = upload.chunks();
-        let mut bytes = BytesMut::with_capacity(usize::try_from(declared).unwrap_or_default());
+        let mut bytes = Vec::new();
         loop {
             let next = body.try_next();
             let next = match &mut reader {
                 Some(reader) => reader.next(next).await,
                 None => next.await,
             };
-            let Some(chunk) = next? else { return Ok(bytes.freeze()) };
+            let Some(chunk) = next? else { return Ok(Bytes::from(bytes)) };
             if (bytes.len() + chunk.len()) as u64 > bytes_max {
                 return Err(HttpError::BodyTooLarge);
             }
-            if let Some(reader) = &mut reader {
-                reader.reserve(chunk.len() as u64).await?;
+            match &mut reader {
+                Some(reader) => reader.append(&mut bytes, &chunk).await?,
+                None => bytes.extend_from_slice(&chunk),
             }
-            bytes.extend_from_slice(&chunk);
         }
     };
     tokio::time::timeout(BODY_READ_TIMEOUT, reading).await.map_err(|_| HttpError::BodyTooSlow)?
@@ -299,6 +316,7 @@ impl From<UploadError> for HttpError {
 mod tests {
     use std::convert::Infallible;
 
+    use bytes::BytesMut;
     use futures_util::{Stream, StreamExt as _, stream};
     use http::HeaderMap;
     use http_body_util::StreamBody;
@@ -397,6 +415,23 @@ mod tests {
     async fn large_file_needs_no_spare_memory() {
         let file = "x".repeat(50 << 20);
         assert!(read_parts(&[("file", &file)]).await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn buffers_follow_the_received_bytes_and_are_reserved() {
+        const DECLARED_BYTES: usize = 2_500_000;
+        let fixture = TestService::new();
+        let mut permit = fixture.service.admit(crate::service::WorkKind::Other, 0).await.unwrap();
+        let body = http_body_util::Full::new(Bytes::from(vec![0; DECLARED_BYTES]));
+        let upload = Upload::new(&HeaderMap::new(), body, super::super::BODY_LIMITS);
+        let mut reader = MeteredReader::new(&upload, &mut permit);
+        let mut buffer = Vec::new();
+        while buffer.len() < DECLARED_BYTES {
+            reader.append(&mut buffer, &[0; 100]).await.unwrap();
+            assert!(buffer.capacity() < 2 * buffer.len());
+            assert!(buffer.capacity() as u64 <= reader.permit.bytes());
+        }
+        assert_eq!(reader.permit.bytes(), DECLARED_BYTES as u64);
     }
 
     #[tokio::test]

@@ -17,9 +17,6 @@ of samples, which single samples hardly change.
   threads of n3        4, without those of the two Tokio runtimes
   disk per record      10 % of the median, on every node
 
-The nodes run without transparent huge pages. With them, the resident memory rose in steps of tens of MiB,
-probably because khugepaged filled the gaps in the heap.
-
 A runtime starts a thread for each concurrent blocking task, and keeps them all while work arrives.
 Their number is the peak so far, which rises after an unusual stall. So it has a fixed limit: 64.
 
@@ -30,7 +27,6 @@ duplicate a record.
 """
 
 import argparse
-import ctypes
 import json
 import os
 import pathlib
@@ -51,7 +47,6 @@ PHOTO = pathlib.Path(__file__).resolve().parents[2] / "assets/dandelions.jpg"
 TRACE_PAUSE_S = 2.0
 RUNTIMES = ("raft", "client")
 RUNTIME_THREADS_MAX = 64
-PR_SET_THP_DISABLE = 41
 
 
 def inject(node, body, path="/admin/fail"):
@@ -243,9 +238,6 @@ def main():
     parser.add_argument("--json", help="where to write all samples")
     args = parser.parse_args()
     print(f"seed {args.seed}", flush=True)
-    # The nodes inherit this setting.
-    if ctypes.CDLL(None).prctl(PR_SET_THP_DISABLE, *map(ctypes.c_ulong, (1, 0, 0, 0))):
-        raise SystemExit("cannot disable transparent huge pages")
     with tempfile.TemporaryDirectory(prefix="stegcluster-soak-") as directory:
         cluster = Cluster(directory, 3)
         writers = tracer = load = None

@@ -2,9 +2,8 @@
 
 use std::process::ExitCode;
 
-/// jemalloc, with huge pages (configured in `.cargo/config.toml`). The kernel closes the
-/// connections of a killed process only after it has freed each page of its memory. With fewer,
-/// larger pages, the other nodes notice the failure sooner.
+/// jemalloc, configured in `.cargo/config.toml`. A node uses no huge pages: see
+/// `process::disable_huge_pages`.
 #[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;

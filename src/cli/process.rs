@@ -136,6 +136,15 @@ pub fn disable_core_dumps() {
     }
 }
 
+/// Disables transparent huge pages, whatever the system's setting is. With them, one written byte
+/// can make 2 MiB resident, and the kernel fills freed gaps again. No limit could count that memory.
+pub fn disable_huge_pages() {
+    #[cfg(target_os = "linux")]
+    if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
+        tracing::warn!(cause = %error, "huge pages stay on, so this node may exceed memory_mib");
+    }
+}
+
 /// Sets the umask to 077, so that new files are private to this user.
 pub fn restrict_umask() {
     use rustix::fs::Mode;

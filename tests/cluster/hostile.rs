@@ -265,12 +265,10 @@ fn connections_and_streams_are_limited_per_client() {
     assert_eq!(status(&rejected), 429, "{rejected}");
     assert!(rejected.contains("retry-after"), "{rejected}");
 
-    let idle: Vec<_> = (0..60).map(|_| connect(port)).collect();
-    let rejection = poll(TIMEOUT, || {
-        let (status, response) = send(port, b"");
-        (status == 429).then_some(response)
-    });
-    let rejection = rejection.expect("the excess connection is rejected");
+    // The oldest idle connection makes way for a new one.
+    let mut idle: Vec<_> = (0..60).map(|_| connect(port)).collect();
+    let rejection = read_to_end(&mut idle[0]);
+    assert_eq!(status(&rejection), 429, "{rejection}");
     assert!(
         rejection.contains("retry-after: 1") && rejection.contains("\"code\":\"busy\""),
         "{rejection}"
@@ -278,6 +276,20 @@ fn connections_and_streams_are_limited_per_client() {
     drop((streams, idle));
     let is_served = || send(port, get("/healthz", "").as_bytes()).0 == 200;
     poll(TIMEOUT, || is_served().then_some(())).expect("the node accepts connections again");
+}
+
+#[test]
+fn idle_connections_shut_out_neither_clients_nor_peers() {
+    let cluster = Cluster::formed(3, &["connections_max=32"]);
+    let node = &cluster.nodes[0];
+    let flood = |port, count| (0..count).map(|_| connect(port)).collect::<Vec<_>>();
+    let started = clock::now();
+    let mut silent_peers = flood(node.raft_port, limits::UNAUTHENTICATED_CONNECTIONS_MAX + 1);
+    assert_eq!(read_to_end(&mut silent_peers[0]), "");
+    assert!(started.elapsed() < limits::HANDSHAKE_TIMEOUT, "the oldest one was not evicted");
+    let _silent_clients = flood(node.http_port, 300);
+    assert_eq!(send(node.http_port, get("/healthz", "").as_bytes()).0, 200);
+    assert_eq!(node.client.commit("during-the-flood").unwrap().status, 200);
 }
 
 #[test]
@@ -357,6 +369,9 @@ fn large_images_stay_within_memory_and_do_not_block_small_requests() {
     let unexpected = counts.keys().find(|(_, status)| !matches!(status, 200 | 422 | 429 | 503));
     assert_eq!(unexpected, None, "{counts:?}");
     assert!(counts.get(&("large", 200)).is_some_and(|served| *served > 0), "{counts:?}");
+    // With huge pages, the peak would depend on the system's settings.
+    let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid())).unwrap();
+    assert!(!status.contains("THP_enabled:\t1"), "{status}");
     let peak = node.peak_mib();
     assert!(peak <= MEMORY_MIB, "{peak} MiB: {counts:?}");
 }

@@ -79,7 +79,7 @@ fn is_local_user(head: &Parts, client: SocketAddr, server: SocketAddr) -> bool {
 ///
 /// # Errors
 /// - The token is missing, unknown, or lacks the required role.
-/// - The address is rate-limited after too many invalid tokens.
+/// - The token is invalid, and its address has sent too many of those.
 /// - An admin request came from another host or user, without the admin token.
 pub(super) fn authorize(
     conn: &ClientService,
@@ -92,6 +92,7 @@ pub(super) fn authorize(
     if !needs_token && needed < Role::Admin {
         return Ok(None);
     }
+    let from_page = from_page || origin::is_browser(&head.headers);
     // Local non-browser clients need no token, so ignore any that they send.
     let has_proxy = context.service.deps().info.public_url.is_some();
     let is_local = || !has_proxy && is_local_user(head, conn.client, conn.server);
@@ -99,18 +100,16 @@ pub(super) fn authorize(
         return Ok(None);
     }
     match bearer(&head.headers)? {
-        Some(token) => {
-            let principal = context.access.authenticate(token);
-            let checked = context.auth_limiter.check(conn.client.ip(), principal.as_ref());
-            checked.map_err(|wait| HttpError::AuthRateLimited { wait })?;
-            match principal {
-                None => Err(HttpError::UnknownToken),
-                Some(Principal { role: has, .. }) if has < needed => {
-                    Err(HttpError::InsufficientRole { has, needed })
-                }
-                Some(principal) => Ok(principal.name),
+        Some(token) => match context.access.authenticate(token) {
+            None => Err(match context.auth_limiter.record_failure(conn.client.ip()) {
+                Ok(()) => HttpError::UnknownToken,
+                Err(wait) => HttpError::AuthRateLimited { wait },
+            }),
+            Some(Principal { role: has, .. }) if has < needed => {
+                Err(HttpError::InsufficientRole { has, needed })
             }
-        }
+            Some(principal) => Ok(principal.name),
+        },
         None if needs_token => Err(HttpError::NoToken { needed }),
         // Browsers need the admin token even on this host. Otherwise an attacker's page could
         // inject faults through DNS rebinding.

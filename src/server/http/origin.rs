@@ -5,7 +5,9 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
-use http::header::{ACCESS_CONTROL_ALLOW_ORIGIN, HOST, HeaderMap, HeaderValue, ORIGIN, VARY};
+use http::header::{
+    ACCEPT_LANGUAGE, ACCESS_CONTROL_ALLOW_ORIGIN, HOST, HeaderMap, HeaderValue, ORIGIN, VARY,
+};
 use http::request::Parts;
 use http::{Method, StatusCode, Uri};
 use stegcluster_api::cluster::{ClusterStatus, NodeStatus};
@@ -27,7 +29,7 @@ const EXPOSED_HEADERS: &str = "content-disposition, location, retry-after, www-a
 /// Where a request comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Origin {
-    /// The request has no `Origin` header.
+    /// The request has no `Origin` header. It may still come from a browser: see [`is_browser`].
     NonBrowser,
     /// A page from a node of this cluster, with the value of its `Origin` header.
     Page(HeaderValue),
@@ -50,6 +52,15 @@ pub fn classify(headers: &HeaderMap, status: &ClusterStatus, node_scheme: &str) 
     // sites cannot send this header, because their CORS preflight fails.
     let dashboard = headers.get("x-requested-with").is_some_and(|value| value == "stegcluster");
     if own || dashboard || member() { Origin::Page(origin.clone()) } else { Origin::Foreign }
+}
+
+/// Returns true if a browser sent the request. Browsers send no `Origin` for an image, a link or a
+/// same-origin GET, but other headers that a page cannot remove.
+pub fn is_browser(headers: &HeaderMap) -> bool {
+    // Browsers send `Sec-Fetch-*` only over HTTPS and to loopback names, but `Accept-Language`
+    // everywhere. Node.js sends that header too, with `Sec-Fetch-Mode` alone, which no page can do.
+    headers.contains_key("sec-fetch-site")
+        || (headers.contains_key(ACCEPT_LANGUAGE) && !headers.contains_key("sec-fetch-mode"))
 }
 
 /// Returns the `Origin` header if the request comes from a page at `public_url`.

@@ -325,6 +325,23 @@ async fn admin_requests_from_pages_need_the_nodes_token() {
 }
 
 #[tokio::test]
+async fn browsers_need_the_nodes_token_even_without_an_origin() {
+    for remote_admin in [false, true] {
+        let routes = router_with_admin(&PauseGate::default(), remote_admin);
+        for (headers, needs_token) in [
+            (&[("sec-fetch-site", "cross-site")][..], true),
+            (&[("sec-fetch-site", "same-origin"), ("sec-fetch-mode", "cors")], true),
+            (&[("host", "intranet:8081"), ("accept-language", "*")], true),
+            (&[("sec-fetch-mode", "cors"), ("accept-language", "*")], false),
+            (&[], false),
+        ] {
+            let response = send_from(&routes, "get", "/api/ledger", headers, routes.client).await;
+            assert_eq!(response.status() == StatusCode::UNAUTHORIZED, needs_token, "{headers:?}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn only_pages_of_members_may_read_responses() {
     let routes = router(&PauseGate::default());
     let local = "127.0.0.1:9".parse().unwrap();

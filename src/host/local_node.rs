@@ -8,6 +8,7 @@
 //! A node also writes its peers' addresses to the user's state directory. Commands use them while
 //! the node is down.
 
+use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -31,8 +32,12 @@ use crate::used_dirs::{self, state_dir};
 const PREFIX: &str = "stegcluster/";
 const TIMEOUT: Duration = Duration::from_secs(1);
 const MESSAGE_BYTES_MAX: u64 = 64 * 1024;
-/// Commands read at most this many sockets or files.
+/// Commands read at most this many files, and this many sockets of trusted users.
 const NODES_MAX: usize = 256;
+/// Commands read at most this many sockets of other users. Each takes a file descriptor.
+const UNTRUSTED_NODES_MAX: usize = 32;
+/// The pause before a command connects again to a socket whose accept queue was full.
+const CONNECT_BACKOFF: Duration = Duration::from_millis(1);
 
 /// The admin token of the node in this process, once it has one.
 static ADMIN_TOKEN: OnceLock<String> = OnceLock::new();
@@ -153,17 +158,59 @@ pub fn running() -> Vec<LocalNode> {
     let table = String::from_utf8_lossy(&table);
     let names = table.lines().filter_map(|line| line.split_once(" @")?.1.strip_prefix(PREFIX));
     // Deduplicate: `/proc/net/unix` lists a socket once per open connection.
-    let names: std::collections::BTreeSet<&str> = names.collect();
-    let queries = names.into_iter().take(NODES_MAX).map(query);
-    let nodes = runtime.block_on(futures_util::future::join_all(queries));
+    let names: BTreeSet<&str> = names.collect();
+    let nodes = runtime.block_on(async {
+        let sockets = connect_all(names, is_trusted).await;
+        let queries = sockets.into_iter().map(|(name, stream)| query(name, stream));
+        futures_util::future::join_all(queries).await
+    });
     let mut nodes: Vec<LocalNode> = nodes.into_iter().flatten().collect();
     nodes.sort_by(|a, b| a.address.cmp(&b.address));
     nodes
 }
 
-async fn query(name: &str) -> Option<LocalNode> {
+/// Connects to the sockets in `names`. Checks the owner of each one, so that other users cannot hide
+/// a trusted node behind many sockets of their own, or by filling its accept queue.
+async fn connect_all(
+    mut names: BTreeSet<&str>,
+    is_trusted: impl Fn(&UnixStream) -> bool,
+) -> Vec<(&str, UnixStream)> {
+    let mut trusted = Vec::new();
+    let mut untrusted = Vec::new();
+    let mut deadline = None;
+    loop {
+        for name in std::mem::take(&mut names) {
+            let stream = match UnixStream::connect(format!("\0{PREFIX}{name}")).await {
+                Ok(stream) => stream,
+                Err(error) => {
+                    if error.kind() == io::ErrorKind::WouldBlock {
+                        names.insert(name);
+                    }
+                    continue;
+                }
+            };
+            let (sockets, sockets_max) = match is_trusted(&stream) {
+                true => (&mut trusted, NODES_MAX),
+                false => (&mut untrusted, UNTRUSTED_NODES_MAX),
+            };
+            if sockets.len() < sockets_max {
+                sockets.push((name, stream));
+            }
+        }
+        if names.is_empty() {
+            trusted.append(&mut untrusted);
+            return trusted;
+        }
+        if clock::now() >= *deadline.get_or_insert_with(|| clock::now() + TIMEOUT) {
+            // A socket with an unknown owner may be the user's own node, so use no other user's.
+            return trusted;
+        }
+        tokio::time::sleep(CONNECT_BACKOFF).await;
+    }
+}
+
+async fn query(name: &str, stream: UnixStream) -> Option<LocalNode> {
     let address = name.split_once('/')?.1.to_owned();
-    let stream = UnixStream::connect(format!("\0{PREFIX}{name}")).await.ok()?;
     let is_trusted = is_trusted(&stream);
     let mut message = Vec::new();
     let node =
@@ -195,4 +242,48 @@ pub fn last_saved() -> Option<LocalNode> {
     let files = fs::read_dir(state_dir()?).ok()?.flatten().take(NODES_MAX);
     let nodes = files.filter_map(|file| read(&file.path()));
     nodes.max_by_key(|(started, _)| *started).map(|(_, node)| node)
+}
+
+#[cfg(test)]
+#[cfg(all(target_os = "linux", not(feature = "simulation")))]
+mod tests {
+    use socket2::{Domain, SockAddr, Socket, Type};
+
+    use super::*;
+
+    /// Returns a listener, and its name. The name has no address, so commands ignore it.
+    fn listener(label: &str, backlog: i32) -> (Socket, String) {
+        let name = format!("{label}-{}", clock::uuid_v4().simple());
+        let socket = Socket::new(Domain::UNIX, Type::STREAM, None).unwrap();
+        socket.bind(&SockAddr::unix(format!("\0{PREFIX}{name}")).unwrap()).unwrap();
+        socket.listen(backlog).unwrap();
+        (socket, name)
+    }
+
+    /// Stands in for the kernel's credentials, because a test has only one user.
+    fn is_own(stream: &UnixStream) -> bool {
+        let addr = socket2::SockRef::from(stream).peer_addr().unwrap();
+        addr.as_abstract_namespace().unwrap().starts_with(format!("{PREFIX}own").as_bytes())
+    }
+
+    #[tokio::test]
+    async fn own_node_is_found_behind_many_sockets_of_other_users() {
+        let mut listeners: Vec<_> = (0..=NODES_MAX).map(|_| listener("other", 8)).collect();
+        listeners.push(listener("own", 8));
+        let sockets =
+            connect_all(listeners.iter().map(|(_, name)| &**name).collect(), is_own).await;
+        assert!(sockets[0].0.starts_with("own"));
+        assert_eq!(sockets.len(), 1 + UNTRUSTED_NODES_MAX);
+    }
+
+    #[tokio::test]
+    async fn full_accept_queue_does_not_lead_to_another_users_node() {
+        let (_own, own_name) = listener("own", 0);
+        let (_other, other_name) = listener("other", 8);
+        let mut queued = Vec::new();
+        while let Ok(stream) = UnixStream::connect(format!("\0{PREFIX}{own_name}")).await {
+            queued.push(stream);
+        }
+        assert!(connect_all([&*own_name, &*other_name].into(), is_own).await.is_empty());
+    }
 }

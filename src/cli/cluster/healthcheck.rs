@@ -44,7 +44,10 @@ fn check(args: &HealthcheckArgs) -> anyhow::Result<()> {
     let servers = if args.server.is_some() {
         seeds.unverified()
     } else {
-        let nodes = local_node::running();
+        let mut nodes = local_node::running();
+        if nodes.iter().any(|node| node.is_trusted) {
+            nodes.retain(|node| node.is_trusted);
+        }
         let addresses = nodes.iter().map(|node| &node.address);
         let servers = nodes.first().and_then(|node| seeds.for_node(node, addresses));
         servers.context("no node runs on this host")?.with_token(None)

@@ -64,7 +64,7 @@ pub const MEMORY_RESERVED_MIB: u64 = 128;
 /// response, for this and all other connection limits.
 pub const CLIENT_CONNECTIONS_MAX: usize = 4096;
 /// Lowers the default of [`CLIENT_CONNECTIONS_MAX`] on a node with little memory. The buffers of a
-/// connection take up to about 64 KiB, so this gives them at most an eighth of `memory_mib`.
+/// connection take up to about 75 KiB, so this gives them at most 15 % of `memory_mib`.
 pub const CLIENT_CONNECTIONS_PER_MIB: u64 = 2;
 /// Default limit on client connections per IP address or IPv6 /64 (HTTP 429). Half of the total, so
 /// that a load balancer gets many connections but cannot take them all.

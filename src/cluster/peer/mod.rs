@@ -10,6 +10,7 @@ mod body;
 pub mod envelope;
 pub mod frames;
 pub mod link;
+mod link_errors;
 pub mod round_trip;
 pub mod routes;
 pub mod stream;

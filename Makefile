@@ -231,10 +231,14 @@ audit: setup cargo-deny ## Look for known vulnerabilities of dependencies; needs
 bench-codec: setup ## Measure the codec on a photo of 1920x1080
 	$(CARGO) bench --locked --package stegcluster-benches --features jemalloc
 
+# The image targets also limit their CPU time (fuzz/src/limits.rs). The sanitizer itself takes
+# about 500 MiB. FUZZ_TARGETS=tracer selects one target.
 fuzz: ## Fuzz all parsers of untrusted input, each for FUZZ_SECONDS (60); needs a nightly Rust
 	@for target in $(FUZZ_TARGETS); do mkdir -p fuzz/corpus/$$target && \
+	  case $$target in host_image|tracer) timeout=120;; decode|suspect_image) timeout=20;; *) timeout=10;; esac && \
 	  $(FUZZ) $$target fuzz/corpus/$$target fuzz/seeds/$$target -- \
-	  -max_total_time=$(or $(FUZZ_SECONDS),60) -max_len=4096 -timeout=10 || exit 1; done
+	  -max_total_time=$(or $(FUZZ_SECONDS),60) -max_len=4096 -timeout=$$timeout \
+	  -rss_limit_mb=1024 -malloc_limit_mb=256 || exit 1; done
 
 bench: $(STEGCLUSTER) bench-codec ## Measure codec and cluster, and update docs/BENCHMARKS.md
 	benches/system/throughput.py --stegcluster $(STEGCLUSTER) --write docs/BENCHMARKS.md

@@ -1,4 +1,7 @@
 //! See `images::decode`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|input: &[u8]| stegcluster_fuzz::images::decode(input));
+use stegcluster_fuzz::images::decode;
+use stegcluster_fuzz::limits::{DECODE_CPU_MAX, within};
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| within(DECODE_CPU_MAX, || decode(input)));

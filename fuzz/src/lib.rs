@@ -6,7 +6,10 @@
 pub mod config;
 pub mod form;
 pub mod images;
+pub mod limits;
+pub mod metadata;
 pub mod peer;
+pub mod tracer;
 pub mod watermark;
 
 pub use stegcluster_stego::fuzzing::payload;

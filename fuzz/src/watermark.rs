@@ -26,8 +26,8 @@ pub fn suspect_image(file: &[u8]) {
     suspect.pdq();
 }
 
-/// Opens arbitrary bytes as `mark` does. The image must have the size in its header. The file's
-/// length selects the options, so that any image file is a seed.
+/// Opens and marks arbitrary bytes as `mark` does. The image and its copy must have the size in the
+/// header. The file's length selects the options, so that any image file is a seed.
 pub fn host_image(file: &[u8]) {
     let Some(size) = upright_size(file) else { return };
     let mut selector = file.len();
@@ -38,6 +38,8 @@ pub fn host_image(file: &[u8]) {
     };
     let Ok(host) = HostImage::open(file, options, &EMBEDDER) else { return };
     assert_eq!([host.width, host.height], size);
+    let Ok(copy) = host.embed(&EMBEDDER, 0x9e37_79b9_7f4a_7c15) else { return };
+    assert_eq!(SuspectImage::open(&copy.file).map(|copy| copy.size()), Ok(size));
 }
 
 /// Returns the width and height that a viewer shows, or `None` if the header is invalid or the

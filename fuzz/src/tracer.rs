@@ -1,0 +1,105 @@
+//! Fuzzes the search of `trace`, with an index that has two copies of one photo.
+
+use std::sync::LazyLock;
+
+use stegcluster_imaging::decode::{Image, ImageFile, Orientation, Shape, apply_orientation};
+use stegcluster_imaging::luma::luma;
+use stegcluster_watermark::{
+    CopyOptions, Digest, Embedder, HostImage, Key, MemoryIndex, Original, Query, RecordedCopy,
+    SuspectImage, trace,
+};
+
+use crate::images::PIXELS_MAX;
+
+const PHOTO: &[u8] = include_bytes!("../../assets/astronaut.png");
+const LEAKED_ID: u64 = 0x9e37_79b9_7f4a_7c15;
+/// The id of a copy that is recorded, but never made.
+const UNINVOLVED_ID: u64 = 0x51c6_4e6d_30f9_a2b8;
+const EDITS_MAX: usize = 8;
+/// Maximum width and height of an edited copy.
+const SIDE_MAX: usize = 768;
+
+/// What all inputs share.
+struct Scene {
+    index: MemoryIndex,
+    originals: [Original; 1],
+    /// The luma of the leaked copy.
+    leak: Image,
+}
+
+static SCENE: LazyLock<Scene> = LazyLock::new(|| {
+    let key = Key::new([7; 32]);
+    let embedder = Embedder::new(&key);
+    let digest = Digest::sha256(PHOTO);
+    let host = HostImage::open(PHOTO, CopyOptions::default(), &embedder).expect("a valid photo");
+    let mut index = MemoryIndex::new(&key);
+    for id in [LEAKED_ID, UNINVOLVED_ID] {
+        index.insert(RecordedCopy::new(id, digest, &host));
+    }
+    let copy = host.embed(&embedder, LEAKED_ID).expect("the photo takes a watermark");
+    let leak = ImageFile::open(&copy.file).and_then(ImageFile::decode).expect("we wrote it");
+    let originals = [Original::open(PHOTO, digest).expect("a valid photo")];
+    Scene { index, originals, leak: luma(&leak, None) }
+});
+
+/// Traces an image file. Any other input is a list of edits to a marked copy, five bytes each.
+/// The uninvolved copy must never be named. An odd length adds the original to the query.
+pub fn tracer(input: &[u8]) {
+    let suspect = match ImageFile::open(input) {
+        Ok(source) if source.shape().pixels() > PIXELS_MAX.into() => return,
+        Ok(source) => match SuspectImage::from_file(source) {
+            Ok(suspect) => suspect,
+            Err(_) => return,
+        },
+        Err(_) => {
+            let edits = input.as_chunks::<5>().0.iter().take(EDITS_MAX);
+            SuspectImage::from_image(&edits.fold(SCENE.leak.clone(), edit))
+        }
+    };
+    let originals = &SCENE.originals[..input.len() % 2];
+    let Ok(findings) = trace(&SCENE.index, Query { originals, ..Query::new(&suspect) });
+    assert!(findings.named().all(|(copy, _)| copy.id == LEAKED_ID));
+}
+
+/// Applies one edit to a grey image. The four arguments are shares of a side, in 256ths.
+fn edit(image: Image, &[kind, a, b, c, d]: &[u8; 5]) -> Image {
+    let width = image.shape.width as usize;
+    let height = image.shape.height as usize;
+    let share = |length: usize, share: u8| length * usize::from(share) / 256;
+    let [left, right] = [a, c].map(|it| share(width, it));
+    let [top, bottom] = [b, d].map(|it| share(height, it));
+    let at = |x: usize, y: usize| image.raster[y % height * width + x % width];
+    match kind % 7 {
+        // Crop, and wrap around at the border.
+        0 => draw([width - right, height - bottom], |x, y| at(x + left, y + top)),
+        // Scale.
+        1 => {
+            let size = [a, b].map(|it| share(SIDE_MAX, it) + 1);
+            draw(size, |x, y| at(x * width / size[0], y * height / size[1]))
+        }
+        // Add a border.
+        2 => draw([left + width + right, top + height + bottom], |x, y| {
+            let is_inside = (left..left + width).contains(&x) && (top..top + height).contains(&y);
+            if is_inside { at(x - left, y - top) } else { kind }
+        }),
+        // Cover a rectangle.
+        3 => draw([width, height], |x, y| {
+            if (left..right).contains(&x) && (top..bottom).contains(&y) { kind } else { at(x, y) }
+        }),
+        // Shear.
+        4 => draw([width, height], |x, y| at(x + share(y, a), y + share(x, b))),
+        // Tile.
+        5 => draw([a, b].map(|it| share(SIDE_MAX, it) + 1), at),
+        _ => {
+            let orientation = Orientation::from_exif(a % 8 + 1).expect("1 to 8 are valid");
+            apply_orientation(image.clone(), orientation)
+        }
+    }
+}
+
+fn draw(size: [usize; 2], sample: impl Fn(usize, usize) -> u8) -> Image {
+    let [width, height] = size.map(|side| side.min(SIDE_MAX));
+    let raster = (0..width * height).map(|at| sample(at % width, at / width)).collect();
+    let [width, height] = [width, height].map(|side| side as u32);
+    Image { shape: Shape { width, height, colours: 1, alpha: false, sample_bytes: 1 }, raster }
+}

@@ -4,8 +4,8 @@
 //! Decoding preserves grey and RGB samples, and their colour profile. It expands palettes to RGB,
 //! and depths to 8 or 16 bits. It converts CMYK and HDR colours to sRGB.
 //!
-//! PNG and JPEG are decoded in this process. All other formats go through [`subprocess`], except
-//! in [`ImageFile::open_trusted`]. A [`ProbedFile`] lets several steps share one header.
+//! PNG and JPEG, unless it is CMYK, are decoded in this process. The rest goes to [`subprocess`],
+//! except in [`ImageFile::open_trusted`]. With a [`ProbedFile`], steps share one header.
 
 use std::io::Cursor;
 
@@ -17,7 +17,7 @@ use super::codecs::{self, Header, Metadata};
 use super::format::{FileFormat, sniff};
 use super::jpeg::{self, Jpeg, segments};
 use super::loss::Loss;
-use super::metadata::{AncillaryChunks, container_losses};
+use super::metadata::{AncillaryChunks, container_losses, filtering_bytes};
 use super::raster::swaps_axes;
 pub use super::raster::{Image, Shape, apply_orientation, to_8_bit};
 use stegcluster_types::Digest;
@@ -75,6 +75,8 @@ pub struct ImageInfo {
     pub raster_bytes: u64,
     /// Peak memory for decoding the image upright, including the result but not the file.
     pub decoding_bytes: u64,
+    /// Peak memory for filtering the metadata, apart from copies of the file.
+    pub metadata_bytes: u64,
     /// Memory for the DCT coefficients. `None` unless the file is a JPEG with a luma component.
     pub coefficient_bytes: Option<u64>,
     /// Size of the file. 0 if the properties come from the cover cache.
@@ -100,6 +102,7 @@ impl ImageInfo {
             pixels: shape.pixels(),
             raster_bytes,
             decoding_bytes: raster_bytes * if is_streaming { 1 } else { 3 },
+            metadata_bytes: 0,
             coefficient_bytes: None,
             file_bytes: 0,
             carriers: shape.carriers(),
@@ -238,6 +241,12 @@ impl Decoder<'_> {
             Self::Subprocess
         }
     }
+
+    /// Moves a CMYK JPEG to a child process, because a library parses its colour profile.
+    fn for_samples(self, header: &Header) -> Self {
+        let is_cmyk = header.losses.contains(&Loss::Cmyk);
+        if is_cmyk && subprocess::is_enabled() { Self::Subprocess } else { self }
+    }
 }
 
 impl<'a> ImageFile<'a> {
@@ -266,7 +275,8 @@ impl<'a> ImageFile<'a> {
     fn reopen(file: &'a [u8], header: Option<&Header>) -> Result<Self, ImageError> {
         let Some(header) = header.cloned() else { return Self::open(file) };
         let format = sniff(file)?;
-        Ok(Self { file, format, header, decoder: Decoder::for_untrusted(format), upright: None })
+        let decoder = Decoder::for_untrusted(format).for_samples(&header);
+        Ok(Self { file, format, header, decoder, upright: None })
     }
 
     /// Reads and checks the header. A PNG gets its own decoder in place of `decoder`.
@@ -289,7 +299,7 @@ impl<'a> ImageFile<'a> {
         if header.working_bytes > limits::DECODE_BYTES_MAX {
             return Err(too_large());
         }
-        Ok(Self { file, format, header, decoder, upright: None })
+        Ok(Self { file, format, decoder: decoder.for_samples(&header), header, upright: None })
     }
 
     fn open_png(bytes: &'a [u8]) -> Result<(Header, Decoder<'a>), ImageError> {
@@ -334,6 +344,7 @@ impl<'a> ImageFile<'a> {
     fn info(&self) -> ImageInfo {
         ImageInfo {
             decoding_bytes: self.decoding_bytes(),
+            metadata_bytes: filtering_bytes(self.file, self.header.metadata.xmp.as_deref()),
             coefficient_bytes: jpeg::coefficient_bytes(self.file),
             file_bytes: self.file.len() as u64,
             is_jpeg: is_jpeg(self.file),

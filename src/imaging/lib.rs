@@ -28,6 +28,7 @@ pub mod pdq;
 pub mod png;
 pub mod preview;
 mod raster;
+mod sandbox;
 pub mod simd;
 pub mod subprocess;
 pub mod synthetic;

@@ -15,4 +15,6 @@ mod import_cycles;
 mod lexer;
 mod pages;
 mod reader;
+#[cfg(target_os = "linux")]
+mod sandbox;
 mod tidy;

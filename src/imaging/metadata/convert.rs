@@ -8,19 +8,21 @@ use std::io::{ErrorKind, Read};
 
 use flate2::read::DeflateDecoder;
 
+use super::budget::{
+    DEFLATED_PROFILE_BYTES_MAX, DEFLATED_TEXT_BYTES_MAX, InflateBudget, inflated_profile_bytes,
+    inflated_text_bytes,
+};
 use super::chunks::{
     AncillaryChunks, Chunk, ChunkIter, matches_colour_space, write, write_profile, write_xmp,
 };
 use super::exif::{Density, Exif, TIFF_IPTC, TIFF_PHOTOSHOP, Tiff};
-use super::icc::{PROFILE_BYTES_MAX, filter_profile};
+use super::icc::filter_profile;
 use super::iptc::Iptc;
 use super::jpeg::{FilteredMetadata, RawMetadata, frame_header, write_image};
 use super::policy::{Filter, MetadataPolicy, be32, decode_text, trim_nulls};
 use super::xmp::{Xmp, is_position};
 use crate::loss::Loss;
 
-/// Maximum total size of the inflated text chunks of one image.
-const INFLATED_BYTES_MAX: usize = 16 << 20;
 /// Maximum number of allow-listed text chunks that are read.
 const TEXTS_MAX: usize = 64;
 const INCHES_PER_METRE: f64 = 39.370_078_74;
@@ -260,7 +262,11 @@ impl AncillaryChunks {
         let mut metadata = FilteredMetadata::default();
         if let Some(content) = find(&self.colour, b"iCCP") {
             let stream = split_at_null(content).and_then(|(_, rest)| rest.get(1..));
-            match stream.and_then(|stream| inflate(stream, &mut { PROFILE_BYTES_MAX })) {
+            let mut budget = InflateBudget {
+                input_bytes: DEFLATED_PROFILE_BYTES_MAX,
+                output_bytes: inflated_profile_bytes(content),
+            };
+            match stream.and_then(|stream| inflate(stream, &mut budget)) {
                 Some(profile) => metadata.profile = filter_profile(&profile, filter),
                 None => filter.report(Loss::ColourProfile),
             }
@@ -284,7 +290,10 @@ fn find<'a>(chunks: &'a [u8], kind: &[u8; 4]) -> Option<&'a [u8]> {
 /// Returns the allow-listed texts. Adds the XMP, EXIF and IPTC in text chunks to `metadata`.
 fn read_texts(chunks: &[u8], metadata: &mut FilteredMetadata, filter: &mut Filter) -> Vec<Text> {
     let mut texts = Vec::new();
-    let mut budget = INFLATED_BYTES_MAX;
+    let mut budget = InflateBudget {
+        input_bytes: DEFLATED_TEXT_BYTES_MAX,
+        output_bytes: inflated_text_bytes(chunks),
+    };
     let named = ChunkIter::new(chunks).filter_map(|chunk| {
         let (keyword, _) =
             split_at_null(chunk.content).filter(|(keyword, _)| keyword.len() < 80)?;
@@ -327,7 +336,10 @@ fn read_texts(chunks: &[u8], metadata: &mut FilteredMetadata, filter: &mut Filte
 }
 
 /// Returns the language tag and the text of a text chunk. Subtracts inflated bytes from `budget`.
-fn text_content<'a>(chunk: &Chunk<'a>, budget: &mut usize) -> Option<(&'a [u8], Cow<'a, [u8]>)> {
+fn text_content<'a>(
+    chunk: &Chunk<'a>,
+    budget: &mut InflateBudget,
+) -> Option<(&'a [u8], Cow<'a, [u8]>)> {
     let (_, rest) = split_at_null(chunk.content)?;
     let (is_compressed, language, text) = match (&chunk.kind, rest) {
         (b"tEXt", text) => (false, &[][..], text),
@@ -346,9 +358,11 @@ fn split_at_null(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     memchr::memchr(0, bytes).map(|at| (&bytes[..at], &bytes[at + 1..]))
 }
 
-/// Inflates a zlib stream, and subtracts the size of the result from `budget`. Returns `None` if
+/// Inflates a zlib stream, and subtracts both of its sizes from `budget`. Returns `None` if
 /// the stream is corrupt or exceeds the budget.
-fn inflate(stream: &[u8], budget: &mut usize) -> Option<Vec<u8>> {
+fn inflate(stream: &[u8], budget: &mut InflateBudget) -> Option<Vec<u8>> {
+    budget.input_bytes = budget.input_bytes.checked_sub(stream.len())?;
+    let budget = &mut budget.output_bytes;
     let mut out = Vec::new();
     // Ignore the zlib header and checksum, as browsers do. The chunk has its own checksum.
     let result =

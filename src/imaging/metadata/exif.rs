@@ -381,6 +381,8 @@ fn clean(class: Class, entry: &Entry<'_>, value: &[u8], filter: &mut Filter) -> 
     if type_bytes(entry.field_type) > 1 {
         return (value.len() <= NUMBERS_BYTES_MAX).then(|| value.to_vec());
     }
+    // Every tag may claim the whole file as its value. No text that is kept is this long.
+    let value = &value[..value.len().min(2 * CONTAINER_BYTES_MAX)];
     match class {
         Class::WindowsCaption => Some([utf16_text(value, filter)?, &[0, 0]].concat()),
         Class::Comment => {

@@ -7,7 +7,7 @@ use super::policy::{Filter, be32, contains_image};
 use crate::loss::Loss;
 
 /// Maximum size of a profile: 255 JPEG segments.
-pub(super) const PROFILE_BYTES_MAX: usize = 255 * PART_BYTES_MAX;
+const PROFILE_BYTES_MAX: usize = 255 * PART_BYTES_MAX;
 /// Maximum size of the part of a profile in one JPEG segment.
 pub(super) const PART_BYTES_MAX: usize = 65_519;
 const HEADER_BYTES: usize = 128;

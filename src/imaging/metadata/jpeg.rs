@@ -1,11 +1,12 @@
 //! Rebuilds a JPEG from the segments that a decoder needs and the allow-listed metadata.
 
 use super::attachments::container_losses;
+use super::budget::PACKET_BYTES_MAX;
 use super::exif::{Exif, TIFF_IPTC, TIFF_XMP, Tiff};
 use super::icc::{PART_BYTES_MAX, filter_profile};
 use super::iptc::Iptc;
 use super::policy::{Filter, MetadataPolicy, be32, trim_nulls};
-use super::xmp::{PACKET_BYTES_MAX, Xmp};
+use super::xmp::Xmp;
 use crate::jpeg::segments::{
     APP0, APP1, APP2, APP13, APP14, COMMENT, DHT, DNL, DQT, DRI, EOI, SOI, SOS, Segment,
     next_segment,

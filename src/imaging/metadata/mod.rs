@@ -5,25 +5,30 @@
 //!
 //! Begin with `jpeg`, which filters a JPEG, and `convert`, which filters the metadata of decoded
 //! pixels. `exif`, `xmp`, `iptc` and `icc` hold the allow-lists, and `policy` decides what is text.
-//! `attachments` finds gain maps, videos and C2PA manifests.
+//! `attachments` finds gain maps, videos and C2PA manifests. `budget` bounds time and memory.
 
 mod attachments;
+mod budget;
 mod chunks;
 mod convert;
 mod exif;
 mod icc;
 mod iptc;
 mod jpeg;
+mod memory;
 mod policy;
 mod xmp;
 
 pub(crate) use self::attachments::container_losses;
 pub use self::attachments::repair_after_embed;
+pub(crate) use self::budget::{SMALL_PACKET_BYTES_MAX, xmp_child_bytes};
 pub use self::chunks::{AncillaryChunks, Chunk};
 #[cfg(test)]
 pub(crate) use self::chunks::{SIGNATURE, write};
 pub use self::jpeg::filter_jpeg;
+pub(crate) use self::memory::filtering_bytes;
 pub use self::policy::MetadataPolicy;
+pub(crate) use self::xmp::{ReducedXmp, isolate_xmp, reduce_xmp};
 
 #[cfg(test)]
 mod tests;

@@ -1,6 +1,7 @@
 //! Defines the metadata policies, and tells real text from encoded data.
 
 use memchr::memmem;
+use serde::{Deserialize, Serialize};
 
 use crate::loss::Loss;
 
@@ -16,7 +17,7 @@ const ENCODED_FILE_BYTES_MAX: usize = 2048;
 pub(super) const CONTAINER_BYTES_MAX: usize = 60_000;
 
 /// Whether an output image keeps the texts, camera data and dates of its input.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MetadataPolicy {
     /// A stego JPEG keeps everything, so that it looks untouched. A stego PNG keeps nothing. A
     /// watermarked copy keeps the allow-listed metadata, without the GPS position.

@@ -424,6 +424,91 @@ fn zlib_bombs_are_not_inflated() {
     assert_eq!(AncillaryChunks::from_png(&file, false).filtered(Auto), expected);
 }
 
+/// Returns a packet with a title, and with many elements that are each expensive.
+fn costly_packet(declarations: &str, element: &str, count: usize) -> String {
+    packet(&format!("d:title='Harbour' {declarations}"), &element.repeat(count))
+}
+
+#[test]
+fn xmp_with_quadratic_cost_is_not_parsed() {
+    let each = |count, part: &dyn Fn(usize) -> String| (0..count).map(part).collect::<String>();
+    let long = "u".repeat(4000);
+    let long_uris = each(20, &|i| format!("xmlns:n{i}='{long}{i:02}' "));
+    let shared_name = format!("<e {}/>", each(20, &|i| format!("n{i}:a='' ")));
+    let long_prefixes = each(20, &|i| format!("xmlns:{long}{i:02}='u' "));
+    let many_prefixes = each(900, &|i| format!("xmlns:n{i:03}='u' "));
+    let many_attributes = format!("<e {}/>", each(990, &|i| format!("a{i:03}='' ")));
+    let cases: [(&str, &str); 4] = [
+        (&long_uris, &shared_name),
+        (&long_prefixes, "<e/>"),
+        (&many_prefixes, "<n899:e/>"),
+        ("", &many_attributes),
+    ];
+    let read = |packet: String| {
+        let mut filter = Filter::new(Auto);
+        let mut xmp = xmp::Xmp::default();
+        xmp.read(packet.as_bytes(), &mut filter);
+        (xmp.to_bytes(&mut filter).is_some(), filter.losses)
+    };
+    for (declarations, element) in cases {
+        assert_eq!(read(costly_packet(declarations, element, 1)), (true, vec![]));
+        for bytes in [150_000, 2_000_000] {
+            let packet = costly_packet(declarations, element, bytes / element.len());
+            assert_eq!(read(packet), (false, vec![Loss::Caption]), "{bytes}: {element:.20}");
+        }
+    }
+    let ancestors = costly_packet("", "<r:li>xmp.did:0123456789abcdef</r:li>", 20_000);
+    assert_eq!(read(ancestors), (true, vec![]));
+}
+
+#[test]
+fn packets_of_a_file_share_one_budget() {
+    let attributes: String = (0..990).map(|index| format!("a{index:03}='' ")).collect();
+    let small = costly_packet("", &format!("<e {attributes}/>"), 5);
+    let large = costly_packet("", "<e>padding</e>", 20_000);
+    for (packet, parsed) in [(small, 1), (large, budget::LARGE_PACKETS_MAX)] {
+        let mut filter = Filter::new(Auto);
+        let mut xmp = xmp::Xmp::default();
+        (0..parsed).for_each(|_| xmp.read(packet.as_bytes(), &mut filter));
+        assert_eq!(filter.losses, []);
+        xmp.read(packet.as_bytes(), &mut filter);
+        assert_eq!(filter.losses, [Loss::Caption]);
+    }
+}
+
+#[test]
+fn inflated_chunks_stay_within_the_estimate() {
+    let deflated = |start: &[u8], content: &[u8]| {
+        let mut encoder =
+            flate2::write::ZlibEncoder::new(start.to_vec(), flate2::Compression::best());
+        encoder.write_all(content).unwrap();
+        encoder.finish().unwrap()
+    };
+    for (padding, losses) in
+        [(200_000, vec![]), (2_000_000, vec![Loss::ColourProfile, Loss::Caption])]
+    {
+        let text = packet("d:title='Harbour'", &" ".repeat(padding));
+        let file = png(&[
+            (b"iCCP", &deflated(b"_\0\0", &profile(&vec![0; padding]))),
+            (b"zTXt", &deflated(b"XML:com.adobe.xmp\0\0", text.as_bytes())),
+        ]);
+        assert_eq!(AncillaryChunks::from_png(&file, false).filtered(Auto).1, losses);
+        assert!((2 * 200_000..16 << 20).contains(&filtering_bytes(&file, None)));
+    }
+    assert_eq!(filtering_bytes(&plain(), None), 0);
+}
+
+#[test]
+fn floods_of_deflate_blocks_are_not_inflated() {
+    // Four empty blocks with fixed codes, and a final stored block with one letter.
+    let (empty, last) = (b"\x02\x08\x20\x80\0", b"\x01\x01\0\xfe\xffA");
+    for (count, losses) in [(10, vec![]), (300_000, vec![Loss::Caption])] {
+        let title = [&b"Title\0\0\x78\x01"[..], &empty.repeat(count), &last[..]].concat();
+        let chunks = AncillaryChunks::from_png(&png(&[(b"zTXt", &title)]), false);
+        assert_eq!(chunks.filtered(Auto).1, losses);
+    }
+}
+
 #[test]
 fn colours_without_a_profile_need_a_png() {
     let cases: [(&[u8; 4], &[u8], bool); 4] = [

@@ -1,15 +1,19 @@
 //! Reads the allow-listed XMP properties (ISO 16684-1), and writes them as a new packet.
 
 use std::borrow::Cow;
+use std::sync::OnceLock;
 
 use memchr::{memchr_iter, memmem};
 use roxmltree::{Document, Node, ParsingOptions};
+use serde::{Deserialize, Serialize};
 
+use super::budget::{
+    LARGE_PACKET_STEPS_MAX, LARGE_PACKETS_MAX, PACKET_BYTES_MAX, SMALL_PACKET_BYTES_MAX,
+    SMALL_PACKET_STEPS_MAX, parser_steps,
+};
 use super::policy::{CONTAINER_BYTES_MAX, Filter, MetadataPolicy, contains_any};
 use crate::loss::Loss;
 
-/// Maximum size of a packet that is parsed.
-pub(super) const PACKET_BYTES_MAX: usize = 8 << 20;
 const NODES_MAX: u32 = 200_000;
 /// Maximum number of attributes in one element, and of namespace declarations in one packet. The
 /// parser's time is quadratic in both.
@@ -106,6 +110,35 @@ struct Property {
 #[derive(Default)]
 pub(super) struct Xmp {
     properties: Vec<Property>,
+    /// The [`parser_steps`] of the packets that were parsed.
+    steps: u64,
+    large_packets: usize,
+}
+
+/// The allow-listed part of a large packet, as a small packet.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ReducedXmp {
+    packet: String,
+    losses: Vec<Loss>,
+}
+
+/// Runs [`reduce_xmp`] elsewhere, and returns `None` if that fails.
+type Reducer = fn(&[u8], MetadataPolicy) -> Option<ReducedXmp>;
+
+static ISOLATED_REDUCER: OnceLock<Reducer> = OnceLock::new();
+
+/// Makes this process pass large packets to `reducer`, instead of parsing them.
+pub(crate) fn isolate_xmp(reducer: Reducer) {
+    ISOLATED_REDUCER.get_or_init(|| reducer);
+}
+
+/// Parses a large packet in this process.
+pub(crate) fn reduce_xmp(packet: &[u8], policy: MetadataPolicy) -> ReducedXmp {
+    let mut filter = Filter::new(policy);
+    let mut xmp = Xmp::default();
+    xmp.parse(packet, LARGE_PACKET_STEPS_MAX, &mut filter);
+    let packet = xmp.to_bytes(&mut filter).unwrap_or_default();
+    ReducedXmp { packet: String::from_utf8_lossy(&packet).into_owned(), losses: filter.losses }
 }
 
 impl Xmp {
@@ -114,19 +147,34 @@ impl Xmp {
         if filter.policy == MetadataPolicy::Drop {
             return;
         }
+        if packet.len() <= SMALL_PACKET_BYTES_MAX {
+            return self.parse(packet, SMALL_PACKET_STEPS_MAX, filter);
+        }
+        self.large_packets += 1;
+        let reduced = match ISOLATED_REDUCER.get() {
+            _ if self.large_packets > LARGE_PACKETS_MAX || packet.len() > PACKET_BYTES_MAX => None,
+            Some(reducer) => reducer(packet, filter.policy),
+            None => Some(reduce_xmp(packet, filter.policy)),
+        };
+        let Some(reduced) = reduced else { return report_unread(packet, filter) };
+        reduced.losses.into_iter().for_each(|loss| filter.report(loss));
+        // The child is not trusted, so its packet is filtered again.
+        self.parse(reduced.packet.as_bytes(), SMALL_PACKET_STEPS_MAX, filter);
+    }
+
+    /// Like [`Self::read`], but in this process. All packets together may take `steps_max`.
+    fn parse(&mut self, packet: &[u8], steps_max: u64, filter: &mut Filter) {
         let packet = &*to_utf8(packet);
         let text = well_formed_part(packet).unwrap_or_default();
+        let Some(steps) = parser_steps(text.as_bytes(), steps_max - self.steps) else {
+            // The estimate has used up the budget.
+            self.steps = steps_max;
+            return report_unread(packet, filter);
+        };
+        self.steps += steps;
         let options = ParsingOptions { nodes_limit: NODES_MAX, ..ParsingOptions::default() };
         let Ok(document) = Document::parse_with_options(&text, options) else {
-            let captions: [&[u8]; 6] =
-                [b":creator", b":rights", b":description", b":title", b":Credit", b":UsageTerms"];
-            if contains_any(packet, &captions) {
-                filter.report(Loss::Caption);
-            }
-            if contains_any(packet, &[b":GPSLatitude", b":GpsLatitude"]) {
-                filter.report(Loss::Gps);
-            }
-            return;
+            return report_unread(packet, filter);
         };
         if document.descendants().any(|node| {
             is_position(node.tag_name().name(), node.text().unwrap_or_default())
@@ -231,6 +279,18 @@ impl Xmp {
              </rdf:Description></rdf:RDF></x:xmpmeta>\n<?xpacket end=\"w\"?>"
         );
         (!body.is_empty()).then(|| packet.into_bytes())
+    }
+}
+
+/// Reports what a packet that cannot be parsed seems to contain.
+fn report_unread(packet: &[u8], filter: &mut Filter) {
+    let captions: [&[u8]; 6] =
+        [b":creator", b":rights", b":description", b":title", b":Credit", b":UsageTerms"];
+    if contains_any(packet, &captions) {
+        filter.report(Loss::Caption);
+    }
+    if contains_any(packet, &[b":GPSLatitude", b":GpsLatitude"]) {
+        filter.report(Loss::Gps);
     }
 }
 

@@ -46,7 +46,9 @@ pub(super) fn embed(
     }
     let raster = cover.raster_bytes;
     // The `*_work` values are per pixel, in sixteenths of a `JobCost::work` unit.
-    let decoding = if cover.pixels_cached { 0 } else { cover.decoding_bytes };
+    // Only a JPEG's metadata is parsed. That of other formats is copied.
+    let metadata = if cover.is_jpeg { cover.metadata_bytes } else { 0 };
+    let decoding = if cover.pixels_cached { 0 } else { cover.decoding_bytes + metadata };
     let decoding_work = if cover.pixels_cached { 0 } else { DECODING_WORK };
     // An unencrypted payload that fits in the top 1/64 of the image is cheap: the raster is not
     // copied, and the remaining rows come compressed from the cache. The PNG encoder's memory is
@@ -148,7 +150,7 @@ pub(super) fn mark(image: &ImageInfo, options: &CopyOptions, is_cached: bool) ->
     };
     let preparing_work = if is_cached { 0 } else { 2 * pixels + CHECK_PIXELS };
     let work = BASE_WORK + pixels * phases.work_per_pixel + preparing_work;
-    JobCost { bytes: bytes + rows, work }
+    JobCost { bytes: bytes + rows + image.metadata_bytes, work }
 }
 
 /// Estimates a trace with `keys` keys. The images are downscaled first, so most of the work is

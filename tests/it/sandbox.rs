@@ -1,0 +1,107 @@
+//! Tests the sandbox of the decoder process. The kernel must have Landlock and seccomp.
+
+use std::fs;
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::{LazyLock, mpsc};
+use std::time::Duration;
+
+use stegcluster_imaging::ImageError;
+use stegcluster_imaging::decode::{Image, ImageFile};
+use stegcluster_imaging::loss::Loss;
+use stegcluster_imaging::metadata::{MetadataPolicy, filter_jpeg};
+use stegcluster_imaging::subprocess::{self, Confinement, SandboxCheck};
+
+const BINARY: &str = env!("CARGO_BIN_EXE_stegcluster");
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Small files of all formats, as this process decodes them. Afterwards it uses child processes.
+static UNCONFINED: LazyLock<Vec<(PathBuf, Result<Image, ImageError>)>> = LazyLock::new(|| {
+    let seeds = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/seeds/decode"));
+    let paths = seeds.unwrap().map(|entry| entry.unwrap().path());
+    let images = paths.map(|path| (path.clone(), decode(&path))).collect();
+    subprocess::enable(BINARY.into());
+    images
+});
+
+fn decode(path: &Path) -> Result<Image, ImageError> {
+    ImageFile::open(&fs::read(path).unwrap())?.decode_upright()
+}
+
+#[test]
+fn child_can_neither_read_the_cluster_secret_nor_open_a_socket() {
+    LazyLock::force(&UNCONFINED);
+    let dir = tempfile::tempdir().unwrap();
+    let secret = dir.path().join("cluster.secret");
+    fs::write(&secret, "the child has the same user as this process").unwrap();
+    let expected = SandboxCheck {
+        confinement: Confinement { landlock: true, seccomp: true },
+        opened_file: false,
+        read_descriptor: false,
+        opened_socket: false,
+    };
+    assert_eq!(subprocess::check_sandbox(&secret), Some(expected));
+}
+
+#[test]
+fn all_formats_decode_to_the_same_pixels_in_the_sandbox() {
+    for (path, expected) in &*UNCONFINED {
+        assert!(expected.is_ok(), "{}: {expected:?}", path.display());
+        assert!(decode(path) == *expected, "{}", path.display());
+    }
+}
+
+/// Returns a JPEG whose extended XMP has a title, a GPS position, and `padding`.
+fn jpeg_with_xmp(padding: &str) -> Vec<u8> {
+    let packet = format!(
+        "<r:RDF xmlns:r='http://www.w3.org/1999/02/22-rdf-syntax-ns#'><r:Description \
+         xmlns:d='http://purl.org/dc/elements/1.1/' d:title='Harbour' GPSLatitude='52,30N'>\
+         {padding}</r:Description></r:RDF>"
+    );
+    let mut file = b"\xff\xd8".to_vec();
+    for part in packet.as_bytes().chunks(65_000) {
+        let content = [b"http://ns.adobe.com/xmp/extension/\0", &[0; 40][..], part].concat();
+        file.extend(
+            [&[0xff, 0xe1], &(content.len() as u16 + 2).to_be_bytes(), &content[..]].concat(),
+        );
+    }
+    file.extend(&include_bytes!("../../fuzz/seeds/decode/rgb.jpg")[2..]);
+    file
+}
+
+#[test]
+fn large_xmp_is_parsed_in_a_child_with_limited_memory() {
+    LazyLock::force(&UNCONFINED);
+    let filtered = |padding: &str| {
+        let (copy, losses) = filter_jpeg(&jpeg_with_xmp(padding), MetadataPolicy::Auto);
+        (String::from_utf8_lossy(&copy).contains("Harbour"), losses)
+    };
+    assert_eq!(filtered(&"<r:li>an ancestor</r:li>".repeat(20_000)), (true, vec![Loss::Gps]));
+    // Without a memory limit, this packet would be parsed too.
+    let attributes = "<e a='' b='' c='' d='' e='' f='' g='' h=''/>".repeat(160_000);
+    assert_eq!(filtered(&attributes), (false, vec![Loss::Caption]));
+}
+
+#[test]
+fn child_ends_when_its_parent_is_killed() {
+    let task = serde_json::json!({
+        "format": "Heic", "file_bytes": 1 << 20, "memory_bytes": 512 << 20, "cpu_s": 10,
+    });
+    let script = r#"exec 3<&0; "$0" --internal-image-decoder "$1" <&3 & echo started; wait"#;
+    let mut command = Command::new("sh");
+    command.args(["-c", script, BINARY, &task.to_string()]);
+    let mut parent = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut stdin = parent.stdin.take().unwrap();
+    let mut stdout = BufReader::new(parent.stdout.take().unwrap());
+    stdout.read_line(&mut String::new()).unwrap();
+    // This is more than a pipe holds. So the child has begun to read, and then waits for the rest.
+    stdin.write_all(&vec![0; (1 << 20) - 1]).unwrap();
+
+    parent.kill().unwrap();
+    parent.wait().unwrap();
+    let (sender, ended) = mpsc::sync_channel(1);
+    std::thread::spawn(move || sender.send(stdout.read_to_end(&mut Vec::new()).unwrap()));
+    assert_eq!(ended.recv_timeout(TIMEOUT), Ok(0), "the child still holds its pipe");
+    drop(stdin);
+}

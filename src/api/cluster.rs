@@ -438,6 +438,10 @@ pub struct NodeReport {
     /// How many files and sockets the process may open. Null means no limit.
     #[schema(required)]
     pub open_files_max: Option<u64>,
+    /// What the sandbox of the image decoders lacks on this machine: `Landlock`, `seccomp`, or
+    /// nothing. Null if the node could not check it.
+    #[schema(required)]
+    pub sandbox_lacks: Option<Vec<String>>,
 }
 
 #[cfg(test)]

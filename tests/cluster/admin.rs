@@ -263,7 +263,8 @@ fn doctor_and_status_report_problems_and_fixes() {
     let report = doctor(&cluster, 0);
     let text = output_text(&report);
     assert!(matches!(report.status.code(), Some(0 | 1)), "{text}");
-    for part in ["listens here (process", "clocks: within", "settings: consistent"] {
+    let sandbox = "decoder sandbox of n2: ";
+    for part in ["listens here (process", "clocks: within", "settings: consistent", sandbox] {
         assert!(text.contains(part), "no {part:?} in:\n{text}");
     }
 

@@ -11,6 +11,7 @@ use stegcluster_host::config::raw::ConfigError;
 use stegcluster_host::config::resolve::{self, ResolvedConfig};
 use stegcluster_host::datadir::DataDir;
 use stegcluster_host::local_node;
+use stegcluster_imaging::subprocess;
 use stegcluster_ops::client::{Client, RetryPolicy, StopSignal};
 use stegcluster_ops::discovery::SeedServers;
 use stegcluster_ops::doctor::findings::{Finding, Findings, Severity};
@@ -78,6 +79,9 @@ pub fn run(args: DoctorArgs) -> anyhow::Result<exit::Code> {
     }
     let title = if running.is_empty() {
         host::check(&resolved.config, &mut machine);
+        if let Some(confinement) = subprocess::confinement() {
+            host::sandbox("decoder sandbox", &confinement.missing(), &mut machine);
+        }
         let configured = std::path::absolute(&resolved.config.data_dir).unwrap_or_default();
         let last = local_node::last_saved().filter(|last| last.data_dir != configured);
         if let Some(last) = last.filter(|_| !is_described) {

@@ -11,7 +11,7 @@ use stegcluster_host::datadir::DiskSpace;
 use super::address::moved_nodes;
 use super::election;
 use super::findings::{Findings, Severity};
-use super::host::{FSYNCS_PER_FAILOVER, free_space, open_files};
+use super::host::{FSYNCS_PER_FAILOVER, free_space, open_files, sandbox};
 use super::probe::NodeProbe;
 use crate::client::ClientError;
 use crate::health::address;
@@ -241,6 +241,9 @@ fn node_health(probe: &NodeProbe, moved: &[&NodeStatus], findings: &mut Findings
             free_space(&format!("free space of {name}"), DiskSpace { free, total }, findings);
         }
         open_files(&format!("open files of {name}"), report.open_files_max, findings);
+        if let Some(lacks) = &report.sandbox_lacks {
+            sandbox(&format!("decoder sandbox of {name}"), lacks, findings);
+        }
     }
     if let Some(p99) = own.fsync_p99_ms {
         let failover = duration(p99 * FSYNCS_PER_FAILOVER);

@@ -205,6 +205,19 @@ pub(super) fn open_files(subject: &str, limit: Option<u64>, findings: &mut Findi
     }
 }
 
+/// Reports the sandbox of the image decoders. `lacks` names the mechanisms that are not in effect.
+pub fn sandbox(subject: &str, lacks: &[String], findings: &mut Findings) {
+    if lacks.is_empty() {
+        return findings.ok(subject, "Landlock and seccomp");
+    }
+    findings.warn(
+        subject,
+        format!("no {}; images are decoded with less protection", lacks.join(" and no ")),
+        "use Linux 5.13 or later, with `landlock` in /sys/kernel/security/lsm; a container or \
+         systemd unit must allow the system calls seccomp and landlock_*",
+    );
+}
+
 fn disk(config: &ServeConfig, findings: &mut Findings) {
     let subject = "fsync";
     let path = &config.data_dir;
@@ -303,6 +316,16 @@ fn owns_socket(pid: u32, inodes: &BTreeSet<String>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn missing_sandbox_is_a_warning() {
+        let mut findings = Findings::new("machine");
+        sandbox("sandbox", &[], &mut findings);
+        sandbox("sandbox", &["Landlock".into(), "seccomp".into()], &mut findings);
+        let [complete, missing] = &findings.list[..] else { panic!("{:?}", findings.list) };
+        assert_eq!((complete.level, missing.level), (Severity::Ok, Severity::Warning));
+        assert!(missing.text.starts_with("no Landlock and no seccomp;"), "{}", missing.text);
+    }
 
     #[test]
     fn only_listening_sockets_of_the_port_count() {

@@ -11,6 +11,7 @@ use rustix::process::{Resource, getrlimit};
 use stegcluster_api::cluster::NodeReport;
 use stegcluster_host::clock::{self, Instant};
 use stegcluster_host::datadir;
+use stegcluster_imaging::subprocess::{self, Confinement};
 
 use super::Service;
 
@@ -120,6 +121,7 @@ impl Service {
         let NodeSettings { settings, data_dir, secret_file, .. } = self.deps().info.clone();
         let dir = data_dir.clone();
         let space = self.blocking(move || datadir::space(&dir)).await;
+        let confinement = self.blocking(subprocess::confinement).await;
         NodeReport {
             node: Some(self.deps().node.clone()),
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -130,6 +132,7 @@ impl Service {
             disk_free_bytes: space.map(|space| space.free),
             disk_bytes: space.map(|space| space.total),
             open_files_max: getrlimit(Resource::Nofile).current,
+            sandbox_lacks: confinement.map(Confinement::missing),
             time_ms: clock::unix_ms(),
         }
     }

@@ -20,7 +20,7 @@ pub struct ForgetRequest {
 /// What was erased, and where the name may remain.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ForgetResponse {
-    /// True if `unconfirmed` and `ids_with_name` are empty.
+    /// True if `unconfirmed`, `ids_with_name` and `similar` are empty.
     pub complete: bool,
     /// The number of records that had this recipient.
     pub recipients: u64,
@@ -32,4 +32,7 @@ pub struct ForgetResponse {
     pub unconfirmed: BTreeMap<NodeName, String>,
     /// Up to 10 erased records whose id, an idempotency key, contains the name. Ids cannot be erased.
     pub ids_with_name: Vec<RecordId>,
+    /// Up to 10 records that keep a title or a recipient which may be another spelling of the name.
+    #[serde(default)]
+    pub similar: Vec<RecordId>,
 }

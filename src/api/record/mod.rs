@@ -3,13 +3,17 @@
 
 mod mark;
 mod name;
+mod search;
 
 use serde::{Deserialize, Serialize};
 use stegcluster_types::{Digest, Method, PdqHash};
 use utoipa::ToSchema;
 
 pub use self::mark::{Commitments, Erasure, KeyId, Parent, Watermark, WatermarkId};
-pub use self::name::{NameError, Recipient, Title, escape_invisible, is_invisible};
+pub use self::name::{
+    NameError, Recipient, Title, escape_invisible, is_invisible, strip_invisible,
+};
+pub use self::search::{NameSearch, Occurrence};
 use stegcluster_types::display_as_json;
 
 use crate::ident::{NodeName, RecordId, TokenName};
@@ -18,6 +22,8 @@ use crate::ident::{NodeName, RecordId, TokenName};
 pub const TIME_MS_MAX: u64 = 253_402_300_799_999;
 /// Longest thumbnail, in characters of base64.
 const THUMBNAIL_BYTES_MAX: usize = 16 * 1024;
+/// Records do not tell smaller secrets apart by their size.
+const SIZE_CLASS_BYTES_MIN: u64 = 1024;
 
 /// How durably a record is stored. In a response, this is the current level. In a stored record, it
 /// is the level at the time the record was first acknowledged.
@@ -41,11 +47,12 @@ pub struct Record {
     /// The node that processed the embed.
     pub node: NodeName,
     pub method: Method,
-    /// Size of the secret as uploaded.
+    /// An upper bound on the size of the secret: a power of two, at least 1,024. Version 0.1.0
+    /// recorded the exact size.
     pub secret_bytes: u64,
     /// Size of the cover file as uploaded (or of the node's default cover).
     pub cover_bytes: u64,
-    /// Size of the image returned.
+    /// Size of a watermarked copy. 0 for a stego image, unless version 0.1.0 made the record.
     pub stego_bytes: u64,
     pub cover_sha256: Digest,
     pub stego_sha256: Digest,
@@ -121,6 +128,17 @@ impl Record {
     /// Returns true if the digests are those of images.
     pub fn has_image(&self) -> bool {
         !matches!(self.method, Method::None | Method::Erasure)
+    }
+
+    /// Returns the value of `secret_bytes` for a secret of this size.
+    pub fn size_class(secret_bytes: u64) -> u64 {
+        secret_bytes.max(SIZE_CLASS_BYTES_MIN).checked_next_power_of_two().unwrap_or(u64::MAX)
+    }
+
+    /// Returns true if the record lacks the exact sizes of its secret and its stego image. Only the
+    /// embeds of version 0.1.0 have them.
+    pub fn hides_sizes(&self) -> bool {
+        self.has_image() && self.stego_bytes == 0
     }
 
     /// Returns the earlier copies from which this copy was made. Empty if it has no watermark.

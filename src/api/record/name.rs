@@ -97,7 +97,8 @@ fn words(text: &str) -> Vec<&str> {
     text.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty()).collect()
 }
 
-fn fold(text: &str) -> String {
+/// Returns `text` in lower case and NFKC.
+pub(super) fn fold(text: &str) -> String {
     // The detour through upper case also equates ß with ss, and final with medial sigma.
     // As in Unicode's case folding, the dotless ı stays a letter of its own.
     let fold_case = |part: &str| part.to_uppercase().chars().flat_map(char::to_lowercase).collect();
@@ -120,6 +121,11 @@ pub fn escape_invisible(text: &str) -> String {
         if is_invisible(c) { escaped.extend(c.escape_unicode()) } else { escaped.push(c) }
     }
     escaped
+}
+
+/// Removes each invisible or control character.
+pub fn strip_invisible(text: &str) -> String {
+    text.replace(is_invisible, "")
 }
 
 /// Returns true for control characters, line and paragraph separators, the blank Braille pattern,

@@ -53,6 +53,13 @@ pub fn run(servers: &ServersArgs, args: ForgetArgs) -> anyhow::Result<exit::Code
             response.ids_with_name.iter().join(", ")
         ));
     }
+    if !response.similar.is_empty() {
+        output::error(&format!(
+            "a title or recipient may spell the name differently, and was kept: {}; look at each \
+             with `stegcluster records get ID`, and repeat this command with its spelling",
+            response.similar.iter().join(", ")
+        ));
+    }
     Ok(if response.complete { exit::OK } else { exit::FAILED })
 }
 

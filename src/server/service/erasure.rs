@@ -6,7 +6,7 @@ use percent_encoding::percent_decode_str;
 use stegcluster_api::erasure::ForgetResponse;
 use stegcluster_api::ident::{NodeName, RecordId, TokenName};
 use stegcluster_api::limits::RECORDS_PAGE_MAX;
-use stegcluster_api::record::{Durability, Erasure, Recipient, Record};
+use stegcluster_api::record::{Durability, Erasure, NameSearch, Occurrence, Recipient, Record};
 use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_cluster::store::StoreError;
 use stegcluster_cluster::submit::SubmitError;
@@ -16,7 +16,7 @@ use stegcluster_types::Method;
 use super::admin::{AdminError, AdminOp, ErasureStep};
 use super::{Result, Service, ServiceError};
 
-/// The longest list in [`ForgetResponse::ids_with_name`].
+/// The longest list in [`ForgetResponse::ids_with_name`] and [`ForgetResponse::similar`].
 const IDS_REPORTED_MAX: usize = 10;
 
 impl Service {
@@ -37,8 +37,9 @@ impl Service {
             service.deps().ledger.barrier().await?;
             response.unconfirmed = undrained;
             response.unconfirmed.extend(service.unconfirmed(ErasureStep::Scrub, &by).await?);
-            response.complete =
-                response.unconfirmed.is_empty() && response.ids_with_name.is_empty();
+            response.complete = response.unconfirmed.is_empty()
+                && response.ids_with_name.is_empty()
+                && response.similar.is_empty();
             Ok(response)
         })
         .await
@@ -92,6 +93,7 @@ impl NameScan {
     /// Returns the next matches, as many as one record can list. Empty at the end.
     fn next_erasure(&mut self) -> Result<Erasure, StoreError> {
         let folded = self.name.folded();
+        let search = NameSearch::new(&self.name);
         let mut erasure = Erasure::default();
         // Start with a small page, because the rest of the last page is read again.
         let mut limit = Erasure::IDS_MAX;
@@ -104,18 +106,21 @@ impl NameScan {
             for Record { id, mark, .. } in page {
                 self.after = Some(id.clone());
                 let Some(mark) = mark else { continue };
-                let is_recipient = mark.recipient.map(|name| name.folded() == folded);
+                let is_recipient = mark.recipient.as_ref().map(|name| name.folded() == folded);
                 if is_recipient == Some(true) {
                     erasure.recipients.push(mark.id);
                 }
-                // In this recipient's own records, a part of the name is enough.
-                let has_name = |title: &str| {
-                    let title = &percent_decode_str(title).decode_utf8_lossy();
-                    self.name.occurs_in(title)
-                        || is_recipient == Some(true) && self.name.partly_occurs_in(title)
-                };
-                if mark.title.is_some_and(|title| has_name(title.as_str())) {
+                let in_title = mark.title.map_or(Occurrence::Absent, |title| {
+                    self.find_in_title(&search, title.as_str(), is_recipient == Some(true))
+                });
+                if in_title == Occurrence::Certain {
                     erasure.titles.push(mark.id);
+                }
+                let is_similar = in_title == Occurrence::Possible
+                    || is_recipient == Some(false)
+                        && mark.recipient.is_some_and(|other| search.resembles(&other));
+                if is_similar && self.found.similar.len() < IDS_REPORTED_MAX {
+                    self.found.similar.push(id.clone());
                 }
                 // Include records that were erased before, so that a rerun reports them too.
                 if is_recipient != Some(false)
@@ -129,6 +134,20 @@ impl NameScan {
                 }
             }
         }
+    }
+
+    /// Searches a title, which may be percent-encoded. If the copy `is_own`, that is, made for this
+    /// recipient, a possible occurrence or a part of the name is enough.
+    fn find_in_title(&self, search: &NameSearch, title: &str, is_own: bool) -> Occurrence {
+        let decoded = percent_decode_str(title).decode_utf8_lossy();
+        let mut found = search.find_in(title);
+        if decoded != title {
+            found = found.max(search.find_in(&decoded));
+        }
+        if is_own && (found == Occurrence::Possible || self.name.partly_occurs_in(&decoded)) {
+            return Occurrence::Certain;
+        }
+        found
     }
 }
 
@@ -157,5 +176,65 @@ mod tests {
         assert_eq!(marks().filter(|mark| mark.recipient.is_some()).count(), 81);
         assert_eq!(marks().filter(|mark| mark.title.is_some()).count(), 240);
         assert_eq!(records.iter().filter(|record| record.erasure.is_some()).count(), 3);
+    }
+
+    /// Erases `name` beside one copy for `recipient` with `title`. Returns how many titles were
+    /// erased, and how many records were reported.
+    async fn erase_beside(name: &str, recipient: &str, title: &str) -> (u64, usize) {
+        let fixture = TestService::new();
+        let mut record = mark_record("r", recipient);
+        record.mark.as_mut().unwrap().title = Some(title.parse().unwrap());
+        fixture.ledger.insert(record).await;
+        let found = fixture.service.erase(name.parse().unwrap(), &None).await.unwrap();
+        (found.titles, found.similar.len())
+    }
+
+    #[tokio::test]
+    async fn title_is_erased_in_every_script_and_spelling() {
+        for (name, title) in [
+            ("李雷", "给李雷的信.png"),
+            ("李 雷", "scan李雷v2.png"),
+            ("さとう", "さとうさんへ.png"),
+            ("サトウ", "ｻﾄｳ様.png"),
+            ("김민수", "김민수에게.png"),
+            ("สมชาย", "รูปของสมชายวันนี้.png"),
+            ("anna", "给anna的信.png"),
+            ("anna", "forAnna2024.png"),
+            ("Anna Berg", "ANNABERG.png"),
+            ("Anna Berg", "x%20anna%20berg.png"),
+            ("Anna Berg", "an\\u{200b}na+berg.png"),
+            ("Zoë", "ZOE\u{308}.png"),
+            ("Strauß", "STRAUẞ.png"),
+        ] {
+            assert_eq!(erase_beside(name, "legal", title).await, (1, 0), "{name} in {title}");
+        }
+    }
+
+    #[tokio::test]
+    async fn doubtful_spelling_is_reported_or_erased_in_the_recipients_own_copy() {
+        for (name, title) in [
+            ("anna", "savanna.png"),
+            ("anna", "Annas Vertrag.png"),
+            ("Anna Berg", "Berg, Anna.png"),
+            ("Zoë", "zoe.png"),
+            ("Müller", "mueller.png"),
+            ("Işık", "IŞIK.png"),
+            ("İpek", "ipek.png"),
+            ("Νίκος", "ΝΙΚΟΣ.png"),
+            ("محمد", "لمحمد.png"),
+            ("🦊", "for🦊.png"),
+        ] {
+            assert_eq!(erase_beside(name, "legal", title).await, (0, 1), "{name} in {title}");
+            assert_eq!(erase_beside(name, name, title).await, (1, 0), "{name} in {title}");
+        }
+        assert_eq!(erase_beside("Anna Berg", "berg_anna", "a.png").await, (0, 1));
+    }
+
+    #[tokio::test]
+    async fn other_names_are_neither_erased_nor_reported() {
+        for (name, other) in [("anna", "Joann Adams"), ("al", "final"), ("김민수", "김민숙")]
+        {
+            assert_eq!(erase_beside(name, other, other).await, (0, 0), "{name} in {other}");
+        }
     }
 }

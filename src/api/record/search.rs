@@ -1,0 +1,186 @@
+//! Searches titles for a name, in any script and spelling. Begin with [`NameSearch`].
+//!
+//! An erasure cannot be undone, so the search tells certain occurrences from possible ones. Only the
+//! node that starts an erasure searches, so these rules may differ between versions.
+
+use unicode_normalization::UnicodeNormalization as _;
+use unicode_normalization::char::is_combining_mark;
+
+use super::name::{Recipient, fold};
+
+/// A shorter name occurs within too many words by chance.
+const WITHIN_WORD_LETTERS_MIN: usize = 3;
+
+/// How certain it is that a text contains a name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Occurrence {
+    Absent,
+    /// Within a word, with other accents or word breaks, or with the last word first.
+    Possible,
+    /// As whole words, whatever their case, normal form and separators.
+    Certain,
+}
+
+/// A letter, digit or combining mark, after case folding.
+#[derive(Clone, Copy)]
+struct Letter {
+    value: char,
+    /// True if a word may begin here.
+    may_begin_word: bool,
+    follows_separator: bool,
+}
+
+/// A name, prepared for searching many texts.
+pub struct NameSearch {
+    folded: String,
+    letters: Vec<Letter>,
+    /// The name without accents, in each order and transliteration.
+    variants: Vec<Vec<Letter>>,
+}
+
+impl NameSearch {
+    /// Prepares the search for `name`.
+    pub fn new(name: &Recipient) -> Self {
+        let exact = letters(name.as_str());
+        let mut variants = Vec::new();
+        for plain in plain_spellings(&exact).into_iter().filter(|plain| !plain.is_empty()) {
+            let words = (1..plain.len()).filter(|&at| plain[at].follows_separator);
+            variants.extend(words.map(|at| [&plain[at..], &plain[..at]].concat()));
+            variants.push(plain);
+        }
+        Self { folded: name.folded(), letters: exact, variants }
+    }
+
+    /// Searches `text`. Also reads it without the escapes of [`super::escape_invisible`].
+    pub fn find_in(&self, text: &str) -> Occurrence {
+        let unescaped = text.contains("\\u{").then(|| self.find(&without_escapes(text)));
+        self.find(text).max(unescaped.unwrap_or(Occurrence::Absent))
+    }
+
+    /// Returns true if `other` differs from the name at most in accents, separators or word order.
+    pub fn resembles(&self, other: &Recipient) -> bool {
+        let spellings = plain_spellings(&letters(other.as_str()));
+        spellings.iter().any(|other| self.variants.iter().any(|name| is_same(name, other)))
+    }
+
+    fn find(&self, text: &str) -> Occurrence {
+        if self.letters.is_empty() {
+            // The name has only symbols, which may also be the text's punctuation.
+            let is_found = fold(text).contains(&self.folded);
+            return if is_found { Occurrence::Possible } else { Occurrence::Absent };
+        }
+        let text = letters(text);
+        let name = &self.letters;
+        let is_certain = |at| is_whole(name, &text, at) && has_same_breaks(name, &text[at..]);
+        if positions(name, &text).any(is_certain) {
+            return Occurrence::Certain;
+        }
+        let is_possible = |name: &[Letter], text: &[Letter]| {
+            positions(name, text).any(|at| {
+                is_whole(name, text, at)
+                    || name.len() >= WITHIN_WORD_LETTERS_MIN && has_same_breaks(name, &text[at..])
+            })
+        };
+        let spellings = plain_spellings(&text);
+        if spellings.iter().any(|text| self.variants.iter().any(|name| is_possible(name, text))) {
+            Occurrence::Possible
+        } else {
+            Occurrence::Absent
+        }
+    }
+}
+
+fn is_same(a: &[Letter], b: &[Letter]) -> bool {
+    a.len() == b.len() && a.iter().zip(b).all(|(a, b)| a.value == b.value)
+}
+
+/// Returns where `text` has the letters of `name`, which must not be empty.
+fn positions(name: &[Letter], text: &[Letter]) -> impl Iterator<Item = usize> {
+    text.windows(name.len()).enumerate().filter(|(_, part)| is_same(name, part)).map(|(at, _)| at)
+}
+
+/// Returns true if the occurrence of `name` at `at` begins and ends with a word.
+fn is_whole(name: &[Letter], text: &[Letter], at: usize) -> bool {
+    text[at].may_begin_word && text.get(at + name.len()).is_none_or(|next| next.may_begin_word)
+}
+
+/// Returns true if the start of `text` has separators only between the words of `name`.
+fn has_same_breaks(name: &[Letter], text: &[Letter]) -> bool {
+    name.iter().zip(text).skip(1).all(|(name, text)| name.may_begin_word || !text.follows_separator)
+}
+
+/// Returns the letters of `text` in NFKC, without separators.
+fn letters(text: &str) -> Vec<Letter> {
+    let mut letters = Vec::new();
+    let mut previous = None;
+    for c in text.nfkc() {
+        if !c.is_alphanumeric() && !is_combining_mark(c) {
+            previous = None;
+            continue;
+        }
+        let mut follows_separator = previous.is_none();
+        let mut may_begin_word = previous.is_none_or(|previous| is_word_break(previous, c));
+        // The first step equates the capital ẞ with ß. The dotless ı stays a letter of its own.
+        let upper = c.to_lowercase().flat_map(char::to_uppercase);
+        for value in upper.flat_map(char::to_lowercase) {
+            let value = if c == 'ı' { c } else { value };
+            letters.push(Letter { value, may_begin_word, follows_separator });
+            may_begin_word = false;
+            follows_separator = false;
+        }
+        previous = Some(c);
+    }
+    letters
+}
+
+/// Returns true if a word may end between two letters, as in `anna2`, `forAnna` or `王小明的`.
+fn is_word_break(before: char, after: char) -> bool {
+    is_unspaced(before)
+        || is_unspaced(after)
+        || before.is_numeric() != after.is_numeric()
+        || before.is_lowercase() && after.is_uppercase()
+}
+
+/// Returns true for the scripts that put no space after a name: Thai, Lao, Tibetan, Myanmar, Hangul,
+/// Khmer, the Tai scripts, Balinese, Han, kana, Bopomofo, Yi and Javanese.
+fn is_unspaced(c: char) -> bool {
+    matches!(
+        u32::from(c),
+        0xE00..=0x109F | 0x1100..=0x11FF | 0x1780..=0x17FF | 0x1950..=0x19FF | 0x1A20..=0x1AAF
+        | 0x1B00..=0x1B7F | 0x2E80..=0xA4CF | 0xA980..=0xA9FF | 0xAA60..=0xAADF | 0xAC00..=0xD7FF
+        | 0xF900..=0xFAFF | 0x1AFF0..=0x1B16F | 0x20000..=0x3FFFF
+    )
+}
+
+/// Returns `letters` without accents, twice: with `ü` as `u`, and as `ue`.
+fn plain_spellings(letters: &[Letter]) -> [Vec<Letter>; 2] {
+    [false, true].map(|expands_umlauts| {
+        let mut plain = Vec::new();
+        for &letter in letters {
+            let value = match letter.value {
+                // Accents, Hebrew and Arabic vowel marks, and the Arabic tatweel.
+                '\u{300}'..='\u{36f}' | '\u{591}'..='\u{5c7}' | '\u{64b}'..='\u{65f}' => continue,
+                '\u{640}' | '\u{670}' => continue,
+                'ı' => 'i',
+                'ł' => 'l',
+                'đ' => 'd',
+                'ø' => 'o',
+                c if c.is_ascii() || is_unspaced(c) => c,
+                c => std::iter::once(c).nfd().next().unwrap_or(c),
+            };
+            plain.push(Letter { value, ..letter });
+            if expands_umlauts && "äöüø".contains(letter.value) {
+                plain.push(Letter { value: 'e', may_begin_word: false, follows_separator: false });
+            }
+        }
+        plain
+    })
+}
+
+/// Removes each escape such as `\u{200c}`.
+fn without_escapes(text: &str) -> String {
+    let mut parts = text.split("\\u{");
+    let first = parts.next().unwrap_or_default();
+    let rests = parts.map(|part| part.split_once('}').map_or(part, |(_, rest)| rest));
+    std::iter::once(first).chain(rests).collect()
+}

@@ -187,6 +187,19 @@ pub fn check_overwrite(path: &Path, force: bool) -> Result<()> {
 /// # Errors
 /// The file cannot be written, or it exists and `force` is not set.
 pub fn write(path: &Path, bytes: &[u8], force: bool) -> Result<()> {
+    // Use the same permissions as a shell's redirection.
+    write_with_mode(path, bytes, force, 0o666)
+}
+
+/// Like [`write()`], but only the owner may read the file.
+///
+/// # Errors
+/// See [`write()`].
+pub fn write_private(path: &Path, bytes: &[u8], force: bool) -> Result<()> {
+    write_with_mode(path, bytes, force, 0o600)
+}
+
+fn write_with_mode(path: &Path, bytes: &[u8], force: bool, mode: u32) -> Result<()> {
     let context = || format!("cannot write {}", path.escaped());
     if is_stdio(path) {
         let mut stdout = io::stdout().lock();
@@ -198,8 +211,7 @@ pub fn write(path: &Path, bytes: &[u8], force: bool) -> Result<()> {
         // Write into a device such as /dev/null, or into a pipe, instead of replacing it.
         return fs::write(path, bytes).with_context(context);
     }
-    // Use the same permissions as a shell's redirection.
-    let mut temporary = temp_sibling(path, 0o666).with_context(context)?;
+    let mut temporary = temp_sibling(path, mode).with_context(context)?;
     temporary.write_all(bytes).with_context(context)?;
     persist(temporary, path, force).with_context(context)
 }

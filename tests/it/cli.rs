@@ -175,6 +175,21 @@ fn extract_continues_after_a_failure_and_keeps_each_file() {
 }
 
 #[test]
+fn extracted_file_is_private_and_has_a_visible_name() {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name).display().to_string();
+    let secret = path("a\u{202e}fdp.exe");
+    let image = path("image.png");
+    std::fs::write(&secret, "noon").unwrap();
+    assert!(stegcluster(&["embed", "--offline", &secret, "--out", &image], &[]).status.success());
+    let output = stegcluster(&["extract", "--offline", &image, "--out", &path("")], &[]);
+    assert!(output.status.success(), "{}", stderr(&output));
+    assert_eq!(std::fs::metadata(path("afdp.exe")).unwrap().permissions().mode() & 0o777, 0o600);
+}
+
+#[test]
 fn address_in_use_prints_one_line_and_exits_with_2() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();

@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use stegcluster_api::record::strip_invisible;
+
 use super::backend::{BackendArgs, ExtractOutput, report_error};
 use super::embed::passphrase;
 use crate::files::{self, EscapedPath as _, base_name, check_overwrite, expand, read};
@@ -76,7 +78,7 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
                 "{} was just written for another image; name another file with --out",
                 target.escaped()
             );
-            files::write(&target, &extracted.secret, args.force)?;
+            files::write_private(&target, &extracted.secret, args.force)?;
             let text = if args.json {
                 output::json(&extracted.json)?
             } else {
@@ -96,15 +98,16 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
 }
 
 /// Returns the embedded file name, or one derived from the image's name. Strips leading dots and
-/// dashes, so that an untrusted image cannot write to `.profile` or to `-` (stdout).
+/// dashes, so that an untrusted image cannot write to `.profile` or to `-` (stdout). Strips
+/// invisible characters, which could disguise the extension.
 fn output_name(extracted: &ExtractOutput, image: &Path) -> String {
     let sanitize = |name: &str| {
-        let name =
-            stegcluster_stego::sanitise_name(name)?.trim_start_matches(['.', '-']).to_owned();
+        let name = stegcluster_stego::sanitise_name(&strip_invisible(name))?;
+        let name = name.trim_start_matches(['.', '-']).to_owned();
         (!name.is_empty()).then_some(name)
     };
     extracted.name.as_deref().and_then(sanitize).unwrap_or_else(|| {
-        let image = base_name(image);
+        let image = strip_invisible(&base_name(image));
         // Strip the extension that `embed` appended, as in `letter.pdf.png`.
         let secret = image.strip_suffix(".png").or_else(|| image.strip_suffix(".jpg"));
         secret.and_then(sanitize).unwrap_or_else(|| format!("{image}.out"))
@@ -123,6 +126,9 @@ mod tests {
             (Some("-"), "letter.pdf.png", "letter.pdf"),
             (Some("-"), "-.png", "-.png.out"),
             (None, "photo.webp", "photo.webp.out"),
+            (Some("a\u{202e}fdp.exe"), "a.png", "afdp.exe"),
+            (Some("\u{200b}.profile"), "a.png", "profile"),
+            (None, "a\u{2067}\n.webp", "a.webp.out"),
             (None, "-", "stdin.out"),
         ] {
             let (secret, mime) = (Vec::new(), String::new());

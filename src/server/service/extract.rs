@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use stegcluster_api::record::strip_invisible;
 use stegcluster_stego::analysis::{self, ChangeMap};
 use stegcluster_stego::{Passphrase, Secret, StegoError};
 
@@ -43,6 +44,9 @@ impl Service {
             let extracted =
                 codec.extract_from_file(image.open()?, passphrase.as_ref(), &mut reserve)?;
             let Secret { name, bytes: secret } = extracted;
+            // A bidirectional control could disguise the file's extension.
+            let name =
+                name.and_then(|name| stegcluster_stego::sanitise_name(&strip_invisible(&name)));
             let mime = stegcluster_stego::sniff_mime(&secret);
             drop(image);
             // Keep memory for a JSON response, which holds the secret both raw and in base64.

@@ -34,7 +34,10 @@ pub enum Loss {
     #[display("the depth map was removed, so the background blur can no longer be edited")]
     DepthMap,
     /// A credit or caption.
-    #[display("a credit or caption was removed, because it is corrupt, too long or not text")]
+    #[display(
+        "a credit or caption was removed, because it is corrupt, too long or not text, or has a \
+         position"
+    )]
     Caption,
     /// The ICC profile.
     #[display("the colour profile was removed, because it is corrupt or too large")]

@@ -97,6 +97,7 @@ impl Iptc {
             let is_allowed = match (record, number) {
                 // The record versions and the character set.
                 (1, 0 | 90) | (APPLICATION, 0) => value.len() <= 32 && !is_full,
+                (APPLICATION, _) if filter.removes_geotag(value) => false,
                 // The datasets from 125 on describe or contain rasters, audio and previews.
                 (APPLICATION, 3..=122 | 135) => {
                     let is_kept =

@@ -12,6 +12,7 @@ mod budget;
 mod chunks;
 mod convert;
 mod exif;
+mod geotag;
 mod icc;
 mod iptc;
 mod jpeg;

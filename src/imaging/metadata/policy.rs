@@ -3,6 +3,7 @@
 use memchr::memmem;
 use serde::{Deserialize, Serialize};
 
+use super::geotag::has_geotag;
 use crate::loss::Loss;
 
 /// Maximum size of one text, such as a caption.
@@ -68,10 +69,19 @@ impl Filter {
         }
     }
 
-    /// Returns true if `text` is short, and neither binary nor encoded data. `text` may use any
-    /// superset of ASCII.
+    /// Returns true, and reports the loss, if `text` has a position that the policy removes.
+    pub fn removes_geotag(&mut self, text: &[u8]) -> bool {
+        let is_removed = self.policy != MetadataPolicy::Keep && has_geotag(text);
+        if is_removed {
+            self.report(Loss::Gps);
+        }
+        is_removed
+    }
+
+    /// Returns true if `text` is short, is neither binary nor encoded data, and has no position to
+    /// remove. `text` may use any superset of ASCII.
     pub fn accepts(&mut self, text: &[u8]) -> bool {
-        if text.len() > TEXT_BYTES_MAX || contains_image(text) {
+        if text.len() > TEXT_BYTES_MAX || contains_image(text) || self.removes_geotag(text) {
             return false;
         }
         // One in nine random bytes is a control character. ISO 2022 text needs the escape.

@@ -364,6 +364,11 @@ fn element(node: Node<'_, '_>, name: &str, depth: usize, filter: &mut Filter) ->
         xml += &accepted(&texts.collect::<String>(), filter)?;
     }
     for child in node.children() {
+        // Remove only this item, so that the other keywords of a list stay.
+        if child.is_element() && child.text().is_some_and(|it| filter.removes_geotag(it.as_bytes()))
+        {
+            continue;
+        }
         if let Some(name) = qualified(child.tag_name().namespace(), child.tag_name().name()) {
             xml += &element(child, &name, depth + 1, filter)?;
         }

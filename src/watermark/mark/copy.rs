@@ -27,6 +27,7 @@ use crate::mark::check::{check, lowest_score};
 use crate::mark::embed::{Embedder, Strength, WatermarkPlan, WatermarkSignal};
 use crate::mark::error::WatermarkError;
 use crate::mark::graphic;
+use crate::mark::hidden::clear_hidden_colours;
 use crate::suspect::decode_own_copy;
 use crate::verify::thumbnail::Thumbnail;
 use crate::vision::plane::ImageView;
@@ -402,6 +403,8 @@ fn open_raster(
     let is_lossy = source.is_lossy();
     let is_webp = source.format() == FileFormat::WebP;
     let mut image = source.decode_upright()?;
+    // A background does not replace this: it would leave a faint image in the low bits.
+    clear_hidden_colours(&mut image);
     let is_transparent = options.background.is_none() && contrasting_background(&image).is_some();
     let format = match options.format {
         CopyFormat::Jpeg if is_transparent => return Err(WatermarkError::TransparentJpeg),

@@ -13,6 +13,7 @@ use stegcluster_imaging::simd::{round_to_i32, vectorised};
 use crate::mark::attack::simulate_jpeg;
 use crate::mark::error::WatermarkError;
 use crate::mark::graphic::{self, GraphicMask, GraphicStrength, is_graphic};
+use crate::mark::hidden::SHOWN_ALPHA_MIN;
 use crate::signal::demodulate::Aligner;
 use crate::signal::ecc::{PolarCode, correlation};
 use crate::signal::fingerprint::{Evidence, Fingerprints, POWER_SHARE};
@@ -349,18 +350,16 @@ impl WatermarkSignal<'_> {
 }
 
 /// Amplifies the signal in translucent pixels, of which a viewer shows only a part. Removes it from
-/// uniform invisible areas, where it would only enlarge the file.
+/// hidden pixels, where it would only enlarge the file.
 fn compensate_alpha(row: &[u8], image: &Image, delta: &mut [f32]) {
     let pixel_bytes = image.shape.pixel_bytes();
     let alpha_at = pixel_bytes - usize::from(image.shape.sample_bytes);
-    let mut left = &row[..pixel_bytes];
     for (pixel, delta) in row.chunks_exact(pixel_bytes).zip(delta) {
         match pixel[alpha_at] {
-            0 if pixel[..alpha_at] == left[..alpha_at] => *delta = 0.0,
-            0 | u8::MAX => {}
+            0..SHOWN_ALPHA_MIN => *delta = 0.0,
+            u8::MAX => {}
             alpha => *delta *= 255.0 / f32::from(alpha.max(85)),
         }
-        left = pixel;
     }
 }
 

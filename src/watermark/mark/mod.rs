@@ -1,7 +1,7 @@
 //! Makes watermarked copies. Begin with [`copy`].
 //!
 //! [`embed`] computes the signal, with the help of [`graphic`] for slides and charts. [`check`]
-//! measures whether a copy survives each simulated [`attack`].
+//! measures whether a copy survives each simulated [`attack`]. [`hidden`] clears transparent pixels.
 
 pub(crate) mod attack;
 pub(crate) mod check;
@@ -9,3 +9,4 @@ pub(crate) mod copy;
 pub(crate) mod embed;
 pub(crate) mod error;
 pub(crate) mod graphic;
+pub(crate) mod hidden;

@@ -17,9 +17,13 @@ use super::payload::keys::{Keystream, MasterKey, SALT_BYTES};
 
 const SALT_DOMAIN: &[u8] = b"stegcluster/2/salt";
 const FRESH_DOMAIN: &[u8] = b"stegcluster/2/fresh salt";
+const PADDING_DOMAIN: &[u8] = b"stegcluster/1/padding";
 /// How many header bits to flip to invalidate a payload that the cover already contains. The new
 /// payload may flip a few of them back by chance, but not all.
 const INVALIDATED_BITS: u32 = 64;
+
+/// The bits that make a plain payload unpredictable: one for each carrier of the header.
+pub(crate) type Padding = [u8; HEADER_BYTES];
 
 /// Derives the salt from the image's shape and first pixels, which keyed payloads never change.
 /// `rows` must contain at least the first [`salt_rows`] rows.
@@ -118,6 +122,30 @@ pub(crate) fn write_plain(
     layout.write(&mut rows, 0, BitsPerSample::ONE, &header.encode(body));
     layout.write(&mut rows, HEADER_CARRIERS, bits, body);
     rows
+}
+
+/// Derives the padding of a plain payload from `seed`.
+pub(crate) fn padding(seed: &[u8]) -> Padding {
+    let hash = Sha256::new().chain_update(PADDING_DOMAIN).chain_update(seed).finalize();
+    *hash.first_chunk().expect("a digest is longer than the padding")
+}
+
+/// Writes `padding` where no reader looks. `rows` holds a plain payload in its first `end` carriers,
+/// and grows if necessary.
+pub(crate) fn write_padding(cover: &Image, rows: &mut Vec<u8>, end: usize, padding: &Padding) {
+    let layout = PixelLayout::new(&cover.shape);
+    let padded_end = end + padding.len() * 8;
+    if padded_end as u64 <= cover.shape.carriers() {
+        let bytes = cover.shape.rows_for_carriers(padded_end) as usize * cover.shape.row_bytes();
+        rows.extend_from_slice(&cover.raster[rows.len()..bytes]);
+        layout.write(rows, end, BitsPerSample::ONE, padding);
+        return;
+    }
+    // The cover is full. The header uses only the lowest bit of its carriers, so take the next one.
+    for carrier in 0..HEADER_CARRIERS {
+        let bit = (padding[carrier / 8] >> (carrier % 8)) & 1;
+        rows[layout.offset(carrier)] ^= bit << 1;
+    }
 }
 
 /// Writes an encrypted payload, which must fit. `costs` returns one cost per carrier, and is called

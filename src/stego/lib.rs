@@ -76,11 +76,13 @@ use stegcluster_types::analysis::StegoQuality;
 
 use self::cache::PixelCover;
 use self::capacity::{Capacity, EmbedPlan};
+use self::embed::Padding;
 use self::error::Result;
 use self::method::jpeg::{self, JpegCover, JpegParams};
 use self::method::lsb;
 use self::payload::compress;
 use self::payload::envelope::{self, PayloadDescriptor};
+use self::payload::header::HEADER_CARRIERS;
 use self::payload::keys::MasterKey;
 
 /// The parameters of [`Codec::embed`].
@@ -198,6 +200,24 @@ impl Codec {
     /// If the cover is unreadable or too small, the secret is too large, or method, bits and format
     /// conflict. Except for `jpeg`, the capacity is checked before the cover is decoded.
     pub fn embed(&self, params: &EmbedParams<'_>) -> Result<StegoImage> {
+        self.embed_padded(params, None)
+    }
+
+    /// Like [`Self::embed`], but the result depends on `params.seed` with every method: `lsb` without
+    /// a passphrase also writes 128 bits of padding. If the seed is secret, the result's hash then
+    /// confirms no guess about the other parameters.
+    ///
+    /// # Errors
+    /// See [`Self::embed`].
+    pub fn embed_unpredictably(&self, params: &EmbedParams<'_>) -> Result<StegoImage> {
+        self.embed_padded(params, Some(&embed::padding(params.seed)))
+    }
+
+    fn embed_padded(
+        &self,
+        params: &EmbedParams<'_>,
+        padding: Option<&Padding>,
+    ) -> Result<StegoImage> {
         let bytes = params.secret.len() as u64;
         if bytes > limits::SECRET_BYTES_MAX {
             return Err(StegoError::SecretTooLarge { bytes, max_bytes: limits::SECRET_BYTES_MAX });
@@ -207,7 +227,7 @@ impl Codec {
         let method = method_for(is_jpeg, params.method, params.bits, params.format, encrypted)?;
         let plan = EmbedPlan::new(Some(method), params.bits, encrypted)?;
         if method != Method::Jpeg {
-            return self.embed_in_pixels(params, &plan);
+            return self.embed_in_pixels(params, &plan, padding);
         }
         // Never fall back to PNG with a passphrase: a PNG made from a JPEG is easy to detect.
         if encrypted || params.method.is_some() || params.format != OutputFormat::Auto {
@@ -221,7 +241,7 @@ impl Codec {
             result => return result,
         };
         let plan = EmbedPlan::new(None, None, encrypted)?;
-        let mut stego = self.embed_in_pixels(params, &plan)?;
+        let mut stego = self.embed_in_pixels(params, &plan, padding)?;
         stego.warnings.insert(0, warning);
         Ok(stego)
     }
@@ -252,7 +272,12 @@ impl Codec {
         })
     }
 
-    fn embed_in_pixels(&self, params: &EmbedParams<'_>, plan: &EmbedPlan) -> Result<StegoImage> {
+    fn embed_in_pixels(
+        &self,
+        params: &EmbedParams<'_>,
+        plan: &EmbedPlan,
+        padding: Option<&Padding>,
+    ) -> Result<StegoImage> {
         let mut source = None;
         let shape = match self.cache.peek::<PixelCover>(params.cover.sha256) {
             Some(cover) => cover.image.shape,
@@ -267,7 +292,11 @@ impl Codec {
             PixelCover::open(source, params.cover.sha256)
         })?;
         let file = if plan.is_plain() {
-            let rows = embed::write_plain(&cover.image, plan.bits, &packed);
+            let mut rows = embed::write_plain(&cover.image, plan.bits, &packed);
+            if let Some(padding) = padding {
+                let end = HEADER_CARRIERS + plan.bits.carriers(packed.bytes.len());
+                embed::write_padding(&cover.image, &mut rows, end, padding);
+            }
             cover.encode_plain(rows, params.metadata, &self.cache)
         } else {
             let cleared = embed::without_plain_payload(&cover.image);

@@ -74,8 +74,8 @@ pub struct ExtractOutput {
 }
 
 impl Backend {
-    /// Embeds `request.secret` in the cover. `id` is the record id and the random seed: the same id
-    /// gives the same image offline and in the cluster.
+    /// Embeds `request.secret` in the cover. `id` is the record id, and offline the random seed.
+    /// The same id gives the same image again, but another one offline than in the cluster.
     ///
     /// # Errors
     /// The cover is invalid or too small, or the request failed.

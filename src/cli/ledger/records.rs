@@ -271,10 +271,14 @@ fn details(RecordView { record, time }: &RecordView) -> String {
             ("parent", format!("the copy with watermark {id}, of the original {image}"))
         }));
     } else if record.has_image() {
-        fields.push(("secret", counted(record.secret_bytes, "byte")));
+        let bound = if record.hides_sizes() { "at most " } else { "" };
+        fields.push(("secret", format!("{bound}{}", counted(record.secret_bytes, "byte"))));
     }
     if record.has_image() {
-        let file = |bytes, digest| format!("{bytes} bytes, SHA-256 {digest}");
+        let file = |bytes, digest| match bytes {
+            0 => format!("SHA-256 {digest}"),
+            _ => format!("{bytes} bytes, SHA-256 {digest}"),
+        };
         fields.push(("original", file(record.cover_bytes, record.cover_sha256)));
         fields.push(("result", file(record.stego_bytes, record.stego_sha256)));
     }

@@ -164,10 +164,10 @@ pub async fn embed(
         node: service.deps().node.clone(),
         method: record.method,
         cover_info,
-        secret_size_bytes: record.secret_bytes,
+        secret_size_bytes: embedded.secret_bytes,
         format: Format::for_method(record.method),
         warnings: warnings.iter().map(ToString::to_string).collect(),
-        payload_size_bytes: record.stego_bytes,
+        payload_size_bytes: file.len() as u64,
         stego_image_b64: None,
         durability,
         sha256: record.stego_sha256,
@@ -179,13 +179,13 @@ pub async fn embed(
 }
 
 fn image_response(service: &Service, embedded: EmbedResult) -> Response {
-    let EmbedResult { receipt, stego, memory, .. } = embedded;
+    let EmbedResult { receipt, stego, secret_bytes, memory, .. } = embedded;
     let StegoImage { file, warnings, cover_info, .. } = stego;
     let media_type = Format::for_method(receipt.record.method).media_type();
     let mut response = reply::bytes(StatusCode::OK, media_type, reply::with_guard(file, memory));
     warning_header(&mut response, &warnings);
     record_headers(&mut response, service, &receipt);
-    reply::header(&mut response, "x-secret-size-bytes", receipt.record.secret_bytes);
+    reply::header(&mut response, "x-secret-size-bytes", secret_bytes);
     reply::header(&mut response, "x-cover-width", cover_info.width);
     reply::header(&mut response, "x-cover-height", cover_info.height);
     reply::header(&mut response, "x-cover-channels", cover_info.channels);

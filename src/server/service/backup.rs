@@ -71,7 +71,10 @@ impl Service {
                 return Ok(offered);
             }
         }
-        if !self.watermark_keys().await?.is_empty() {
+        // Without a cluster secret, an embed creates a key too. Only a marked copy needs it later.
+        let needs_keys = self.deps().secret.secret().is_some()
+            || !self.read(Consistency::Stale, |ledger| ledger.watermarks()).await?.is_empty();
+        if needs_keys && !self.watermark_keys().await?.is_empty() {
             self.check_secret_file().await?;
         }
         Ok(self.deps().secret.secret().cloned())

@@ -14,7 +14,8 @@ use stegcluster_stego::{Codec, CoverFit, CoverNeeds, EmbedParams, Passphrase, St
 use stegcluster_types::analysis::StegoQuality;
 use stegcluster_types::{Digest, Method, OutputFormat};
 
-use super::{Permit, Result, Service, cost};
+use super::seed::{EmbedIdentity, Seed};
+use super::{Permit, Result, Service, ServiceError, WorkKind, cost};
 use crate::pool::Reservation;
 
 /// Maximum file size for the digest cache. A lookup compares whole files, which would block the
@@ -56,6 +57,8 @@ pub struct EmbedRequest {
 pub struct EmbedResult {
     pub receipt: Receipt,
     pub stego: StegoImage,
+    /// The exact size of the secret, which the record lacks.
+    pub secret_bytes: u64,
     /// Present if a report was requested.
     pub quality: Option<StegoQuality>,
     /// The memory reserved for the response.
@@ -68,6 +71,14 @@ struct EmbedOutput {
     stego_sha256: Digest,
     quality: Option<StegoQuality>,
     memory: Reservation,
+}
+
+/// What an embed needs besides its seed.
+struct EmbedInput {
+    request: EmbedRequest,
+    choice: CoverChoice,
+    /// The memory that the request's body takes.
+    body_bytes: u64,
 }
 
 /// The selected cover and embedding parameters.
@@ -91,29 +102,66 @@ impl Service {
         let id = request.id.clone().unwrap_or_else(|| clock::uuid_v7().into());
         let secret_bytes = request.secret.len() as u64;
         let min_durability = request.min_durability;
-        let by = request.by.clone();
-        let test_run = request.test_run.clone();
+        let as_json = request.as_json;
+        let identity =
+            EmbedIdentity { id, by: request.by.clone(), test_run: request.test_run.clone() };
+        let seed = self.new_seed(&identity, min_durability).await?;
         let choice = self.choose_cover(&request, permit.timeout()).await?;
-        let cover_bytes = choice.cover.len() as u64;
-        let cover_sha256 = choice.sha256;
-        let output = self.run_embed(request, choice, id.clone(), &mut permit).await?;
-        // Release the body's memory before waiting for the commit.
+        let input = Arc::new(EmbedInput { request, choice, body_bytes: permit.bytes() });
+        let mut output = self.run_embed(&input, seed.clone(), &mut permit).await?;
+        // Admit the next request while this one waits for the commit. `output.memory` covers the
+        // body from here on.
         drop(permit);
-        let EmbedOutput { stego, stego_sha256, quality, memory } = output;
+        // The exact sizes of the secret and of the image would confirm a guess of the secret.
         let record = Record {
-            method: stego.method,
-            secret_bytes,
-            cover_bytes,
-            stego_bytes: stego.file.len() as u64,
-            cover_sha256,
-            stego_sha256,
-            by,
-            test_run,
-            pdq: stego.pdq,
-            ..Record::blank(id, self.deps().node.clone(), clock::unix_ms())
+            method: output.stego.method,
+            secret_bytes: Record::size_class(secret_bytes),
+            cover_bytes: input.choice.cover.len() as u64,
+            cover_sha256: input.choice.sha256,
+            stego_sha256: output.stego_sha256,
+            by: identity.by.clone(),
+            test_run: identity.test_run.clone(),
+            pdq: output.stego.pdq,
+            ..Record::blank(identity.id.clone(), self.deps().node.clone(), clock::unix_ms())
         };
-        let receipt = self.submit(record, min_durability).await?;
-        Ok(EmbedResult { receipt, stego, quality, memory })
+        let receipt = self.put(record, min_durability).await?;
+        if !describes(&receipt.record, &input, &output) {
+            // The id has an earlier record. The new image has none, and must not leave the node.
+            let mut seeds = Vec::new();
+            if has_same_cover(&receipt.record, &input) {
+                seeds = self.earlier_seeds(&identity, &receipt.record).await?;
+                seeds.retain(|earlier| *earlier != seed);
+            }
+            output = self.repeat_embed(&receipt.record, &input, seeds, output).await?;
+        }
+        drop(input);
+        let EmbedOutput { stego, quality, mut memory, .. } = output;
+        memory.shrink(cost::response_bytes(stego.file.len() as u64, as_json));
+        Ok(EmbedResult { receipt, stego, secret_bytes, quality, memory })
+    }
+
+    /// Reproduces the image of `record` with one of `seeds`, if `input` is a retry of the request
+    /// that made it. `rejected` is the result with another seed.
+    async fn repeat_embed(
+        &self,
+        record: &Record,
+        input: &Arc<EmbedInput>,
+        seeds: Vec<Seed>,
+        rejected: EmbedOutput,
+    ) -> Result<EmbedOutput> {
+        let conflict = ServiceError::IdempotencyConflict { id: record.id.clone() };
+        if seeds.is_empty() {
+            return Err(conflict);
+        }
+        let mut permit = self.admit(WorkKind::Codec, input.body_bytes).await?;
+        drop(rejected);
+        for seed in seeds {
+            let output = self.run_embed(input, seed, &mut permit).await?;
+            if describes(record, input, &output) {
+                return Ok(output);
+            }
+        }
+        Err(conflict)
     }
 
     /// Updates the metrics of the cover cache.
@@ -173,11 +221,11 @@ impl Service {
     /// Embeds the secret on a codec thread.
     async fn run_embed(
         &self,
-        request: EmbedRequest,
-        choice: CoverChoice,
-        id: RecordId,
+        input: &Arc<EmbedInput>,
+        seed: Seed,
         permit: &mut Permit,
     ) -> Result<EmbedOutput> {
+        let EmbedInput { request, choice, .. } = &**input;
         let cover = CoverFile::with_digest(&choice.cover, choice.sha256);
         let mut probed = None;
         let info = match self.inner.codec.probe_cached(&cover) {
@@ -186,7 +234,7 @@ impl Service {
         };
         let encrypted = request.passphrase.is_some();
         let as_json = request.as_json;
-        let CoverChoice { method, bits, .. } = choice;
+        let CoverChoice { method, bits, .. } = *choice;
         let method =
             stegcluster_stego::method_for(info.is_jpeg, method, bits, request.format, encrypted)?;
         let bits = bits.unwrap_or(1);
@@ -194,11 +242,14 @@ impl Service {
         let cost = cost::embed(&info, secret_bytes, method, bits, encrypted, request.report);
         let cost = cost::with_response(cost, &info, as_json);
         let codec = Arc::clone(&self.inner.codec);
+        let input = Arc::clone(input);
         let job = move |memory: Reservation| {
+            let EmbedInput { request, choice, body_bytes } = &*input;
             let mut output =
-                embed_blocking(&codec, &request, &choice, probed.as_ref(), &id, memory)?;
-            drop((request, choice, probed));
-            output.memory.shrink(cost::response_bytes(output.stego.file.len() as u64, as_json));
+                embed_blocking(&codec, request, choice, probed.as_ref(), &seed, memory)?;
+            drop(probed);
+            let response_bytes = cost::response_bytes(output.stego.file.len() as u64, as_json);
+            output.memory.shrink(response_bytes + body_bytes);
             Ok(output)
         };
         let output = self.run_job(cost, permit.timeout(), job).await;
@@ -207,13 +258,23 @@ impl Service {
     }
 }
 
+/// Returns true if `record` is that of an embed in the cover of `input`.
+fn has_same_cover(record: &Record, input: &EmbedInput) -> bool {
+    record.has_image() && record.mark.is_none() && record.cover_sha256 == input.choice.sha256
+}
+
+/// Returns true if `record` is that of `output`.
+fn describes(record: &Record, input: &EmbedInput, output: &EmbedOutput) -> bool {
+    has_same_cover(record, input) && record.stego_sha256 == output.stego_sha256
+}
+
 /// Embeds the secret. `probed` is the chosen cover, if its header was read.
 fn embed_blocking(
     codec: &Codec,
     request: &EmbedRequest,
     choice: &CoverChoice,
     probed: Option<&ProbedFile>,
-    id: &RecordId,
+    seed: &Seed,
     memory: Reservation,
 ) -> Result<EmbedOutput> {
     let cover = match probed {
@@ -228,11 +289,11 @@ fn embed_blocking(
         method: choice.method,
         format: request.format,
         bits: choice.bits,
-        seed: id.as_str().as_bytes(),
+        seed: &[],
         metadata: request.metadata,
         is_common: choice.is_common,
     };
-    let stego = codec.embed(&params)?;
+    let stego = seed.embed(codec, params)?;
     let stego_sha256 = Digest::sha256(&stego.file);
     let payload_bits = request.secret.len() as u64 * 8;
     // Measure the encoded file, so that the report describes exactly what the client receives.

@@ -19,6 +19,7 @@ mod keys;
 mod listing;
 mod mark;
 mod records;
+mod seed;
 mod stats;
 mod status;
 mod test_runs;

@@ -1,5 +1,7 @@
 //! Tests of the use cases with a ledger in memory.
 
+mod privacy;
+
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
@@ -82,10 +84,10 @@ async fn report_is_returned_only_on_request() {
     assert_eq!(embed(false).await.unwrap().quality, None);
     let embedded = embed(true).await.unwrap();
     let quality = embedded.quality.unwrap();
-    // 16 bytes of header and 14 of secret are 240 bits. About half of the samples already have the
-    // right bit.
-    assert!((60..180).contains(&quality.changed_samples), "{quality:?}");
-    assert!(quality.psnr_db.unwrap() > 80.0, "{quality:?}");
+    // 16 bytes of header, 14 of secret and 16 of padding are 368 bits. About half of the samples
+    // already have the right bit.
+    assert!((120..250).contains(&quality.changed_samples), "{quality:?}");
+    assert!(quality.psnr_db.unwrap() > 78.0, "{quality:?}");
     let pixels = embedded.stego.cover_info.width * embedded.stego.cover_info.height;
     assert_eq!(quality.bits_per_pixel, 14.0 * 8.0 / f64::from(pixels));
 }

@@ -89,7 +89,7 @@ function row(record) {
     cell("Title", record.mark?.title ?? erasureSummary(record) ?? NONE, "name"),
     cell("By", record.node),
     cell("Method", record.method),
-    cell("Image", hasImage(record) ? bytes(record.stego_bytes) : NONE, "n"),
+    cell("Image", record.stego_bytes ? bytes(record.stego_bytes) : NONE, "n"),
     cell("Stored by", h("span", { class: record.durability === "quorum" ? "pill" : "pill warn" }, record.durability)),
   );
 }
@@ -106,9 +106,9 @@ export function recordDetails(record) {
     ["Title erased in", record.erasure?.titles.join(", ") || null],
     ["By", record.node],
     ["Method", record.method === "none" ? "none: an entry without an image" : record.method],
-    ["Secret", record.mark || !hasImage(record) ? null : bytes(record.secret_bytes)],
+    ["Secret", record.mark || !hasImage(record) ? null : `${record.stego_bytes ? "" : "at most "}${bytes(record.secret_bytes)}`],
     ["Cover", hasImage(record) ? bytes(record.cover_bytes) : null],
-    ["Image", hasImage(record) ? bytes(record.stego_bytes) : null],
+    ["Image", record.stego_bytes ? bytes(record.stego_bytes) : null],
     ["Acknowledged by", record.durability === "quorum" ? "a quorum" : "one node in solo mode"],
   ];
 }

@@ -1,0 +1,110 @@
+//! The secret seed of an embed. Begin with [`Service::new_seed`].
+//!
+//! A record has the hash of its stego image. Whoever could compute that image could test guesses of
+//! the embedded file and the passphrase. So the image depends on a key that only the nodes have. The
+//! seed is derived, not random, because a retry on any node must give the same image.
+
+use std::cmp::Reverse;
+
+use stegcluster_api::ident::{RecordId, TokenName};
+use stegcluster_api::record::{Durability, Record};
+use stegcluster_host::auth::WatermarkKey;
+use stegcluster_stego::{Codec, EmbedParams, StegoError, StegoImage};
+use stegcluster_types::Digest;
+
+use super::{Result, Service};
+
+const SEED_LABEL: &[u8] = b"stegcluster embed seed";
+/// How many watermark keys from before a record a retry tries. Each costs one embed. The record's
+/// node may have missed a rotation.
+const EARLIER_KEYS_MAX: usize = 3;
+
+/// What identifies an embed. Another token or a test run gets another image for the same id.
+pub(super) struct EmbedIdentity {
+    pub id: RecordId,
+    pub by: Option<TokenName>,
+    pub test_run: Option<RecordId>,
+}
+
+/// The seed of one embed. It has no `Debug`, so that it cannot be logged.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) enum Seed {
+    Secret(Digest),
+    /// The id, as in version 0.1.0. Only for a retry of a record that this version made.
+    Public(RecordId),
+}
+
+impl Seed {
+    fn derive(key: &[u8; 32], embed: &EmbedIdentity) -> Self {
+        let by = embed.by.as_ref().map_or("", TokenName::as_str);
+        let test_run = embed.test_run.as_ref().map_or("", RecordId::as_str);
+        // None of the three can contain a line break.
+        let identity = [embed.id.as_str(), by, test_run].join("\n");
+        Self::Secret(Digest::sha256_parts([SEED_LABEL, key.as_slice(), identity.as_bytes()]))
+    }
+
+    /// Embeds with this seed instead of `params.seed`.
+    pub fn embed(&self, codec: &Codec, params: EmbedParams<'_>) -> Result<StegoImage, StegoError> {
+        match self {
+            Self::Secret(seed) => {
+                codec.embed_unpredictably(&EmbedParams { seed: &seed.0, ..params })
+            }
+            Self::Public(id) => {
+                codec.embed(&EmbedParams { seed: id.as_str().as_bytes(), ..params })
+            }
+        }
+    }
+}
+
+impl Service {
+    /// Returns the seed for a new record. Prefers the active watermark key to the cluster secret,
+    /// because the ledger keeps replaced keys. Creates a watermark key if this node has neither.
+    pub(super) async fn new_seed(
+        &self,
+        embed: &EmbedIdentity,
+        min_durability: Durability,
+    ) -> Result<Seed> {
+        if let Some(seed) = self.seed_from_known_keys(embed).await? {
+            return Ok(seed);
+        }
+        // A node that is still joining gets its keys from the cluster.
+        self.deps().ledger.catch_up().await?;
+        if let Some(seed) = self.seed_from_known_keys(embed).await? {
+            return Ok(seed);
+        }
+        Ok(Seed::derive(self.active_watermark_key(min_durability).await?.as_bytes(), embed))
+    }
+
+    /// Returns the seeds with which `record` may have been made, the most likely one first.
+    pub(super) async fn earlier_seeds(
+        &self,
+        embed: &EmbedIdentity,
+        record: &Record,
+    ) -> Result<Vec<Seed>> {
+        if !record.hides_sizes() {
+            return Ok(vec![Seed::Public(embed.id.clone())]);
+        }
+        self.deps().ledger.catch_up().await?;
+        let mut keys = self.watermark_keys().await?;
+        keys.sort_by_key(|key| Reverse(key.created_ms()));
+        let (later, earlier) =
+            keys.split_at(keys.partition_point(|key| key.created_ms() > record.time_ms));
+        // Clocks differ, so the next key may be the right one.
+        let likely = earlier.iter().take(EARLIER_KEYS_MAX).chain(later.last());
+        let seeds = likely.map(|key| Seed::derive(key.as_bytes(), embed));
+        Ok(seeds.chain(self.seed_from_cluster_secret(embed)).collect())
+    }
+
+    async fn seed_from_known_keys(&self, embed: &EmbedIdentity) -> Result<Option<Seed>> {
+        let has_ledger = self.deps().ledger.ledger().is_some();
+        let keys = if has_ledger { self.watermark_keys().await? } else { Vec::new() };
+        let active = keys.first().map(WatermarkKey::as_bytes);
+        Ok(active
+            .map(|key| Seed::derive(key, embed))
+            .or_else(|| self.seed_from_cluster_secret(embed)))
+    }
+
+    fn seed_from_cluster_secret(&self, embed: &EmbedIdentity) -> Option<Seed> {
+        self.deps().secret.secret().map(|secret| Seed::derive(&secret.derive(SEED_LABEL), embed))
+    }
+}

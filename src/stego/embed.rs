@@ -130,8 +130,8 @@ pub(crate) fn padding(seed: &[u8]) -> Padding {
     *hash.first_chunk().expect("a digest is longer than the padding")
 }
 
-/// Writes `padding` where no reader looks. `rows` holds a plain payload in its first `end` carriers,
-/// and grows if necessary.
+/// Writes `padding` where no reader looks. `rows` holds a plain payload in its first `end`
+/// carriers, and grows if necessary.
 pub(crate) fn write_padding(cover: &Image, rows: &mut Vec<u8>, end: usize, padding: &Padding) {
     let layout = PixelLayout::new(&cover.shape);
     let padded_end = end + padding.len() * 8;

@@ -203,9 +203,9 @@ impl Codec {
         self.embed_padded(params, None)
     }
 
-    /// Like [`Self::embed`], but the result depends on `params.seed` with every method: `lsb` without
-    /// a passphrase also writes 128 bits of padding. If the seed is secret, the result's hash then
-    /// confirms no guess about the other parameters.
+    /// Like [`Self::embed`], but the result depends on `params.seed` with every method: `lsb`
+    /// without a passphrase also writes 128 bits of padding. If the seed is secret, the result's
+    /// hash then confirms no guess about the other parameters.
     ///
     /// # Errors
     /// See [`Self::embed`].

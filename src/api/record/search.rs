@@ -1,7 +1,7 @@
 //! Searches titles for a name, in any script and spelling. Begin with [`NameSearch`].
 //!
-//! An erasure cannot be undone, so the search tells certain occurrences from possible ones. Only the
-//! node that starts an erasure searches, so these rules may differ between versions.
+//! An erasure cannot be undone, so the search tells certain occurrences from possible ones. Only
+//! the node that starts an erasure searches, so these rules may differ between versions.
 
 use unicode_normalization::UnicodeNormalization as _;
 use unicode_normalization::char::is_combining_mark;
@@ -141,8 +141,8 @@ fn is_word_break(before: char, after: char) -> bool {
         || before.is_lowercase() && after.is_uppercase()
 }
 
-/// Returns true for the scripts that put no space after a name: Thai, Lao, Tibetan, Myanmar, Hangul,
-/// Khmer, the Tai scripts, Balinese, Han, kana, Bopomofo, Yi and Javanese.
+/// Returns true for the scripts that put no space after a name: Thai, Lao, Tibetan, Myanmar,
+/// Hangul, Khmer, the Tai scripts, Balinese, Han, kana, Bopomofo, Yi and Javanese.
 fn is_unspaced(c: char) -> bool {
     matches!(
         u32::from(c),

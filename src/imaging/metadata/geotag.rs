@@ -5,8 +5,8 @@ use memchr::memmem;
 /// The namespaces of machine tags with a position, as in `geo:lat=52.5`.
 const NAMESPACES: [&str; 3] = ["geo:", "gps:", "exif:gps"];
 /// The keys in those namespaces that give a position.
-const KEYS: &str = "lat latitude lon long lng longitude latlon latlong latlng point pos position coordinates hash \
-     geohash";
+const KEYS: &str = "lat latitude lon long lng longitude latlon latlong latlng point pos \
+                    position coordinates hash geohash";
 
 /// Returns true if `text` has a machine tag with a position, or a `geo:` URI (RFC 5870). `text` may
 /// use any superset of ASCII.

@@ -1,8 +1,8 @@
 //! The secret seed of an embed. Begin with [`Service::new_seed`].
 //!
 //! A record has the hash of its stego image. Whoever could compute that image could test guesses of
-//! the embedded file and the passphrase. So the image depends on a key that only the nodes have. The
-//! seed is derived, not random, because a retry on any node must give the same image.
+//! the embedded file and the passphrase. So the image depends on a key that only the nodes have.
+//! The seed is derived, not random, because a retry on any node must give the same image.
 
 use std::cmp::Reverse;
 

@@ -1,7 +1,8 @@
 //! Makes watermarked copies. Begin with [`copy`].
 //!
 //! [`embed`] computes the signal, with the help of [`graphic`] for slides and charts. [`check`]
-//! measures whether a copy survives each simulated [`attack`]. [`hidden`] clears transparent pixels.
+//! measures whether a copy survives each simulated [`attack`]. [`hidden`] clears transparent
+//! pixels.
 
 pub(crate) mod attack;
 pub(crate) mod check;

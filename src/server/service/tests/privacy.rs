@@ -162,9 +162,7 @@ async fn extracted_name_has_no_invisible_characters() {
 }
 
 fn photo() -> DynamicImage {
-    image::load_from_memory(stegcluster_stego::default_cover())
-        .unwrap()
-        .crop_imm(600, 300, 640, 480)
+    image::load_from_memory(stegcluster_stego::default_cover()).unwrap()
 }
 
 async fn mark(image: Bytes, options: CopyOptions) -> (Bytes, Vec<String>) {
@@ -195,12 +193,12 @@ async fn copy_has_no_image_under_transparent_pixels() {
         let mut cut_out = photo.to_rgba16();
         cut_out
             .enumerate_pixels_mut()
-            .filter(|(x, ..)| *x >= 480)
+            .filter(|(x, ..)| *x >= 384)
             .for_each(|(.., it)| it[3] = alpha);
         let cut_out = DynamicImage::from(cut_out);
         let cut_out = if is_deep { cut_out } else { cut_out.to_rgba8().into() };
         let (copy, _) = mark(encode(cut_out, ImageFormat::Png), options).await;
-        let hidden = image::load_from_memory(&copy).unwrap().crop_imm(512, 0, 128, 480).to_rgba16();
+        let hidden = image::load_from_memory(&copy).unwrap().crop_imm(416, 0, 96, 512).to_rgba16();
         let greens = || hidden.pixels().map(|pixel| pixel[1]);
         let spread = greens().max().unwrap() - greens().min().unwrap();
         let spread_max = if options == webp { 8 * 257 } else { 0 };

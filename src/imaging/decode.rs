@@ -23,7 +23,7 @@ pub use super::raster::{Image, Shape, apply_orientation, to_8_bit};
 use stegcluster_types::Digest;
 
 use super::{ImageError, subprocess};
-use crate::limits;
+use crate::{cancel, limits};
 
 /// A cover file and its digest.
 #[derive(Debug, Clone, Copy)]
@@ -452,12 +452,14 @@ impl<'a> ImageFile<'a> {
     /// # Errors
     /// If the image data is corrupt or exceeds the memory limit.
     pub fn decode(self) -> Result<Image, ImageError> {
+        cancel::checkpoint();
         let shape = self.shape();
         let raster = match self.decoder {
             Decoder::Png(reader) => decode_png(*reader, shape)?,
             Decoder::InProcess => codecs::decode(self.format, self.file)?,
             Decoder::Subprocess => subprocess::decode(self.format, self.file, &self.header)?,
         };
+        cancel::checkpoint();
         if raster.len() != shape.raster_bytes()? {
             return Err(ImageError::corrupt(self.format, "its samples do not match its header"));
         }

@@ -61,6 +61,18 @@ pub enum ImageError {
         /// The limit.
         max_bytes: u64,
     },
+    /// The decoder exceeded its time limit. Another node would not do better.
+    #[error(
+        "decoding this {format} file exceeded its limit of {limit_s} s; do not send it again, but \
+         convert it with `{}`",
+        format.command()
+    )]
+    TooSlow {
+        /// The format, as recognised by content.
+        format: FileFormat,
+        /// The limit that was exceeded, in seconds.
+        limit_s: u64,
+    },
     /// A lossy output format cannot store this image.
     #[error("the image cannot be saved as {format}, because {cause}; use --format png")]
     Encoding {

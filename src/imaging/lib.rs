@@ -11,6 +11,7 @@
 #![warn(missing_docs)]
 
 pub mod cache;
+pub mod cancel;
 mod codecs;
 mod colour;
 pub mod dct;

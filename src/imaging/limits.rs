@@ -18,8 +18,14 @@ pub(crate) const METADATA_CPU_S: u64 = 2;
 pub(crate) const DECODER_BASE_BYTES: u64 = 24 * 1024 * 1024;
 /// CPU time for a decoder's process, in addition to what its pixels need.
 pub(crate) const DECODER_BASE_CPU_S: u64 = 5;
-/// A decoder's process gets one more second of CPU time for this many pixels.
+/// A decoder's process gets at most one more second of CPU time for this many pixels.
 pub(crate) const DECODER_PIXELS_PER_CPU_S: u64 = 250_000;
+/// Pixels without compressed data behind them are cheap: this many get one second of CPU time.
+pub(crate) const DECODER_FLAT_PIXELS_PER_CPU_S: u64 = 8_000_000;
+/// This much of a file justifies one more second of CPU time.
+pub(crate) const DECODER_FILE_BYTES_PER_CPU_S: u64 = 25_000;
+/// Maximum CPU time of a decoder's process, whatever its file declares.
+pub(crate) const DECODER_CPU_S_MAX: u64 = 120;
 /// A decoder's process is killed after this multiple of its CPU time has passed on the clock.
 pub(crate) const DECODER_TIMEOUT_FACTOR: u64 = 4;
 

@@ -80,6 +80,7 @@ impl LossyEncoder {
     }
 
     fn encode_samples(self, image: &Image) -> Result<Vec<u8>, ImageError> {
+        crate::cancel::checkpoint();
         let Shape { width, height, colours, alpha, .. } = image.shape;
         let failed = |cause| ImageError::Encoding { format: self.format.to_string(), cause };
         if self.format == LossyFormat::Jpeg {

@@ -59,6 +59,7 @@ fn write<'a>(
     chunks: impl IntoIterator<Item = Chunk<'a>>,
     write_samples: impl FnOnce(&mut Writer<&mut Vec<u8>>) -> Result<(), EncodingError>,
 ) -> Bytes {
+    crate::cancel::checkpoint();
     // Reserve enough for incompressible samples, to avoid reallocation.
     let scanlines_bytes = (shape.row_bytes() + 1) * shape.height as usize;
     let mut file = Vec::with_capacity(scanlines_bytes + scanlines_bytes / 64);

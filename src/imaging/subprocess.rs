@@ -12,7 +12,8 @@ use std::io::{self, Read, Write};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
-use std::sync::{OnceLock, mpsc};
+use std::sync::OnceLock;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
@@ -25,7 +26,7 @@ use super::format::FileFormat;
 use super::metadata::{self, MetadataPolicy, ReducedXmp};
 use super::sandbox;
 pub use super::sandbox::{Confinement, SandboxCheck};
-use crate::limits;
+use crate::{cancel, limits};
 
 /// The first argument of a child.
 const ARGUMENT: &str = "--internal-image-decoder";
@@ -34,6 +35,8 @@ const MALLOC_CONF: &str = "thp:never,metadata_thp:disabled,retain:false,narenas:
                            background_thread:false,dirty_decay_ms:0,muzzy_decay_ms:0";
 /// Maximum size of a [`Response`].
 const RESPONSE_BYTES_MAX: usize = 16 * 1024;
+/// How often the parent checks whether its job was cancelled.
+const CANCEL_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 static EXECUTABLE: OnceLock<PathBuf> = OnceLock::new();
 
@@ -110,13 +113,21 @@ pub(super) fn decode(
         file_bytes: file.len(),
         raster_bytes: Some(header.shape.raster_bytes()?),
         memory_bytes: memory_bytes(file, header),
-        cpu_s: limits::DECODER_BASE_CPU_S
-            + header.shape.pixels() / limits::DECODER_PIXELS_PER_CPU_S,
+        cpu_s: decoding_cpu_s(header.shape.pixels(), file.len() as u64),
     };
     match run(command(&task), &task, file)? {
         Output::Raster(raster) => Ok(raster),
         Output::Header(_) => unreachable!("`receive` checks the kind of output"),
     }
+}
+
+/// Returns the CPU time for decoding a file. Declaring pixels costs the sender nothing, so they
+/// count in full only if the file is large enough to hold a photo of that size.
+fn decoding_cpu_s(pixels: u64, file_bytes: u64) -> u64 {
+    let declared_s = pixels / limits::DECODER_PIXELS_PER_CPU_S;
+    let justified_s = pixels / limits::DECODER_FLAT_PIXELS_PER_CPU_S
+        + file_bytes / limits::DECODER_FILE_BYTES_PER_CPU_S;
+    (limits::DECODER_BASE_CPU_S + declared_s.min(justified_s)).min(limits::DECODER_CPU_S_MAX)
 }
 
 /// Returns the memory limit in bytes of the child that decodes `file`.
@@ -133,7 +144,8 @@ fn command(task: &Task) -> Command {
     command
 }
 
-/// Runs a child until it has responded, died or timed out. No process is left behind.
+/// Runs a child until it has responded, died or timed out, or until this thread's job is
+/// cancelled. No process is left behind.
 fn run(mut command: Command, task: &Task, file: &[u8]) -> Result<Output, ImageError> {
     let unavailable = |cause: String| ImageError::DecoderUnavailable { cause };
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
@@ -147,19 +159,36 @@ fn run(mut command: Command, task: &Task, file: &[u8]) -> Result<Output, ImageEr
             let _ = sender.send(stdin.write_all(file).and_then(|()| receive(stdout, task)));
         };
         let thread = std::thread::Builder::new().name("decoder".to_owned());
-        let received = thread.spawn_scoped(scope, exchange).map(|_| receiver.recv_timeout(timeout));
+        let received = thread.spawn_scoped(scope, exchange).map(|_| wait(&receiver, timeout));
         // This closes the pipes, which ends the thread. A dead child keeps its exit status.
         let _ = child.kill();
         (received, child.wait())
     });
+    cancel::checkpoint();
+    let too_slow = |limit_s| Err(ImageError::TooSlow { format: task.format, limit_s });
     let failed = |cause| Err(ImageError::unsupported(task.format, cause));
     let signal = status.ok().and_then(|status| status.signal()).and_then(Signal::from_named_raw);
     match (received.map_err(|error| unavailable(error.to_string()))?, signal) {
-        (Ok(Ok(response)), _) => response,
-        (Err(_), _) | (_, Some(Signal::XCPU)) => failed("its decoder took too long"),
+        (Some(Ok(response)), _) => response,
+        (_, Some(Signal::XCPU)) => too_slow(task.cpu_s),
+        (None, _) => too_slow(timeout.as_secs()),
         (_, Some(Signal::TERM | Signal::INT)) => Err(unavailable("it was stopped".to_owned())),
         _ => failed("its decoder crashed or ran out of memory"),
     }
+}
+
+/// Waits for a message. Returns `None` after `timeout`, or once this thread's job is cancelled.
+fn wait<T>(receiver: &mpsc::Receiver<T>, timeout: Duration) -> Option<T> {
+    let mut remaining = timeout;
+    while !remaining.is_zero() && !cancel::is_requested() {
+        match receiver.recv_timeout(CANCEL_POLL_INTERVAL) {
+            Err(RecvTimeoutError::Timeout) => {
+                remaining = remaining.saturating_sub(CANCEL_POLL_INTERVAL);
+            }
+            received => return received.ok(),
+        }
+    }
+    None
 }
 
 /// Reads a child's output, and checks its kind and its sizes. `ImageFile::open` checks the limits.
@@ -351,6 +380,24 @@ mod tests {
     }
 
     #[test]
+    fn cpu_limit_does_not_trust_the_declared_size() {
+        assert!(decoding_cpu_s(100_000_000, 140_000) < 30, "a small file with many pixels");
+        assert!(decoding_cpu_s(48_000_000, 3_000_000) >= 120, "a photo from a phone");
+        assert_eq!(decoding_cpu_s(1 << 28, 1 << 27), limits::DECODER_CPU_S_MAX);
+        assert_eq!(decoding_cpu_s(1000, 1 << 27), limits::DECODER_BASE_CPU_S, "padding");
+    }
+
+    #[test]
+    fn cancelled_job_kills_its_child() {
+        let mut command = Command::new("sleep");
+        command.arg("3600");
+        let flag = cancel::CancelFlag::default();
+        flag.cancel();
+        let outcome = flag.run(|| run(command, &task(None, 3600), FILE));
+        assert!(matches!(outcome, Err(cancel::Cancelled)), "{outcome:?}");
+    }
+
+    #[test]
     fn failing_children_become_errors() {
         let fail = |script: &str, cpu_s| {
             let mut command = Command::new("sh");
@@ -359,7 +406,8 @@ mod tests {
         };
         assert!(fail("kill -KILL $$", 60).contains("crashed"));
         assert!(fail("echo this is no response", 60).contains("crashed"));
-        assert!(fail("while :; do :; done", 0).contains("too long"));
+        assert!(fail("while :; do :; done", 0).contains("exceeded its limit"));
+        assert!(fail("kill -XCPU $$", 60).contains("its limit of 60 s"));
         assert!(fail("kill -TERM $$", 60).contains("try again"));
         let missing = run(Command::new("/nonexistent"), &task(None, 1), FILE);
         assert!(matches!(missing, Err(ImageError::DecoderUnavailable { .. })));

@@ -170,6 +170,7 @@ pub fn steps_between(cover: &[u8], image: Shape) -> Result<Option<u32>> {
 fn enlarged(mut shape: Shape, steps: u32) -> Shape {
     let doublings = steps.div_ceil(STEPS_PER_DOUBLING);
     for _ in 0..doublings {
+        stegcluster_imaging::cancel::checkpoint();
         let side = if shape.width <= shape.height { &mut shape.width } else { &mut shape.height };
         *side *= 2;
     }

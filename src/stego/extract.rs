@@ -37,6 +37,7 @@ pub(crate) fn extract(
     let salt = salt(&shape, reader.rows(salt_rows(&shape))?);
     let master = MasterKey::new(passphrase, &salt);
     for extract in [extract_lsb, extract_spread, extract_adaptive] {
+        stegcluster_imaging::cancel::checkpoint();
         let result = extract(reader, &master);
         match result
             .and_then(|Plaintext { packed, flags }| compress::unpack(packed, flags, reserve))

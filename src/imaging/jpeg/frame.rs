@@ -241,6 +241,7 @@ impl FrameHeader {
         mcus: Range<usize>,
         mut visit: impl FnMut(usize, usize) -> Result<(), E>,
     ) -> Result<(), E> {
+        crate::cancel::checkpoint();
         if scan.components.len() == 1 {
             for pos in mcus {
                 visit(0, pos)?;

@@ -213,6 +213,7 @@ fn classify_image(error: &ImageError) -> (StatusCode, Code) {
         | ImageError::Corrupt { .. } => (S::UNSUPPORTED_MEDIA_TYPE, Code::NotAnImage),
         ImageError::TooManyPixels { .. }
         | ImageError::SideTooLong { .. }
+        | ImageError::TooSlow { .. }
         | ImageError::TooLarge { .. } => (S::PAYLOAD_TOO_LARGE, Code::TooLarge),
         ImageError::Encoding { .. } => (S::UNPROCESSABLE_ENTITY, Code::CannotMark),
         ImageError::DecoderUnavailable { .. } => (S::SERVICE_UNAVAILABLE, Code::Busy),

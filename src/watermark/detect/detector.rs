@@ -172,6 +172,7 @@ impl Region {
     }
 
     fn spectrum(&self) -> &Spectrum {
+        stegcluster_imaging::cancel::checkpoint();
         self.spectrum.get_or_init(|| Spectrum::new(&self.residual))
     }
 }
@@ -195,6 +196,7 @@ impl Detector {
         region: &Region,
         undecoded: &mut Undecoded,
     ) -> Option<Detection> {
+        stegcluster_imaging::cancel::checkpoint();
         let scale = region.base_scale();
         let folded = FoldedSpectrum::new(&region.residual, [scale; 2], &self.fft);
         let fits = ORIENTATIONS.map(|matrix| {
@@ -287,6 +289,7 @@ impl Detector {
         warp: Warp,
         undecoded: &mut Undecoded,
     ) -> Option<Detection> {
+        stegcluster_imaging::cancel::checkpoint();
         undecoded.warps += 1;
         let spectrum = region.spectrum();
         let fit = Alignment::new(&self.pattern, &self.aligner, spectrum, warp, FIT_SCORE_MIN)?;
@@ -299,6 +302,7 @@ impl Detector {
         mut fit: Alignment,
         undecoded: &mut Undecoded,
     ) -> Option<Detection> {
+        stegcluster_imaging::cancel::checkpoint();
         // Add degrees of freedom gradually to avoid overfitting: most images were only scaled.
         [0, 1, 2, 4].into_iter().find_map(|dof| {
             fit = fit.refine(&self.pattern, region.spectrum(), &WARP_BASIS[..dof]);

@@ -322,6 +322,7 @@ impl HostImage {
     }
 
     fn encode(&self, mut signal: WatermarkSignal<'_>) -> Result<Bytes, ImageError> {
+        stegcluster_imaging::cancel::checkpoint();
         match &self.data {
             HostData::Jpeg(jpeg) => Ok(jpeg.with_changes(|y, row| signal.row(y, row))?.into()),
             HostData::Raster(Raster { image, white, metadata, encoder }) => {
@@ -441,6 +442,7 @@ fn check_file(
     file: &[u8],
     id: u64,
 ) -> Result<Vec<RobustnessCheck>, ImageError> {
+    stegcluster_imaging::cancel::checkpoint();
     let image = decode_own_copy(file)?;
     Ok(check(embedder, &image, id))
 }

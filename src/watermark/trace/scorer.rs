@@ -252,6 +252,7 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
         proposal: &Proposal,
         relatives: &mut VecDeque<Proposal>,
     ) -> Result<Examination, I::Error> {
+        stegcluster_imaging::cancel::checkpoint();
         let Proposal { copy, to_suspect, .. } = proposal;
         let original = copy.original;
         let informer = proposal.ancestor.or_else(|| self.own_informer(original));

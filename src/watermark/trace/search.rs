@@ -194,6 +194,7 @@ impl<I: CopyIndex> Tracer<'_, I> {
             };
             let features = features.get_or_insert_with(|| Features::of_suspect(&self.suspect));
             for layer in &original.layers {
+                stegcluster_imaging::cancel::checkpoint();
                 for to_suspect in register(&layer.features(), features) {
                     let to_suspect = layer.to_pixels.then(&to_suspect);
                     self.scorer.score(Proposal::new(

@@ -74,6 +74,7 @@ impl WithSimd for HillKernel<'_> {
             window.add_row(samples, reflect(y as isize - RADIUS as isize, height), y);
         }
         for (y, out) in costs.chunks_exact_mut(row).enumerate() {
+            stegcluster_imaging::cancel::checkpoint();
             window.average(out);
             if y + 1 < height {
                 let slot = y % WINDOW;

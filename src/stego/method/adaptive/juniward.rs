@@ -105,6 +105,7 @@ impl WithSimd for UniwardKernel<'_> {
         // A block's costs depend on `MARGIN` rows above and below it, so the first four iterations
         // only fill the windows.
         for step in 0..plane.blocks_high + 4 {
+            stegcluster_imaging::cancel::checkpoint();
             low.rotate_left(8);
             high.rotate_left(8);
             weights.iter_mut().for_each(|band| band.rotate_left(8));

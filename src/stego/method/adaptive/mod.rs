@@ -268,6 +268,7 @@ impl StcEncoder {
     fn write(&mut self, row_cells: &[usize], cells: &[CarrierCell], payload: &[u8]) -> Option<()> {
         let mut cells = cells;
         for rows in groups(row_cells.len()) {
+            stegcluster_imaging::cancel::checkpoint();
             let row_cells = &row_cells[rows.clone()];
             let (group, rest) = cells.split_at(row_cells.iter().sum());
             cells = rest;

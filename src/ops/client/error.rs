@@ -19,6 +19,13 @@ pub enum ClientError {
     /// The connection broke or timed out. The server may have executed the request.
     #[error("{server}: no response: {cause}")]
     NoResponse { server: String, cause: String },
+    /// The server runs, but did not finish an image in time. The file would block the next server
+    /// too. The server may have executed the request.
+    #[error(
+        "{server} runs, but did not finish this file in {} s; scale the file down, or try again \
+         when the node is less busy", timeout.as_secs()
+    )]
+    TooSlow { server: String, timeout: Duration },
     /// The server rejected the request.
     #[error("{server}: {status}: {message}")]
     Rejected {
@@ -42,6 +49,9 @@ pub enum ClientError {
 
 /// The cause of [`ClientError::NotSent`] after the connect timeout.
 pub(super) const CONNECT_TIMED_OUT: &str = "connection timed out";
+
+/// The cause of [`ClientError::NoResponse`] after the timeout of an attempt.
+pub(super) const RESPONSE_TIMED_OUT: &str = "timed out";
 
 /// Says what to do if any of `nodes` runs without its files.
 pub fn missing_files_advice<'a>(nodes: impl Iterator<Item = &'a NodeStatus>) -> Option<String> {
@@ -144,7 +154,10 @@ impl ClientError {
         match self {
             Self::NotSent { .. } | Self::Untrusted { .. } | Self::NoResponse { .. } => true,
             Self::Rejected { status, .. } => matches!(status, 429 | 502 | 503 | 504),
-            Self::BadResponse { .. } | Self::NoQuorum { .. } | Self::Stopped => false,
+            Self::TooSlow { .. }
+            | Self::BadResponse { .. }
+            | Self::NoQuorum { .. }
+            | Self::Stopped => false,
         }
     }
 
@@ -152,7 +165,10 @@ impl ClientError {
     pub fn outcome_unknown(&self) -> bool {
         match self {
             Self::NotSent { .. } | Self::Untrusted { .. } | Self::Stopped => false,
-            Self::NoResponse { .. } | Self::BadResponse { .. } | Self::NoQuorum { .. } => true,
+            Self::NoResponse { .. }
+            | Self::TooSlow { .. }
+            | Self::BadResponse { .. }
+            | Self::NoQuorum { .. } => true,
             // A node that is busy or has an injected fault rejects before doing any work. After
             // other 5xx errors, the record may have been proposed and may still commit.
             Self::Rejected { code: Some(Code::Busy | Code::Faulted), .. } => false,
@@ -167,7 +183,10 @@ impl ClientError {
             | Self::Untrusted { .. }
             | Self::NoResponse { .. }
             | Self::Stopped => true,
-            Self::Rejected { .. } | Self::BadResponse { .. } | Self::NoQuorum { .. } => false,
+            Self::Rejected { .. }
+            | Self::TooSlow { .. }
+            | Self::BadResponse { .. }
+            | Self::NoQuorum { .. } => false,
         }
     }
 

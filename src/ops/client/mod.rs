@@ -162,6 +162,8 @@ pub struct Client {
     outage: Arc<OnceLock<ClientError>>,
     /// See [`Client::with_test_run`].
     test_run: Option<RecordId>,
+    /// Only a longer timeout is blamed on the file. A shorter one may expire in the node's queue.
+    slow_file_after: Duration,
 }
 
 impl Client {
@@ -180,6 +182,7 @@ impl Client {
             on_slow: None,
             outage: Arc::default(),
             test_run: None,
+            slow_file_after: stegcluster_api::limits::QUEUE_TIMEOUT,
         }
     }
 
@@ -470,7 +473,10 @@ impl Client {
             }
             attempts += 1;
             let timeout = self.policy.attempt_timeout.min(remaining);
-            let response = transport::send(&self.agent, server, request, timeout);
+            let response = match timeout > self.slow_file_after {
+                true => transport::send_and_diagnose(&self.agent, server, request, timeout),
+                false => transport::send(&self.agent, server, request, timeout),
+            };
             if let Ok(RawResponse { queue_delay: Some(busy), .. }) = &response {
                 self.lock_states()[server_index].queue_delay = Some((*busy, clock::now()));
             }

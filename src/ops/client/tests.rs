@@ -146,6 +146,30 @@ fn a_retry_goes_to_another_server_with_the_same_key() {
 }
 
 #[test]
+fn slow_file_goes_to_no_other_server_unless_the_first_is_dead() {
+    // The mock is free again as soon as the client has hung up.
+    let slow = MockAction::Trickle(
+        format!("HTTP/1.1 200 {}", "x".repeat(9999)),
+        Duration::from_millis(20),
+    );
+    let too_large = respond("413 Payload Too Large", "", "limit");
+    for (actions, attempts) in [
+        (vec![too_large], 1),
+        (vec![slow.clone(), respond("200 OK", "", "{}")], 1),
+        (vec![slow, MockAction::HangUp], 2),
+    ] {
+        let first = MockServer::start(actions);
+        let second = MockServer::start(vec![respond("400 Bad Request", "", "second")]);
+        let mut client = client(&[&first.server, &second.server]);
+        client.policy.total_timeout = Duration::from_secs(30);
+        client.slow_file_after = Duration::ZERO;
+        let client = client.with_attempt_timeout(Duration::from_millis(300));
+        let error = client.trace(0, b"file", &[], Consistency::Stale).unwrap_err();
+        assert_eq!(error.attempts, attempts, "{error}");
+    }
+}
+
+#[test]
 fn dead_server_is_skipped_by_later_requests() {
     let good = MockServer::start(vec![respond("200 OK", "", &record_json())]);
     let dead = dead_server();

@@ -12,7 +12,7 @@ use ureq::http::Response;
 use ureq::unversioned::transport::DefaultConnector;
 use ureq::{Agent, Body, RequestBuilder, Timeout};
 
-use super::error::CONNECT_TIMED_OUT;
+use super::error::{CONNECT_TIMED_OUT, RESPONSE_TIMED_OUT};
 use super::resolver::{CachedResolver, DnsMiddleware};
 use super::servers::Servers;
 use super::stop::StopSignal;
@@ -29,6 +29,8 @@ const BUFFER_BYTES: usize = 32 * 1024;
 /// A body of this size takes half a second at 1 Mbit/s. A request with a larger one times out only
 /// if it makes no progress.
 pub(super) const SMALL_BODY_BYTES_MAX: usize = 64 * 1024;
+/// How long a server may take to show that it still runs.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A request that can be sent to any server.
 pub(crate) struct RawRequest {
@@ -53,6 +55,12 @@ impl RawRequest {
     pub fn header(mut self, name: &'static str, value: impl Into<String>) -> Self {
         self.headers.push((name, value.into()));
         self
+    }
+
+    /// Returns true if the request makes the node work on an uploaded file.
+    fn has_files(&self) -> bool {
+        let is_form = |value: &str| value.starts_with("multipart/form-data");
+        self.headers.iter().any(|(name, value)| *name == "content-type" && is_form(value))
     }
 
     fn prepare<B>(&self, mut request: RequestBuilder<B>, timeout: Duration) -> RequestBuilder<B> {
@@ -137,6 +145,25 @@ pub fn send(
     Ok(RawResponse { server: server.to_owned(), durability, queue_delay, body })
 }
 
+/// Like [`send`], but tells a slow file from a dead server: if a request with files times out
+/// although `server` is healthy, the error is [`ClientError::TooSlow`].
+pub fn send_and_diagnose(
+    agent: &Agent,
+    server: &str,
+    request: &RawRequest,
+    timeout: Duration,
+) -> Result<RawResponse, ClientError> {
+    let is_healthy = || send(agent, server, &RawRequest::get("/healthz"), HEALTH_TIMEOUT).is_ok();
+    match send(agent, server, request, timeout) {
+        Err(ClientError::NoResponse { server, cause })
+            if cause == RESPONSE_TIMED_OUT && request.has_files() && is_healthy() =>
+        {
+            Err(ClientError::TooSlow { server, timeout })
+        }
+        result => result,
+    }
+}
+
 /// Sends a GET, and returns the body of the response as a stream. Only the response's head must
 /// arrive within `timeout`. `token` overrides the agent's token.
 pub fn stream(
@@ -205,7 +232,7 @@ fn classify(server: &str, error: &ureq::Error) -> ClientError {
         },
         ureq::Error::Timeout(Timeout::Connect) => not_sent(CONNECT_TIMED_OUT.into()),
         ureq::Error::Timeout(Timeout::Resolve) => not_sent("timed out".into()),
-        ureq::Error::Timeout(_) => unknown("timed out".into()),
+        ureq::Error::Timeout(_) => unknown(RESPONSE_TIMED_OUT.into()),
         ureq::Error::HostNotFound | ureq::Error::ConnectionFailed | ureq::Error::BadUri(_) => {
             not_sent(error.to_string())
         }
@@ -219,7 +246,7 @@ pub(super) fn describe(error: &io::Error) -> String {
         io::ErrorKind::ConnectionRefused => "connection refused".to_owned(),
         io::ErrorKind::ConnectionReset => "connection reset".to_owned(),
         io::ErrorKind::UnexpectedEof | io::ErrorKind::BrokenPipe => "connection closed".to_owned(),
-        io::ErrorKind::TimedOut | io::ErrorKind::WouldBlock => "timed out".to_owned(),
+        io::ErrorKind::TimedOut | io::ErrorKind::WouldBlock => RESPONSE_TIMED_OUT.to_owned(),
         _ => error.to_string(),
     }
 }

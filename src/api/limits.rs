@@ -42,6 +42,10 @@ pub const SMALL_JOB_PIXELS_MAX: u64 = 1024 * 1024;
 pub const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Upper bound of the `queue_timeout_s` setting.
 pub const QUEUE_TIMEOUT_S_MAX: u64 = 3600;
+/// Time that every job may run, in addition to what its estimated work needs (HTTP 413).
+pub const JOB_TIMEOUT_MIN: Duration = Duration::from_secs(60);
+/// Time that no job may exceed, whatever its file declares (HTTP 413).
+pub const JOB_TIMEOUT_MAX: Duration = Duration::from_secs(600);
 /// Maximum body size of a small image request. Larger requests wait in a separate queue.
 pub const SMALL_BODY_BYTES_MAX: u64 = 256 * 1024;
 /// How long a partly received request may wait for more memory (HTTP 503).

@@ -1,6 +1,8 @@
 //! Low-priority threads for CPU-heavy work: codecs and Argon2. Begin with [`Pool::run`].
 //!
-//! A job is queued until a thread and enough memory are free, or until its timeout expires.
+//! A job is queued until a thread and enough memory are free, or until its timeout expires. A
+//! running job is cancelled at its deadline, or when its caller stops waiting. [`crate::fair_share`]
+//! decides between the jobs of different clients.
 //!
 //! Small and large jobs wait in separate queues, called lanes, which share CPU time equally. In a
 //! pool with several threads, one is reserved for small jobs. The pool measures the time per unit
@@ -17,10 +19,21 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
-use stegcluster_api::limits::SMALL_JOB_PIXELS_MAX;
-use stegcluster_host::clock;
+use stegcluster_api::limits::{JOB_TIMEOUT_MAX, JOB_TIMEOUT_MIN, SMALL_JOB_PIXELS_MAX};
+use stegcluster_host::clock::{self, Instant};
 use stegcluster_host::observe::metrics::Metrics;
+use stegcluster_imaging::cancel::{CancelFlag, Cancelled};
 use tokio::sync::oneshot;
+
+use crate::fair_share::{CancelOnDrop, ClientId, RunningJob, ThreadShares, Ticket};
+
+/// Additional threads, which run only beside the long jobs of other clients.
+const SPARE_THREADS: usize = 2;
+/// How often a waiting job checks whether another client's job is in its way.
+const REVIEW_INTERVAL: Duration = Duration::from_millis(200);
+/// Time that a job may run for each unit of work, in microseconds. This is 80 times
+/// [`UNIT_NS_INITIAL`], to allow for a slow and busy machine.
+const TIMEOUT_US_PER_UNIT: u64 = 4;
 
 /// The work and the memory that a job needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,6 +42,14 @@ pub struct JobCost {
     pub work: u64,
     /// Memory that the job reserves, in bytes. See [`Reservation`].
     pub bytes: u64,
+}
+
+impl JobCost {
+    /// Returns how long the job may run.
+    fn timeout(self) -> Duration {
+        let working = Duration::from_micros(self.work.saturating_mul(TIMEOUT_US_PER_UNIT));
+        (JOB_TIMEOUT_MIN + working).min(JOB_TIMEOUT_MAX)
+    }
 }
 
 /// Why a job returned no result.
@@ -40,6 +61,10 @@ pub enum PoolError {
     /// The job did not run: it needs more memory than the whole pool has.
     #[error("the job needs more than {max_bytes} bytes of memory")]
     TooLarge { max_bytes: u64 },
+    #[error("the job ran for more than {timeout:?}")]
+    TooSlow { timeout: Duration },
+    #[error("the job was stopped, because it blocked another client")]
+    Preempted,
     #[error("the job panicked")]
     Panicked,
     #[error("the codec threads are stopping")]
@@ -65,7 +90,7 @@ impl Drop for StopOnDrop {
     }
 }
 
-/// A queued job. Returns false if it did not run, because its caller has stopped waiting.
+/// A queued job. Returns false if it did not run to its end.
 type Job = Box<dyn FnOnce(Reservation, &Metrics) -> bool + Send>;
 
 struct PoolState {
@@ -118,6 +143,8 @@ impl Drop for Reservation {
 struct QueuedJob {
     id: u64,
     cost: JobCost,
+    client: ClientId,
+    flag: CancelFlag,
     job: Job,
 }
 
@@ -190,6 +217,7 @@ struct Lane {
 struct JobQueue {
     lanes: PerLane<Lane>,
     last_id: u64,
+    shares: ThreadShares,
     /// Number of running large jobs.
     large_running: usize,
     /// Total work of the running jobs.
@@ -243,9 +271,26 @@ impl JobQueue {
         Duration::from_nanos((large_only.max(shared) * self.unit_ns) as u64)
     }
 
-    /// Returns whether there is enough memory for the first job of a lane.
-    fn fits(&self, lane: JobSize) -> bool {
-        let Some(first) = self.lanes[lane].jobs.front() else { return true };
+    /// Returns a lane's next job and its index: the oldest job of the client with the lowest rank.
+    fn first(&self, lane: JobSize, now: Instant) -> Option<(usize, &QueuedJob)> {
+        let rank = |job: &QueuedJob| self.shares.rank(&job.client, now);
+        self.lanes[lane].jobs.iter().enumerate().reduce(|best, other| {
+            let is_ahead = other.1.client != best.1.client && rank(other.1) < rank(best.1);
+            if is_ahead { other } else { best }
+        })
+    }
+
+    /// Returns whether a lane has a next job, and its client may use another thread.
+    fn has_thread(&self, lane: JobSize, now: Instant) -> bool {
+        let Some((_, first)) = self.first(lane, now) else { return false };
+        let counted = || self.shares.counted_for(&first.client, now);
+        let large = counted().filter(|job| job.is_large).count();
+        counted().count() < self.threads && (lane == JobSize::Small || large < self.large_threads())
+    }
+
+    /// Returns whether there is enough memory for the next job of a lane.
+    fn fits(&self, lane: JobSize, now: Instant) -> bool {
+        let Some((_, first)) = self.first(lane, now) else { return true };
         let small_share = self.memory_bytes / SMALL_LANE_DIVISOR;
         let share = match lane {
             JobSize::Small => small_share,
@@ -258,21 +303,27 @@ impl JobQueue {
     }
 
     /// Returns the next job and its lane, if a job may start now.
-    fn next(&mut self) -> Option<(JobSize, QueuedJob)> {
-        let has_thread = self.large_running < self.large_threads();
-        let has_small = !self.lanes.small.jobs.is_empty();
-        let has_large = !self.lanes.large.jobs.is_empty();
+    fn next(&mut self, now: Instant) -> Option<(JobSize, QueuedJob)> {
         // Hold back small jobs, so that they cannot starve a large job of memory.
-        let is_starving = has_large && self.reserved.large == 0 && !self.fits(JobSize::Large);
-        let is_small_ready = has_small && self.fits(JobSize::Small) && !is_starving;
-        let is_large_ready = has_large && self.fits(JobSize::Large) && has_thread;
+        let is_starving = self.reserved.large == 0 && !self.fits(JobSize::Large, now);
+        let is_ready = |lane| self.has_thread(lane, now) && self.fits(lane, now);
+        let is_small_ready = is_ready(JobSize::Small) && !is_starving;
+        let is_large_ready = is_ready(JobSize::Large);
         let lane = match (is_small_ready, is_large_ready) {
             (true, true) if self.lanes.large.served < self.lanes.small.served => JobSize::Large,
             (true, _) => JobSize::Small,
             (false, true) => JobSize::Large,
             (false, false) => return None,
         };
-        let next = self.lanes[lane].jobs.pop_front()?;
+        let (index, _) = self.first(lane, now)?;
+        let next = self.lanes[lane].jobs.remove(index)?;
+        self.shares.start(RunningJob {
+            id: next.id,
+            client: next.client.clone(),
+            is_large: lane == JobSize::Large,
+            started: now,
+            flag: next.flag.clone(),
+        });
         let JobCost { work, bytes } = next.cost;
         self.lanes[lane].work -= work;
         self.lanes[lane].served += work;
@@ -305,7 +356,8 @@ impl JobQueue {
         })
     }
 
-    fn finish(&mut self, lane: JobSize, work: u64, elapsed: Option<Duration>) {
+    fn finish(&mut self, id: u64, lane: JobSize, work: u64, elapsed: Option<Duration>) {
+        self.shares.finish(id, clock::now());
         self.running -= work;
         if lane == JobSize::Large {
             self.large_running -= 1;
@@ -338,7 +390,8 @@ impl Pool {
             memory_pressure: Arc::default(),
         });
         let mut started = 0;
-        for number in 0..threads {
+        let spare = if threads == 0 { 0 } else { SPARE_THREADS };
+        for number in 0..threads + spare {
             let worker = Arc::clone(&shared);
             let thread = std::thread::Builder::new().name(format!("codec-{number}"));
             match thread.spawn(move || worker.work()) {
@@ -366,42 +419,57 @@ impl Pool {
     /// early, or return it with the result.
     ///
     /// # Errors
-    /// [`PoolError::TimedOut`] if the job does not start within `timeout`. Every error except
-    /// [`PoolError::Panicked`] means that the job did not run.
+    /// [`PoolError::TimedOut`] if the job does not start within the ticket's timeout.
+    /// [`PoolError::TooSlow`] or [`PoolError::Preempted`] if it was cancelled while it ran.
     ///
     /// # Cancel safety
-    /// The future may be dropped at any time. A waiting job is then removed. A running job
-    /// runs to completion, and its result is dropped.
+    /// The future may be dropped at any time. A waiting job is then removed. A running job stops
+    /// at its next checkpoint: see [`stegcluster_imaging::cancel`].
     pub async fn run<T: Send + 'static>(
         &self,
         cost: JobCost,
-        timeout: Duration,
+        ticket: Ticket,
         job: impl FnOnce(Reservation) -> T + Send + 'static,
     ) -> Result<T, PoolError> {
-        let (started_tx, started) = oneshot::channel();
+        let (started_tx, mut started) = oneshot::channel();
         let (reply_tx, reply_rx) = oneshot::channel();
+        let running = CancelOnDrop(CancelFlag::default());
+        let flag = running.0.clone();
         let job: Job = Box::new(move |memory, metrics| {
             if reply_tx.is_closed() || started_tx.send(()).is_err() {
                 count(metrics, "abandoned");
                 return false;
             }
             let timer = metrics.codec_seconds.start_timer();
-            let outcome =
-                catch_unwind(AssertUnwindSafe(|| job(memory))).map_err(|_| PoolError::Panicked);
+            let (label, result) = match catch_unwind(AssertUnwindSafe(|| flag.run(|| job(memory))))
+            {
+                Ok(Ok(value)) => ("ok", Ok(value)),
+                // After any other cancellation, nobody waits for the result.
+                Ok(Err(Cancelled)) => ("stopped", Err(PoolError::Preempted)),
+                Err(_) => ("error", Err(PoolError::Panicked)),
+            };
             timer.observe_duration();
-            count(metrics, if outcome.is_ok() { "ok" } else { "error" });
+            count(metrics, label);
+            let has_ended = result.is_ok();
             // This fails if the caller has stopped waiting, which is fine.
-            drop(reply_tx.send(outcome));
-            true
+            drop(reply_tx.send(result));
+            has_ended
         });
         let cost = JobCost { work: cost.work.max(1), ..cost };
-        let guard = self.owner.shared.push(cost, job)?;
-        if tokio::time::timeout(timeout, started).await.is_err() {
-            return Err(PoolError::TimedOut);
-        }
+        let shared = &self.owner.shared;
+        let since = clock::now();
+        let guard = shared.push(cost, ticket.client.clone(), running.0.clone(), job)?;
+        let starting = async {
+            while tokio::time::timeout(REVIEW_INTERVAL, &mut started).await.is_err() {
+                shared.review(cost, &ticket, since);
+            }
+        };
+        tokio::time::timeout(ticket.timeout, starting).await.map_err(|_| PoolError::TimedOut)?;
         drop(guard);
+        let timeout = cost.timeout();
+        let reply = tokio::time::timeout(timeout, reply_rx).await;
         // If the pool stops, it drops the queued jobs and their senders.
-        reply_rx.await.unwrap_or(Err(PoolError::Stopped))
+        reply.map_err(|_| PoolError::TooSlow { timeout })?.unwrap_or(Err(PoolError::Stopped))
     }
 
     /// Stops the pool without waiting. Running jobs finish and return their results. Queued and
@@ -417,7 +485,13 @@ fn count(metrics: &Metrics, outcome: &str) {
 }
 
 impl PoolState {
-    fn push(&self, cost: JobCost, job: Job) -> Result<DequeueOnDrop<'_>, PoolError> {
+    fn push(
+        &self,
+        cost: JobCost,
+        client: ClientId,
+        flag: CancelFlag,
+        job: Job,
+    ) -> Result<DequeueOnDrop<'_>, PoolError> {
         let mut queue = self.queue.lock();
         if queue.stopped {
             return Err(PoolError::Stopped);
@@ -427,7 +501,7 @@ impl PoolState {
         }
         queue.last_id += 1;
         let id = queue.last_id;
-        queue.push(QueuedJob { id, cost, job });
+        queue.push(QueuedJob { id, cost, client, flag, job });
         self.metrics.codec_queue.inc();
         drop(queue);
         // Wake all threads: a single one might not be allowed to take this job.
@@ -435,12 +509,34 @@ impl PoolState {
         Ok(DequeueOnDrop { shared: self, id })
     }
 
+    /// Makes way for a job that has waited `since` then, if other clients' jobs block it.
+    fn review(&self, cost: JobCost, ticket: &Ticket, since: Instant) {
+        let now = clock::now();
+        let mut queue = self.queue.lock();
+        let lane = queue.lane_of(cost);
+        let running = queue.shares.running();
+        if running.iter().all(|job| job.client == ticket.client) {
+            return;
+        }
+        let is_large = lane == JobSize::Large;
+        let is_served =
+            running.iter().any(|job| job.client == ticket.client && job.is_large == is_large);
+        let is_blocked = running.len() >= queue.threads + SPARE_THREADS || !queue.fits(lane, now);
+        if is_blocked && !is_served {
+            queue.shares.preempt(&ticket.client, since, ticket.grace, now);
+        }
+        drop(queue);
+        // A running job may have become a long one, which frees a spare thread.
+        self.changed.notify_one();
+    }
+
     /// Waits for the next job. Returns `None` when the pool has stopped.
     fn pop(&self) -> Option<(JobSize, QueuedJob)> {
         let mut queue = self.queue.lock();
         loop {
-            let next = queue.next();
-            let lacks_memory = !queue.fits(JobSize::Small) || !queue.fits(JobSize::Large);
+            let now = clock::now();
+            let next = queue.next(now);
+            let lacks_memory = !queue.fits(JobSize::Small, now) || !queue.fits(JobSize::Large, now);
             self.memory_pressure.store(lacks_memory, Ordering::Relaxed);
             if next.is_some() {
                 self.metrics.codec_queue.dec();
@@ -455,14 +551,14 @@ impl PoolState {
 
     fn work(self: Arc<Self>) {
         lower_priority();
-        while let Some((lane, QueuedJob { cost, job, .. })) = self.pop() {
+        while let Some((lane, QueuedJob { id, cost, job, .. })) = self.pop() {
             let memory = Reservation { shared: Arc::clone(&self), lane, bytes: cost.bytes };
             let started = clock::now();
             // The job catches its own panics. But dropping its result may panic too, and must not
             // end this thread.
             let ran = catch_unwind(AssertUnwindSafe(|| job(memory, &self.metrics)));
             let elapsed = ran.unwrap_or(false).then(|| started.elapsed());
-            self.queue.lock().finish(lane, cost.work, elapsed);
+            self.queue.lock().finish(id, lane, cost.work, elapsed);
             if lane == JobSize::Large {
                 self.changed.notify_one();
             }
@@ -504,6 +600,14 @@ mod tests {
     const SMALL: JobCost = JobCost { work: 1000, bytes: 0 };
     const LARGE: JobCost = JobCost { work: SMALL_JOB_PIXELS_MAX * 4, bytes: 0 };
 
+    fn ticket(token: &str) -> Ticket {
+        Ticket { client: ClientId::Token(token.parse().unwrap()), timeout: TIMEOUT, grace: TIMEOUT }
+    }
+
+    fn anna() -> Ticket {
+        ticket("anna")
+    }
+
     fn pool(threads: usize) -> (Pool, Arc<Metrics>) {
         let metrics = Arc::new(Metrics::new());
         (Pool::new(threads, 1600, Arc::clone(&metrics)), metrics)
@@ -523,7 +627,7 @@ mod tests {
         let handle = pool.clone();
         let mut busy = Box::pin(async move {
             handle
-                .run(cost, TIMEOUT, move |_| {
+                .run(cost, anna(), move |_| {
                     started_tx.send(()).ok();
                     release_rx.recv_timeout(TIMEOUT).ok();
                 })
@@ -534,12 +638,73 @@ mod tests {
         (release_tx, busy)
     }
 
+    /// Starts a job of Anna's that ends only at a checkpoint.
+    async fn endless(pool: &Pool, cost: JobCost) -> impl Future<Output = Result<(), PoolError>> {
+        let (started_tx, started_rx) = oneshot::channel();
+        let mut job = Box::pin(pool.run(cost, anna(), move |_memory| {
+            started_tx.send(()).ok();
+            loop {
+                stegcluster_imaging::cancel::checkpoint();
+                std::thread::park_timeout(Duration::from_millis(1));
+            }
+        }));
+        assert!(futures_util::poll!(&mut job).is_pending());
+        started_rx.await.unwrap();
+        job
+    }
+
+    const ALL_MEMORY: JobCost = JobCost { work: 1, bytes: 1600 };
+
+    #[tokio::test]
+    async fn running_job_ends_with_its_caller() {
+        let (pool, metrics) = pool(1);
+        drop(endless(&pool, ALL_MEMORY).await);
+        assert_eq!(pool.run(ALL_MEMORY, anna(), |_| 1).await, Ok(1));
+        assert_eq!(jobs(&metrics, "stopped"), 1);
+    }
+
+    #[tokio::test]
+    async fn running_job_ends_at_its_deadline() {
+        let (pool, _) = pool(1);
+        let cost = JobCost { work: 1 << 40, ..ALL_MEMORY };
+        let job = endless(&pool, cost).await;
+        tokio::time::pause();
+        assert_eq!(job.await, Err(PoolError::TooSlow { timeout: JOB_TIMEOUT_MAX }));
+        tokio::time::resume();
+        assert_eq!(pool.run(ALL_MEMORY, anna(), |_| 1).await, Ok(1));
+    }
+
+    #[tokio::test]
+    async fn another_client_runs_beside_a_long_job() {
+        let (pool, _) = pool(2);
+        let mut long = Box::pin(endless(&pool, LARGE).await);
+        let mut own = Box::pin(pool.run(LARGE, anna(), |_| ()));
+        assert!(futures_util::poll!(&mut own).is_pending());
+        let bob = Ticket { grace: Duration::ZERO, ..ticket("bob") };
+        assert_eq!(pool.run(LARGE, bob, |_| 1).await, Ok(1));
+        assert!(futures_util::poll!(&mut own).is_pending());
+        assert!(futures_util::poll!(&mut long).is_pending());
+    }
+
+    #[tokio::test]
+    async fn long_job_is_preempted_if_another_client_needs_its_memory() {
+        let (pool, _) = pool(2);
+        let long = endless(&pool, ALL_MEMORY).await;
+        // Bob must also overtake this job, which would keep the memory.
+        let mut next = Box::pin(pool.run(ALL_MEMORY, anna(), |memory| memory));
+        assert!(futures_util::poll!(&mut next).is_pending());
+        let bob = Ticket { grace: Duration::from_millis(100), ..ticket("bob") };
+        assert_eq!(pool.run(ALL_MEMORY, bob, |_| 1).await, Ok(1));
+        assert_eq!(long.await, Err(PoolError::Preempted));
+        assert!(next.await.is_ok());
+    }
+
     #[tokio::test]
     async fn runs_jobs_on_named_threads() {
         let (pool, metrics) = pool(1);
         let name =
-            pool.run(SMALL, TIMEOUT, |_| std::thread::current().name().map(str::to_owned)).await;
-        assert_eq!(name, Ok(Some("codec-0".to_owned())));
+            pool.run(SMALL, anna(), |_| std::thread::current().name().map(str::to_owned)).await;
+        assert!(name.unwrap().unwrap().starts_with("codec-"));
         assert_eq!((jobs(&metrics, "ok"), metrics.codec_queue.get()), (1, 0));
         assert_eq!(metrics.codec_seconds.get_sample_count(), 1);
     }
@@ -552,7 +717,7 @@ mod tests {
         }
         let before = niceness();
         let (pool, _) = pool(1);
-        assert_eq!(pool.run(SMALL, TIMEOUT, |_| niceness()).await, Ok((before + 10).min(19)));
+        assert_eq!(pool.run(SMALL, anna(), |_| niceness()).await, Ok((before + 10).min(19)));
         assert_eq!(niceness(), before);
     }
 
@@ -560,15 +725,16 @@ mod tests {
     async fn queued_job_times_out() {
         let (pool, metrics) = pool(1);
         let (release, busy) = occupy(&pool, SMALL).await;
-        let mut waiting = Box::pin(pool.run(SMALL, TIMEOUT, |_| 7));
+        let mut waiting = Box::pin(pool.run(SMALL, anna(), |_| 7));
         assert!(futures_util::poll!(&mut waiting).is_pending());
         assert_eq!(metrics.codec_queue.get(), 1);
-        let timed_out = pool.run(SMALL, Duration::from_millis(1), |_| 8).await;
+        let timed_out =
+            pool.run(SMALL, Ticket { timeout: Duration::from_millis(1), ..anna() }, |_| 8).await;
         assert_eq!(timed_out, Err(PoolError::TimedOut));
         drop(release);
         assert_eq!(busy.await, Ok(()));
         assert_eq!(waiting.await, Ok(7));
-        assert_eq!(pool.run(SMALL, TIMEOUT, |_| ()).await, Ok(()));
+        assert_eq!(pool.run(SMALL, anna(), |_| ()).await, Ok(()));
         assert_eq!(jobs(&metrics, "abandoned"), 1);
     }
 
@@ -576,11 +742,11 @@ mod tests {
     async fn job_waits_for_memory_while_small_jobs_run() {
         let (pool, _) = pool(2);
         let cost = |bytes| JobCost { work: 1, bytes };
-        let first = pool.run(cost(1000), TIMEOUT, |memory| memory).await.unwrap();
-        let mut second = Box::pin(pool.run(cost(1000), TIMEOUT, |memory| memory));
+        let first = pool.run(cost(1000), anna(), |memory| memory).await.unwrap();
+        let mut second = Box::pin(pool.run(cost(1000), anna(), |memory| memory));
         assert!(futures_util::poll!(&mut second).is_pending());
         for _ in 0..3 {
-            assert_eq!(pool.run(cost(100), TIMEOUT, |_| 1).await, Ok(1));
+            assert_eq!(pool.run(cost(100), anna(), |_| 1).await, Ok(1));
         }
         assert!(futures_util::poll!(&mut second).is_pending());
         assert!(pool.memory_pressure().load(Ordering::Relaxed));
@@ -589,11 +755,11 @@ mod tests {
         assert!(second.try_grow(600) && !second.try_grow(1));
         second.shrink(200);
         // A single job may use all the memory.
-        let mut all = Box::pin(pool.run(cost(1600), TIMEOUT, |_| 2));
+        let mut all = Box::pin(pool.run(cost(1600), anna(), |_| 2));
         assert!(futures_util::poll!(&mut all).is_pending());
         drop(second);
         assert_eq!(all.await, Ok(2));
-        let too_large = pool.run(cost(1601), TIMEOUT, |_| 3).await;
+        let too_large = pool.run(cost(1601), anna(), |_| 3).await;
         assert_eq!(too_large, Err(PoolError::TooLarge { max_bytes: 1600 }));
     }
 
@@ -601,9 +767,9 @@ mod tests {
     async fn abandoned_large_job_does_not_keep_small_ones_waiting() {
         let (pool, metrics) = pool(2);
         let cost = |bytes| JobCost { work: 1, bytes };
-        let memory = pool.run(cost(100), TIMEOUT, |memory| memory).await.unwrap();
-        let mut large = Box::pin(pool.run(cost(1600), TIMEOUT, |_| ()));
-        let mut small = Box::pin(pool.run(cost(100), TIMEOUT, |_| 1));
+        let memory = pool.run(cost(100), anna(), |memory| memory).await.unwrap();
+        let mut large = Box::pin(pool.run(cost(1600), anna(), |_| ()));
+        let mut small = Box::pin(pool.run(cost(100), anna(), |_| 1));
         assert!(futures_util::poll!(&mut large).is_pending());
         assert!(futures_util::poll!(&mut small).is_pending());
         drop(large);
@@ -616,9 +782,9 @@ mod tests {
     async fn panic_fails_only_its_own_job() {
         let (pool, metrics) = pool(1);
         let panicked: Result<(), _> =
-            pool.run(SMALL, TIMEOUT, |_| panic!("a codec bug, on purpose")).await;
+            pool.run(SMALL, anna(), |_| panic!("a codec bug, on purpose")).await;
         assert_eq!(panicked, Err(PoolError::Panicked));
-        assert_eq!(pool.run(SMALL, TIMEOUT, |_| 1).await, Ok(1));
+        assert_eq!(pool.run(SMALL, anna(), |_| 1).await, Ok(1));
         assert_eq!((jobs(&metrics, "error"), jobs(&metrics, "ok")), (1, 1));
     }
 
@@ -629,14 +795,14 @@ mod tests {
         let ran = Arc::new(AtomicBool::new(false));
         let flag = Arc::clone(&ran);
         let mut waiting =
-            Box::pin(pool.run(SMALL, TIMEOUT, move |_| flag.store(true, Ordering::SeqCst)));
+            Box::pin(pool.run(SMALL, anna(), move |_| flag.store(true, Ordering::SeqCst)));
         assert!(futures_util::poll!(&mut waiting).is_pending());
         drop(waiting);
         drop(release);
         assert_eq!(busy.await, Ok(()));
         // A single thread runs jobs in order: when this job is done, the dropped one has been
         // skipped.
-        assert_eq!(pool.run(SMALL, TIMEOUT, |_| ()).await, Ok(()));
+        assert_eq!(pool.run(SMALL, anna(), |_| ()).await, Ok(()));
         assert!(!ran.load(Ordering::SeqCst));
         assert_eq!(jobs(&metrics, "abandoned"), 1);
     }
@@ -647,13 +813,12 @@ mod tests {
         let (pool, _) = pool(1);
         let (release, busy) = occupy(&pool, SMALL).await;
         let ran = Arc::new(Mutex::new(Vec::new()));
-        let waiting =
-            jobs.iter().map(|(work, name)| {
-                let (ran, name) = (Arc::clone(&ran), *name);
-                Box::pin(pool.run(JobCost { work: *work, bytes: 0 }, TIMEOUT, move |_| {
-                    ran.lock().push(name)
-                }))
-            });
+        let waiting = jobs.iter().map(|(work, name)| {
+            let (ran, name) = (Arc::clone(&ran), *name);
+            Box::pin(
+                pool.run(JobCost { work: *work, bytes: 0 }, anna(), move |_| ran.lock().push(name)),
+            )
+        });
         let mut waiting: Vec<_> = waiting.collect();
         for job in &mut waiting {
             assert!(futures_util::poll!(job).is_pending());
@@ -680,15 +845,15 @@ mod tests {
     async fn one_thread_stays_free_of_large_jobs() {
         let (pool, _) = pool(2);
         let (release_tx, release_rx) = mpsc::sync_channel::<()>(1);
-        let mut first = Box::pin(pool.run(LARGE, TIMEOUT, move |_| {
+        let mut first = Box::pin(pool.run(LARGE, anna(), move |_| {
             release_rx.recv_timeout(TIMEOUT).ok();
         }));
         assert!(futures_util::poll!(&mut first).is_pending());
-        let mut second = Box::pin(pool.run(LARGE, TIMEOUT, |_| 2));
+        let mut second = Box::pin(pool.run(LARGE, anna(), |_| 2));
         assert!(futures_util::poll!(&mut second).is_pending());
         // These jobs would hang if both threads ran large jobs.
         for _ in 0..10 {
-            assert_eq!(pool.run(SMALL, TIMEOUT, |_| 1).await, Ok(1));
+            assert_eq!(pool.run(SMALL, anna(), |_| 1).await, Ok(1));
         }
         assert!(futures_util::poll!(&mut second).is_pending());
         drop(release_tx);
@@ -701,7 +866,7 @@ mod tests {
         let (release, busy) = occupy(&pool, SMALL).await;
         // About 1.5 s each, by the pool's first estimate.
         let slow = JobCost { work: 30_000_000, bytes: 0 };
-        let mut jobs: Vec<_> = (0..2).map(|_| Box::pin(pool.run(slow, TIMEOUT, |_| ()))).collect();
+        let mut jobs: Vec<_> = (0..2).map(|_| Box::pin(pool.run(slow, anna(), |_| ()))).collect();
         for job in &mut jobs {
             assert!(futures_util::poll!(job).is_pending());
         }
@@ -730,11 +895,11 @@ mod tests {
     async fn shutdown_wakes_all_callers() {
         let (pool, metrics) = pool(1);
         let (release, busy) = occupy(&pool, SMALL).await;
-        let mut waiting = Box::pin(pool.run(SMALL, TIMEOUT, |_| 7));
+        let mut waiting = Box::pin(pool.run(SMALL, anna(), |_| 7));
         assert!(futures_util::poll!(&mut waiting).is_pending());
         pool.shutdown();
         assert_eq!(waiting.await, Err(PoolError::Stopped));
-        assert_eq!(pool.run(SMALL, TIMEOUT, |_| 8).await, Err(PoolError::Stopped));
+        assert_eq!(pool.run(SMALL, anna(), |_| 8).await, Err(PoolError::Stopped));
         drop(release);
         assert_eq!(busy.await, Ok(()), "a running job still returns its result");
         assert_eq!(metrics.codec_queue.get(), 0);
@@ -743,6 +908,6 @@ mod tests {
     #[tokio::test]
     async fn pool_without_threads_rejects_jobs() {
         let (pool, _) = pool(0);
-        assert_eq!(pool.run(SMALL, TIMEOUT, |_| ()).await, Err(PoolError::Stopped));
+        assert_eq!(pool.run(SMALL, anna(), |_| ()).await, Err(PoolError::Stopped));
     }
 }

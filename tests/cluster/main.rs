@@ -54,6 +54,8 @@ mod salvage;
 mod secrets;
 mod signals;
 mod single_node;
+#[cfg(target_os = "linux")]
+mod slow_files;
 mod snapshots;
 mod solo;
 mod stalls;

@@ -54,7 +54,7 @@ const LAYERS: &[(&str, Layers)] = &[
             &["doctor"],
         ],
     ),
-    ("server", &[&["pool", "rocks"], &["service"], &["http"], &["node"]]),
+    ("server", &[&["fair_share"], &["pool", "rocks"], &["service"], &["http"], &["node"]]),
 ];
 
 /// The modules that may import each other: the simulation has a clock, and controls it.

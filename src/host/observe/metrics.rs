@@ -72,7 +72,7 @@ metrics! {
     http_in_progress: IntGauge::with_opts(), "Client requests in progress.";
     requests_held_bytes: IntGauge::with_opts(), "Memory held by request bodies.";
     requests_rejected_total: IntCounterVec::new(["reason"]), "Requests rejected by admission control: timeout or size.";
-    codec_jobs_total: IntCounterVec::new(["outcome"]), "Codec jobs: ok, error (it panicked), or abandoned by their clients.";
+    codec_jobs_total: IntCounterVec::new(["outcome"]), "Codec jobs: ok, error (it panicked), abandoned by their clients, or stopped while they ran.";
     codec_seconds: Histogram::with_opts(), "Duration of a codec job, excluding queueing.";
     codec_queue: IntGauge::with_opts(), "Codec jobs that wait for a thread.";
     cover_lookups_total: IntCounterVec::new(["outcome"]), "Lookups in the cover cache: hit or miss.";

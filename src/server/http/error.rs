@@ -146,8 +146,12 @@ fn classify(error: &HttpError) -> (StatusCode, Code) {
 fn classify_service(error: &ServiceError) -> (StatusCode, Code) {
     use StatusCode as S;
     match error {
-        ServiceError::QueueTimeout { .. } => (S::SERVICE_UNAVAILABLE, Code::Busy),
-        ServiceError::MemoryLimit { .. } => (S::PAYLOAD_TOO_LARGE, Code::TooLarge),
+        ServiceError::QueueTimeout { .. } | ServiceError::Preempted => {
+            (S::SERVICE_UNAVAILABLE, Code::Busy)
+        }
+        ServiceError::MemoryLimit { .. } | ServiceError::TooSlow { .. } => {
+            (S::PAYLOAD_TOO_LARGE, Code::TooLarge)
+        }
         ServiceError::IdempotencyConflict { .. } => (S::CONFLICT, Code::IdempotencyConflict),
         ServiceError::RecordNotFound { .. } | ServiceError::NoSuchImage { .. } => {
             (S::NOT_FOUND, Code::NotFound)
@@ -355,6 +359,8 @@ mod tests {
         for (error, status, retry) in [
             (ServiceError::QueueTimeout { timeout: waited }, 503, true),
             (ServiceError::MemoryLimit { bytes: 2, max_bytes: 1 }, 413, false),
+            (ServiceError::Preempted, 503, true),
+            (ServiceError::TooSlow { timeout: waited }, 413, false),
             (StegoError::OutOfMemory.into(), 503, true),
             (WatermarkError::TooSmall { width: 1, height: 1 }.into(), 422, false),
             (WatermarkError::Image(ImageError::TooLarge { max_bytes: 1 }).into(), 413, false),

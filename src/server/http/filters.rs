@@ -82,15 +82,15 @@ pub fn connection() -> impl Filter<Extract = (ClientService,), Error = Rejection
 
 /// Extracts the [`Service`], even while the node is paused.
 pub fn service() -> BoxedFilter<(Service,)> {
-    connection().map(|connection: ClientService| connection.context.service.clone()).boxed()
+    warp::ext::get().boxed()
 }
 
 /// Like [`service`], but rejects the request while the node is paused.
 pub fn unpaused_service() -> BoxedFilter<(Service,)> {
-    let check = |ClientService { context, .. }| {
-        or_reject(context.pause.check().map(|()| context.service.clone()))
+    let check = |ClientService { context, .. }, service: Service| {
+        or_reject(context.pause.check().map(|()| service))
     };
-    connection().and_then(check).boxed()
+    connection().and(service()).and_then(check).boxed()
 }
 
 /// Acquires a permit for a streaming response. Rejects if too many streams are open.
@@ -172,7 +172,8 @@ pub async fn read_form(service: Service, upload: Upload, known: FieldNames) -> H
     let boundary = upload.boundary().ok_or(HttpError::NotMultipart)?;
     let mut permit = admit(&service, &upload, WorkKind::Codec).await?;
     let known: Vec<&str> = known.iter().map(String::as_str).collect();
-    Ok((Fields::read(&upload, boundary, &mut permit, &known).await?, permit))
+    let reading = Fields::read(&upload, boundary, &mut permit, &known);
+    Ok((service.unless_evicted(reading).await??, permit))
 }
 
 /// Waits until the node has memory for the body.

@@ -13,7 +13,7 @@ use stegcluster_api::limits;
 use super::body::{BodyLimits, Upload};
 use super::multipart::{Fields, UNDECLARED_BYTES};
 use crate::service::WorkKind;
-use crate::service::admission::AdmissionController;
+use crate::service::admission::{AdmissionController, Requester};
 
 const FIELDS: &[&str] = &["file", "cover", "passphrase", "bits"];
 
@@ -22,7 +22,7 @@ const FIELDS: &[&str] = &["file", "cover", "passphrase", "bits"];
 pub async fn read_form(chunk_bytes: usize, variant: u8, body: Vec<u8>) {
     let body = Bytes::from(body);
     let admission = AdmissionController::new(1 << 20, limits::QUEUE_TIMEOUT);
-    let permit = admission.admit(WorkKind::Other, UNDECLARED_BYTES).await;
+    let permit = admission.admit(Requester::default(), WorkKind::Other, UNDECLARED_BYTES).await;
     let mut permit = permit.expect("no other request is active");
     let content_type = match variant % 4 {
         0 => "multipart/form-data; boundary=B",

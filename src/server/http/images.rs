@@ -356,8 +356,8 @@ pub async fn trace(service: Service, query: ReadQuery, upload: Upload) -> HttpRe
         (fields.required("file")?, fields.files("original")?, permit)
     } else {
         let mut permit = filters::admit(&service, &upload, WorkKind::Codec).await?;
-        let image = multipart::read_body(&upload, Some(&mut permit), BODY_BYTES_MAX).await?;
-        (image, Vec::new(), permit)
+        let reading = multipart::read_body(&upload, Some(&mut permit), BODY_BYTES_MAX);
+        (service.unless_evicted(reading).await??, Vec::new(), permit)
     };
     let request = TraceRequest { image, originals, consistency: query.consistency };
     Ok(reply::ok(&service.trace(request, permit).await?))

@@ -50,6 +50,7 @@ use stegcluster_host::net::conn_limit::ConnLimiter;
 use stegcluster_host::net::serve::ConnInfo;
 use tower_service::Service as _;
 
+use crate::fair_share::ClientId;
 use crate::service::Service;
 
 /// The injected `pause` fault. While paused, all routes except admin, status and metrics respond
@@ -208,7 +209,10 @@ impl ClientService {
 
     /// Authorizes the request and runs its route.
     async fn route(&self, mut head: Parts, upload: Upload, from_page: bool) -> HttpResult {
-        if let Some(name) = auth::authorize(self, &head, from_page)? {
+        let token = auth::authorize(self, &head, from_page)?;
+        let client = ClientId::new(token.clone(), self.client.ip());
+        head.extensions.insert(self.context.service.for_request(client));
+        if let Some(name) = token {
             head.extensions.insert(name);
         }
         head.extensions.insert(self.clone());

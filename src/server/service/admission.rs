@@ -4,8 +4,13 @@
 //!
 //! The queues use adaptive LIFO: they are FIFO until the oldest request nears its timeout. The
 //! newest request then goes first, because its client is the least likely to give up.
+//!
+//! Each client has its own queues, and the client that holds the least memory goes first. One client
+//! may take all slots and all memory, but others still get their fair share. They get additional
+//! slots at once, and memory by evicting a request of the client that holds the most.
 
-use std::collections::VecDeque;
+use std::cmp::Reverse;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,8 +19,18 @@ use stegcluster_api::limits::{BODY_GROW_TIMEOUT, SMALL_BODY_BYTES_MAX};
 use stegcluster_host::clock::{self, Instant};
 use stegcluster_stego::limits::SECRET_BYTES_MAX;
 use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
 
 use super::{Result, ServiceError};
+use crate::fair_share::ClientId;
+
+/// The sender of one request.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Requester {
+    pub client: ClientId,
+    /// Cancelled when the request must give its memory to another client.
+    pub evicted: CancellationToken,
+}
 
 /// Returns the part of `memory_bytes` to set aside for request bodies. The pool gets the rest.
 pub fn body_share(memory_bytes: u64) -> u64 {
@@ -35,9 +50,16 @@ pub enum WorkKind {
 const RESERVE_DIVISOR: u64 = 8;
 /// A queue switches to LIFO once its oldest request has waited this fraction of the timeout.
 const LIFO_THRESHOLD: f64 = 2.0 / 3.0;
+/// How long a client waits for its fair share of the memory before it evicts a request.
+const EVICT_AFTER: Duration = Duration::from_secs(2);
+/// How often a waiting request then checks whether it must evict one.
+const EVICT_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a client is limited to its fair share after an eviction. It would otherwise take the
+/// freed memory again.
+const CAP_DURATION: Duration = Duration::from_secs(10);
 
 /// Requests of one class share a queue and a limit on concurrency.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum RequestClass {
     SmallImage,
     LargeImage,
@@ -56,7 +78,7 @@ impl RequestClass {
         }
     }
 
-    /// Returns the maximum number of concurrent requests.
+    /// Returns the number of concurrent requests that the clients share.
     fn slots(self) -> usize {
         match self {
             Self::SmallImage => 64,
@@ -77,19 +99,34 @@ pub(crate) struct AdmissionController {
 #[derive(Debug, Default)]
 struct AdmissionState {
     reserved_bytes: u64,
-    small_images: WaitQueue,
-    large_images: WaitQueue,
-    others: WaitQueue,
+    last_id: u64,
+    /// The clients that have a waiting or an admitted request.
+    accounts: HashMap<ClientId, Account>,
 }
 
-impl AdmissionState {
-    fn queue(&mut self, class: RequestClass) -> &mut WaitQueue {
-        match class {
-            RequestClass::SmallImage => &mut self.small_images,
-            RequestClass::LargeImage => &mut self.large_images,
-            RequestClass::Other => &mut self.others,
-        }
-    }
+/// The requests of one client.
+#[derive(Debug, Default)]
+struct Account {
+    reserved_bytes: u64,
+    /// Set by an eviction.
+    cap: Option<MemoryCap>,
+    /// The admitted requests, by their id.
+    admitted: HashMap<u64, Holding>,
+    queues: HashMap<RequestClass, WaitQueue>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct MemoryCap {
+    bytes: u64,
+    until: Instant,
+}
+
+/// What an admitted request holds.
+#[derive(Debug)]
+struct Holding {
+    class: RequestClass,
+    bytes: u64,
+    evicted: CancellationToken,
 }
 
 #[derive(Debug, Default)]
@@ -100,15 +137,118 @@ struct WaitQueue {
 
 #[derive(Debug)]
 struct Waiter {
+    id: u64,
     since: Instant,
     bytes: u64,
+    evicted: CancellationToken,
     sender: oneshot::Sender<Permit>,
+}
+
+impl WaitQueue {
+    /// Returns the index of the next request: the oldest, or the newest if that one is `overdue`.
+    fn next_index(&self, overdue: Duration) -> Option<usize> {
+        let is_overdue = self.waiting.front()?.since.elapsed() > overdue;
+        Some(if is_overdue { self.waiting.len() - 1 } else { 0 })
+    }
+}
+
+impl AdmissionState {
+    /// Returns whether `account` may reserve `bytes` more, if all together may have `max_bytes`.
+    fn fits(&self, account: &Account, bytes: u64, max_bytes: u64) -> bool {
+        let cap = account.cap.filter(|cap| clock::now() < cap.until);
+        self.reserved_bytes + bytes <= max_bytes
+            && cap.is_none_or(|cap| account.reserved_bytes + bytes <= cap.bytes)
+    }
+
+    /// Returns the client whose request of `class` may start now, and that request's index.
+    fn choose(
+        &self,
+        class: RequestClass,
+        max_bytes: u64,
+        overdue: Duration,
+    ) -> Option<(ClientId, usize)> {
+        let queues = self.accounts.values().filter_map(|account| account.queues.get(&class));
+        let has_free_slot = queues.map(|queue| queue.active).sum::<usize>() < class.slots();
+        let fair_slots = (class.slots() / self.accounts.len().max(1)).max(1);
+        let ready = self.accounts.iter().filter_map(|(client, account)| {
+            let queue = account.queues.get(&class)?;
+            let index = queue.next_index(overdue)?;
+            let waiter = &queue.waiting[index];
+            let has_slot = has_free_slot || queue.active < fair_slots;
+            let is_ready = has_slot && self.fits(account, waiter.bytes, max_bytes);
+            is_ready.then_some(((account.reserved_bytes, waiter.id), client, index))
+        });
+        let (_, client, index) = ready.min_by_key(|(rank, ..)| *rank)?;
+        Some((client.clone(), index))
+    }
+
+    /// Sets the memory of the admitted request `id`.
+    fn resize(&mut self, client: &ClientId, id: u64, bytes: u64) {
+        let Some(account) = self.accounts.get_mut(client) else { return };
+        let Some(holding) = account.admitted.get_mut(&id) else { return };
+        account.reserved_bytes = account.reserved_bytes - holding.bytes + bytes;
+        self.reserved_bytes = self.reserved_bytes - holding.bytes + bytes;
+        holding.bytes = bytes;
+    }
+
+    /// Deletes the account of `client` if it has no requests.
+    fn close_if_idle(&mut self, client: &ClientId) {
+        let is_idle = |account: &Account| {
+            account.admitted.is_empty() && account.queues.values().all(|it| it.waiting.is_empty())
+        };
+        if self.accounts.get(client).is_some_and(is_idle) {
+            self.accounts.remove(client);
+        }
+    }
+
+    /// Evicts the largest request of the client that holds the most memory, if `client` lacks
+    /// `bytes` that are within its fair share of `max_bytes`.
+    fn evict_for(&mut self, client: &ClientId, bytes: u64, max_bytes: u64) {
+        let Some(own) = self.accounts.get(client) else { return };
+        let share = max_bytes / self.accounts.len() as u64;
+        if self.reserved_bytes + bytes <= max_bytes || own.reserved_bytes + bytes > share {
+            return;
+        }
+        let over_share = self.accounts.values_mut().filter(|it| it.reserved_bytes > share);
+        let Some(account) = over_share.max_by_key(|it| it.reserved_bytes) else { return };
+        // The other requests with a body are admin requests.
+        let images = account.admitted.iter().filter(|(_, it)| it.class != RequestClass::Other);
+        // Until the victim has ended, it is chosen again.
+        if let Some((_, victim)) = images.min_by_key(|(id, it)| (Reverse(it.bytes), Reverse(**id)))
+        {
+            victim.evicted.cancel();
+            account.cap = Some(MemoryCap { bytes: share, until: clock::now() + CAP_DURATION });
+        }
+    }
+}
+
+/// Removes a request from its queue on drop, unless it was admitted.
+struct DequeueOnDrop<'a> {
+    limiter: &'a Arc<AdmissionController>,
+    client: &'a ClientId,
+    class: RequestClass,
+    id: u64,
+}
+
+impl Drop for DequeueOnDrop<'_> {
+    fn drop(&mut self) {
+        let mut state = self.limiter.state.lock();
+        let account = state.accounts.get_mut(self.client);
+        if let Some(queue) = account.and_then(|account| account.queues.get_mut(&self.class)) {
+            queue.waiting.retain(|waiter| waiter.id != self.id);
+        }
+        state.close_if_idle(self.client);
+        drop(state);
+        self.limiter.dispatch();
+    }
 }
 
 /// An admitted request's concurrency slot and body memory. Released on drop.
 #[derive(Debug)]
 pub struct Permit {
     limiter: Arc<AdmissionController>,
+    client: ClientId,
+    id: u64,
     class: RequestClass,
     bytes: u64,
     /// How long the request may still wait for a codec thread.
@@ -126,17 +266,44 @@ impl AdmissionController {
     /// # Errors
     /// [`ServiceError::MemoryLimit`] if such a body never fits, [`ServiceError::QueueTimeout`] if
     /// the wait took too long.
-    pub(crate) async fn admit(self: &Arc<Self>, kind: WorkKind, bytes: u64) -> Result<Permit> {
+    pub(crate) async fn admit(
+        self: &Arc<Self>,
+        requester: Requester,
+        kind: WorkKind,
+        bytes: u64,
+    ) -> Result<Permit> {
         let timeout = self.timeout;
         let class = RequestClass::of(kind, bytes);
         if bytes > self.memory_limit(class) {
             return Err(ServiceError::MemoryLimit { bytes, max_bytes: self.memory_limit(class) });
         }
         let since = clock::now();
-        let (sender, receiver) = oneshot::channel();
-        self.state.lock().queue(class).waiting.push_back(Waiter { since, bytes, sender });
+        let (sender, mut receiver) = oneshot::channel();
+        let client = &requester.client;
+        let id = {
+            let mut state = self.state.lock();
+            state.last_id += 1;
+            let id = state.last_id;
+            let waiter = Waiter { id, since, bytes, evicted: requester.evicted.clone(), sender };
+            let account = state.accounts.entry(client.clone()).or_default();
+            account.queues.entry(class).or_default().waiting.push_back(waiter);
+            id
+        };
+        let _queued = DequeueOnDrop { limiter: self, client, class, id };
         self.dispatch();
-        let Ok(Ok(mut permit)) = tokio::time::timeout(timeout, receiver).await else {
+        let waiting = async {
+            let mut interval = EVICT_AFTER;
+            loop {
+                if let Ok(permit) = tokio::time::timeout(interval, &mut receiver).await {
+                    return permit;
+                }
+                interval = EVICT_INTERVAL;
+                self.state.lock().evict_for(client, bytes, self.memory_limit(class));
+                // A cap may have expired.
+                self.dispatch();
+            }
+        };
+        let Ok(Ok(mut permit)) = tokio::time::timeout(timeout, waiting).await else {
             return Err(ServiceError::QueueTimeout { timeout });
         };
         permit.timeout = timeout.saturating_sub(since.elapsed());
@@ -168,38 +335,16 @@ impl AdmissionController {
     fn next(self: &Arc<Self>) -> Option<(oneshot::Sender<Permit>, Permit)> {
         let mut state = self.state.lock();
         let overdue = self.timeout.mul_f64(LIFO_THRESHOLD);
-        for class in RequestClass::ALL {
-            // Drop cancelled requests, whose age would otherwise keep the queue in LIFO mode.
-            let waiting = &mut state.queue(class).waiting;
-            while waiting.front().is_some_and(|first| first.sender.is_closed()) {
-                waiting.pop_front();
-            }
-            while state.queue(class).active < class.slots() {
-                let waiting = &mut state.queue(class).waiting;
-                let newest_first =
-                    waiting.front().is_some_and(|first| first.since.elapsed() > overdue);
-                let next = if newest_first { waiting.pop_back() } else { waiting.pop_front() };
-                let Some(next) = next else { break };
-                if next.sender.is_closed() {
-                    continue;
-                }
-                if state.reserved_bytes + next.bytes > self.memory_limit(class) {
-                    let waiting = &mut state.queue(class).waiting;
-                    if newest_first {
-                        waiting.push_back(next)
-                    } else {
-                        waiting.push_front(next)
-                    }
-                    break;
-                }
-                state.reserved_bytes += next.bytes;
-                state.queue(class).active += 1;
-                let limiter = Arc::clone(self);
-                let permit = Permit { limiter, class, bytes: next.bytes, timeout: self.timeout };
-                return Some((next.sender, permit));
-            }
-        }
-        None
+        let choose = |class| Some((class, state.choose(class, self.memory_limit(class), overdue)?));
+        let (class, (client, index)) = RequestClass::ALL.into_iter().find_map(choose)?;
+        let account = state.accounts.get_mut(&client)?;
+        let queue = account.queues.get_mut(&class)?;
+        let Waiter { id, bytes, evicted, sender, .. } = queue.waiting.remove(index)?;
+        queue.active += 1;
+        account.admitted.insert(id, Holding { class, bytes: 0, evicted });
+        state.resize(&client, id, bytes);
+        let limiter = Arc::clone(self);
+        Some((sender, Permit { limiter, client, id, class, bytes, timeout: self.timeout }))
     }
 }
 
@@ -222,6 +367,9 @@ impl Permit {
             if since.elapsed() > BODY_GROW_TIMEOUT {
                 return Err(ServiceError::QueueTimeout { timeout: BODY_GROW_TIMEOUT });
             }
+            if since.elapsed() > EVICT_AFTER {
+                self.limiter.state.lock().evict_for(&self.client, bytes - self.bytes, max_bytes);
+            }
             tokio::time::sleep(GROW_POLL_INTERVAL).await;
         }
         Ok(())
@@ -231,10 +379,11 @@ impl Permit {
     pub(super) fn try_grow_to(&mut self, bytes: u64) -> bool {
         let more = bytes.saturating_sub(self.bytes);
         let mut state = self.limiter.state.lock();
-        let fits =
-            more == 0 || state.reserved_bytes + more <= self.limiter.memory_limit(self.class);
+        let max_bytes = self.limiter.memory_limit(self.class);
+        let account = state.accounts.get(&self.client);
+        let fits = more == 0 || account.is_some_and(|own| state.fits(own, more, max_bytes));
         if fits {
-            state.reserved_bytes += more;
+            state.resize(&self.client, self.id, self.bytes + more);
             drop(state);
             self.bytes += more;
         }
@@ -246,7 +395,7 @@ impl Permit {
         let excess = self.bytes.saturating_sub(bytes);
         if excess > 0 {
             self.bytes -= excess;
-            self.limiter.state.lock().reserved_bytes -= excess;
+            self.limiter.state.lock().resize(&self.client, self.id, self.bytes);
             self.limiter.dispatch();
         }
     }
@@ -265,8 +414,12 @@ impl Permit {
 impl Drop for Permit {
     fn drop(&mut self) {
         let mut state = self.limiter.state.lock();
-        state.reserved_bytes -= self.bytes;
-        state.queue(self.class).active -= 1;
+        state.resize(&self.client, self.id, 0);
+        if let Some(account) = state.accounts.get_mut(&self.client) {
+            account.admitted.remove(&self.id);
+            account.queues.entry(self.class).and_modify(|queue| queue.active -= 1);
+        }
+        state.close_if_idle(&self.client);
         drop(state);
         self.limiter.dispatch();
     }
@@ -279,37 +432,80 @@ mod tests {
     const TIMEOUT: Duration = Duration::from_secs(30);
     const MIB: u64 = 1 << 20;
 
+    fn from(token: &str) -> Requester {
+        Requester { client: ClientId::Token(token.parse().unwrap()), ..Requester::default() }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_client_gets_all_slots_and_another_still_its_share() {
+        for (bytes, slots) in [(1000, 64), (MIB, 32)] {
+            let admission = AdmissionController::new(100 * MIB, TIMEOUT);
+            let mut permits = Vec::new();
+            for (token, expected) in [("eve", slots), ("anna", slots / 2)] {
+                let before = permits.len();
+                while let Ok(permit) = admission.admit(from(token), WorkKind::Codec, bytes).await {
+                    permits.push(permit);
+                }
+                assert_eq!(permits.len() - before, expected);
+            }
+            drop(permits);
+            assert!(admission.state.lock().accounts.is_empty());
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn memory_above_the_fair_share_is_taken_back() {
+        for is_growing in [false, true] {
+            let admission = AdmissionController::new(16 * MIB, TIMEOUT);
+            let eve = from("eve");
+            let hoard = admission.admit(eve.clone(), WorkKind::Codec, 13 * MIB).await.unwrap();
+            let mut more = Box::pin(admission.admit(from("eve"), WorkKind::Codec, 13 * MIB));
+            assert!(futures_util::poll!(&mut more).is_pending());
+            let greedy = admission.admit(from("bob"), WorkKind::Codec, 10 * MIB).await;
+            assert!(greedy.is_err() && !eve.evicted.is_cancelled(), "that is more than a share");
+            let honest = async {
+                let first = if is_growing { MIB } else { 4 * MIB };
+                admission.admit(from("anna"), WorkKind::Codec, first).await?.grow_to(4 * MIB).await
+            };
+            let ending = async {
+                tokio::time::timeout(TIMEOUT, eve.evicted.cancelled()).await.unwrap();
+                drop(hoard);
+            };
+            tokio::join!(honest, ending).0.unwrap();
+        }
+    }
+
     #[tokio::test(start_paused = true)]
     async fn body_waits_for_memory_until_the_timeout() {
         let admission = AdmissionController::new(16 * MIB, Duration::from_millis(50));
-        let first = admission.admit(WorkKind::Codec, 8 * MIB).await.unwrap();
-        let mut second = Box::pin(admission.admit(WorkKind::Codec, 8 * MIB));
+        let first = admission.admit(from("anna"), WorkKind::Codec, 8 * MIB).await.unwrap();
+        let mut second = Box::pin(admission.admit(from("anna"), WorkKind::Codec, 8 * MIB));
         assert!(futures_util::poll!(&mut second).is_pending());
         // Large bodies leave some memory to other requests.
-        let small = admission.admit(WorkKind::Codec, 1000).await.unwrap();
-        let other = admission.admit(WorkKind::Other, MIB).await.unwrap();
+        let small = admission.admit(from("anna"), WorkKind::Codec, 1000).await.unwrap();
+        let other = admission.admit(from("anna"), WorkKind::Other, MIB).await.unwrap();
         drop(first);
         assert_eq!(second.await.unwrap().bytes(), 8 * MIB);
         drop((small, other));
         assert_eq!(admission.reserved_bytes(), 0);
         // Nor can a large body grow into the memory that is reserved for other requests.
-        let mut large = admission.admit(WorkKind::Codec, 8 * MIB).await.unwrap();
-        let other = admission.admit(WorkKind::Other, 5 * MIB).await.unwrap();
+        let mut large = admission.admit(from("anna"), WorkKind::Codec, 8 * MIB).await.unwrap();
+        let other = admission.admit(from("anna"), WorkKind::Other, 5 * MIB).await.unwrap();
         assert!(!large.try_grow_to(10 * MIB) && large.try_grow_to(9 * MIB));
         drop((large, other));
-        let _all = admission.admit(WorkKind::Other, 16 * MIB).await.unwrap();
+        let _all = admission.admit(from("anna"), WorkKind::Other, 16 * MIB).await.unwrap();
         assert!(matches!(
-            admission.admit(WorkKind::Other, 1).await,
+            admission.admit(from("anna"), WorkKind::Other, 1).await,
             Err(ServiceError::QueueTimeout { .. })
         ));
-        let too_large = admission.admit(WorkKind::Codec, 15 * MIB).await;
+        let too_large = admission.admit(from("anna"), WorkKind::Codec, 15 * MIB).await;
         assert!(matches!(too_large, Err(ServiceError::MemoryLimit { .. })), "{too_large:?}");
     }
 
     #[tokio::test]
     async fn a_permit_grows_and_shrinks() {
         let admission = AdmissionController::new(10 * MIB, TIMEOUT);
-        let mut permit = admission.admit(WorkKind::Other, 8 * MIB).await.unwrap();
+        let mut permit = admission.admit(from("anna"), WorkKind::Other, 8 * MIB).await.unwrap();
         permit.shrink(MIB);
         permit.shrink(2 * MIB);
         assert_eq!((permit.bytes(), admission.reserved_bytes()), (MIB, MIB));
@@ -324,9 +520,11 @@ mod tests {
     /// `waited`.
     async fn order(timeout: Duration, waited: Duration) -> Vec<usize> {
         let admission = AdmissionController::new(8 * MIB, timeout);
-        let mut permits = vec![admission.admit(WorkKind::Codec, 7 * MIB).await.unwrap()];
-        let mut waiting: Vec<_> =
-            (0..4).map(|_| Some(Box::pin(admission.admit(WorkKind::Codec, 7 * MIB)))).collect();
+        let mut permits =
+            vec![admission.admit(from("anna"), WorkKind::Codec, 7 * MIB).await.unwrap()];
+        let mut waiting: Vec<_> = (0..4)
+            .map(|_| Some(Box::pin(admission.admit(from("anna"), WorkKind::Codec, 7 * MIB))))
+            .collect();
         for request in waiting.iter_mut().flatten() {
             assert!(futures_util::poll!(request).is_pending());
         }
@@ -357,10 +555,13 @@ mod tests {
     async fn timed_out_requests_do_not_trigger_lifo() {
         let timeout = Duration::from_millis(600);
         let admission = AdmissionController::new(8 * MIB, timeout);
-        let all = admission.admit(WorkKind::Codec, 7 * MIB).await.unwrap();
-        assert!(admission.admit(WorkKind::Codec, 7 * MIB).await.is_err(), "it waited too long");
-        let mut older = Box::pin(admission.admit(WorkKind::Codec, 7 * MIB));
-        let mut newer = Box::pin(admission.admit(WorkKind::Codec, 7 * MIB));
+        let all = admission.admit(from("anna"), WorkKind::Codec, 7 * MIB).await.unwrap();
+        assert!(
+            admission.admit(from("anna"), WorkKind::Codec, 7 * MIB).await.is_err(),
+            "it waited too long"
+        );
+        let mut older = Box::pin(admission.admit(from("anna"), WorkKind::Codec, 7 * MIB));
+        let mut newer = Box::pin(admission.admit(from("anna"), WorkKind::Codec, 7 * MIB));
         assert!(futures_util::poll!(&mut older).is_pending());
         assert!(futures_util::poll!(&mut newer).is_pending());
         drop(all);
@@ -371,9 +572,9 @@ mod tests {
     #[tokio::test]
     async fn cancelled_request_frees_its_memory() {
         let admission = AdmissionController::new(10 * MIB, TIMEOUT);
-        let first = admission.admit(WorkKind::Codec, 8 * MIB).await.unwrap();
-        let mut second = Box::pin(admission.admit(WorkKind::Codec, 8 * MIB));
-        let mut third = Box::pin(admission.admit(WorkKind::Codec, 8 * MIB));
+        let first = admission.admit(from("anna"), WorkKind::Codec, 8 * MIB).await.unwrap();
+        let mut second = Box::pin(admission.admit(from("anna"), WorkKind::Codec, 8 * MIB));
+        let mut third = Box::pin(admission.admit(from("anna"), WorkKind::Codec, 8 * MIB));
         assert!(futures_util::poll!(&mut second).is_pending());
         assert!(futures_util::poll!(&mut third).is_pending());
         drop(second);

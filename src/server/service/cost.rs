@@ -8,7 +8,7 @@
 //!
 //! Unlike the estimates, these peaks include freed pages that the allocator retains.
 
-use stegcluster_imaging::decode::ImageInfo;
+use stegcluster_imaging::decode::{self, ImageInfo};
 use stegcluster_types::Method;
 use stegcluster_watermark::CopyOptions;
 
@@ -31,6 +31,11 @@ const DECODING_WORK: u64 = 16;
 const REPORTING_WORK: u64 = 128;
 /// The work of reading a header in a child process.
 pub(super) const PROBE_WORK: u64 = 100_000;
+
+/// Estimates the cost of reading the header of `file`.
+pub(super) fn probe(file: &[u8]) -> JobCost {
+    JobCost { bytes: decode::probe_bytes(file).unwrap_or(0), work: PROBE_WORK }
+}
 
 /// Estimates an embed of `secret_bytes` by `method`, which uses `bits` low bits of each sample.
 pub(super) fn embed(

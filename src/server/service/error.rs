@@ -27,6 +27,18 @@ pub enum ServiceError {
     /// The node was busy with other requests. This request had no effect.
     #[error("this node was busy for {} s; try again, or use another node", timeout.as_secs())]
     QueueTimeout { timeout: Duration },
+    /// The request held what another client was waiting for. It had no effect.
+    #[error(
+        "this node stopped the request, because another client was waiting for its share; try \
+         again later, or raise memory_mib"
+    )]
+    Preempted,
+    /// A job exceeded its deadline. Another node would not do better.
+    #[error(
+        "the work on this file exceeded its limit of {} s; do not send it again, but scale it down \
+         or convert it", timeout.as_secs()
+    )]
+    TooSlow { timeout: Duration },
     /// The request needs more memory than one request may use on this node.
     #[error(
         "this request needs about {} MiB of memory, and this node allows {} MiB; send a smaller \

@@ -72,11 +72,13 @@ impl Service {
             Some(cover) => (cover, image),
             None => {
                 let default = self.deps().default_cover.clone();
-                let find_steps = move || {
+                // Opening the image may start a decoder process, so this is a job.
+                let cost = cost::probe(image.bytes());
+                let find_steps = move |_| {
                     let shape = image.open()?.upright_shape();
                     Ok::<_, StegoError>((stegcluster_stego::steps_between(&default, shape)?, image))
                 };
-                let (steps, image) = self.blocking(find_steps).await?;
+                let (steps, image) = self.run_job(cost, permit.timeout(), find_steps).await??;
                 (self.default_cover(steps.unwrap_or_default(), permit.timeout()).await?.0, image)
             }
         };

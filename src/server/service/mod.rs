@@ -63,8 +63,9 @@ use stegcluster_stego::Codec;
 use stegcluster_types::{CapacityResponse, Digest, Method};
 
 use self::admin::{AdminHandle, AdminOp, AdminOutcome};
-use self::admission::AdmissionController;
+use self::admission::{AdmissionController, Requester};
 use self::codecs::WatermarkCodecs;
+use crate::fair_share::{ClientId, Ticket};
 use crate::pool::{JobCost, Pool, PoolError, Reservation};
 
 /// Files up to this size are hashed and probed on the async thread, which takes about 20 µs.
@@ -114,6 +115,8 @@ pub struct ServiceDeps {
 #[derive(Clone)]
 pub struct Service {
     inner: Arc<ServiceState>,
+    /// See [`Service::for_request`].
+    requester: Requester,
 }
 
 struct ServiceState {
@@ -142,7 +145,22 @@ impl Service {
             erasing: tokio::sync::Mutex::default(),
             deps,
         };
-        Self { inner: Arc::new(inner) }
+        Self { inner: Arc::new(inner), requester: Requester::default() }
+    }
+
+    /// Returns the service for one request. Its slots, memory and jobs count for `client`.
+    pub fn for_request(&self, client: ClientId) -> Self {
+        let requester = Requester { client, ..Requester::default() };
+        Self { inner: Arc::clone(&self.inner), requester }
+    }
+
+    /// Runs `work`, but drops it if this request must give its memory to another client. Use it for
+    /// each long wait between [`Self::admit`] and the submission of a record.
+    ///
+    /// # Errors
+    /// [`ServiceError::Preempted`]
+    pub async fn unless_evicted<T>(&self, work: impl Future<Output = T>) -> Result<T> {
+        self.requester.evicted.run_until_cancelled(work).await.ok_or(ServiceError::Preempted)
     }
 
     /// Waits until a request with a body of `bytes` may start. Call this before reading the body,
@@ -151,7 +169,7 @@ impl Service {
     /// # Errors
     /// [`ServiceError::QueueTimeout`], [`ServiceError::MemoryLimit`].
     pub async fn admit(&self, kind: WorkKind, bytes: u64) -> Result<Permit> {
-        let permit = self.inner.admission.admit(kind, bytes).await;
+        let permit = self.inner.admission.admit(self.requester.clone(), kind, bytes).await;
         self.deps().metrics.requests_held_bytes.set(self.inner.admission.reserved_bytes() as i64);
         permit
     }
@@ -193,7 +211,13 @@ impl Service {
         timeout: Duration,
         job: impl FnOnce(Reservation) -> T + Send + 'static,
     ) -> Result<T> {
-        self.deps().pool.run(cost, timeout, job).await.map_err(|error| match error {
+        let client = self.requester.client.clone();
+        // The other half of the timeout is left for a preempted job to end.
+        let ticket = Ticket { client, timeout, grace: self.deps().queue_timeout / 2 };
+        let result = self.unless_evicted(self.deps().pool.run(cost, ticket, job)).await?;
+        result.map_err(|error| match error {
+            PoolError::TooSlow { timeout } => ServiceError::TooSlow { timeout },
+            PoolError::Preempted => ServiceError::Preempted,
             PoolError::TimedOut => {
                 ServiceError::QueueTimeout { timeout: self.deps().queue_timeout }
             }

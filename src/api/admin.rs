@@ -120,6 +120,8 @@ pub struct TransferRequest {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum MembersAction {
+    /// Lets a node with this name join, even if no member lists it or it was removed.
+    Add,
     /// Removes the node from the cluster permanently.
     Remove,
     /// Makes a learner a voter.

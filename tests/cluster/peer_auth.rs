@@ -9,6 +9,7 @@ use std::time::Duration;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::Value;
+use stegcluster_api::admin::{MembersAction, MembersRequest};
 use stegcluster_api::ident::{FORMAT, NodeName, RecordId};
 use stegcluster_cluster::ledger::export::export;
 use stegcluster_cluster::peer::envelope::LocalPeer;
@@ -174,6 +175,10 @@ fn terms(client: &Client) -> Vec<u64> {
 fn members(fleet: &Fleet, client: &Client) -> Vec<String> {
     let status = client.status(fleet.servers().nth(0), TIMEOUT).unwrap();
     status.nodes.iter().map(|node| node.id.to_string()).collect()
+}
+
+fn change_members(client: &Client, action: MembersAction, node: &str) {
+    client.members(&MembersRequest { action, node: name(node) }).unwrap();
 }
 
 /// Embeds through each node, and extracts through the next one.
@@ -428,6 +433,7 @@ fn cluster_with_a_secret_admits_only_nodes_that_know_it() {
 
     let temp = TempDir::new().unwrap();
     let [flag, file] = secret(&ours);
+    change_members(&client, MembersAction::Add, "n4");
     let (_member, _) = start_extra_node(&fleet, "n4", &temp, &[&flag, &file]);
     let joined =
         poll(TIMEOUT, || members(&fleet, &client).contains(&"n4".to_owned()).then_some(()));
@@ -462,11 +468,61 @@ fn formed_cluster_admits_no_unknown_nodes() {
     let data = dir.path().join("data");
     std::fs::create_dir(&data).unwrap();
     std::fs::copy(&secret, data.join("cluster.secret")).unwrap();
-    let (_member, _) = start_extra_node(&fleet, "n4", &dir, &[]);
+    let (member, log_path) = start_extra_node(&fleet, "n4", &dir, &[]);
+    wait_in_log(&log_path, "no member of this cluster has n4 in its --peers");
+    assert_eq!(members(&fleet, &client), ["n1", "n2", "n3"]);
+    change_members(&client, MembersAction::Add, "n4");
     let joined =
         poll(TIMEOUT, || members(&fleet, &client).contains(&"n4".to_owned()).then_some(()));
-    joined.expect("a node that was given the secret joins");
+    joined.expect("a node that was given the secret joins after `members add`");
     round_trip(&client);
+
+    // A removal ends the invitation.
+    change_members(&client, MembersAction::Remove, "n4");
+    drop(member);
+    let dir = TempDir::new().unwrap();
+    std::fs::create_dir(dir.path().join("data")).unwrap();
+    std::fs::copy(&secret, dir.path().join("data/cluster.secret")).unwrap();
+    let (_removed, log_path) = start_extra_node(&fleet, "n4", &dir, &[]);
+    wait_in_log(&log_path, "n4 was removed from this cluster");
+}
+
+#[test]
+fn removed_node_is_rejected_on_every_route() {
+    let _lock = serial_lock();
+    let (mut fleet, client) = start_fleet(FleetConfig { tls: true, ..FleetConfig::new(3) });
+    let status = client.status(fleet.servers().nth(0), TIMEOUT).unwrap();
+    let cluster = status.cluster_uuid.unwrap();
+    let gone = (0..3).find(|node| Some(fleet.name(*node)) != status.leader_id.as_ref()).unwrap();
+    let from = fleet.name(gone).to_string();
+    change_members(&client, MembersAction::Remove, &from);
+    let cert_dir = fleet.dir().join("tls").join(&from);
+    // The node may have exited already.
+    let _ = fleet.kill(gone);
+    let is_forbidden = |node: usize, path: &str, body: &str| {
+        let request = format!(
+            "POST {path} HTTP/1.1\r\nHost: x\r\nx-stegcluster-wire: {FORMAT}\r\n\
+             x-stegcluster-from: {from}\r\nx-stegcluster-cluster: {cluster}\r\n\
+             x-stegcluster-crc32: {}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}",
+            crc32fast::hash(body.as_bytes()),
+            body.len()
+        );
+        let response = send_as(&cert_dir, &from, fleet.raft_address(node), &request);
+        response.is_ok_and(|text| text.starts_with("HTTP/1.1 403"))
+    };
+    let paths = "/raft/append /raft/append-all /raft/vote /raft/pre-vote /raft/transfer /raft/check \
+        /raft/follows /raft/snapshot /detector/probe /detector/suspect /service/propose \
+        /service/read-index /service/end-test-run /node/admin /node/leader-admin /node/status \
+        /bootstrap/prepare /bootstrap/accept";
+    let record = serde_json::to_string(&[stegcluster_fixtures::records::record("a", "a")]).unwrap();
+    for node in (0..3).filter(|node| *node != gone) {
+        for path in paths.split_whitespace() {
+            let rejected = poll(TIMEOUT, || is_forbidden(node, path, "").then_some(()));
+            assert!(rejected.is_some(), "{path}");
+        }
+        assert!(is_forbidden(node, "/service/put-all", &record));
+        assert!(!is_forbidden(node, "/service/put-all", "[]"));
+    }
 }
 
 /// A founding node that missed the bootstrap decision fetches the secret with its instance id. No

@@ -17,9 +17,9 @@ use crate::{exit, output};
 
 /// List, add, remove, promote or replace members of the cluster
 ///
-/// A node joins automatically if its --peers lists the cluster, and rejoins automatically after
-/// losing its disk. These commands show the progress, and make the changes that need an operator.
-/// Run them on the host of a member.
+/// A node joins automatically if a member's --peers list it, and rejoins automatically after losing
+/// its disk. Any other node, and a removed one, needs `members add`. Run these commands on the host
+/// of a member.
 #[derive(Debug, clap::Args)]
 #[command(
     mut_args(|arg| arg.global(true)),
@@ -53,8 +53,8 @@ enum MembersCommand {
     },
     /// Show how to start a new node, and wait until it has joined
     ///
-    /// The node joins automatically when it starts. This prints the `serve` command to run on its
-    /// host, then shows the progress until the node is a voter.
+    /// This allows the name to join, prints the `serve` command to run on the node's host, and then
+    /// shows the progress until the node is a voter.
     #[command(after_help = "Examples:
   stegcluster members add n4=10.0.0.4:8081")]
     Add {
@@ -256,6 +256,10 @@ impl MemberChange {
         let server = &self.client.servers().default_to_https(new.server.clone());
         if find_node(&self.status()?, name).is_some_and(|node| node.voter && node.healthy) {
             return self.log_result(&format!("{name} is a voter"));
+        }
+        // Version 0.1.0 rejects this request, but as a leader it admits any name.
+        if let Err(error) = self.submit(MembersAction::Add, name) {
+            self.log(&format!("{name} may be unable to join: {error}"));
         }
         let mut last_line = String::new();
         let mut log = |text: String| {

@@ -175,14 +175,13 @@ impl PaxosAcceptor {
 /// Mounts the handlers that form a new cluster.
 pub(super) fn mount(routes: &mut Routes, acceptor: &PaxosAcceptor, verifier: &PeerVerifier) {
     let this = acceptor.clone();
-    routes.json(HELLO, Access::Anyone, move |envelope, caller: Option<InstanceUuid>| {
+    routes.json(HELLO, Access::Anyone, move |_, caller: Option<InstanceUuid>| {
         let mut hello = this.hello();
-        // The bootstrap config contains the cluster secret. Reveal it only to authenticated callers
-        // and founders. A founder proves its identity by sending its instance id; other nodes know
-        // only a hash of that id.
+        // The bootstrap config contains the cluster secret. Reveal it only to founders. A founder
+        // proves its identity by sending its instance id; other nodes know only a hash of that id.
         let is_founder =
             |config: &BootstrapConfig| caller.is_some_and(|id| config.founder(id).is_some());
-        hello.chosen = hello.chosen.filter(|c| !envelope.unauthenticated || is_founder(c));
+        hello.chosen = hello.chosen.filter(is_founder);
         async move { Ok(hello) }
     });
     let this = acceptor.clone();

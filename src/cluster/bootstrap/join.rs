@@ -12,10 +12,13 @@ use stegcluster_host::datadir::SECRET_FILE;
 use stegcluster_host::observe::events::{EventBus, EventKind};
 
 use super::acceptor::{BootstrapError, PaxosAcceptor};
-use super::message::{JoinGrant, JoinRequest, JoinResponse};
+use super::admission::{Admission, read_ids};
+use super::message::{JOIN, JOIN_TIMEOUT, JoinGrant, JoinRequest, JoinResponse};
+use super::removal::{self, Removal};
 use super::verify::PeerVerifier;
 use crate::detector::LastContact;
 use crate::ledger::query::RaftIds;
+use crate::ledger::state::is_invitation;
 use crate::ledger::{Command, Outcome};
 use crate::peer::PeerError;
 use crate::peer::link::{Lane, LinkPool};
@@ -23,9 +26,6 @@ use crate::peer::routes::{Access, Rejection, Routes};
 use crate::raft::{Consensus, ConsensusCell, MembersError, ProposeError};
 use crate::view::{LeaderView, Member};
 
-const JOIN: &str = "/bootstrap/join";
-
-const RPC_TIMEOUT: Duration = Duration::from_secs(5);
 /// After this long without leader contact, a follower checks whether it is still a member.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The interval between join requests while this node's membership is out of date.
@@ -39,6 +39,7 @@ pub(super) fn mount(
     verifier: PeerVerifier,
     cell: &ConsensusCell,
 ) {
+    let admission = Admission::new(acceptor, cell);
     let acceptor = acceptor.clone();
     let cell = Arc::clone(cell);
     routes.json(JOIN, Access::Anyone, move |envelope, join: JoinRequest| async move {
@@ -49,7 +50,15 @@ pub(super) fn mount(
         let Some(consensus) = cell.get().cloned() else {
             return Err(Rejection::unavailable("this node belongs to no cluster yet"));
         };
+        if is_invitation(join.instance) {
+            return Err(Rejection::bad_request("the instance id is not a random UUID"));
+        }
+        let view = consensus.view();
         if !envelope.unauthenticated {
+            if !view.is_leader() {
+                return Ok(redirect(&view));
+            }
+            check_admission(&admission, &consensus, &join).await?;
             return handle_join(&consensus, join).await;
         }
         if join.raft_id.is_some() {
@@ -60,8 +69,30 @@ pub(super) fn mount(
             let me = &acceptor.config.id;
             return Err(Rejection::forbidden(format!("{advice}. {me} reports that {cause}")));
         }
+        if view.is_leader() {
+            check_admission(&admission, &consensus, &join).await?;
+        }
         claim_name(&consensus, &acceptor, join).await
     });
+}
+
+/// Rejects a node that may not join, or that claims another member's address.
+async fn check_admission(
+    admission: &Admission,
+    consensus: &Consensus,
+    join: &JoinRequest,
+) -> Result<(), Rejection> {
+    // Let a removed node learn of its removal.
+    if let Some(raft_id) = join.raft_id
+        && read_ids(consensus).await?.retired.contains(&raft_id)
+    {
+        return Ok(());
+    }
+    admission.check_join(consensus, &join.name).await?;
+    match consensus.address_holder(&join.name, &join.raft_addr) {
+        Some(holder) => Err(Rejection::unavailable(format!("{holder} runs at {}", join.raft_addr))),
+        None => Ok(()),
+    }
 }
 
 fn unknown_node(name: &NodeName) -> Rejection {
@@ -129,9 +160,7 @@ async fn handle_join(consensus: &Consensus, join: JoinRequest) -> JoinResult {
         return Ok(redirect(&view));
     };
     let Some(raft_id) = join.raft_id else { return assign_id(consensus, join, false).await };
-    let ledger = consensus.ledger();
-    let ids = consensus.rt().blocking(move || ledger.raft_ids()).await;
-    let RaftIds { assigned, retired } = ids.map_err(Rejection::unavailable)?;
+    let RaftIds { assigned, retired, .. } = read_ids(consensus).await?;
     if retired.contains(&raft_id) {
         // A node that is being removed must keep running while it is still a voter, because the
         // quorum may depend on it.
@@ -194,9 +223,9 @@ pub async fn request_raft_id(
 /// Sends a join request to `addr`, following at most one redirect to the leader.
 async fn send(links: &LinkPool, addr: &str, join: &JoinRequest) -> Result<JoinResponse, PeerError> {
     let link = links.to(addr, Lane::Service);
-    match link.call(JOIN, join, RPC_TIMEOUT).await? {
+    match link.call(JOIN, join, JOIN_TIMEOUT).await? {
         JoinResponse::Redirect { leader: Some(leader) } => {
-            links.to(leader, Lane::Service).call(JOIN, join, RPC_TIMEOUT).await
+            links.to(leader, Lane::Service).call(JOIN, join, JOIN_TIMEOUT).await
         }
         response => Ok(response),
     }
@@ -205,8 +234,8 @@ async fn send(links: &LinkPool, addr: &str, join: &JoinRequest) -> Result<JoinRe
 /// Sends a join request whenever the membership does not list this node as a voter at its current
 /// addresses.
 ///
-/// Returns `None` when the node stops. Returns the leader's Raft address when an operator has
-/// removed this node.
+/// Returns `None` when the node stops. Returns the [`Removal`] when an operator has removed this
+/// node.
 ///
 /// # Cancel safety
 /// Safe: join requests are idempotent.
@@ -216,7 +245,7 @@ pub async fn maintain_membership(
     consensus: Consensus,
     events: EventBus,
     contact: LastContact,
-) -> Option<String> {
+) -> Option<Removal> {
     let me = consensus.me();
     let join = acceptor.join_request(Some(me));
     let is_current = |view: &LeaderView| {
@@ -254,7 +283,12 @@ pub async fn maintain_membership(
         for addr in &addrs {
             match send(&links, addr, &join).await {
                 Ok(JoinResponse::Admitted) => break,
-                Ok(JoinResponse::Removed { leader }) => return Some(leader),
+                Ok(JoinResponse::Removed { leader }) => {
+                    let peers = &acceptor.config.peers;
+                    if let Some(removal) = removal::verify(&consensus, peers, &join, leader).await {
+                        return Some(removal);
+                    }
+                }
                 Ok(JoinResponse::Granted(_) | JoinResponse::Redirect { .. }) | Err(_) => {}
             }
         }
@@ -333,5 +367,11 @@ mod tests {
             panic!("{other:?}")
         };
         assert!(raft_id > founder.raft_id, "{raft_id} was the founder's id");
+
+        // The removed node can read its placeholder id in the log, and must not join with it.
+        let ids = read_ids(&consensus).await.unwrap();
+        let placeholder = ids.of(&founder.name).next().unwrap();
+        let rejoined = handle_join(&consensus, join("n2", Some(placeholder.0))).await;
+        assert!(matches!(rejoined, Ok(JoinResponse::Removed { .. })), "{rejoined:?}");
     }
 }

@@ -1,6 +1,7 @@
 //! The messages of the bootstrap and join protocols.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use stegcluster_api::ident::{ClusterUuid, InstanceUuid, NodeName, RaftId};
@@ -8,6 +9,10 @@ use stegcluster_host::auth::SecretText;
 use stegcluster_types::Digest;
 
 use crate::view::Member;
+
+/// The route for a [`JoinRequest`].
+pub(super) const JOIN: &str = "/bootstrap/join";
+pub(super) const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the SHA-256 of an instance id. Only this digest is published during bootstrap, so the id
 /// itself can later serve as a founder's password.

@@ -13,9 +13,11 @@
 //! node to an existing cluster. `verify` admits only the nodes at the configured addresses.
 
 mod acceptor;
+mod admission;
 mod join;
 pub mod message;
 mod proposer;
+mod removal;
 mod verify;
 
 use std::path::Path;
@@ -24,9 +26,11 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 pub use acceptor::{BootstrapError, PaxosAcceptor};
+pub use admission::Admission;
 pub use join::{maintain_membership, request_raft_id};
 pub use message::{Ballot, BootstrapConfig, Founder, JoinGrant, JoinRequest};
 pub use proposer::Bootstrap;
+pub use removal::Removal;
 
 use stegcluster_api::ident::{ClusterUuid, RaftId};
 use stegcluster_host::auth::SecretText;

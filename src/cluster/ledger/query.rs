@@ -12,7 +12,7 @@ use stegcluster_types::{Digest, PdqHash};
 
 use super::chain::{self, ChainHead};
 use super::keys::range_end;
-use super::state::LedgerState;
+use super::state::{LedgerState, is_invitation};
 use super::{keys, test_runs};
 use crate::store::{Column, Reader, Store, StoreError, decode, load, try_scan};
 
@@ -25,6 +25,25 @@ pub struct RaftIds {
     pub assigned: BTreeMap<RaftId, NodeName>,
     /// The members that an operator removed.
     pub retired: BTreeSet<RaftId>,
+    /// The ids in `assigned` that no node uses, because they stand for invitations.
+    pub invitations: BTreeSet<RaftId>,
+}
+
+impl RaftIds {
+    /// Returns the ids that were assigned to `name`.
+    pub fn of<'a>(&'a self, name: &'a NodeName) -> impl Iterator<Item = RaftId> + 'a {
+        self.assigned.iter().filter(move |(_, owner)| *owner == name).map(|(id, _)| *id)
+    }
+
+    /// Returns true if an operator has added `name`, and has not removed it since.
+    pub fn is_invited(&self, name: &NodeName) -> bool {
+        self.of(name).any(|id| self.invitations.contains(&id) && !self.retired.contains(&id))
+    }
+
+    /// Returns true if `name` has joined after bootstrap, or was removed.
+    pub fn has_joined(&self, name: &NodeName) -> bool {
+        self.of(name).any(|id| !self.invitations.contains(&id))
+    }
 }
 
 /// A read-only handle to this node's replica of the ledger. Cheap to clone.
@@ -139,8 +158,10 @@ impl Ledger {
     /// The store failed.
     pub fn raft_ids(&self) -> Result<RaftIds, StoreError> {
         let LedgerState { assigned, retired, .. } = LedgerState::load(&*self.store)?;
+        let invitations = assigned.iter().filter(|(instance, _)| is_invitation(**instance));
+        let invitations = invitations.map(|(_, it)| it.raft_id).collect();
         let assigned = assigned.into_values().map(|it| (it.raft_id, it.name)).collect();
-        Ok(RaftIds { assigned, retired })
+        Ok(RaftIds { assigned, retired, invitations })
     }
 
     /// Returns the watermark keys. New watermarks use the first one.

@@ -55,6 +55,21 @@ pub struct RaftIdAssignment {
     pub name: NodeName,
 }
 
+/// The first half of an instance id that stands for an invitation by `members add`. It is not that
+/// of a random UUID. Version 0.1.0 can replicate such an assignment, but not a new command.
+const INVITATION_PREFIX: u64 = 0;
+
+/// Returns a new instance id for an invitation.
+pub fn new_invitation() -> InstanceUuid {
+    let (_, random) = stegcluster_host::clock::uuid_v4().as_u64_pair();
+    InstanceUuid(uuid::Uuid::from_u64_pair(INVITATION_PREFIX, random))
+}
+
+/// Returns true if `instance` stands for an invitation, and not for a data directory.
+pub fn is_invitation(instance: InstanceUuid) -> bool {
+    instance.0.as_u64_pair().0 == INVITATION_PREFIX
+}
+
 pub(super) const STATE_KEY: &[u8] = b"ledger/state";
 
 impl LedgerState {

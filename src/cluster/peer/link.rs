@@ -53,8 +53,9 @@ pub enum Lane {
     Admin,
 }
 
-/// Idle connections, by address and lane.
-type IdlePool = BTreeMap<(String, Lane), Vec<Connection>>;
+/// An address, a lane, and the name that the peer's certificate was checked against.
+type PoolKey = (String, Lane, Option<NodeName>);
+type IdlePool = BTreeMap<PoolKey, Vec<Connection>>;
 
 /// The connection pool for all peers. Cheap to clone.
 #[derive(Clone)]
@@ -201,13 +202,13 @@ impl LinkPool {
         Link { to: Some(member), ..self.to(addr, lane) }
     }
 
-    fn take_idle(&self, key: &(String, Lane)) -> Option<Connection> {
+    fn take_idle(&self, key: &PoolKey) -> Option<Connection> {
         let mut idle = self.idle.lock();
         let connections = idle.get_mut(key)?;
         std::iter::from_fn(|| connections.pop()).find(|connection| connection.is_ready_for(&key.0))
     }
 
-    async fn wait_for_idle(&self, key: &(String, Lane)) -> Connection {
+    async fn wait_for_idle(&self, key: &PoolKey) -> Connection {
         loop {
             let became_idle = self.became_idle.notified();
             if let Some(connection) = self.take_idle(key) {
@@ -217,7 +218,7 @@ impl LinkPool {
         }
     }
 
-    fn put_idle(&self, key: (String, Lane), connection: Connection) {
+    fn put_idle(&self, key: PoolKey, connection: Connection) {
         let mut idle = self.idle.lock();
         let connections = idle.entry(key).or_default();
         connections.retain(|connection| !connection.sender.is_closed());
@@ -251,10 +252,21 @@ impl Link {
         Self { lane, ..self.clone() }
     }
 
+    /// Returns the name that the peer's certificate must have.
+    fn expected_name(&self) -> Option<NodeName> {
+        let PeerAuth::Tls(_) = self.links.trust else { return None };
+        let named = self.expected.clone().or_else(|| self.links.addresses.name_of(self.to?));
+        named.or_else(|| self.links.expected_name(&self.addr))
+    }
+
+    fn pool_key(&self) -> PoolKey {
+        (self.addr.clone(), self.lane, self.expected_name())
+    }
+
     /// Returns TCP's maximum segment size on this link, if it has an idle connection.
     pub fn segment_bytes(&self) -> Option<u32> {
-        let idle = self.links.idle.lock();
-        idle.get(&(self.addr.clone(), self.lane))?.last()?.segment_bytes
+        let key = self.pool_key();
+        self.links.idle.lock().get(&key)?.last()?.segment_bytes
     }
 
     /// Returns this link with the member's latest address.
@@ -443,12 +455,12 @@ impl Link {
             PeerAuth::Open | PeerAuth::Tls(_) => true,
             PeerAuth::Secret(keyring) => keyring.outgoing_key().is_cluster_secret,
         };
-        let key = (self.addr.clone(), self.lane);
+        let key = self.pool_key();
         // A new connection takes two round trips, so a busy one often becomes idle sooner.
         let mut connection = tokio::select! {
             biased;
             connection = self.links.wait_for_idle(&key) => connection,
-            dialled = self.dial(is_reusable) => dialled?,
+            dialled = self.dial(key.clone(), is_reusable) => dialled?,
         };
         let mut request = Request::new(body);
         *request.method_mut() = method;
@@ -477,8 +489,8 @@ impl Link {
         let newest = envelope::newest_format(response.headers());
         self.links.record_version(&self.addr, newest);
         let wrong_format = self.links.sender.format_for(Some(newest)) != wire;
-        let pooled =
-            PooledConnection { connection: Arc::new(Mutex::new(Some(connection))), is_reusable };
+        let connection = Arc::new(Mutex::new(Some((key, connection))));
+        let pooled = PooledConnection { connection, is_reusable };
         response.extensions_mut().insert(pooled);
         Ok(RawResponse { response, wrong_format })
     }
@@ -491,31 +503,30 @@ impl Link {
 
     /// Opens a connection in a task of its own. If the caller gives up, the connection goes to the
     /// pool, so that a request with a short timeout succeeds at its next attempt.
-    async fn dial(&self, is_reusable: bool) -> Result<Connection, PeerError> {
+    async fn dial(&self, key: PoolKey, is_reusable: bool) -> Result<Connection, PeerError> {
         // A handshake needs both directions, so inbound faults apply too.
         self.apply_faults(TrafficFlow::In).await;
         let (sender, dialled) = oneshot::channel();
         let link = self.clone();
         self.rt().spawn_until_stop("dial", async move {
             // The pool would discard a connection that is not ready yet.
-            if let Err(Ok(mut connection)) = sender.send(link.connect().await)
+            if let Err(Ok(mut connection)) = sender.send(link.connect(key.2.as_ref()).await)
                 && is_reusable
                 && connection.sender.ready().await.is_ok()
             {
-                link.links.put_idle((link.addr.clone(), link.lane), connection);
+                link.links.put_idle(key, connection);
             }
         });
         dialled.await.unwrap_or_else(|_| Err(self.stopping_error()))
     }
 
-    async fn connect(&self) -> Result<Connection, PeerError> {
+    async fn connect(&self, expected: Option<&NodeName>) -> Result<Connection, PeerError> {
         let LinkPool { rt, trust, .. } = &self.links;
-        let expected = self.expected.clone().or_else(|| self.links.expected_name(&self.addr));
         let timeout = match self.lane {
             Lane::Measurement => RTO_MAX,
             _ => self.extended(PEER_DIAL_TIMEOUT),
         };
-        let dialled = dial::http(rt, &self.addr, timeout, trust, expected.as_ref()).await;
+        let dialled = dial::http(rt, &self.addr, timeout, trust, expected).await;
         if matches!(dialled, Err(DialError::Timeout(_))) && self.lane != Lane::Measurement {
             self.measure_in_background();
         }
@@ -543,13 +554,13 @@ impl Link {
         let connection = pooled
             .filter(|pooled| pooled.is_reusable)
             .and_then(|pooled| pooled.connection.lock().take());
-        if let Some(mut connection) = connection {
+        if let Some((key, mut connection)) = connection {
             // The pool would discard a connection that is not ready yet. After a rejection, it may
             // never be, because the peer need not read the whole request.
             if status == StatusCode::OK {
                 let _ = connection.sender.ready().await;
             }
-            self.links.put_idle((self.addr.clone(), self.lane), connection);
+            self.links.put_idle(key, connection);
         }
         if status != StatusCode::OK {
             return Err(self.rejected(status, String::from_utf8_lossy(&body).into_owned()));
@@ -583,7 +594,7 @@ pub(super) struct RawResponse {
 /// The connection of a response, and whether it may be used again.
 #[derive(Clone)]
 struct PooledConnection {
-    connection: Arc<Mutex<Option<Connection>>>,
+    connection: Arc<Mutex<Option<(PoolKey, Connection)>>>,
     is_reusable: bool,
 }
 

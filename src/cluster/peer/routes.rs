@@ -11,12 +11,14 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use futures_util::{Stream, stream};
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use stegcluster_api::ident::NodeName;
 use stegcluster_api::limits::{
     JOIN_BODY_BYTES_MAX, PEER_BODY_BYTES_MAX, PEER_BODY_TIMEOUT, UNAUTHENTICATED_READ_TIMEOUT,
 };
@@ -69,8 +71,26 @@ pub enum Access {
     Anyone,
 }
 
+/// What a route lets its sender do. Members have all privileges.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Privilege {
+    /// Commit commands, read the ledger, and send admin requests.
+    Member,
+    /// Take part in Raft. A member that this node does not know yet needs this too.
+    Consensus,
+    /// Submit records. A removed node needs this too.
+    Drain,
+    /// Read the status, and bootstrap. A configured node needs this before it joins.
+    Observe,
+}
+
+type Authorizer =
+    Box<dyn Fn(NodeName, Privilege) -> BoxFuture<'static, Result<(), Rejection>> + Send + Sync>;
+
 struct Route {
     access: Access,
+    /// `None` if the handler checks the sender itself.
+    privilege: Option<Privilege>,
     /// True if injected network faults do not apply, as for [`super::link::Lane::Admin`].
     bypass_faults: bool,
     handler: Handler,
@@ -81,6 +101,7 @@ struct Route {
 pub struct Routes {
     routes: BTreeMap<&'static str, Route>,
     rejections: RejectionLog,
+    authorizer: Option<Authorizer>,
 }
 
 impl Routes {
@@ -126,7 +147,28 @@ impl Routes {
             let response = handle.clone()(envelope, body);
             Box::pin(async move { response.await.unwrap_or_else(reject) })
         });
-        self.routes.insert(path, Route { access, bypass_faults: false, handler });
+        let privilege = match access {
+            Access::Members => Some(Privilege::Member),
+            Access::Joiners => Some(Privilege::Observe),
+            Access::Anyone => None,
+        };
+        self.routes.insert(path, Route { access, privilege, bypass_faults: false, handler });
+    }
+
+    /// Sets the privilege of the existing routes whose path begins with `prefix`.
+    pub fn set_privilege(&mut self, prefix: &str, privilege: Privilege) {
+        for (_, route) in self.routes.iter_mut().filter(|(path, _)| path.starts_with(prefix)) {
+            route.privilege = Some(privilege);
+        }
+    }
+
+    /// Has `authorize` check the sender of each request, before the body is read.
+    pub fn authorize_with<F, Fut>(&mut self, authorize: F)
+    where
+        F: Fn(NodeName, Privilege) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Result<(), Rejection>> + Send + 'static,
+    {
+        self.authorizer = Some(Box::new(move |name, needed| Box::pin(authorize(name, needed))));
     }
 
     /// Exempts the route at `path` from injected network faults.
@@ -194,6 +236,11 @@ impl PeerService {
         if route.access == Access::Members && !members {
             let reason = format!("{from} and {me} are not in one cluster yet");
             return reject(Rejection::unavailable(reason));
+        }
+        if let (Some(authorize), Some(privilege)) = (&routes.authorizer, route.privilege)
+            && let Err(rejection) = authorize(from.clone(), privilege).await
+        {
+            return reject(rejection);
         }
         let response = (route.handler)(envelope, body).await;
         if !route.bypass_faults {

@@ -16,6 +16,8 @@ use stegcluster_host::sim::mutation::{self, Bug};
 use super::types::{MemberNode, TypeConfig};
 use super::{Consensus, ProposeError};
 use crate::ledger::Command;
+use crate::ledger::query::RaftIds;
+use crate::ledger::state::new_invitation;
 use crate::view::{LeaderView, Member};
 
 /// The maximum lag, in entries, at which a learner is promoted. Commits may wait for the new voter
@@ -72,6 +74,15 @@ impl From<WriteError> for MembersError {
         match error {
             RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => Self::NotLeader,
             other => Self::Failed(other.to_string()),
+        }
+    }
+}
+
+impl From<ProposeError> for MembersError {
+    fn from(error: ProposeError) -> Self {
+        match error {
+            ProposeError::NotLeader => Self::NotLeader,
+            ProposeError::Stopped(cause) => Self::Failed(cause),
         }
     }
 }
@@ -208,13 +219,14 @@ impl Consensus {
             min_id: view.next_raft_id(),
             exclusive: true,
         };
-        // Retire the ids first. Otherwise the removed node would rejoin immediately.
-        let retire = leaving.iter().map(|member| Command::Retire { raft_id: member.raft_id });
-        for outcome in self.propose_all([unused].into_iter().chain(retire)).await {
-            outcome.map_err(|error| match error {
-                ProposeError::NotLeader => MembersError::NotLeader,
-                ProposeError::Stopped(cause) => MembersError::Failed(cause),
-            })?;
+        self.propose(unused).await?;
+        // Retire the ids first. Otherwise the removed node would rejoin immediately. This includes
+        // the placeholder, an invitation, and any id that the node has requested but not used.
+        let mut retiring: BTreeSet<RaftId> = self.raft_ids().await?.of(name).collect();
+        retiring.extend(leaving.iter().map(|member| member.raft_id));
+        let retire = retiring.into_iter().map(|raft_id| Command::Retire { raft_id });
+        for outcome in self.propose_all(retire).await {
+            outcome?;
         }
         let ids = |voter: bool| -> BTreeSet<u64> {
             leaving.iter().filter(|m| m.voter == voter).map(|m| m.raft_id.0).collect()
@@ -229,6 +241,28 @@ impl Consensus {
             self.raft.change_membership(ChangeMembers::RemoveNodes(learners), false).await?;
         }
         Ok(())
+    }
+
+    /// Lets a node called `name` join, even if no member lists it or it was removed. The invitation
+    /// lasts until the name is removed.
+    ///
+    /// # Errors
+    /// See [`MembersError`].
+    pub async fn invite(&self, name: &NodeName) -> Result<(), MembersError> {
+        let min_id = self.view_as_leader()?.next_raft_id();
+        if !self.raft_ids().await?.is_invited(name) {
+            let name = name.clone();
+            tracing::info!(peer = %name, "the node may join, at an operator's request");
+            let instance = new_invitation();
+            self.propose(Command::Assign { name, instance, min_id, exclusive: false }).await?;
+        }
+        Ok(())
+    }
+
+    async fn raft_ids(&self) -> Result<RaftIds, MembersError> {
+        let ledger = self.ledger();
+        let ids = self.rt().blocking(move || ledger.raft_ids()).await;
+        ids.map_err(|error| MembersError::Failed(error.to_string()))
     }
 
     /// Makes the learner called `name` a voter. Does nothing if `name` is a voter already.

@@ -24,6 +24,7 @@ mod purge;
 mod reads;
 pub mod recover;
 mod rollback;
+mod roster;
 mod rpc;
 #[cfg(feature = "simulation")]
 mod sim_runtime;
@@ -51,6 +52,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 pub use campaign::run_campaigns;
 pub use leader_transfer::TransferError;
 pub use members::MembersError;
+pub use roster::Standing;
 pub use rpc::{ConsensusCell, mount};
 pub use snapshot::mount as mount_snapshots;
 use state_machine::{SharedHead, StateMachine};

@@ -58,6 +58,7 @@ pub struct Network {
 
 impl Network {
     fn client(&self, target: u64, node: &MemberNode, lane: Lane, appender: Appender) -> RaftClient {
+        self.links.addresses().bind(RaftId(target), &node.name);
         let to = |lane| self.links.to_member(RaftId(target), &node.raft_addr, lane);
         RaftClient {
             name: node.name.clone(),

@@ -20,6 +20,7 @@ use super::Consensus;
 use super::divergence::LedgerPosition;
 use super::log_store::DurableState;
 use super::rollback::Checkpoint;
+use super::roster::Roster;
 use super::types::position;
 use crate::peer::PeerError;
 use crate::peer::addresses::PeerAnnouncement;
@@ -50,6 +51,9 @@ pub struct Handshake {
     /// The receiver's Raft id, if the sender knows that their ledgers have diverged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     diverged: Option<RaftId>,
+    /// The sender's membership. Version 0.1.0 never sends it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    roster: Option<Roster>,
 }
 
 /// A member's report on its own health.
@@ -75,6 +79,7 @@ pub struct PeerState {
     pub large_lost: u32,
     /// The member's latest report, and when it arrived.
     pub report: Option<(Instant, HealthReport)>,
+    pub roster: Option<Roster>,
 }
 
 /// This node's health report, and the results of its periodic checks of the other members.
@@ -124,7 +129,7 @@ impl Consensus {
                 let link = self.ctx.links.to_member(id, &member.raft_addr, Lane::Check);
                 let padding =
                     link.segment_bytes().unwrap_or(0).clamp(PADDING_BYTES_MIN, PADDING_BYTES_MAX);
-                result = self.check(&link, &member.name, padding as usize).await;
+                result = self.check(&link, member, padding as usize).await;
                 if result.is_ok() {
                     only_unpadded_ok = false;
                     let now = Some(clock::now());
@@ -156,17 +161,23 @@ impl Consensus {
         let addrs: BTreeSet<&str> = configured.into_iter().chain([known.addr()]).collect();
         let checks = addrs.into_iter().map(|addr| {
             let link = known.redirected(addr, &member.name);
-            Box::pin(async move { self.check(&link, &member.name, 0).await })
+            Box::pin(async move { self.check(&link, member, 0).await })
         });
         futures_util::future::select_ok(checks).await.map(drop)
     }
 
-    async fn check(&self, link: &Link, peer: &NodeName, padding: usize) -> Result<(), PeerError> {
+    async fn check(&self, link: &Link, member: &Member, padding: usize) -> Result<(), PeerError> {
+        let peer = &member.name;
         let report = self.checks.own.borrow().clone();
         let ledger = if padding == 0 { self.ledger_position().await } else { None };
         let request: PeerCheckRequest = (self.handshake(peer, ledger), report, " ".repeat(padding));
         let timeout = Duration::from_millis(self.ctx.timings.election_timeout_min_ms);
         let response: Handshake = link.call(CHECK, &request, timeout).await?;
+        let claimed = response.from.raft_id;
+        if claimed != member.raft_id {
+            return Err(link.malformed(format!("{peer} responded as member {claimed}")));
+        }
+        self.checks.update(claimed, |state| state.roster.clone_from(&response.roster));
         self.compare(peer, &response).await;
         self.accept_handshake(peer, &response, true).await;
         Ok(())
@@ -200,7 +211,9 @@ impl Consensus {
             // Only the peer may be able to detect a divergence. Its next check has the result.
             let is_compared = handshake.ledger.is_none_or(|theirs| theirs.applied.is_none());
             self.accept_handshake(peer, &handshake, is_compared).await;
-            self.checks.update(from.raft_id, |peer| peer.report = Some((clock::now(), report)));
+            if view.member(from.raft_id).is_some() || view.leader == Some(from.raft_id) {
+                self.checks.update(from.raft_id, |peer| peer.report = Some((clock::now(), report)));
+            }
         }
         Ok(self.handshake(peer, ledger))
     }
@@ -243,6 +256,7 @@ impl Consensus {
             yours: guard.peer_checkpoint(peer).filter(|_| is_member),
             ledger,
             diverged: self.comparisons.diverged(peer),
+            roster: Some(self.roster()),
         }
     }
 
@@ -256,12 +270,22 @@ impl Consensus {
         let Ok((term, index)) = state.await else { return };
         // After a divergence, it is too late to rejoin. That would only cost this side its quorum.
         if is_compared && self.comparisons.diverged(peer).is_none() {
-            self.rollback.verify(peer, handshake.yours, self.rollback.checkpoint(term, index));
+            let current = self.rollback.checkpoint(term, index);
+            let is_witness = self.view().members.iter().any(|member| member.name == *peer)
+                || self.ctx.peers.iter().any(|configured| configured.name == *peer);
+            if is_witness {
+                self.rollback.verify(peer, handshake.yours, current);
+                self.rollback.note_progress(peer, handshake.mine, current);
+            } else if !self.rollback.is_contradicted(handshake.yours, current) {
+                self.rollback.verify(peer, None, current);
+            }
         }
         if let Some(checkpoint) = handshake.mine {
             self.rollback.record(peer, checkpoint);
         }
-        self.ctx.links.addresses().insert(peer, &handshake.from);
+        if self.address_holder(peer, &handshake.from.raft_addr).is_none() {
+            self.ctx.links.addresses().insert(peer, &handshake.from);
+        }
     }
 
     /// Returns the members that receive this node's small messages, but not its large ones.

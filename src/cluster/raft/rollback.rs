@@ -5,8 +5,11 @@
 //! copy is internally consistent, so only peers can detect the rollback. Each node therefore stores
 //! the latest [`Checkpoint`] of every peer. After a restart, a node exchanges no votes or entries
 //! with a peer until it has verified its disk against that peer's stored checkpoint.
+//!
+//! A peer may lie, so one report only makes the node cautious. The node gives up its data only
+//! after a second peer has confirmed the report, or has shown that the cluster works without it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use stegcluster_api::ident::{NodeName, RaftId};
@@ -20,6 +23,8 @@ const DESCRIPTION: &str = "the checkpoints";
 /// How many of its own process starts a node remembers. A checkpoint from an earlier start is
 /// verified by term and log index only.
 const STARTS_MAX: usize = 32;
+/// How many peers must report a rollback to prove it.
+const WITNESSES_MIN: usize = 2;
 
 /// State that a node had on stable storage. No crash or power loss can undo it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,6 +53,44 @@ impl CheckpointHistory {
     }
 }
 
+/// The result of comparing this node's disk with one peer's checkpoint.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Verdict {
+    Verified,
+    Accuses {
+        evidence: String,
+        /// True if the peer had not verified this process before. The node then takes no part in
+        /// Raft. Otherwise it only ignores that peer.
+        suspends: bool,
+    },
+}
+
+#[derive(Debug, Default)]
+struct Verdicts {
+    peers: BTreeMap<NodeName, Verdict>,
+    /// Describes the rollback, once it is confirmed.
+    confirmed: Option<String>,
+}
+
+impl Verdicts {
+    fn evidence(&self) -> impl Iterator<Item = &str> {
+        self.peers.values().filter_map(|verdict| match verdict {
+            Verdict::Verified => None,
+            Verdict::Accuses { evidence, .. } => Some(evidence.as_str()),
+        })
+    }
+
+    fn is_suspended(&self) -> bool {
+        let suspends = |it: &Verdict| matches!(it, Verdict::Accuses { suspends: true, .. });
+        self.confirmed.is_some() || self.peers.values().any(suspends)
+    }
+
+    fn confirm(&mut self) {
+        let evidence = self.evidence().collect::<Vec<_>>().join("; ");
+        self.confirmed.get_or_insert(format!("the data directory is an older copy: {evidence}"));
+    }
+}
+
 /// Detects that this node's disk was restored from an older copy, by comparing it with the
 /// checkpoints that peers hold. Also stores the peers' checkpoints.
 #[derive(Debug)]
@@ -55,8 +98,7 @@ pub struct RollbackGuard {
     me: RaftId,
     start: (u64, u32),
     history: watch::Sender<CheckpointHistory>,
-    /// The peers that have verified this disk, or a description of the detected rollback.
-    verified: watch::Sender<Result<BTreeSet<NodeName>, String>>,
+    verdicts: watch::Sender<Verdicts>,
 }
 
 impl RollbackGuard {
@@ -75,9 +117,9 @@ impl RollbackGuard {
             history.starts.pop_first();
         }
         let batch = history.to_batch()?;
-        let verified = watch::Sender::new(Ok(BTreeSet::new()));
+        let verdicts = watch::Sender::default();
         let history = watch::Sender::new(history);
-        Ok((Self { me, start: (number, id), history, verified }, batch))
+        Ok((Self { me, start: (number, id), history, verdicts }, batch))
     }
 
     /// Returns this node's checkpoint with this term and log index.
@@ -89,16 +131,53 @@ impl RollbackGuard {
     /// `current` after `seen` arrives, or a delayed message could be mistaken for a rollback.
     pub fn verify(&self, peer: &NodeName, seen: Option<Checkpoint>, current: Checkpoint) {
         let lost_state = seen.and_then(|seen| self.lost_state(seen, current));
-        self.verified.send_if_modified(|verified| match (&mut *verified, lost_state) {
-            (Err(_), _) => false,
-            (Ok(peers), None) => peers.insert(peer.clone()),
-            (Ok(_), Some(lost_state)) => {
-                *verified = Err(format!(
-                    "the data directory is an older copy: {peer} saw this node {lost_state}"
-                ));
-                true
+        self.verdicts.send_if_modified(|verdicts| {
+            let previous = verdicts.peers.get(peer);
+            let verdict = match (lost_state, previous) {
+                (None, _) => Verdict::Verified,
+                (Some(_), Some(Verdict::Accuses { .. })) => return false,
+                (Some(lost_state), previous) => {
+                    let evidence = format!("{peer} saw this node {lost_state}");
+                    let suspends = previous.is_none();
+                    let effect = if suspends {
+                        "waits for a quorum of its peers to confirm that"
+                    } else {
+                        "ignores that peer until another one confirms that"
+                    };
+                    tracing::error!(
+                        %peer, evidence,
+                        "a peer reports that the data directory is an older copy; this node \
+                         {effect}. If it is wrong, stop that peer, and restart this node"
+                    );
+                    Verdict::Accuses { evidence, suspends }
+                }
+            };
+            let is_new = verdicts.peers.insert(peer.clone(), verdict.clone()) != Some(verdict);
+            if verdicts.evidence().count() >= WITNESSES_MIN {
+                verdicts.confirm();
             }
+            is_new
         });
+    }
+
+    /// Confirms another peer's report if `peer` has committed entries that this suspended node
+    /// lacks. The others then have a quorum without this node, so a rejoin loses nothing.
+    pub fn note_progress(&self, peer: &NodeName, theirs: Option<Checkpoint>, current: Checkpoint) {
+        let is_ahead = theirs.is_some_and(|theirs| theirs.index > current.index);
+        self.verdicts.send_if_modified(|verdicts| {
+            let confirms = is_ahead
+                && verdicts.is_suspended()
+                && verdicts.peers.get(peer) == Some(&Verdict::Verified);
+            if confirms {
+                verdicts.confirm();
+            }
+            confirms
+        });
+    }
+
+    /// Returns true if `seen` has state that `current` lacks.
+    pub fn is_contradicted(&self, seen: Option<Checkpoint>, current: Checkpoint) -> bool {
+        seen.is_some_and(|seen| self.lost_state(seen, current).is_some())
     }
 
     fn lost_state(&self, seen: Checkpoint, current: Checkpoint) -> Option<String> {
@@ -120,14 +199,15 @@ impl RollbackGuard {
 
     /// Returns true if this node may exchange votes and entries with `peer`.
     pub fn is_verified(&self, peer: &NodeName) -> bool {
-        self.verified.borrow().as_ref().is_ok_and(|peers| peers.contains(peer))
+        let verdicts = self.verdicts.borrow();
+        !verdicts.is_suspended() && verdicts.peers.get(peer) == Some(&Verdict::Verified)
     }
 
     /// Waits until a rollback is detected, and returns the evidence. Cancel-safe.
     pub async fn detected(&self) -> String {
-        let mut verified = self.verified.subscribe();
-        let failed = verified.wait_for(Result::is_err).await;
-        failed.ok().and_then(|failed| failed.clone().err()).unwrap_or_default()
+        let mut verdicts = self.verdicts.subscribe();
+        let failed = verdicts.wait_for(|verdicts| verdicts.confirmed.is_some()).await;
+        failed.ok().and_then(|failed| failed.confirmed.clone()).unwrap_or_default()
     }
 
     /// Returns the latest checkpoint of `peer`.
@@ -210,6 +290,32 @@ mod tests {
         assert!(!verifies(&store, Checkpoint { term: 4, ..seen }));
         assert!(!verifies(&store, Checkpoint { raft_id: RaftId(4), ..seen }));
         assert!(verifies(&store, Checkpoint { raft_id: RaftId(1), index: 11, ..seen }));
+    }
+
+    #[test]
+    fn one_peer_cannot_prove_a_rollback() {
+        let liar: NodeName = "n1".parse().unwrap();
+        let honest: NodeName = "n3".parse().unwrap();
+        for was_verified in [false, true] {
+            let guard = start(&MemoryStore::default());
+            let current = guard.checkpoint(3, 10);
+            let ahead = Some(Checkpoint { index: 99, ..current });
+            if was_verified {
+                guard.verify(&liar, None, current);
+            }
+            guard.verify(&honest, Some(current), current);
+            for _ in 0..2 {
+                guard.verify(&liar, ahead, current);
+                guard.note_progress(&liar, ahead, current);
+            }
+            assert_eq!(guard.verdicts.borrow().confirmed, None);
+            assert!(!guard.is_verified(&liar));
+            assert_eq!(guard.is_verified(&honest), was_verified);
+            guard.note_progress(&honest, ahead, current);
+            assert_eq!(guard.verdicts.borrow().confirmed.is_none(), was_verified);
+            guard.verify(&honest, ahead, current);
+            assert!(guard.verdicts.borrow().confirmed.is_some());
+        }
     }
 
     #[test]

@@ -24,6 +24,7 @@ use super::leader_transfer::VOTER_STATUS;
 use super::peer_check::CHECK;
 use super::pipeline::{APPEND, APPEND_ALL, IN_FLIGHT_MAX};
 use super::reads::FOLLOWS;
+use super::roster::Standing;
 use super::types::{AppendRequest, PRE_VOTE, TRANSFER, TypeConfig, VOTE, Vote};
 use crate::detector::{LastContact, Suspicion};
 use crate::peer::envelope::Envelope;
@@ -165,6 +166,7 @@ fn mount_votes(
 
 /// Rejects a Raft message in any of these cases:
 ///
+/// - The sender is not a member. A stream may have begun while it was one.
 /// - The Raft id in `vote` belongs to a known member other than the sender.
 /// - This node's committed log has diverged from the sender's.
 /// - This node has not passed the disk rollback check with the sender.
@@ -173,6 +175,9 @@ pub(super) fn check_sender(
     from: &NodeName,
     vote: &Vote,
 ) -> Result<(), Rejection> {
+    if consensus.standing(from) == Standing::Outsider {
+        return Err(Rejection::forbidden(format!("{from} is not a member of this cluster")));
+    }
     let view = consensus.view();
     let member = view.member(leader_of(vote));
     if let Some(other) = member.filter(|member| member.name != *from) {

@@ -39,6 +39,7 @@ pub async fn publish(
             |state: &ReplicationHealth| view.leader.is_some() && state.term == view.term;
         view.replication = replication.borrow_and_update().clone().filter(is_current);
         for member in &mut view.members {
+            ctx.links.addresses().bind(member.raft_id, &member.name);
             if let Some(now) = ctx.links.addresses().get(member.raft_id) {
                 member.http_addr = now.http_addr;
                 member.raft_addr = now.raft_addr;

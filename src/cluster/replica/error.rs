@@ -90,7 +90,10 @@ pub enum NodeError {
 fn removal_hint(dir: &Path, records: u64) -> String {
     let dir = dir.display();
     if records == 0 {
-        return format!("to add it again, start it with an empty data directory instead of {dir}");
+        return format!(
+            "to add it again, start it with an empty data directory instead of {dir}, and run \
+             stegcluster members add"
+        );
     }
     format!(
         "records from solo mode are only in {dir} ({records} in all): keep that directory, and \

@@ -14,7 +14,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use stegcluster_api::admin::TransferReport;
 use stegcluster_api::cluster::NodeCondition;
-use stegcluster_api::ident::Term;
+use stegcluster_api::ident::{NodeName, Term};
 use stegcluster_api::limits;
 use stegcluster_host::auth::PeerAuth;
 use stegcluster_host::clock;
@@ -33,13 +33,13 @@ use stegcluster_host::sim::mutation::{self, Bug};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::bootstrap::{self, Bootstrap, MemberIdentity};
+use crate::bootstrap::{self, Admission, Bootstrap, MemberIdentity, Removal};
 use crate::detector::health::Health;
 use crate::detector::{self, LastContact, Suspicion};
 use crate::peer::envelope::LocalPeer;
 use crate::peer::link::LinkPool;
-use crate::peer::routes::Routes;
-use crate::raft::{self, Consensus, ConsensusCell, TransferError};
+use crate::peer::routes::{Privilege, Routes};
+use crate::raft::{self, Consensus, ConsensusCell, MembersError, TransferError};
 use crate::solo::{Drain, Journal, LedgerSink, SoloMode};
 use crate::store::{Disk, LogWriter, Store, StoreError};
 use crate::submit::{FallbackLedger, FormerClusterSink, Submitter};
@@ -180,6 +180,29 @@ impl Replica {
         detector::mount(routes, &self.links, &self.verdict, &views, timings);
         bootstrap::mount(routes, &self.bootstrap_state, &self.links, &self.consensus);
         self.submitter().mount(routes);
+        routes.set_privilege("/raft/", Privilege::Consensus);
+        routes.set_privilege("/detector/", Privilege::Consensus);
+        let admission = Admission::new(&self.bootstrap_state, &self.consensus);
+        routes.authorize_with(move |name, privilege| {
+            let admission = admission.clone();
+            async move { admission.authorize(&name, privilege).await }
+        });
+    }
+
+    /// Lets a node called `name` join. Only the leader can do this.
+    ///
+    /// # Errors
+    /// See [`MembersError`].
+    pub async fn invite(&self, name: &NodeName) -> Result<(), MembersError> {
+        let leading = self.consensus.get().filter(|consensus| consensus.view().is_leader());
+        let consensus = leading.ok_or(MembersError::NotLeader)?;
+        // A configured node can get the secret only under a name that the ledger does not know.
+        let admission = Admission::new(&self.bootstrap_state, &self.consensus);
+        match admission.needs_invitation(consensus, name).await {
+            Ok(true) => consensus.invite(name).await,
+            Ok(false) => Ok(()),
+            Err(rejection) => Err(MembersError::Failed(rejection.reason)),
+        }
     }
 
     /// Starts the background tasks, such as the failure detector. They run until the runtime stops.
@@ -386,7 +409,7 @@ impl Replica {
                 self.contact.clone(),
             )
         };
-        let Some(mut leader) = removed().await else { return false };
+        let Some(mut removal) = removed().await else { return false };
         #[cfg(feature = "simulation")]
         if mutation::is_active(Bug::LeaveWithJournal) {
             return true;
@@ -395,8 +418,12 @@ impl Replica {
         // Close the journal, because new records might never reach the cluster.
         self.journal.close();
         loop {
+            let Removal { leader, is_confirmed } = removal;
             let sink = Arc::new(FormerClusterSink { submitter: self.submitter(), leader });
-            let Err(error) = self.drain(sink).drain_all(&mut 0).await else { return true };
+            let drain = self.drain(sink);
+            let drained =
+                if is_confirmed { drain.drain_all(&mut 0).await } else { drain.copy_all().await };
+            let Err(error) = drained else { return true };
             let records = self.journal.size().records;
             tracing::warn!(
                 records, cause = %error,
@@ -405,7 +432,7 @@ impl Replica {
             tokio::time::sleep(LEAVE_BACKOFF).await;
             // The leader may have changed.
             match tokio::time::timeout_at(deadline, removed()).await {
-                Ok(Some(successor)) => leader = successor,
+                Ok(Some(successor)) => removal = successor,
                 Ok(None) | Err(_) => return true,
             }
         }

@@ -142,6 +142,20 @@ impl Drain {
         Ok(())
     }
 
+    /// Submits all entries, but keeps them in the journal, because the sink is not trusted.
+    ///
+    /// # Errors
+    /// The ledger did not accept an entry.
+    pub async fn copy_all(&self) -> Result<(), DrainError> {
+        let entries = stream::iter(self.journal.next_to_drain(usize::MAX));
+        let submitted = entries.map(|record| self.submit(record)).buffer_unordered(CONCURRENCY);
+        let records = submitted.try_collect::<Vec<_>>().await?.len();
+        if records > 0 {
+            tracing::warn!(records, "only one node confirms these records; the journal keeps them");
+        }
+        Ok(())
+    }
+
     /// Moves up to [`BATCH_SIZE`] entries and returns how many it moved.
     async fn drain_batch(&self) -> Result<u64, DrainError> {
         // Check for a quorum first. Without one, every entry would wait for its own timeout.

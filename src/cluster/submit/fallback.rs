@@ -16,7 +16,7 @@ use stegcluster_api::limits::{READ_TIMEOUT, SUBMIT_TIMEOUT};
 use stegcluster_api::record::{Durability, Record};
 use stegcluster_host::auth::WatermarkKey;
 
-use super::{LeaderHandle, PROPOSE, Receipt, SubmitError, Submitter};
+use super::{LeaderHandle, Receipt, SubmitError, Submitter};
 use crate::ledger::query::Ledger;
 use crate::ledger::{Command, Outcome};
 use crate::peer::link::Lane;
@@ -224,12 +224,12 @@ pub struct FormerClusterSink {
 
 impl LedgerSink for FormerClusterSink {
     fn add_watermark_key(&self, key: WatermarkKey) -> SinkFuture<'_, ()> {
-        let link = self.submitter.links.to(&self.leader, Lane::Service);
-        Box::pin(async move {
-            let commands = [Command::AddWatermarkKey { key }];
-            let added = link.call::<_, Vec<Outcome>>(PROPOSE, &commands, SUBMIT_TIMEOUT).await;
-            added.map(drop).map_err(|error| SinkError(error.to_string()))
-        })
+        tracing::warn!(
+            key = %key.id(),
+            "a removed node cannot add its solo-mode watermark key. If `stegcluster keys list` \
+             lacks that key, keep this data directory: only it can trace those copies"
+        );
+        Box::pin(async { Ok(()) })
     }
 
     fn put(&self, record: Record) -> SinkFuture<'_, Record> {

@@ -9,6 +9,7 @@
 
 mod batch;
 mod fallback;
+mod former;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,8 +25,8 @@ use crate::detector::health::Health;
 use crate::ledger::query::Ledger;
 use crate::ledger::{Command, Outcome};
 use crate::peer::link::{Lane, LinkPool};
-use crate::peer::routes::{Access, Rejection, Routes};
-use crate::raft::{Consensus, ConsensusCell};
+use crate::peer::routes::{Access, Privilege, Rejection, Routes};
+use crate::raft::{Consensus, ConsensusCell, Standing};
 use crate::solo::JournalError;
 pub use crate::solo::Receipt;
 use stegcluster_api::ident::{NodeName, RecordId, Term, counted};
@@ -172,7 +173,10 @@ impl Submitter {
         let member = view.leader_member()?;
         Some(match view.is_leader() {
             true => LeaderHandle::Local(consensus.clone()),
-            false => LeaderHandle::Remote(self.links.to(&member.raft_addr, Lane::Service)),
+            false => {
+                let link = self.links.to(&member.raft_addr, Lane::Service);
+                LeaderHandle::Remote(link.redirected(&member.raft_addr, &member.name))
+            }
         })
     }
 
@@ -248,14 +252,26 @@ impl Submitter {
     /// Adds the routes through which other nodes' submitters reach the leader.
     pub fn mount(&self, routes: &mut Routes) {
         let this = self.clone();
-        routes.json(PUT_ALL, Access::Members, move |_, records: Vec<Record>| async move {
+        routes.json(PUT_ALL, Access::Members, move |envelope, records: Vec<Record>| async move {
             let leader = local_leader(&this.cell)?;
-            let results =
+            let standing = this.cell.get().map(|consensus| consensus.standing(&envelope.from));
+            let mut drained = Vec::new();
+            if standing != Some(Standing::Member) {
+                former::check_records(&envelope.from, &records)?;
+                drained.clone_from(&records);
+            }
+            let mut results =
                 while_healthy(&this.health, this.batcher.put_all(&leader, records)).await?;
+            for (result, sent) in results.iter_mut().zip(drained) {
+                if let Ok(receipt) = result {
+                    receipt.record = former::conceal(&receipt.record, sent);
+                }
+            }
             let to_response =
                 |result: Result<_, _>| result.map_err(|error| to_rejection(error).reason);
             Ok(results.into_iter().map(to_response).collect::<Vec<PutResponse>>())
         });
+        routes.set_privilege(PUT_ALL, Privilege::Drain);
         let this = self.clone();
         routes.json(PROPOSE, Access::Members, move |_, commands: Vec<Command>| async move {
             if commands.iter().any(Command::is_leader_only) {

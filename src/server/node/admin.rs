@@ -159,6 +159,10 @@ async fn run_on_leader(replica: &Replica, op: &AdminOp, timeout: Duration) -> Ad
 async fn run_as_leader(replica: &Replica, consensus: &Consensus, op: &AdminOp) -> AdminResult {
     match op {
         AdminOp::TransferLeader(request) => transfer(replica, consensus, request.to.as_ref()).await,
+        AdminOp::Members(MembersRequest { action: MembersAction::Add, node }) => {
+            replica.invite(node).await?;
+            Ok(format!("{node} may join").into())
+        }
         AdminOp::Members(MembersRequest { action: MembersAction::Remove, node }) => {
             consensus.remove(node).await?;
             Ok(format!("{node} was removed").into())
@@ -275,7 +279,7 @@ impl AdminExecutor {
     /// Forwards an admin request to its target node.
     async fn run_on_node(&self, node: &NodeName, request: &impl serde::Serialize) -> AdminResult {
         let IsolatedPeer { name, raft_addr } = self.target(node)?;
-        let link = self.replica.links.to(raft_addr, Lane::Admin);
+        let link = self.replica.links.to(&raft_addr, Lane::Admin).redirected(&raft_addr, &name);
         let outcome = forward(&link, &name, ADMIN_ROUTE, request, ADMIN_TIMEOUT).await?;
         Ok(AdminOutcome { by: Some(name), ..outcome })
     }

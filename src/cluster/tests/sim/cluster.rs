@@ -85,6 +85,22 @@ impl Cluster {
         for host in self.hosts.iter().filter(|host| !host.is_started()) {
             host.start();
         }
+        self.invite_missing();
+    }
+
+    /// Runs `members add` for each wanted host that runs, but that the leader does not list.
+    pub fn invite_missing(&self) {
+        let Some(leader) = self.leader().map(|index| &self.hosts[index]) else { return };
+        let Some(running) = leader.running() else { return };
+        let view = running.replica.views.borrow().clone();
+        for host in self.members().filter(|host| host.is_started()) {
+            if view.members.iter().all(|member| member.name != host.name) {
+                let replica = running.replica.clone();
+                let name = host.name.clone();
+                // The next call retries after an error.
+                drop(process::spawn_on(leader.ip, async move { replica.invite(&name).await }));
+            }
+        }
     }
 
     /// Blocks traffic from `a` to `b`, in this direction only.

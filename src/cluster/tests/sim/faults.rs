@@ -179,6 +179,7 @@ impl Fault {
             Self::Add(host) => {
                 hosts[host].set_wanted(true);
                 hosts[host].start();
+                cluster.invite_missing();
             }
             Self::Remove(host) => remove(cluster, host).await,
             Self::Recover(host) => {

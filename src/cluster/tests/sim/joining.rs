@@ -41,6 +41,11 @@ pub async fn cluster_with_joiner(snapshots: SnapshotConfig) -> Arc<Cluster> {
         Arc::default(),
         checks,
     )));
+    let leader = &cluster.hosts[cluster.leader().unwrap()];
+    let replica = leader.running().unwrap().replica;
+    let name = cluster.hosts[JOINER].name.clone();
+    let inviting = sim::process::spawn_on(leader.ip, async move { replica.invite(&name).await });
+    inviting.await.unwrap().unwrap();
     Arc::new(cluster)
 }
 

@@ -1,0 +1,86 @@
+//! Decides whether a node that the local membership does not list may still be a member. Begin with
+//! [`Consensus::standing`].
+//!
+//! The local membership may be stale, and only a leader can update it. So Raft must work with some
+//! nodes that this node does not know yet. Members send their [`Roster`] in each peer check.
+
+use std::collections::BTreeSet;
+
+use openraft::async_runtime::WatchReceiver;
+use serde::{Deserialize, Serialize};
+use stegcluster_api::ident::NodeName;
+
+use super::Consensus;
+use super::types::position;
+
+/// The names in one node's membership.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Roster {
+    /// The log index of the membership entry.
+    index: u64,
+    names: BTreeSet<NodeName>,
+}
+
+/// What this node knows about another node's membership.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Standing {
+    /// The local membership lists the node.
+    Member,
+    /// The local membership is known to be stale, and the node may be in a newer one.
+    Presumed,
+    /// This node has no working leader, so it cannot tell.
+    Unknown,
+    /// The local membership is current, and does not list the node.
+    Outsider,
+}
+
+impl Consensus {
+    pub(super) fn roster(&self) -> Roster {
+        let metrics = self.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        let stored = &metrics.membership_config;
+        let names = stored.membership().nodes().map(|(_, node)| node.name.clone()).collect();
+        Roster { index: position(stored.log_id().as_ref()).index, names }
+    }
+
+    /// Returns what this node knows about the membership of `name`, without disk I/O.
+    pub fn standing(&self, name: &NodeName) -> Standing {
+        let view = self.view();
+        if view.members.iter().any(|member| member.name == *name) {
+            return Standing::Member;
+        }
+        // A new node replays old memberships before it reaches the one that lists it.
+        let is_replaying = !view.members.is_empty() && view.member(self.me()).is_none();
+        // The leader is newer than the membership, or is committing its own removal.
+        let unlisted_leader = view.leader.filter(|leader| view.member(*leader).is_none());
+        let addresses = self.ctx.links.addresses();
+        let leads = unlisted_leader.is_some_and(|leader| addresses.has_announced(name, leader));
+        if is_replaying || leads || self.is_in_newer_roster(name) {
+            Standing::Presumed
+        } else if view.quorum && view.is_committing() && view.leader_member().is_some() {
+            Standing::Outsider
+        } else {
+            Standing::Unknown
+        }
+    }
+
+    fn is_in_newer_roster(&self, name: &NodeName) -> bool {
+        let own_index = self.roster().index;
+        let peers = self.checks.peers.borrow();
+        let mut rosters = peers.values().filter_map(|peer| peer.roster.as_ref());
+        rosters.any(|roster| roster.index > own_index && roster.names.contains(name))
+    }
+
+    /// Returns the member other than `claimant` that currently responds at `raft_addr`.
+    pub fn address_holder(&self, claimant: &NodeName, raft_addr: &str) -> Option<NodeName> {
+        if raft_addr == self.ctx.raft_addr {
+            return Some(self.ctx.links.sender().name().clone()).filter(|me| me != claimant);
+        }
+        let view = self.view();
+        let own = self.checks.own.borrow();
+        let others = view.members.iter().filter(|it| it.raft_id != self.me());
+        let mut running = others.filter(|it| own.reaches.contains(&it.raft_id));
+        let holder = running.find(|it| it.raft_addr == raft_addr && it.name != *claimant);
+        holder.map(|member| member.name.clone())
+    }
+}

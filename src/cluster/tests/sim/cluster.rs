@@ -94,7 +94,8 @@ impl Cluster {
         let Some(running) = leader.running() else { return };
         let view = running.replica.views.borrow().clone();
         for host in self.members().filter(|host| host.is_started()) {
-            if view.members.iter().all(|member| member.name != host.name) {
+            let raft_id = host.running().and_then(|running| running.replica.views.borrow().me);
+            if raft_id.is_none_or(|raft_id| view.member(raft_id).is_none()) {
                 let replica = running.replica.clone();
                 let name = host.name.clone();
                 // The next call retries after an error.

@@ -57,7 +57,7 @@ pub struct RaftIdAssignment {
 
 /// The first half of an instance id that stands for an invitation by `members add`. It is not that
 /// of a random UUID. Version 0.1.0 can replicate such an assignment, but not a new command.
-const INVITATION_PREFIX: u64 = 0;
+const INVITATION_PREFIX: u64 = u64::MAX;
 
 /// Returns a new instance id for an invitation.
 pub fn new_invitation() -> InstanceUuid {

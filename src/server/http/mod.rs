@@ -21,6 +21,7 @@ mod openapi;
 mod origin;
 mod records;
 mod reply;
+mod revocation;
 mod routes;
 mod socket_owner;
 mod test_runs;
@@ -215,12 +216,16 @@ impl ClientService {
         if let Some(name) = token {
             head.extensions.insert(name);
         }
+        let token = revocation::TokenWatch::new(&self.context.access, &head);
         head.extensions.insert(self.clone());
         // Pass the body as an extension: see `filters::upload`.
         head.extensions.insert(upload);
         let request = Request::from_parts(head, String::new());
-        let Ok(response) = warp::service(routes::ROUTES.clone()).call(request).await;
-        Ok(response)
+        let handler = async {
+            let Ok(response) = warp::service(routes::ROUTES.clone()).call(request).await;
+            response
+        };
+        token.run(handler).await
     }
 }
 

@@ -184,6 +184,10 @@ pub struct NodeStatus {
     /// certificates, nodes with different secrets cannot connect at all.
     #[schema(required)]
     pub secret_fingerprint: Option<String>,
+    /// The fingerprint of the secret that is about to replace the node's secret. The node accepts
+    /// both.
+    #[schema(required)]
+    pub new_secret_fingerprint: Option<String>,
     /// CPU use in per cent of one core. May be above 100.
     pub cpu_pct: f64,
     /// Memory use in per cent of the machine's memory.
@@ -377,6 +381,7 @@ impl NodeStatus {
             ledger_head: None,
             journal: 0,
             secret_fingerprint: None,
+            new_secret_fingerprint: None,
             cpu_pct: 0.0,
             mem_pct: 0.0,
             qps_1m: 0.0,
@@ -389,19 +394,37 @@ impl NodeStatus {
     }
 }
 
-/// Returns a warning if the responding `nodes` do not all have the same secret.
-pub fn secret_mismatch<'a>(nodes: impl IntoIterator<Item = &'a NodeStatus>) -> Option<String> {
+/// Groups the responding `nodes` by a fingerprint. Each group reads "FINGERPRINT on n1, n2".
+fn fingerprint_groups<'a>(
+    nodes: impl IntoIterator<Item = &'a NodeStatus>,
+    fingerprint: fn(&NodeStatus) -> Option<&str>,
+) -> Vec<String> {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for node in nodes.into_iter().filter(|node| node.responds) {
-        let fingerprint = node.secret_fingerprint.as_deref().unwrap_or("none");
-        groups.entry(fingerprint).or_default().push(node.id.as_str());
+        groups.entry(fingerprint(node).unwrap_or("none")).or_default().push(node.id.as_str());
     }
-    let groups = groups.iter().map(|(secret, nodes)| format!("{secret} on {}", nodes.join(", ")));
+    groups.iter().map(|(secret, nodes)| format!("{secret} on {}", nodes.join(", "))).collect()
+}
+
+/// Returns a warning while a responding node accepts both an old and a new secret.
+pub fn secret_replacement(nodes: &[NodeStatus]) -> Option<String> {
+    nodes.iter().any(|node| node.responds && node.new_secret_fingerprint.is_some()).then(|| {
+        format!(
+            "the old secret still works (new secret: {}); once every node has the same new \
+             secret, rename its file to that of the old one on each node",
+            fingerprint_groups(nodes, |node| node.new_secret_fingerprint.as_deref()).join("; ")
+        )
+    })
+}
+
+/// Returns a warning if the responding `nodes` do not all have the same secret.
+pub fn secret_mismatch<'a>(nodes: impl IntoIterator<Item = &'a NodeStatus>) -> Option<String> {
+    let groups = fingerprint_groups(nodes, |node| node.secret_fingerprint.as_deref());
     (groups.len() > 1).then(|| {
         format!(
             "the nodes have different secrets ({}), so one secret does not open all backups; \
              restart them with the same --secret-file",
-            groups.collect::<Vec<_>>().join("; ")
+            groups.join("; ")
         )
     })
 }

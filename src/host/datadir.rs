@@ -7,7 +7,7 @@
 //! | `identity.json` | format, node name, instance, cluster and Raft id |
 //! | `admin.token` | the token for admin requests from the dashboard (`auth::access`) |
 //! | `bootstrap.json` | the Paxos acceptor state of the cluster bootstrap |
-//! | `cluster.secret` | the generated secret that authenticates peers |
+//! | `cluster.secret` | the generated secret that authenticates peers, or the operator's replacement (`auth::keyring`) |
 //! | `store/` | the database |
 //! | `store.seq` | the sequence number of the last durable write |
 //! | `corrupt.json` | the corruption marker: see `quarantine` |

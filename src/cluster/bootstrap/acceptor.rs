@@ -133,6 +133,28 @@ impl PaxosAcceptor {
             .await
     }
 
+    /// Erases the generated secret from a member's bootstrap config, so that it can never come back
+    /// into use. Blocks on the disk.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn erase_secret(&self) -> Result<(), DataDirError> {
+        // A member's state no longer changes, so the write needs no lock.
+        if self.identity().cluster_uuid.is_none() {
+            return Ok(());
+        }
+        let mut erased = self.lock().clone();
+        let accepted = erased.accepted.iter_mut().map(|(_, config)| config);
+        for config in accepted.chain(&mut erased.chosen) {
+            config.secret = String::new().into();
+        }
+        if erased != *self.lock() {
+            self.datadir.save(STATE_FILE, &erased)?;
+            *self.lock() = erased;
+        }
+        Ok(())
+    }
+
     /// Returns the result of `vote`. A member of a cluster always votes no, because it must not
     /// help to form another cluster.
     pub(super) async fn vote(

@@ -77,7 +77,8 @@ pub fn stored_config(data_dir: &Path) -> Option<BootstrapConfig> {
 /// Returns the generated secret from its file, or else from the bootstrap config. Blocks on the disk.
 pub fn stored_secret(data_dir: &Path) -> Option<SecretText> {
     let secret = SecretText::read(&data_dir.join(SECRET_FILE)).ok();
-    secret.or_else(|| Some(stored_config(data_dir)?.secret))
+    let copy = || Some(stored_config(data_dir)?.secret);
+    secret.or_else(copy).filter(|secret| !secret.expose().is_empty())
 }
 
 /// Makes the node of this data directory the only founder of a new cluster. The node must be

@@ -77,7 +77,7 @@ pub struct Replica {
     store: Arc<dyn Store>,
     writer: LogWriter,
     datadir: Arc<DataDir>,
-    pub(super) bootstrap_state: bootstrap::PaxosAcceptor,
+    pub bootstrap_state: bootstrap::PaxosAcceptor,
     pub config: Arc<ServeConfig>,
     /// Shared by all clones, so that their records are batched together.
     submitter: Arc<OnceLock<Submitter>>,

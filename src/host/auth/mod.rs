@@ -5,11 +5,13 @@
 //! - `certificates`, `issue`: reading and issuing certificates.
 //! - `tls`, `verify`, `roots`, `tls_errors`: TLS configuration, verification and error messages.
 //! - `secret`: the shared cluster secret and its Noise handshake.
+//! - `keyring`: the secrets that a node accepts, and their replacement.
 //! - `watermark_key`: the watermark key.
 
 pub mod access;
 pub mod certificates;
 pub mod issue;
+mod keyring;
 pub mod roots;
 pub mod secret;
 pub mod tls;
@@ -22,8 +24,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 pub use certificates::CertInfo;
+pub use keyring::{HandshakeKey, Keyring};
 pub use roots::RootCerts;
-pub use secret::{ClusterSecret, Keyring, OutgoingKey, SecretText};
+pub use secret::{ClusterSecret, SecretText};
 pub use tls::{Tls, TlsFiles};
 pub use watermark_key::{WatermarkKey, WatermarkKeyError};
 

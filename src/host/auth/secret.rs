@@ -9,11 +9,12 @@
 
 use std::fmt;
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use hkdf::Hkdf;
 use serde::{Deserialize, Serialize};
 use sha2::Sha256;
+use subtle::ConstantTimeEq as _;
 use zeroize::Zeroizing;
 
 use super::CredentialError;
@@ -21,6 +22,8 @@ use crate::clock;
 
 /// Shorter secrets are rejected, because they could be guessed.
 pub const SECRET_BYTES_MIN: usize = 16;
+/// The minimum length of a secret that replaces another one.
+const LINE_BYTES_MIN: usize = 32;
 const PATTERN: &str = "Noise_NNpsk0_25519_ChaChaPoly_SHA256";
 /// Both sides must use the same prologue. Change the number when the protocol changes: old and new
 /// nodes then reject each other.
@@ -33,6 +36,12 @@ pub struct ClusterSecret(Arc<Zeroizing<[u8; 32]>>);
 impl fmt::Debug for ClusterSecret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("ClusterSecret([hidden])")
+    }
+}
+
+impl PartialEq for ClusterSecret {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.as_slice().ct_eq(other.0.as_slice()).into()
     }
 }
 
@@ -54,6 +63,25 @@ impl ClusterSecret {
             CredentialError::unusable(file, cause)
         })?;
         Ok((secret, super::permission_warning(file)))
+    }
+
+    /// Reads a secret that an operator wrote to replace another one. It must be one word, so that
+    /// it cannot be confused with a generated `cluster.secret`, even with a corrupt one.
+    ///
+    /// # Errors
+    /// The file cannot be read, or has another format.
+    pub fn read_line(file: &Path) -> Result<Self, CredentialError> {
+        let bytes = super::read(file)?;
+        let line = bytes.trim_ascii();
+        let is_word = (LINE_BYTES_MIN..SECTOR_BYTES).contains(&line.len())
+            && line.iter().all(u8::is_ascii_graphic);
+        Self::from_bytes(line).filter(|_| is_word).ok_or_else(|| {
+            let cause = format!(
+                "a new secret is one line of {LINE_BYTES_MIN} or more characters, without spaces; \
+                 openssl rand -hex 32 makes one"
+            );
+            CredentialError::unusable(file, cause)
+        })
     }
 
     /// Reads the secret with this fingerprint from a file in either format: a node's checksummed
@@ -185,70 +213,6 @@ impl From<String> for SecretText {
     fn from(text: String) -> Self {
         Self(text)
     }
-}
-
-/// The secret by which a node authenticates its peers. Cheap to clone.
-///
-/// Without a configured secret, the nodes agree on one during bootstrap. Until then they use a
-/// well-known key, which protects only against passive eavesdroppers.
-#[derive(Debug, Clone, Default)]
-pub struct Keyring {
-    secret: Arc<OnceLock<ClusterSecret>>,
-    configured: bool,
-}
-
-/// The key for an outgoing connection.
-pub struct OutgoingKey {
-    pub secret: ClusterSecret,
-    /// False for the well-known key, which a node uses until it has the cluster secret.
-    pub is_cluster_secret: bool,
-}
-
-impl Keyring {
-    /// Uses an operator's secret, and rejects anonymous peers.
-    pub fn configured(secret: ClusterSecret) -> Self {
-        Self { secret: Arc::new(secret.into()), configured: true }
-    }
-
-    /// Returns true if an operator provided the secret.
-    pub fn is_configured(&self) -> bool {
-        self.configured
-    }
-
-    /// Uses `secret` for all connections from now on, unless a secret is already set.
-    pub fn set(&self, secret: &SecretText) {
-        if let Some(secret) = ClusterSecret::from_bytes(secret.0.as_bytes()) {
-            let _ = self.secret.set(secret);
-        }
-    }
-
-    /// Returns the cluster's secret, if this node knows it.
-    pub fn secret(&self) -> Option<&ClusterSecret> {
-        self.secret.get()
-    }
-
-    /// Returns the key for an outgoing connection.
-    pub fn outgoing_key(&self) -> OutgoingKey {
-        let ours = self.secret.get();
-        OutgoingKey {
-            secret: ours.cloned().unwrap_or_else(well_known_key),
-            is_cluster_secret: ours.is_some(),
-        }
-    }
-
-    /// Returns the key for an incoming connection, or `None` to reject it. `has_secret` is true if
-    /// the peer claims to have the cluster secret.
-    pub fn incoming_key(&self, has_secret: bool) -> Option<ClusterSecret> {
-        if has_secret {
-            self.secret.get().cloned()
-        } else {
-            (!self.configured).then(well_known_key)
-        }
-    }
-}
-
-fn well_known_key() -> ClusterSecret {
-    ClusterSecret::from_bytes(b"stegcluster before the first secret").expect("it is long enough")
 }
 
 /// A Noise handshake in progress. Each side sends one message of [`NoiseHandshake::MESSAGE_BYTES`]

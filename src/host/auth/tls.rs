@@ -1,5 +1,6 @@
 //! Builds a node's TLS configurations, and reloads them when the files change. New connections use
-//! the new certificates without a restart. Begin with [`Tls`].
+//! the new certificates without a restart. If a CA is dropped, the open peer connections end.
+//! Begin with [`Tls`].
 //!
 //! Only TLS 1.3 (RFC 8446) is supported, with ring. Sessions between nodes are never resumed, so
 //! that both nodes prove their names on each connection.
@@ -16,6 +17,7 @@ use rustls::server::danger::ClientCertVerifier as _;
 use rustls::{CertificateError, ClientConfig, ConfigBuilder, RootCertStore, ServerConfig, version};
 use sha2::{Digest as _, Sha256};
 use stegcluster_api::ident::NodeName;
+use tokio_util::sync::CancellationToken;
 
 use super::certificates::{
     CertInfo, NODE_URI, node_names, provider, read_chain, read_key, root_store,
@@ -55,6 +57,9 @@ pub struct Tls {
 
 struct TlsConfigs {
     digest: [u8; 32],
+    ca: Vec<CertificateDer<'static>>,
+    /// See [`Tls::ca_dropped`].
+    ca_dropped: CancellationToken,
     peer_server: Arc<ServerConfig>,
     peer_client: Arc<ClientConfig>,
     client_server: Arc<ServerConfig>,
@@ -91,6 +96,12 @@ impl Tls {
 
     fn current(&self) -> Arc<TlsConfigs> {
         Arc::clone(&self.current.read())
+    }
+
+    /// Returns a token that is cancelled when this node stops trusting one of its current CAs. A
+    /// peer connection must end then. Call this before you get the connection's configuration.
+    pub fn ca_dropped(&self) -> CancellationToken {
+        self.current().ca_dropped.clone()
     }
 
     /// Returns the configuration for the Raft port, which accepts only nodes.
@@ -135,9 +146,14 @@ impl Tls {
         match digest(&self.files) {
             Ok(digest) if digest == self.current().digest => ReloadOutcome::Unchanged,
             Ok(digest) => match load(&self.node, &self.files) {
-                Ok(loaded) => {
+                Ok(mut loaded) => {
                     let (_, info) = loaded.certs[0].clone();
                     let mut current = self.current.write();
+                    if current.ca.iter().all(|ca| loaded.ca.contains(ca)) {
+                        loaded.ca_dropped = current.ca_dropped.clone();
+                    } else {
+                        current.ca_dropped.cancel();
+                    }
                     *current = Arc::new(loaded);
                     ReloadOutcome::Renewed(Box::new(info))
                 }
@@ -218,6 +234,8 @@ fn load(node: &NodeName, files: &TlsFiles) -> Result<TlsConfigs, CredentialError
     client_server.alpn_protocols = vec![b"http/1.1".to_vec()];
     Ok(TlsConfigs {
         digest,
+        ca,
+        ca_dropped: CancellationToken::new(),
         peer_server: Arc::new(peer_server),
         peer_client: Arc::new(peer_client),
         client_server: Arc::new(client_server),

@@ -144,6 +144,26 @@ pub async fn http(
     auth: &PeerAuth,
     expected: Option<&NodeName>,
 ) -> Result<Connection, DialError> {
+    // While the secret is being replaced, the peer may know only the old one.
+    let fallback = match auth {
+        PeerAuth::Secret(keyring) => keyring.fallback().map(PeerAuth::Secret),
+        PeerAuth::Open | PeerAuth::Tls(_) => None,
+    };
+    match (http_once(rt, addr, timeout, auth, expected).await, fallback) {
+        (Err(DialError::Untrusted(_)), Some(fallback)) => {
+            http_once(rt, addr, timeout, &fallback, expected).await
+        }
+        (result, _) => result,
+    }
+}
+
+async fn http_once(
+    rt: &RaftRt,
+    addr: &str,
+    timeout: Duration,
+    auth: &PeerAuth,
+    expected: Option<&NodeName>,
+) -> Result<Connection, DialError> {
     let (stream, remote) = connect(addr, timeout).await?;
     #[cfg(not(feature = "simulation"))]
     let segment_bytes = socket2::SockRef::from(&stream).tcp_mss().ok();

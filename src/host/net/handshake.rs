@@ -13,6 +13,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::TcpStream;
 use super::noise::{self, HandshakeError, Result};
+use super::revocable::RevocableStream;
 use crate::auth::{CertNames, PeerAuth, Tls};
 
 /// An established plain, TLS or Noise connection.
@@ -88,6 +89,7 @@ pub(super) async fn connect(
     // rustls requires a server name, but it is neither sent nor verified. The node name is verified
     // below instead.
     let placeholder = ServerName::try_from("node.stegcluster.invalid").expect("it is a DNS name");
+    let revoked = tls.ca_dropped();
     let connector = TlsConnector::from(tls.peer_client());
     let stream = connector.connect(placeholder, stream).await.map_err(HandshakeError::from_tls)?;
     if let Some(expected) = expected {
@@ -98,7 +100,7 @@ pub(super) async fn connect(
             return Err(HandshakeError::Rejected(reason));
         }
     }
-    Ok(Box::new(stream))
+    Ok(Box::new(RevocableStream::new(stream, revoked)))
 }
 
 /// Runs the server side of the handshake.
@@ -106,6 +108,10 @@ pub(super) async fn connect(
 /// # Errors
 /// See [`HandshakeError`]. A client that sends plain HTTP also receives an HTTP error.
 pub(super) async fn accept(stream: TcpStream, security: &PortSecurity) -> Result<EstablishedConn> {
+    let revoked = match security {
+        PortSecurity::Peers(PeerAuth::Tls(tls)) => Some(tls.ca_dropped()),
+        _ => None,
+    };
     let config = match security {
         PortSecurity::Clients(None) | PortSecurity::Peers(PeerAuth::Open) => {
             return Ok(EstablishedConn {
@@ -135,7 +141,11 @@ pub(super) async fn accept(stream: TcpStream, security: &PortSecurity) -> Result
         PortSecurity::Clients(_) => None,
         PortSecurity::Peers(_) => Some(Tls::names(stream.get_ref().1.peer_certificates())),
     };
-    Ok(EstablishedConn { stream: Box::new(stream), cert_names, anonymous: false })
+    let stream: Stream = match revoked {
+        Some(revoked) => Box::new(RevocableStream::new(stream, revoked)),
+        None => Box::new(stream),
+    };
+    Ok(EstablishedConn { stream, cert_names, anonymous: false })
 }
 
 /// Waits for the first byte and returns it without consuming it.

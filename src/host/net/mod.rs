@@ -14,6 +14,7 @@ pub mod min_rate;
 mod noise;
 pub mod own_address;
 pub mod rejections;
+mod revocable;
 pub mod serve;
 
 #[cfg(feature = "simulation")]

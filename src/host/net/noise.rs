@@ -13,6 +13,7 @@ use stegcluster_api::limits::UNAUTHENTICATED_BYTES_MAX;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 
 use super::TcpStream;
+use super::revocable::RevocableStream;
 use crate::auth::secret::{NoiseCipher, NoiseHandshake};
 use crate::auth::{Keyring, tls_errors};
 
@@ -80,6 +81,7 @@ pub(super) async fn connect(mut stream: TcpStream, keyring: &Keyring) -> Result<
     let mut response = [0; NoiseHandshake::MESSAGE_BYTES];
     stream.read_exact(&mut response).await?;
     handshake.read_message(&response).map_err(HandshakeError::rejected)?;
+    let stream = RevocableStream::new(stream, key.revoked);
     Ok(NoiseStream::new(stream, handshake.finish().map_err(HandshakeError::rejected)?))
 }
 
@@ -93,17 +95,18 @@ pub(super) async fn accept(
     stream.read_exact(&mut hello).await?;
     let message = hello[1..].try_into().expect("a hello is one byte and a message");
     let anonymous = hello[0] == HELLO_ANONYMOUS;
-    let handshake = keyring.incoming_key(!anonymous).and_then(|secret| {
-        let mut handshake = secret.handshake(false);
-        handshake.read_message(&message).ok().map(|()| handshake)
+    let handshake = keyring.incoming_keys(!anonymous).into_iter().find_map(|key| {
+        let mut handshake = key.secret.handshake(false);
+        handshake.read_message(&message).ok().map(|()| (handshake, key.revoked))
     });
-    let Some(mut handshake) = handshake else {
+    let Some((mut handshake, revoked)) = handshake else {
         stream.write_u8(WRONG_SECRET).await?;
         stream.shutdown().await?;
         return Err(HandshakeError::rejected(
             "it does not know this cluster's secret (secret_file)",
         ));
     };
+    let mut stream = RevocableStream::new(stream, revoked);
     let mut response = [ACCEPTED; 1 + NoiseHandshake::MESSAGE_BYTES];
     response[1..].copy_from_slice(&handshake.write_message());
     stream.write_all(&response).await?;
@@ -116,7 +119,7 @@ pub(super) async fn accept(
 
 /// An encrypted connection after the handshake. See the module's documentation.
 pub struct NoiseStream {
-    stream: TcpStream,
+    stream: RevocableStream<TcpStream>,
     cipher: NoiseCipher,
     /// Received data. The bytes from `decrypted` to `read` are not decrypted yet. One read may
     /// return several frames.
@@ -135,7 +138,7 @@ pub struct NoiseStream {
 }
 
 impl NoiseStream {
-    fn new(stream: TcpStream, cipher: NoiseCipher) -> Self {
+    fn new(stream: RevocableStream<TcpStream>, cipher: NoiseCipher) -> Self {
         Self {
             stream,
             cipher,

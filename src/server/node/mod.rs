@@ -312,6 +312,8 @@ impl Node {
         let reload =
             self.credentials.clone().reload_loop(replica.rt.clone(), Arc::clone(&replica.metrics));
         replica.rt.spawn_until_stop("certificates", reload);
+        let reload = self.credentials.clone().reload_secret_loop(replica.clone());
+        replica.rt.spawn_until_stop("secret", reload);
         usage::start_gauges(&replica).map_err(NodeError::Runtime)?;
         let mut routes = Routes::default();
         let (operator, operations) = AdminHandle::channel(OPERATIONS_MAX);

@@ -18,7 +18,7 @@ use stegcluster_cluster::store::{
     Batch, Column, Disk, MemoryStore, Store, StoreError, WriteDurability,
 };
 use stegcluster_cluster::view::Member;
-use stegcluster_host::auth::SecretText;
+use stegcluster_host::auth::{ClusterSecret, SecretText};
 use stegcluster_host::clock;
 use stegcluster_host::datadir::{
     self, CorruptDir, DURABLE_SEQ_FILE, DataDir, IDENTITY_FILE, Identity, SECRET_FILE, STORE_DIR,
@@ -161,8 +161,9 @@ fn identify(
 /// Rewrites the generated secret from any intact copy. Returns true if there is none.
 fn repair_secret(datadir: &DataDir) -> Result<bool, RecoverError> {
     let file = datadir.path().join(SECRET_FILE);
-    // The operator may have configured a secret. If not, the starting node restores the file.
-    if !file.exists() {
+    // The operator may have configured or replaced the secret. If not, the starting node restores
+    // a missing file.
+    if !file.exists() || ClusterSecret::read_line(&file).is_ok() {
         return Ok(false);
     }
     let secret = bootstrap::stored_secret(datadir.path());

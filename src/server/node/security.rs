@@ -1,4 +1,4 @@
-//! The node's certificates and cluster secret: reads them at the start, reloads certificates when
+//! The node's certificates and cluster secret: reads them at the start, reloads them when
 //! they change, and warns the operator about problems with them. Begin with [`NodeCredentials`].
 
 use std::path::PathBuf;
@@ -7,7 +7,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use parking_lot::RwLock;
 use stegcluster_cluster::bootstrap::stored_secret;
-use stegcluster_cluster::replica::NodeError;
+use stegcluster_cluster::replica::{NodeError, Replica};
 use stegcluster_host::auth::tls::ReloadOutcome;
 use stegcluster_host::auth::{ClusterSecret, CredentialError, Keyring, PeerAuth, SecretText, Tls};
 use stegcluster_host::config::ServeConfig;
@@ -15,11 +15,13 @@ use stegcluster_host::datadir::SECRET_FILE;
 use stegcluster_host::observe::metrics::Metrics;
 use stegcluster_host::rt::RaftRt;
 
-/// How often to check whether the certificates have changed. The files are small, and a separate
-/// thread reads them.
+/// How often to check whether the certificates or the secret have changed. The files are small, and
+/// a separate thread reads them.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Warnings are logged again after this many certificate checks, which is about once a day.
 const POLLS_PER_REMINDER: u32 = 43_200;
+/// The key of the warning about the secret's files.
+const SECRET_WARNING: &str = "secret_file";
 
 /// Returns the absolute path of the configured secret, or else of the generated one.
 pub fn secret_file(config: &ServeConfig) -> PathBuf {
@@ -28,9 +30,12 @@ pub fn secret_file(config: &ServeConfig) -> PathBuf {
     std::path::absolute(&file).unwrap_or(file)
 }
 
-/// Reads the secret that the cluster generated, if there is one yet.
+/// Reads the secret that the cluster generated, if there is one yet, or the operator's replacement.
 fn generated_secret(config: &ServeConfig) -> Result<Keyring, CredentialError> {
     let file = config.data_dir.join(SECRET_FILE);
+    if let Ok(replacement) = ClusterSecret::read_line(&file) {
+        return Ok(Keyring::configured(replacement));
+    }
     let keyring = Keyring::default();
     let secret = match stored_secret(&config.data_dir) {
         None if file.exists() => Some(SecretText::read(&file)?),
@@ -43,6 +48,18 @@ fn generated_secret(config: &ServeConfig) -> Result<Keyring, CredentialError> {
         keyring.set(&secret);
     }
     Ok(keyring)
+}
+
+/// Reloads the secret. Erases the copy of a generated secret that is not in use, because a stolen
+/// disk has it too. Blocks on the disk.
+fn reload_secret(keyring: &Keyring, replica: &Replica) -> Result<(), NodeError> {
+    if keyring.reload(&secret_file(&replica.config))? {
+        tracing::info!("replaced the cluster's secret; the old one no longer gives access");
+    }
+    if keyring.is_configured() {
+        replica.bootstrap_state.erase_secret()?;
+    }
+    Ok(())
 }
 
 /// The certificates and secrets that this node uses, and warnings about them. Clones share their
@@ -88,6 +105,8 @@ impl NodeCredentials {
             }
             None => generated_secret(config)?,
         };
+        // Peers may have dropped the old secret already. `reload_secret_loop` reports errors.
+        let _ = secret.reload(&secret_file(config));
         let peers = match &tls {
             Some(tls) => PeerAuth::Tls(tls.clone()),
             None => PeerAuth::Secret(secret.clone()),
@@ -124,6 +143,19 @@ impl NodeCredentials {
         new.retain(|warning| !prefixes.contains(&prefix(warning)));
         *known = current;
         new
+    }
+
+    /// Applies the operator's changes to the secret's files, until the node stops.
+    pub async fn reload_secret_loop(self, replica: Replica) {
+        loop {
+            let keyring = self.secret.clone();
+            let shared = replica.clone();
+            match replica.rt.blocking(move || reload_secret(&keyring, &shared)).await {
+                Ok(()) => replica.warnings.clear(SECRET_WARNING),
+                Err(error) => replica.warnings.set(SECRET_WARNING, error.to_string()),
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
     }
 
     /// Reloads certificates when they change and publishes their expiry, until the node stops.

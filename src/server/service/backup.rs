@@ -77,7 +77,7 @@ impl Service {
         if needs_keys && !self.watermark_keys().await?.is_empty() {
             self.check_secret_file().await?;
         }
-        Ok(self.deps().secret.secret().cloned())
+        Ok(self.deps().secret.secret())
     }
 
     /// Checks that the file that an operator would keep still has the secret in this node's memory.

@@ -89,7 +89,7 @@ impl Service {
     pub async fn restore_watermark_keys(&self, request: &WatermarkKeysRequest) -> Result<usize> {
         let mut keys = Vec::new();
         if !request.sealed.is_empty() {
-            let open = |secret| WatermarkKey::open_all(&request.sealed, &request.ids, secret);
+            let open = |secret| WatermarkKey::open_all(&request.sealed, &request.ids, &secret);
             keys = self.deps().secret.secret().and_then(open).ok_or(ServiceError::WrongSecret)?;
         }
         for key in &request.plain {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use stegcluster_api::cluster::{
     AuthMode, ClusterStatus, LinkStatus, NodeCondition, NodeMode, NodeStatus, Role,
-    secret_mismatch, split_addr,
+    secret_mismatch, secret_replacement, split_addr,
 };
 use stegcluster_api::ident::{NodeName, RaftId, Term};
 use stegcluster_api::machine::address_changes;
@@ -80,7 +80,10 @@ impl StatusPublisher {
         own.journal = self.replica.journal.size().records;
         // Do not publish the fingerprint of a secret that authenticates peers.
         let secret = self.credentials.secret.secret().filter(|_| self.credentials.tls.is_some());
-        own.secret_fingerprint = secret.map(ClusterSecret::fingerprint);
+        own.secret_fingerprint = secret.as_ref().map(ClusterSecret::fingerprint);
+        // The exception is a new secret: the operator must see that all nodes have the same one.
+        let new_secret = self.credentials.secret.new_secret();
+        own.new_secret_fingerprint = new_secret.as_ref().map(ClusterSecret::fingerprint);
         own.test_records = self.replica.metrics.test_records.get().unsigned_abs();
         own.commit = view.committed;
         own.applied = view.applied;
@@ -108,7 +111,7 @@ impl StatusPublisher {
             nodes.push(peer_status(name, &http_addr, &raft_addr, peer, link, &view));
         }
         nodes.sort_by(|a, b| a.id.cmp(&b.id));
-        match secret_mismatch(&nodes) {
+        match secret_replacement(&nodes).or_else(|| secret_mismatch(&nodes)) {
             Some(warning) => self.replica.warnings.set("secrets", warning),
             None => self.replica.warnings.clear("secrets"),
         }

@@ -1,0 +1,251 @@
+//! The secrets that a node accepts from its peers, and their replacement while the node runs.
+//! Begin with [`Keyring`].
+//!
+//! The operator replaces a secret in two steps, each on every node:
+//! 1. Write the new secret to `FILE.new`. The node accepts both, and tries the new one first.
+//! 2. Rename `FILE.new` to `FILE`. The node drops the old secret, and ends its connections.
+//!
+//! No node ever sends the new secret, because the holder of the old one can claim to be any peer.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use parking_lot::RwLock;
+use tokio_util::sync::CancellationToken;
+
+use super::CredentialError;
+use super::secret::{ClusterSecret, SecretText};
+
+/// The secrets by which a node authenticates its peers. Clones share their state.
+///
+/// Without a configured secret, the nodes agree on one during bootstrap. Until then they use a
+/// well-known key, which protects only against passive eavesdroppers.
+#[derive(Debug, Clone, Default)]
+pub struct Keyring {
+    state: Arc<RwLock<KeyringState>>,
+    /// True if outgoing connections do not use the new secret. See [`Keyring::fallback`].
+    is_fallback: bool,
+}
+
+#[derive(Debug, Default)]
+struct KeyringState {
+    current: Option<HandshakeKey>,
+    /// The secret that is about to replace `current`.
+    new: Option<HandshakeKey>,
+    configured: bool,
+    /// Ends the connections that use the well-known key.
+    anonymous: CancellationToken,
+}
+
+/// The key for one handshake.
+#[derive(Debug, Clone)]
+pub struct HandshakeKey {
+    pub secret: ClusterSecret,
+    /// False for the well-known key, which a node uses until it has the cluster secret.
+    pub is_cluster_secret: bool,
+    /// Cancelled when the node no longer accepts this key. The connection must then end.
+    pub revoked: CancellationToken,
+}
+
+impl HandshakeKey {
+    fn new(secret: ClusterSecret) -> Self {
+        Self { secret, is_cluster_secret: true, revoked: CancellationToken::new() }
+    }
+}
+
+impl KeyringState {
+    fn well_known_key(&self) -> HandshakeKey {
+        let secret = ClusterSecret::from_bytes(b"stegcluster before the first secret");
+        HandshakeKey {
+            secret: secret.expect("it is long enough"),
+            is_cluster_secret: false,
+            revoked: self.anonymous.clone(),
+        }
+    }
+
+    /// Accepts `secret` beside the current one. Revokes the secret that had this place.
+    fn set_new(&mut self, secret: Option<ClusterSecret>) {
+        if self.new.as_ref().map(|key| &key.secret) == secret.as_ref() {
+            return;
+        }
+        if let Some(dropped) = std::mem::replace(&mut self.new, secret.map(HandshakeKey::new)) {
+            dropped.revoked.cancel();
+        }
+    }
+
+    /// Makes the new secret the current one, if it equals `secret`. Returns true if it did.
+    fn promote(&mut self, secret: &ClusterSecret) -> bool {
+        let Some(new) = self.new.take_if(|new| new.secret == *secret) else { return false };
+        if let Some(old) = self.current.replace(new) {
+            old.revoked.cancel();
+        }
+        self.configured = true;
+        self.anonymous.cancel();
+        true
+    }
+}
+
+/// Returns the file with the secret that is about to replace the one in `file`.
+fn new_secret_file(file: &Path) -> PathBuf {
+    file.with_added_extension("new")
+}
+
+impl Keyring {
+    /// Uses an operator's secret, and rejects anonymous peers.
+    pub fn configured(secret: ClusterSecret) -> Self {
+        let current = Some(HandshakeKey::new(secret));
+        let state = KeyringState { current, configured: true, ..KeyringState::default() };
+        Self { state: Arc::new(RwLock::new(state)), is_fallback: false }
+    }
+
+    /// Returns true if an operator provided the secret.
+    pub fn is_configured(&self) -> bool {
+        self.state.read().configured
+    }
+
+    /// Uses `secret` for all connections from now on, unless a secret is already set.
+    pub fn set(&self, secret: &SecretText) {
+        if let Some(secret) = ClusterSecret::from_bytes(secret.expose().as_bytes()) {
+            self.state.write().current.get_or_insert_with(|| HandshakeKey::new(secret));
+        }
+    }
+
+    /// Returns the cluster's secret, if this node knows it.
+    pub fn secret(&self) -> Option<ClusterSecret> {
+        self.state.read().current.as_ref().map(|key| key.secret.clone())
+    }
+
+    /// Returns the secret that is about to replace [`Self::secret`], if there is one.
+    pub fn new_secret(&self) -> Option<ClusterSecret> {
+        self.state.read().new.as_ref().map(|key| key.secret.clone())
+    }
+
+    /// Returns the key for an outgoing connection.
+    pub fn outgoing_key(&self) -> HandshakeKey {
+        let state = self.state.read();
+        let new = state.new.as_ref().filter(|_| !self.is_fallback);
+        new.or(state.current.as_ref()).cloned().unwrap_or_else(|| state.well_known_key())
+    }
+
+    /// Returns the keyring for a second attempt, after a peer has rejected the new secret. Returns
+    /// `None` if there is only one secret.
+    pub fn fallback(&self) -> Option<Self> {
+        self.new_secret().map(|_| Self { is_fallback: true, ..self.clone() })
+    }
+
+    /// Returns the keys that an incoming connection may use. `has_secret` is true if the peer
+    /// claims to have the cluster secret.
+    pub fn incoming_keys(&self, has_secret: bool) -> Vec<HandshakeKey> {
+        let state = self.state.read();
+        if has_secret {
+            state.new.iter().chain(&state.current).cloned().collect()
+        } else {
+            Vec::from_iter((!state.configured).then(|| state.well_known_key()))
+        }
+    }
+
+    /// Reads `file` and `FILE.new`, and applies the operator's changes. Returns true
+    /// if the old secret was dropped. Blocks on the disk.
+    ///
+    /// # Errors
+    /// The new secret is unusable, or `file` has a secret that never was the new one. Such a change
+    /// would disconnect the node, so the secrets stay as they are.
+    pub fn reload(&self, file: &Path) -> Result<bool, CredentialError> {
+        let Some(current) = self.secret() else { return Ok(false) };
+        // Read the new file first, so that a concurrent rename cannot hide the new secret.
+        let new_file = new_secret_file(file);
+        let new = new_file.is_file().then(|| ClusterSecret::read_line(&new_file)).transpose()?;
+        let new = new.filter(|new| *new != current);
+        // A configured secret may have come through a pipe or a temporary file.
+        let stored = match (file.is_file(), self.is_configured()) {
+            (false, _) => None,
+            (true, true) => ClusterSecret::read(file).ok().map(|(secret, _)| secret),
+            (true, false) => ClusterSecret::read_line(file).ok(),
+        };
+        let changed = stored.filter(|stored| *stored != current);
+        let mut state = self.state.write();
+        if new.is_some() || changed.is_none() {
+            state.set_new(new);
+        }
+        let Some(changed) = changed else { return Ok(false) };
+        if state.promote(&changed) {
+            return Ok(true);
+        }
+        let cause = format!(
+            "it has changed, but this node still uses the earlier secret; to replace that, first \
+             write the new one to {} (see \"Revoke a node\" in SECURITY.md)",
+            new_file.display()
+        );
+        Err(CredentialError::unusable(file, cause))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    const NEW: &str = "0123456789abcdef0123456789abcdef";
+
+    /// Returns a keyring with a generated secret, and that secret's file.
+    fn generated(dir: &Path) -> (Keyring, PathBuf) {
+        let file = dir.join("cluster.secret");
+        let text = SecretText::generate();
+        text.repair(&file).unwrap();
+        let keyring = Keyring::default();
+        keyring.set(&text);
+        (keyring, file)
+    }
+
+    #[test]
+    fn rename_revokes_the_old_secret_and_anonymous_peers() {
+        let dir = tempfile::tempdir().unwrap();
+        let (keyring, file) = generated(dir.path());
+        let old = keyring.outgoing_key();
+        let anonymous = keyring.incoming_keys(false).remove(0);
+        fs::write(new_secret_file(&file), NEW).unwrap();
+        assert!(!keyring.reload(&file).unwrap());
+        let new = keyring.outgoing_key();
+        assert_ne!(new.secret, old.secret);
+        assert_eq!(keyring.fallback().unwrap().outgoing_key().secret, old.secret);
+        assert_eq!(keyring.incoming_keys(true).len(), 2);
+        assert!(!old.revoked.is_cancelled());
+
+        fs::rename(new_secret_file(&file), &file).unwrap();
+        assert!(keyring.reload(&file).unwrap());
+        assert!(!keyring.reload(&file).unwrap());
+        assert!(old.revoked.is_cancelled() && anonymous.revoked.is_cancelled());
+        assert!(!new.revoked.is_cancelled());
+        assert_eq!(keyring.secret(), Some(new.secret));
+        assert_eq!(keyring.incoming_keys(true).len(), 1);
+        assert!(keyring.incoming_keys(false).is_empty() && keyring.fallback().is_none());
+    }
+
+    #[test]
+    fn deleted_new_secret_is_revoked() {
+        let dir = tempfile::tempdir().unwrap();
+        let (keyring, file) = generated(dir.path());
+        fs::write(new_secret_file(&file), NEW).unwrap();
+        keyring.reload(&file).unwrap();
+        let new = keyring.outgoing_key();
+        fs::remove_file(new_secret_file(&file)).unwrap();
+        keyring.reload(&file).unwrap();
+        assert!(new.revoked.is_cancelled() && keyring.new_secret().is_none());
+    }
+
+    #[test]
+    fn mistakes_leave_the_secret_in_use() {
+        let dir = tempfile::tempdir().unwrap();
+        let (keyring, file) = generated(dir.path());
+        let old = keyring.outgoing_key();
+        fs::write(&file, NEW).unwrap();
+        assert!(keyring.reload(&file).unwrap_err().to_string().contains("cluster.secret.new"));
+        fs::write(new_secret_file(&file), "short").unwrap();
+        assert!(keyring.reload(&file).unwrap_err().to_string().contains("openssl rand"));
+        assert!(!old.revoked.is_cancelled());
+        // The operator follows the advice.
+        fs::write(new_secret_file(&file), NEW).unwrap();
+        assert!(keyring.reload(&file).unwrap() && old.revoked.is_cancelled());
+    }
+}

@@ -276,7 +276,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -s f -l f
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l stale -d 'Allow a stale read from the first node that responds, even without a quorum'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l json -d 'Print a line of JSON for each image'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand verify" -l head -d 'Also check that the hash chain includes this head, as printed by `status` or `backup`' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand verify" -l head -d 'Also check that the file includes this head. The head from `backup` covers records and keys, that from `status` only records' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand verify" -l secret-file -d 'Also check that this secret decrypts the watermark keys' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand verify" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get export forget" -l servers -d 'Comma-separated seed nodes, as HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r

@@ -6,4 +6,5 @@ mod forget;
 pub mod keys;
 pub mod records;
 pub mod restore;
+mod saved_head;
 pub mod verify;

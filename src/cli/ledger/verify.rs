@@ -5,13 +5,14 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use stegcluster_api::ident::counted;
 use stegcluster_api::record::{Record, WatermarkId};
 use stegcluster_cluster::ledger::backup::{self, BackupHeader, BackupSummary};
 use stegcluster_host::auth::{ClusterSecret, WatermarkKey};
 use stegcluster_types::Digest;
 
+use super::saved_head::SavedHead;
 use crate::files::EscapedPath as _;
 use crate::{exit, files, output};
 
@@ -27,9 +28,10 @@ pub struct VerifyArgs {
     /// Backup files; accepts glob patterns, and `-` for standard input
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
-    /// Also check that the hash chain includes this head, as printed by `status` or `backup`
+    /// Also check that the file includes this head. The head from `backup` covers records and keys,
+    /// that from `status` only records
     #[arg(long, value_name = "HASH")]
-    head: Option<Digest>,
+    head: Option<SavedHead>,
     /// Also check that this secret decrypts the watermark keys
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
@@ -57,11 +59,12 @@ fn check(path: &Path, args: &VerifyArgs) -> Result<Vec<String>> {
         true => Box::new(io::stdin().lock()),
         false => Box::new(BufReader::new(File::open(path).context("cannot read it")?)),
     };
-    let mut later = (args.head == Some(Digest::default())).then(LaterRecords::default);
+    let hash = args.head.as_ref().map(|head| head.hash);
+    let mut later = (hash == Some(Digest::default())).then(LaterRecords::default);
     let BackupSummary { header, defect } = backup::read(&mut reader, &mut |record, head| {
         match &mut later {
             Some(later) => later.add(record),
-            None => later = (args.head == Some(head.hash)).then(LaterRecords::default),
+            None => later = (hash == Some(head.hash)).then(LaterRecords::default),
         }
         anyhow::Ok(())
     })?;
@@ -80,7 +83,7 @@ fn check(path: &Path, args: &VerifyArgs) -> Result<Vec<String>> {
             ),
         });
     }
-    if let Some(expected) = args.head {
+    if let Some(expected) = &args.head {
         let LaterRecords { count, erased, .. } = later.with_context(|| {
             format!(
                 "its chain never had the head {expected}: it comes from another ledger, is older \
@@ -98,8 +101,32 @@ fn check(path: &Path, args: &VerifyArgs) -> Result<Vec<String>> {
                 counted(erased.len(), "covered record")
             ));
         }
+        lines.extend(check_head_keys(expected, &header, args)?);
     }
     Ok(lines)
+}
+
+/// Checks that the backup has the keys that `head` covers. Returns a line that says what was proved.
+fn check_head_keys(
+    head: &SavedHead,
+    header: &BackupHeader,
+    args: &VerifyArgs,
+) -> Result<Option<String>> {
+    if let Some(key) = head.keys.iter().find(|key| !header.key_ids.contains(key)) {
+        bail!(
+            "it lacks the watermark key {key} of the given head: it is older than that head, or \
+             was forged"
+        );
+    }
+    let line = if head.keys.is_empty() {
+        "not covered: the watermark keys, so the file may lack newer ones; use the whole head that \
+         `backup` prints"
+    } else if args.secret_file.is_some() {
+        "the file has all watermark keys of the given head"
+    } else {
+        return Ok(None);
+    };
+    Ok(Some(line.to_owned()))
 }
 
 /// The records after the head that the operator gave.
@@ -123,7 +150,7 @@ impl LaterRecords {
 
 /// Names the head that an operator should write down.
 pub fn describe_head(header: &BackupHeader) -> String {
-    let committed = header.committed.hash;
+    let committed = SavedHead::new(header.committed.hash, &header.key_ids);
     match header.state.head.records - header.committed.records {
         0 => format!("head {committed}"),
         tail => format!("{} after the committed head {committed}", counted(tail, "record")),

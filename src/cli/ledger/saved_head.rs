@@ -1,0 +1,48 @@
+//! The head that `backup` prints and `verify --head` takes. Begin with [`SavedHead`].
+
+use std::fmt;
+use std::str::FromStr;
+
+use itertools::Itertools as _;
+use stegcluster_api::record::KeyId;
+use stegcluster_types::Digest;
+
+/// The head of the hash chain, and ids of watermark keys: `HASH`, `HASH+KEY` or `HASH+KEY+KEY`.
+///
+/// Keys are not records, so the hash does not cover them. But the ledger's list of keys grows only
+/// at its two ends, and the secret authenticates a backup's list as a whole. So a backup that has
+/// the first and the last key also has all keys between them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SavedHead {
+    pub hash: Digest,
+    /// Empty in a head from `status`, or from version 0.1.0.
+    pub keys: Vec<KeyId>,
+}
+
+impl SavedHead {
+    /// Returns the head of a ledger with this last hash and this list of keys.
+    pub fn new(hash: Digest, keys: &[KeyId]) -> Self {
+        Self { hash, keys: keys.first().into_iter().chain(keys.last()).copied().dedup().collect() }
+    }
+}
+
+impl fmt::Display for SavedHead {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.hash)?;
+        self.keys.iter().try_for_each(|key| write!(f, "+{key}"))
+    }
+}
+
+impl FromStr for SavedHead {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let mut parts = text.split('+');
+        let hash = parts.next().unwrap_or_default().parse::<Digest>();
+        let keys: Result<Vec<_>, _> = parts.map(|key| KeyId::try_from(key.to_owned())).collect();
+        Ok(Self {
+            hash: hash.map_err(|error| error.to_string())?,
+            keys: keys.map_err(|error| error.to_string())?,
+        })
+    }
+}

@@ -47,6 +47,7 @@ mod processes;
 mod queries;
 mod readiness;
 mod replication;
+mod revoke;
 #[cfg(target_os = "linux")]
 mod runbook;
 #[cfg(target_os = "linux")]

@@ -353,6 +353,11 @@ impl MemberChange {
         if is_replicating {
             self.log(&format!("{name} stops by itself; its data directory is no longer needed"));
         }
+        self.log(&format!(
+            "if somebody else may have the disk of {name}, it still gives access. Replace the \
+             cluster's secret and any CA, then all tokens, then run `keys rotate` and `backup`; \
+             see \"Revoke a node\" in SECURITY.md"
+        ));
         Ok(())
     }
 

@@ -9,6 +9,10 @@ use crate::servers::{ServersArgs, require_quorum};
 use crate::{exit, output};
 
 const TIMEOUT: Duration = Duration::from_secs(15);
+/// What is left to do after a rotation.
+const ADVICE: &str = "earlier backups lack the new key; run `stegcluster backup` now\n\
+    a stolen disk can still get the new key, unless you have replaced the cluster's secret, any CA \
+    and all tokens. If not, do that and rotate again; see \"Revoke a node\" in SECURITY.md\n";
 
 /// List or rotate the watermark keys
 ///
@@ -38,8 +42,9 @@ enum KeysCommand {
     },
     /// Retire the active key, and mark with a new one
     ///
-    /// Do this if somebody else may have a node's disk. A node in solo mode uses the old key until
-    /// it reconnects. Run this on the host of a member, and make a backup afterwards.
+    /// Do this if somebody else may have a node's disk, but replace the cluster's secret, any CA and
+    /// all tokens first: see "Revoke a node" in SECURITY.md. A node in solo mode uses the old key
+    /// until it reconnects. Run this on the host of a member, and make a backup afterwards.
     #[command(after_help = "Examples:
   stegcluster keys rotate
   stegcluster keys rotate --json")]
@@ -69,8 +74,7 @@ pub fn run(args: &KeysArgs) -> anyhow::Result<exit::Code> {
         KeysCommand::Rotate(common) => {
             let (client, stop) = common.servers.admin_client(TIMEOUT)?;
             require_quorum(client.servers(), &stop)?;
-            let advice = "earlier backups lack the new key; run `stegcluster backup` now\n";
-            output::emit(common.json, &client.rotate_key()?, |keys| table(keys) + advice)?;
+            output::emit(common.json, &client.rotate_key()?, |keys| table(keys) + ADVICE)?;
         }
     }
     Ok(exit::OK)

@@ -1,0 +1,431 @@
+//! Runs "Revoke a node" of SECURITY.md while a client writes, for each kind of peer authentication.
+
+use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use stegcluster_api::cluster::ClusterStatus;
+use stegcluster_host::auth::issue::{self, CertAuthority};
+use stegcluster_host::auth::{
+    ClusterSecret, Keyring, PeerAuth, RootCerts, SecretText, Tls, TlsFiles,
+};
+use stegcluster_host::clock;
+use stegcluster_host::net::dial;
+use stegcluster_host::rt::{RaftRt, sleep_blocking};
+use tempfile::TempDir;
+
+use crate::support::{Cluster, TIMEOUT, command, copy_dir, tls_handshake};
+use crate::watermarks::{expect, expect_output};
+
+const OLD_SECRET: &str = "the secret on the stolen disk";
+const NEW_SECRET: &str = "5f1d0c9be2a7483c96d04b7e1a38f6c25f1d0c9be2a7483c96d04b7e1a38f6c2";
+const OLD_TOKEN: &str = "old-token-0123456789";
+const NEW_TOKEN: &str = "new-token-0123456789";
+/// The indexes of the nodes that stay, and of the one that is revoked.
+const KEPT: [usize; 2] = [0, 1];
+const STOLEN: usize = 2;
+const WRITE_INTERVAL: Duration = Duration::from_millis(5);
+const THIEF_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    GeneratedSecret,
+    SecretFile,
+    Certificates,
+}
+
+trait Socket: Read + Write {}
+impl<S: Read + Write> Socket for S {}
+
+/// Sends a request without a body, and without retries. Returns the connection.
+fn send(port: u16, roots: Option<&RootCerts>, route: &str, token: &str) -> Box<dyn Socket> {
+    let stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let mut socket: Box<dyn Socket> = match roots {
+        Some(roots) => Box::new(tls_handshake(roots, stream).unwrap()),
+        None => Box::new(stream),
+    };
+    let head = format!(
+        "{route} HTTP/1.1\r\nhost: localhost\r\nauthorization: Bearer {token}\r\n\
+         content-length: 0\r\nconnection: close\r\n\r\n"
+    );
+    socket.write_all(head.as_bytes()).unwrap();
+    socket
+}
+
+/// Reads until the node closes the connection. Panics if it stays open.
+fn read_all(mut socket: Box<dyn Socket>) -> String {
+    let deadline = clock::now() + TIMEOUT;
+    let mut text = Vec::new();
+    let mut buffer = [0; 4096];
+    while let Ok(count @ 1..) = socket.read(&mut buffer) {
+        text.extend_from_slice(&buffer[..count]);
+        assert!(clock::now() < deadline, "the response does not end");
+    }
+    assert!(clock::now() < deadline, "the connection stays open");
+    String::from_utf8_lossy(&text).into_owned()
+}
+
+/// Replaces a private file in one step.
+fn write(file: &Path, text: &str) {
+    let temporary = file.with_added_extension("tmp");
+    issue::write_new(&temporary, text.as_bytes(), 0o600).unwrap();
+    fs::rename(temporary, file).unwrap();
+}
+
+/// Three nodes with tokens, and the operator's files.
+struct Site {
+    mode: Mode,
+    cluster: Cluster,
+    old_ca: CertAuthority,
+    new_ca: CertAuthority,
+    /// The clients' CAs, if the nodes have certificates.
+    roots: Option<RootCerts>,
+    /// The token that clients use now.
+    token: Arc<Mutex<&'static str>>,
+    dir: TempDir,
+}
+
+impl Site {
+    fn start(mode: Mode) -> Self {
+        let mut site = Self {
+            mode,
+            cluster: Cluster::configured(3, &[]),
+            old_ca: CertAuthority::new("old", 100).unwrap().0,
+            new_ca: CertAuthority::new("new", 100).unwrap().0,
+            roots: None,
+            token: Arc::new(Mutex::new(OLD_TOKEN)),
+            dir: TempDir::new().unwrap(),
+        };
+        write(&site.path("token"), OLD_TOKEN);
+        write(&site.path("ca.pem"), &[site.old_ca.cert(), site.new_ca.cert()].concat());
+        for index in 0..3 {
+            fs::create_dir(site.file(index, "")).unwrap();
+            write(&site.file(index, "tokens"), &format!("admin old {OLD_TOKEN}"));
+            let mut env = vec![("STEGCLUSTER_TOKENS", site.file(index, "tokens"))];
+            if mode != Mode::GeneratedSecret {
+                write(&site.secret_file(index), OLD_SECRET);
+                env.push(("STEGCLUSTER_SECRET_FILE", site.secret_file(index)));
+            }
+            if mode == Mode::Certificates {
+                write(&site.file(index, issue::CA_CERT), site.old_ca.cert());
+                site.issue(index, &site.old_ca);
+                env.push(("STEGCLUSTER_TLS_DIR", site.file(index, "")));
+                site.roots = Some(RootCerts::read(&site.path("ca.pem")).unwrap());
+            }
+            site.cluster.nodes[index].env = env;
+            site.cluster.start(index);
+        }
+        site.wait_healthy(&[0, 1, 2]);
+        site
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    /// Returns a file in a node's configuration directory.
+    fn file(&self, index: usize, name: &str) -> PathBuf {
+        self.path(&self.cluster.nodes[index].name).join(name)
+    }
+
+    fn secret_file(&self, index: usize) -> PathBuf {
+        match self.mode {
+            Mode::GeneratedSecret => self.cluster.nodes[index].data_dir.join("cluster.secret"),
+            Mode::SecretFile | Mode::Certificates => self.file(index, "secret"),
+        }
+    }
+
+    fn issue(&self, index: usize, ca: &CertAuthority) {
+        let issued = ca.node(&self.cluster.nodes[index].name.parse().unwrap(), &[], 90).unwrap();
+        write(&self.file(index, issue::NODE_KEY), &issued.key);
+        write(&self.file(index, issue::NODE_CERT), &issued.cert);
+    }
+
+    fn send(&self, index: usize, route: &str, token: &str) -> Box<dyn Socket> {
+        send(self.cluster.nodes[index].http_port, self.roots.as_ref(), route, token)
+    }
+
+    fn accepts(&self, index: usize, token: &str) -> bool {
+        read_all(self.send(index, "GET /api/keys", token)).starts_with("HTTP/1.1 200")
+    }
+
+    /// Waits until the status of a node satisfies `check`.
+    fn wait_status(&self, index: usize, what: &str, check: impl Fn(&ClusterStatus) -> bool) {
+        self.cluster.wait(what, |cluster| {
+            TcpStream::connect(("127.0.0.1", cluster.nodes[index].http_port)).ok()?;
+            let token = *self.token.lock();
+            let response = read_all(self.send(index, "GET /cluster/status", token));
+            let status = serde_json::from_str(response.split_once("\r\n\r\n")?.1).ok()?;
+            check(&status).then_some(())
+        });
+    }
+
+    fn wait_healthy(&self, indexes: &[usize]) {
+        for &index in indexes {
+            self.wait_status(index, "the cluster is healthy", |status| {
+                let voters = status.nodes.iter().filter(|node| node.voter).count();
+                let is_replacing = status.warnings.iter().any(|it| it.contains("secret"));
+                status.healthy && voters == indexes.len() && !is_replacing
+            });
+        }
+    }
+
+    /// Runs a command as the operator, asserts that it succeeds, and returns its output.
+    #[track_caller]
+    fn run(&self, args: &[&str]) -> String {
+        let token = format!("--token-file={}", self.path("token").display());
+        let ca = format!("--ca={}", self.path("ca.pem").display());
+        let ca = self.roots.is_some().then_some(ca.as_str());
+        let args: Vec<&str> = args.iter().copied().chain([token.as_str()]).chain(ca).collect();
+        expect(&self.cluster, 0, &args)
+    }
+
+    /// Returns the peer credentials on the disk of the node that is revoked.
+    fn stolen_auth(&self) -> PeerAuth {
+        let file = self.secret_file(STOLEN);
+        match self.mode {
+            Mode::GeneratedSecret => {
+                let keyring = Keyring::default();
+                keyring.set(&SecretText::read(&file).unwrap());
+                PeerAuth::Secret(keyring)
+            }
+            Mode::SecretFile => {
+                PeerAuth::Secret(Keyring::configured(ClusterSecret::read(&file).unwrap().0))
+            }
+            Mode::Certificates => {
+                // The thief trusts the new CA too.
+                let ca = self.path("ca.pem");
+                let cert = self.file(STOLEN, issue::NODE_CERT);
+                let key = self.file(STOLEN, issue::NODE_KEY);
+                let files = TlsFiles { ca, cert, key, client: None };
+                PeerAuth::Tls(Tls::read("n3".parse().unwrap(), files).unwrap())
+            }
+        }
+    }
+
+    /// Step 2. Changes one node after the other, so that they must also work with different files.
+    fn replace_secret(&self) {
+        let new_file = |index| self.secret_file(index).with_added_extension("new");
+        let fingerprint = ClusterSecret::from_bytes(NEW_SECRET.as_bytes()).unwrap().fingerprint();
+        for (index, nodes) in KEPT.into_iter().zip(["n1; none on n2", "n1, n2"]) {
+            write(&new_file(index), NEW_SECRET);
+            let expected = format!("new secret: {fingerprint} on {nodes}");
+            self.wait_status(0, &expected, |it| it.warnings.concat().contains(&expected));
+        }
+        for index in KEPT {
+            fs::rename(new_file(index), self.secret_file(index)).unwrap();
+            self.cluster.wait_for_log(index, "replaced the cluster's secret");
+        }
+    }
+
+    /// Step 3.
+    fn replace_ca(&self) {
+        let on_each_node = |change: &dyn Fn(usize)| {
+            let reloads = |index: usize| {
+                self.cluster.nodes[index].log().matches("reloaded the certificates").count()
+            };
+            let before = KEPT.map(reloads);
+            KEPT.into_iter().for_each(change);
+            self.cluster.wait("the nodes reload their certificates", |_| {
+                KEPT.into_iter().all(|index| reloads(index) > before[index]).then_some(())
+            });
+        };
+        let both = [self.old_ca.cert(), self.new_ca.cert()].concat();
+        on_each_node(&|index| write(&self.file(index, issue::CA_CERT), &both));
+        on_each_node(&|index| self.issue(index, &self.new_ca));
+        on_each_node(&|index| write(&self.file(index, issue::CA_CERT), self.new_ca.cert()));
+    }
+
+    /// Step 4.
+    fn replace_tokens(&self) {
+        let new = format!("admin new {NEW_TOKEN}\n");
+        for index in KEPT {
+            write(&self.file(index, "tokens"), &format!("{new}admin old {OLD_TOKEN}"));
+            self.cluster.wait("the new token", |_| self.accepts(index, NEW_TOKEN).then_some(()));
+        }
+        *self.token.lock() = NEW_TOKEN;
+        write(&self.path("token"), NEW_TOKEN);
+        for index in KEPT {
+            let mut events = self.send(index, "GET /cluster/events", OLD_TOKEN);
+            let mut status_line = [0; 12];
+            events.read_exact(&mut status_line).unwrap();
+            assert_eq!(&status_line, b"HTTP/1.1 200");
+            write(&self.file(index, "tokens"), &new);
+            read_all(events);
+            assert!(!self.accepts(index, OLD_TOKEN));
+        }
+    }
+
+    /// Commits records through the kept nodes until `stop` is set. The thread panics if a commit
+    /// fails or is not replicated, and returns the number of commits.
+    fn spawn_writer(&self, stop: &Arc<AtomicBool>) -> std::thread::JoinHandle<usize> {
+        let ports = KEPT.map(|index| self.cluster.nodes[index].http_port);
+        let roots = self.roots.clone();
+        let token = Arc::clone(&self.token);
+        let stop = Arc::clone(stop);
+        std::thread::spawn(move || {
+            let mut count = 0;
+            while !stop.load(Ordering::Relaxed) {
+                // The lock makes the operator wait until this client has left the old token.
+                let token = token.lock();
+                let port = ports[count % ports.len()];
+                let response = read_all(send(port, roots.as_ref(), "POST /api/commit", *token));
+                drop(token);
+                let is_local = response.contains(r#""durability":"local""#);
+                assert!(response.starts_with("HTTP/1.1 200") && !is_local, "{response}");
+                count += 1;
+                sleep_blocking(WRITE_INTERVAL);
+            }
+            count
+        })
+    }
+}
+
+/// Returns true if the Raft port responds to a request on `connection`, with any status.
+async fn responds(connection: &mut dial::Connection) -> bool {
+    let request = http::Request::head("/node/status").header("host", "localhost");
+    let request = request.body(dial::Body::default()).unwrap();
+    connection.sender.ready().await.is_ok() && connection.sender.send_request(request).await.is_ok()
+}
+
+/// Returns the head that `backup` has printed.
+fn printed_head(output: &str) -> &str {
+    output.split_once("head ").unwrap().1.split_whitespace().next().unwrap()
+}
+
+fn revoke(mode: Mode) {
+    let mut site = Site::start(mode);
+    let path = |name: &str| site.path(name).display().to_string();
+    let [old_backup, new_backup, old_secret] = ["old.jsonl", "new.jsonl", "old.secret"].map(path);
+    site.run(&["keys", "rotate"]);
+    site.run(&["backup", "--out", &old_backup]);
+    fs::copy(site.secret_file(0), &old_secret).unwrap();
+    site.cluster.kill(STOLEN);
+    copy_dir(&site.cluster.nodes[STOLEN].data_dir, &site.path("stolen"));
+    site.cluster.nodes[STOLEN].data_dir = site.path("stolen");
+    let stolen = site.stolen_auth();
+    let local_token = fs::read_to_string(site.path("stolen/admin.token")).unwrap();
+    site.wait_status(0, "a kept node leads", |status| {
+        status.quorum && status.leader_id.as_ref().is_some_and(|it| it.as_str() != "n3")
+    });
+
+    let stop = Arc::new(AtomicBool::new(false));
+    let writer = site.spawn_writer(&stop);
+    assert!(site.run(&["members", "remove", "n3"]).contains("Revoke a node"));
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let rt = RaftRt::new(runtime.handle().clone());
+    let addresses = KEPT.map(|index| format!("127.0.0.1:{}", site.cluster.nodes[index].raft_port));
+    let connect = |address: &String, auth: &PeerAuth| {
+        runtime.block_on(dial::http(&rt, address, TIMEOUT, auth, None)).ok()
+    };
+    // The thief keeps connections busy, so that they never time out.
+    let thieves = addresses.each_ref().map(|address| {
+        let mut connection = connect(address, &stolen).unwrap();
+        assert!(runtime.block_on(responds(&mut connection)));
+        runtime.spawn(async move {
+            let mut requests = tokio::time::interval(THIEF_INTERVAL);
+            while responds(&mut connection).await {
+                requests.tick().await;
+            }
+        })
+    });
+    assert!(thieves.iter().all(|thief| !thief.is_finished()));
+    site.replace_secret();
+    if mode == Mode::Certificates {
+        assert!(thieves.iter().all(|thief| !thief.is_finished()));
+        site.replace_ca();
+    }
+    site.cluster.wait("the thief's connections end", |_| {
+        thieves.iter().all(|thief| thief.is_finished()).then_some(())
+    });
+    site.replace_tokens();
+    assert!(site.run(&["keys", "rotate"]).contains("Revoke a node"));
+    site.run(&["backup", "--out", &new_backup]);
+    stop.store(true, Ordering::Relaxed);
+    let commits = writer.join().unwrap();
+    site.wait_healthy(&KEPT);
+    for index in KEPT {
+        site.wait_status(index, "the node has each record once", |status| {
+            commits > 0 && status.own().is_some_and(|own| own.records == commits as u64)
+        });
+    }
+
+    // Only the old backup opens with the stolen secret.
+    site.run(&["restore", &old_backup, "--secret-file", &old_secret]);
+    assert_eq!(verify(&[&new_backup, "--secret-file", &old_secret]).0, Some(1));
+    let new_secret = site.secret_file(0).display().to_string();
+    assert_eq!(verify(&[&new_backup, "--secret-file", &new_secret]).0, Some(0));
+
+    // A restart does not bring the old secret back, and no copy of it is left.
+    site.cluster.kill(1);
+    site.cluster.start(1);
+    site.wait_healthy(&KEPT);
+    for (index, address) in KEPT.into_iter().zip(&addresses) {
+        let data_dir = &site.cluster.nodes[index].data_dir;
+        assert_eq!(stegcluster_cluster::bootstrap::stored_secret(data_dir), None);
+        for auth in [&stolen, &PeerAuth::Secret(Keyring::default())] {
+            let connection = connect(address, auth);
+            assert!(!connection.is_some_and(|mut it| runtime.block_on(responds(&mut it))));
+        }
+        assert!(!site.accepts(index, local_token.trim()));
+    }
+    site.cluster.start(STOLEN);
+    let rejection = if mode == Mode::Certificates { "certificate" } else { "does not know" };
+    // The thief's own node still takes the old token.
+    *site.token.lock() = OLD_TOKEN;
+    site.wait_status(STOLEN, "both nodes reject the stolen one", |status| {
+        let errors = status.nodes.iter().filter_map(|node| node.last_error.as_ref());
+        errors.filter(|error| error.contains(rejection)).count() == KEPT.len() && !status.quorum
+    });
+    *site.token.lock() = NEW_TOKEN;
+    site.wait_healthy(&KEPT);
+}
+
+/// Runs `verify`, and returns its exit code and its output.
+fn verify(args: &[&str]) -> (Option<i32>, String) {
+    let output = command(&["verify".to_owned()]).args(args).output().unwrap();
+    (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+}
+
+#[test]
+fn node_is_revoked_with_a_generated_secret() {
+    revoke(Mode::GeneratedSecret);
+}
+
+#[test]
+fn node_is_revoked_with_a_secret_file() {
+    revoke(Mode::SecretFile);
+}
+
+#[test]
+fn node_is_revoked_with_certificates() {
+    revoke(Mode::Certificates);
+}
+
+#[test]
+fn head_rejects_a_backup_from_before_a_rotation() {
+    let cluster = Cluster::formed(1, &[]);
+    let secret = cluster.nodes[0].data_dir.join("cluster.secret").display().to_string();
+    let files = ["0", "1", "2", "3"].map(|name| cluster.dir().join(name).display().to_string());
+    let outputs = files.each_ref().map(|file| {
+        let output = expect_output(&cluster, &["backup", "--out", file], 0, "head ");
+        expect(&cluster, 0, &["keys", "rotate"]);
+        output
+    });
+    let head = printed_head(&outputs[2]);
+    for (file, code) in files.iter().zip([1, 1, 0, 0]) {
+        let (found, text) = verify(&[file, "--head", head, "--secret-file", &secret]);
+        let expected = if code == 0 { "has all watermark keys" } else { "lacks the watermark key" };
+        assert!(found == Some(code) && text.contains(expected), "{file}: {text}");
+    }
+    // Version 0.1.0 printed only the hash.
+    let hash = head.split('+').next().unwrap();
+    let (code, text) = verify(&[&files[1], "--head", hash, "--secret-file", &secret]);
+    assert!(code == Some(0) && text.contains("not covered: the watermark keys"), "{text}");
+}

@@ -272,7 +272,9 @@ pub async fn maintain_membership(
             let view = views.borrow();
             let leader = view.leader_member().map(|leader| leader.raft_addr.clone());
             // If this node is the leader, use its current address: the view may list an old one.
-            let leader = if view.is_leader() { Some(join.raft_addr.clone()) } else { leader };
+            // Without a quorum, it may have been deposed and removed, so only the others can tell.
+            let own = view.quorum.then(|| join.raft_addr.clone());
+            let leader = if view.is_leader() { own } else { leader };
             let others = view.members.iter().filter(|member| member.raft_id != me);
             let others = others.map(|member| member.raft_addr.clone());
             let configured = acceptor.config.peers.iter().map(|peer| peer.raft_addr.clone());
@@ -307,13 +309,16 @@ pub async fn maintain_membership(
     }
 }
 
-/// Waits until this follower has had no leader contact for [`CONTACT_TIMEOUT`]. Cancel-safe.
+/// Waits until this follower has had no leader contact for [`CONTACT_TIMEOUT`], or this leader has
+/// no quorum. Members do not tell a removed leader of their newer term. Cancel-safe.
 async fn wait_for_lost_contact(contact: &LastContact, consensus: &Consensus) {
     let started = clock::now();
     loop {
         tokio::time::sleep(CONTACT_TIMEOUT).await;
         let age = contact.age().unwrap_or_else(|| started.elapsed());
-        if !consensus.view().is_leader() && age >= CONTACT_TIMEOUT {
+        let view = consensus.view();
+        let is_lost = if view.is_leader() { !view.quorum } else { age >= CONTACT_TIMEOUT };
+        if is_lost {
             return;
         }
     }

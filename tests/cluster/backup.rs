@@ -220,6 +220,14 @@ fn missing_or_different_secrets_are_reported_with_certificates() {
         cluster.wait("the command warns", |it| warns(it).then_some(()));
     }
     expect_output(&cluster, &["backup", &ca, "--out", &file], 1, "different secrets");
-    expect_output(&cluster, &["keys", "rotate", &ca], 0, "active");
+    let image = dir.path().join("image.png");
+    fs::write(&image, stegcluster_stego::default_cover()).unwrap();
+    let copy = format!("--out={}/copy.png", dir.path().display());
+    expect_output(
+        &cluster,
+        &["mark", image.to_str().unwrap(), "--for=anna", &copy, &ca],
+        0,
+        "anna",
+    );
     expect_output(&cluster, &["backup", &ca, "--out", &file], 1, "no secret to seal");
 }

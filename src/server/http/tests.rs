@@ -1072,8 +1072,9 @@ async fn read_that_times_out_counts_as_rejected() {
     let fixture = Fixture::new();
     let service = &fixture.node.service;
     let mut permits = Vec::new();
-    for _ in 0..CONCURRENT_PAGES_MAX {
-        permits.push(service.page_permit().await.unwrap());
+    for host in 0..CONCURRENT_PAGES_MAX {
+        let client = crate::fair_share::ClientId::Address([10, 0, 0, host as u8].into());
+        permits.push(service.for_request(client).page_permit().await.unwrap());
     }
     assert_eq!(fixture.get("/api/records").await.status(), 503);
     let rejected = &service.deps().metrics.requests_rejected_total;

@@ -18,6 +18,7 @@ mod extract;
 mod keys;
 mod listing;
 mod mark;
+mod pages;
 mod records;
 mod seed;
 mod stats;
@@ -36,7 +37,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::watch;
 
 pub use self::admission::{Permit, WorkKind, body_share};
 pub use self::embed::{EmbedRequest, EmbedResult};
@@ -44,13 +45,14 @@ pub use self::error::{Result, ServiceError};
 pub use self::extract::ExtractResult;
 pub use self::listing::ListRequest;
 pub use self::mark::{MarkRequest, MarkResult};
+pub use self::pages::PagePermit;
+use self::pages::PageSlots;
 pub use self::stats::{NodeSettings, RequestStats};
 pub use self::status::NotReady;
 pub use self::trace::TraceRequest;
 
 use stegcluster_api::cluster::ClusterStatus;
 use stegcluster_api::ident::{NodeName, TokenName};
-use stegcluster_api::limits;
 use stegcluster_cluster::submit::LedgerAccess;
 use stegcluster_host::auth::Keyring;
 use stegcluster_host::observe::activity::ActivityFlag;
@@ -125,7 +127,7 @@ struct ServiceState {
     /// Held while a name is being erased.
     erasing: tokio::sync::Mutex<()>,
     admission: Arc<AdmissionController>,
-    page_permits: Arc<Semaphore>,
+    pages: PageSlots,
     /// Recently received images and their digests. The key is the length of the file.
     digests: quick_cache::sync::Cache<usize, (Bytes, Digest)>,
     codec: Arc<Codec>,
@@ -138,7 +140,7 @@ impl Service {
         let inner = ServiceState {
             default_cover_sha256: Digest::sha256(&deps.default_cover),
             admission: AdmissionController::new(deps.body_bytes, deps.queue_timeout),
-            page_permits: Arc::new(Semaphore::new(limits::CONCURRENT_PAGES_MAX)),
+            pages: PageSlots::new(),
             digests: quick_cache::sync::Cache::new(DIGESTS_MAX),
             codec: Arc::new(Codec::new(deps.covers.clone())),
             watermarks: Arc::default(),
@@ -179,11 +181,10 @@ impl Service {
     ///
     /// # Errors
     /// [`ServiceError::QueueTimeout`]
-    pub async fn page_permit(&self) -> Result<OwnedSemaphorePermit> {
+    pub async fn page_permit(&self) -> Result<PagePermit> {
         let timeout = self.deps().queue_timeout;
-        let waiting = Arc::clone(&self.inner.page_permits).acquire_owned();
+        let waiting = self.inner.pages.acquire(&self.requester.client);
         let permit = tokio::time::timeout(timeout, waiting).await;
-        // The semaphore is never closed.
         permit
             .map_err(|_| ServiceError::QueueTimeout { timeout })?
             .map_err(|_| ServiceError::Stopping)

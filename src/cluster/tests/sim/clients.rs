@@ -75,7 +75,11 @@ pub async fn write(cluster: Arc<Cluster>, client: u32, stop: StopFlag) {
         while !done && !stop.load(Ordering::Relaxed) && random::draw(|r| r.chance(50)) {
             pause(1, 100).await;
             let min = random::draw(random_durability);
-            done = put(&cluster, random_host(&cluster), record.clone(), min).await.is_some();
+            // As with a real retry, the record names the node that handles it.
+            let other = random_host(&cluster);
+            let repeated = Record { node: other.name.clone(), ..record.clone() };
+            cluster.checks.lock().records.submit(&repeated);
+            done = put(&cluster, other, repeated, min).await.is_some();
         }
     }
 }

@@ -263,8 +263,10 @@ async fn install(
     let feeding = async move {
         let mut next = Ok(Some(rest));
         while let Some(chunk) = next.transpose() {
-            contact.record(leader_of(&vote), term_of(&vote));
             let broken = chunk.is_err();
+            if !broken {
+                contact.record(leader_of(&vote), term_of(&vote));
+            }
             read_bytes.send_modify(|bytes| *bytes += chunk.as_ref().map_or(0, Bytes::len));
             // If `send` fails, the importer has stopped and returns its own error.
             if sender.send(chunk).await.is_err() || broken {

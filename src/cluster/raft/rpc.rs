@@ -136,7 +136,9 @@ fn mount_votes(
             for_term: term_of(&rpc.vote),
             lease_waived: rpc.leadership_transfer,
             requested_at: stegcluster_host::clock::now(),
-            last_contact: view.leader.and_then(|leader| last_contact.get(leader, view.term)),
+            last_contact: view
+                .leader
+                .and_then(|leader| last_contact.lease_renewal(leader, view.term)),
         };
         #[cfg(feature = "simulation")]
         {

@@ -222,12 +222,7 @@ fn missing_or_different_secrets_are_reported_with_certificates() {
     expect_output(&cluster, &["backup", &ca, "--out", &file], 1, "different secrets");
     let image = dir.path().join("image.png");
     fs::write(&image, stegcluster_stego::default_cover()).unwrap();
-    let copy = format!("--out={}/copy.png", dir.path().display());
-    expect_output(
-        &cluster,
-        &["mark", image.to_str().unwrap(), "--for=anna", &copy, &ca],
-        0,
-        "anna",
-    );
+    let out = format!("--out={}", dir.path().display());
+    expect_output(&cluster, &["mark", image.to_str().unwrap(), "--for=anna", &out, &ca], 0, "anna");
     expect_output(&cluster, &["backup", &ca, "--out", &file], 1, "no secret to seal");
 }

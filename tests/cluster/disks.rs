@@ -141,7 +141,9 @@ fn node_exits_on_a_read_error() {
     let Some(mut cluster) = faulty_cluster() else { return };
     let leader = cluster.wait_healthy();
     let node = (leader + 1) % 3;
-    let acknowledged = commit_some(&survivors(&cluster, node), "before");
+    // A starting node caches a few blocks of its ledger, so the records must fill many more.
+    let all: Vec<&Client> = cluster.nodes.iter().map(|node| &node.client).collect();
+    let acknowledged = commit_all(&all, "before", 300);
     cluster.caught_up(node);
     // Restart the node, so that it must read its records from files.
     cluster.kill(node);
@@ -149,7 +151,7 @@ fn node_exits_on_a_read_error() {
     cluster.wait_healthy();
     inject(&cluster, node, &format!("read /store/0 0 1000000 {EIO}"));
     let client = cluster.nodes[node].client.clone();
-    let served = client.get("/api/records?consistency=stale");
+    let served = client.get("/api/records?consistency=stale&limit=1000");
     assert!(served.is_err() || served.is_ok_and(|reply| reply.status >= 500));
     assert!(cluster.try_wait_exit(node, TIMEOUT).is_some_and(|code| code > 0));
     let log = cluster.nodes[node].log();

@@ -57,7 +57,7 @@ HONEST_PAUSE_S = 0.5
 MEMORY_SAMPLE_S = 0.1
 CONNECT_TIMEOUT_S = 3
 # An attack waits for at most this long for a response.
-PATIENCE_S = 30
+RESPONSE_TIMEOUT_S = 30
 IDLE_CONNECTIONS = 1000
 IDLE_PERIOD_S = 3
 UPLOADS_PER_NODE = 40
@@ -103,7 +103,7 @@ async def connection(port, source=ATTACKER_ADDRESS):
         writer.transport.abort()
 
 
-async def read_status(reader, timeout_s=PATIENCE_S):
+async def read_status(reader, timeout_s=RESPONSE_TIMEOUT_S):
     line = await asyncio.wait_for(reader.readline(), timeout_s)
     return line.split()[1].decode() if line else "closed"
 
@@ -137,7 +137,7 @@ class Attacker:
 
         async with connection(node.raft_port) as (reader, writer):
             writer.write(hello + session.write_message())
-            if await asyncio.wait_for(reader.read(1), PATIENCE_S) != accepted:
+            if await asyncio.wait_for(reader.read(1), RESPONSE_TIMEOUT_S) != accepted:
                 return "closed"
             session.read_message(await reader.readexactly(response_bytes))
             writer.write(frame(b"POST /bootstrap/hello HTTP/1.1\r\nHost: a\r\nx-stegcluster-from: stranger\r\n"
@@ -147,7 +147,7 @@ class Attacker:
                 writer.write(b"".join(frame(b" ") for _ in range(frames_per_write)))
                 await writer.drain()
                 await asyncio.sleep(0.01)
-            await asyncio.wait_for(reader.read(1), PATIENCE_S)
+            await asyncio.wait_for(reader.read(1), RESPONSE_TIMEOUT_S)
             return "sent"
 
     async def idle(self, _node, attempt):
@@ -171,7 +171,7 @@ class Attacker:
         tiff = self.tiffs[attempt % len(self.tiffs)]
         async with connection(node.http_port) as (reader, writer):
             writer.write(request_head("/api/trace", len(tiff), "image/tiff") + tiff)
-            return await read_status(reader, PATIENCE_S if attempt % 2 else 2)
+            return await read_status(reader, RESPONSE_TIMEOUT_S if attempt % 2 else 2)
 
     async def slow_xmp(self, node, _attempt):
         async with connection(node.http_port) as (reader, writer):

@@ -61,15 +61,15 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn slow_reader_leaves_slots_to_another_client() {
         let slots = PageSlots::new();
-        let patience = Duration::from_secs(1);
+        let wait_max = Duration::from_secs(1);
         let slow = ClientId::Address([10, 0, 0, 1].into());
         let mut held = Vec::new();
-        while let Ok(permit) = timeout(patience, slots.acquire(&slow)).await {
+        while let Ok(permit) = timeout(wait_max, slots.acquire(&slow)).await {
             held.push(permit);
         }
         let other = ClientId::Address([10, 0, 0, 2].into());
-        assert!(timeout(patience, slots.acquire(&other)).await.is_ok());
+        assert!(timeout(wait_max, slots.acquire(&other)).await.is_ok());
         held.pop();
-        assert!(timeout(patience, slots.acquire(&slow)).await.is_ok());
+        assert!(timeout(wait_max, slots.acquire(&slow)).await.is_ok());
     }
 }

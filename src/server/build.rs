@@ -25,7 +25,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     files.sort();
     let entries =
         files.iter().map(|file| compress(file, &out_dir)).collect::<Result<String, _>>()?;
-    std::fs::write(out_dir.join("files.rs"), format!("&[{entries}]"))?;
+    std::fs::write(out_dir.join("files.rs"), format!("vec![{entries}]"))?;
     Ok(())
 }
 
@@ -37,5 +37,5 @@ fn compress(file: &Path, out_dir: &Path) -> Result<String, Box<dyn Error>> {
     let mut gzip = GzBuilder::new().mtime(0).write(out, Compression::best());
     gzip.write_all(&std::fs::read(file)?)?;
     gzip.finish()?;
-    Ok(format!("Asset {{ name: {name:?}, gzip: include_bytes!(\"{name}.gz\") }},"))
+    Ok(format!("Asset::new({name:?}, include_bytes!(\"{name}.gz\")),"))
 }

@@ -74,9 +74,9 @@ pub async fn openapi(service: Service, headers: HeaderMap) -> HttpResult {
         encoder.read_to_end(&mut gzip).expect("reading from memory cannot fail");
         gzip
     });
-    let file = Asset { name: "openapi.json", gzip: &GZIP };
+    static FILE: LazyLock<Asset> = LazyLock::new(|| Asset::new("openapi.json", &GZIP));
     let policy = origin::content_security_policy(&service.status(), service.scheme());
-    dashboard::serve(&file, &dashboard::etag(std::slice::from_ref(&file)), &headers, policy)
+    dashboard::serve(&FILE, &dashboard::etag(std::slice::from_ref(&*FILE)), &headers, policy)
 }
 
 /// Returns the whole description as JSON.

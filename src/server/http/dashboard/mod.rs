@@ -2,7 +2,7 @@
 //! which loads the other files in `page`.
 
 use std::io::Read;
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
 
 use bytes::Bytes;
 use http::StatusCode;
@@ -16,11 +16,18 @@ use crate::service::Service;
 /// A file, compressed by `build.rs` with gzip (RFC 1952). This makes the binary 0.4 MB smaller, and
 /// the page loads four times as fast over a slow connection.
 pub struct Asset {
-    pub name: &'static str,
-    pub gzip: &'static [u8],
+    name: &'static str,
+    gzip: &'static [u8],
+    /// All responses share this text, because clients need no token to leave them unread.
+    text: OnceLock<String>,
 }
 
 impl Asset {
+    /// Wraps the compressed content of the file `name`.
+    pub const fn new(name: &'static str, gzip: &'static [u8]) -> Self {
+        Self { name, gzip, text: OnceLock::new() }
+    }
+
     fn find(name: &str) -> Option<&'static Self> {
         FILES.iter().find(|file| file.name == name)
     }
@@ -35,19 +42,22 @@ impl Asset {
     }
 
     /// Returns the uncompressed text.
-    fn text(&self) -> String {
-        let mut text = String::new();
-        // Cannot fail: we compressed this data ourselves.
-        let _ = flate2::read::GzDecoder::new(self.gzip).read_to_string(&mut text);
-        text
+    fn text(&self) -> &str {
+        self.text.get_or_init(|| {
+            let mut text = String::new();
+            // Cannot fail: we compressed this data ourselves.
+            let _ = flate2::read::GzDecoder::new(self.gzip).read_to_string(&mut text);
+            text
+        })
     }
 }
 
 /// The files in `page`. `build.rs` lists them.
-static FILES: &[Asset] = include!(concat!(env!("OUT_DIR"), "/page/files.rs"));
+static FILES: LazyLock<Vec<Asset>> =
+    LazyLock::new(|| include!(concat!(env!("OUT_DIR"), "/page/files.rs")));
 
 /// The `ETag` of all files. They share one, so that a page never mixes files of two versions.
-static TAG: LazyLock<String> = LazyLock::new(|| etag(FILES));
+static TAG: LazyLock<String> = LazyLock::new(|| etag(&FILES));
 
 /// Returns a weak `ETag`: the compressed and the plain file share it (RFC 9110, section 8.8.1).
 pub fn etag(files: &[Asset]) -> String {
@@ -89,14 +99,14 @@ pub async fn file(name: String, service: Service, headers: HeaderMap) -> HttpRes
 }
 
 /// Returns the file, compressed if the client accepts gzip, or 304 if the client has it already.
-pub fn serve(file: &Asset, etag: &str, headers: &HeaderMap, policy: String) -> HttpResult {
+pub fn serve(file: &'static Asset, etag: &str, headers: &HeaderMap, policy: String) -> HttpResult {
     let accepts_gzip = reply::quality(headers, ACCEPT_ENCODING, |coding| coding == "gzip") > 0.0;
     let (status, body) = if is_cached(headers, etag) {
         (StatusCode::NOT_MODIFIED, Bytes::new())
     } else if accepts_gzip {
         (StatusCode::OK, Bytes::from_static(file.gzip))
     } else {
-        (StatusCode::OK, file.text().into())
+        (StatusCode::OK, Bytes::from_static(file.text().as_bytes()))
     };
     let mut response = reply::bytes(status, file.media_type(), body);
     if accepts_gzip && status == StatusCode::OK {
@@ -116,6 +126,7 @@ pub fn serve(file: &Asset, etag: &str, headers: &HeaderMap, policy: String) -> H
 #[cfg(test)]
 mod tests {
     use http::header::{CONTENT_ENCODING, ETAG};
+    use http_body_util::BodyExt as _;
 
     use super::*;
 
@@ -132,6 +143,18 @@ mod tests {
         FILES.iter()
     }
 
+    #[tokio::test]
+    async fn plain_responses_share_their_memory() {
+        let file = Asset::find("index.html").unwrap();
+        let body = async || {
+            let response = serve(file, &TAG, &HeaderMap::new(), String::new()).unwrap();
+            response.into_body().frame().await.unwrap().unwrap().into_data().unwrap()
+        };
+        let first = body().await;
+        let second = body().await;
+        assert_eq!(first.as_ptr(), second.as_ptr());
+    }
+
     #[test]
     fn the_page_is_small() {
         let bytes: usize = page().map(|file| file.text().len()).sum();
@@ -141,10 +164,10 @@ mod tests {
     #[test]
     fn page_loads_exactly_the_served_files() {
         let mut loaded = vec!["index.html".to_owned()];
-        loaded.extend(quoted(&Asset::find("index.html").unwrap().text(), "=\"page/"));
+        loaded.extend(quoted(Asset::find("index.html").unwrap().text(), "=\"page/"));
         for file in page().filter(|file| file.name.ends_with(".js")) {
-            loaded.extend(quoted(&file.text(), "from \"./"));
-            loaded.extend(quoted(&file.text(), "import(\"./"));
+            loaded.extend(quoted(file.text(), "from \"./"));
+            loaded.extend(quoted(file.text(), "import(\"./"));
         }
         for name in &loaded {
             assert!(page().any(|file| file.name == name), "{name} is not served");

@@ -285,11 +285,11 @@ impl<'a> ImageFile<'a> {
         format: FileFormat,
         decoder: Decoder<'a>,
     ) -> Result<Self, ImageError> {
+        if format == FileFormat::Jpeg {
+            segments::check_limits(file).map_err(|cause| not_an_image(&cause))?;
+        }
         let (header, decoder) = match format {
             FileFormat::Png => Self::open_png(file)?,
-            FileFormat::Jpeg if !segments::is_within_scan_limit(file) => {
-                return Err(not_an_image(&format!("more than {} scans", limits::JPEG_SCANS_MAX)));
-            }
             _ if matches!(decoder, Decoder::Subprocess) => {
                 (subprocess::read_header(format, file)?, decoder)
             }

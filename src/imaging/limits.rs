@@ -5,6 +5,9 @@ pub const COVER_PIXELS_MAX: u64 = 256 * 1024 * 1024;
 /// Maximum number of scans in a JPEG. Even a tiny scan can cost a pass over the whole
 /// image. Progressive files have about ten.
 pub(crate) const JPEG_SCANS_MAX: usize = 64;
+/// Maximum size of a JPEG's Huffman and quantisation tables. The decoder expands each one, which
+/// takes 0.1 s for a megabyte. This is enough for eight full tables in each scan.
+pub(crate) const JPEG_TABLE_BYTES_MAX: usize = 256 * 1024;
 /// Maximum memory that an image decoder may allocate.
 pub(crate) const DECODE_BYTES_MAX: u64 = 2048 * 1024 * 1024;
 /// Maximum width and height of an image. Decoders and filters buffer whole rows.

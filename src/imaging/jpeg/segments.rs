@@ -1,11 +1,11 @@
-//! Splits a JPEG into marker segments, and enforces the scan limit.
+//! Splits a JPEG into marker segments, and enforces the limits on scans and tables.
 //!
 //! A progressive JPEG may have any number of scans (ITU-T T.81, B.2.1). An empty scan takes only a
 //! few bytes, but costs the decoder a pass over the whole image.
 
 use std::ops::Range;
 
-use crate::limits::JPEG_SCANS_MAX;
+use crate::limits::{JPEG_SCANS_MAX, JPEG_TABLE_BYTES_MAX};
 
 const MARKER: u8 = 0xff;
 // Markers (ITU-T T.81, table B.1).
@@ -43,10 +43,28 @@ impl Segment {
     }
 }
 
-/// Returns false if the file has more than [`JPEG_SCANS_MAX`] scans. Ignores all other errors: the
-/// decoder reports them.
-pub(crate) fn is_within_scan_limit(file: &[u8]) -> bool {
-    segments(file).filter(|segment| segment.kind == SOS).count() <= JPEG_SCANS_MAX
+/// Checks the file against [`JPEG_SCANS_MAX`] and [`JPEG_TABLE_BYTES_MAX`]. Ignores all other
+/// errors: the decoder reports them.
+///
+/// # Errors
+/// Says which limit the file exceeds.
+pub(crate) fn check_limits(file: &[u8]) -> Result<(), String> {
+    let mut scans = 0;
+    let mut table_bytes = 0;
+    for segment in segments(file) {
+        match segment.kind {
+            SOS => scans += 1,
+            DHT | DQT => table_bytes += segment.bytes.len(),
+            _ => {}
+        }
+    }
+    if scans > JPEG_SCANS_MAX {
+        return Err(format!("more than {JPEG_SCANS_MAX} scans"));
+    }
+    if table_bytes > JPEG_TABLE_BYTES_MAX {
+        return Err(format!("more than {JPEG_TABLE_BYTES_MAX} bytes of tables"));
+    }
+    Ok(())
 }
 
 /// Iterates over the segments after SOI, up to EOI or the first parse error.
@@ -101,12 +119,21 @@ mod tests {
         for (scans, ok) in
             [(0, true), (1, true), (JPEG_SCANS_MAX, true), (JPEG_SCANS_MAX + 1, false)]
         {
-            assert_eq!(is_within_scan_limit(&jpeg(scans)), ok, "{scans}");
+            assert_eq!(check_limits(&jpeg(scans)).is_ok(), ok, "{scans}");
         }
         let file = jpeg(JPEG_SCANS_MAX);
         for end in 0..file.len() {
-            assert!(is_within_scan_limit(&file[..end]));
+            assert!(check_limits(&file[..end]).is_ok());
         }
+    }
+
+    #[test]
+    fn table_bomb_is_rejected_before_decoding() {
+        let table = [b"\xff\xc4\0\x14\x10\x01".as_slice(), &[0; 16]].concat();
+        let tables = table.repeat(JPEG_TABLE_BYTES_MAX / table.len() + 1);
+        let bomb = [b"\xff\xd8", tables.as_slice(), &jpeg(1)[2..]].concat();
+        let error = crate::decode::probe(&bomb).unwrap_err().to_string();
+        assert!(error.contains("bytes of tables"), "{error}");
     }
 
     /// A large image with far more scans than allowed.

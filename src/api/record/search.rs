@@ -10,12 +10,14 @@ use super::name::{Recipient, fold};
 
 /// A shorter name occurs within too many words by chance.
 const WITHIN_WORD_LETTERS_MIN: usize = 3;
+/// The distance from a hiragana to the katakana with the same sound.
+const KATAKANA_OFFSET: u32 = 0x60;
 
 /// How certain it is that a text contains a name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Occurrence {
     Absent,
-    /// Within a word, with other accents or word breaks, or with the last word first.
+    /// Within a word, with other accents, word breaks or endings, or with its words apart.
     Possible,
     /// As whole words, whatever their case, normal form and separators.
     Certain,
@@ -57,10 +59,26 @@ impl NameSearch {
         self.find(text).max(unescaped.unwrap_or(Occurrence::Absent))
     }
 
-    /// Returns true if `other` differs from the name at most in accents, separators or word order.
+    /// Returns true if `other` has the name as whole words, whatever its accents, separators and
+    /// word order. `Anna Berg` resembles `Berg, Anna (Reuters)`, but not `Anna Bergmann`.
     pub fn resembles(&self, other: &Recipient) -> bool {
+        let has_name = |name: &[Letter], other: &[Letter]| {
+            positions(name, other).any(|at| is_whole(name, other, at))
+        };
         let spellings = plain_spellings(&letters(other.as_str()));
-        spellings.iter().any(|other| self.variants.iter().any(|name| is_same(name, other)))
+        spellings.iter().any(|other| self.variants.iter().any(|name| has_name(name, other)))
+    }
+
+    /// Returns true if the name has several words, and each begins a word of `text`. This finds a
+    /// middle initial, and the endings of inflected names.
+    fn has_all_words(&self, text: &[Letter]) -> bool {
+        let [plain, _] = plain_spellings(&self.letters);
+        let words: Vec<_> = plain.chunk_by(|_, next| !next.follows_separator).collect();
+        let begins_word = |word: &&[Letter]| {
+            word.len() >= WITHIN_WORD_LETTERS_MIN
+                && positions(word, text).any(|at| text[at].may_begin_word)
+        };
+        words.len() > 1 && words.iter().all(begins_word)
     }
 
     fn find(&self, text: &str) -> Occurrence {
@@ -82,11 +100,10 @@ impl NameSearch {
             })
         };
         let spellings = plain_spellings(&text);
-        if spellings.iter().any(|text| self.variants.iter().any(|name| is_possible(name, text))) {
-            Occurrence::Possible
-        } else {
-            Occurrence::Absent
-        }
+        let has_name = |text: &Vec<Letter>| {
+            self.variants.iter().any(|name| is_possible(name, text)) || self.has_all_words(text)
+        };
+        if spellings.iter().any(has_name) { Occurrence::Possible } else { Occurrence::Absent }
     }
 }
 
@@ -114,7 +131,9 @@ fn letters(text: &str) -> Vec<Letter> {
     let mut letters = Vec::new();
     let mut previous = None;
     for c in text.nfkc() {
-        if !c.is_alphanumeric() && !is_combining_mark(c) {
+        // Unicode counts these forms of the apostrophe as letters.
+        let is_apostrophe = matches!(c, '\u{2b9}'..='\u{2bf}');
+        if is_apostrophe || !c.is_alphanumeric() && !is_combining_mark(c) {
             previous = None;
             continue;
         }
@@ -161,6 +180,10 @@ fn plain_spellings(letters: &[Letter]) -> [Vec<Letter>; 2] {
                 // Accents, Hebrew and Arabic vowel marks, and the Arabic tatweel.
                 '\u{300}'..='\u{36f}' | '\u{591}'..='\u{5c7}' | '\u{64b}'..='\u{65f}' => continue,
                 '\u{640}' | '\u{670}' => continue,
+                // The Persian and the Arabic forms of yeh and kaf.
+                '\u{6cc}' | '\u{649}' => '\u{64a}',
+                '\u{6a9}' => '\u{643}',
+                c @ 'ァ'..='ヶ' => char::from_u32(u32::from(c) - KATAKANA_OFFSET).unwrap_or(c),
                 'ı' => 'i',
                 'ł' => 'l',
                 'đ' => 'd',

@@ -205,6 +205,7 @@ mod tests {
             ("Anna Berg", "an\\u{200b}na+berg.png"),
             ("Zoë", "ZOE\u{308}.png"),
             ("Strauß", "STRAUẞ.png"),
+            ("D'Arcy", "D\u{2bc}Arcy.png"),
         ] {
             assert_eq!(erase_beside(name, "legal", title).await, (1, 0), "{name} in {title}");
         }
@@ -222,12 +223,28 @@ mod tests {
             ("İpek", "ipek.png"),
             ("Νίκος", "ΝΙΚΟΣ.png"),
             ("محمد", "لمحمد.png"),
+            ("علي", "عل\u{6cc}.png"),
+            ("たなか", "タナカ.png"),
+            ("Max Roth", "Max J. Roth.png"),
+            ("Иван Петров", "для Ивана Петрова.png"),
             ("🦊", "for🦊.png"),
         ] {
             assert_eq!(erase_beside(name, "legal", title).await, (0, 1), "{name} in {title}");
             assert_eq!(erase_beside(name, name, title).await, (1, 0), "{name} in {title}");
         }
-        assert_eq!(erase_beside("Anna Berg", "berg_anna", "a.png").await, (0, 1));
+    }
+
+    #[tokio::test]
+    async fn recipient_that_contains_the_name_is_reported() {
+        for (name, other) in [
+            ("Anna Berg", "berg_anna"),
+            ("Anna Berg", "Berg, Anna (Reuters)"),
+            ("Tim Zak", "Tim Zak <tim@example.org>"),
+            ("陈静", "陈静女士"),
+        ] {
+            assert_eq!(erase_beside(name, other, "a.png").await, (0, 1), "{name} in {other}");
+        }
+        assert_eq!(erase_beside("client-1", "client-10", "a.png").await, (0, 0));
     }
 
     #[tokio::test]

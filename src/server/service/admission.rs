@@ -11,7 +11,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, VecDeque};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -30,6 +30,16 @@ pub(crate) struct Requester {
     pub client: ClientId,
     /// Cancelled when the request must give its memory to another client.
     pub evicted: CancellationToken,
+    /// Set when the request is admitted.
+    pub slot: Arc<Mutex<Weak<Slot>>>,
+}
+
+impl Requester {
+    /// Returns the request's slot, if it has one. Work on another thread must hold it, because that
+    /// work keeps the body in memory after the client has left.
+    pub fn hold_slot(&self) -> Option<Arc<Slot>> {
+        self.slot.lock().upgrade()
+    }
 }
 
 /// Returns the part of `memory_bytes` to set aside for request bodies. The pool gets the rest.
@@ -245,11 +255,18 @@ impl Drop for DequeueOnDrop<'_> {
 
 /// An admitted request's concurrency slot and body memory. Released on drop.
 #[derive(Debug)]
-pub struct Permit {
+pub(crate) struct Slot {
     limiter: Arc<AdmissionController>,
     client: ClientId,
     id: u64,
     class: RequestClass,
+}
+
+/// A request's right to keep its body in memory. It ends when this value is dropped, and the
+/// request's work on other threads has ended.
+#[derive(Debug)]
+pub struct Permit {
+    slot: Arc<Slot>,
     bytes: u64,
     /// How long the request may still wait for a codec thread.
     timeout: Duration,
@@ -306,6 +323,7 @@ impl AdmissionController {
         let Ok(Ok(mut permit)) = tokio::time::timeout(timeout, waiting).await else {
             return Err(ServiceError::QueueTimeout { timeout });
         };
+        *requester.slot.lock() = Arc::downgrade(&permit.slot);
         permit.timeout = timeout.saturating_sub(since.elapsed());
         Ok(permit)
     }
@@ -343,8 +361,8 @@ impl AdmissionController {
         queue.active += 1;
         account.admitted.insert(id, Holding { class, bytes: 0, evicted });
         state.resize(&client, id, bytes);
-        let limiter = Arc::clone(self);
-        Some((sender, Permit { limiter, client, id, class, bytes, timeout: self.timeout }))
+        let slot = Arc::new(Slot { limiter: Arc::clone(self), client, id, class });
+        Some((sender, Permit { slot, bytes, timeout: self.timeout }))
     }
 }
 
@@ -358,7 +376,7 @@ impl Permit {
     /// # Errors
     /// The same errors as for [`AdmissionController::admit`].
     pub async fn grow_to(&mut self, bytes: u64) -> Result<()> {
-        let max_bytes = self.limiter.memory_limit(self.class);
+        let max_bytes = self.slot.limiter.memory_limit(self.slot.class);
         if bytes > max_bytes {
             return Err(ServiceError::MemoryLimit { bytes, max_bytes });
         }
@@ -368,7 +386,11 @@ impl Permit {
                 return Err(ServiceError::QueueTimeout { timeout: BODY_GROW_TIMEOUT });
             }
             if since.elapsed() > EVICT_AFTER {
-                self.limiter.state.lock().evict_for(&self.client, bytes - self.bytes, max_bytes);
+                self.slot.limiter.state.lock().evict_for(
+                    &self.slot.client,
+                    bytes - self.bytes,
+                    max_bytes,
+                );
             }
             tokio::time::sleep(GROW_POLL_INTERVAL).await;
         }
@@ -378,12 +400,12 @@ impl Permit {
     /// Like [`Self::grow_to`], but returns false at once if the memory is not free.
     pub(super) fn try_grow_to(&mut self, bytes: u64) -> bool {
         let more = bytes.saturating_sub(self.bytes);
-        let mut state = self.limiter.state.lock();
-        let max_bytes = self.limiter.memory_limit(self.class);
-        let account = state.accounts.get(&self.client);
+        let mut state = self.slot.limiter.state.lock();
+        let max_bytes = self.slot.limiter.memory_limit(self.slot.class);
+        let account = state.accounts.get(&self.slot.client);
         let fits = more == 0 || account.is_some_and(|own| state.fits(own, more, max_bytes));
         if fits {
-            state.resize(&self.client, self.id, self.bytes + more);
+            state.resize(&self.slot.client, self.slot.id, self.bytes + more);
             drop(state);
             self.bytes += more;
         }
@@ -395,8 +417,8 @@ impl Permit {
         let excess = self.bytes.saturating_sub(bytes);
         if excess > 0 {
             self.bytes -= excess;
-            self.limiter.state.lock().resize(&self.client, self.id, self.bytes);
-            self.limiter.dispatch();
+            self.slot.limiter.state.lock().resize(&self.slot.client, self.slot.id, self.bytes);
+            self.slot.limiter.dispatch();
         }
     }
 
@@ -411,7 +433,7 @@ impl Permit {
     }
 }
 
-impl Drop for Permit {
+impl Drop for Slot {
     fn drop(&mut self) {
         let mut state = self.limiter.state.lock();
         state.resize(&self.client, self.id, 0);

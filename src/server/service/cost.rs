@@ -29,7 +29,7 @@ const CHECK_PIXELS: u64 = 2_000_000;
 /// The work for each pixel of an embed, in sixteenths of a `JobCost::work` unit.
 const DECODING_WORK: u64 = 16;
 const REPORTING_WORK: u64 = 128;
-/// The work of reading a header in a child process.
+/// The work of reading a header on a codec thread.
 pub(super) const PROBE_WORK: u64 = 100_000;
 
 /// Estimates the cost of reading the header of `file`.

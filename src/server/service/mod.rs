@@ -171,9 +171,13 @@ impl Service {
     /// # Errors
     /// [`ServiceError::QueueTimeout`], [`ServiceError::MemoryLimit`].
     pub async fn admit(&self, kind: WorkKind, bytes: u64) -> Result<Permit> {
-        let permit = self.inner.admission.admit(self.requester.clone(), kind, bytes).await;
-        self.deps().metrics.requests_held_bytes.set(self.inner.admission.reserved_bytes() as i64);
-        permit
+        self.inner.admission.admit(self.requester.clone(), kind, bytes).await
+    }
+
+    /// Returns the memory of all request bodies, rounded up to whole MiB. The exact number would
+    /// reveal the size of an embedded file.
+    pub fn held_bytes(&self) -> u64 {
+        self.inner.admission.reserved_bytes().next_multiple_of(1 << 20)
     }
 
     /// Waits until this request may read a page of the ledger. Keep the permit until the page is
@@ -215,6 +219,11 @@ impl Service {
         let client = self.requester.client.clone();
         // The other half of the timeout is left for a preempted job to end.
         let ticket = Ticket { client, timeout, grace: self.deps().queue_timeout / 2 };
+        let slot = self.requester.hold_slot();
+        let job = move |reservation| {
+            let _slot = slot;
+            job(reservation)
+        };
         let result = self.unless_evicted(self.deps().pool.run(cost, ticket, job)).await?;
         result.map_err(|error| match error {
             PoolError::TooSlow { timeout } => ServiceError::TooSlow { timeout },
@@ -294,6 +303,11 @@ impl Service {
 
     /// Runs `job` on a blocking thread, for slow work such as encoding megabytes as base64.
     pub async fn blocking<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> T {
+        let slot = self.requester.hold_slot();
+        let job = move || {
+            let _slot = slot;
+            job()
+        };
         self.deps().rt.blocking(job).await
     }
 

@@ -7,6 +7,9 @@ use stegcluster_types::Digest;
 use super::{Permit, Result, Service, cost};
 use crate::pool::JobCost;
 
+/// A larger file may have a header that takes over 0.1 s, so a codec thread reads it.
+const QUICK_FILE_BYTES_MAX: usize = 1 << 20;
+
 /// An uploaded image with its header and its digest.
 pub(super) struct InspectedImage {
     pub file: ProbedFile,
@@ -40,11 +43,34 @@ impl Service {
         let file_bytes = image.len();
         let child_bytes = decode::probe_bytes(&image);
         let probe = move || ProbedFile::new(image);
-        // A child process counts against the memory limit.
-        let Some(bytes) = child_bytes else {
+        if child_bytes.is_none() && file_bytes <= QUICK_FILE_BYTES_MAX {
             return Ok(self.offload_if_large(file_bytes, probe).await?);
-        };
-        let cost = JobCost { bytes, work: cost::PROBE_WORK };
+        }
+        // A child process counts against the memory limit.
+        let cost = JobCost { bytes: child_bytes.unwrap_or(0), work: cost::PROBE_WORK };
         Ok(self.run_job(cost, self.deps().queue_timeout, move |_| probe()).await??)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::fair_share::ClientId;
+    use crate::service::WorkKind;
+    use crate::service::testing::TestService;
+
+    #[tokio::test]
+    async fn body_counts_until_the_work_of_a_departed_client_has_ended() {
+        let fixture = TestService::new();
+        let request = fixture.service.for_request(ClientId::Node);
+        let permit = request.admit(WorkKind::Codec, 5).await.unwrap();
+        let (release, released) = std::sync::mpsc::sync_channel::<()>(0);
+        let mut work = Box::pin(request.blocking(move || released.recv()));
+        assert!(std::future::poll_fn(|cx| work.as_mut().poll(cx).is_pending().into()).await);
+        drop((work, permit));
+        assert_eq!(fixture.service.held_bytes(), 1 << 20);
+        drop(release);
+        while fixture.service.held_bytes() > 0 {
+            tokio::task::yield_now().await;
+        }
     }
 }

@@ -293,6 +293,22 @@ fn idle_connections_shut_out_neither_clients_nor_peers() {
 }
 
 #[test]
+fn unread_public_files_shut_out_no_client_of_the_same_address() {
+    let cluster = Cluster::formed(1, &["connections_max=32"]);
+    let port = cluster.nodes[0].http_port;
+    // The responses exceed the kernel's buffers.
+    let requests = "GET /openapi.json HTTP/1.1\r\nhost: x\r\n\r\n".repeat(100);
+    let open_unread = |_| {
+        let mut stream = connect(port);
+        stream.write_all(requests.as_bytes()).unwrap();
+        stream.read_exact(&mut [0]).unwrap();
+        stream
+    };
+    let _unread: Vec<_> = (0..32).map(open_unread).collect();
+    assert_eq!(send(port, get("/healthz", "").as_bytes()).0, 200);
+}
+
+#[test]
 fn raft_port_rejects_unauthenticated_peers_before_reading_the_body() {
     let cluster = Cluster::formed(3, &[]);
     let port = cluster.nodes[0].raft_port;

@@ -3,6 +3,9 @@
 //! At a limit, a new connection evicts one that only waits: for its handshake, or for a request. So
 //! idle connections shut nobody out. A request in progress and a connection of an authenticated peer
 //! are never evicted. Instead, one address cannot have all connections.
+//!
+//! Clients behind a proxy share an address. So a request without a valid token, or beyond the share
+//! of its token, counts as waiting too: see [`RequestHandle`].
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,13 +17,15 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use stegcluster_api::ident::TokenName;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::CancellationToken;
 
 use super::conn_limit::{ConnLimitError, client_key};
 use crate::clock::{self, Instant};
 
-/// One address leaves one eighth of the connections to the others.
+/// One address leaves one eighth of the connections to the others. So does one token, of those of an
+/// address.
 const RESERVE_DIVISOR: usize = 8;
 /// A connection that has waited this long may be evicted for any address.
 const STALE_AFTER: Duration = Duration::from_secs(1);
@@ -37,6 +42,8 @@ pub(super) struct ConnTable {
 struct TableState {
     conns: BTreeMap<u64, Conn>,
     clients: BTreeMap<IpAddr, Client>,
+    /// The number of requests in progress that each token protects from eviction.
+    requests: BTreeMap<TokenName, usize>,
     /// The number of waiting connections of all clients.
     waiting: usize,
     next_id: u64,
@@ -45,6 +52,8 @@ struct TableState {
 struct Conn {
     client: IpAddr,
     phase: Phase,
+    /// The token that the request in progress counts for.
+    token: Option<TokenName>,
     evicted: CancellationToken,
 }
 
@@ -107,7 +116,8 @@ impl ConnTable {
         let id = state.next_id;
         state.next_id += 1;
         let evicted = CancellationToken::new();
-        state.conns.insert(id, Conn { client, phase: Phase::Handling, evicted: evicted.clone() });
+        let conn = Conn { client, phase: Phase::Handling, token: None, evicted: evicted.clone() };
+        state.conns.insert(id, conn);
         state.clients.entry(client).or_default().open += 1;
         state.set_phase(id, Phase::Waiting(Wait { has_served: false, since: clock::now(), id }));
         Ok(Arc::new(ConnEntry { table: Arc::clone(self), id, evicted }))
@@ -133,6 +143,7 @@ impl TableState {
 
     fn remove(&mut self, id: u64) -> Option<Conn> {
         self.set_phase(id, Phase::Handling);
+        self.release_token(id);
         let conn = self.conns.remove(&id)?;
         let client = self.clients.get_mut(&conn.client)?;
         client.open -= 1;
@@ -153,6 +164,33 @@ impl TableState {
         if let Phase::Waiting(wait) = phase {
             client.waiting.insert(wait);
             self.waiting += 1;
+            self.release_token(id);
+        }
+    }
+
+    /// Counts the request of the connection `id` for `token`, unless that has `requests_max`
+    /// already. Returns true if it did.
+    fn charge_token(&mut self, id: u64, token: &TokenName, requests_max: usize) -> bool {
+        // A pipelined request begins before the last response is sent.
+        self.release_token(id);
+        let Some(conn) = self.conns.get_mut(&id) else { return false };
+        let requests = self.requests.entry(token.clone()).or_default();
+        let is_within_share = *requests < requests_max;
+        if is_within_share {
+            *requests += 1;
+            conn.token = Some(token.clone());
+        }
+        is_within_share
+    }
+
+    fn release_token(&mut self, id: u64) {
+        let Some(token) = self.conns.get_mut(&id).and_then(|conn| conn.token.take()) else {
+            return;
+        };
+        let Some(requests) = self.requests.get_mut(&token) else { return };
+        *requests -= 1;
+        if *requests == 0 {
+            self.requests.remove(&token);
         }
     }
 }
@@ -194,6 +232,29 @@ impl ConnEntry {
 impl Drop for ConnEntry {
     fn drop(&mut self) {
         self.table.state.lock().remove(self.id);
+    }
+}
+
+/// An extension of each request. With it, a service decides whether the request protects its
+/// connection from eviction, as it does by default.
+#[derive(Clone)]
+pub struct RequestHandle(pub(super) Arc<ConnEntry>);
+
+impl RequestHandle {
+    /// Lets a new connection evict this one at a limit, until its next request begins.
+    pub fn allow_eviction(&self) {
+        let wait = Wait { has_served: false, since: clock::now(), id: self.0.id };
+        self.0.advance(|phase| (phase == Phase::Handling).then_some(Phase::Waiting(wait)));
+    }
+
+    /// Counts the request for `token`. Allows its eviction if the token has used its share.
+    pub fn charge(&self, token: &TokenName) {
+        let table = &self.0.table;
+        let requests_max = table.per_client_max - table.per_client_max / RESERVE_DIVISOR;
+        let is_within_share = table.state.lock().charge_token(self.0.id, token, requests_max);
+        if !is_within_share {
+            self.allow_eviction();
+        }
     }
 }
 
@@ -295,6 +356,38 @@ mod tests {
         others.iter().for_each(|entry| entry.protect());
         assert_eq!(table.admit(ip(3)).err(), Some(ConnLimitError::Total));
         assert_eq!(evicted(&busy), 0);
+    }
+
+    #[test]
+    fn one_token_leaves_connections_of_its_address_to_other_tokens() {
+        let table = ConnTable::new(99, 16, usize::MAX);
+        let begin = |entry: &Arc<ConnEntry>, token: &str| {
+            let request = entry.begin_request();
+            RequestHandle(Arc::clone(entry)).charge(&token.parse().unwrap());
+            request
+        };
+        let greedy = open(&table, 1, 16);
+        let requests: Vec<_> = greedy.iter().map(|entry| begin(entry, "greedy")).collect();
+        let others = open(&table, 1, 1);
+        let other_request = begin(&others[0], "other");
+        let flood = open(&table, 1, 50);
+        assert_eq!((evicted(&greedy[..14]), evicted(&greedy[14..]), evicted(&others)), (0, 2, 0));
+        drop((requests, other_request));
+        greedy[0].on_flushed();
+        assert_eq!(table.state.lock().requests.values().sum::<usize>(), 14);
+        drop((greedy, others, flood));
+        assert!(table.state.lock().requests.is_empty());
+    }
+
+    #[test]
+    fn unread_response_of_a_stranger_is_evicted() {
+        let table = ConnTable::new(99, 1, usize::MAX);
+        let stranger = table.admit(ip(1)).unwrap();
+        let request = stranger.begin_request();
+        RequestHandle(Arc::clone(&stranger)).allow_eviction();
+        drop(request);
+        assert!(table.admit(ip(1)).is_ok());
+        assert!(stranger.evicted.is_cancelled());
     }
 
     #[test]

@@ -24,6 +24,7 @@ use tokio_util::task::TaskTracker;
 
 use super::TcpListener;
 use super::conn_limit::ConnLimitError;
+pub use super::conn_table::RequestHandle;
 use super::conn_table::{ConnEntry, ConnTable, RequestGuard, TrackedStream};
 use super::faults::FaultGate;
 use super::handshake::{self, EstablishedConn, PortSecurity, ReadWrite};
@@ -162,10 +163,13 @@ pub async fn serve<F, S, B>(
             let service = service_fn({
                 let entry = Arc::clone(&entry);
                 let is_unused = Arc::clone(&is_unused);
-                move |request| {
+                move |mut request: Request<Incoming>| {
                     is_unused.store(false, Ordering::Relaxed);
                     // An anonymous peer may be evicted even during its request.
                     let guard = (!anonymous).then(|| entry.begin_request());
+                    if !is_peer_port {
+                        request.extensions_mut().insert(RequestHandle(Arc::clone(&entry)));
+                    }
                     let stop = stop.clone();
                     inner.call(request).map_ok(move |response| {
                         close_on_shutdown(response, &stop)

@@ -39,7 +39,7 @@ use bytes::Bytes;
 use error::HttpError;
 use http::header::{CONNECTION, HeaderValue, TRANSFER_ENCODING, X_CONTENT_TYPE_OPTIONS};
 use http::request::Parts;
-use http::{Request, Uri};
+use http::{Method, Request, Uri};
 use hyper::body::{Body, Incoming};
 use origin::Origin;
 use reply::Response;
@@ -49,6 +49,7 @@ use stegcluster_host::auth::access::AccessControl;
 use stegcluster_host::clock;
 use stegcluster_host::net::conn_limit::ConnLimiter;
 use stegcluster_host::net::serve::ConnInfo;
+use stegcluster_host::net::serve::RequestHandle;
 use tower_service::Service as _;
 
 use crate::fair_share::ClientId;
@@ -178,10 +179,17 @@ impl ClientService {
         let is_chunked = request.headers().contains_key(TRANSFER_ENCODING);
         let (head, body) = request.into_parts();
         let upload = Upload::new(&head.headers, body, self.limits);
+        let handle = head.extensions.get::<RequestHandle>().cloned();
+        let is_public = head.method == Method::OPTIONS
+            || auth::required_role(&head.method, head.uri.path()).is_none();
         let mut response = match oversized(&head.uri) {
             Some(error) => error::respond(&error, Duration::ZERO),
             None => self.dispatch(head, upload.clone()).await,
         };
+        // Anybody can get these responses, and then stall the upload or leave the response unread.
+        if let Some(handle) = handle.filter(|_| is_public || response.status().is_client_error()) {
+            handle.allow_eviction();
+        }
         let headers = response.headers_mut();
         // Stop browsers from sniffing extracted data as HTML or script.
         headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
@@ -214,6 +222,9 @@ impl ClientService {
         let client = ClientId::new(token.clone(), self.client.ip());
         head.extensions.insert(self.context.service.for_request(client));
         if let Some(name) = token {
+            if let Some(handle) = head.extensions.get::<RequestHandle>() {
+                handle.charge(&name);
+            }
             head.extensions.insert(name);
         }
         let token = revocation::TokenWatch::new(&self.context.access, &head);

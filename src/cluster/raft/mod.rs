@@ -169,6 +169,7 @@ impl Consensus {
         let rt = links.rt();
         let options = options::options(&ctx.cluster_name, timings, &ctx.snapshots)?;
         let me = ctx.me;
+        let cluster = ctx.cluster;
         let (log, head, (rollback, start_batch)) = {
             let own_rt = rt.clone();
             let store = Arc::clone(store);
@@ -178,7 +179,7 @@ impl Consensus {
                 discard_unfinished(&*store)?;
                 state_machine::count_test_records(Arc::clone(&store), &metrics)?;
                 let head = Ledger::new(Arc::clone(&store)).head()?;
-                let rollback = rollback::RollbackGuard::open(me, &*store)?;
+                let rollback = rollback::RollbackGuard::open(cluster, me, &*store)?;
                 let log = log_store::LogStore::open(own_rt, store, writer)?;
                 Ok::<_, StoreError>((log, head, rollback))
             })

@@ -252,7 +252,7 @@ impl Consensus {
                 http_addr: self.ctx.http_addr.clone(),
                 raft_addr: self.ctx.raft_addr.clone(),
             },
-            mine: guard.is_verified(peer).then(|| guard.checkpoint(term, index)),
+            mine: guard.is_verified(peer).then(|| guard.sign(term, index)),
             yours: guard.peer_checkpoint(peer).filter(|_| is_member),
             ledger,
             diverged: self.comparisons.diverged(peer),
@@ -275,7 +275,6 @@ impl Consensus {
                 || self.ctx.peers.iter().any(|configured| configured.name == *peer);
             if is_witness {
                 self.rollback.verify(peer, handshake.yours, current);
-                self.rollback.note_progress(peer, handshake.mine, current);
             } else if !self.rollback.is_contradicted(handshake.yours, current) {
                 self.rollback.verify(peer, None, current);
             }

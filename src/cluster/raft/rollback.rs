@@ -6,14 +6,19 @@
 //! the latest [`Checkpoint`] of every peer. After a restart, a node exchanges no votes or entries
 //! with a peer until it has verified its disk against that peer's stored checkpoint.
 //!
-//! A peer may lie, so one report only makes the node cautious. The node gives up its data only
-//! after a second peer has confirmed the report, or has shown that the cluster works without it.
+//! A peer may lie. So a node signs its checkpoints with a key that only it has, and gives up its
+//! data only for its own signature, or after reports from two peers. One unsigned report only keeps
+//! it out of Raft. Such a report can be true: version 0.1.0 drops the signature, a leader knows of
+//! later entries, and a copy may be older than the key.
 
 use std::collections::BTreeMap;
 
+use hmac::{Hmac, Mac as _};
 use serde::{Deserialize, Serialize};
-use stegcluster_api::ident::{NodeName, RaftId};
+use sha2::Sha256;
+use stegcluster_api::ident::{ClusterUuid, NodeName, RaftId};
 use stegcluster_host::clock;
+use stegcluster_types::Digest;
 use tokio::sync::watch;
 
 use crate::store::{Batch, Column, LogWriter, Reader, StoreError, load};
@@ -23,8 +28,10 @@ const DESCRIPTION: &str = "the checkpoints";
 /// How many of its own process starts a node remembers. A checkpoint from an earlier start is
 /// verified by term and log index only.
 const STARTS_MAX: usize = 32;
-/// How many peers must report a rollback to prove it.
+/// How many peers must report a rollback to prove it without a signature.
 const WITNESSES_MIN: usize = 2;
+/// The length of a truncated HMAC-SHA256 (RFC 2104, section 5).
+const MAC_BYTES: usize = 16;
 
 /// State that a node had on stable storage. No crash or power loss can undo it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,6 +43,18 @@ pub struct Checkpoint {
     pub term: u64,
     /// The index of a committed entry in the node's log.
     pub index: u64,
+    /// The latest part of this state that the node has signed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signed: Option<SignedState>,
+}
+
+/// The fields of a [`Checkpoint`], with a MAC that only their node can make or check.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct SignedState {
+    start: (u64, u32),
+    term: u64,
+    index: u64,
+    mac: [u8; MAC_BYTES],
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -43,6 +62,9 @@ struct CheckpointHistory {
     /// The nonce of each recent start of this node, by start counter.
     starts: BTreeMap<u64, u32>,
     peers: BTreeMap<NodeName, Checkpoint>,
+    /// Signs this node's checkpoints. Version 0.1.0 has none.
+    #[serde(default)]
+    key: Option<Digest>,
 }
 
 impl CheckpointHistory {
@@ -91,12 +113,24 @@ impl Verdicts {
     }
 }
 
+fn log_unproved_report(peer: &NodeName, evidence: &str, suspends: bool) {
+    let effect = if suspends { "takes no part in Raft" } else { "ignores that peer" };
+    tracing::error!(
+        %peer, evidence,
+        "a peer reports, without proof, that the data directory is an older copy; this node \
+         {effect} until a second peer confirms that. If none does, see \"A node with old data\" in \
+         OPERATE.md"
+    );
+}
+
 /// Detects that this node's disk was restored from an older copy, by comparing it with the
 /// checkpoints that peers hold. Also stores the peers' checkpoints.
 #[derive(Debug)]
 pub struct RollbackGuard {
     me: RaftId,
     start: (u64, u32),
+    /// Has the key, and has read the cluster and the Raft id.
+    signer: Hmac<Sha256>,
     history: watch::Sender<CheckpointHistory>,
     verdicts: watch::Sender<Verdicts>,
 }
@@ -107,7 +141,11 @@ impl RollbackGuard {
     ///
     /// # Errors
     /// The store failed, or is corrupt.
-    pub fn open(me: RaftId, store: &dyn Reader) -> Result<(Self, Batch), StoreError> {
+    pub fn open(
+        cluster: ClusterUuid,
+        me: RaftId,
+        store: &dyn Reader,
+    ) -> Result<(Self, Batch), StoreError> {
         let mut history: CheckpointHistory =
             load(store, Column::Meta, KEY, DESCRIPTION)?.unwrap_or_default();
         let number = history.starts.last_key_value().map_or(1, |(last, _)| last + 1);
@@ -116,62 +154,70 @@ impl RollbackGuard {
         if history.starts.len() > STARTS_MAX {
             history.starts.pop_first();
         }
+        let random = || clock::uuid_v4().into_bytes();
+        let key = history.key.get_or_insert_with(|| Digest::sha256_parts([random(), random()]));
+        let signer = Hmac::<Sha256>::new_from_slice(&key.0).expect("HMAC accepts any key length");
+        // `recover` keeps the key, but begins another history.
+        let signer = signer.chain_update(cluster.0.as_bytes()).chain_update(me.0.to_be_bytes());
         let batch = history.to_batch()?;
         let verdicts = watch::Sender::default();
         let history = watch::Sender::new(history);
-        Ok((Self { me, start: (number, id), history, verdicts }, batch))
+        Ok((Self { me, start: (number, id), signer, history, verdicts }, batch))
     }
 
-    /// Returns this node's checkpoint with this term and log index.
+    /// Returns this node's checkpoint with this term and log index, without a signature.
     pub fn checkpoint(&self, term: u64, index: u64) -> Checkpoint {
-        Checkpoint { raft_id: self.me, start: self.start, term, index }
+        Checkpoint { raft_id: self.me, start: self.start, term, index, signed: None }
+    }
+
+    /// Returns a signed checkpoint for a peer. `term` and `index` must be on stable storage.
+    pub fn sign(&self, term: u64, index: u64) -> Checkpoint {
+        let checkpoint = self.checkpoint(term, index);
+        let full_mac = self.mac_of(checkpoint).finalize().into_bytes();
+        let mac = std::array::from_fn(|at| full_mac[at]);
+        let signed = Some(SignedState { start: self.start, term, index, mac });
+        Checkpoint { signed, ..checkpoint }
+    }
+
+    fn mac_of(
+        &self,
+        Checkpoint { start: (number, id), term, index, .. }: Checkpoint,
+    ) -> Hmac<Sha256> {
+        let fields = [number, u64::from(id), term, index];
+        self.signer.clone().chain_update(fields.map(u64::to_be_bytes).as_flattened())
+    }
+
+    /// Returns true if this node itself has signed state in `seen` that `current` lacks.
+    fn is_proof(&self, seen: Checkpoint, current: Checkpoint) -> bool {
+        let Some(SignedState { start, term, index, mac }) = seen.signed else { return false };
+        let signed = Checkpoint { start, ..self.checkpoint(term, index) };
+        self.lost_state(signed, current).is_some()
+            && self.mac_of(signed).verify_truncated_left(&mac).is_ok()
     }
 
     /// Verifies this node's `current` state against `seen`, the checkpoint that `peer` stored. Read
     /// `current` after `seen` arrives, or a delayed message could be mistaken for a rollback.
     pub fn verify(&self, peer: &NodeName, seen: Option<Checkpoint>, current: Checkpoint) {
         let lost_state = seen.and_then(|seen| self.lost_state(seen, current));
+        let is_proved = lost_state.is_some() && seen.is_some_and(|it| self.is_proof(it, current));
         self.verdicts.send_if_modified(|verdicts| {
-            let previous = verdicts.peers.get(peer);
-            let verdict = match (lost_state, previous) {
+            let verdict = match (lost_state, verdicts.peers.get(peer)) {
                 (None, _) => Verdict::Verified,
-                (Some(_), Some(Verdict::Accuses { .. })) => return false,
+                (Some(_), Some(Verdict::Accuses { .. })) if !is_proved => return false,
                 (Some(lost_state), previous) => {
                     let evidence = format!("{peer} saw this node {lost_state}");
                     let suspends = previous.is_none();
-                    let effect = if suspends {
-                        "waits for a quorum of its peers to confirm that"
-                    } else {
-                        "ignores that peer until another one confirms that"
-                    };
-                    tracing::error!(
-                        %peer, evidence,
-                        "a peer reports that the data directory is an older copy; this node \
-                         {effect}. If it is wrong, stop that peer, and restart this node"
-                    );
+                    if !is_proved {
+                        log_unproved_report(peer, &evidence, suspends);
+                    }
                     Verdict::Accuses { evidence, suspends }
                 }
             };
             let is_new = verdicts.peers.insert(peer.clone(), verdict.clone()) != Some(verdict);
-            if verdicts.evidence().count() >= WITNESSES_MIN {
+            if is_proved || verdicts.evidence().count() >= WITNESSES_MIN {
                 verdicts.confirm();
             }
-            is_new
-        });
-    }
-
-    /// Confirms another peer's report if `peer` has committed entries that this suspended node
-    /// lacks. The others then have a quorum without this node, so a rejoin loses nothing.
-    pub fn note_progress(&self, peer: &NodeName, theirs: Option<Checkpoint>, current: Checkpoint) {
-        let is_ahead = theirs.is_some_and(|theirs| theirs.index > current.index);
-        self.verdicts.send_if_modified(|verdicts| {
-            let confirms = is_ahead
-                && verdicts.is_suspended()
-                && verdicts.peers.get(peer) == Some(&Verdict::Verified);
-            if confirms {
-                verdicts.confirm();
-            }
-            confirms
+            is_new || is_proved
         });
     }
 
@@ -225,6 +271,7 @@ impl RollbackGuard {
                     start: if new.start.0 > old.start.0 { new.start } else { old.start },
                     term: old.term.max(new.term),
                     index: old.index.max(new.index),
+                    signed: old.signed.max(new.signed),
                 },
                 _ => new,
             };
@@ -262,7 +309,8 @@ mod tests {
     use crate::store::{MemoryStore, Store, WriteDurability};
 
     fn start(store: &MemoryStore) -> RollbackGuard {
-        let (guard, batch) = RollbackGuard::open(RaftId(2), store).unwrap();
+        let (guard, batch) =
+            RollbackGuard::open(ClusterUuid(uuid::Uuid::nil()), RaftId(2), store).unwrap();
         store.write(batch, WriteDurability::Synced).unwrap();
         guard
     }
@@ -306,13 +354,10 @@ mod tests {
             guard.verify(&honest, Some(current), current);
             for _ in 0..2 {
                 guard.verify(&liar, ahead, current);
-                guard.note_progress(&liar, ahead, current);
             }
             assert_eq!(guard.verdicts.borrow().confirmed, None);
             assert!(!guard.is_verified(&liar));
             assert_eq!(guard.is_verified(&honest), was_verified);
-            guard.note_progress(&honest, ahead, current);
-            assert_eq!(guard.verdicts.borrow().confirmed.is_none(), was_verified);
             guard.verify(&honest, ahead, current);
             assert!(guard.verdicts.borrow().confirmed.is_some());
         }
@@ -325,5 +370,56 @@ mod tests {
         start(&store);
         let seen = start(&store).checkpoint(3, 10);
         assert!((0..4).all(|_| !verifies(&copy, seen)));
+    }
+
+    /// Starts a node in term 3 with 10 entries, and returns whether one report of `seen` makes it
+    /// give up its data.
+    fn is_convinced(store: &MemoryStore, seen: Checkpoint) -> bool {
+        let guard = start(store);
+        guard.verify(&"n1".parse().unwrap(), Some(seen), guard.checkpoint(3, 10));
+        guard.verdicts.borrow().confirmed.is_some()
+    }
+
+    #[test]
+    fn own_signature_proves_a_rollback() {
+        let store = MemoryStore::default();
+        let first = start(&store);
+        let copy = store.stable();
+        assert!(!is_convinced(&store, first.sign(3, 10)));
+        assert!(is_convinced(&store, first.sign(3, 11)));
+        assert!(is_convinced(&store, first.sign(4, 10)));
+        assert!(is_convinced(&copy, start(&store).sign(3, 10)));
+    }
+
+    #[test]
+    fn changed_or_foreign_signature_proves_nothing() {
+        let store = MemoryStore::default();
+        let honest = start(&store).sign(3, 10);
+        let signed = honest.signed.unwrap();
+        let other_cluster = ClusterUuid(uuid::Uuid::max());
+        let (recovered, _) = RollbackGuard::open(other_cluster, RaftId(2), &store).unwrap();
+        for signed in [
+            Some(signed),
+            Some(SignedState { index: 99, ..signed }),
+            Some(SignedState { term: 99, ..signed }),
+            Some(SignedState { start: (99, 0), ..signed }),
+            start(&MemoryStore::default()).sign(3, 99).signed,
+            recovered.sign(3, 99).signed,
+        ] {
+            let report = Checkpoint { index: 99, signed, ..honest };
+            assert!(!is_convinced(&store, report), "{signed:?}");
+        }
+    }
+
+    #[test]
+    fn peer_keeps_the_latest_signature() {
+        let signer = start(&MemoryStore::default());
+        let witness = start(&MemoryStore::default());
+        let peer = "n2".parse().unwrap();
+        for checkpoint in [signer.sign(3, 11), signer.sign(3, 10), signer.checkpoint(3, 12)] {
+            witness.record(&peer, checkpoint);
+        }
+        let expected = Checkpoint { index: 12, ..signer.sign(3, 11) };
+        assert_eq!(witness.peer_checkpoint(&peer), Some(expected));
     }
 }

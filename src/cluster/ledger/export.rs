@@ -138,7 +138,10 @@ impl StagedLedger {
     /// # Errors
     /// The store failed.
     pub fn extends_current(&self, reader: &dyn Reader) -> Result<bool, StoreError> {
-        self.state.extends(reader, LedgerState::load(reader)?.head)
+        let current = LedgerState::load(reader)?;
+        let is_kept = |key| self.state.watermark_keys.contains(key);
+        Ok(current.watermark_keys.iter().all(is_kept)
+            && self.state.extends(reader, current.head)?)
     }
 
     /// Returns a batch that makes this ledger current and deletes the previous one.

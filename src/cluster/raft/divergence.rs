@@ -125,7 +125,8 @@ impl Consensus {
         self.rt().blocking(read).await
     }
 
-    /// Returns the `snapshot` from `peer` if it has all records of this node. Otherwise deletes it.
+    /// Returns the `snapshot` from `peer` if it has all records and watermark keys of this node.
+    /// Otherwise deletes it.
     ///
     /// # Errors
     /// Returns the reason for the leader.
@@ -152,7 +153,10 @@ impl Consensus {
                 self.comparisons.record(peer, raft_id, true);
             }
             let records = own.head.records;
-            format!("snapshot rejected: it does not begin with the {records} records of this node")
+            format!(
+                "snapshot rejected: it does not begin with the {records} records of this node, or \
+                 lacks one of its watermark keys"
+            )
         })
     }
 
@@ -264,6 +268,27 @@ mod tests {
                 consensus.check_snapshot(&peer, &header, importer.finish().unwrap()).await;
             assert!(checked.is_err());
             assert_eq!(consensus.comparisons.diverged(&peer), diverged);
+        }
+    }
+
+    #[tokio::test]
+    async fn snapshot_that_lacks_a_watermark_key_is_rejected() {
+        let consensus = single_node().await;
+        let key = stegcluster_host::auth::WatermarkKey::generate();
+        consensus.propose(Command::AddWatermarkKey { key }).await.unwrap();
+        consensus.wait_applied(2).await.unwrap();
+        let store = &consensus.ctx.store;
+        let empty: Arc<dyn Store> = Arc::new(MemoryStore::default());
+        for (source, is_accepted) in [(&empty, false), (store, true)] {
+            let mut chunks = Vec::new();
+            export(&**source, &mut |chunk| {
+                chunks.extend(chunk);
+                true
+            })
+            .unwrap();
+            let mut importer = Importer::new(Arc::clone(store)).unwrap();
+            importer.push(&chunks).unwrap();
+            assert_eq!(importer.finish().unwrap().extends_current(&**store).unwrap(), is_accepted);
         }
     }
 }

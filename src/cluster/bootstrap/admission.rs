@@ -31,7 +31,7 @@ impl Admission {
     ///
     /// # Errors
     /// The node lacks the privilege, or this node cannot tell yet.
-    pub async fn authorize(&self, name: &NodeName, privilege: Privilege) -> Result<(), Rejection> {
+    pub fn authorize(&self, name: &NodeName, privilege: Privilege) -> Result<(), Rejection> {
         let Some(consensus) = self.cell.get() else {
             return match privilege {
                 Privilege::Observe => Ok(()),
@@ -42,11 +42,11 @@ impl Admission {
         let is_allowed = match (privilege, standing) {
             (_, Standing::Member) => true,
             (Privilege::Member, _) | (Privilege::Consensus, Standing::Outsider) => false,
-            (Privilege::Drain, _) => read_ids(consensus).await?.has_joined(name),
+            (Privilege::Drain, _) => consensus.raft_ids().has_joined(name),
             (Privilege::Consensus | Privilege::Observe, Standing::Presumed) => true,
             (Privilege::Observe, Standing::Outsider) if !self.is_configured(name) => false,
             (Privilege::Consensus | Privilege::Observe, _) => {
-                !self.is_removed(&read_ids(consensus).await?, name)
+                !self.is_removed(&consensus.raft_ids(), name)
             }
         };
         if is_allowed {
@@ -62,7 +62,7 @@ impl Admission {
         consensus: &Consensus,
         name: &NodeName,
     ) -> Result<(), Rejection> {
-        let ids = read_ids(consensus).await?;
+        let ids = consensus.raft_ids();
         let view = consensus.view();
         let stays = |it: &Member| it.name == *name && !ids.retired.contains(&it.raft_id);
         if view.members.iter().any(stays) || ids.is_invited(name) {
@@ -81,16 +81,8 @@ impl Admission {
     }
 
     /// Returns true if `name` can join through this leader only after an invitation.
-    ///
-    /// # Errors
-    /// The ledger cannot be read.
-    pub async fn needs_invitation(
-        &self,
-        consensus: &Consensus,
-        name: &NodeName,
-    ) -> Result<bool, Rejection> {
-        let ids = read_ids(consensus).await?;
-        Ok(self.is_removed(&ids, name) || !self.is_configured(name))
+    pub fn needs_invitation(&self, consensus: &Consensus, name: &NodeName) -> bool {
+        self.is_removed(&consensus.raft_ids(), name) || !self.is_configured(name)
     }
 
     fn is_configured(&self, name: &NodeName) -> bool {
@@ -105,11 +97,6 @@ impl Admission {
         let mut all = ids.of(name).chain(as_founder);
         all.any(|id| ids.retired.contains(&id)) && !ids.is_invited(name)
     }
-}
-
-pub(super) async fn read_ids(consensus: &Consensus) -> Result<RaftIds, Rejection> {
-    let ledger = consensus.ledger();
-    consensus.rt().blocking(move || ledger.raft_ids()).await.map_err(Rejection::unavailable)
 }
 
 /// Asks the other members whether their configuration has `name`.

@@ -12,12 +12,11 @@ use stegcluster_host::datadir::SECRET_FILE;
 use stegcluster_host::observe::events::{EventBus, EventKind};
 
 use super::acceptor::{BootstrapError, PaxosAcceptor};
-use super::admission::{Admission, read_ids};
+use super::admission::Admission;
 use super::message::{JOIN, JOIN_TIMEOUT, JoinGrant, JoinRequest, JoinResponse};
 use super::removal::{self, Removal};
 use super::verify::PeerVerifier;
 use crate::detector::LastContact;
-use crate::ledger::query::RaftIds;
 use crate::ledger::state::is_invitation;
 use crate::ledger::{Command, Outcome};
 use crate::peer::PeerError;
@@ -84,7 +83,7 @@ async fn check_admission(
 ) -> Result<(), Rejection> {
     // Let a removed node learn of its removal.
     if let Some(raft_id) = join.raft_id
-        && read_ids(consensus).await?.retired.contains(&raft_id)
+        && consensus.raft_ids().retired.contains(&raft_id)
     {
         return Ok(());
     }
@@ -160,8 +159,8 @@ async fn handle_join(consensus: &Consensus, join: JoinRequest) -> JoinResult {
         return Ok(redirect(&view));
     };
     let Some(raft_id) = join.raft_id else { return assign_id(consensus, join, false).await };
-    let RaftIds { assigned, retired, .. } = read_ids(consensus).await?;
-    if retired.contains(&raft_id) {
+    let ids = consensus.raft_ids();
+    if ids.retired.contains(&raft_id) {
         // A node that is being removed must keep running while it is still a voter, because the
         // quorum may depend on it.
         let is_voter = view.voters().any(|voter| voter.raft_id == raft_id);
@@ -169,7 +168,7 @@ async fn handle_join(consensus: &Consensus, join: JoinRequest) -> JoinResult {
         return Ok(if is_voter { JoinResponse::Admitted } else { removed });
     }
     let founder = || view.member(raft_id).map(|member| &member.name);
-    if assigned.get(&raft_id).or_else(founder) != Some(&join.name) {
+    if ids.assigned.get(&raft_id).or_else(founder) != Some(&join.name) {
         let reason = format!("Raft id {raft_id} was not assigned to {}", join.name);
         return Err(Rejection::forbidden(reason));
     }
@@ -374,7 +373,7 @@ mod tests {
         assert!(raft_id > founder.raft_id, "{raft_id} was the founder's id");
 
         // The removed node can read its placeholder id in the log, and must not join with it.
-        let ids = read_ids(&consensus).await.unwrap();
+        let ids = consensus.raft_ids();
         let placeholder = ids.of(&founder.name).next().unwrap();
         let rejoined = handle_join(&consensus, join("n2", Some(placeholder.0))).await;
         assert!(matches!(rejoined, Ok(JoinResponse::Removed { .. })), "{rejoined:?}");

@@ -8,7 +8,6 @@ use futures_util::future::join_all;
 use stegcluster_api::ident::{InstanceUuid, NodeName};
 use stegcluster_host::config::PeerConfig;
 
-use super::admission::read_ids;
 use super::message::{HelloResponse, JOIN, JOIN_TIMEOUT, JoinRequest, JoinResponse};
 use super::verify::HELLO;
 use crate::peer::link::Lane;
@@ -47,7 +46,7 @@ pub(super) async fn verify(
     let mut witnesses: BTreeSet<_> = members.chain(configured).collect();
     witnesses.retain(|(name, _)| **name != hello.name && **name != join.name);
     // A node that was running has the removal in its own ledger.
-    let is_retired = read_ids(consensus).await.ok()?.retired.contains(&consensus.me());
+    let is_retired = consensus.raft_ids().retired.contains(&consensus.me());
     let is_in_own_log = is_retired && view.leader_member().is_some_and(|it| it.name == hello.name);
     if witnesses.is_empty() || is_in_own_log {
         return Some(Removal { leader, is_confirmed: true });

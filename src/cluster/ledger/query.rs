@@ -20,6 +20,7 @@ use crate::store::{Column, Reader, Store, StoreError, decode, load, try_scan};
 pub type Page = (Vec<Record>, u64);
 
 /// The Raft ids that the ledger knows.
+#[derive(Debug, Default)]
 pub struct RaftIds {
     /// The ids of the nodes that joined after bootstrap.
     pub assigned: BTreeMap<RaftId, NodeName>,
@@ -27,6 +28,15 @@ pub struct RaftIds {
     pub retired: BTreeSet<RaftId>,
     /// The ids in `assigned` that no node uses, because they stand for invitations.
     pub invitations: BTreeSet<RaftId>,
+}
+
+impl From<&LedgerState> for RaftIds {
+    fn from(LedgerState { assigned, retired, .. }: &LedgerState) -> Self {
+        let invitations = assigned.iter().filter(|(instance, _)| is_invitation(**instance));
+        let invitations = invitations.map(|(_, it)| it.raft_id).collect();
+        let assigned = assigned.values().map(|it| (it.raft_id, it.name.clone())).collect();
+        Self { assigned, retired: retired.clone(), invitations }
+    }
 }
 
 impl RaftIds {
@@ -150,18 +160,6 @@ impl Ledger {
     /// The store failed.
     pub fn version(&self) -> Result<u32, StoreError> {
         self.read(|_, state| Ok(state.version.max(stegcluster_api::ident::FORMAT_OLDEST)))
-    }
-
-    /// Returns the Raft ids assigned since bootstrap, with their node names, and the retired ids.
-    ///
-    /// # Errors
-    /// The store failed.
-    pub fn raft_ids(&self) -> Result<RaftIds, StoreError> {
-        let LedgerState { assigned, retired, .. } = LedgerState::load(&*self.store)?;
-        let invitations = assigned.iter().filter(|(instance, _)| is_invitation(**instance));
-        let invitations = invitations.map(|(_, it)| it.raft_id).collect();
-        let assigned = assigned.into_values().map(|it| (it.raft_id, it.name)).collect();
-        Ok(RaftIds { assigned, retired, invitations })
     }
 
     /// Returns the watermark keys. New watermarks use the first one.

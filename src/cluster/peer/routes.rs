@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use futures_util::{Stream, stream};
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full};
@@ -84,8 +83,7 @@ pub enum Privilege {
     Observe,
 }
 
-type Authorizer =
-    Box<dyn Fn(NodeName, Privilege) -> BoxFuture<'static, Result<(), Rejection>> + Send + Sync>;
+type Authorizer = Box<dyn Fn(&NodeName, Privilege) -> Result<(), Rejection> + Send + Sync>;
 
 struct Route {
     access: Access,
@@ -163,12 +161,11 @@ impl Routes {
     }
 
     /// Has `authorize` check the sender of each request, before the body is read.
-    pub fn authorize_with<F, Fut>(&mut self, authorize: F)
+    pub fn authorize_with<F>(&mut self, authorize: F)
     where
-        F: Fn(NodeName, Privilege) -> Fut + Send + Sync + 'static,
-        Fut: Future<Output = Result<(), Rejection>> + Send + 'static,
+        F: Fn(&NodeName, Privilege) -> Result<(), Rejection> + Send + Sync + 'static,
     {
-        self.authorizer = Some(Box::new(move |name, needed| Box::pin(authorize(name, needed))));
+        self.authorizer = Some(Box::new(authorize));
     }
 
     /// Exempts the route at `path` from injected network faults.
@@ -238,7 +235,7 @@ impl PeerService {
             return reject(Rejection::unavailable(reason));
         }
         if let (Some(authorize), Some(privilege)) = (&routes.authorizer, route.privilege)
-            && let Err(rejection) = authorize(from.clone(), privilege).await
+            && let Err(rejection) = authorize(&from, privilege)
         {
             return reject(rejection);
         }

@@ -16,7 +16,6 @@ use stegcluster_host::sim::mutation::{self, Bug};
 use super::types::{MemberNode, TypeConfig};
 use super::{Consensus, ProposeError};
 use crate::ledger::Command;
-use crate::ledger::query::RaftIds;
 use crate::ledger::state::new_invitation;
 use crate::view::{LeaderView, Member};
 
@@ -222,7 +221,7 @@ impl Consensus {
         self.propose(unused).await?;
         // Retire the ids first. Otherwise the removed node would rejoin immediately. This includes
         // the placeholder, an invitation, and any id that the node has requested but not used.
-        let mut retiring: BTreeSet<RaftId> = self.raft_ids().await?.of(name).collect();
+        let mut retiring: BTreeSet<RaftId> = self.raft_ids().of(name).collect();
         retiring.extend(leaving.iter().map(|member| member.raft_id));
         let retire = retiring.into_iter().map(|raft_id| Command::Retire { raft_id });
         for outcome in self.propose_all(retire).await {
@@ -250,19 +249,13 @@ impl Consensus {
     /// See [`MembersError`].
     pub async fn invite(&self, name: &NodeName) -> Result<(), MembersError> {
         let min_id = self.view_as_leader()?.next_raft_id();
-        if !self.raft_ids().await?.is_invited(name) {
+        if !self.raft_ids().is_invited(name) {
             let name = name.clone();
             tracing::info!(peer = %name, "the node may join, at an operator's request");
             let instance = new_invitation();
             self.propose(Command::Assign { name, instance, min_id, exclusive: false }).await?;
         }
         Ok(())
-    }
-
-    async fn raft_ids(&self) -> Result<RaftIds, MembersError> {
-        let ledger = self.ledger();
-        let ids = self.rt().blocking(move || ledger.raft_ids()).await;
-        ids.map_err(|error| MembersError::Failed(error.to_string()))
     }
 
     /// Makes the learner called `name` a voter. Does nothing if `name` is a voter already.

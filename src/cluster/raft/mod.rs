@@ -55,7 +55,7 @@ pub use members::MembersError;
 pub use roster::Standing;
 pub use rpc::{ConsensusCell, mount};
 pub use snapshot::mount as mount_snapshots;
-use state_machine::{SharedHead, StateMachine};
+use state_machine::{SharedHead, SharedRaftIds, StateMachine};
 use stegcluster_api::cluster::{Role, VoteDenial};
 use stegcluster_api::ident::{ClusterUuid, RaftId};
 use stegcluster_api::limits::READS_PER_ROUND_MAX;
@@ -69,7 +69,7 @@ use types::{MemberNode, TypeConfig};
 
 use crate::ledger::chain::ChainHead;
 use crate::ledger::export::discard_unfinished;
-use crate::ledger::query::Ledger;
+use crate::ledger::query::{Ledger, RaftIds};
 use crate::ledger::{Command, Outcome};
 use crate::peer::link::LinkPool;
 use crate::store::{Disk, LogWriter, Store, StoreError};
@@ -140,6 +140,7 @@ pub struct Consensus {
     reads: mpsc::Sender<reads::PendingRead>,
     denials: denials::VoteDenials,
     head: SharedHead,
+    raft_ids: SharedRaftIds,
     log: log_store::LogStore,
     rollback: Arc<rollback::RollbackGuard>,
     comparisons: divergence::Comparisons,
@@ -194,6 +195,8 @@ impl Consensus {
             Arc::clone(metrics),
             Arc::clone(&head),
         );
+        machine.load_raft_ids().await?;
+        let raft_ids = Arc::clone(&machine.raft_ids);
         let denials = denials::VoteDenials::default();
         let network = network::Network {
             links: links.clone(),
@@ -223,6 +226,7 @@ impl Consensus {
             reads,
             denials,
             head,
+            raft_ids,
             log,
             rollback,
             comparisons: divergence::Comparisons::default(),
@@ -291,6 +295,11 @@ impl Consensus {
     /// Returns the head of the local hash chain, without disk I/O.
     pub fn head(&self) -> ChainHead {
         *self.head.lock()
+    }
+
+    /// Returns the Raft ids in the local ledger, without disk I/O.
+    pub fn raft_ids(&self) -> Arc<RaftIds> {
+        Arc::clone(&self.raft_ids.lock())
     }
 
     /// Starts a new cluster with `founders` as its voters. Every founder may call this with the

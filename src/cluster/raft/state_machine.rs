@@ -21,7 +21,7 @@ use super::types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeC
 use crate::ledger::apply::Applier;
 use crate::ledger::chain::ChainHead;
 use crate::ledger::export::{Importer, StagedLedger, discard, export};
-use crate::ledger::query::Ledger;
+use crate::ledger::query::{Ledger, RaftIds};
 use crate::ledger::state::LedgerState;
 use crate::ledger::{Outcome, RestoreStatus};
 use crate::store::{Batch, Column, Reader, Store, StoreError, WriteDurability, load};
@@ -97,6 +97,7 @@ pub struct StateMachine {
     metrics: Arc<Metrics>,
     activity: SnapshotActivity,
     head: SharedHead,
+    pub(super) raft_ids: SharedRaftIds,
     /// What the last batch wrote to the store, so that the next one need not parse it again.
     position: Option<AppliedState>,
 }
@@ -104,12 +105,24 @@ pub struct StateMachine {
 /// The cached head of the hash chain, for callers that must not block on the disk.
 pub type SharedHead = Arc<Mutex<ChainHead>>;
 
+/// The cached Raft ids of the ledger. Each request of a non-member needs them.
+pub(super) type SharedRaftIds = Arc<Mutex<Arc<RaftIds>>>;
+
 type ApplyItem = (Entry, Option<ApplyResponder<TypeConfig>>);
 
 impl StateMachine {
     /// Creates the state machine for `store`. It updates `head` after every change.
     pub fn new(rt: RaftRt, store: Arc<dyn Store>, metrics: Arc<Metrics>, head: SharedHead) -> Self {
-        Self { rt, store, metrics, activity: SnapshotActivity::default(), head, position: None }
+        let activity = SnapshotActivity::default();
+        Self { rt, store, metrics, activity, head, raft_ids: Arc::default(), position: None }
+    }
+
+    /// Fills the cache of Raft ids from the store.
+    pub(super) async fn load_raft_ids(&self) -> Result<(), StoreError> {
+        let store = Arc::clone(&self.store);
+        let state = self.rt.blocking(move || LedgerState::load(&*store)).await?;
+        *self.raft_ids.lock() = Arc::new(RaftIds::from(&state));
+        Ok(())
     }
 
     fn set_head(&self, head: ChainHead) {
@@ -119,10 +132,11 @@ impl StateMachine {
     async fn apply_batch(&mut self, entries: Vec<ApplyItem>) -> Result<(), StoreError> {
         let store = Arc::clone(&self.store);
         let metrics = Arc::clone(&self.metrics);
+        let raft_ids = Arc::clone(&self.raft_ids);
         let cached = self.position.take();
         let apply = move || -> Result<_, StoreError> {
             let mut position = cached.map_or_else(|| AppliedState::load(&*store), Ok)?;
-            let head = apply_entries(&*store, &metrics, &mut position, entries)?;
+            let head = apply_entries(&*store, &metrics, &raft_ids, &mut position, entries)?;
             Ok((position, head))
         };
         let (position, head) = self.rt.blocking(apply).await?;
@@ -178,12 +192,14 @@ fn read_snapshot(
 fn apply_entries(
     store: &dyn Store,
     metrics: &Metrics,
+    raft_ids: &SharedRaftIds,
     position: &mut AppliedState,
     entries: Vec<ApplyItem>,
 ) -> Result<ChainHead, StoreError> {
     let mut applier = Applier::new(store, LedgerState::load(store)?);
     let mut responses = Vec::with_capacity(entries.len());
     let mut records = 0;
+    let mut has_changed_ids = false;
     for (entry, responder) in entries {
         let log_id = entry.log_id();
         if let Some(membership) = entry.get_membership() {
@@ -200,6 +216,7 @@ fn apply_entries(
             Outcome::Put { replayed: false, .. }
             | Outcome::Restored { status: RestoreStatus::Added, .. } => records += 1,
             Outcome::TestRunEnded { records } => metrics.test_records.sub(*records as i64),
+            Outcome::Assigned { .. } | Outcome::Retired => has_changed_ids = true,
             _ => {}
         }
         position.applied = Some(log_id);
@@ -219,6 +236,9 @@ fn apply_entries(
     }
     let (mut batch, state) = applier.finish()?;
     position.save(&mut batch)?;
+    if has_changed_ids {
+        *raft_ids.lock() = Arc::new(RaftIds::from(&state));
+    }
     // Respond first: the write below may queue behind the log's fsync. This is safe, because the
     // entries are durable on a quorum and are applied again after a crash. Linearizable reads wait
     // for the applied index, which advances only after this function returns.
@@ -325,6 +345,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             count_test_records(store, &metrics)
         };
         self.rt.blocking(install).await?;
+        self.load_raft_ids().await?;
         self.set_head(head);
         Ok(())
     }

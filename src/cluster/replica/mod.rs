@@ -183,10 +183,7 @@ impl Replica {
         routes.set_privilege("/raft/", Privilege::Consensus);
         routes.set_privilege("/detector/", Privilege::Consensus);
         let admission = Admission::new(&self.bootstrap_state, &self.consensus);
-        routes.authorize_with(move |name, privilege| {
-            let admission = admission.clone();
-            async move { admission.authorize(&name, privilege).await }
-        });
+        routes.authorize_with(move |name, privilege| admission.authorize(name, privilege));
     }
 
     /// Lets a node called `name` join. Only the leader can do this.
@@ -198,11 +195,10 @@ impl Replica {
         let consensus = leading.ok_or(MembersError::NotLeader)?;
         // A configured node can get the secret only under a name that the ledger does not know.
         let admission = Admission::new(&self.bootstrap_state, &self.consensus);
-        match admission.needs_invitation(consensus, name).await {
-            Ok(true) => consensus.invite(name).await,
-            Ok(false) => Ok(()),
-            Err(rejection) => Err(MembersError::Failed(rejection.reason)),
+        if admission.needs_invitation(consensus, name) {
+            consensus.invite(name).await?;
         }
+        Ok(())
     }
 
     /// Starts the background tasks, such as the failure detector. They run until the runtime stops.

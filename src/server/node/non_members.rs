@@ -30,7 +30,7 @@ impl RemovedNodes {
             if view.voters().any(|voter| Some(voter.raft_id) == view.me) {
                 let is_member = |name: &NodeName| view.members.iter().any(|it| it.name == *name);
                 let configured = replica.config.peers.iter().map(|peer| peer.name.clone());
-                self.update(replica, configured.filter(|name| !is_member(name)).collect()).await;
+                self.update(replica, configured.filter(|name| !is_member(name)).collect());
             }
             if views.changed().await.is_err() {
                 return;
@@ -38,16 +38,12 @@ impl RemovedNodes {
         }
     }
 
-    async fn update(&self, replica: &Replica, non_members: BTreeSet<NodeName>) {
+    fn update(&self, replica: &Replica, non_members: BTreeSet<NodeName>) {
+        let Some(consensus) = replica.consensus.get() else { return };
+        let ids = consensus.raft_ids();
+        // A removal assigns an unused Raft id to the name.
         let mut removed = non_members.clone();
-        if non_members.iter().any(|name| !self.contains(name)) {
-            let Some(consensus) = replica.consensus.get() else { return };
-            let ledger = consensus.ledger();
-            // Ignore the error: the node reports a failed read and exits.
-            let Ok(ids) = replica.rt.blocking(move || ledger.raft_ids()).await else { return };
-            // A removal assigns an unused Raft id to the name.
-            removed.retain(|name| ids.assigned.values().contains(name));
-        }
+        removed.retain(|name| ids.assigned.values().contains(name));
         let missing = non_members.difference(&removed).join(", ");
         *self.0.lock() = removed;
         if missing.is_empty() {

@@ -73,6 +73,9 @@ pub struct ClusterStatus {
     pub access: AuthMode,
     /// Sorted by name.
     pub nodes: Vec<NodeStatus>,
+    /// The names that may join after `members add`, and are not members. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub invited: Vec<NodeName>,
 }
 
 /// The authentication that a node requires.

@@ -477,6 +477,26 @@ fn formed_cluster_admits_no_unknown_nodes() {
     joined.expect("a node that was given the secret joins after `members add`");
     round_trip(&client);
 
+    // An unused invitation is listed until it is withdrawn.
+    let members_command = |args: &str| {
+        let servers = format!("--servers={}", fleet.servers().nth(0));
+        let args: Vec<String> = args.split(' ').map(str::to_owned).chain([servers]).collect();
+        let output = command(&args).stdout(Stdio::piped()).output().unwrap();
+        output.status.success().then(|| String::from_utf8(output.stdout).unwrap())
+    };
+    let invitations = || members_command("members list").unwrap().matches("invited").count();
+    change_members(&client, MembersAction::Add, "n5");
+    poll(TIMEOUT, || (invitations() == 1).then_some(())).expect("only n5 is listed as invited");
+    assert!(members_command("members remove n5").unwrap().contains("n5 may no longer join"));
+    assert_eq!(invitations(), 0);
+    assert_eq!(members_command("members remove n5"), None);
+    let dir = TempDir::new().unwrap();
+    std::fs::create_dir(dir.path().join("data")).unwrap();
+    std::fs::copy(&secret, dir.path().join("data/cluster.secret")).unwrap();
+    let (withdrawn, log_path) = start_extra_node(&fleet, "n5", &dir, &[]);
+    wait_in_log(&log_path, "n5 was removed from this cluster");
+    drop(withdrawn);
+
     // A removal ends the invitation.
     change_members(&client, MembersAction::Remove, "n4");
     drop(member);

@@ -42,7 +42,7 @@ pub struct MembersArgs {
 
 #[derive(Debug, clap::Subcommand)]
 enum MembersCommand {
-    /// List the members, and the configured nodes that have not joined
+    /// List the members, and the configured or invited nodes that have not joined
     #[command(after_help = "Examples:
   stegcluster members list
   stegcluster members list --json")]
@@ -62,7 +62,7 @@ enum MembersCommand {
         #[arg(value_name = "NAME=HOST:PORT")]
         node: NewNode,
     },
-    /// Remove a node permanently; a leader transfers leadership first
+    /// Remove a node permanently, or withdraw its invitation; a leader transfers leadership first
     #[command(after_help = "Examples:
   stegcluster members remove n2")]
     Remove {
@@ -147,6 +147,12 @@ pub fn run(args: MembersArgs) -> Result<exit::Code> {
         MembersCommand::List { json } => {
             let status = change.status()?;
             output::emit(*json, &status.nodes, |_| table(&status))?;
+            for name in &status.invited {
+                output::eprint(&format!(
+                    "{name} is invited, and may join at any time. To withdraw the invitation: \
+                     stegcluster members remove {name}"
+                ));
+            }
         }
         MembersCommand::Add { node } => change.add(node, TargetRole::Voter)?,
         MembersCommand::Remove { node } => change.remove(node)?,
@@ -162,6 +168,7 @@ fn table(status: &ClusterStatus) -> String {
         let role = match (node.voter, node.mode) {
             _ if status.leader_id.as_ref() == Some(&node.id) => "leader",
             (true, _) => "voter",
+            _ if status.invited.contains(&node.id) => "invited",
             (false, mode) if mode == NodeMode::Joining || node.raft_id.is_some() => "learner",
             (false, _) => "configured only",
         };
@@ -174,7 +181,11 @@ fn table(status: &ClusterStatus) -> String {
             status_table::state(node),
         ]
     };
-    let rows: Vec<Vec<String>> = status.nodes.iter().map(row).collect();
+    let unlisted = status.invited.iter().filter(|name| find_node(status, name).is_none());
+    let invited_row = |name: &NodeName| {
+        [name.as_str(), "-", "invited", "-", "-", "-"].map(str::to_owned).to_vec()
+    };
+    let rows = status.nodes.iter().map(row).chain(unlisted.map(invited_row)).collect_vec();
     output::table(&["NODE", "RAFT ID", "ROLE", "ADDRESS", "RAFT PORT", "STATE"], &rows)
 }
 
@@ -316,8 +327,11 @@ impl MemberChange {
 
     fn remove(&self, name: &NodeName) -> Result<()> {
         let status = self.status()?;
+        if status.invited.contains(name) {
+            return self.withdraw(name);
+        }
         let Some(node) = find_node(&status, name).filter(|node| node.raft_id.is_some()) else {
-            bail!("{name} is not a member; see members list");
+            bail!("{name} is not a member, and is not invited; see members list");
         };
         ensure!(
             !node.healthy || node.journal == 0,
@@ -358,6 +372,14 @@ impl MemberChange {
              cluster's secret and any CA, then all tokens, then run `keys rotate` and `backup`; \
              see \"Revoke a node\" in SECURITY.md"
         ));
+        Ok(())
+    }
+
+    fn withdraw(&self, name: &NodeName) -> Result<()> {
+        self.submit(MembersAction::Remove, name)?;
+        let goal = format!("waiting for the invitation of {name} to end");
+        self.wait(&goal, |status| Ok(!status.invited.contains(name)))?;
+        self.log(&format!("{name} may no longer join"));
         Ok(())
     }
 

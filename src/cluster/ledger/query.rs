@@ -45,9 +45,14 @@ impl RaftIds {
         self.assigned.iter().filter(move |(_, owner)| *owner == name).map(|(id, _)| *id)
     }
 
-    /// Returns true if an operator has added `name`, and has not removed it since.
+    /// Returns true if `name` is one of [`Self::invited`].
     pub fn is_invited(&self, name: &NodeName) -> bool {
-        self.of(name).any(|id| self.invitations.contains(&id) && !self.retired.contains(&id))
+        self.invited().contains(name)
+    }
+
+    /// Returns the names that an operator has added, and has not removed since.
+    pub fn invited(&self) -> BTreeSet<&NodeName> {
+        self.invitations.difference(&self.retired).filter_map(|id| self.assigned.get(id)).collect()
     }
 
     /// Returns true if `name` has joined after bootstrap, or was removed.

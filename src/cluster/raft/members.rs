@@ -184,8 +184,8 @@ impl Consensus {
         matched.is_some_and(|matched| last.saturating_sub(matched.index()) <= LAG_MAX)
     }
 
-    /// Removes every member called `name` and retires its Raft id. A majority of the remaining
-    /// voters must be reachable.
+    /// Removes every member called `name` and retires its Raft id, or withdraws its invitation. A
+    /// majority of the remaining voters must be reachable.
     ///
     /// # Errors
     /// See [`MembersError`]. After `NotLeader` or `Failed`, the removal may be incomplete and must
@@ -197,7 +197,7 @@ impl Consensus {
         self.leave_joint().await?;
         let view = self.view_as_leader()?;
         let leaving: Vec<&Member> = view.members.iter().filter(|m| m.name == *name).collect();
-        if leaving.is_empty() {
+        if leaving.is_empty() && !self.raft_ids().is_invited(name) {
             return Err(no_such_member(name, &view));
         }
         if leaving.iter().any(|member| member.raft_id == self.ctx.me) {
@@ -256,6 +256,13 @@ impl Consensus {
             self.propose(Command::Assign { name, instance, min_id, exclusive: false }).await?;
         }
         Ok(())
+    }
+
+    /// Returns the invited names that are not members, sorted.
+    pub fn open_invitations(&self) -> Vec<NodeName> {
+        let view = self.view();
+        let is_open = |name: &&NodeName| view.members.iter().all(|member| member.name != **name);
+        self.raft_ids().invited().into_iter().filter(is_open).cloned().collect()
     }
 
     /// Makes the learner called `name` a voter. Does nothing if `name` is a voter already.

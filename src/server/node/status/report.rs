@@ -154,6 +154,7 @@ impl StatusPublisher {
             warnings: [self.credentials.warnings(), self.replica.warnings.list()].concat(),
             access: if config.tokens.is_some() { AuthMode::Tokens } else { AuthMode::Open },
             nodes,
+            invited: self.replica.consensus.get().map_or_else(Vec::new, |it| it.open_invitations()),
         }
     }
 

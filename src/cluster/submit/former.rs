@@ -5,14 +5,36 @@ use stegcluster_api::record::{Durability, Record};
 use stegcluster_types::Method;
 
 use crate::peer::routes::Rejection;
+use crate::raft::Consensus;
+
+/// Succeeds if the leader `consensus` may commit `records` for the non-member `sender`. The state
+/// machine cannot check this, because it must apply a record as version 0.1.0 does.
+pub(super) async fn check_drain(
+    consensus: &Consensus,
+    sender: &NodeName,
+    records: Vec<Record>,
+) -> Result<Vec<Record>, Rejection> {
+    check_records(sender, &records)?;
+    // A new leader may not have applied all committed records yet.
+    let index = consensus.read_index().await.map_err(Rejection::unavailable)?;
+    consensus.wait_applied(index).await.map_err(Rejection::unavailable)?;
+    let ledger = consensus.ledger();
+    let check = move || match ledger.find_takeover(&records).map_err(Rejection::unavailable)? {
+        None => Ok(records),
+        Some(id) => Err(Rejection::forbidden(format!(
+            "record {id} has the watermark or the file of another record"
+        ))),
+    };
+    consensus.rt().blocking(check).await
+}
 
 /// Succeeds if the journal of `sender` could contain all `records`.
-pub(super) fn check_records(sender: &NodeName, records: &[Record]) -> Result<(), Rejection> {
+fn check_records(sender: &NodeName, records: &[Record]) -> Result<(), Rejection> {
     let is_ordinary = |record: &Record| {
         record.node == *sender
             && record.durability == Durability::Local
             && record.method != Method::Erasure
-            && record.erasure.is_none()
+            && Record { test_run: None, ..record.clone() }.validate().is_ok()
     };
     if records.iter().all(is_ordinary) {
         return Ok(());
@@ -34,9 +56,12 @@ pub(super) fn conceal(stored: &Record, sent: Record) -> Record {
 #[cfg(test)]
 #[cfg(not(feature = "simulation"))]
 mod tests {
-    use stegcluster_fixtures::records::record;
+    use stegcluster_fixtures::records::{mark_record, record};
 
     use super::*;
+    use crate::ledger::Command;
+    use crate::ledger::restore::tests::erasure_of;
+    use crate::raft::testing::single_node;
 
     #[test]
     fn removed_node_drains_only_its_own_ordinary_records() {
@@ -46,7 +71,9 @@ mod tests {
         for other in [
             Record { node: "other".parse().unwrap(), ..own.clone() },
             Record { durability: Durability::Quorum, ..own.clone() },
-            Record { method: Method::Erasure, ..own.clone() },
+            Record { durability: Durability::Local, ..erasure_of("a") },
+            Record { erasure: erasure_of("a").erasure, ..own.clone() },
+            Record { mark: mark_record("a", "anna").mark, ..own.clone() },
         ] {
             assert!(check_records(&sender, &[own.clone(), other]).is_err());
         }
@@ -59,5 +86,24 @@ mod tests {
         let shown = conceal(&stored, sent.clone());
         assert!(!shown.is_same_embed(&sent) && shown.stego_sha256 != stored.stego_sha256);
         assert!(conceal(&stored, stored.clone()).is_same_embed(&stored));
+    }
+
+    #[tokio::test]
+    async fn removed_node_cannot_take_over_a_copy() {
+        let consensus = single_node().await;
+        let solo = |id, name| Record { durability: Durability::Local, ..mark_record(id, name) };
+        let anna = solo("m", "anna");
+        consensus.propose(Command::Put { record: anna.clone() }).await.unwrap();
+        let bob = solo("a", "bob");
+        for (record, is_accepted) in [
+            (Record { mark: solo("m", "bob").mark, ..bob.clone() }, false),
+            (Record { stego_sha256: anna.stego_sha256, ..bob.clone() }, false),
+            (Record { durability: Durability::Local, ..record("a", "m") }, false),
+            (anna.clone(), true),
+            (bob, true),
+        ] {
+            let checked = check_drain(&consensus, &anna.node, vec![record.clone()]).await;
+            assert_eq!(checked.is_ok(), is_accepted, "{record:?}");
+        }
     }
 }

@@ -252,25 +252,30 @@ impl Submitter {
     /// Adds the routes through which other nodes' submitters reach the leader.
     pub fn mount(&self, routes: &mut Routes) {
         let this = self.clone();
-        routes.json(PUT_ALL, Access::Members, move |envelope, records: Vec<Record>| async move {
-            let leader = local_leader(&this.cell)?;
-            let standing = this.cell.get().map(|consensus| consensus.standing(&envelope.from));
-            let mut drained = Vec::new();
-            if standing != Some(Standing::Member) {
-                former::check_records(&envelope.from, &records)?;
-                drained.clone_from(&records);
-            }
-            let mut results =
-                while_healthy(&this.health, this.batcher.put_all(&leader, records)).await?;
-            for (result, sent) in results.iter_mut().zip(drained) {
-                if let Ok(receipt) = result {
-                    receipt.record = former::conceal(&receipt.record, sent);
+        routes.json(
+            PUT_ALL,
+            Access::Members,
+            move |envelope, mut records: Vec<Record>| async move {
+                let leader = local_leader(&this.cell)?;
+                let mut drained = Vec::new();
+                if let Some(consensus) = this.cell.get()
+                    && consensus.standing(&envelope.from) != Standing::Member
+                {
+                    records = former::check_drain(consensus, &envelope.from, records).await?;
+                    drained.clone_from(&records);
                 }
-            }
-            let to_response =
-                |result: Result<_, _>| result.map_err(|error| to_rejection(error).reason);
-            Ok(results.into_iter().map(to_response).collect::<Vec<PutResponse>>())
-        });
+                let mut results =
+                    while_healthy(&this.health, this.batcher.put_all(&leader, records)).await?;
+                for (result, sent) in results.iter_mut().zip(drained) {
+                    if let Ok(receipt) = result {
+                        receipt.record = former::conceal(&receipt.record, sent);
+                    }
+                }
+                let to_response =
+                    |result: Result<_, _>| result.map_err(|error| to_rejection(error).reason);
+                Ok(results.into_iter().map(to_response).collect::<Vec<PutResponse>>())
+            },
+        );
         routes.set_privilege(PUT_ALL, Privilege::Drain);
         let this = self.clone();
         routes.json(PROPOSE, Access::Members, move |_, commands: Vec<Command>| async move {

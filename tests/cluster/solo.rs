@@ -252,7 +252,7 @@ fn node_removed_in_solo_mode_drains_its_journal_on_restart() {
     cluster.start(target);
     assert_eq!(cluster.wait_exit(target), Some(7));
     let log = cluster.nodes[target].log();
-    assert!(log.contains("drained the journal to the ledger"), "{log}");
+    assert!(log.contains("copied the journal to the ledger"), "{log}");
     assert!(log.contains("to add it again, start it with an empty data directory"), "{log}");
     cluster.assert_replicated(&acknowledged);
 }

@@ -4,9 +4,10 @@ use std::io::Cursor;
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
+use stegcluster_api::cluster::NodeMode;
 use stegcluster_api::trace::{MatchKind, TraceResponse};
 
-use crate::support::{Client, Cluster, command};
+use crate::support::{Client, Cluster, Process, command};
 
 /// A full search takes seconds in a debug build, and much longer beside other tests.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(90);
@@ -233,4 +234,36 @@ fn transplanted_watermark_is_reported_as_a_forgery_and_fails_the_command() {
     let response = trace(client, &std::fs::read(&path).unwrap(), "");
     assert_eq!((response.matched, response.records), (MatchKind::Forgery, vec![]));
     expect_output(&cluster, &["trace", &path.to_string_lossy()], 1, "probable forgery");
+}
+
+#[test]
+fn removed_node_says_how_to_save_its_solo_mode_key() {
+    let mut cluster = Cluster::formed(3, &["solo_after=2500ms"]);
+    (0..2).for_each(|index| cluster.kill(index));
+    cluster
+        .wait("solo mode", |cluster| cluster.own_status(2).filter(|it| it.mode == NodeMode::Solo));
+    let leak = crop(&mark(&cluster.nodes[2].client, "anna"));
+    cluster.kill(2);
+    (0..2).for_each(|index| cluster.start(index));
+    cluster.wait_healthy();
+    expect(&cluster, 0, &["members", "remove", "n3"]);
+    // The journal survives the leader's acknowledgement, and a second drain adds nothing.
+    for starts in 1..=2 {
+        cluster.start(2);
+        assert_eq!(cluster.wait_exit(2), Some(7));
+        assert_eq!(cluster.nodes[2].log().matches("copied the journal").count(), starts);
+    }
+    assert_eq!(cluster.nodes[0].client.record_ids().unwrap().len(), 1);
+    assert!(cluster.nodes[2].log().contains("start this node without --peers"));
+
+    let mut args = cluster.args(2);
+    args.retain(|arg| !arg.starts_with("--peers"));
+    let _alone = Process::start(&args, &cluster.dir().join("alone.log"), None, &[]);
+    cluster.wait("n3 responds", |cluster| cluster.nodes[2].client.status());
+    let backup = cluster.dir().join("n3.jsonl").display().to_string();
+    let servers = format!("--servers=127.0.0.1:{}", cluster.nodes[2].http_port);
+    let args = ["backup", "--stale", "--out", &backup, &servers].map(str::to_owned);
+    assert_eq!(command(&args).output().unwrap().status.code(), Some(1));
+    expect(&cluster, 0, &["restore", &format!("{backup}.incomplete")]);
+    assert_eq!(trace(&cluster.nodes[0].client, &leak, "").records.len(), 1);
 }

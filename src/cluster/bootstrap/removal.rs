@@ -1,6 +1,6 @@
 //! Checks a peer's claim that an operator has removed this node. Begin with [`verify`].
 //!
-//! A removed node gives its journal away and exits, so one peer's word is not enough.
+//! A removed node exits for good, so one peer's word is not enough.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ use crate::raft::Consensus;
 pub struct Removal {
     /// The Raft address of the leader that reports the removal.
     pub leader: String,
-    /// False if no second node confirms that leader. The journal must then keep its records.
+    /// False if no second node confirms that leader. The journal then does not count as drained.
     pub is_confirmed: bool,
 }
 

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use stegcluster_api::record::KeyId;
 use stegcluster_host::auth::CredentialError;
 use stegcluster_host::auth::access::AccessError;
 use stegcluster_host::datadir::DataDirError;
@@ -74,11 +75,13 @@ pub enum NodeError {
     )]
     BadDisk { dir: PathBuf, times: usize, cause: String },
     /// An operator removed the node from its cluster.
-    #[error("this node was removed from its cluster (stegcluster members remove); {}", removal_hint(dir, *records))]
+    #[error("this node was removed from its cluster (stegcluster members remove); {}", removal_hint(dir, *records, *key))]
     Removed {
         dir: PathBuf,
         /// Number of records that exist only in this node's journal.
         records: u64,
+        /// The watermark key that this node created in solo mode, if its ledger lacks it.
+        key: Option<KeyId>,
     },
     /// Raft failed while the node was running. The node must not vote with a state that it cannot
     /// trust.
@@ -87,18 +90,24 @@ pub enum NodeError {
 }
 
 /// Returns advice on what to do with a removed node's data directory.
-fn removal_hint(dir: &Path, records: u64) -> String {
+fn removal_hint(dir: &Path, records: u64, key: Option<KeyId>) -> String {
     let dir = dir.display();
-    if records == 0 {
-        return format!(
+    match key {
+        _ if records > 0 => format!(
+            "records from solo mode are only in {dir} ({records} in all): keep that directory, and \
+             restart this node while the cluster has a leader; it then drains its journal and exits"
+        ),
+        Some(key) => format!(
+            "keep {dir}: it has the watermark key {key} from solo mode, which a removed node \
+             cannot add. Until `stegcluster keys list` shows that key, its copies do not trace. To \
+             add it, start this node without --peers, run `stegcluster backup --stale` on it, and \
+             restore that file into the cluster, even if it is called incomplete"
+        ),
+        None => format!(
             "to add it again, start it with an empty data directory instead of {dir}, and run \
              stegcluster members add"
-        );
+        ),
     }
-    format!(
-        "records from solo mode are only in {dir} ({records} in all): keep that directory, and \
-         restart this node while the cluster has a leader; it then drains its journal and exits"
-    )
 }
 
 impl NodeError {

@@ -16,7 +16,7 @@ use stegcluster_api::admin::TransferReport;
 use stegcluster_api::cluster::NodeCondition;
 use stegcluster_api::ident::{NodeName, Term};
 use stegcluster_api::limits;
-use stegcluster_host::auth::PeerAuth;
+use stegcluster_host::auth::{PeerAuth, WatermarkKey};
 use stegcluster_host::clock;
 use stegcluster_host::config::ServeConfig;
 use stegcluster_host::datadir::DataDir;
@@ -314,10 +314,7 @@ impl Replica {
                 Err(NodeError::Corrupt { dir: self.config.data_dir.clone(), cause })
             }
             Ok(stalled) = stuck => Err(self.disk_stuck(stalled)),
-            Ok(()) = removed => {
-                let records = self.journal.size().records;
-                Err(NodeError::Removed { dir: self.config.data_dir.clone(), records })
-            }
+            Ok(error) = removed => Err(error),
         };
         // Prefer the disk's error: Raft may fail first, but does not report the cause.
         match self.disk.failure() {
@@ -350,7 +347,8 @@ impl Replica {
     async fn start_consensus(
         &self,
         membership: MemberIdentity,
-    ) -> Result<(Consensus, oneshot::Receiver<Duration>, oneshot::Receiver<()>), NodeError> {
+    ) -> Result<(Consensus, oneshot::Receiver<Duration>, oneshot::Receiver<NodeError>), NodeError>
+    {
         // From now on, messages from outside the cluster are rejected.
         self.links.sender().join(membership.cluster, membership.raft_id);
         let consensus = Consensus::start(
@@ -384,18 +382,19 @@ impl Replica {
             let consensus = consensus.clone();
             self.rt.spawn_until_stop("membership", async move {
                 let staying = replica.stay_until_removed(&consensus);
-                if replica.disk.clone().run_until_failure(staying).await == Some(true) {
+                if let Some(Some(records)) = replica.disk.clone().run_until_failure(staying).await {
                     // Sending fails if the node is already stopping.
-                    let _ = removed_tx.send(());
+                    let _ = removed_tx.send(replica.removal_error(&consensus, records).await);
                 }
             });
         }
         Ok((consensus, stuck, removed))
     }
 
-    /// Maintains this node's membership. If an operator removes the node, drains the journal and
-    /// returns true. Records that the leader does not accept stay in the journal.
-    async fn stay_until_removed(&self, consensus: &Consensus) -> bool {
+    /// Maintains this node's membership. If an operator removes the node, submits the journal,
+    /// and returns how many of its records may not be in the ledger. The journal keeps all records,
+    /// because the leader may lie about the removal and about its commits.
+    async fn stay_until_removed(&self, consensus: &Consensus) -> Option<u64> {
         let removed = || {
             bootstrap::maintain_membership(
                 self.links.clone(),
@@ -405,10 +404,10 @@ impl Replica {
                 self.contact.clone(),
             )
         };
-        let Some(mut removal) = removed().await else { return false };
+        let mut removal = removed().await?;
         #[cfg(feature = "simulation")]
         if mutation::is_active(Bug::LeaveWithJournal) {
-            return true;
+            return Some(self.journal.size().records);
         }
         let deadline = clock::now() + LEAVE_TIMEOUT;
         // Close the journal, because new records might never reach the cluster.
@@ -416,11 +415,9 @@ impl Replica {
         loop {
             let Removal { leader, is_confirmed } = removal;
             let sink = Arc::new(FormerClusterSink { submitter: self.submitter(), leader });
-            let drain = self.drain(sink);
-            let drained =
-                if is_confirmed { drain.drain_all(&mut 0).await } else { drain.copy_all().await };
-            let Err(error) = drained else { return true };
+            let copied = self.drain(sink).copy_all().await;
             let records = self.journal.size().records;
+            let Err(error) = copied else { return Some(if is_confirmed { 0 } else { records }) };
             tracing::warn!(
                 records, cause = %error,
                 "this node was removed, and cannot drain its journal"
@@ -429,9 +426,18 @@ impl Replica {
             // The leader may have changed.
             match tokio::time::timeout_at(deadline, removed()).await {
                 Ok(Some(successor)) => removal = successor,
-                Ok(None) | Err(_) => return true,
+                Ok(None) | Err(_) => return Some(records),
             }
         }
+    }
+
+    /// Returns the error with which a removed node exits.
+    async fn removal_error(&self, consensus: &Consensus, records: u64) -> NodeError {
+        let ledger = consensus.ledger();
+        let committed = self.rt.blocking(move || ledger.watermark_keys()).await.unwrap_or_default();
+        let key = self.journal.watermark_key().filter(|own| !committed.contains(own));
+        let key = key.map(WatermarkKey::id);
+        NodeError::Removed { dir: self.config.data_dir.clone(), records, key }
     }
 
     /// Transfers leadership if this node leads other voters. Logs `cause` and any failure.

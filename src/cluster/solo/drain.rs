@@ -142,7 +142,8 @@ impl Drain {
         Ok(())
     }
 
-    /// Submits all entries, but keeps them in the journal, because the sink is not trusted.
+    /// Submits all entries, but keeps them in the journal, because only the leader's word says
+    /// that the ledger has them.
     ///
     /// # Errors
     /// The ledger did not accept an entry.
@@ -151,7 +152,7 @@ impl Drain {
         let submitted = entries.map(|record| self.submit(record)).buffer_unordered(CONCURRENCY);
         let records = submitted.try_collect::<Vec<_>>().await?.len();
         if records > 0 {
-            tracing::warn!(records, "only one node confirms these records; the journal keeps them");
+            tracing::info!(records, "copied the journal to the ledger");
         }
         Ok(())
     }

@@ -11,7 +11,7 @@
 //! may already have committed.
 //!
 //! A journal entry is deleted only after the record is found in the local replica of the ledger. A
-//! removed node has no current replica, and relies on the leader's acknowledgement.
+//! removed node has no current replica, so it submits its entries and keeps them.
 
 mod drain;
 mod journal;

@@ -223,13 +223,8 @@ pub struct FormerClusterSink {
 }
 
 impl LedgerSink for FormerClusterSink {
-    fn add_watermark_key(&self, key: WatermarkKey) -> SinkFuture<'_, ()> {
-        tracing::warn!(
-            key = %key.id(),
-            "a removed node cannot add its solo-mode watermark key. If `stegcluster keys list` \
-             lacks that key, keep this data directory: only it can trace those copies"
-        );
-        Box::pin(async { Ok(()) })
+    fn add_watermark_key(&self, _key: WatermarkKey) -> SinkFuture<'_, ()> {
+        Box::pin(async { Err(SinkError("a removed node cannot add a watermark key".into())) })
     }
 
     fn put(&self, record: Record) -> SinkFuture<'_, Record> {

@@ -253,11 +253,11 @@ impl Host {
         #[allow(clippy::disallowed_methods, reason = "a harness task")]
         tokio::spawn(async move {
             let result = main.await;
-            let removed = matches!(result, Ok(Err(NodeError::Removed { .. })));
+            let is_drained = matches!(result, Ok(Err(NodeError::Removed { records: 0, .. })));
             let mut process = shared.lock().unwrap();
             if process.generation == generation && process.started {
-                // A removed node must restart with the same directory until its journal is empty.
-                process.outside = removed && journal_records(store.contents()).is_empty();
+                // A removed node must restart with the same directory until its journal is drained.
+                process.outside = is_drained;
                 if let Ok(Err(NodeError::Corrupt { cause, .. })) = &result {
                     process.needs_repair = true;
                     if !process.rolled_back {

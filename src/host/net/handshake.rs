@@ -126,7 +126,10 @@ pub(super) async fn accept(stream: TcpStream, security: &PortSecurity) -> Result
             if !matches!(first_byte(&stream).await?, noise::HELLO | noise::HELLO_ANONYMOUS) {
                 return Err(reject(stream, security).await);
             }
-            let (stream, anonymous) = noise::accept(stream, keyring).await?;
+            let (mut stream, anonymous) = noise::accept(stream, keyring).await?;
+            if !anonymous {
+                stream.confirm_client().await?;
+            }
             return Ok(EstablishedConn { stream: Box::new(stream), cert_names: None, anonymous });
         }
     };
@@ -210,8 +213,8 @@ mod tests {
     use rustls::{ClientConfig, RootCertStore, version};
 
     use super::*;
-    use crate::auth::TlsFiles;
     use crate::auth::issue::{self, CertAuthority};
+    use crate::auth::{ClusterSecret, Keyring, TlsFiles};
     use crate::net::TcpListener;
 
     fn new_ca() -> CertAuthority {
@@ -279,5 +282,16 @@ mod tests {
             let (_client, accepted) = tokio::join!(connecting, accept(incoming, &security));
             assert_eq!(accepted.is_ok(), is_accepted, "{version:?}");
         }
+    }
+
+    #[tokio::test]
+    async fn replayed_hello_does_not_complete_the_handshake() {
+        let secret = ClusterSecret::from_bytes(b"sixteen bytes or more").unwrap();
+        let hello = [&[noise::HELLO][..], &secret.handshake(true).write_message()].concat();
+        let security = PortSecurity::Peers(PeerAuth::Secret(Keyring::configured(secret)));
+        let (mut outgoing, incoming) = socket_pair().await;
+        outgoing.write_all(&hello).await.unwrap();
+        outgoing.shutdown().await.unwrap();
+        assert!(matches!(accept(incoming, &security).await, Err(HandshakeError::Io(_))));
     }
 }

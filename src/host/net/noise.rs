@@ -153,6 +153,15 @@ impl NoiseStream {
         }
     }
 
+    /// Waits for the client's first frame, and keeps it for the reader. Only that frame proves that
+    /// the client has the secret, because anybody can replay a hello.
+    pub(super) async fn confirm_client(&mut self) -> io::Result<()> {
+        match std::future::poll_fn(|context| self.poll_frame(context)).await? {
+            true => Ok(()),
+            false => Err(io::ErrorKind::UnexpectedEof.into()),
+        }
+    }
+
     /// Returns the ciphertext range of the next buffered frame, or `None` if it is incomplete.
     fn next_frame(&self) -> io::Result<Option<std::ops::Range<usize>>> {
         let buffered = &self.incoming[self.decrypted..self.read];

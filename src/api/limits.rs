@@ -81,6 +81,8 @@ pub const STREAMS_MAX: usize = 256;
 pub const STREAMS_PER_ADDRESS_MAX: usize = 128;
 /// Maximum number of open peer connections. Excess connections get 503 and are closed.
 pub const PEER_CONNECTIONS_MAX: usize = 2560;
+/// Lowers [`PEER_CONNECTIONS_MAX`] on a node with little memory.
+pub const PEER_CONNECTIONS_PER_MIB: u64 = 2;
 /// Maximum number of peer connections per IP address (HTTP 429). High, because all nodes may run on
 /// one host.
 pub const PEER_CONNECTIONS_PER_ADDRESS_MAX: usize = 2304;
@@ -107,11 +109,19 @@ pub const BODY_DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum size of a peer message other than a snapshot.
 pub const PEER_BODY_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// Maximum size of a bootstrap or join message, and of any message from a non-member.
+/// The part of a peer's message that needs no shared budget. Heartbeats, votes and peer checks fit,
+/// so large messages cannot cause an election.
+pub const PEER_BODY_FREE_BYTES: usize = 16 * 1024;
+/// Maximum total size of the messages that a node holds for members (HTTP 503).
+pub const MEMBER_BODIES_BYTES_MAX: usize = PEER_BODY_BYTES_MAX;
+/// Maximum total size of the messages that a node holds for other peers (HTTP 503). A leader that
+/// this node does not know yet sends 1,024 entries at once if it runs version 0.1.0.
+pub const NON_MEMBER_BODIES_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Maximum size of a bootstrap or join message, and of any message from a node without a cluster.
 pub const JOIN_BODY_BYTES_MAX: usize = 64 * 1024;
-/// Maximum number of connections to the Raft port that have not authenticated. A further one evicts
-/// the oldest of the address that has the most.
-pub const UNAUTHENTICATED_CONNECTIONS_MAX: usize = 256;
+/// Maximum number of connections to the Raft port that no member has used. A further one evicts the
+/// oldest of the address that has the most.
+pub const NON_MEMBER_CONNECTIONS_MAX: usize = 256;
 /// How much a peer without the cluster secret may send over one connection, with all framing. Its
 /// largest message is a bootstrap config, with about 200 bytes for each founder.
 pub const UNAUTHENTICATED_BYTES_MAX: usize = 16 * 1024;

@@ -284,7 +284,7 @@ fn idle_connections_shut_out_neither_clients_nor_peers() {
     let node = &cluster.nodes[0];
     let flood = |port, count| (0..count).map(|_| connect(port)).collect::<Vec<_>>();
     let started = clock::now();
-    let mut silent_peers = flood(node.raft_port, limits::UNAUTHENTICATED_CONNECTIONS_MAX + 1);
+    let mut silent_peers = flood(node.raft_port, limits::NON_MEMBER_CONNECTIONS_MAX + 1);
     assert_eq!(read_to_end(&mut silent_peers[0]), "");
     assert!(started.elapsed() < limits::HANDSHAKE_TIMEOUT, "the oldest one was not evicted");
     let _silent_clients = flood(node.http_port, 300);

@@ -10,7 +10,7 @@ use super::message::HelloResponse;
 use super::verify::{HELLO, HELLO_TIMEOUT};
 use crate::ledger::query::RaftIds;
 use crate::peer::link::Lane;
-use crate::peer::routes::{Privilege, Rejection};
+use crate::peer::routes::{Privilege, Rejection, SenderKind};
 use crate::raft::{Consensus, ConsensusCell, Standing};
 use crate::view::Member;
 
@@ -31,16 +31,20 @@ impl Admission {
     ///
     /// # Errors
     /// The node lacks the privilege, or this node cannot tell yet.
-    pub fn authorize(&self, name: &NodeName, privilege: Privilege) -> Result<(), Rejection> {
+    pub fn authorize(
+        &self,
+        name: &NodeName,
+        privilege: Privilege,
+    ) -> Result<SenderKind, Rejection> {
         let Some(consensus) = self.cell.get() else {
             return match privilege {
-                Privilege::Observe => Ok(()),
+                Privilege::Observe => Ok(SenderKind::NonMember),
                 _ => Err(Rejection::unavailable("this node is still starting")),
             };
         };
         let standing = consensus.standing(name);
         let is_allowed = match (privilege, standing) {
-            (_, Standing::Member) => true,
+            (_, Standing::Member) => return Ok(SenderKind::Member),
             (Privilege::Member, _) | (Privilege::Consensus, Standing::Outsider) => false,
             (Privilege::Drain, _) => consensus.raft_ids().has_joined(name),
             (Privilege::Consensus | Privilege::Observe, Standing::Presumed) => true,
@@ -50,7 +54,7 @@ impl Admission {
             }
         };
         if is_allowed {
-            return Ok(());
+            return Ok(SenderKind::NonMember);
         }
         let me = &self.acceptor.config.id;
         Err(Rejection::forbidden(format!("{me} does not know {name} as a member of its cluster")))

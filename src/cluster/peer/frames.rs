@@ -15,6 +15,8 @@ use hyper::body::{Body, Incoming};
 use serde::Serialize;
 use stegcluster_api::limits::PEER_BODY_BYTES_MAX;
 
+use super::body::{BudgetExhausted, BudgetShare};
+
 /// The length of the checksum and the space after it.
 const PREFIX_BYTES: usize = 9;
 /// Replaces the space in a compressed frame.
@@ -36,6 +38,8 @@ pub enum FrameError {
     TooLong,
     #[error("the checksum of a message is wrong")]
     Checksum,
+    #[error(transparent)]
+    Budget(#[from] BudgetExhausted),
 }
 
 /// Returns `message` as a frame.
@@ -71,6 +75,8 @@ pub struct FrameReader<B = Incoming> {
     buffer: BytesMut,
     /// How many bytes at the start of `buffer` are known to hold no line break.
     searched: usize,
+    /// Covers `buffer`, and the last frame until the next call.
+    share: BudgetShare,
 }
 
 impl<B> FrameReader<B>
@@ -80,7 +86,13 @@ where
 {
     /// Creates a reader at the start of `body`.
     pub fn new(body: B) -> Self {
-        Self { body, buffer: BytesMut::new(), searched: 0 }
+        Self { body, buffer: BytesMut::new(), searched: 0, share: BudgetShare::default() }
+    }
+
+    /// Counts the buffered bytes against `share`.
+    #[must_use]
+    pub fn within(self, share: BudgetShare) -> Self {
+        Self { share, ..self }
     }
 
     /// Returns the JSON of the next message, or `None` if the body ended after a whole message.
@@ -92,6 +104,7 @@ where
     /// Safe: data that was read is kept for the next call.
     pub async fn next(&mut self) -> Result<Option<Bytes>, FrameError> {
         loop {
+            self.share.resize(self.buffer.len())?;
             let found = self.buffer[self.searched..].iter().position(|byte| *byte == b'\n');
             self.searched = found.map_or(self.buffer.len(), |at| self.searched + at);
             if self.searched > PEER_BODY_BYTES_MAX + PREFIX_BYTES {
@@ -240,5 +253,17 @@ mod tests {
         let endless = vec![b'x'; PEER_BODY_BYTES_MAX + PREFIX_BYTES + 2];
         let read = chunked(&endless, 1 << 20).next().await;
         assert!(matches!(read, Err(FrameError::TooLong)), "{read:?}");
+    }
+
+    #[tokio::test]
+    async fn budget_limits_each_frame_but_not_the_stream() {
+        let budget = super::super::body::BodyBudget::new(50_000);
+        let small = "x".repeat(50_000);
+        let bytes = frames(&[&small, &small, &small, &small.repeat(2)]);
+        let mut reader = chunked(&bytes, 1000).within(budget.share());
+        for _ in 0..3 {
+            reader.next().await.unwrap().unwrap();
+        }
+        assert!(matches!(reader.next().await, Err(FrameError::Budget(_))));
     }
 }

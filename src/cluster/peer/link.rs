@@ -28,7 +28,7 @@ use stegcluster_host::rt::RaftRt;
 use tokio::sync::{Notify, oneshot, watch};
 
 use super::addresses::PeerAddresses;
-use super::body::read_body;
+use super::body::{BudgetShare, read_body};
 use super::envelope::{self, LocalPeer};
 use super::round_trip::{RTO_MAX, RoundTripEstimator};
 use super::{PROBE, PeerError};
@@ -549,7 +549,7 @@ impl Link {
         // other end.
         let is_authenticated = pooled.as_ref().is_none_or(|pooled| pooled.is_reusable);
         let bytes_max = if is_authenticated { PEER_BODY_BYTES_MAX } else { JOIN_BODY_BYTES_MAX };
-        let body = read_body(response.into_body(), bytes_max).await;
+        let body = read_body(response.into_body(), bytes_max, &mut BudgetShare::default()).await;
         let body = body.map_err(|error| self.unreachable(format!("the response: {error}")))?;
         let connection = pooled
             .filter(|pooled| pooled.is_reusable)

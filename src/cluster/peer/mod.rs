@@ -6,7 +6,7 @@
 //! provide the handlers define what the messages mean.
 
 pub mod addresses;
-mod body;
+pub mod body;
 pub mod envelope;
 pub mod frames;
 pub mod link;

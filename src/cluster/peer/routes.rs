@@ -19,21 +19,29 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::limits::{
-    JOIN_BODY_BYTES_MAX, PEER_BODY_BYTES_MAX, PEER_BODY_TIMEOUT, UNAUTHENTICATED_READ_TIMEOUT,
+    JOIN_BODY_BYTES_MAX, MEMBER_BODIES_BYTES_MAX, NON_MEMBER_BODIES_BYTES_MAX, PEER_BODY_BYTES_MAX,
+    PEER_BODY_TIMEOUT, UNAUTHENTICATED_READ_TIMEOUT,
 };
 use stegcluster_host::net::dial::{self, Body};
 use stegcluster_host::net::faults::{FaultGate, PeerRef, TrafficFlow};
 use stegcluster_host::net::rejections::RejectionLog;
-use stegcluster_host::net::serve::ConnInfo;
+use stegcluster_host::net::serve::{ConnInfo, PeerConn};
 use tokio::time::Interval;
 
-use super::body::read_body;
+use super::body::{BodyBudget, BodyError, BudgetShare, read_body};
 use super::envelope::{self, Envelope, LocalPeer};
 
 /// A response to a peer.
 pub type PeerResponse = Response<Body>;
 type ResponseFuture = Pin<Box<dyn Future<Output = PeerResponse> + Send>>;
-type Handler = Arc<dyn Fn(Envelope, Incoming) -> ResponseFuture + Send + Sync>;
+type Handler = Arc<dyn Fn(Envelope, RequestBody) -> ResponseFuture + Send + Sync>;
+
+/// The unread body of a request.
+pub struct RequestBody {
+    pub incoming: Incoming,
+    /// The handler must count what it buffers against this.
+    pub share: BudgetShare,
+}
 
 /// A handler's error response. `reason` is meant for the sender's log.
 #[derive(Debug, Clone)]
@@ -83,7 +91,15 @@ pub enum Privilege {
     Observe,
 }
 
-type Authorizer = Box<dyn Fn(&NodeName, Privilege) -> Result<(), Rejection> + Send + Sync>;
+/// Whether the local membership lists the sender of a request. Other senders get less memory, and
+/// their connections may be evicted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SenderKind {
+    Member,
+    NonMember,
+}
+
+type Authorizer = Box<dyn Fn(&NodeName, Privilege) -> Result<SenderKind, Rejection> + Send + Sync>;
 
 struct Route {
     access: Access,
@@ -95,11 +111,24 @@ struct Route {
 }
 
 /// Paths and their handlers.
-#[derive(Default)]
 pub struct Routes {
     routes: BTreeMap<&'static str, Route>,
     rejections: RejectionLog,
     authorizer: Option<Authorizer>,
+    member_bodies: BodyBudget,
+    non_member_bodies: BodyBudget,
+}
+
+impl Default for Routes {
+    fn default() -> Self {
+        Self {
+            routes: BTreeMap::new(),
+            rejections: RejectionLog::default(),
+            authorizer: None,
+            member_bodies: BodyBudget::new(MEMBER_BODIES_BYTES_MAX),
+            non_member_bodies: BodyBudget::new(NON_MEMBER_BODIES_BYTES_MAX),
+        }
+    }
 }
 
 impl Routes {
@@ -112,6 +141,8 @@ impl Routes {
         Fut: Future<Output = Result<A, Rejection>> + Send + 'static,
     {
         self.raw(path, access, move |envelope, body| async move {
+            // The share also stands for the parsed message, until the handler returns.
+            let RequestBody { incoming, mut share } = body;
             // A sender without a cluster is not trusted, so limit it to small messages.
             let bytes_max = match (access, envelope.cluster) {
                 (Access::Members, Some(_)) => PEER_BODY_BYTES_MAX,
@@ -121,15 +152,21 @@ impl Routes {
                 true => UNAUTHENTICATED_READ_TIMEOUT,
                 false => PEER_BODY_TIMEOUT,
             };
-            let bytes = tokio::time::timeout(timeout, read_body(body, bytes_max))
+            let bytes = tokio::time::timeout(timeout, read_body(incoming, bytes_max, &mut share))
                 .await
                 .map_err(|_| Rejection::bad_request("body: read timed out"))?
-                .map_err(|error| Rejection::bad_request(format!("body: {error}")))?;
+                .map_err(|error| match error {
+                    BodyError::Budget(_) => Rejection::unavailable(error),
+                    BodyError::TooLong { .. } | BodyError::Disconnected(_) => {
+                        Rejection::bad_request(format!("body: {error}"))
+                    }
+                })?;
             if !envelope.checksum_matches(&bytes) {
                 return Err(Rejection::bad_request("message: wrong or missing checksum"));
             }
             let message = serde_json::from_slice(&bytes)
                 .map_err(|error| Rejection::bad_request(format!("message: {error}")))?;
+            drop(bytes);
             let response = handle(envelope, message).await?;
             json_response(&response)
         });
@@ -138,7 +175,7 @@ impl Routes {
     /// Adds a handler that reads the body and makes the response itself.
     pub fn raw<F, Fut>(&mut self, path: &'static str, access: Access, handle: F)
     where
-        F: FnOnce(Envelope, Incoming) -> Fut + Clone + Send + Sync + 'static,
+        F: FnOnce(Envelope, RequestBody) -> Fut + Clone + Send + Sync + 'static,
         Fut: Future<Output = Result<PeerResponse, Rejection>> + Send + 'static,
     {
         let handler: Handler = Arc::new(move |envelope, body| {
@@ -163,7 +200,7 @@ impl Routes {
     /// Has `authorize` check the sender of each request, before the body is read.
     pub fn authorize_with<F>(&mut self, authorize: F)
     where
-        F: Fn(&NodeName, Privilege) -> Result<(), Rejection> + Send + Sync + 'static,
+        F: Fn(&NodeName, Privilege) -> Result<SenderKind, Rejection> + Send + Sync + 'static,
     {
         self.authorizer = Some(Box::new(authorize));
     }
@@ -203,7 +240,7 @@ pub struct PeerService {
 impl PeerService {
     async fn dispatch(&self, request: Request<Incoming>) -> PeerResponse {
         let Self { routes, sender, faults, caller } = self;
-        let (parts, body) = request.into_parts();
+        let (parts, incoming) = request.into_parts();
         let Some(route) = routes.routes.get(parts.uri.path()) else {
             let reason = "this is a Raft port, for peers only; clients use the client port";
             return reject(Rejection { status: StatusCode::NOT_FOUND, reason: reason.into() });
@@ -234,12 +271,21 @@ impl PeerService {
             let reason = format!("{from} and {me} are not in one cluster yet");
             return reject(Rejection::unavailable(reason));
         }
-        if let (Some(authorize), Some(privilege)) = (&routes.authorizer, route.privilege)
-            && let Err(rejection) = authorize(&from, privilege)
-        {
-            return reject(rejection);
-        }
-        let response = (route.handler)(envelope, body).await;
+        let kind = match (&routes.authorizer, route.privilege) {
+            (Some(authorize), Some(privilege)) => authorize(&from, privilege),
+            _ => Ok(SenderKind::NonMember),
+        };
+        let share = match kind {
+            Err(rejection) => return reject(rejection),
+            Ok(SenderKind::Member) => {
+                if let Some(connection) = parts.extensions.get::<PeerConn>() {
+                    connection.protect();
+                }
+                routes.member_bodies.share()
+            }
+            Ok(SenderKind::NonMember) => routes.non_member_bodies.share(),
+        };
+        let response = (route.handler)(envelope, RequestBody { incoming, share }).await;
         if !route.bypass_faults {
             faults.wait_allowed(PeerRef::Name(&from), TrafficFlow::Out).await;
         }

@@ -416,7 +416,7 @@ mod tests {
             // Read messages as they arrive, even while no responses are sent.
             let (sender, numbers) = mpsc::channel(64);
             rt.spawn("follower", async move {
-                let mut frames = FrameReader::new(body);
+                let mut frames = FrameReader::new(body.incoming);
                 while let Ok(Some(json)) = frames.next().await {
                     serde_json::from_slice::<AppendRequest>(&json).unwrap();
                     received.send_modify(|received| *received += 1);

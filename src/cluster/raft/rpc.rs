@@ -29,7 +29,7 @@ use super::types::{AppendRequest, PRE_VOTE, TRANSFER, TypeConfig, VOTE, Vote};
 use crate::detector::{LastContact, Suspicion};
 use crate::peer::envelope::Envelope;
 use crate::peer::frames::{FrameReader, encode_frame};
-use crate::peer::routes::{Access, PeerResponse, Rejection, Routes, streamed};
+use crate::peer::routes::{Access, PeerResponse, Rejection, RequestBody, Routes, streamed};
 use crate::peer::stream::accept_compression;
 
 /// Holds the [`Consensus`] handle once the node belongs to a cluster.
@@ -230,13 +230,13 @@ fn handle_append_stream(
     envelope: Envelope,
     contact: LastContact,
     faults: FaultGate,
-    body: Incoming,
+    body: RequestBody,
 ) -> PeerResponse {
     let ended = consensus.rt().token().child_token();
     let permits = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
     let from = envelope.from.clone();
     let requests = AppendStream {
-        frames: FrameReader::new(body),
+        frames: FrameReader::new(body.incoming).within(body.share),
         permits: Arc::clone(&permits),
         consensus: consensus.clone(),
         envelope,

@@ -182,7 +182,9 @@ fn paced_body(
 pub fn mount(routes: &mut Routes, cell: &ConsensusCell, contact: &LastContact) {
     let cell = Arc::clone(cell);
     let contact = contact.clone();
-    routes.raw(SNAPSHOT, Access::Members, move |envelope, mut body| async move {
+    routes.raw(SNAPSHOT, Access::Members, move |envelope, request| async move {
+        // The header is small, and only one snapshot at a time is read further.
+        let mut body = request.incoming;
         let consensus = get_consensus(&cell)?;
         let (header, rest) = read_header(&mut body).await?;
         check_sender(&consensus, &envelope.from, &header.vote)?;

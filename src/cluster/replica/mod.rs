@@ -213,8 +213,11 @@ impl Replica {
         self.rt.spawn_until_stop("test runs", test_runs::expire(self.clone()));
         self.rt.spawn_until_stop("leadership", leadership::report(self.clone()));
         let Some(listener) = listener else { return };
+        let affordable = (self.config.memory_mib * limits::PEER_CONNECTIONS_PER_MIB) as usize;
         let peers = ServeLimits {
-            connections_max: limits::PEER_CONNECTIONS_MAX.min(net::connection_budget()),
+            connections_max: limits::PEER_CONNECTIONS_MAX
+                .min(affordable)
+                .min(net::connection_budget()),
             connections_per_client_max: limits::PEER_CONNECTIONS_PER_ADDRESS_MAX,
             buffer_bytes: limits::PEER_BUFFER_BYTES,
             header_read_max: limits::HEADER_READ_TIMEOUT,

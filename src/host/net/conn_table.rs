@@ -1,7 +1,7 @@
 //! Shares the connections of a port among addresses. Begin with [`ConnTable::admit`].
 //!
 //! At a limit, a new connection evicts one that only waits: for its handshake, or for a request. So
-//! idle connections shut nobody out. A request in progress and a connection of an authenticated peer
+//! idle connections shut nobody out. A client's request in progress and a connection of a member
 //! are never evicted. Instead, one address cannot have all connections.
 //!
 //! Clients behind a proxy share an address. So a request without a valid token, or beyond the share
@@ -64,7 +64,7 @@ enum Phase {
     Handling,
     /// The response is complete, but not yet sent.
     Flushing,
-    /// An authenticated peer keeps this connection for its next message.
+    /// A member keeps this connection for its next message.
     Protected,
 }
 

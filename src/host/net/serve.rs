@@ -96,6 +96,17 @@ pub struct ConnInfo {
     pub anonymous: bool,
 }
 
+/// The connection of an authenticated peer. Each of its requests has this as an extension.
+#[derive(Clone)]
+pub struct PeerConn(Arc<ConnEntry>);
+
+impl PeerConn {
+    /// Exempts the connection from eviction. Call this once the peer is known to be a member.
+    pub fn protect(&self) {
+        self.0.protect();
+    }
+}
+
 /// Serves connections until `stop` is cancelled. It then accepts connections for another `linger`,
 /// and gives requests in progress time to finish.
 ///
@@ -118,7 +129,7 @@ pub async fn serve<F, S, B>(
     let slots = Arc::new(Semaphore::new(limits.connections_max + REJECTIONS_MAX));
     let waiting_max = match &security {
         PortSecurity::Clients(_) | PortSecurity::Peers(PeerAuth::Open) => usize::MAX,
-        PortSecurity::Peers(_) => limits::UNAUTHENTICATED_CONNECTIONS_MAX,
+        PortSecurity::Peers(_) => limits::NON_MEMBER_CONNECTIONS_MAX,
     };
     let table =
         ConnTable::new(limits.connections_max, limits.connections_per_client_max, waiting_max);
@@ -155,9 +166,6 @@ pub async fn serve<F, S, B>(
                 return;
             };
             let is_peer_port = matches!(acceptor.security, PortSecurity::Peers(_));
-            if is_peer_port && !anonymous {
-                entry.protect();
-            }
             let inner = service_for(ConnInfo { addr: client, local, cert_names, anonymous });
             let is_unused = Arc::new(AtomicBool::new(true));
             let service = service_fn({
@@ -165,10 +173,12 @@ pub async fn serve<F, S, B>(
                 let is_unused = Arc::clone(&is_unused);
                 move |mut request: Request<Incoming>| {
                     is_unused.store(false, Ordering::Relaxed);
-                    // An anonymous peer may be evicted even during its request.
-                    let guard = (!anonymous).then(|| entry.begin_request());
+                    // A peer may be evicted even during its request, until the service protects it.
+                    let guard = (!is_peer_port).then(|| entry.begin_request());
                     if !is_peer_port {
                         request.extensions_mut().insert(RequestHandle(Arc::clone(&entry)));
+                    } else if !anonymous {
+                        request.extensions_mut().insert(PeerConn(Arc::clone(&entry)));
                     }
                     let stop = stop.clone();
                     inner.call(request).map_ok(move |response| {

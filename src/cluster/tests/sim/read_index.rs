@@ -78,7 +78,7 @@ impl FakeFollower {
         });
         let this = self.clone();
         routes.raw("/raft/append-all", Access::Joiners, move |_, body| {
-            let state = (FrameReader::new(body), this.clone());
+            let state = (FrameReader::new(body.incoming), this.clone());
             let responses = stream::unfold(state, |(mut frames, this)| async move {
                 let json = frames.next().await.ok()??;
                 let response = this.append(serde_json::from_slice(&json).unwrap()).await;

@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 
 use stegcluster_api::ident::{RecordId, TokenName};
 use stegcluster_api::record::{Durability, Record};
-use stegcluster_host::auth::WatermarkKey;
+use stegcluster_host::auth::{ClusterSecret, WatermarkKey};
 use stegcluster_stego::{Codec, EmbedParams, StegoError, StegoImage};
 use stegcluster_types::Digest;
 
@@ -41,6 +41,10 @@ impl Seed {
         // None of the three can contain a line break.
         let identity = [embed.id.as_str(), by, test_run].join("\n");
         Self::Secret(Digest::sha256_parts([SEED_LABEL, key.as_slice(), identity.as_bytes()]))
+    }
+
+    fn from_secret(secret: &ClusterSecret, embed: &EmbedIdentity) -> Self {
+        Self::derive(&secret.derive(SEED_LABEL), embed)
     }
 
     /// Embeds with this seed instead of `params.seed`.
@@ -92,19 +96,17 @@ impl Service {
         // Clocks differ, so the next key may be the right one.
         let likely = earlier.iter().take(EARLIER_KEYS_MAX).chain(later.last());
         let seeds = likely.map(|key| Seed::derive(key.as_bytes(), embed));
-        Ok(seeds.chain(self.seed_from_cluster_secret(embed)).collect())
+        // While the secret is being replaced, the record's node may have switched already.
+        let keyring = &self.deps().secret;
+        let secrets = [keyring.secret(), keyring.new_secret()].into_iter().flatten();
+        Ok(seeds.chain(secrets.map(|secret| Seed::from_secret(&secret, embed))).collect())
     }
 
     async fn seed_from_known_keys(&self, embed: &EmbedIdentity) -> Result<Option<Seed>> {
         let has_ledger = self.deps().ledger.ledger().is_some();
         let keys = if has_ledger { self.watermark_keys().await? } else { Vec::new() };
         let active = keys.first().map(WatermarkKey::as_bytes);
-        Ok(active
-            .map(|key| Seed::derive(key, embed))
-            .or_else(|| self.seed_from_cluster_secret(embed)))
-    }
-
-    fn seed_from_cluster_secret(&self, embed: &EmbedIdentity) -> Option<Seed> {
-        self.deps().secret.secret().map(|secret| Seed::derive(&secret.derive(SEED_LABEL), embed))
+        let from_secret = || Some(Seed::from_secret(&self.deps().secret.secret()?, embed));
+        Ok(active.map(|key| Seed::derive(key, embed)).or_else(from_secret))
     }
 }

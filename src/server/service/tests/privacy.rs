@@ -5,6 +5,7 @@ use std::io::Cursor;
 use bytes::Bytes;
 use image::{DynamicImage, ImageFormat};
 use stegcluster_api::record::{Durability, Record};
+use stegcluster_cluster::ledger::Command;
 use stegcluster_fixtures::images::noise;
 use stegcluster_imaging::cache::CoverCache;
 use stegcluster_imaging::decode::CoverFile;
@@ -132,6 +133,24 @@ async fn retry_gives_the_same_image_after_key_rotations() {
         let rejected = embed(&service, other).await;
         assert!(matches!(rejected, Err(ServiceError::IdempotencyConflict { .. })));
     }
+}
+
+#[tokio::test]
+async fn retry_gives_the_same_image_while_the_secret_is_replaced() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("secret");
+    let new_file = dir.path().join("secret.new");
+    let [behind, ahead] = [TestService::new(), TestService::new()];
+    std::fs::write(&new_file, "n".repeat(64)).unwrap();
+    for node in [&behind, &ahead] {
+        node.service.deps().secret.reload(&file).unwrap();
+    }
+    std::fs::rename(&new_file, &file).unwrap();
+    assert!(ahead.service.deps().secret.reload(&file).unwrap());
+    let first = embed(&ahead.service, request(Method::Lsb)).await.unwrap();
+    behind.service.propose(vec![Command::Put { record: first.receipt.record }]).await.unwrap();
+    let again = embed(&behind.service, request(Method::Lsb)).await.unwrap();
+    assert!(again.receipt.replayed && again.stego.file == first.stego.file);
 }
 
 #[tokio::test]

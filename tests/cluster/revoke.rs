@@ -19,7 +19,7 @@ use stegcluster_host::net::dial;
 use stegcluster_host::rt::{RaftRt, sleep_blocking};
 use tempfile::TempDir;
 
-use crate::support::{Cluster, TIMEOUT, command, copy_dir, tls_handshake};
+use crate::support::{Cluster, TIMEOUT, command, commit_all, copy_dir, tls_handshake};
 use crate::watermarks::{expect, expect_output};
 
 const OLD_SECRET: &str = "the secret on the stolen disk";
@@ -428,4 +428,36 @@ fn head_rejects_a_backup_from_before_a_rotation() {
     let hash = head.split('+').next().unwrap();
     let (code, text) = verify(&[&files[1], "--head", hash, "--secret-file", &secret]);
     assert!(code == Some(0) && text.contains("not covered: the watermark keys"), "{text}");
+}
+
+#[test]
+fn recovered_node_keeps_the_replaced_secret() {
+    let mut cluster = Cluster::formed(2, &[]);
+    let acknowledged = commit_all(&[&cluster.nodes[0].client], "before", 3);
+    let files = [0, 1].map(|index| cluster.nodes[index].data_dir.join("cluster.secret"));
+    for file in &files {
+        write(&file.with_added_extension("new"), NEW_SECRET);
+    }
+    cluster.wait("both nodes have the new secret", |cluster| {
+        let has_new = |index| cluster.own_status(index)?.new_secret_fingerprint;
+        has_new(0).and(has_new(1))
+    });
+    for (index, file) in files.iter().enumerate() {
+        fs::rename(file.with_added_extension("new"), file).unwrap();
+        cluster.wait_for_log(index, "replaced the cluster's secret");
+    }
+    let data_dir = cluster.nodes[0].data_dir.clone();
+    for flag in ["--majority-is-lost", "--accept-corruption"] {
+        (0..2).for_each(|index| cluster.kill(index));
+        let mut recover = command(&["recover", flag, "--data-dir"].map(str::to_owned));
+        let output = recover.arg(&data_dir).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        cluster.wipe(1);
+        write(&files[1], NEW_SECRET);
+        (0..2).for_each(|index| cluster.start(index));
+        cluster.wait("n2 has joined", |cluster| cluster.own_status(1).filter(|own| own.voter));
+        cluster.assert_replicated(&acknowledged);
+        assert_eq!(fs::read_to_string(&files[0]).unwrap(), NEW_SECRET);
+        assert_eq!(stegcluster_cluster::bootstrap::stored_secret(&data_dir), None);
+    }
 }

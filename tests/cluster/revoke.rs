@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use stegcluster_api::cluster::ClusterStatus;
 use stegcluster_host::auth::issue::{self, CertAuthority};
 use stegcluster_host::auth::{
@@ -16,7 +16,7 @@ use stegcluster_host::auth::{
 };
 use stegcluster_host::clock;
 use stegcluster_host::net::dial;
-use stegcluster_host::rt::{RaftRt, sleep_blocking};
+use stegcluster_host::rt::RaftRt;
 use tempfile::TempDir;
 
 use crate::support::{Cluster, TIMEOUT, command, commit_all, copy_dir, tls_handshake};
@@ -29,7 +29,6 @@ const NEW_TOKEN: &str = "new-token-0123456789";
 /// The indexes of the nodes that stay, and of the one that is revoked.
 const KEPT: [usize; 2] = [0, 1];
 const STOLEN: usize = 2;
-const WRITE_INTERVAL: Duration = Duration::from_millis(5);
 const THIEF_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -276,11 +275,10 @@ impl Site {
                 let token = token.lock();
                 let port = ports[count % ports.len()];
                 let response = read_all(send(port, roots.as_ref(), "POST /api/commit", *token));
-                drop(token);
+                MutexGuard::unlock_fair(token);
                 let is_local = response.contains(r#""durability":"local""#);
                 assert!(response.starts_with("HTTP/1.1 200") && !is_local, "{response}");
                 count += 1;
-                sleep_blocking(WRITE_INTERVAL);
             }
             count
         })

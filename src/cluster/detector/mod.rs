@@ -59,29 +59,13 @@ struct LeaderContact {
     leader: RaftId,
     term: Term,
     at: clock::Instant,
-    /// False for a chunk of a snapshot, which Raft does not see.
-    #[cfg_attr(not(feature = "simulation"), allow(dead_code, reason = "for simulation"))]
-    renews_lease: bool,
 }
 
 impl LastContact {
     /// Records a message from `leader` in `term`.
     pub fn record(&self, leader: RaftId, term: Term) {
         let mut last = self.last.lock();
-        *last = Some(LeaderContact { leader, term, at: clock::now(), renews_lease: true });
-    }
-
-    /// Records a chunk of a snapshot from `leader` in `term`.
-    pub fn record_snapshot_chunk(&self, leader: RaftId, term: Term) {
-        let mut last = self.last.lock();
-        *last = Some(LeaderContact { leader, term, at: clock::now(), renews_lease: false });
-    }
-
-    /// Like [`Self::get`], but returns `None` if the last message did not renew the leader's lease.
-    #[cfg(feature = "simulation")]
-    pub fn lease_renewal(&self, leader: RaftId, term: Term) -> Option<clock::Instant> {
-        let renews_lease = self.last.lock().is_some_and(|last| last.renews_lease);
-        self.get(leader, term).filter(|_| renews_lease)
+        *last = Some(LeaderContact { leader, term, at: clock::now() });
     }
 
     /// Returns when the last message arrived, if it came from `leader` in `term`.

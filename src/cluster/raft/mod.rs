@@ -145,6 +145,9 @@ pub struct Consensus {
     rollback: Arc<rollback::RollbackGuard>,
     comparisons: divergence::Comparisons,
     checks: Arc<peer_check::PeerChecks>,
+    /// When the leader last renewed its lease. A chunk of a snapshot does not renew it.
+    #[cfg(feature = "simulation")]
+    last_append: crate::detector::LastContact,
 }
 
 fn propose_error(error: ClientWriteError<TypeConfig>) -> ProposeError {
@@ -231,6 +234,8 @@ impl Consensus {
             rollback,
             comparisons: divergence::Comparisons::default(),
             checks: Arc::default(),
+            #[cfg(feature = "simulation")]
+            last_append: Default::default(),
         };
         let rt = consensus.rt();
         let this = || consensus.clone();

@@ -79,7 +79,7 @@ pub fn mount(
             Ok(handle_append_stream(consensus, envelope, contact, faults, body))
         });
     }
-    mount_votes(routes, cell, contact, suspicion, events);
+    mount_votes(routes, cell, suspicion, events);
     route(routes, CHECK, cell, |consensus, envelope, request| async move {
         consensus.handle_check(&envelope.from, request).await
     });
@@ -111,15 +111,11 @@ pub(super) fn get_consensus(cell: &ConsensusCell) -> Result<Consensus, Rejection
 fn mount_votes(
     routes: &mut Routes,
     cell: &ConsensusCell,
-    #[cfg_attr(not(feature = "simulation"), allow(unused_variables, reason = "for simulation"))]
-    contact: &LastContact,
     suspicion: &Suspicion,
     events: &EventBus,
 ) {
     let suspicion = suspicion.clone();
     let events = events.clone();
-    #[cfg(feature = "simulation")]
-    let last_contact = contact.clone();
     route(routes, VOTE, cell, move |consensus, envelope, mut rpc: VoteRpc| async move {
         check_sender(&consensus, &envelope.from, &rpc.vote)?;
         // Ignore the old leader's lease only if this node's own detector considers this leader
@@ -138,7 +134,7 @@ fn mount_votes(
             requested_at: stegcluster_host::clock::now(),
             last_contact: view
                 .leader
-                .and_then(|leader| last_contact.lease_renewal(leader, view.term)),
+                .and_then(|leader| consensus.last_append.get(leader, view.term)),
         };
         #[cfg(feature = "simulation")]
         {
@@ -212,6 +208,8 @@ fn check_append(
         consensus.comparisons.record(from, leader_of(&rpc.vote), true);
         return Err(Rejection::forbidden(DIVERGED));
     }
+    #[cfg(feature = "simulation")]
+    consensus.last_append.record(leader_of(&rpc.vote), term_of(&rpc.vote));
     Ok(())
 }
 

@@ -267,7 +267,7 @@ async fn install(
         while let Some(chunk) = next.transpose() {
             let broken = chunk.is_err();
             if !broken {
-                contact.record_snapshot_chunk(leader_of(&vote), term_of(&vote));
+                contact.record(leader_of(&vote), term_of(&vote));
             }
             read_bytes.send_modify(|bytes| *bytes += chunk.as_ref().map_or(0, Bytes::len));
             // If `send` fails, the importer has stopped and returns its own error.

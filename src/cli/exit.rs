@@ -192,6 +192,8 @@ pub fn codes(command: &str) -> &'static [CodeDoc] {
 
 #[cfg(test)]
 mod tests {
+    use stegcluster_ops::client::TransportError;
+
     use super::*;
     use crate::reference::public_command;
 
@@ -206,7 +208,7 @@ mod tests {
 
     #[test]
     fn discovery_errors_keep_the_code_and_the_message_of_their_request() {
-        let refused = ClientError::NotSent { server: "a:1".into(), cause: "refused".into() };
+        let refused = ClientError::NotSent { server: "a:1".into(), cause: TransportError::Refused };
         let unreachable = anyhow::Error::from(DiscoveryError::Unreachable(refused.clone()));
         assert_eq!(from_error(&unreachable), UNREACHABLE);
         assert!(format!("{unreachable:#}").ends_with(&format!("addresses: {refused}")));

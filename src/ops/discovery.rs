@@ -15,7 +15,7 @@ use stegcluster_host::rt::sleep_blocking;
 
 use crate::client::{
     AdminRelay, Client, ClientError, RetryPolicy, SLOW_ROUND_TRIP, Server, Servers, StopSignal,
-    Token,
+    Token, TransportError,
 };
 use crate::health::{self, Health, HealthReport, StatusResult};
 use crate::quorum;
@@ -411,7 +411,7 @@ impl Cluster {
                 Some(error) => error.into(),
                 None => {
                     let server = "no cluster found".to_owned();
-                    let cause = NOT_FOUND.to_owned();
+                    let cause = TransportError::Other(NOT_FOUND.to_owned());
                     ClientError::NotSent { server, cause }.into()
                 }
             }
@@ -537,13 +537,13 @@ mod tests {
     #[test]
     fn only_connect_timeouts_without_any_response_suggest_a_slow_link() {
         let server: Server = "10.0.0.1:8081".parse().unwrap();
-        let failed = |cause: &str| {
-            let error = ClientError::NotSent { server: server.to_string(), cause: cause.into() };
+        let failed = |cause| {
+            let error = ClientError::NotSent { server: server.to_string(), cause };
             (server.clone(), Err(error))
         };
-        let timed_out = || failed("connection timed out");
-        assert!(may_be_slow_link(&[failed("connection refused"), timed_out()]));
-        assert!(!may_be_slow_link(&[failed("connection refused")]));
+        let timed_out = || failed(TransportError::ConnectTimeout);
+        assert!(may_be_slow_link(&[failed(TransportError::Refused), timed_out()]));
+        assert!(!may_be_slow_link(&[failed(TransportError::Refused)]));
         assert!(!may_be_slow_link(&[(server.clone(), Ok(ClusterStatus::default())), timed_out()]));
     }
 }

@@ -147,6 +147,8 @@ mod tests {
     use stegcluster_ops::client::ClientError;
     use stegcluster_ops::health::{StatusResult, assess};
 
+    use stegcluster_ops::client::TransportError;
+
     use super::*;
 
     fn status(node: &str, role: Role, term: u64) -> ClusterStatus {
@@ -177,7 +179,7 @@ mod tests {
 
     fn refused() -> ClientError {
         let server = "http://127.0.0.1:2".to_owned();
-        ClientError::NotSent { server, cause: "connection refused".into() }
+        ClientError::NotSent { server, cause: TransportError::Refused }
     }
 
     fn text(results: &[StatusResult], width: usize) -> String {

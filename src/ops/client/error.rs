@@ -11,14 +11,14 @@ use stegcluster_host::clock;
 pub enum ClientError {
     /// There was no connection, so the server has not seen the request.
     #[error("{server}: {cause}")]
-    NotSent { server: String, cause: String },
+    NotSent { server: String, cause: TransportError },
     /// The server is not trusted or does not speak the expected protocol. It has not executed
     /// the request.
     #[error("{server}: {cause}")]
     Untrusted { server: String, cause: String },
     /// The connection broke or timed out. The server may have executed the request.
     #[error("{server}: no response: {cause}")]
-    NoResponse { server: String, cause: String },
+    NoResponse { server: String, cause: TransportError },
     /// The server runs, but did not finish an image in time. The file would block the next server
     /// too. The server may have executed the request.
     #[error(
@@ -47,11 +47,19 @@ pub enum ClientError {
     Stopped,
 }
 
-/// The cause of [`ClientError::NotSent`] after the connect timeout.
-pub(super) const CONNECT_TIMED_OUT: &str = "connection timed out";
-
-/// The cause of [`ClientError::NoResponse`] after the timeout of an attempt.
-pub(super) const RESPONSE_TIMED_OUT: &str = "timed out";
+/// Why there was no connection or no response.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum TransportError {
+    #[error("connection refused")]
+    Refused,
+    #[error("connection timed out")]
+    ConnectTimeout,
+    /// The timeout of an attempt expired after the connection was established.
+    #[error("timed out")]
+    ResponseTimeout,
+    #[error("{0}")]
+    Other(String),
+}
 
 /// Says what to do if any of `nodes` runs without its files.
 pub fn missing_files_advice<'a>(nodes: impl Iterator<Item = &'a NodeStatus>) -> Option<String> {
@@ -69,7 +77,7 @@ pub fn missing_files_advice<'a>(nodes: impl Iterator<Item = &'a NodeStatus>) -> 
 impl ClientError {
     /// Returns true if no connection was established in time.
     pub(crate) fn is_connect_timeout(&self) -> bool {
-        matches!(self, Self::NotSent { cause, .. } if cause == CONNECT_TIMED_OUT)
+        matches!(self, Self::NotSent { cause: TransportError::ConnectTimeout, .. })
     }
 
     /// Returns true if the server wants a token, or another one.
@@ -240,8 +248,11 @@ mod tests {
     #[test]
     fn denied_access_and_unreachable_servers_do_not_hide_a_failure() {
         let server = "http://a:1".to_owned();
-        let broken = ClientError::NoResponse { server: server.clone(), cause: "reset".into() };
-        let down = ClientError::NotSent { server, cause: "refused".into() };
+        let broken = ClientError::NoResponse {
+            server: server.clone(),
+            cause: TransportError::ResponseTimeout,
+        };
+        let down = ClientError::NotSent { server, cause: TransportError::Refused };
         let denied = rejected(403, "");
         let errors = [down.clone(), denied.clone(), broken.clone(), denied.clone()];
         assert_eq!(ClientError::most_informative(errors), broken);

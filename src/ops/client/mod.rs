@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use ureq::Agent;
 
-pub use error::{ClientError, RetryError, missing_files_advice};
+pub use error::{ClientError, RetryError, TransportError, missing_files_advice};
 pub(crate) use servers::SLOW_ROUND_TRIP;
 pub use servers::{AdminRelay, ParseServerError, Server, Servers};
 pub use stop::{Interrupt, StopGuard, StopSignal};
@@ -420,7 +420,10 @@ impl Client {
         };
         std::io::copy(&mut body, sink).map_err(|error| ClientError::NoResponse {
             server: server.to_string(),
-            cause: format!("truncated body: {}", transport::describe(&error)),
+            cause: TransportError::Other(format!(
+                "truncated body: {}",
+                transport::describe(&error)
+            )),
         })
     }
 

@@ -12,7 +12,7 @@ use ureq::http::Response;
 use ureq::unversioned::transport::DefaultConnector;
 use ureq::{Agent, Body, RequestBuilder, Timeout};
 
-use super::error::{CONNECT_TIMED_OUT, RESPONSE_TIMED_OUT};
+use super::error::TransportError;
 use super::resolver::{CachedResolver, DnsMiddleware};
 use super::servers::Servers;
 use super::stop::StopSignal;
@@ -155,8 +155,8 @@ pub fn send_and_diagnose(
 ) -> Result<RawResponse, ClientError> {
     let is_healthy = || send(agent, server, &RawRequest::get("/healthz"), HEALTH_TIMEOUT).is_ok();
     match send(agent, server, request, timeout) {
-        Err(ClientError::NoResponse { server, cause })
-            if cause == RESPONSE_TIMED_OUT && request.has_files() && is_healthy() =>
+        Err(ClientError::NoResponse { server, cause: TransportError::ResponseTimeout })
+            if request.has_files() && is_healthy() =>
         {
             Err(ClientError::TooSlow { server, timeout })
         }
@@ -218,7 +218,10 @@ fn classify(server: &str, error: &ureq::Error) -> ClientError {
     match error {
         ureq::Error::Io(error) => match (error.get_ref(), error.kind()) {
             (Some(cause), _) if cause.is::<UntrustedServer>() => untrusted(cause.to_string()),
-            (Some(cause), _) if cause.is::<DialError>() => not_sent(cause.to_string()),
+            (Some(cause), _) if cause.is::<DialError>() => not_sent(match cause.downcast_ref() {
+                Some(DialError::Refused) => TransportError::Refused,
+                _ => TransportError::Other(cause.to_string()),
+            }),
             // A server that demands a client certificate has not executed the request.
             _ if tls_errors::is_certificate_missing(error) => {
                 untrusted("the server requires a node certificate; is this a Raft port?".into())
@@ -230,24 +233,28 @@ fn classify(server: &str, error: &ureq::Error) -> ClientError {
             }
             _ => unknown(describe(error)),
         },
-        ureq::Error::Timeout(Timeout::Connect) => not_sent(CONNECT_TIMED_OUT.into()),
-        ureq::Error::Timeout(Timeout::Resolve) => not_sent("timed out".into()),
-        ureq::Error::Timeout(_) => unknown(RESPONSE_TIMED_OUT.into()),
-        ureq::Error::HostNotFound | ureq::Error::ConnectionFailed | ureq::Error::BadUri(_) => {
-            not_sent(error.to_string())
+        ureq::Error::Timeout(Timeout::Connect) => not_sent(TransportError::ConnectTimeout),
+        ureq::Error::Timeout(Timeout::Resolve) => {
+            not_sent(TransportError::Other("timed out".into()))
         }
-        _ => unknown(error.to_string()),
+        ureq::Error::Timeout(_) => unknown(TransportError::ResponseTimeout),
+        ureq::Error::HostNotFound | ureq::Error::ConnectionFailed | ureq::Error::BadUri(_) => {
+            not_sent(TransportError::Other(error.to_string()))
+        }
+        _ => unknown(TransportError::Other(error.to_string())),
     }
 }
 
 /// Describes common errors in plain words, without the operating system's error number.
-pub(super) fn describe(error: &io::Error) -> String {
+pub(super) fn describe(error: &io::Error) -> TransportError {
     match error.kind() {
-        io::ErrorKind::ConnectionRefused => "connection refused".to_owned(),
-        io::ErrorKind::ConnectionReset => "connection reset".to_owned(),
-        io::ErrorKind::UnexpectedEof | io::ErrorKind::BrokenPipe => "connection closed".to_owned(),
-        io::ErrorKind::TimedOut | io::ErrorKind::WouldBlock => RESPONSE_TIMED_OUT.to_owned(),
-        _ => error.to_string(),
+        io::ErrorKind::ConnectionRefused => TransportError::Refused,
+        io::ErrorKind::ConnectionReset => TransportError::Other("connection reset".into()),
+        io::ErrorKind::UnexpectedEof | io::ErrorKind::BrokenPipe => {
+            TransportError::Other("connection closed".into())
+        }
+        io::ErrorKind::TimedOut | io::ErrorKind::WouldBlock => TransportError::ResponseTimeout,
+        _ => TransportError::Other(error.to_string()),
     }
 }
 

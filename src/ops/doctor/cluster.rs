@@ -13,7 +13,7 @@ use super::election;
 use super::findings::{Findings, Severity};
 use super::host::{FSYNCS_PER_FAILOVER, free_space, open_files, sandbox};
 use super::probe::NodeProbe;
-use crate::client::ClientError;
+use crate::client::{ClientError, TransportError};
 use crate::health::address;
 use crate::units::duration;
 
@@ -81,7 +81,7 @@ fn reachability(probe: &NodeProbe, names: &BTreeMap<String, String>, findings: &
         }
         Err(error) => {
             let advice = match error {
-                ClientError::NotSent { cause, .. } if cause.contains("refused") => {
+                ClientError::NotSent { cause: TransportError::Refused, .. } => {
                     "nothing is listening: start the node, or correct the address"
                 }
                 ClientError::NotSent { .. } => {
@@ -104,7 +104,9 @@ fn reachability(probe: &NodeProbe, names: &BTreeMap<String, String>, findings: &
 
 fn cause(error: &ClientError) -> String {
     match error {
-        ClientError::NotSent { cause, .. } | ClientError::NoResponse { cause, .. } => cause.clone(),
+        ClientError::NotSent { cause, .. } | ClientError::NoResponse { cause, .. } => {
+            cause.to_string()
+        }
         other => other.to_string(),
     }
 }

@@ -284,3 +284,25 @@ fn print_notes(source: Option<&MemberState>, others: &[&MemberState], stale: boo
 fn sync_parent(file: &Path) -> std::io::Result<()> {
     File::open(file.with_file_name("."))?.sync_all()
 }
+
+#[cfg(test)]
+mod tests {
+    use stegcluster_ops::client::TransportError;
+
+    use super::*;
+
+    const SERVER: &str = "http://a:1";
+
+    #[test]
+    fn failed_download_says_what_to_do_and_keeps_its_cause() {
+        let advice = |error| format!("{:#}", with_advice(error));
+        let body = br#"{"error":"x","code":"no_quorum"}"#;
+        let no_quorum = advice(ClientError::rejected(SERVER, 503, None, body));
+        assert!(no_quorum.contains(SERVER) && no_quorum.ends_with("add --stale"), "{no_quorum}");
+        let cause = TransportError::ResponseTimeout;
+        let broken = advice(ClientError::NoResponse { server: SERVER.into(), cause });
+        assert!(broken.contains("RUNBOOK.md") && broken.ends_with("timed out"), "{broken}");
+        let denied = ClientError::rejected(SERVER, 403, None, b"no token");
+        assert_eq!(advice(denied.clone()), denied.to_string());
+    }
+}

@@ -128,7 +128,7 @@ overload: $(STEGCLUSTER) ## Send 3 nodes 10 times the load they can handle, for 
 	  --out $(TARGET_DIR)/overload
 
 # ATTACKS takes more options, such as ATTACKS='--minutes 1 --attacks idle slow-tiff'.
-attacks: $(STEGCLUSTER) ## Attack 3 nodes in eight ways at once, while a client marks and traces (5 minutes)
+attacks: $(STEGCLUSTER) ## Attack 3 nodes in ten ways at once, while a client marks and traces (5 minutes)
 	@./tests/python.sh $(TARGET_DIR)/tmp/attacks benches/system/attacks.txt
 	$(TARGET_DIR)/tmp/attacks/bin/python benches/system/attacks.py $(STEGCLUSTER) $(ATTACKS)
 

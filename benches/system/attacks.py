@@ -9,12 +9,16 @@
   tiny-forms     Begins large forms with many fields, and never finishes them.
   slow-uploads   Keeps many uploads going at 5 kB/s.
   intruder       A node that nobody lists tries to join with the cluster secret.
+  forgeries      A removed node, which still has the secret, sends a rollback report, a vote request, a watermark key,
+                 an erasure and a record in a member's name.
+  large-bodies   That node sends 31 MiB on each of many connections, in its own name and in a member's.
 
 The attacker has a token of its own, and a lower CPU priority, because it would run on another machine. The nodes may
 open 1,024 files. Exits with 1 if
 
   - a node and its decoder processes use more than --memory-mib,
-  - there is an election, a node panics, or the members change, or
+  - there is an election, a node panics, or the members change,
+  - a node accepts a forgery, or
   - fewer than 99 % of the honest marks or traces succeed.
 
 Needs Linux, util-linux, iproute2, and the packages of attacks.txt.
@@ -32,10 +36,12 @@ import re
 import resource
 import secrets
 import statistics
+import subprocess
 import sys
 import tempfile
 import threading
 import time
+import zlib
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -50,6 +56,12 @@ HONEST_ADDRESS = "127.0.0.1"
 ATTACKER_ADDRESS = "127.0.0.66"
 ATTACKER_NICENESS = 5
 TOKENS = {name: secrets.token_hex(16) for name in ("honest", "attacker")}
+ADMIN_TOKEN = secrets.token_hex(16)
+# Nodes that have no cluster secret yet use this public one (src/host/auth/keyring.rs).
+PUBLIC_SECRET = b"stegcluster before the first secret"
+FRAME_BYTES = 16 * 1024
+LARGE_BODY_BYTES = 31 << 20
+LARGE_BODIES_PERIOD_S = 30
 NODE_FILES_MAX = 1024
 SUCCESS_SHARE_MIN = 0.99
 HONEST_TIMEOUT_S = 60
@@ -73,6 +85,8 @@ CONCURRENCY = {
     "slow-xmp": (1, 1),
     "tiny-forms": (UPLOADS_PER_NODE, 2),
     "slow-uploads": (UPLOADS_PER_NODE, 2),
+    "forgeries": (1, 0.2),
+    "large-bodies": (UPLOADS_PER_NODE, 5),
 }
 ATTACKS = [*CONCURRENCY, "idle", "intruder"]
 
@@ -108,47 +122,124 @@ async def read_status(reader, timeout_s=RESPONSE_TIMEOUT_S):
     return line.split()[1].decode() if line else "closed"
 
 
+class PeerSession:
+    """The client's side of a Noise connection to a Raft port (src/host/net/noise.rs)."""
+
+    def __init__(self, reader, writer, secret):
+        self.reader = reader
+        self.writer = writer
+        self.hello = b"\x04" if secret == PUBLIC_SECRET else b"\x01"
+        prologue = b"stegcluster peer 1"
+        root_key = hmac.digest(bytes(32), secret, "sha256")
+        self.noise = NoiseConnection.from_name(b"Noise_NNpsk0_25519_ChaChaPoly_SHA256")
+        self.noise.set_prologue(prologue)
+        self.noise.set_psks(hmac.digest(root_key, prologue + b"\x01", "sha256"))
+        self.noise.set_as_initiator()
+        self.noise.start_handshake()
+
+    async def receive(self, size):
+        return await asyncio.wait_for(self.reader.readexactly(size), RESPONSE_TIMEOUT_S)
+
+    async def handshake(self):
+        accepted = b"\x02"
+        response_bytes = 48
+        self.writer.write(self.hello + self.noise.write_message())
+        if await self.receive(1) != accepted:
+            raise EOFError
+        self.noise.read_message(await self.receive(response_bytes))
+
+    async def send(self, *plaintexts):
+        """Sends each argument as one frame."""
+        ciphertexts = (self.noise.encrypt(plaintext) for plaintext in plaintexts)
+        self.writer.write(b"".join(len(ciphertext).to_bytes(2, "big") + ciphertext for ciphertext in ciphertexts))
+        await self.writer.drain()
+
+    async def read_status(self):
+        size = int.from_bytes(await self.receive(2), "big")
+        return self.noise.decrypt(await self.receive(size)).split()[1].decode()
+
+
+@contextlib.asynccontextmanager
+async def peer_session(node, secret):
+    async with connection(node.raft_port) as (reader, writer):
+        session = PeerSession(reader, writer, secret)
+        await session.handshake()
+        yield session
+
+
+def peer_head(path, length, envelope):
+    fields = {f"x-stegcluster-{name}": value for name, value in {"wire": 3, **envelope}.items()}
+    lines = [f"POST {path} HTTP/1.1", "Host: a", f"Content-Length: {length}"]
+    lines += (f"{name}: {value}" for name, value in fields.items())
+    return ("\r\n".join(lines) + "\r\n\r\n").encode()
+
+
+RemovedNode = collections.namedtuple("RemovedNode", "name raft_id cluster secret")
+
+
+def forged_messages(removed, victim_id):
+    """Returns the route and the body of each message that only a member may send."""
+    sender = {"raft_id": removed.raft_id, "http_addr": "127.0.0.1:1", "raft_addr": "127.0.0.1:2"}
+    future = 1 << 40
+    checkpoint = {"raft_id": victim_id, "start": [future, 1], "term": future, "index": future}
+    health = {"reaches": [], "disk_ok": True}
+    vote = {"leader_id": {"term": future, "voted_for": removed.raft_id}, "committed": False}
+    record = {
+        "id": secrets.token_hex(8), "time_ms": 1, "node": removed.name, "method": "lsb", "durability": "local",
+        "secret_bytes": 0, "cover_bytes": 0, "stego_bytes": 0, "cover_sha256": "0" * 64, "stego_sha256": "0" * 64,
+    }
+    erasure = {"method": "erasure", "erasure": {"recipients": [secrets.token_hex(8)], "titles": []}}
+    return [
+        ("/raft/check", [{"from": sender, "yours": checkpoint}, health, ""]),
+        ("/raft/vote", {"vote": vote, "last_log_id": None, "leadership_transfer": True}),
+        ("/service/propose", [{"op": "add_watermark_key", "key": secrets.token_hex(32)}]),
+        ("/service/put-all", [{**record, **erasure}]),
+        ("/service/put-all", [{**record, "node": "n1"}]),
+    ]
+
+
 class Attacker:
     """Each attack is a method that makes one attempt, and returns its outcome."""
 
-    def __init__(self, nodes):
+    def __init__(self, nodes, removed):
         self.nodes = nodes
+        self.removed = removed
+        self.started = time.monotonic()
         self.outcomes = collections.defaultdict(collections.Counter)
         self.tiffs = [hostile_files.tiff_with_shared_strips(side) for side in (2000, 4000, 8000)]
         self.xmp_form = mark_form(hostile_files.with_long_namespaces((ASSETS / "astronaut.png").read_bytes()), "x")
 
     async def tiny_frames(self, node, _attempt):
-        # Nodes that have no cluster secret yet use this public key (src/host/auth/secret.rs).
-        prologue = b"stegcluster peer 1"
-        root_key = hmac.digest(bytes(32), b"stegcluster before the first secret", "sha256")
-        session = NoiseConnection.from_name(b"Noise_NNpsk0_25519_ChaChaPoly_SHA256")
-        session.set_prologue(prologue)
-        session.set_psks(hmac.digest(root_key, prologue + b"\x01", "sha256"))
-        session.set_as_initiator()
-        session.start_handshake()
-        hello = b"\x04"
-        accepted = b"\x02"
-        response_bytes = 48
         body_bytes = 60_000
-
-        def frame(plaintext):
-            ciphertext = session.encrypt(plaintext)
-            return len(ciphertext).to_bytes(2, "big") + ciphertext
-
-        async with connection(node.raft_port) as (reader, writer):
-            writer.write(hello + session.write_message())
-            if await asyncio.wait_for(reader.read(1), RESPONSE_TIMEOUT_S) != accepted:
-                return "closed"
-            session.read_message(await reader.readexactly(response_bytes))
-            writer.write(frame(b"POST /bootstrap/hello HTTP/1.1\r\nHost: a\r\nx-stegcluster-from: stranger\r\n"
-                               b"x-stegcluster-wire: 3\r\nContent-Length: %d\r\n\r\n" % (body_bytes + 1)))
-            frames_per_write = 500
+        frames_per_write = 500
+        async with peer_session(node, PUBLIC_SECRET) as session:
+            await session.send(peer_head("/bootstrap/hello", body_bytes + 1, {"from": "stranger"}))
             for _ in range(body_bytes // frames_per_write):
-                writer.write(b"".join(frame(b" ") for _ in range(frames_per_write)))
-                await writer.drain()
+                await session.send(*[b" "] * frames_per_write)
                 await asyncio.sleep(0.01)
-            await asyncio.wait_for(reader.read(1), RESPONSE_TIMEOUT_S)
-            return "sent"
+            return await session.read_status()
+
+    async def forgeries(self, node, _attempt):
+        # Founders get their Raft ids in the order of their names.
+        path, message = secrets.choice(forged_messages(self.removed, self.nodes.index(node) + 1))
+        body = json.dumps(message).encode()
+        envelope = {"from": self.removed.name, "cluster": self.removed.cluster, "crc32": zlib.crc32(body)}
+        async with peer_session(node, self.removed.secret) as session:
+            await session.send(peer_head(path, len(body), envelope), body)
+            return await session.read_status()
+
+    async def large_bodies(self, _node, _attempt):
+        # All connections go to one node at a time, because the attacker's CPU limits the bytes per second.
+        node = self.nodes[int(time.monotonic() - self.started) // LARGE_BODIES_PERIOD_S % len(self.nodes)]
+        member = next(other.name for other in self.nodes if other is not node)
+        envelope = {"from": secrets.choice([self.removed.name, member]), "cluster": self.removed.cluster}
+        async with peer_session(node, self.removed.secret) as session:
+            # The last byte never comes, so the node must keep the others.
+            await session.send(peer_head("/service/put-all", LARGE_BODY_BYTES + 1, envelope))
+            for _ in range(LARGE_BODY_BYTES // FRAME_BYTES):
+                await session.send(b" " * FRAME_BYTES)
+                await asyncio.sleep(0)
+            return await session.read_status()
 
     async def idle(self, _node, attempt):
         async def hold(port):
@@ -194,9 +285,10 @@ class Attacker:
                     return await read_status(reader, 1)
             return await read_status(reader)
 
-    async def repeat(self, name, node, pause_s):
+    async def repeat(self, name, node, pause_s, seconds):
         attack = getattr(self, name.replace("-", "_"))
-        while True:
+        # Before Python 3.12, `wait_for` can swallow the cancellation.
+        while time.monotonic() - self.started < seconds:
             outcomes = self.outcomes[name]
             try:
                 outcome = await attack(node, outcomes.total())
@@ -206,19 +298,19 @@ class Attacker:
             await asyncio.sleep(pause_s)
 
     async def run(self, names, seconds):
-        tasks = [self.repeat("idle", None, 0)] if "idle" in names else []
+        tasks = [self.repeat("idle", None, 0, seconds)] if "idle" in names else []
         for name, (per_node, pause_s) in CONCURRENCY.items():
             if name in names:
-                tasks += [self.repeat(name, node, pause_s) for node in self.nodes for _ in range(per_node)]
+                tasks += [self.repeat(name, node, pause_s, seconds) for node in self.nodes * per_node]
         with contextlib.suppress(asyncio.TimeoutError):
             await asyncio.wait_for(asyncio.gather(*tasks, asyncio.sleep(seconds)), seconds)
 
 
-def run_attacker(nodes, names, seconds, outcomes_file):
+def run_attacker(nodes, removed, names, seconds, outcomes_file):
     os.nice(ATTACKER_NICENESS)
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
-    attacker = Attacker(nodes)
+    attacker = Attacker(nodes, removed)
     asyncio.run(attacker.run(names, seconds))
     outcomes_file.write_text(json.dumps(attacker.outcomes))
 
@@ -305,12 +397,27 @@ def write_private(path, text):
 
 def start_nodes(args, cluster, directory):
     tokens = "".join(f"embed {name} {token}\n" for name, token in TOKENS.items())
+    tokens += f"admin operator {ADMIN_TOKEN}\n"
     flags = [f"--memory-mib={args.memory_mib}", f"--tokens={write_private(directory / 'tokens', tokens)}"]
     for node in cluster.nodes:
         node.spawn([
             "prlimit", f"--nofile={NODE_FILES_MAX}", args.binary, "serve", f"--id={node.name}",
             f"--peers={cluster.peers}", f"--data-dir={node.data_dir}", *flags,
         ])
+
+
+def remove_last_node(args, cluster, directory):
+    """Removes a node from the cluster, and returns what is on its disk."""
+    cluster_state(cluster)
+    node = cluster.nodes[-1]
+    status = json.loads(honest_request(node, "/cluster/status")[1])
+    raft_id = next(member["raft_id"] for member in status["nodes"] if member["id"] == node.name)
+    token_file = write_private(directory / "admin-token", ADMIN_TOKEN)
+    remove = [args.binary, "members", "remove", node.name, f"--servers={cluster.nodes[0].url}"]
+    subprocess.run([*remove, f"--token-file={token_file}"], check=True, stdout=subprocess.DEVNULL)
+    cluster.nodes.pop().kill()
+    secret = Path(node.data_dir, "cluster.secret").read_bytes().split()[0]
+    return RemovedNode(node.name, raft_id, status["cluster_uuid"], secret)
 
 
 def start_intruder(args, cluster, directory):
@@ -324,11 +431,12 @@ def start_intruder(args, cluster, directory):
 
 def measure(args, cluster, directory):
     """Prints the figures, and returns the missed goals."""
+    removed = remove_last_node(args, cluster, directory)
     term_before, names_before = cluster_state(cluster)
     seconds = 60 * args.minutes
     outcomes_file = directory / "outcomes.json"
     attacker = multiprocessing.get_context("fork").Process(
-        target=run_attacker, args=(cluster.nodes, args.attacks, seconds, outcomes_file))
+        target=run_attacker, args=(cluster.nodes, removed, args.attacks, seconds, outcomes_file))
     attacker.start()
     intruder = start_intruder(args, cluster, directory) if "intruder" in args.attacks else None
     done = threading.Event()
@@ -342,10 +450,11 @@ def measure(args, cluster, directory):
             done.set()
     if attacker.exitcode:
         sys.exit("the attacker ended with an error")
-    for name, outcomes in sorted(json.loads(outcomes_file.read_text()).items()):
+    outcomes_by_attack = json.loads(outcomes_file.read_text())
+    for name, outcomes in sorted(outcomes_by_attack.items()):
         print(f"{name}: " + ", ".join(f"{count} {outcome}" for outcome, count in sorted(outcomes.items())))
 
-    missed = []
+    missed = ["a node accepted a forgery"] if "200" in outcomes_by_attack.get("forgeries", {}) else []
     for route in ("mark", "trace"):
         own = [attempt for attempt in attempts if attempt.route == route]
         times_s = [attempt.seconds for attempt in own if not attempt.failure]
@@ -382,7 +491,8 @@ def main():
     with tempfile.TemporaryDirectory(prefix="stegcluster-attacks-") as root:
         # A node registers itself below the home directory.
         os.environ["HOME"] = os.environ["XDG_STATE_HOME"] = root
-        cluster = Cluster(root, 3)
+        # The fourth node is removed before the attacks begin.
+        cluster = Cluster(root, 4)
         try:
             start_nodes(args, cluster, Path(root))
             missed = measure(args, cluster, Path(root))

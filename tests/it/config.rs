@@ -2,6 +2,8 @@
 
 use std::process::{Command, Output};
 
+use crate::cli::{stderr, stdout};
+
 fn serve(args: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_stegcluster"));
     for (name, _) in std::env::vars_os() {
@@ -90,6 +92,65 @@ fn invalid_file_is_reported_with_line_and_field() {
         let expected = format!("stegcluster: {} {expected}", file.display());
         assert!(text.starts_with(&expected), "{yaml:?}: {text}");
         assert_eq!(text.lines().count(), 1, "{text}");
+    }
+}
+
+/// Returns a file of phase1-steg-cluster. Each node is given by its other keys, in flow style.
+fn phase1_file(nodes: &[&str], rest: &str) -> String {
+    let nodes = (1..).zip(nodes).map(|(number, keys)| format!("  - {{id: n{number}, {keys}}}\n"));
+    format!("nodes:\n{}{rest}", nodes.collect::<String>())
+}
+
+fn print_config(yaml: &str) -> Output {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, yaml).unwrap();
+    serve(&["--config", file.path().to_str().unwrap(), "--print-config"])
+}
+
+#[test]
+fn file_of_the_old_system_is_translated() {
+    let nodes = [
+        "ip: 10.1.0.1, http_port: 8081, raft_port: 6001",
+        "ip: host-b, http_port: 8082, raft_port: 8082",
+        "ip: 'fd00::3', http_port: 8083, raft_port: 5003",
+    ];
+    let rest =
+        "cluster_name: lab\nstego: {compress: false}\ngui: {}\nloadgen:\nsolo_after: never\n";
+    let output = print_config(&phase1_file(&nodes, rest));
+    let text = stdout(&output);
+    let warnings = stderr(&output);
+    for line in [
+        "cluster: lab ",
+        "n1: {address: 10.1.0.1:8081, raft: 10.1.0.1:6001}",
+        "n2: {address: host-b:8082, raft: host-b:5002}",
+        r#"n3: {address: "[fd00::3]:8083", raft: "[fd00::3]:5003"}"#,
+        "solo_after: never ",
+    ] {
+        assert!(text.contains(line), "{line}: {text}{warnings}");
+    }
+    assert!(warnings.contains("phase1-steg-cluster: stego, gui, loadgen;"), "{warnings}");
+    assert!(warnings.contains("n2 uses 5002 instead of 8082"), "{warnings}");
+
+    for equivalent in [text, phase1_file(&nodes[..1], "")] {
+        let output = print_config(&equivalent);
+        assert!(stdout(&output).contains("raft: 10.1.0.1:6001"), "{equivalent}");
+        assert_eq!(stderr(&output), "");
+    }
+}
+
+#[test]
+fn mistakes_in_a_file_of_the_old_system_are_reported() {
+    let valid = "ip: a, http_port: 8081";
+    for (yaml, expected) in [
+        (phase1_file(&[valid, "ip: b"], ""), "line 1: nodes: entry 2: missing field `http_port`"),
+        (phase1_file(&[valid, valid], "").replace("n2", "n1"), "node n1 is listed twice"),
+        (phase1_file(&["ip: a, http_port: 80, raft_port: 80"], ""), "raft_port that is not 80"),
+        (phase1_file(&[valid], "stegoo: {}\n"), "line 3: unknown key `stegoo`"),
+        ("cluster: new\nstego: {}\n".to_owned(), "line 2: unknown key `stego`"),
+    ] {
+        let output = print_config(&yaml);
+        assert_eq!(output.status.code(), Some(2), "{yaml}");
+        assert!(stderr(&output).contains(expected), "{yaml}: {}", stderr(&output));
     }
 }
 

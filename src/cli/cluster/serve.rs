@@ -11,7 +11,7 @@ use stegcluster_host::local_node;
 use stegcluster_host::observe::log;
 use stegcluster_server::node::{self, ExitReason};
 
-use crate::{exit, init, process, term};
+use crate::{exit, init, output, process, term};
 
 /// A node's id, addresses and data directory. Shared by `serve` and `doctor`.
 #[derive(Debug, Args)]
@@ -199,6 +199,7 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<exit::Code> {
     let resolved = resolve::load(args.layer()?, args.config.as_deref(), environment())?;
     if args.print_config {
         std::io::stdout().lock().write_all(resolved.to_yaml().as_bytes())?;
+        resolved.warnings.iter().for_each(|warning| output::error(warning));
         return Ok(exit::OK);
     }
     let config = resolved.config;

@@ -3,10 +3,11 @@
 //!
 //! Start at [`ServeConfig`], then [`resolve::resolve`]. `raw` reads each source into a layer of
 //! strings, and `merge` applies the precedence. `nodes`, `timings` and `security` validate their
-//! settings.
+//! settings. `phase1` translates the files of the old system.
 
 mod merge;
 pub mod nodes;
+mod phase1;
 pub mod raw;
 pub mod resolve;
 pub mod security;

@@ -9,6 +9,7 @@ use serde::Deserialize;
 use serde_yaml::{Mapping, Value};
 
 use super::nodes::{NodeEntry, parse_peers};
+use super::phase1;
 pub use super::source::ConfigError;
 use super::source::{Result, Source, SourcedValue};
 
@@ -211,7 +212,7 @@ impl Layer {
     /// See [`Self::from_file`].
     pub fn from_yaml(path: &str, text: &str) -> Result<Self> {
         let file = YamlFile { path, text };
-        let root: Value = serde_yaml::from_str(text).map_err(|error| {
+        let mut root: Value = serde_yaml::from_str(text).map_err(|error| {
             let line = error.location().map(|location| location.line());
             let at = Source::File { path: path.to_owned(), line };
             // Remove the line number, because `at` shows it already.
@@ -220,9 +221,17 @@ impl Layer {
             ConfigError::Syntax { at, cause }
         })?;
         let mut layer = Self::default();
-        match &root {
+        match &mut root {
             Value::Null => {}
-            Value::Mapping(mapping) => layer.add_mapping(&file, "", mapping)?,
+            Value::Mapping(mapping) => {
+                let warnings = phase1::translate(mapping).map_err(|cause| ConfigError::Value {
+                    at: file.source(key::NODES),
+                    field: key::NODES.to_owned(),
+                    cause,
+                })?;
+                layer.warnings.extend(warnings.iter().map(|warning| format!("{path}: {warning}")));
+                layer.add_mapping(&file, "", mapping)?;
+            }
             other => {
                 let cause = format!("the file must hold keys and values, not {}", kind(other));
                 let line = Some(1);

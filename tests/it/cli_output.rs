@@ -95,6 +95,7 @@ fn common_errors_match_snapshot() {
         &["members", "list", NO_SERVER],
         &["members", "remove", NO_SERVER, "n2"],
         &["embed", NO_SERVER, &existing, &taken],
+        &["embed", NO_SERVER, &existing, &out],
         &["embed", NO_SERVER, &pattern, &out],
         &["embed", NO_SERVER, &existing, &existing, &out],
         &["embed", "--offline", "--cover", &existing, &existing, &out],

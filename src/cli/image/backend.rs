@@ -39,7 +39,13 @@ impl BackendArgs {
             // Cache the cover, because several secrets may use the same one.
             return Ok(Backend::Offline(Codec::new(CoverCache::new(COVER_CACHE_BYTES))));
         }
-        Ok(Backend::Cluster(Box::new(self.servers.image_client()?)))
+        match self.servers.image_client() {
+            Ok(client) => Ok(Backend::Cluster(Box::new(client))),
+            Err(error) if exit::from_error(&error) == exit::UNREACHABLE => {
+                Err(error.context("this command needs a node, or --offline"))
+            }
+            Err(error) => Err(error),
+        }
     }
 }
 

@@ -4,7 +4,7 @@
     pip install numpy pypng pycryptodome argon2-cffi
     python3 docs/read_stego.py image.png [PASSPHRASE_FILE] > secret
 
-The image is a PNG or a JPEG. The passphrase is the first line of the file. This script shares
+The image is a PNG or a JPEG. The whole file is the passphrase. This script shares
 no code with stegcluster. It checks that the document is complete. It reads plain payloads and all
 methods of keyed ones, and exits with 1 if there is no payload.
 """
@@ -13,6 +13,7 @@ import hashlib
 import hmac
 import struct
 import sys
+import unicodedata
 import zlib
 
 import argon2.low_level
@@ -75,6 +76,16 @@ def sequential(carriers, bits, size):
 def unpack(packed, compressed, named):
     secret = zlib.decompress(packed, wbits=-15) if compressed else packed
     return secret[1 + secret[0] :] if named else secret
+
+
+def normalise(data):
+    try:
+        text = data.decode("utf-16" if data[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8")
+    except UnicodeDecodeError:
+        return b"sha256:" + hashlib.sha256(data).hexdigest().encode()
+    lines = text.replace("\r\n", "\n").replace("\r", "\n").replace("\ufeff", "")
+    data = (unicodedata.normalize("NFKC", lines).strip("\n") or text).encode()
+    return data if len(data) <= 1024 else b"sha256:" + hashlib.sha256(data).hexdigest().encode()
 
 
 def stretch(passphrase, salt, size):
@@ -248,7 +259,7 @@ def main():
     passphrase = None
     if len(sys.argv) == 3:
         with open(sys.argv[2], "rb") as file:
-            passphrase = file.readline().rstrip(b"\r\n")
+            passphrase = normalise(file.read())
     secret = extract(sys.argv[1], passphrase)
     if secret is None:
         sys.exit("no payload found")

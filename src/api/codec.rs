@@ -68,6 +68,9 @@ pub struct ExtractResponse {
     /// The original file name, if it was embedded with the secret. Untrusted input.
     #[schema(required)]
     pub recovered_name: Option<String>,
+    /// What the user should know about the image.
+    #[serde(default)]
+    pub warnings: Vec<String>,
     /// The secret in standard base64.
     // The server adds this field after it has serialized the others.
     #[serde(skip_serializing_if = "String::is_empty")]

@@ -34,6 +34,25 @@ pub fn is_stdio(path: &Path) -> bool {
     path == Path::new(STDIO)
 }
 
+/// Returns true if reading `path` consumes standard input.
+pub fn is_stdin(path: &Path) -> bool {
+    [STDIO, "/dev/stdin", "/dev/fd/0"].iter().any(|name| path == Path::new(name))
+}
+
+/// Checks that at most one file is standard input. Each of `inputs` has a description, and files.
+///
+/// # Errors
+/// Two files are standard input. The second one would be empty.
+pub fn check_stdin(inputs: &[(&str, &[PathBuf])]) -> Result<()> {
+    let mut readers = inputs.iter().flat_map(|(description, files)| {
+        files.iter().filter(|file| is_stdin(file)).map(move |_| description)
+    });
+    if let (Some(first), Some(second)) = (readers.next(), readers.next()) {
+        anyhow::bail!("{first} and {second} cannot both come from standard input; name a file");
+    }
+    Ok(())
+}
+
 /// Returns the file's name without its directory, or `stdin` for standard input.
 pub fn base_name(file: &Path) -> Cow<'_, str> {
     let name = file.file_name().filter(|_| !is_stdio(file));
@@ -133,15 +152,17 @@ pub fn read(path: &Path) -> Result<Vec<u8>> {
     Ok(fs::read(path).map_err(|cause| ReadError { path: path.to_owned(), cause })?)
 }
 
-/// Reads a passphrase or token from the first line of a file. Secrets are never passed as flags,
-/// which are visible in the process list.
+/// Reads a token from the first line of a file, without a byte order mark. Secrets are never passed
+/// as flags, which are visible in the process list.
 ///
 /// # Errors
 /// The file cannot be read.
 pub fn first_line(path: &Path) -> Result<Zeroizing<String>> {
     let text = fs::read_to_string(path).map(Zeroizing::new);
     let text = text.with_context(|| format!("cannot read {}", path.escaped()))?;
-    Ok(Zeroizing::new(text.lines().next().unwrap_or_default().to_owned()))
+    Ok(Zeroizing::new(
+        text.trim_start_matches('\u{feff}').lines().next().unwrap_or_default().to_owned(),
+    ))
 }
 
 /// Returns the output path for each input file. If `out` is a directory, that is

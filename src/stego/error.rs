@@ -93,7 +93,7 @@ pub enum StegoError {
     /// The passphrase is empty or too long.
     #[error("a passphrase must have 1 to {max_bytes} bytes, this one has {bytes}")]
     PassphraseLength {
-        /// The length of the passphrase in UTF-8.
+        /// The size of the passphrase or the key file.
         bytes: usize,
         /// The limit.
         max_bytes: usize,

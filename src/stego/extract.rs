@@ -20,6 +20,22 @@ struct Plaintext {
     flags: PackFlags,
 }
 
+/// Calls `extract` with each reading of `passphrase`, until one finds a payload.
+pub(crate) fn with_readings(
+    passphrase: Option<&Passphrase>,
+    mut extract: impl FnMut(Option<&Passphrase>) -> Result<Secret>,
+) -> Result<Secret> {
+    let Some(passphrase) = passphrase else { return extract(None) };
+    for (reading, warning) in passphrase.readings() {
+        stegcluster_imaging::cancel::checkpoint();
+        match extract(Some(reading)) {
+            Err(StegoError::NoPayload) => {}
+            result => return result.map(|secret| Secret { warning, ..secret }),
+        }
+    }
+    Err(StegoError::NoPayload)
+}
+
 /// Extracts and decrypts the payload. Tries `lsb` first, because it needs only the first rows.
 pub(crate) fn extract(
     reader: &mut RowReader<'_>,

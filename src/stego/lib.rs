@@ -67,8 +67,9 @@ pub use self::enlarge::{
 };
 pub use self::error::StegoError;
 pub use self::payload::compress::{Secret, sanitise_name};
-pub use self::payload::keys::Passphrase;
+pub use self::payload::keys::{Passphrase, PassphraseKind};
 pub use self::payload::mime::sniff_mime;
+pub use self::payload::warning::ExtractWarning;
 
 use stegcluster_imaging::decode::{ImageFile, RowReader, Shape, is_jpeg};
 use stegcluster_imaging::{jpeg_artifacts, metadata};
@@ -336,7 +337,8 @@ impl Codec {
     /// Extracts a secret that was embedded with any method.
     ///
     /// `passphrase` must match the one used for embedding. If it is `Some`, payloads without a
-    /// passphrase are rejected, because they are not authenticated.
+    /// passphrase are rejected, because they are not authenticated. Tries each of its
+    /// [readings](Passphrase::readings).
     ///
     /// # Errors
     /// - [`StegoError::NoPayload`] if the payload is absent or corrupt, or the passphrase is wrong.
@@ -346,7 +348,7 @@ impl Codec {
     pub fn extract(&self, image: &[u8], passphrase: Option<&Passphrase>) -> Result<Secret> {
         let reserve = &mut |_| true;
         if is_jpeg(image) {
-            return jpeg::extract(image, passphrase, reserve);
+            return extract::with_readings(passphrase, |it| jpeg::extract(image, it, reserve));
         }
         self.extract_from_file(ImageFile::open(image)?, passphrase, reserve)
     }
@@ -363,9 +365,11 @@ impl Codec {
         reserve: &mut dyn FnMut(u64) -> bool,
     ) -> Result<Secret> {
         if is_jpeg(image.bytes()) {
-            return jpeg::extract(image.bytes(), passphrase, reserve);
+            let file = image.bytes();
+            return extract::with_readings(passphrase, |it| jpeg::extract(file, it, reserve));
         }
-        extract::extract(&mut RowReader::new(image), passphrase, reserve)
+        let mut reader = RowReader::new(image);
+        extract::with_readings(passphrase, |it| extract::extract(&mut reader, it, reserve))
     }
 
     /// Like [`analysis::compare`], but takes the cover's pixels from the cache if they are there.

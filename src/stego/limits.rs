@@ -2,5 +2,5 @@
 
 /// Maximum size of a secret, compressed or not. Guards against decompression bombs.
 pub const SECRET_BYTES_MAX: u64 = 64 * 1024 * 1024;
-/// Maximum length of a passphrase.
-pub const PASSPHRASE_BYTES_MAX: usize = 1024;
+/// Maximum size of a passphrase or a key file.
+pub const PASSPHRASE_BYTES_MAX: usize = 16 * 1024 * 1024;

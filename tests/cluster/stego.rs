@@ -7,7 +7,7 @@ use stegcluster_api::problem::{Code, Problem};
 use stegcluster_api::record::Durability;
 use stegcluster_api::trace::{MatchKind, TraceResponse};
 
-use crate::support::{Client, Cluster, Reply};
+use crate::support::{self, Client, Cluster, Reply};
 
 const SECRET: &[u8] = b"the ledger forgets nothing that it acknowledged";
 
@@ -47,6 +47,40 @@ fn any_node_extracts_and_traces_what_another_embedded() {
         second.client.form("/api/trace", &[], &[("file", &image)]).unwrap().ok();
     assert_eq!(traced.matched, MatchKind::Exact);
     assert_eq!(traced.records[0].record.id.as_str(), "image-1");
+}
+
+/// Runs a command against the cluster's first node, in the cluster's directory.
+fn run(cluster: &Cluster, args: &str) -> std::process::Output {
+    let servers = format!("--servers=127.0.0.1:{}", cluster.nodes[0].http_port);
+    let args: Vec<String> = args.split(' ').map(str::to_owned).chain([servers]).collect();
+    let output = support::command(&args).current_dir(cluster.dir()).output().unwrap();
+    assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
+    output
+}
+
+#[test]
+fn commands_and_http_read_a_passphrase_alike() {
+    let cluster = Cluster::formed(1, &[]);
+    let extract = |image: &[u8], passphrase: &[u8]| {
+        let fields = [("file", image), ("passphrase", passphrase)];
+        cluster.nodes[0].client.form("/api/extract", &[], &fields).unwrap()
+    };
+    let key = "cafe\u{301}\r\n".repeat(200);
+    std::fs::write(cluster.dir().join("key"), &key).unwrap();
+    let image = run(&cluster, "embed key --passphrase-file key --method lsb --out -").stdout;
+    let composed = format!("\u{feff}{}", "caf\u{e9}\n".repeat(200));
+    let utf16: Vec<u8> = composed.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for passphrase in [key.as_bytes(), composed.as_bytes(), &utf16] {
+        assert!(extract(&image, passphrase).ok::<ExtractResponse>().warnings.is_empty());
+    }
+    assert_eq!(extract(&image, "caf\u{e9}".as_bytes()).status, 422);
+
+    let old = include_bytes!("../it/testdata/decomposed.png");
+    assert_eq!(extract(old, "cafe\u{301}".as_bytes()).ok::<ExtractResponse>().warnings.len(), 1);
+    std::fs::write(cluster.dir().join("old.png"), old).unwrap();
+    let output = run(&cluster, "extract old.png --passphrase-file key --out -");
+    assert_eq!(output.stdout, b"from 0.1.0");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("only the first line"));
 }
 
 #[test]

@@ -14,7 +14,9 @@ mod generated;
 mod import_cycles;
 mod lexer;
 mod pages;
+mod passphrases;
 mod reader;
 #[cfg(target_os = "linux")]
 mod sandbox;
 mod tidy;
+mod workspace;

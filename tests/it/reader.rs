@@ -30,8 +30,8 @@ fn independent_reader_extracts_every_method() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let dir = tempfile::tempdir().unwrap();
     let phrase_file = dir.path().join("passphrase");
-    fs::write(&phrase_file, "correct horse \u{fc}\n").unwrap();
-    let passphrase = Passphrase::new("correct horse \u{fc}".to_owned()).unwrap();
+    fs::write(&phrase_file, "\u{feff}correct horse u\u{308}\r\n".repeat(100)).unwrap();
+    let passphrase = Passphrase::new("correct horse \u{fc}\n".repeat(100)).unwrap();
     let read = |image: &Path, with_passphrase: bool| {
         let mut reader = Command::new(&python);
         reader.arg(root.join("docs/read_stego.py")).arg(image);

@@ -4,12 +4,14 @@ use anyhow::{Context as _, Result};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
+use stegcluster_api::codec::ExtractResponse;
 use stegcluster_api::ident::RecordId;
+use stegcluster_api::problem::Code;
 use stegcluster_api::record::Durability;
 use stegcluster_imaging::cache::CoverCache;
 use stegcluster_imaging::decode::CoverFile;
 use stegcluster_imaging::metadata::MetadataPolicy;
-use stegcluster_ops::client::{Client, EmbedRequest};
+use stegcluster_ops::client::{Client, ClientError, EmbedRequest, RetryError, StopSignal};
 use stegcluster_ops::discovery::STATUS_TIMEOUT;
 use stegcluster_stego::{Codec, CoverNeeds, EmbedParams, Passphrase, StegoError, StegoImage};
 use stegcluster_types::analysis::StegoQuality;
@@ -76,10 +78,19 @@ pub struct ExtractOutput {
     pub mime: String,
     /// The embedded file name. This is untrusted input.
     pub name: Option<String>,
+    pub warnings: Vec<String>,
     pub json: Value,
 }
 
 impl Backend {
+    /// Returns what Ctrl-C and SIGTERM trigger. Offline they end the process instead.
+    pub fn stop_signal(&self) -> StopSignal {
+        match self {
+            Self::Cluster(client) => client.stop_signal().clone(),
+            Self::Offline(_) => StopSignal::new(),
+        }
+    }
+
     /// Embeds `request.secret` in the cover. `id` is the record id, and offline the random seed.
     /// The same id gives the same image again, but another one offline than in the cluster.
     ///
@@ -137,27 +148,39 @@ impl Backend {
     ///
     /// # Errors
     /// The image has no payload for this passphrase, or the request failed.
-    pub fn extract(&self, image: &[u8], passphrase: Option<&str>) -> Result<ExtractOutput> {
-        let (secret, mime, name, id) = match self {
+    pub fn extract(&self, image: &[u8], passphrase: Option<&Passphrase>) -> Result<ExtractOutput> {
+        let mut request_id = None;
+        let mut output = match self {
             Self::Cluster(client) => {
-                let response = client.extract(client.pick_server(0), image, passphrase)?.value;
-                let secret = decode_base64(&response.recovered_b64)?;
-                let id = Some(response.request_id);
-                (secret, response.recovered_mime, response.recovered_name, id)
+                let response = extract_in_cluster(client, image, passphrase)?;
+                request_id = Some(response.request_id);
+                ExtractOutput {
+                    secret: decode_base64(&response.recovered_b64)?,
+                    mime: response.recovered_mime,
+                    name: response.recovered_name,
+                    warnings: response.warnings,
+                    json: Value::Null,
+                }
             }
             Self::Offline(codec) => {
-                let secret = codec.extract(image, parse_passphrase(passphrase)?.as_ref())?;
-                let mime = stegcluster_stego::sniff_mime(&secret.bytes).to_owned();
-                (secret.bytes, mime, secret.name, None)
+                let secret = codec.extract(image, passphrase)?;
+                ExtractOutput {
+                    mime: stegcluster_stego::sniff_mime(&secret.bytes).to_owned(),
+                    secret: secret.bytes,
+                    name: secret.name,
+                    warnings: secret.warning.iter().map(ToString::to_string).collect(),
+                    json: Value::Null,
+                }
             }
         };
-        let json = json!({
-            "request_id": id,
-            "recovered_size_bytes": secret.len(),
-            "recovered_mime": mime,
-            "recovered_name": name,
+        output.json = json!({
+            "request_id": request_id,
+            "recovered_size_bytes": output.secret.len(),
+            "recovered_mime": output.mime,
+            "recovered_name": output.name,
+            "warnings": output.warnings,
         });
-        Ok(ExtractOutput { secret, mime, name, json })
+        Ok(output)
     }
 
     /// Returns the capacity of `cover`, or of the default cover, in bytes for each method.
@@ -173,6 +196,34 @@ impl Backend {
             }
         }
     }
+}
+
+/// Sends one request for each reading of the passphrase. The node could not derive the older readings
+/// from the normalised text.
+fn extract_in_cluster(
+    client: &Client,
+    image: &[u8],
+    passphrase: Option<&Passphrase>,
+) -> Result<ExtractResponse> {
+    let request = |passphrase: Option<&Passphrase>| -> Result<ExtractResponse> {
+        Ok(client.extract(client.pick_server(0), image, passphrase.map(Passphrase::as_str))?.value)
+    };
+    let mut result = request(passphrase);
+    for (reading, warning) in passphrase.into_iter().flat_map(Passphrase::readings).skip(1) {
+        if !result.as_ref().is_err_and(is_no_payload) {
+            break;
+        }
+        let warnings = warning.iter().map(ToString::to_string).collect();
+        result = request(Some(reading)).map(|response| ExtractResponse { warnings, ..response });
+    }
+    result
+}
+
+/// Returns true if [`Backend::extract`] failed because it found no payload.
+pub fn is_no_payload(error: &anyhow::Error) -> bool {
+    let rejection = error.downcast_ref().map(|error: &RetryError| &error.last);
+    matches!(rejection, Some(ClientError::Rejected { code: Some(Code::NoPayload), .. }))
+        || error.downcast_ref() == Some(&StegoError::NoPayload)
 }
 
 /// Prints the error for `file`, and returns its exit code.

@@ -22,7 +22,7 @@ pub struct CapacityArgs {
     #[arg(long, value_name = "FILE", num_args = 1..)]
     cover: Vec<PathBuf>,
     /// Show the capacity for a file that is encrypted with a passphrase
-    #[arg(long)]
+    #[arg(long, short)]
     passphrase: bool,
     /// Print JSON instead of a table
     #[arg(long)]

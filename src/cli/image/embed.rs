@@ -7,12 +7,13 @@ use stegcluster_api::ident::RecordId;
 use stegcluster_host::clock;
 use stegcluster_imaging::decode::is_jpeg;
 use stegcluster_ops::client::{EmbedRequest, RetryError};
+use stegcluster_stego::Passphrase;
 use stegcluster_types::analysis::StegoQuality;
 use stegcluster_types::{Method, OutputFormat};
-use zeroize::Zeroizing;
 
 use super::analyze;
 use super::backend::{BackendArgs, EmbedOutput, report_error};
+use super::passphrase::PassphraseArgs;
 use crate::files::{self, EscapedPath as _, check_overwrite, expand, is_stdio, read, targets};
 use crate::{exit, output, process};
 
@@ -20,6 +21,7 @@ use crate::{exit, output, process};
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster embed letter.pdf --out holiday.png
+  stegcluster embed letter.pdf --cover photo.jpg -p --out holiday.jpg
   stegcluster embed letter.pdf --cover photo.jpg --passphrase-file key.txt --out holiday.jpg
   stegcluster embed letter.pdf --method lsb --bits 2 --out holiday.png
   stegcluster embed letter.pdf --cover photo.jpg --report --out holiday.jpg
@@ -53,9 +55,8 @@ pub struct EmbedArgs {
     /// Payload bits per sample, 1 to 4; only lsb supports more than 1
     #[arg(long, value_name = "N")]
     bits: Option<u8>,
-    /// Encrypt with the passphrase on the first line of this file
-    #[arg(long, value_name = "FILE")]
-    passphrase_file: Option<PathBuf>,
+    #[command(flatten)]
+    passphrase: PassphraseArgs,
     /// Id of the new record. Reuse an id to retry an embed whose outcome is unknown
     #[arg(long, value_name = "ID")]
     id: Option<RecordId>,
@@ -78,10 +79,15 @@ pub struct EmbedArgs {
 pub fn run(args: EmbedArgs) -> Result<exit::Code> {
     process::disable_core_dumps();
     let secrets = expand(&args.secrets)?;
+    files::check_stdin(&[
+        ("the passphrase", args.passphrase.passphrase_file.as_slice()),
+        ("the cover", args.cover.as_slice()),
+        ("a secret", &secrets),
+    ])?;
     let cover = args.cover.as_deref().map(read).transpose()?;
     let format = output_format(&args)?;
     let is_jpeg = cover.as_deref().is_some_and(is_jpeg);
-    let encrypted = args.passphrase_file.is_some();
+    let encrypted = args.passphrase.is_given();
     let method = stegcluster_stego::method_for(is_jpeg, args.method, args.bits, format, encrypted);
     let extension = if method == Ok(Method::Jpeg) { "jpg" } else { "png" };
     let targets = targets(&secrets, &args.out, |name| format!("{name}.{extension}"))?;
@@ -95,7 +101,7 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
         check_overwrite(&target.with_extension("png"), args.force)?;
     }
     let backend = args.backend.open()?;
-    let passphrase = passphrase(args.passphrase_file.as_ref())?;
+    let passphrase = args.passphrase.for_embedding(&backend.stop_signal())?;
     let mut code = exit::OK;
     for (secret, target) in secrets.iter().zip(&targets) {
         let id = args.id.clone().unwrap_or_else(|| clock::uuid_v7().into());
@@ -106,7 +112,7 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
                 secret: &bytes,
                 name: name.as_deref(),
                 cover: cover.as_deref(),
-                passphrase: passphrase.as_ref().map(|text| text.as_str()),
+                passphrase: passphrase.as_ref().map(Passphrase::as_str),
                 method: args.method,
                 format,
                 bits: args.bits,
@@ -188,15 +194,4 @@ fn report(quality: &StegoQuality) -> String {
     let header = [&["IMAGE"], analyze::ESTIMATES_HEADER].concat();
     let advice: String = quality.advice.iter().map(|line| format!("\n{line}\n")).collect();
     changed + &output::table(&header, &rows) + &advice
-}
-
-/// Reads the passphrase from the first line of a file.
-///
-/// # Errors
-/// The file cannot be read, or its first line is empty.
-pub(crate) fn passphrase(path: Option<&PathBuf>) -> Result<Option<Zeroizing<String>>> {
-    let Some(path) = path else { return Ok(None) };
-    let line = files::first_line(path)?;
-    anyhow::ensure!(!line.is_empty(), "{} has no passphrase on its first line", path.escaped());
-    Ok(Some(line))
 }

@@ -3,16 +3,17 @@
 use std::path::{Path, PathBuf};
 
 use stegcluster_api::record::strip_invisible;
+use stegcluster_stego::Passphrase;
 
-use super::backend::{BackendArgs, ExtractOutput, report_error};
-use super::embed::passphrase;
+use super::backend::{Backend, BackendArgs, ExtractOutput, is_no_payload, report_error};
+use super::passphrase::{self, PassphraseArgs};
 use crate::files::{self, EscapedPath as _, base_name, check_overwrite, expand, read};
 use crate::{exit, output, process};
 
 /// Extract the embedded file from a stego image
 ///
 /// The file is written to the current directory, under its original name. Existing files are not
-/// overwritten.
+/// overwritten. If an image has no unencrypted file, the command asks for a passphrase on the terminal.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster extract holiday.png
@@ -31,9 +32,8 @@ pub struct ExtractArgs {
     /// Overwrite existing files
     #[arg(long, short)]
     force: bool,
-    /// Decrypt with the passphrase on the first line of this file
-    #[arg(long, value_name = "FILE")]
-    passphrase_file: Option<PathBuf>,
+    #[command(flatten)]
+    passphrase: PassphraseArgs,
     /// Print the response as JSON, without the file
     #[arg(long)]
     json: bool,
@@ -46,6 +46,10 @@ pub struct ExtractArgs {
 pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
     process::disable_core_dumps();
     let images = expand(&args.images)?;
+    files::check_stdin(&[
+        ("the passphrase", args.passphrase.passphrase_file.as_slice()),
+        ("an image", &images),
+    ])?;
     // The output directory, or `None` if --out is a file.
     let dir = match &args.out {
         None => Some(Path::new("")),
@@ -62,13 +66,15 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
         }
     };
     let backend = args.backend.open()?;
-    let passphrase = passphrase(args.passphrase_file.as_ref())?;
+    let given = args.passphrase.for_extracting(&backend.stop_signal())?;
+    let stdin_has_image = images.iter().any(|image| files::is_stdin(image));
+    let may_ask = given.is_none() && passphrase::can_ask(stdin_has_image);
+    let mut extractor = Extractor { backend, given, may_ask, typed: None };
     let mut code = exit::OK;
     let mut written = Vec::new();
     for image in &images {
         let extract = |bytes: Vec<u8>| {
-            let passphrase = passphrase.as_ref().map(|text| text.as_str());
-            let extracted = backend.extract(&bytes, passphrase)?;
+            let extracted = extractor.extract(&bytes, image)?;
             let target = match dir {
                 Some(dir) => dir.join(output_name(&extracted, image)),
                 None => args.out.clone().unwrap_or_default(),
@@ -87,6 +93,7 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
                 format!("{bytes} bytes ({mime}) written to {}\n", target.escaped())
             };
             output::print_summary(&target, &text);
+            extracted.warnings.iter().for_each(|warning| output::warn(image, warning));
             written.push(target);
             Ok(())
         };
@@ -95,6 +102,30 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
         }
     }
     Ok(code)
+}
+
+/// Extracts from one image after another, and asks for a passphrase at most once.
+struct Extractor {
+    backend: Backend,
+    /// The passphrase from the flags. With it, unencrypted payloads are rejected.
+    given: Option<Passphrase>,
+    may_ask: bool,
+    /// The answer to the prompt, for the images that have no unencrypted payload.
+    typed: Option<Passphrase>,
+}
+
+impl Extractor {
+    fn extract(&mut self, image: &[u8], path: &Path) -> anyhow::Result<ExtractOutput> {
+        let result = self.backend.extract(image, self.given.as_ref());
+        if !result.as_ref().is_err_and(is_no_payload) {
+            return result;
+        }
+        if std::mem::take(&mut self.may_ask) {
+            let prompt = format!("Passphrase for {}: ", path.escaped());
+            self.typed = passphrase::ask(&prompt, &self.backend.stop_signal())?;
+        }
+        self.typed.as_ref().map_or(result, |typed| self.backend.extract(image, Some(typed)))
+    }
 }
 
 /// Returns the embedded file name, or one derived from the image's name. Strips leading dots and
@@ -133,7 +164,8 @@ mod tests {
         ] {
             let (secret, mime) = (Vec::new(), String::new());
             let name = name.map(str::to_owned);
-            let extracted = ExtractOutput { secret, mime, name, json: serde_json::Value::Null };
+            let json = serde_json::Value::Null;
+            let extracted = ExtractOutput { secret, mime, name, warnings: Vec::new(), json };
             assert_eq!(output_name(&extracted, Path::new(image)), expected, "{:?}", extracted.name);
         }
     }

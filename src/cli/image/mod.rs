@@ -1,5 +1,6 @@
 //! The commands that work on images. Each has its own module. `backend` runs steganography in the
-//! cluster or offline, and `batch` runs a command on many files.
+//! cluster or offline, and `batch` runs a command on many files. `passphrase` gets a passphrase,
+//! if necessary with a `prompt`.
 
 pub mod analyze;
 mod backend;
@@ -8,4 +9,6 @@ pub mod capacity;
 pub mod embed;
 pub mod extract;
 pub mod mark;
+pub mod passphrase;
+mod prompt;
 pub mod trace;

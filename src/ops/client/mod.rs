@@ -202,6 +202,11 @@ impl Client {
         self.outage.get()
     }
 
+    /// Returns the signal that aborts this client's requests.
+    pub fn stop_signal(&self) -> &StopSignal {
+        &self.stop
+    }
+
     /// Returns the configured servers.
     pub fn servers(&self) -> &Servers {
         &self.servers

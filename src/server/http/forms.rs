@@ -38,8 +38,9 @@ pub struct EmbedForm {
     file: Binary,
     /// An image in any format that `mark` reads. If absent, the default cover is used, and enlarged as needed.
     cover: Option<Binary>,
-    /// Encrypts the secret. Without a passphrase, the secret is not encrypted.
-    #[schema(max_length = 1024)]
+    /// Encrypts the secret. Without a passphrase, the secret is not encrypted. Byte order marks, line
+    /// endings and the Unicode normal form do not matter. May be a key file of up to 4,096 bytes.
+    #[schema(max_length = 4096)]
     passphrase: Option<String>,
     #[schema(schema_with = method_schema)]
     method: Option<Method>,
@@ -66,7 +67,7 @@ pub struct ExtractForm {
     /// The stego image.
     file: Binary,
     /// The passphrase of the embed, if it had one.
-    #[schema(max_length = 1024)]
+    #[schema(max_length = 4096)]
     passphrase: Option<String>,
 }
 

@@ -15,7 +15,7 @@ use stegcluster_api::trace::TraceResponse;
 use stegcluster_cluster::submit::Receipt;
 use stegcluster_host::clock;
 use stegcluster_imaging::metadata::MetadataPolicy;
-use stegcluster_stego::{Passphrase, StegoImage, sniff_mime};
+use stegcluster_stego::{Passphrase, PassphraseKind, StegoImage, sniff_mime};
 use stegcluster_types::{CapacityResponse, Digest, Format, Method, OutputFormat, Robustness};
 use stegcluster_watermark::CopyOptions;
 use utoipa::{IntoParams, ToSchema};
@@ -59,8 +59,18 @@ struct CommitResponse {
 }
 
 fn passphrase(fields: &mut Fields) -> Result<Option<Passphrase>, HttpError> {
-    let text = fields.text("passphrase")?.filter(|text| !text.is_empty());
-    Ok(text.map(Passphrase::new).transpose().map_err(ServiceError::Stego)?)
+    let is_file = fields.file_name("passphrase").is_some();
+    let Some(bytes) = fields.file("passphrase")? else { return Ok(None) };
+    let passphrase = match String::from_utf8(bytes.into()) {
+        Ok(text) => return Ok(Some(Passphrase::new(text).map_err(ServiceError::Stego)?)),
+        Err(error) => Passphrase::from_file(error.into_bytes()).map_err(ServiceError::Stego)?,
+    };
+    // Text in an encoding such as Latin-1 would give a key that nobody can type.
+    if passphrase.kind() == PassphraseKind::Binary && !is_file {
+        let cause = "the field `passphrase` is not valid UTF-8; send a binary key as a file";
+        return Err(HttpError::BadRequest(cause.into()));
+    }
+    Ok(Some(passphrase))
 }
 
 /// Returns a `Content-Disposition` value with `filename*` (RFC 6266, section 4.1). Plain ASCII
@@ -210,6 +220,7 @@ fn image_response(service: &Service, embedded: EmbedResult) -> Response {
                 ("x-request-id" = RecordId, description = "A new id for this response."),
                 ("x-recovered-mime" = String, description = "Guessed from the first bytes."),
                 ("content-disposition" = String, description = "Has the file name, if it is known."),
+                ("x-warning" = String, description = "The warnings, joined by semicolons."),
             )),
         (status = 422),
     ),
@@ -219,13 +230,14 @@ pub async fn extract(service: Service, headers: HeaderMap, form: Form) -> HttpRe
     let image = fields.required("file")?;
     let passphrase = passphrase(&mut fields)?;
     let extracted = service.extract(image, passphrase, permit).await?;
-    let ExtractResult { secret, name, mime, memory } = extracted;
+    let ExtractResult { secret, name, mime, warning, memory } = extracted;
     let request_id: RecordId = clock::uuid_v7().into();
     if reply::prefers(&headers, "application/octet-stream") {
         let secret = reply::with_guard(secret, memory);
         let mut response = reply::bytes(StatusCode::OK, "application/octet-stream", secret);
         reply::header(&mut response, "x-request-id", request_id);
         reply::header(&mut response, "x-recovered-mime", mime);
+        warning_header(&mut response, warning.as_slice());
         // Force a download, so that browsers never render extracted HTML under our origin.
         let disposition = name.as_deref().map_or_else(|| "attachment".to_owned(), attachment);
         reply::header(&mut response, "content-disposition", disposition);
@@ -236,6 +248,7 @@ pub async fn extract(service: Service, headers: HeaderMap, form: Form) -> HttpRe
         recovered_size_bytes: secret.len() as u64,
         recovered_mime: mime.to_owned(),
         recovered_name: name,
+        warnings: warning.iter().map(ToString::to_string).collect(),
         recovered_b64: String::new(),
     };
     let body = service.blocking(move || reply::json_with_base64(&body, "recovered_b64", &secret));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use stegcluster_api::record::strip_invisible;
 use stegcluster_stego::analysis::{self, ChangeMap};
-use stegcluster_stego::{Passphrase, Secret, StegoError};
+use stegcluster_stego::{ExtractWarning, Passphrase, Secret, StegoError};
 
 use super::{Permit, Result, Service, cost};
 use crate::pool::Reservation;
@@ -18,6 +18,7 @@ pub struct ExtractResult {
     pub name: Option<String>,
     /// Guessed from the secret's first bytes.
     pub mime: &'static str,
+    pub warning: Option<ExtractWarning>,
     /// The memory reserved for the response.
     pub memory: Reservation,
 }
@@ -37,13 +38,14 @@ impl Service {
         mut permit: Permit,
     ) -> Result<ExtractResult> {
         let image = self.probe(image, &mut permit).await?;
-        let cost = cost::extract(image.info(), passphrase.is_some());
+        let mut cost = cost::extract(image.info(), passphrase.is_some());
+        cost.work *= passphrase.as_ref().map_or(1, |it| it.readings().count() as u64);
         let codec = Arc::clone(&self.inner.codec);
         let job = move |mut memory: Reservation| {
             let mut reserve = |bytes| memory.try_grow(bytes);
             let extracted =
                 codec.extract_from_file(image.open()?, passphrase.as_ref(), &mut reserve)?;
-            let Secret { name, bytes: secret } = extracted;
+            let Secret { name, bytes: secret, warning } = extracted;
             // A bidirectional control could disguise the file's extension.
             let name =
                 name.and_then(|name| stegcluster_stego::sanitise_name(&strip_invisible(&name)));
@@ -51,7 +53,7 @@ impl Service {
             drop(image);
             // Keep memory for a JSON response, which holds the secret both raw and in base64.
             memory.shrink(cost::response_bytes(secret.len() as u64, true));
-            Ok(ExtractResult { secret: secret.into(), name, mime, memory })
+            Ok(ExtractResult { secret: secret.into(), name, mime, warning, memory })
         };
         self.run_job(cost, permit.timeout(), job).await?
     }

@@ -8,6 +8,7 @@ use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
 
 use super::mime::sniff_mime;
+use super::warning::ExtractWarning;
 use crate::error::{Result, StegoError};
 use crate::limits;
 
@@ -52,6 +53,8 @@ pub struct Secret {
     pub name: Option<String>,
     /// The secret, decrypted and decompressed.
     pub bytes: Vec<u8>,
+    /// What the user should know about the image.
+    pub warning: Option<ExtractWarning>,
 }
 
 impl std::fmt::Debug for Secret {
@@ -120,14 +123,14 @@ pub(crate) type ReserveFn<'a> = &'a mut dyn FnMut(u64) -> bool;
 pub(crate) fn unpack(bytes: Vec<u8>, flags: PackFlags, reserve: ReserveFn<'_>) -> Result<Secret> {
     let mut bytes = if flags.compressed { inflate(&bytes, reserve)? } else { bytes };
     if !flags.named {
-        return Ok(Secret { name: None, bytes });
+        return Ok(Secret { name: None, bytes, warning: None });
     }
     let name = bytes.split_first().and_then(|(length, rest)| rest.get(..usize::from(*length)));
     let name = name.ok_or(StegoError::NoPayload)?;
     let length = name.len();
     let name = String::from_utf8_lossy(name).into_owned();
     bytes.drain(..=length);
-    Ok(Secret { name: sanitise_name(&name), bytes })
+    Ok(Secret { name: sanitise_name(&name), bytes, warning: None })
 }
 
 fn inflate(bytes: &[u8], reserve: ReserveFn<'_>) -> Result<Vec<u8>> {

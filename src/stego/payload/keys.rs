@@ -12,6 +12,8 @@ use hkdf::Hkdf;
 use sha2::{Digest, Sha256};
 use zeroize::{Zeroize, Zeroizing};
 
+use super::normalise::{self, Text};
+use super::warning::ExtractWarning;
 use crate::error::{Result, StegoError};
 use crate::limits;
 
@@ -123,30 +125,108 @@ impl Keystream {
     }
 }
 
-/// A passphrase of 1 to [`limits::PASSPHRASE_BYTES_MAX`] bytes. The text is used as given, without
-/// Unicode normalisation. It is wiped from memory when dropped, and `Debug` does not show it.
+/// What a [`Passphrase`] was made from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PassphraseKind {
+    /// Only byte order marks and line endings.
+    Blank,
+    /// One line of text, which a user could type.
+    Line,
+    /// Several lines of text.
+    Lines,
+    /// Bytes that are not text.
+    Binary,
+}
+
+/// A passphrase or a key file of 1 to [`limits::PASSPHRASE_BYTES_MAX`] bytes. All of it counts,
+/// except for byte order marks, the style of line endings, and the Unicode normal form. It is wiped
+/// from memory when dropped, and `Debug` does not show it.
 #[derive(Clone)]
-pub struct Passphrase(Zeroizing<String>);
+pub struct Passphrase {
+    text: Text,
+    kind: PassphraseKind,
+    /// How version 0.1.0 may have read the same input. Empty for a line of ASCII.
+    older_readings: Vec<(Passphrase, ExtractWarning)>,
+}
 
 impl Passphrase {
-    /// Takes ownership of `text` and validates its length.
+    /// Takes ownership of `text`, and normalises it.
     ///
     /// # Errors
     /// [`StegoError::PassphraseLength`] if `text` is empty or too long.
     pub fn new(text: String) -> Result<Self> {
-        let text = Zeroizing::new(text);
-        let bytes = text.len();
-        let max_bytes = limits::PASSPHRASE_BYTES_MAX;
-        if bytes == 0 || bytes > max_bytes {
-            return Err(StegoError::PassphraseLength { bytes, max_bytes });
+        let given = Text::new(text);
+        check_length(given.len())?;
+        let normal = normalise::normalise(&given);
+        if normal.is_empty() {
+            return Ok(Self::verbatim(given, PassphraseKind::Blank));
         }
-        Ok(Self(text))
+        let kind = if normal.contains('\0') {
+            PassphraseKind::Binary
+        } else if normal.contains('\n') {
+            PassphraseKind::Lines
+        } else {
+            PassphraseKind::Line
+        };
+        let has_lines = normal.contains('\n');
+        let mut passphrase = Self::verbatim(normalise::shorten(normal), kind);
+        for (text, warning) in normalise::older_readings(&given, has_lines) {
+            if passphrase.readings().all(|(known, _)| known.text != text) {
+                passphrase.older_readings.push((Self::verbatim(text, kind), warning));
+            }
+        }
+        Ok(passphrase)
     }
 
-    /// Returns the text as UTF-8.
-    pub fn as_bytes(&self) -> &[u8] {
-        self.0.as_bytes()
+    /// Takes ownership of a file's content: UTF-8, UTF-16 with a byte order mark, or binary data.
+    ///
+    /// # Errors
+    /// [`StegoError::PassphraseLength`] if the file is too large, or has at most a line ending.
+    pub fn from_file(content: Vec<u8>) -> Result<Self> {
+        let content = Zeroizing::new(content);
+        check_length(content.len())?;
+        let Some(text) = normalise::decode(&content) else {
+            return Ok(Self::verbatim(normalise::digest(&content), PassphraseKind::Binary));
+        };
+        // No version counted the ending of a file's only line, so it needs no older reading.
+        let mut lines = text.lines();
+        let only_line = lines.next().filter(|_| lines.all(str::is_empty));
+        Self::new(only_line.unwrap_or(&text).to_owned())
     }
+
+    fn verbatim(text: Text, kind: PassphraseKind) -> Self {
+        Self { text, kind, older_readings: Vec::new() }
+    }
+
+    /// Returns what the passphrase was made from.
+    pub fn kind(&self) -> PassphraseKind {
+        self.kind
+    }
+
+    /// Returns the text from which keys are derived. [`Self::new`] gives the same keys for it.
+    pub fn as_str(&self) -> &str {
+        &self.text
+    }
+
+    /// Returns [`Self::as_str`] as UTF-8.
+    pub fn as_bytes(&self) -> &[u8] {
+        self.text.as_bytes()
+    }
+
+    /// Returns the passphrases that an extraction tries: this one, and then up to four ways in which
+    /// version 0.1.0 may have read it. Each of those has a warning, in case it succeeds.
+    pub fn readings(&self) -> impl Iterator<Item = (&Self, Option<ExtractWarning>)> {
+        let older = self.older_readings.iter().map(|(reading, warning)| (reading, Some(*warning)));
+        [(self, None)].into_iter().chain(older)
+    }
+}
+
+fn check_length(bytes: usize) -> Result<()> {
+    let max_bytes = limits::PASSPHRASE_BYTES_MAX;
+    if bytes == 0 || bytes > max_bytes {
+        return Err(StegoError::PassphraseLength { bytes, max_bytes });
+    }
+    Ok(())
 }
 
 impl fmt::Debug for Passphrase {
@@ -164,7 +244,7 @@ mod tests {
     fn passphrases_and_derived_keys_are_wiped_on_drop() {
         fn is_wiped(_: &impl zeroize::ZeroizeOnDrop) {}
         let passphrase = Passphrase::new("a".to_owned()).unwrap();
-        is_wiped(&passphrase.0);
+        is_wiped(&passphrase.text);
         is_wiped(&MasterKey::new(Some(&passphrase), &[1; SALT_BYTES]).0);
     }
 
@@ -188,7 +268,69 @@ mod tests {
                 Some(StegoError::PassphraseLength { bytes, max_bytes })
             );
         }
-        let longest = Passphrase::new("x".repeat(max_bytes)).unwrap();
-        assert_eq!(format!("{longest:?}"), "Passphrase([hidden])");
+        assert_eq!(format!("{:?}", from_file("x")), "Passphrase([hidden])");
+    }
+
+    fn from_file(content: impl Into<Vec<u8>>) -> Passphrase {
+        Passphrase::from_file(content.into()).unwrap()
+    }
+
+    #[test]
+    fn encoding_line_ending_and_normal_form_do_not_matter() {
+        let expected = "caf\u{e9} fin \u{1f511}\nsecond";
+        for text in [
+            expected,
+            "cafe\u{301} fin \u{1f511}\r\nsecond\r\n\r\n",
+            "\u{feff}\ncaf\u{e9}\u{a0}\u{fb01}n \u{1f511}\rsecond\n",
+        ] {
+            assert_eq!(Passphrase::new(text.to_owned()).unwrap().as_str(), expected);
+            assert_eq!(from_file(text).as_str(), expected);
+            for to_bytes in [u16::to_le_bytes, u16::to_be_bytes] {
+                let units = [0xfeff].into_iter().chain(text.encode_utf16());
+                assert_eq!(from_file(Vec::from_iter(units.flat_map(to_bytes))).as_str(), expected);
+            }
+        }
+        assert_eq!(from_file(" spaces count \n").as_str(), " spaces count ");
+    }
+
+    #[test]
+    fn the_end_of_every_key_file_counts() {
+        let long_line = "x".repeat(5000);
+        let long_lines = "line\n".repeat(1000);
+        for (start, kind) in [
+            (&b"-----BEGIN KEY-----\n"[..], PassphraseKind::Lines),
+            (long_line.as_bytes(), PassphraseKind::Line),
+            (long_lines.as_bytes(), PassphraseKind::Lines),
+            (b"\x80\n\0", PassphraseKind::Binary),
+            (b"a\0\n\0", PassphraseKind::Binary),
+            // These begin like UTF-16, but have an odd length or a lone surrogate.
+            (b"\xff\xfea\0", PassphraseKind::Binary),
+            (b"\xff\xfe\0\xd8a", PassphraseKind::Binary),
+        ] {
+            let [first, second] = [b"1", b"2"].map(|end| from_file([start, end].concat()));
+            assert_eq!(first.kind(), kind);
+            assert!(second.readings().all(|(reading, _)| reading.as_str() != first.as_str()));
+            assert!(first.as_str().len() <= 1024);
+        }
+    }
+
+    #[test]
+    fn a_line_of_ascii_has_one_reading() {
+        for content in ["a b", "a b\n", "a b\r\n", "a b\n\n"] {
+            assert_eq!(from_file(content).readings().count(), 1, "{content:?}");
+        }
+        assert_eq!(Passphrase::new("a b".to_owned()).unwrap().readings().count(), 1);
+    }
+
+    proptest::proptest! {
+        #![proptest_config(stegcluster_fixtures::proptest_config!(256))]
+
+        /// A command sends its normalised passphrase to a node, which normalises it again.
+        #[test]
+        fn normalising_twice_changes_nothing(text in "[e \r\n\u{feff}\u{301}\u{323}\u{a8}\u{fdfa}]{1,200}") {
+            let once = Passphrase::new(text).unwrap();
+            let twice = Passphrase::new(once.as_str().to_owned()).unwrap();
+            assert_eq!(once.as_str(), twice.as_str());
+        }
     }
 }

@@ -8,3 +8,5 @@ pub(crate) mod envelope;
 pub(crate) mod header;
 pub(crate) mod keys;
 pub(crate) mod mime;
+mod normalise;
+pub(crate) mod warning;

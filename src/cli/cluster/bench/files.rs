@@ -9,15 +9,21 @@ use stegcluster_ops::load::Corpus;
 use super::BenchArgs;
 use crate::files::EscapedPath as _;
 use crate::files::{self, is_image};
-use crate::image::embed::passphrase;
+use crate::image::passphrase;
 
 pub(super) fn load_corpus(args: &BenchArgs) -> anyhow::Result<Corpus> {
+    files::check_stdin(&[
+        ("the passphrase", args.passphrase_file.as_slice()),
+        ("a cover", &args.cover),
+        ("a secret", &args.secret),
+    ])?;
+    let passphrase = args.passphrase_file.as_deref().map(passphrase::read).transpose()?;
     let covers = read_all(&args.cover, is_image).context("--cover")?;
     let secrets = read_all(&args.secret, |_| true).context("--secret")?;
     Ok(Corpus {
         covers: Arc::new(covers),
         secrets: Arc::new(secrets),
-        passphrase: passphrase(args.passphrase_file.as_ref())?.map(|text| text.to_string()),
+        passphrase: passphrase.map(|passphrase| passphrase.as_str().to_owned()),
         method: args.method,
         bits: args.bits,
     })

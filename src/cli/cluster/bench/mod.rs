@@ -101,7 +101,7 @@ pub struct BenchArgs {
     /// Payload bits per sample, 1 to 4; only lsb supports more than 1
     #[arg(long, value_name = "N")]
     bits: Option<u8>,
-    /// Encrypt with the passphrase on the first line of this file
+    /// Encrypt with the passphrase in this file, or `-` for standard input
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
     /// Seed for the random secrets

@@ -1,6 +1,6 @@
 // The Extract view: recovers the secret from a stego image.
 
-import { request, showBusy, showMissing, showError } from "./api.js";
+import { request, showBusy, showMissing, showError, warningNotes } from "./api.js";
 import { byId, code, setDetails, setText, withLocked } from "./dom.js";
 import { dropZone } from "./drop.js";
 import { IMAGE_TYPES, showBlob } from "./image.js";
@@ -58,6 +58,8 @@ async function extract() {
   const hex = digest && Array.from(new Uint8Array(digest), (byte) => byte.toString(16).padStart(2, "0")).join("");
   const name = /filename\*=UTF-8''(.+)$/.exec(response.headers.get("content-disposition") ?? "")?.[1];
   const fileName = name ? decodeURIComponent(name) : null;
+  const warning = response.headers.get("x-warning");
+  byId("extract-warnings").replaceChildren(...warningNotes(warning ? [warning] : []));
   setDetails(byId("extract-details"), [
     ["Name", fileName],
     ["Type", type],

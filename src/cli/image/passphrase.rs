@@ -1,0 +1,125 @@
+//! Gets a passphrase from a file, standard input or the terminal. It is never the value of a flag,
+//! which other users see in the process list.
+
+use std::fs::File;
+use std::io::{self, IsTerminal as _, Read as _};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result};
+use stegcluster_ops::client::StopSignal;
+use stegcluster_stego::limits::PASSPHRASE_BYTES_MAX;
+use stegcluster_stego::{Passphrase, PassphraseKind, StegoError};
+
+use super::prompt::Terminal;
+use crate::files::{EscapedPath as _, is_stdin, is_stdio};
+use crate::output;
+
+/// A key file up to this size is read without reallocation, which would leave copies in memory.
+const KEY_BUFFER_BYTES: usize = 64 * 1024;
+
+/// Flags that say where the passphrase comes from.
+#[derive(Debug, clap::Args)]
+pub struct PassphraseArgs {
+    /// Ask for the passphrase on the terminal
+    #[arg(long, short, conflicts_with = "passphrase_file")]
+    passphrase: bool,
+    /// Read the passphrase from this file, or `-` for standard input. The whole file counts, so it
+    /// may be a key with several lines
+    #[arg(long, value_name = "FILE")]
+    pub passphrase_file: Option<PathBuf>,
+}
+
+impl PassphraseArgs {
+    /// Returns true if one of the flags is given.
+    pub fn is_given(&self) -> bool {
+        self.passphrase || self.passphrase_file.is_some()
+    }
+
+    /// Returns the passphrase for embedding. Asks twice, because a typo would lose the secret.
+    ///
+    /// # Errors
+    /// The passphrase cannot be read or is empty, or the two answers differ.
+    pub fn for_embedding(&self, stop: &StopSignal) -> Result<Option<Passphrase>> {
+        let Some(passphrase) = self.for_extracting(stop)? else { return Ok(None) };
+        let Some(file) = self.file() else {
+            anyhow::ensure!(passphrase.kind() != PassphraseKind::Blank, "the passphrase is empty");
+            let repeated = ask("Repeat the passphrase: ", stop)?;
+            let agrees = repeated.is_some_and(|it| it.as_str() == passphrase.as_str());
+            anyhow::ensure!(agrees, "the passphrases differ; nothing was embedded");
+            return Ok(Some(passphrase));
+        };
+        let reason = match passphrase.kind() {
+            PassphraseKind::Blank => anyhow::bail!("{} has no passphrase", file.escaped()),
+            PassphraseKind::Line => return Ok(Some(passphrase)),
+            PassphraseKind::Lines => "it has several lines",
+            PassphraseKind::Binary => "it is not UTF-8 text",
+        };
+        output::warn(
+            file,
+            &format!("{reason}, so the whole file is the key, and extract needs it"),
+        );
+        Ok(Some(passphrase))
+    }
+
+    /// Returns the passphrase for extracting.
+    ///
+    /// # Errors
+    /// The passphrase cannot be read, or is empty.
+    pub fn for_extracting(&self, stop: &StopSignal) -> Result<Option<Passphrase>> {
+        match self.file() {
+            Some(file) => read(file).map(Some),
+            None if self.is_given() => {
+                ask("Passphrase: ", stop)?.context("the passphrase is empty").map(Some)
+            }
+            None => Ok(None),
+        }
+    }
+
+    /// Returns the file to read. A terminal is not read as a file, because it would echo.
+    fn file(&self) -> Option<&Path> {
+        let is_terminal = |file: &Path| is_stdin(file) && io::stdin().is_terminal();
+        self.passphrase_file.as_deref().filter(|file| !is_terminal(file))
+    }
+}
+
+/// Reads a passphrase or a key from a file, or from standard input.
+///
+/// # Errors
+/// The file cannot be read, is empty or is too large.
+pub fn read(path: &Path) -> Result<Passphrase> {
+    let context = || format!("cannot read {}", path.escaped());
+    let file: Box<dyn io::Read> = if is_stdio(path) {
+        Box::new(io::stdin())
+    } else {
+        Box::new(File::open(path).with_context(context)?)
+    };
+    let mut content = Vec::with_capacity(KEY_BUFFER_BYTES);
+    file.take(PASSPHRASE_BYTES_MAX as u64 + 1).read_to_end(&mut content).with_context(context)?;
+    match Passphrase::from_file(content) {
+        Err(StegoError::PassphraseLength { bytes: 0, .. }) => {
+            anyhow::bail!("{} has no passphrase", path.escaped())
+        }
+        Err(StegoError::PassphraseLength { max_bytes, .. }) => {
+            anyhow::bail!("{} is too large for a key: over {max_bytes} bytes", path.escaped())
+        }
+        result => Ok(result?),
+    }
+}
+
+/// Returns true if a user is there to answer a prompt that no flag has asked for. A redirected
+/// standard input indicates a script, unless it carries the image.
+pub fn can_ask(stdin_has_image: bool) -> bool {
+    let is_attended = io::stdin().is_terminal() || stdin_has_image && io::stderr().is_terminal();
+    is_attended && Terminal::open().is_some_and(|terminal| !terminal.is_background())
+}
+
+/// Asks for a passphrase on the terminal. Returns `None` if the user types nothing.
+///
+/// # Errors
+/// There is no terminal, or [`Terminal::ask`] failed.
+pub fn ask(prompt: &str, stop: &StopSignal) -> Result<Option<Passphrase>> {
+    let terminal = Terminal::open();
+    let terminal = terminal.context("there is no terminal to ask on; use --passphrase-file")?;
+    let line = terminal.ask(prompt, stop).context("cannot read the passphrase")?;
+    Ok((!line.is_empty()).then(|| Passphrase::new(line.as_str().to_owned())).transpose()?)
+}

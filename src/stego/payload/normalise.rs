@@ -1,0 +1,73 @@
+//! Turns a passphrase or a key file into the text from which keys are derived, so that the editor
+//! and the keyboard do not matter. `docs/FORMAT.md` has the rules. Begin with [`normalise`].
+
+use stegcluster_types::Digest;
+use unicode_normalization::UnicodeNormalization as _;
+use zeroize::Zeroizing;
+
+use super::warning::ExtractWarning;
+
+/// A text that is wiped when dropped.
+pub(super) type Text = Zeroizing<String>;
+
+const BYTE_ORDER_MARK: char = '\u{feff}';
+/// A longer text is replaced by its digest, so that it fits into a request. This is also the longest
+/// passphrase that version 0.1.0 accepts.
+const VERBATIM_BYTES_MAX: usize = 1024;
+
+/// Collects `chars` in one allocation. A growing string would leave copies in memory.
+fn collect(chars: impl Iterator<Item = char> + Clone) -> Text {
+    let mut text = Text::new(String::with_capacity(chars.clone().map(char::len_utf8).sum()));
+    text.extend(chars);
+    text
+}
+
+/// Decodes UTF-8, or UTF-16 that begins with a byte order mark. Returns `None` for other bytes.
+pub(super) fn decode(bytes: &[u8]) -> Option<Text> {
+    let (unit, rest): (fn([u8; 2]) -> u16, _) = match bytes {
+        [0xff, 0xfe, rest @ ..] => (u16::from_le_bytes, rest),
+        [0xfe, 0xff, rest @ ..] => (u16::from_be_bytes, rest),
+        _ => return str::from_utf8(bytes).ok().map(|text| Text::new(text.to_owned())),
+    };
+    let (pairs, []) = rest.as_chunks() else { return None };
+    let chars = char::decode_utf16(pairs.iter().copied().map(unit));
+    chars.clone().all(|c| c.is_ok()).then(|| collect(chars.filter_map(Result::ok)))
+}
+
+/// Returns `text` in Unicode's NFKC, without byte order marks, and with `\n` between its lines but
+/// not around them. Normalising the result changes nothing, so a client and a node may both do it.
+pub(super) fn normalise(text: &str) -> Text {
+    let chars = text.char_indices().filter_map(|(at, c)| match c {
+        BYTE_ORDER_MARK => None,
+        '\r' => (!text[at..].starts_with("\r\n")).then_some('\n'),
+        c => Some(c),
+    });
+    Text::new(collect(chars.nfkc()).trim_matches('\n').to_owned())
+}
+
+/// Returns `text`, or its digest if it is long.
+pub(super) fn shorten(text: Text) -> Text {
+    if text.len() > VERBATIM_BYTES_MAX { digest(text.as_bytes()) } else { text }
+}
+
+/// Returns the text that stands for a long or binary key.
+pub(super) fn digest(bytes: &[u8]) -> Text {
+    Text::new(format!("sha256:{}", Digest::sha256(bytes)))
+}
+
+/// Returns the texts that version 0.1.0 may have used for the passphrase `text`. It normalised
+/// nothing, and read only the first line of a file. The list may have duplicates.
+pub(super) fn older_readings(text: &str, has_lines: bool) -> Vec<(Text, ExtractWarning)> {
+    let mut readings = Vec::new();
+    let line = text.lines().next().filter(|line| line.len() <= VERBATIM_BYTES_MAX);
+    if let Some(line) = line {
+        let warning =
+            if has_lines { ExtractWarning::FirstLineOnly } else { ExtractWarning::NotNormalised };
+        let unmarked = line.trim_start_matches(BYTE_ORDER_MARK);
+        let forms = [collect(line.chars()), collect(unmarked.nfc()), collect(unmarked.nfd())];
+        readings.extend(forms.map(|form| (form, warning)));
+    }
+    readings.push((Text::new(text.to_owned()), ExtractWarning::NotNormalised));
+    readings.retain(|(text, _)| (1..=VERBATIM_BYTES_MAX).contains(&text.len()));
+    readings
+}

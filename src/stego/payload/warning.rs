@@ -1,0 +1,27 @@
+//! What a user should know about a secret that was extracted successfully.
+
+use std::fmt;
+
+/// A warning about a successful extraction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ExtractWarning {
+    /// The key was only the first of the passphrase's lines.
+    FirstLineOnly,
+    /// The key was the passphrase without normalisation, or in another normal form.
+    NotNormalised,
+}
+
+impl fmt::Display for ExtractWarning {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::FirstLineOnly => {
+                "only the first line of the key protects this image, as in stegcluster 0.1.0; if \
+                 others can guess that line, embed the secret again"
+            }
+            Self::NotNormalised => {
+                "this image needs the passphrase as stegcluster 0.1.0 read it, with its byte order \
+                 mark, line ending or Unicode form; embed the secret again, and these do not matter"
+            }
+        })
+    }
+}

@@ -1,0 +1,149 @@
+//! Tests how `embed` and `extract` get a passphrase: from files, standard input and a terminal.
+
+use std::io::{Read as _, Write as _};
+use std::process::Stdio;
+
+use crate::cli::{stderr, stdout};
+use crate::workspace::Workspace;
+
+const PEM: &str = "-----BEGIN KEY-----\nbWluZQ==\n-----END KEY-----\n";
+const NO_PAYLOAD: &str = "no payload found";
+
+#[test]
+fn the_same_passphrase_opens_the_image_in_any_encoding() {
+    let dir = Workspace::new();
+    dir.write("key", "\u{feff}cafe\u{301}\r\n");
+    let embedded = dir.run("$EMBED note.txt --passphrase-file key --out a.png");
+    assert!(embedded.status.success() && !stderr(&embedded).contains("key"));
+    for key in ["caf\u{e9}".as_bytes(), b"\xff\xfec\0a\0f\0\xe9\0\r\0\n\0"] {
+        dir.write("key", key);
+        let output = dir.run("$EXTRACT a.png --passphrase-file - --out - < key");
+        assert_eq!(stdout(&output), "noon");
+        assert!(!stderr(&output).contains("0.1.0"), "{}", stderr(&output));
+    }
+}
+
+#[test]
+fn a_key_file_with_the_same_first_line_does_not_open_the_image() {
+    let dir = Workspace::new();
+    let long = PEM.replace("bWluZQ==\n", &"bWluZQ==\n".repeat(1000));
+    for key in [PEM.as_bytes(), long.as_bytes(), b"\x01\n\x80\x81"] {
+        dir.write("mine", key);
+        dir.write("other", [key, b"x"].concat());
+        dir.write("first", key.split(|byte| *byte == b'\n').next().unwrap());
+        let embedded = dir.run("$EMBED note.txt --passphrase-file mine --force --out a.png");
+        assert!(stderr(&embedded).contains("the whole file is the key"), "{}", stderr(&embedded));
+        assert_eq!(dir.ok("$EXTRACT a.png --passphrase-file mine --out -"), "noon");
+        dir.fails("$EXTRACT a.png --passphrase-file other --out -", NO_PAYLOAD);
+        dir.fails("$EXTRACT a.png --passphrase-file first --out -", NO_PAYLOAD);
+    }
+}
+
+/// `testdata/make.py` made the images.
+#[test]
+fn images_of_version_0_1_0_open_with_a_warning() {
+    let dir = Workspace::new();
+    let first_line = "only the first line of the key";
+    let as_given = "as stegcluster 0.1.0 read it";
+    for (image, key, warning) in [
+        ("first-line.png", PEM, first_line),
+        ("byte-order-mark.jpg", "\u{feff}open sesame\r\n", as_given),
+        ("decomposed.png", "cafe\u{301}\n", as_given),
+        ("decomposed.png", "caf\u{e9}", as_given),
+        ("compatibility.png", "5 \u{b5}m\n", as_given),
+    ] {
+        dir.write("key", key);
+        let image = format!("{}/tests/it/testdata/{image}", env!("CARGO_MANIFEST_DIR"));
+        let output = dir.run(&format!("$EXTRACT '{image}' --passphrase-file key --out -"));
+        assert_eq!(stdout(&output), "from 0.1.0", "{image}: {}", stderr(&output));
+        assert!(stderr(&output).contains(warning), "{image}: {}", stderr(&output));
+    }
+}
+
+#[test]
+fn unusable_sources_are_rejected() {
+    let dir = Workspace::new();
+    dir.write("empty", "\n");
+    dir.write("mark", "\u{feff}\r\n");
+    for (script, message) in [
+        ("$EMBED - --passphrase-file - --out a.png", "the passphrase and a secret cannot both"),
+        ("$EXTRACT - --passphrase-file /dev/stdin", "the passphrase and an image cannot both"),
+        ("$EMBED note.txt --passphrase-file empty --out a.png", "empty has no passphrase"),
+        ("$EMBED note.txt --passphrase-file mark --out a.png", "mark has no passphrase"),
+        ("$EXTRACT cover.png --passphrase-file /dev/zero", "too large for a key"),
+        ("setsid -w $EMBED note.txt -p --out a.png", "there is no terminal"),
+    ] {
+        dir.fails(script, message);
+    }
+}
+
+/// Runs `script` on a pseudo-terminal, and types each answer once its prompt is shown. Returns the
+/// screen, which ends with the exit code. Asserts that the terminal has its settings back.
+fn on_terminal(dir: &Workspace, script: &str, dialogue: &[(&str, &str)]) -> String {
+    let script = format!("stty -g >before; {script}; echo \"exit $?\"; stty -g >after");
+    let mut command = dir.command("timeout");
+    command.args(["60", "script", "-qec", &script, "/dev/null"]).env("SHELL", "/bin/sh");
+    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut keyboard = child.stdin.take().unwrap();
+    let mut output = child.stdout.take().unwrap();
+    let mut screen = Vec::new();
+    for (prompt, answer) in dialogue {
+        while !screen.ends_with(prompt.as_bytes()) {
+            let mut byte = [0];
+            let read = output.read_exact(&mut byte);
+            assert!(read.is_ok(), "no {prompt:?} in {}", String::from_utf8_lossy(&screen));
+            screen.extend(byte);
+        }
+        keyboard.write_all(answer.as_bytes()).unwrap();
+    }
+    output.read_to_end(&mut screen).unwrap();
+    let screen = String::from_utf8(screen).unwrap();
+    assert!(child.wait().unwrap().success(), "{screen}");
+    dir.ok("cmp before after");
+    screen.trim_end().to_owned()
+}
+
+#[test]
+fn embed_asks_twice_without_echo_and_extract_asks_by_itself() {
+    let dir = Workspace::new();
+    let dialogue = [("Passphrase: ", "zebrx\x7fa\u{301}\n"), ("passphrase: ", "zebr\u{e1}\n")];
+    let screen = on_terminal(&dir, "$EMBED - -p --out a.png < note.txt", &dialogue);
+    assert!(screen.ends_with("exit 0") && !screen.contains("zebr"), "{screen}");
+
+    dir.ok("$EMBED note.txt --out plain.png; cp a.png b.png; mkdir out");
+    let dialogue = [("Passphrase for a.png: ", "zebr\u{e1}\n")];
+    let screen = on_terminal(&dir, "$EXTRACT a.png plain.png b.png --out out", &dialogue);
+    assert!(screen.ends_with("exit 0") && !screen.contains("zebr"), "{screen}");
+    assert_eq!(dir.ok("cat out/a out/note.txt out/b"), "noonnoonnoon");
+
+    let dialogue = [("Passphrase: ", "zebr\u{e1}\n")];
+    let screen = on_terminal(&dir, "$EXTRACT a.png --passphrase-file - --out c", &dialogue);
+    assert!(screen.ends_with("exit 0") && !screen.contains("zebr"), "{screen}");
+}
+
+#[test]
+fn a_prompt_that_fails_embeds_nothing_and_restores_the_terminal() {
+    let dir = Workspace::new();
+    let first = "Passphrase: ";
+    let too_long = "x".repeat(4095) + "\n";
+    for (dialogue, expected) in [
+        (&[(first, "one\n"), ("passphrase: ", "two\n")][..], "the passphrases differ"),
+        (&[(first, "\x04")], "the passphrase is empty"),
+        (&[(first, too_long.as_str())], "too long"),
+        (&[(first, "half\x03")], "exit 130"),
+    ] {
+        let screen = on_terminal(&dir, "$EMBED note.txt -p --out a.png", dialogue);
+        assert!(screen.contains(expected), "{screen}");
+        assert!(!dir.path("a.png").exists());
+    }
+}
+
+#[test]
+fn extract_does_not_ask_a_script() {
+    let dir = Workspace::new();
+    dir.write("key", "wrong");
+    for script in ["$EXTRACT cover.png < /dev/null", "$EXTRACT cover.png --passphrase-file key"] {
+        let screen = on_terminal(&dir, script, &[]);
+        assert!(screen.contains(NO_PAYLOAD) && !screen.contains("Passphrase"), "{screen}");
+    }
+}

@@ -17,7 +17,7 @@ use super::codecs::{self, Header, Metadata};
 use super::format::{FileFormat, sniff};
 use super::jpeg::{self, Jpeg, segments};
 use super::loss::Loss;
-use super::metadata::{AncillaryChunks, container_losses, filtering_bytes};
+use super::metadata::{AncillaryChunks, container_losses, filtering_bytes, png_metadata_bytes};
 use super::raster::swaps_axes;
 pub use super::raster::{Image, Shape, apply_orientation, to_8_bit};
 use stegcluster_types::Digest;
@@ -489,19 +489,6 @@ fn decode_png(mut reader: png::Reader<Cursor<&[u8]>>, shape: Shape) -> Result<Ve
     // Read up to `IEND` to detect a truncated file.
     reader.finish().map_err(from_png)?;
     Ok(raster)
-}
-
-/// Returns the size of a PNG without its image data.
-fn png_metadata_bytes(file: &[u8]) -> u64 {
-    let (mut rest, mut total) = (file.get(8..).unwrap_or_default(), 0);
-    while let Some((size, after)) = rest.split_first_chunk() {
-        let size = (u32::from_be_bytes(*size) as usize).saturating_add(12).min(rest.len());
-        if !after.starts_with(b"IDAT") && !after.starts_with(b"fdAT") {
-            total += size as u64;
-        }
-        rest = &rest[size..];
-    }
-    total
 }
 
 /// Creates an [`ImageError::NotAnImage`].

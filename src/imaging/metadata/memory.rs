@@ -30,3 +30,16 @@ pub(crate) fn filtering_bytes(file: &[u8], xmp: Option<&[u8]>) -> u64 {
         xmp_bytes(xmp.map_or(0, <[u8]>::len))
     }
 }
+
+/// Returns the size of a PNG without its image data.
+pub(crate) fn png_metadata_bytes(file: &[u8]) -> u64 {
+    let (mut rest, mut total) = (file.get(8..).unwrap_or_default(), 0);
+    while let Some((size, after)) = rest.split_first_chunk() {
+        let size = (u32::from_be_bytes(*size) as usize).saturating_add(12).min(rest.len());
+        if !after.starts_with(b"IDAT") && !after.starts_with(b"fdAT") {
+            total += size as u64;
+        }
+        rest = &rest[size..];
+    }
+    total
+}

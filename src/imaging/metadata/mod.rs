@@ -27,7 +27,7 @@ pub use self::chunks::{AncillaryChunks, Chunk};
 #[cfg(test)]
 pub(crate) use self::chunks::{SIGNATURE, write};
 pub use self::jpeg::filter_jpeg;
-pub(crate) use self::memory::filtering_bytes;
+pub(crate) use self::memory::{filtering_bytes, png_metadata_bytes};
 pub use self::policy::MetadataPolicy;
 pub(crate) use self::xmp::{ReducedXmp, isolate_xmp, reduce_xmp};
 

@@ -222,12 +222,12 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l token-
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -s o -l out -d 'Output file, or `-` for standard output. For several secrets, give an existing directory: each stego image is named after its secret, plus .png or .jpg' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l cover -d 'Cover image [default: the node\'s default cover]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l format -d 'Output format: png, jpeg (needs a JPEG cover), or auto (jpeg for a JPEG cover) [default: from the extension of --out]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l method -d 'Steganography method: lsb (sequential low bits; fastest), spread (keyed pseudorandom positions), adaptive (prefers textured regions) or jpeg (adaptive, in DCT coefficients) [default: jpeg for a JPEG cover; otherwise adaptive with a passphrase, lsb without]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l format -d 'Output format: png, jpeg, or auto (jpeg for a lossy cover without alpha, such as a JPEG or HEIC) [default: from the extension of --out]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l method -d 'Steganography method: lsb (sequential low bits; fastest), spread (keyed pseudorandom positions), adaptive (prefers textured regions) or jpeg (adaptive, in DCT coefficients) [default: jpeg for JPEG output; otherwise adaptive with a passphrase, lsb without]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l bits -d 'Payload bits per sample, 1 to 4; only lsb supports more than 1' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l passphrase-file -d 'Read the passphrase from this file, or `-` for standard input. The whole file counts, so it may be a key with several lines' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l id -d 'Id of the new record. Reuse an id to retry an embed whose outcome is unknown' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l keep-metadata -d 'Keep the cover\'s metadata: text, Exif (including the location) and timestamps [default: true for JPEG, false for PNG]' -r -f -a "true\t''
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l keep-metadata -d 'Keep the cover\'s metadata: text, Exif (including the location) and timestamps [default: true if cover and result are JPEGs, otherwise false]' -r -f -a "true\t''
 false\t''"
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l offline -d 'Run locally without a server; nothing is recorded in the ledger'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -s f -l force -d 'Overwrite existing files'

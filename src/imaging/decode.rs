@@ -87,12 +87,16 @@ pub struct ImageInfo {
     pub pixels_cached: bool,
     /// True if the file is a JPEG.
     pub is_jpeg: bool,
-    /// True if the cover cache holds the coefficients of this JPEG.
+    /// True if the file's compression has discarded detail.
+    pub is_lossy: bool,
+    /// True if the image has an alpha channel.
+    pub has_alpha: bool,
+    /// True if the cover cache holds the coefficients of this JPEG, or of one made from this image.
     pub dct_cached: bool,
 }
 
 impl ImageInfo {
-    /// Describes an image that is neither cached nor a JPEG. `is_streaming` is true if its decoder
+    /// Describes a lossless image that is not cached. `is_streaming` is true if its decoder
     /// needs no second copy of the samples.
     pub fn new(shape: &Shape, is_streaming: bool) -> Self {
         let raster_bytes = shape.pixels() * shape.pixel_bytes() as u64;
@@ -108,6 +112,8 @@ impl ImageInfo {
             carriers: shape.carriers(),
             pixels_cached: false,
             is_jpeg: false,
+            is_lossy: false,
+            has_alpha: shape.alpha,
             dct_cached: false,
         }
     }
@@ -341,13 +347,15 @@ impl<'a> ImageFile<'a> {
         Ok((header, Decoder::Png(Box::new(reader))))
     }
 
-    fn info(&self) -> ImageInfo {
+    /// Returns what [`probe`] returns.
+    pub fn info(&self) -> ImageInfo {
         ImageInfo {
             decoding_bytes: self.decoding_bytes(),
             metadata_bytes: filtering_bytes(self.file, self.header.metadata.xmp.as_deref()),
             coefficient_bytes: jpeg::coefficient_bytes(self.file),
             file_bytes: self.file.len() as u64,
             is_jpeg: is_jpeg(self.file),
+            is_lossy: self.is_lossy(),
             ..ImageInfo::new(&self.shape(), false)
         }
     }

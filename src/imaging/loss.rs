@@ -42,4 +42,13 @@ pub enum Loss {
     /// The ICC profile.
     #[display("the colour profile was removed, because it is corrupt or too large")]
     ColourProfile,
+    /// A gamma, primaries or an HDR transfer function that only a PNG can declare.
+    #[display("the colours may look different, because a JPEG cannot declare their colour space")]
+    ColourSpace,
+    /// The alpha channel, if it was not opaque.
+    #[display("transparent areas became white, because a JPEG has no transparency")]
+    Transparency,
+    /// The low byte of 16-bit samples.
+    #[display("the samples were reduced from 16 to 8 bits, because a JPEG has no more")]
+    BitDepth,
 }

@@ -100,6 +100,17 @@ pub fn flatten(image: Image, background: Background) -> Image {
     Image { shape, raster }
 }
 
+/// Returns the image as a JPEG can store it: composited over white, and rounded to 8 bits.
+pub fn to_opaque_8_bit(image: Image) -> Image {
+    let image = flatten(image, Background::White);
+    if image.shape.sample_bytes == 1 {
+        return image;
+    }
+    let round = |sample: &[u8; 2]| ((u32::from(u16::from_be_bytes(*sample)) + 128) / 257) as u8;
+    let raster = image.raster.as_chunks().0.iter().map(round).collect();
+    Image { shape: Shape { sample_bytes: 1, ..image.shape }, raster }
+}
+
 /// Blends like a browser, without linearising the samples. All values range from 0 to `max`.
 #[inline(always)]
 fn composite(value: u32, alpha: u32, background: u32, max: u32) -> u32 {

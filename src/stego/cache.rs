@@ -21,6 +21,8 @@ pub(crate) struct PixelCover {
     pub pdq: Option<PdqHash>,
     /// What a stego PNG lacks, compared with the cover's file.
     pub losses: Vec<Loss>,
+    /// True if the compression of the cover's file has discarded detail.
+    pub is_lossy: bool,
     sha256: Digest,
     ancillary: AncillaryChunks,
     was_jpeg: OnceLock<bool>,
@@ -34,9 +36,10 @@ impl PixelCover {
     pub fn open(mut source: ImageFile<'_>, sha256: Digest) -> Result<Self, ImageError> {
         let ancillary = source.ancillary();
         let losses = source.conversion_losses();
+        let is_lossy = source.is_lossy();
         let image = source.decode_upright()?;
         let pdq = pdq::hash_image(&image).hash();
-        Ok(Self { image, pdq, losses, sha256, ancillary, was_jpeg: OnceLock::new() })
+        Ok(Self { image, pdq, losses, is_lossy, sha256, ancillary, was_jpeg: OnceLock::new() })
     }
 
     /// Returns the HILL cost of each colour sample.

@@ -9,7 +9,7 @@ use stegcluster_imaging::png;
 use stegcluster_types::{Method, OutputFormat};
 
 use super::capacity::{Capacity, EmbedPlan};
-use super::error::{Result, StegoError};
+use super::error::Result;
 
 /// The parts of an embed request that decide how large its cover must be.
 #[derive(Debug, Clone, Copy, Default)]
@@ -26,12 +26,6 @@ pub struct CoverNeeds<'a> {
     pub bits: Option<u8>,
     /// The requested format of the stego image.
     pub format: OutputFormat,
-}
-
-impl CoverNeeds<'_> {
-    fn wants_jpeg(&self) -> bool {
-        self.format == OutputFormat::Jpeg || self.method == Some(Method::Jpeg)
-    }
 }
 
 /// A cover, and the [`EmbedParams`](crate::EmbedParams) that depend on it.
@@ -90,7 +84,7 @@ const ENCRYPTED_CANDIDATES: [Candidate; 3] = [
 /// enlargements, calls [`fit`] and [`enlarge()`] instead.
 ///
 /// # Errors
-/// Only without a cover: [`StegoError::CoverNotJpeg`] for JPEG output, and the errors of [`fit`].
+/// Only without a cover: the errors of [`fit`].
 pub fn choose_cover<'a>(
     cover: Option<&'a [u8]>,
     needs: &CoverNeeds<'_>,
@@ -98,9 +92,6 @@ pub fn choose_cover<'a>(
     if let Some(file) = cover {
         let CoverNeeds { method, bits, .. } = *needs;
         return Ok(ChosenCover { file: file.into(), is_common: false, method, bits });
-    }
-    if needs.wants_jpeg() {
-        return Err(StegoError::CoverNotJpeg);
     }
     let CoverFit { steps, method, bits } = fit(default_cover(), needs)?;
     let file = match steps {
@@ -116,15 +107,13 @@ pub fn default_cover() -> &'static [u8] {
 }
 
 /// Chooses the enlargement of a default cover, and the method and bits. `steps` is 0 if even the
-/// largest cover is too small. It is also 0 for JPEG output, because enlarging produces a PNG.
+/// largest cover is too small.
 ///
 /// # Errors
 /// If the method does not support the bits, or the cover's header is not valid.
 pub fn fit(cover: &[u8], needs: &CoverNeeds<'_>) -> Result<CoverFit> {
-    let CoverNeeds { secret_bytes, name, encrypted, method, bits, .. } = *needs;
-    if needs.wants_jpeg() {
-        return Ok(CoverFit { steps: 0, method, bits });
-    }
+    let CoverNeeds { secret_bytes, name, encrypted, method, bits, format } = *needs;
+    let method = method.or((format == OutputFormat::Jpeg).then_some(Method::Jpeg));
     let default = EmbedPlan::new(method, bits, encrypted)?;
     let explicit = [Candidate {
         method: default.method,
@@ -235,13 +224,12 @@ mod tests {
     }
 
     #[test]
-    fn jpeg_output_needs_a_cover_that_is_not_enlarged() {
-        let needs = CoverNeeds { format: OutputFormat::Jpeg, ..plain(400_000) };
-        assert_eq!(
-            fit(default_cover(), &needs),
-            Ok(CoverFit { steps: 0, method: None, bits: None })
-        );
-        assert_eq!(choose_cover(None, &needs).err(), Some(StegoError::CoverNotJpeg));
+    fn default_cover_is_enlarged_for_jpeg_output_too() {
+        let needs = CoverNeeds { format: OutputFormat::Jpeg, ..plain(20_000) };
+        let chosen = choose_cover(None, &needs).unwrap();
+        assert_eq!(chosen.method, Some(Method::Jpeg));
+        let cover = capacity(&chosen.file, chosen.method, chosen.bits, false).unwrap().cover;
+        assert!((20_000..25_000).contains(&cover.capacity_bytes), "{cover:?}");
         assert!(!choose_cover(Some(b"own"), &needs).unwrap().is_common);
     }
 

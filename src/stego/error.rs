@@ -45,9 +45,12 @@ pub enum StegoError {
         /// What is unusual about the JPEG.
         cause: String,
     },
-    /// JPEG output was requested for a cover in another format.
-    #[error("JPEG output needs a JPEG cover; send a JPEG, or request a PNG")]
-    CoverNotJpeg,
+    /// JPEG output was requested for a cover that is too wide or too high for that format.
+    #[error("a JPEG has at most {max_pixels} pixels on a side; scale the cover, or request a PNG")]
+    TooLongForJpeg {
+        /// The limit.
+        max_pixels: u32,
+    },
     /// The requested method cannot produce the requested format.
     #[error(
         "method {method} gives a {}; omit the method, or request that format",
@@ -109,7 +112,9 @@ fn capacity_hint(method: Method, fits: &[MethodCapacity], larger: Option<&(u32, 
             bits => format!(" with {bits} bits per sample"),
         };
         let risk = match method {
-            Method::Jpeg => " in a PNG (a PNG made from a JPEG reveals that it was changed)",
+            Method::Jpeg => {
+                " in a PNG (if the cover was ever a JPEG, a PNG reveals that it was changed)"
+            }
             _ => "",
         };
         let method = fit.method;
@@ -156,8 +161,8 @@ mod tests {
         assert_eq!(
             message_for(Method::Jpeg, &[lsb(1)], None),
             format!(
-                "{prefix}use method lsb, which holds 99 bytes in a PNG (a PNG made from a JPEG \
-                 reveals that it was changed)"
+                "{prefix}use method lsb, which holds 99 bytes in a PNG (if the cover was ever a \
+                 JPEG, a PNG reveals that it was changed)"
             )
         );
     }

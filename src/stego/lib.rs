@@ -45,6 +45,7 @@ pub mod fuzzing;
 pub mod limits;
 mod method;
 mod payload;
+mod precover;
 #[cfg(test)]
 mod tests;
 
@@ -70,8 +71,10 @@ pub use self::payload::compress::{Secret, sanitise_name};
 pub use self::payload::keys::{Passphrase, PassphraseKind};
 pub use self::payload::mime::sniff_mime;
 pub use self::payload::warning::ExtractWarning;
+pub use self::precover::defaults_to_jpeg;
 
 use stegcluster_imaging::decode::{ImageFile, RowReader, Shape, is_jpeg};
+use stegcluster_imaging::format::sniff;
 use stegcluster_imaging::{jpeg_artifacts, metadata};
 use stegcluster_types::analysis::StegoQuality;
 
@@ -85,6 +88,7 @@ use self::payload::compress;
 use self::payload::envelope::{self, PayloadDescriptor};
 use self::payload::header::HEADER_CARRIERS;
 use self::payload::keys::MasterKey;
+use self::precover::{JpegSource, Precover};
 
 /// The parameters of [`Codec::embed`].
 #[derive(Debug, Clone, Copy)]
@@ -98,8 +102,8 @@ pub struct EmbedParams<'a> {
     /// If given, the secret is encrypted and authenticated. With `spread` and `adaptive` the
     /// passphrase also decides where in the image the payload is.
     pub passphrase: Option<&'a Passphrase>,
-    /// `None` means `jpeg` for a JPEG. For other covers it means `adaptive` with a passphrase and
-    /// `lsb` without.
+    /// `None` means `jpeg` for JPEG output (see [`defaults_to_jpeg`]). For a PNG it means `adaptive`
+    /// with a passphrase and `lsb` without.
     pub method: Option<Method>,
     /// The format of the stego image. It must agree with `method`, if that is given.
     pub format: OutputFormat,
@@ -119,7 +123,7 @@ pub struct EmbedParams<'a> {
 /// The result of [`Codec::embed`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StegoImage {
-    /// The stego image. With the method `jpeg` it is a JPEG like the cover, otherwise a PNG of the
+    /// The stego image. With the method `jpeg` it is a JPEG, otherwise a PNG of the
     /// cover's depth and channels.
     pub file: Bytes,
     /// The method that was used.
@@ -194,7 +198,7 @@ impl Codec {
         Self { cache }
     }
 
-    /// Embeds `params.secret` in `params.cover`. Never changes alpha samples. The output is
+    /// Embeds `params.secret` in `params.cover`. A PNG keeps its alpha samples. The output is
     /// identical whether or not the cover was cached.
     ///
     /// # Errors
@@ -223,9 +227,10 @@ impl Codec {
         if bytes > limits::SECRET_BYTES_MAX {
             return Err(StegoError::SecretTooLarge { bytes, max_bytes: limits::SECRET_BYTES_MAX });
         }
-        let is_jpeg = is_jpeg(params.cover.bytes);
+        let prefers_jpeg = self.prefers_jpeg(params)?;
         let encrypted = params.passphrase.is_some();
-        let method = method_for(is_jpeg, params.method, params.bits, params.format, encrypted)?;
+        let method =
+            method_for(prefers_jpeg, params.method, params.bits, params.format, encrypted)?;
         let plan = EmbedPlan::new(Some(method), params.bits, encrypted)?;
         if method != Method::Jpeg {
             return self.embed_in_pixels(params, &plan, padding);
@@ -247,14 +252,34 @@ impl Codec {
         Ok(stego)
     }
 
+    /// Returns [`defaults_to_jpeg`] for the cover. Reads its header only if the answer matters.
+    fn prefers_jpeg(&self, params: &EmbedParams<'_>) -> Result<bool> {
+        let is_chosen = params.method.is_some() || params.format != OutputFormat::Auto;
+        if is_chosen || sniff(params.cover.bytes) == Ok(FileFormat::Png) {
+            return Ok(false);
+        }
+        if is_jpeg(params.cover.bytes) {
+            return Ok(true);
+        }
+        let info = match self.probe_cached(&params.cover) {
+            Some(info) => info,
+            None => params.cover.open()?.info(),
+        };
+        Ok(defaults_to_jpeg(&info))
+    }
+
     fn embed_in_jpeg(&self, params: &EmbedParams<'_>, plan: &EmbedPlan) -> Result<StegoImage> {
         let EmbedParams { secret, name, passphrase, seed, is_common, .. } = *params;
-        let CoverFile { bytes, sha256, .. } = params.cover;
-        let cover = self.cache.get_or_load(sha256, || JpegCover::open(bytes))?;
+        let bytes = params.cover.bytes;
+        let source = JpegSource::load(&params.cover, &self.cache)?;
+        let cover = source.jpeg();
         let stego = cover.embed(&JpegParams { secret, name, passphrase, seed, is_common })?;
-        let (file, mut losses) = match params.metadata {
-            MetadataPolicy::Drop => metadata::filter_jpeg(&stego.file, MetadataPolicy::Drop),
-            MetadataPolicy::Auto | MetadataPolicy::Keep => {
+        let (file, mut losses) = match (source.precover(), params.metadata) {
+            (Some(precover), policy) => precover.add_metadata(&stego.file, policy),
+            (None, MetadataPolicy::Drop) => {
+                metadata::filter_jpeg(&stego.file, MetadataPolicy::Drop)
+            }
+            (None, MetadataPolicy::Auto | MetadataPolicy::Keep) => {
                 metadata::repair_after_embed(bytes, stego.file)
             }
         };
@@ -396,12 +421,19 @@ impl Codec {
     /// Describes a cached cover without parsing its file. Returns `None` if neither its pixels nor
     /// its DCT coefficients are cached.
     pub fn probe_cached(&self, cover: &CoverFile<'_>) -> Option<ImageInfo> {
-        let pixels = self.cache.peek::<PixelCover>(cover.sha256).map(|cover| cover.image.shape);
+        let pixels = self.cache.peek::<PixelCover>(cover.sha256);
+        if let Some(precover) = self.cache.peek::<Precover>(cover.sha256) {
+            let pixels_cached = pixels.is_some();
+            return Some(ImageInfo { pixels_cached, dct_cached: true, ..precover.info });
+        }
+        let is_lossy = pixels.as_ref().is_none_or(|cover| cover.is_lossy);
+        let pixels = pixels.map(|cover| cover.image.shape);
         let coefficients = self.cache.peek::<JpegCover>(cover.sha256).map(|cover| cover.shape);
         Some(ImageInfo {
             pixels_cached: pixels.is_some(),
             dct_cached: coefficients.is_some(),
             is_jpeg: is_jpeg(cover.bytes),
+            is_lossy,
             ..ImageInfo::new(&pixels.or(coefficients)?, pixels.is_some())
         })
     }
@@ -414,12 +446,12 @@ pub fn default_method(encrypted: bool) -> Method {
 }
 
 /// Selects the method for an embed. Without a passphrase, `jpeg` may later fall back to PNG output:
-/// see [`EmbedWarning`].
+/// see [`EmbedWarning`]. `prefers_jpeg` is [`defaults_to_jpeg`] for the cover.
 ///
 /// # Errors
-/// If the cover or the method conflicts with `format`.
+/// If the method conflicts with `format`.
 pub fn method_for(
-    cover_is_jpeg: bool,
+    prefers_jpeg: bool,
     method: Option<Method>,
     bits: Option<u8>,
     format: OutputFormat,
@@ -429,7 +461,7 @@ pub fn method_for(
     let needs_pixels = bits.is_some_and(|bits| bits != 1);
     let method = method.unwrap_or(match format {
         OutputFormat::Jpeg => Method::Jpeg,
-        OutputFormat::Auto if cover_is_jpeg && !needs_pixels => Method::Jpeg,
+        OutputFormat::Auto if prefers_jpeg && !needs_pixels => Method::Jpeg,
         OutputFormat::Auto | OutputFormat::Png => default_method(encrypted),
     });
     let is_compatible = match format {
@@ -439,9 +471,6 @@ pub fn method_for(
     };
     if !is_compatible {
         return Err(StegoError::FormatMismatch { method });
-    }
-    if method == Method::Jpeg && !cover_is_jpeg {
-        return Err(StegoError::CoverNotJpeg);
     }
     Ok(method)
 }
@@ -458,24 +487,30 @@ pub fn capacity(
     bits: Option<u8>,
     encrypted: bool,
 ) -> Result<CapacityResponse> {
-    let plan = capacity_plan(cover, method, bits, encrypted)?;
-    Ok(capacity_response(&ImageFile::open(cover)?, plan))
+    // Report conflicting parameters before an invalid header.
+    EmbedPlan::new(method, bits, encrypted)?;
+    let source = ImageFile::open(cover)?;
+    Ok(capacity_response(&source, capacity_plan(&source, method, bits, encrypted)?))
 }
 
 fn capacity_plan(
-    cover: &[u8],
+    cover: &ImageFile<'_>,
     method: Option<Method>,
     bits: Option<u8>,
     encrypted: bool,
 ) -> Result<EmbedPlan> {
-    let method = method_for(is_jpeg(cover), method, bits, OutputFormat::Auto, encrypted)?;
+    let prefers_jpeg = defaults_to_jpeg(&cover.info());
+    let method = method_for(prefers_jpeg, method, bits, OutputFormat::Auto, encrypted)?;
+    if method == Method::Jpeg {
+        precover::check_sides(cover)?;
+    }
     EmbedPlan::new(Some(method), bits, encrypted)
 }
 
 fn capacity_response(cover: &ImageFile<'_>, plan: EmbedPlan) -> CapacityResponse {
     let encrypted = plan.encrypted;
     let shape = cover.upright_shape();
-    let jpeg = is_jpeg(cover.bytes()).then(|| {
+    let jpeg = precover::check_sides(cover).is_ok().then(|| {
         let plan = EmbedPlan { method: Method::Jpeg, bits: lsb::BitsPerSample::ONE, encrypted };
         let capacity_bytes = Capacity::new(&shape, &plan).secret_bytes_max();
         MethodCapacity { method: Method::Jpeg, bits: 1, capacity_bytes, safe_bytes: None }
@@ -489,8 +524,8 @@ fn capacity_response(cover: &ImageFile<'_>, plan: EmbedPlan) -> CapacityResponse
     }
 }
 
-/// Like [`capacity()`], but decodes the cover, and also fills in `safe_bytes` (for a JPEG) and
-/// `was_jpeg` (for other images).
+/// Like [`capacity()`], but decodes the cover, and also fills in `safe_bytes` (for `jpeg`) and
+/// `was_jpeg` (unless it is a JPEG).
 ///
 /// # Errors
 /// See [`capacity()`]. Also if the cover is corrupt, or if `method` is `jpeg` and this kind of JPEG
@@ -502,7 +537,7 @@ pub fn safe_capacity(
     encrypted: bool,
 ) -> Result<CapacityResponse> {
     // Report conflicting parameters before an invalid header.
-    capacity_plan(cover, method, bits, encrypted)?;
+    EmbedPlan::new(method, bits, encrypted)?;
     safe_capacity_of_file(ImageFile::open(cover)?, method, bits, encrypted)
 }
 
@@ -517,9 +552,13 @@ pub fn safe_capacity_of_file(
     encrypted: bool,
 ) -> Result<CapacityResponse> {
     let cover = source.bytes();
-    let mut response = capacity_response(&source, capacity_plan(cover, method, bits, encrypted)?);
+    let mut response = capacity_response(&source, capacity_plan(&source, method, bits, encrypted)?);
     if !is_jpeg(cover) {
-        response.was_jpeg = jpeg_artifacts::was_jpeg(&source.decode()?);
+        let image = source.decode_upright()?;
+        response.was_jpeg = jpeg_artifacts::was_jpeg(&image);
+        if let Some(row) = response.methods.iter_mut().find(|row| row.method == Method::Jpeg) {
+            row.safe_bytes = Some(precover::to_jpeg(image)?.safe_bytes);
+        }
         return Ok(response);
     }
     match JpegCover::open(cover) {

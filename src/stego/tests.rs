@@ -1240,7 +1240,7 @@ mod jpeg {
         }
         for (method, format) in [(None, Jpeg), (Some(Method::Jpeg), Auto)] {
             let request = EmbedParams { method, format, ..params(default_cover(), b"secret") };
-            assert_eq!(codec.embed(&request), Err(StegoError::CoverNotJpeg));
+            assert_eq!(codec.embed(&request).unwrap().method, Method::Jpeg);
         }
     }
 

@@ -12,8 +12,8 @@ use crate::display_as_json;
 /// - `spread`: Uses positions derived from a key. A value whose lowest bit is wrong changes by one
 ///   (LSB matching).
 /// - `adaptive`: Concentrates changes in textured regions (syndrome-trellis codes with HILL costs).
-/// - `jpeg`: Changes coefficients of a JPEG, and returns a JPEG (syndrome-trellis codes with
-///   J-UNIWARD costs).
+/// - `jpeg`: Changes DCT coefficients, and returns a JPEG (syndrome-trellis codes with J-UNIWARD
+///   costs, or SI-UNIWARD for a cover in another format).
 /// - `mark`: A watermarked copy without a secret. Only `/api/mark` makes it.
 /// - `none`: A record without an image, for benchmarks and drills. Only `/api/commit` makes it.
 /// - `erasure`: Records that names were erased. Only `/admin/forget` makes it.
@@ -72,7 +72,7 @@ impl Format {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum OutputFormat {
-    /// A JPEG if the cover is one, otherwise a PNG.
+    /// A JPEG if the cover is lossy and has no alpha channel, otherwise a PNG.
     #[default]
     Auto,
     Png,

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use stegcluster_api::ident::RecordId;
 use stegcluster_host::clock;
-use stegcluster_imaging::decode::is_jpeg;
+use stegcluster_imaging::decode::probe;
 use stegcluster_ops::client::{EmbedRequest, RetryError};
 use stegcluster_stego::Passphrase;
 use stegcluster_types::analysis::StegoQuality;
@@ -23,6 +23,7 @@ use crate::{exit, output, process};
   stegcluster embed letter.pdf --out holiday.png
   stegcluster embed letter.pdf --cover photo.jpg -p --out holiday.jpg
   stegcluster embed letter.pdf --cover photo.jpg --passphrase-file key.txt --out holiday.jpg
+  stegcluster embed letter.pdf --cover phone.heic --passphrase-file key.txt --out holiday.jpg
   stegcluster embed letter.pdf --method lsb --bits 2 --out holiday.png
   stegcluster embed letter.pdf --cover photo.jpg --report --out holiday.jpg
   stegcluster embed --offline 'letters/*.pdf' --out images/
@@ -43,13 +44,13 @@ pub struct EmbedArgs {
     /// Cover image [default: the node's default cover]
     #[arg(long, value_name = "FILE")]
     cover: Option<PathBuf>,
-    /// Output format: png, jpeg (needs a JPEG cover), or auto (jpeg for a JPEG cover) [default:
-    /// from the extension of --out]
+    /// Output format: png, jpeg, or auto (jpeg for a lossy cover without alpha, such as a JPEG or
+    /// HEIC) [default: from the extension of --out]
     #[arg(long, value_name = "FORMAT")]
     format: Option<OutputFormat>,
     /// Steganography method: lsb (sequential low bits; fastest), spread (keyed pseudorandom
     /// positions), adaptive (prefers textured regions) or jpeg (adaptive, in DCT coefficients)
-    /// [default: jpeg for a JPEG cover; otherwise adaptive with a passphrase, lsb without]
+    /// [default: jpeg for JPEG output; otherwise adaptive with a passphrase, lsb without]
     #[arg(long, value_name = "METHOD")]
     method: Option<Method>,
     /// Payload bits per sample, 1 to 4; only lsb supports more than 1
@@ -61,7 +62,7 @@ pub struct EmbedArgs {
     #[arg(long, value_name = "ID")]
     id: Option<RecordId>,
     /// Keep the cover's metadata: text, Exif (including the location) and timestamps [default: true
-    /// for JPEG, false for PNG]
+    /// if cover and result are JPEGs, otherwise false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     keep_metadata: Option<bool>,
     /// Also report distortion and steganalysis estimates
@@ -86,9 +87,12 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
     ])?;
     let cover = args.cover.as_deref().map(read).transpose()?;
     let format = output_format(&args)?;
-    let is_jpeg = cover.as_deref().is_some_and(is_jpeg);
+    // Only the names in a directory depend on this. The backend reports an invalid cover.
+    let info = cover.as_deref().filter(|_| args.out.is_dir()).and_then(|cover| probe(cover).ok());
+    let prefers_jpeg = info.as_ref().is_some_and(stegcluster_stego::defaults_to_jpeg);
     let encrypted = args.passphrase.is_given();
-    let method = stegcluster_stego::method_for(is_jpeg, args.method, args.bits, format, encrypted);
+    let method =
+        stegcluster_stego::method_for(prefers_jpeg, args.method, args.bits, format, encrypted);
     let extension = if method == Ok(Method::Jpeg) { "jpg" } else { "png" };
     let targets = targets(&secrets, &args.out, |name| format!("{name}.{extension}"))?;
     if args.id.is_some() && secrets.len() != 1 {

@@ -1,8 +1,10 @@
 //! Edits the luma DCT coefficients of a JPEG (ITU-T T.81), and preserves the rest of the file.
 //!
 //! Begin with [`Jpeg::read`]. Steganography uses [`Jpeg::write`] to change single coefficients.
-//! Watermarking uses [`Jpeg::with_changes`] to add a signal to the luma samples.
+//! Watermarking uses [`Jpeg::with_changes`] to add a signal to the luma samples. [`compress()`]
+//! makes a new JPEG from pixels.
 
+mod compress;
 mod decode;
 mod encode;
 mod file;
@@ -10,11 +12,13 @@ mod frame;
 mod huffman;
 mod samples;
 pub(crate) mod segments;
+mod tables;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use compress::{CompressedImage, UNQUANTISED_SCALE, compress};
 use encode::{
     Blocks, ChangedBlock, ScanWriter, SymbolCounter, encode_ac, encode_interval, patch_interval,
     write_interval,
@@ -23,6 +27,7 @@ use file::{ParseMode, ParsedFile, Section, TableEntry, unstuff};
 use frame::Scan;
 use huffman::{CodeTable, HuffmanTable, SymbolCounts};
 pub use samples::{coefficient_bytes, decode_luma};
+pub use tables::luma_steps;
 
 /// An error from reading or writing DCT coefficients.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]

@@ -90,6 +90,17 @@ pub(crate) fn next_segment(file: &[u8], from: usize) -> Option<Segment> {
     Some(Segment { kind, bytes: start..start + 2 + length })
 }
 
+/// Appends a segment whose content is the concatenation of `parts`.
+///
+/// # Panics
+/// If the content exceeds 65,533 bytes. The limits of the containers rule that out.
+pub(crate) fn write_segment(kind: u8, parts: &[&[u8]], out: &mut Vec<u8>) {
+    let size = 2 + parts.iter().map(|part| part.len()).sum::<usize>();
+    out.extend([MARKER, kind]);
+    out.extend(u16::try_from(size).expect("containers fit in a segment").to_be_bytes());
+    parts.iter().for_each(|part| out.extend_from_slice(part));
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -198,7 +198,7 @@ impl AncillaryChunks {
 
     /// Returns the JPEG `file` with this metadata instead of its own. Leaves out a profile of
     /// another colour space. Call [`Self::filtered`] first: this function keeps a GPS position.
-    pub(crate) fn add_to_jpeg(&self, file: &[u8]) -> Vec<u8> {
+    pub fn add_to_jpeg(&self, file: &[u8]) -> Vec<u8> {
         let mut filter = Filter::new(MetadataPolicy::Keep);
         let (mut metadata, texts) = self.read(&mut filter);
         copy_texts(&texts, &mut metadata.xmp);

@@ -9,7 +9,7 @@ use super::policy::{Filter, MetadataPolicy, be32, trim_nulls};
 use super::xmp::Xmp;
 use crate::jpeg::segments::{
     APP0, APP1, APP2, APP13, APP14, COMMENT, DHT, DNL, DQT, DRI, EOI, SOI, SOS, Segment,
-    next_segment,
+    next_segment, write_segment,
 };
 use crate::loss::Loss;
 
@@ -321,15 +321,4 @@ impl<'a> PendingTables<'a> {
         }
         self.0.clear();
     }
-}
-
-/// Appends a segment whose content is the concatenation of `parts`.
-///
-/// # Panics
-/// If the content exceeds 65,533 bytes. The limits of the containers rule that out.
-fn write_segment(kind: u8, parts: &[&[u8]], out: &mut Vec<u8>) {
-    let size = 2 + parts.iter().map(|part| part.len()).sum::<usize>();
-    out.extend([0xff, kind]);
-    out.extend(u16::try_from(size).expect("containers fit in a segment").to_be_bytes());
-    parts.iter().for_each(|part| out.extend_from_slice(part));
 }

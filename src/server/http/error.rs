@@ -236,7 +236,7 @@ fn classify_stego(error: &StegoError) -> (StatusCode, Code) {
             (S::UNPROCESSABLE_ENTITY, Code::NoPayload)
         }
         StegoError::UnsupportedMethod
-        | StegoError::CoverNotJpeg
+        | StegoError::TooLongForJpeg { .. }
         | StegoError::FormatMismatch { .. }
         | StegoError::UnsupportedBits { .. }
         | StegoError::OneBitOnly { .. }

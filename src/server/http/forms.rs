@@ -22,7 +22,8 @@ pub fn field_names<T: ToSchema>() -> FieldNames {
 /// Returns the schema of the `method` parameter.
 pub fn method_schema() -> ObjectBuilder {
     let methods = [Method::Lsb, Method::Spread, Method::Adaptive, Method::Jpeg];
-    let default = "Default: `jpeg` for a JPEG. Otherwise `adaptive` if encrypted, or else `lsb`.";
+    let default =
+        "Default: `jpeg` for JPEG output. For a PNG, `adaptive` if encrypted, or else `lsb`.";
     let string = ObjectBuilder::new().schema_type(Type::String).description(Some(default));
     string.enum_values(Some(methods.map(|method| method.to_string())))
 }
@@ -44,9 +45,9 @@ pub struct EmbedForm {
     passphrase: Option<String>,
     #[schema(schema_with = method_schema)]
     method: Option<Method>,
-    /// `auto` returns a JPEG for a JPEG cover, otherwise a PNG. An unencrypted secret that exceeds
-    /// the JPEG's capacity falls back to PNG, with a warning. `jpeg` requires a JPEG cover and the
-    /// `jpeg` method.
+    /// `auto` returns a JPEG for a lossy cover without alpha, such as a JPEG or HEIC, and otherwise
+    /// a PNG. An unencrypted secret that exceeds the JPEG's capacity falls back to PNG, with a
+    /// warning. `jpeg` works with any cover, and implies the `jpeg` method.
     #[schema(default = OutputFormat::default, nullable = false)]
     format: Option<OutputFormat>,
     /// Low bits of each colour sample to use. More than 1 only with `lsb`. Default: 1, or more in
@@ -54,7 +55,7 @@ pub struct EmbedForm {
     #[schema(minimum = 1, maximum = 4)]
     bits: Option<u8>,
     /// Whether to keep the cover's text, camera data (such as the location) and dates. Default:
-    /// true for a JPEG, false for a PNG. A retry must send the same value.
+    /// true if cover and result are JPEGs, otherwise false. A retry must send the same value.
     keep_metadata: Option<bool>,
     /// Also report the changes, and what steganalysis would find (`quality`). Needs a JSON
     /// response. This takes about as long as decoding and encoding both images.

@@ -141,8 +141,12 @@ pub async fn embed(
     let [png, jpeg, bytes] = ["image/png", "image/jpeg", "application/octet-stream"]
         .map(|media_type| reply::prefers(&headers, media_type));
     let as_image = png || jpeg || bytes;
-    // A client that accepts PNG but not JPEG gets a PNG.
-    let default = if png && !jpeg && !bytes { OutputFormat::Png } else { OutputFormat::Auto };
+    // A client that accepts only one of the formats gets that one.
+    let default = match (png, jpeg, bytes) {
+        (true, false, false) => OutputFormat::Png,
+        (false, true, false) => OutputFormat::Jpeg,
+        _ => OutputFormat::Auto,
+    };
     let request = EmbedRequest {
         id,
         name: fields.file_name("file"),

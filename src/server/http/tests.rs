@@ -773,10 +773,15 @@ async fn a_jpeg_cover_gives_a_jpeg() {
     assert_eq!((status, &*code), (413, "cover_too_small"));
     assert!(error.contains("reveals that it was changed"), "{error}");
 
-    let fields: &[Field<'_>] = &[("file", b"hidden"), ("format", b"jpeg")];
-    let (status, code, error) = fixture.form("/api/embed", &[], fields).await.problem();
-    assert_eq!((status, &*code), (400, "bad_request"));
-    assert!(error.contains("needs a JPEG cover"), "{error}");
+    // The default cover is a PNG, and is too small for this secret as a JPEG.
+    let secret = stegcluster_fixtures::images::noise(2, 6000);
+    let fields: &[Field<'_>] = &[("file", &secret), ("format", b"jpeg")];
+    for (accept, fields) in [("image/*", fields), ("image/jpeg", &fields[..1])] {
+        let response = fixture.form("/api/embed", &[("accept", accept)], fields).await;
+        assert_eq!(response.header(CONTENT_TYPE), "image/jpeg", "{accept}");
+        let found = fixture.form("/api/extract", &[], &[("file", &response.body)]).await.json();
+        assert_eq!(found["recovered_b64"], BASE64_STANDARD.encode(&secret), "{accept}");
+    }
     let fields: &[Field<'_>] = &[("cover", &photo), ("encrypted", b"true")];
     let json = fixture.form("/api/capacity", &[], fields).await.json();
     assert_eq!((&json["method"], &json["methods"][0]["method"]), (&"jpeg".into(), &"jpeg".into()));

@@ -79,6 +79,19 @@ pub(super) fn embed(
 
 /// Estimates an embed into the coefficients of a JPEG.
 fn jpeg_embed(cover: &ImageInfo, secret_bytes: u64, encrypted: bool, report: bool) -> JobCost {
+    let jpeg = if cover.is_jpeg { own_jpeg(cover, report) } else { converted_jpeg(cover, report) };
+    let jpeg = JobCost { bytes: jpeg.bytes + secret_bytes + key_bytes(encrypted), ..jpeg };
+    // A JPEG holds at least one secret byte per 8x8 block. A larger unencrypted secret may be
+    // embedded in a PNG instead, so the estimate must then allow for both formats.
+    if encrypted || secret_bytes < cover.pixels / 64 {
+        return jpeg;
+    }
+    let png = embed(cover, secret_bytes, Method::Lsb, 1, encrypted, report);
+    JobCost { bytes: jpeg.bytes.max(png.bytes), work: jpeg.work.max(png.work) }
+}
+
+/// Estimates the part of [`jpeg_embed`] that depends on a cover that is a JPEG.
+fn own_jpeg(cover: &ImageInfo, report: bool) -> JobCost {
     let pixels = cover.pixels;
     let raster = cover.raster_bytes;
     // Coefficients take two bytes each. Computing their embedding costs takes four per sample.
@@ -86,22 +99,50 @@ fn jpeg_embed(cover: &ImageInfo, secret_bytes: u64, encrypted: bool, report: boo
     // Add memory for the new coefficients, the trellis, and the output file (at most `raster`
     // bytes, or the cover with its metadata).
     let output = (2 * raster).max(3 * cover.file_bytes);
-    let bytes = reading + 4 * pixels + output + secret_bytes + key_bytes(encrypted);
+    let bytes = reading + 4 * pixels + output;
     let reporting = if report { 6 * raster } else { 0 };
     let work = pixels * if cover.dct_cached { 1 } else { 2 } + pixels * if report { 8 } else { 0 };
-    let jpeg = JobCost { bytes: bytes + reporting, work: BASE_WORK + work };
-    // A JPEG holds at least one secret byte per 8x8 block. A larger unencrypted secret may be
-    // embedded in a PNG instead, so the estimate must then allow for both formats.
-    if encrypted || secret_bytes < pixels / 64 {
-        return jpeg;
-    }
-    let png = embed(cover, secret_bytes, Method::Lsb, 1, encrypted, report);
-    JobCost { bytes: jpeg.bytes.max(png.bytes), work: jpeg.work.max(png.work) }
+    JobCost { bytes: bytes + reporting, work: BASE_WORK + work }
+}
+
+/// Like [`own_jpeg`], for a cover in another format. The job has phases, and needs the memory of the
+/// largest.
+fn converted_jpeg(cover: &ImageInfo, report: bool) -> JobCost {
+    let pixels = block_pixels(cover);
+    let converting = if cover.dct_cached { 0 } else { converting_bytes(cover) };
+    let converted = converted_bytes(cover);
+    // Computing the costs takes 4 bytes per pixel. The changes and two files take no more than 6.
+    let embedding = converted + 6 * pixels + cover.metadata_bytes + 2 * cover.file_bytes;
+    let reporting =
+        if report { converted + cover.decoding_bytes + 4 * cover.raster_bytes } else { 0 };
+    let work = pixels * if cover.dct_cached { 1 } else { 4 } + pixels * if report { 8 } else { 0 };
+    JobCost { bytes: converting.max(embedding).max(reporting), work: BASE_WORK + work }
+}
+
+/// Returns the peak memory for decoding a cover and compressing it to a JPEG.
+fn converting_bytes(cover: &ImageInfo) -> u64 {
+    // Removing alpha or depth copies the raster. The new file is copied once more.
+    let compressing = cover.carriers + converted_bytes(cover) + 2 * block_pixels(cover);
+    cover.decoding_bytes.max((2 * cover.raster_bytes).max(compressing) + cover.file_bytes)
+}
+
+/// Returns the memory of the JPEG that is made from a cover. Per pixel, it has 3 bytes of coefficients,
+/// 2 of unquantised ones, 1.5 for the carriers and their costs, and under 1.5 of file.
+fn converted_bytes(cover: &ImageInfo) -> u64 {
+    8 * block_pixels(cover)
+}
+
+/// Returns the pixels of an image that is padded to whole JPEG MCUs.
+fn block_pixels(image: &ImageInfo) -> u64 {
+    u64::from(image.width.next_multiple_of(16)) * u64::from(image.height.next_multiple_of(16))
 }
 
 /// Estimates the cost of computing the safe capacity and checking for JPEG artifacts.
 pub(super) fn capacity(image: &ImageInfo) -> JobCost {
-    JobCost { bytes: image.decoding_bytes, work: BASE_WORK + image.pixels / 2 }
+    if image.is_jpeg {
+        return JobCost { bytes: image.decoding_bytes, work: BASE_WORK + image.pixels / 2 };
+    }
+    JobCost { bytes: converting_bytes(image), work: BASE_WORK + 2 * image.pixels }
 }
 
 /// Estimates an extraction that reads the whole image.
@@ -239,6 +280,14 @@ mod tests {
         assert!(large.work > 10 * cached.work && large.bytes > cached.bytes + 6_000_000);
         let report = embed(&photo(true), 1000, Method::Lsb, 1, false, true);
         assert!(report.work > new.work);
+    }
+
+    #[test]
+    fn jpeg_from_another_format_allows_for_the_decoder() {
+        let heic = ImageInfo { decoding_bytes: 200 << 20, ..photo(false) };
+        let estimate = |cover| embed(&cover, 1000, Method::Jpeg, 1, true, false).bytes;
+        assert!(estimate(heic) > heic.decoding_bytes);
+        assert!(estimate(ImageInfo { dct_cached: true, ..heic }) < 64 << 20);
     }
 
     #[test]

@@ -8,7 +8,7 @@ use stegcluster_api::ident::{RecordId, TokenName};
 use stegcluster_api::record::{Durability, Record};
 use stegcluster_cluster::submit::Receipt;
 use stegcluster_host::clock;
-use stegcluster_imaging::decode::{CoverFile, ProbedFile};
+use stegcluster_imaging::decode::{CoverFile, ImageInfo, ProbedFile};
 use stegcluster_imaging::metadata::MetadataPolicy;
 use stegcluster_stego::{Codec, CoverFit, CoverNeeds, EmbedParams, Passphrase, StegoImage};
 use stegcluster_types::analysis::StegoQuality;
@@ -32,7 +32,7 @@ pub struct EmbedRequest {
     /// `None` selects the default cover, enlarged as needed.
     pub cover: Option<Bytes>,
     pub passphrase: Option<Passphrase>,
-    /// Defaults to `jpeg` for a JPEG; otherwise to `adaptive` with a passphrase, and `lsb` without.
+    /// Defaults to `jpeg` for JPEG output; otherwise to `adaptive` with a passphrase, and `lsb` without.
     /// A very large secret in the default cover always uses `lsb`.
     pub method: Option<Method>,
     pub format: OutputFormat,
@@ -176,8 +176,7 @@ impl Service {
         metrics.covers_bytes.set(stats.bytes as i64);
     }
 
-    /// Returns the client's cover, or the default cover enlarged to fit the secret. The cover is
-    /// not enlarged for JPEG output, because enlarging produces a PNG.
+    /// Returns the client's cover, or the default cover enlarged to fit the secret.
     async fn choose_cover(&self, request: &EmbedRequest, timeout: Duration) -> Result<CoverChoice> {
         let encrypted = request.passphrase.is_some();
         let (method, bits) = (request.method, request.bits);
@@ -228,15 +227,20 @@ impl Service {
         let EmbedInput { request, choice, .. } = &**input;
         let cover = CoverFile::with_digest(&choice.cover, choice.sha256);
         let mut probed = None;
-        let info = match self.inner.codec.probe_cached(&cover) {
-            Some(info) => info,
-            None => *probed.insert(self.probe(choice.cover.clone(), permit).await?).info(),
-        };
         let encrypted = request.passphrase.is_some();
         let as_json = request.as_json;
         let CoverChoice { method, bits, .. } = *choice;
-        let method =
-            stegcluster_stego::method_for(info.is_jpeg, method, bits, request.format, encrypted)?;
+        let method_for = |info: &ImageInfo| {
+            let prefers_jpeg = stegcluster_stego::defaults_to_jpeg(info);
+            stegcluster_stego::method_for(prefers_jpeg, method, bits, request.format, encrypted)
+        };
+        // Cached pixels do not spare the method `jpeg` the decoding of the file.
+        let is_usable = |info: &ImageInfo| info.dct_cached || method_for(info) != Ok(Method::Jpeg);
+        let info = match self.inner.codec.probe_cached(&cover).filter(is_usable) {
+            Some(info) => info,
+            None => *probed.insert(self.probe(choice.cover.clone(), permit).await?).info(),
+        };
+        let method = method_for(&info)?;
         let bits = bits.unwrap_or(1);
         let secret_bytes = request.secret.len() as u64;
         let cost = cost::embed(&info, secret_bytes, method, bits, encrypted, request.report);

@@ -1,7 +1,10 @@
 //! Measures the distortion and detectability of a stego image against its cover.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 use stegcluster_imaging::decode::{Image, ImageFile, Shape, is_jpeg};
+use stegcluster_imaging::luma::to_opaque_8_bit;
 use stegcluster_imaging::{ImageError, jpeg_artifacts, png};
 use stegcluster_types::analysis::{StegoQuality, Verdict};
 
@@ -15,6 +18,8 @@ const DETECTABLE_ADVICE: &str = "The payload is statistically detectable. A smal
 
 const JPEG_COVER_ADVICE: &str = "The cover was decoded from a JPEG, so changes to its pixels are \
     detectable. Embed in the JPEG itself, or scale the cover to 70 % first.";
+const COMPRESSION_ADVICE: &str = "These figures include the compression to JPEG, which changes far \
+    more than the secret does.";
 
 /// Decodes both files, measures the changes, and runs the estimators on both. `payload_bits` is the
 /// size of the embedded secret.
@@ -23,7 +28,7 @@ const JPEG_COVER_ADVICE: &str = "The cover was decoded from a JPEG, so changes t
 /// If either image cannot be decoded.
 ///
 /// # Panics
-/// If the upright images differ in size or sample format. An embed changes neither.
+/// If the upright images differ in size. An embed does not change it.
 pub fn compare(cover: &[u8], stego: &[u8], payload_bits: u64) -> Result<StegoQuality, ImageError> {
     compare_decoded(cover, &ImageFile::open(cover)?.decode_upright()?, stego, payload_bits)
 }
@@ -37,11 +42,22 @@ pub(crate) fn compare_decoded(
 ) -> Result<StegoQuality, ImageError> {
     // A stego PNG is already upright, while a stego JPEG keeps its cover's orientation tag.
     let after = ImageFile::open(stego)?.decode_upright()?;
-    let mut quality = quality(before, &after, payload_bits);
+    let mut quality = quality(&in_format_of(stego, before), &after, payload_bits);
+    if is_jpeg(stego) && !is_jpeg(cover) {
+        quality.advice.push(COMPRESSION_ADVICE.to_owned());
+    }
     if !is_jpeg(stego) && (is_jpeg(cover) || jpeg_artifacts::was_jpeg(before)) {
         quality.advice.push(JPEG_COVER_ADVICE.to_owned());
     }
     Ok(quality)
+}
+
+/// Returns `cover` without the alpha and the depth that the format of the file `stego` lacks.
+fn in_format_of<'a>(stego: &[u8], cover: &'a Image) -> Cow<'a, Image> {
+    if is_jpeg(stego) && (cover.shape.alpha || cover.shape.sample_bytes > 1) {
+        return Cow::Owned(to_opaque_8_bit(cover.clone()));
+    }
+    Cow::Borrowed(cover)
 }
 
 /// Compares a cover with the stego image made from it, and runs the estimators on both.
@@ -91,6 +107,7 @@ pub fn changes(
     stego: ImageFile<'_>,
 ) -> Result<Option<ChangeMap>, ImageError> {
     let cover = cover.decode_upright()?;
+    let cover = in_format_of(stego.bytes(), &cover);
     let stego = stego.decode_upright()?;
     if cover.shape != stego.shape {
         return Ok(None);

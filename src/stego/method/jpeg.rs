@@ -10,7 +10,7 @@ use std::sync::OnceLock;
 use sha2::{Digest, Sha256};
 use stegcluster_imaging::cache::Cacheable;
 use stegcluster_imaging::decode::{ImageFile, Shape};
-use stegcluster_imaging::jpeg::{Jpeg, JpegError};
+use stegcluster_imaging::jpeg::{CompressedImage, Jpeg, JpegError};
 use stegcluster_imaging::limits;
 use stegcluster_imaging::pdq::hash_image;
 use stegcluster_types::{Method, PdqHash};
@@ -18,6 +18,7 @@ use zeroize::Zeroizing;
 
 use super::adaptive::{self, CostMap, MODES, SearchEffort, WET_COST};
 use super::lsb::BitsPerSample;
+use super::side_info::SideInfo;
 use crate::capacity::{Capacity, EmbedPlan};
 use crate::error::{Result, StegoError};
 use crate::payload::compress::{self, ReserveFn, Secret};
@@ -40,6 +41,8 @@ const ATTEMPTS: usize = 20;
 pub(crate) struct JpegCover {
     jpeg: Jpeg,
     file_bytes: usize,
+    /// Present if this program has compressed the cover.
+    side_info: Option<SideInfo>,
     /// The shape of the image when it is decoded and upright.
     pub shape: Shape,
     /// The low byte of each carrier.
@@ -55,7 +58,8 @@ impl Cacheable for JpegCover {
         // Count the costs too, although only the first embed computes them.
         let luma_bytes = self.jpeg.luma().values.len() * size_of::<i16>();
         let carriers = self.lsbs.len() * (1 + size_of::<u16>());
-        let coefficients = luma_bytes * usize::from(self.shape.colours);
+        let planes = usize::from(self.shape.colours) + usize::from(self.side_info.is_some());
+        let coefficients = luma_bytes * planes;
         self.file_bytes + coefficients + carriers + size_of::<Self>()
     }
 }
@@ -96,12 +100,22 @@ impl JpegCover {
         Ok(Self {
             jpeg,
             file_bytes: file.len(),
+            side_info: None,
             shape,
             lsbs,
             safe_bytes,
             costs: OnceLock::new(),
             pdq: OnceLock::new(),
         })
+    }
+
+    /// Like [`Self::open`], but embeds with the rounding errors of the compression.
+    ///
+    /// # Errors
+    /// See [`Self::open`].
+    pub fn with_side_info(compressed: CompressedImage) -> Result<Self> {
+        let CompressedImage { file, unquantised } = compressed;
+        Ok(Self { side_info: Some(SideInfo { unquantised }), ..Self::open(&file)? })
     }
 
     /// See [`Jpeg::has_stray_data`].
@@ -111,7 +125,10 @@ impl JpegCover {
 
     /// Returns the cost of changing each carrier. The costs are computed at the first call.
     fn costs(&self) -> &[u16] {
-        self.costs.get_or_init(|| adaptive::coefficient_costs(self.jpeg.luma()))
+        self.costs.get_or_init(|| match &self.side_info {
+            Some(side_info) => side_info.costs(self.jpeg.luma()),
+            None => adaptive::coefficient_costs(self.jpeg.luma()),
+        })
     }
 
     /// Returns the perceptual hash, or `None` if the cover is too flat or has no luma component.
@@ -162,6 +179,9 @@ impl JpegCover {
             changes.extend(flips.map(|(carrier, up)| {
                 let pos = carrier_pos(carrier as usize);
                 let value = values[pos];
+                let side_info = self.side_info.as_ref();
+                let up =
+                    side_info.and_then(|it| it.is_increment(self.jpeg.luma(), pos)).unwrap_or(up);
                 let is_up = (up || value == -VALUE_MAX) && value != VALUE_MAX;
                 (pos, if is_up { value + 1 } else { value - 1 })
             }));

@@ -8,7 +8,7 @@
 
 use pulp::{Arch, Simd, WithSimd};
 use stegcluster_imaging::dct::{BASIS, decode_block};
-use stegcluster_imaging::jpeg::DctPlane;
+use stegcluster_imaging::jpeg::{DctPlane, UNQUANTISED_SCALE};
 
 use super::WET_COST;
 use super::hill::{CostMap, reflect};
@@ -65,8 +65,18 @@ const UNIT: f32 = 16.0;
 
 /// Returns one cost per carrier: block by block, and within a block in the order of [`MODES`].
 pub(crate) fn costs(plane: &DctPlane) -> CostMap {
+    costs_in(plane, &plane.values, plane.steps.map(f32::from))
+}
+
+/// Like [`costs`], but measures the texture of the image before quantisation.
+pub(crate) fn precover_costs(plane: &DctPlane, unquantised: &[i16]) -> CostMap {
+    costs_in(plane, unquantised, [1.0 / f32::from(UNQUANTISED_SCALE); 64])
+}
+
+/// Returns the costs of changing `plane`, in the image whose coefficients are `values` times `steps`.
+fn costs_in(plane: &DctPlane, values: &[i16], steps: [f32; 64]) -> CostMap {
     let mut costs = vec![0; plane.values.len() / 64 * MODES.len()];
-    Arch::new().dispatch(UniwardKernel { plane, costs: &mut costs });
+    Arch::new().dispatch(UniwardKernel { plane, values, steps, costs: &mut costs });
     costs
 }
 
@@ -81,6 +91,8 @@ fn wavelet_impact(wavelet: &[f32; TAPS]) -> [[f32; SUPPORT]; 8] {
 
 struct UniwardKernel<'a> {
     plane: &'a DctPlane,
+    values: &'a [i16],
+    steps: [f32; 64],
     costs: &'a mut [u16],
 }
 
@@ -90,10 +102,10 @@ impl WithSimd for UniwardKernel<'_> {
     /// Processes one row of blocks per iteration, with a sliding window for each filter stage.
     #[inline(always)]
     fn with_simd<S: Simd>(self, simd: S) {
-        let Self { plane, costs } = self;
+        let Self { plane, values, steps, costs } = self;
         let width = plane.blocks_wide * 8;
         let height = plane.blocks_high * 8;
-        let samples = decode(plane);
+        let samples = decode(values, &steps, plane.blocks_wide);
         // Pad rows to whole SIMD vectors, which have up to 16 lanes.
         let row = (width + MARGIN).next_multiple_of(16);
         let rows = || vec![vec![0.0; row]; SUPPORT];
@@ -132,13 +144,12 @@ impl WithSimd for UniwardKernel<'_> {
 /// Decodes the luma without rounding, clipping or level shift. The high-pass filters ignore the
 /// constant offset.
 #[inline(always)]
-fn decode(plane: &DctPlane) -> Vec<f32> {
-    let steps = plane.steps.map(f32::from);
-    let width = plane.blocks_wide * 8;
-    let mut samples = vec![0.0; plane.values.len()];
-    for (index, block) in plane.values.as_chunks::<64>().0.iter().enumerate() {
-        let corner = index / plane.blocks_wide * 8 * width + index % plane.blocks_wide * 8;
-        for (y, line) in decode_block(block, &steps).into_iter().enumerate() {
+fn decode(values: &[i16], steps: &[f32; 64], blocks_wide: usize) -> Vec<f32> {
+    let width = blocks_wide * 8;
+    let mut samples = vec![0.0; values.len()];
+    for (index, block) in values.as_chunks::<64>().0.iter().enumerate() {
+        let corner = index / blocks_wide * 8 * width + index % blocks_wide * 8;
+        for (y, line) in decode_block(block, steps).into_iter().enumerate() {
             samples[corner + y * width..][..8].copy_from_slice(&line);
         }
     }
@@ -299,7 +310,7 @@ mod tests {
     /// Computes the costs directly from the definition of J-UNIWARD.
     fn reference_costs(plane: &DctPlane) -> Vec<f64> {
         let (width, height) = (plane.blocks_wide * 8, plane.blocks_high * 8);
-        let samples = decode(plane);
+        let samples = decode(&plane.values, &plane.steps.map(f32::from), plane.blocks_wide);
         let inside =
             |y: isize, x: isize| f64::from(samples[reflect(y, height) * width + reflect(x, width)]);
         let bands = [(LOW_PASS, HIGH_PASS), (HIGH_PASS, LOW_PASS), (HIGH_PASS, HIGH_PASS)];

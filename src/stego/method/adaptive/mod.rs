@@ -20,7 +20,7 @@ use std::borrow::Cow;
 use pulp::Arch;
 
 pub(crate) use self::hill::{CostMap, costs};
-pub(crate) use self::juniward::{MODES, costs as coefficient_costs};
+pub(crate) use self::juniward::{MODES, costs as coefficient_costs, precover_costs};
 
 use self::cells::{CarrierCell, CellShuffle};
 use self::lanes::{LANES, Lanes};

@@ -1,0 +1,143 @@
+//! Makes a JPEG cover from an image in another format, which the literature calls a precover. Begin
+//! with [`Precover::open`].
+//!
+//! The image is compressed like libjpeg would do it. The method `jpeg` then embeds in the result,
+//! with the rounding errors of that compression as side information.
+
+mod quality;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use stegcluster_imaging::cache::{Cacheable, CoverCache};
+use stegcluster_imaging::decode::{CoverFile, Image, ImageFile, ImageInfo, is_jpeg};
+use stegcluster_imaging::jpeg::compress;
+use stegcluster_imaging::loss::Loss;
+use stegcluster_imaging::lossy::LossyFormat;
+use stegcluster_imaging::luma::{contrasting_background, to_opaque_8_bit};
+use stegcluster_imaging::metadata::{AncillaryChunks, MetadataPolicy};
+use stegcluster_imaging::{ImageError, jpeg_artifacts};
+
+use crate::error::{Result, StegoError};
+use crate::method::jpeg::JpegCover;
+
+/// Returns true if a cover gives a JPEG unless the user asks for a PNG. It does if it is a JPEG, or
+/// if it is lossy and a JPEG can store it. A PNG would be many times as large.
+pub fn defaults_to_jpeg(cover: &ImageInfo) -> bool {
+    let fits = cover.width.max(cover.height) <= LossyFormat::Jpeg.side_max();
+    cover.is_jpeg || (cover.is_lossy && !cover.has_alpha && fits)
+}
+
+/// Checks that a cover is a JPEG, or can become one.
+///
+/// # Errors
+/// [`StegoError::TooLongForJpeg`]
+pub(crate) fn check_sides(cover: &ImageFile<'_>) -> Result<()> {
+    let max_pixels = LossyFormat::Jpeg.side_max();
+    let shape = cover.shape();
+    if shape.width.max(shape.height) > max_pixels && !is_jpeg(cover.bytes()) {
+        return Err(StegoError::TooLongForJpeg { max_pixels });
+    }
+    Ok(())
+}
+
+/// The JPEG in which the method `jpeg` embeds.
+pub(crate) enum JpegSource {
+    /// The cover's own file.
+    Original(Arc<JpegCover>),
+    Converted(Arc<Precover>),
+}
+
+impl JpegSource {
+    /// Returns the JPEG for `cover`, from the cache if it is there.
+    ///
+    /// # Errors
+    /// See [`JpegCover::open`] and [`Precover::open`].
+    pub fn load(cover: &CoverFile<'_>, cache: &CoverCache) -> Result<Self> {
+        if is_jpeg(cover.bytes) {
+            cache.get_or_load(cover.sha256, || JpegCover::open(cover.bytes)).map(Self::Original)
+        } else {
+            cache.get_or_load(cover.sha256, || Precover::open(cover.open()?)).map(Self::Converted)
+        }
+    }
+
+    pub fn jpeg(&self) -> &JpegCover {
+        match self {
+            Self::Original(jpeg) => jpeg,
+            Self::Converted(precover) => &precover.jpeg,
+        }
+    }
+
+    pub fn precover(&self) -> Option<&Precover> {
+        match self {
+            Self::Original(_) => None,
+            Self::Converted(precover) => Some(precover),
+        }
+    }
+}
+
+/// A cover that is not a JPEG, and the JPEG that was made from it.
+pub(crate) struct Precover {
+    /// The upright image as a JPEG without metadata.
+    jpeg: JpegCover,
+    /// Describes the original file.
+    pub info: ImageInfo,
+    /// What `jpeg` lacks, compared with the original file.
+    losses: Vec<Loss>,
+    ancillary: AncillaryChunks,
+}
+
+impl Precover {
+    /// Decodes a cover, applies its orientation, and compresses it.
+    ///
+    /// # Errors
+    /// [`StegoError::TooLongForJpeg`], or [`StegoError::Image`] if the image cannot be decoded.
+    pub fn open(mut source: ImageFile<'_>) -> Result<Self> {
+        check_sides(&source)?;
+        let info = source.info();
+        let ancillary = source.ancillary();
+        let mut losses = source.conversion_losses();
+        let image = source.decode_upright()?;
+        losses.extend(contrasting_background(&image).map(|_| Loss::Transparency));
+        // The 10 bits of a phone's HEIC are not worth a warning: its compression lost more.
+        let loses_depth = image.shape.sample_bytes > 1 && !info.is_lossy;
+        losses.extend(loses_depth.then_some(Loss::BitDepth));
+        losses.extend(ancillary.needs_png_for_colour().then_some(Loss::ColourSpace));
+        Ok(Self { jpeg: to_jpeg(image)?, info, losses, ancillary })
+    }
+
+    /// Adds the cover's metadata to `stego`, which was made from [`Self::jpeg`]. Also returns what the
+    /// result lacks. Like a stego PNG, it keeps texts and camera data only on request.
+    pub fn add_metadata(&self, stego: &[u8], policy: MetadataPolicy) -> (Vec<u8>, Vec<Loss>) {
+        let policy = if policy == MetadataPolicy::Keep { policy } else { MetadataPolicy::Drop };
+        let (metadata, mut removed) = self.ancillary.filtered(policy);
+        removed.retain(|loss| !self.losses.contains(loss));
+        (metadata.add_to_jpeg(stego), [self.losses.clone(), removed].concat())
+    }
+}
+
+impl Cacheable for Precover {
+    fn bytes(&self) -> usize {
+        self.jpeg.bytes() + self.ancillary.bytes()
+    }
+}
+
+/// Compresses an upright image to a JPEG cover with side information.
+///
+/// # Errors
+/// If a side is too long for a JPEG.
+pub(crate) fn to_jpeg(image: Image) -> Result<JpegCover> {
+    let image = to_opaque_8_bit(image);
+    let compress_at = |quality| compress(&image, quality).map_err(ImageError::from);
+    let mut compressed = compress_at(quality::DEFAULT)?;
+    if jpeg_artifacts::was_jpeg(&image) {
+        let quality = quality::after_earlier_jpeg(&compressed.unquantised);
+        if quality != quality::DEFAULT {
+            drop(compressed);
+            compressed = compress_at(quality)?;
+        }
+    }
+    drop(image);
+    JpegCover::with_side_info(compressed)
+}

@@ -14,6 +14,7 @@ use super::payload::compress::PackedSecret;
 use super::payload::envelope::{self, Ciphertext, HEAD_BYTES};
 use super::payload::header::{HEADER_BYTES, HEADER_CARRIERS, PlainHeader};
 use super::payload::keys::{Keystream, MasterKey, SALT_BYTES};
+use super::payload::phase1::Phase1Header;
 
 const SALT_DOMAIN: &[u8] = b"stegcluster/2/salt";
 const FRESH_DOMAIN: &[u8] = b"stegcluster/2/fresh salt";
@@ -73,7 +74,8 @@ pub(crate) fn without_plain_payload(cover: &Image) -> Option<Image> {
     let header = layout.read(&cover.raster, 0, BitsPerSample::ONE, HEADER_BYTES);
     // A payload with an unknown format version must be invalidated too, or extraction would stop at
     // it with an error.
-    if PlainHeader::decode(&header) == Err(StegoError::NoPayload) {
+    let is_plain = PlainHeader::decode(&header) != Err(StegoError::NoPayload);
+    if !is_plain && Phase1Header::decode(&header).is_none() {
         return None;
     }
     let mut cover = cover.clone();

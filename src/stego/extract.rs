@@ -13,6 +13,7 @@ use super::payload::compress::{self, PackFlags, ReserveFn, Secret};
 use super::payload::envelope::{self, HEAD_BYTES, PayloadDescriptor};
 use super::payload::header::{HEADER_BYTES, HEADER_CARRIERS, PlainHeader};
 use super::payload::keys::{MasterKey, Passphrase};
+use super::payload::phase1::{self, Phase1Header};
 
 /// A decrypted body, with the flags for unpacking it.
 struct Plaintext {
@@ -62,7 +63,24 @@ pub(crate) fn extract(
             result => return result,
         }
     }
-    Err(StegoError::NoPayload)
+    // This comes last, because 0.1.0 left such a payload in a cover when it added a keyed one.
+    if passphrase.is_none() { extract_phase1(reader, reserve) } else { Err(StegoError::NoPayload) }
+}
+
+/// Extracts a payload of phase1-steg-cluster: one bit in each of the first carriers.
+fn extract_phase1(reader: &mut RowReader<'_>, reserve: ReserveFn<'_>) -> Result<Secret> {
+    let shape = reader.shape();
+    let mut read = |offset_bytes: usize, bytes: usize| -> Result<Vec<u8>> {
+        let end = (offset_bytes as u64 + bytes as u64) * 8;
+        if end > shape.carriers() {
+            return Err(StegoError::NoPayload);
+        }
+        let rows = reader.rows(shape.rows_for_carriers(end as usize))?;
+        Ok(PixelLayout::new(&shape).read(rows, offset_bytes * 8, BitsPerSample::ONE, bytes))
+    };
+    let header = Phase1Header::decode(&read(0, phase1::HEADER_BYTES)?);
+    let header = header.ok_or(StegoError::NoPayload)?;
+    header.unpack(read(phase1::HEADER_BYTES, header.body_bytes as usize)?, reserve)
 }
 
 /// Extracts a plain payload, which starts with a magic number in the first carriers.

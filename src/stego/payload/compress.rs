@@ -134,6 +134,26 @@ pub(crate) fn unpack(bytes: Vec<u8>, flags: PackFlags, reserve: ReserveFn<'_>) -
 }
 
 fn inflate(bytes: &[u8], reserve: ReserveFn<'_>) -> Result<Vec<u8>> {
+    match try_inflate(bytes, reserve)? {
+        Inflated::Complete(secret) => Ok(secret),
+        Inflated::Invalid | Inflated::TooLarge => Err(StegoError::NoPayload),
+    }
+}
+
+/// The outcome of [`try_inflate`].
+pub(crate) enum Inflated {
+    Complete(Vec<u8>),
+    /// The bytes are not exactly one deflate stream.
+    Invalid,
+    /// The content exceeds the largest secret with its name.
+    TooLarge,
+}
+
+/// Inflates `bytes` if they are a deflate stream.
+///
+/// # Errors
+/// [`StegoError::OutOfMemory`] if `reserve` returns false.
+pub(crate) fn try_inflate(bytes: &[u8], reserve: ReserveFn<'_>) -> Result<Inflated> {
     let mut secret = Vec::new();
     let mut decoder = DeflateDecoder::new(bytes);
     loop {
@@ -144,16 +164,16 @@ fn inflate(bytes: &[u8], reserve: ReserveFn<'_>) -> Result<Vec<u8>> {
         }
         secret.reserve_exact(growth);
         let mut chunk = (&mut decoder).take(growth as u64);
-        let read = chunk.read_to_end(&mut secret).map_err(|_| StegoError::NoPayload)?;
+        let Ok(read) = chunk.read_to_end(&mut secret) else { return Ok(Inflated::Invalid) };
         if secret.len() as u64 > limits::SECRET_BYTES_MAX + 1 + NAME_BYTES_MAX as u64 {
-            return Err(StegoError::NoPayload);
+            return Ok(Inflated::TooLarge);
         }
         if read < growth {
             break;
         }
     }
     let is_consumed = decoder.total_in() == bytes.len() as u64;
-    if is_consumed { Ok(secret) } else { Err(StegoError::NoPayload) }
+    Ok(if is_consumed { Inflated::Complete(secret) } else { Inflated::Invalid })
 }
 
 /// How many bytes [`is_incompressible`] examines in total, in [`SAMPLES`] evenly spaced chunks.

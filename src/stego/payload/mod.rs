@@ -9,4 +9,5 @@ pub(crate) mod header;
 pub(crate) mod keys;
 pub(crate) mod mime;
 mod normalise;
+pub(crate) mod phase1;
 pub(crate) mod warning;

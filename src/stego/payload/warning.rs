@@ -9,6 +9,8 @@ pub enum ExtractWarning {
     FirstLineOnly,
     /// The key was the passphrase without normalisation, or in another normal form.
     NotNormalised,
+    /// The payload has the format of phase1-steg-cluster.
+    Phase1,
 }
 
 impl fmt::Display for ExtractWarning {
@@ -21,6 +23,10 @@ impl fmt::Display for ExtractWarning {
             Self::NotNormalised => {
                 "this image needs the passphrase as stegcluster 0.1.0 read it, with its byte order \
                  mark, line ending or Unicode form; embed the secret again, and these do not matter"
+            }
+            Self::Phase1 => {
+                "this image comes from phase1-steg-cluster, which stored no file name and did not \
+                 encrypt"
             }
         })
     }

@@ -238,10 +238,10 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -s h -l h
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l servers -d 'Comma-separated seed nodes, as HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -s o -l out -d 'Where to write the file: a name, an existing directory, or `-` for standard output' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -s o -l out -d 'Where to write the file: a name, an existing directory, or `-` for standard output. An embedded directory stays a tar archive with `-`, or a name that ends in .tar' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l passphrase-file -d 'Read the passphrase from this file, or `-` for standard input. The whole file counts, so it may be a key with several lines' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l offline -d 'Run locally without a server; nothing is recorded in the ledger'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -s f -l force -d 'Overwrite existing files'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -s f -l force -d 'Overwrite existing files, but never a directory'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -s p -l passphrase -d 'Ask for the passphrase on the terminal'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l json -d 'Print the response as JSON, without the file'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -s h -l help -d 'Print help (see more with \'--help\')'

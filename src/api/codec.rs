@@ -68,6 +68,9 @@ pub struct ExtractResponse {
     /// The original file name, if it was embedded with the secret. Untrusted input.
     #[schema(required)]
     pub recovered_name: Option<String>,
+    /// True if a directory was embedded. The secret is then its tar archive, which is untrusted.
+    #[serde(default)]
+    pub recovered_directory: bool,
     /// What the user should know about the image.
     #[serde(default)]
     pub warnings: Vec<String>,

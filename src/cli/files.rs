@@ -53,10 +53,17 @@ pub fn check_stdin(inputs: &[(&str, &[PathBuf])]) -> Result<()> {
     Ok(())
 }
 
-/// Returns the file's name without its directory, or `stdin` for standard input.
+/// Returns the file's name without its directory, or `stdin` for standard input. Resolves a path
+/// such as `.`.
 pub fn base_name(file: &Path) -> Cow<'_, str> {
-    let name = file.file_name().filter(|_| !is_stdio(file));
-    name.map_or("stdin".into(), |name| name.to_string_lossy())
+    if is_stdio(file) {
+        return "stdin".into();
+    }
+    if let Some(name) = file.file_name() {
+        return name.to_string_lossy();
+    }
+    let resolved = file.canonicalize().unwrap_or_default();
+    resolved.file_name().map_or("root".into(), |name| name.to_string_lossy().into_owned().into())
 }
 
 /// Extensions that claim that a file is an image.
@@ -237,12 +244,19 @@ fn write_with_mode(path: &Path, bytes: &[u8], force: bool, mode: u32) -> Result<
     persist(temporary, path, force).with_context(context)
 }
 
+/// The names of our temporary files and directories begin with this.
+pub const TEMPORARY_PREFIX: &str = ".stegcluster-";
+
+/// Returns the directory that contains `path`.
+pub fn parent_dir(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
 /// Creates a temporary file in the directory of `path`. The umask applies to `mode`.
 pub fn temp_sibling(path: &Path, mode: u32) -> io::Result<NamedTempFile> {
-    let dir = path.parent().filter(|parent| !parent.as_os_str().is_empty());
     let mut builder = tempfile::Builder::new();
-    builder.prefix(".stegcluster-").permissions(fs::Permissions::from_mode(mode));
-    builder.tempfile_in(dir.unwrap_or(Path::new(".")))
+    builder.prefix(TEMPORARY_PREFIX).permissions(fs::Permissions::from_mode(mode));
+    builder.tempfile_in(parent_dir(path))
 }
 
 /// Renames a temporary file to `path`. Without `force`, fails if `path` exists.

@@ -67,7 +67,7 @@ pub use self::enlarge::{
     fit, steps_between,
 };
 pub use self::error::StegoError;
-pub use self::payload::compress::{Secret, sanitise_name};
+pub use self::payload::compress::{Secret, directory_name, sanitise_name};
 pub use self::payload::keys::{Passphrase, PassphraseKind};
 pub use self::payload::mime::sniff_mime;
 pub use self::payload::warning::ExtractWarning;
@@ -97,7 +97,7 @@ pub struct EmbedParams<'a> {
     pub cover: CoverFile<'a>,
     /// At most [`limits::SECRET_BYTES_MAX`] bytes; may be empty.
     pub secret: &'a [u8],
-    /// A file name to embed with the secret.
+    /// A file name to embed with the secret, or a [`directory_name`].
     pub name: Option<&'a str>,
     /// If given, the secret is encrypted and authenticated. With `spread` and `adaptive` the
     /// passphrase also decides where in the image the payload is.

@@ -8,6 +8,7 @@ mod cli;
 mod cli_output;
 mod config;
 mod crate_graph;
+mod directories;
 mod docs;
 mod drill_fakes;
 mod generated;

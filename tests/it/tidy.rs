@@ -88,6 +88,7 @@ const LIBRARIES: &[(&str, &[&str])] = &[
     ("seccompiler", &["src/imaging/sandbox.rs"]),
     ("serde_yaml", &["src/host/config/"]),
     ("snow", &["src/host/auth/secret.rs"]),
+    ("tar", &["src/cli/image/directory.rs"]),
     ("tiff", &["src/imaging/codecs/"]),
     ("tokio_rustls", &["src/host/net/handshake.rs"]),
     ("tracing_appender", &["src/host/observe/log_queue.rs"]),

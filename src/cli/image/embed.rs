@@ -13,6 +13,7 @@ use stegcluster_types::{Method, OutputFormat};
 
 use super::analyze;
 use super::backend::{BackendArgs, EmbedOutput, report_error};
+use super::directory;
 use super::passphrase::PassphraseArgs;
 use crate::files::{self, EscapedPath as _, check_overwrite, expand, is_stdio, read, targets};
 use crate::{exit, output, process};
@@ -27,11 +28,12 @@ use crate::{exit, output, process};
   stegcluster embed letter.pdf --method lsb --bits 2 --out holiday.png
   stegcluster embed letter.pdf --cover photo.jpg --report --out holiday.jpg
   stegcluster embed --offline 'letters/*.pdf' --out images/
-  tar cz letters | stegcluster embed - --cover photo.jpg --out - > holiday.jpg")]
+  stegcluster embed letters/ --cover photo.jpg --out holiday.jpg
+  echo 'meet at noon' | stegcluster embed - --cover photo.jpg --out - > holiday.jpg")]
 pub struct EmbedArgs {
     #[command(flatten)]
     backend: BackendArgs,
-    /// Files to embed; accepts glob patterns, and `-` for standard input
+    /// Files or directories to embed; accepts glob patterns, and `-` for standard input
     #[arg(value_name = "SECRET", required = true)]
     secrets: Vec<PathBuf>,
     /// Output file, or `-` for standard output. For several secrets, give an existing directory:
@@ -109,8 +111,11 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
     let mut code = exit::OK;
     for (secret, target) in secrets.iter().zip(&targets) {
         let id = args.id.clone().unwrap_or_else(|| clock::uuid_v7().into());
-        let name =
-            secret.file_name().filter(|_| !is_stdio(secret)).map(|name| name.to_string_lossy());
+        let is_directory = !is_stdio(secret) && secret.is_dir();
+        let name = match files::base_name(secret) {
+            name if is_directory => Some(stegcluster_stego::directory_name(&name)),
+            name => (!is_stdio(secret)).then(|| name.into_owned()),
+        };
         let embed = |bytes: Vec<u8>| {
             let request = EmbedRequest {
                 secret: &bytes,
@@ -129,7 +134,8 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
             files::write(target, &embedded.image, args.force)?;
             print_result(&args, &embedded, bytes.len(), target)
         };
-        if let Err(error) = read(secret).and_then(embed) {
+        let bytes = if is_directory { directory::pack(secret) } else { read(secret) };
+        if let Err(error) = bytes.and_then(embed) {
             code = report_error(&secret.escaped(), &error);
             // A retry with another id could create a second record.
             if error.downcast_ref().is_some_and(|error: &RetryError| error.outcome_unknown) {

@@ -6,14 +6,16 @@ use stegcluster_api::record::strip_invisible;
 use stegcluster_stego::Passphrase;
 
 use super::backend::{Backend, BackendArgs, ExtractOutput, is_no_payload, report_error};
+use super::directory;
 use super::passphrase::{self, PassphraseArgs};
-use crate::files::{self, EscapedPath as _, base_name, check_overwrite, expand, read};
+use crate::files::{self, EscapedPath as _, base_name, check_overwrite, expand, is_stdio, read};
 use crate::{exit, output, process};
 
 /// Extract the embedded file from a stego image
 ///
-/// The file is written to the current directory, under its original name. Existing files are not
-/// overwritten. If an image has no unencrypted file, the command asks for a passphrase on the terminal.
+/// The file or directory is written to the current directory, under its original name. Existing
+/// files are not overwritten. If an image has no unencrypted file, the command asks for a passphrase
+/// on the terminal.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster extract holiday.png
@@ -26,10 +28,11 @@ pub struct ExtractArgs {
     /// Stego images; accepts glob patterns, and `-` for standard input
     #[arg(value_name = "IMAGE", required = true)]
     images: Vec<PathBuf>,
-    /// Where to write the file: a name, an existing directory, or `-` for standard output
+    /// Where to write the file: a name, an existing directory, or `-` for standard output. An
+    /// embedded directory stays a tar archive with `-`, or a name that ends in .tar
     #[arg(long, short, value_name = "FILE")]
     out: Option<PathBuf>,
-    /// Overwrite existing files
+    /// Overwrite existing files, but never a directory
     #[arg(long, short)]
     force: bool,
     #[command(flatten)]
@@ -84,13 +87,19 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
                 "{} was just written for another image; name another file with --out",
                 target.escaped()
             );
-            files::write_private(&target, &extracted.secret, args.force)?;
+            let keeps_archive =
+                dir.is_none() && (is_stdio(&target) || files::extension(&target) == "tar");
+            let summary = if extracted.is_directory && !keeps_archive {
+                let count = directory::unpack(&extracted.secret, &target, args.force)?;
+                format!("a directory with {}", output::count(count, "file", "files"))
+            } else {
+                files::write_private(&target, &extracted.secret, args.force)?;
+                format!("{} bytes ({})", extracted.secret.len(), extracted.mime)
+            };
             let text = if args.json {
                 output::json(&extracted.json)?
             } else {
-                let bytes = extracted.secret.len();
-                let mime = &extracted.mime;
-                format!("{bytes} bytes ({mime}) written to {}\n", target.escaped())
+                format!("{summary} written to {}\n", target.escaped())
             };
             output::print_summary(&target, &text);
             extracted.warnings.iter().for_each(|warning| output::warn(image, warning));
@@ -137,7 +146,9 @@ fn output_name(extracted: &ExtractOutput, image: &Path) -> String {
         let name = name.trim_start_matches(['.', '-']).to_owned();
         (!name.is_empty()).then_some(name)
     };
-    extracted.name.as_deref().and_then(sanitize).unwrap_or_else(|| {
+    let suffix = if extracted.is_directory { ".tar" } else { "" };
+    let name = extracted.name.as_deref().map(|name| name.strip_suffix(suffix).unwrap_or(name));
+    name.and_then(sanitize).unwrap_or_else(|| {
         let image = strip_invisible(&base_name(image));
         // Strip the extension that `embed` appended, as in `letter.pdf.png`.
         let secret = image.strip_suffix(".png").or_else(|| image.strip_suffix(".jpg"));
@@ -165,7 +176,14 @@ mod tests {
             let (secret, mime) = (Vec::new(), String::new());
             let name = name.map(str::to_owned);
             let json = serde_json::Value::Null;
-            let extracted = ExtractOutput { secret, mime, name, warnings: Vec::new(), json };
+            let extracted = ExtractOutput {
+                secret,
+                mime,
+                name,
+                is_directory: false,
+                warnings: Vec::new(),
+                json,
+            };
             assert_eq!(output_name(&extracted, Path::new(image)), expected, "{:?}", extracted.name);
         }
     }

@@ -1,11 +1,12 @@
 //! The commands that work on images. Each has its own module. `backend` runs steganography in the
 //! cluster or offline, and `batch` runs a command on many files. `passphrase` gets a passphrase,
-//! if necessary with a `prompt`.
+//! if necessary with a `prompt`. `directory` packs and unpacks a directory that is the secret.
 
 pub mod analyze;
 mod backend;
 mod batch;
 pub mod capacity;
+mod directory;
 pub mod embed;
 pub mod extract;
 pub mod mark;

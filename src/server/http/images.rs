@@ -213,7 +213,7 @@ fn image_response(service: &Service, embedded: EmbedResult) -> Response {
 ///
 /// Works on any node, with or without a quorum. A missing payload, a corrupt payload and a wrong
 /// passphrase are deliberately indistinguishable. Send `Accept: application/octet-stream` to get
-/// the raw secret.
+/// the raw secret. A directory comes as a tar archive.
 #[utoipa::path(
     post, path = "/api/extract", tag = "Images",
     request_body(content = inline(ExtractForm), content_type = "multipart/form-data"),
@@ -234,7 +234,7 @@ pub async fn extract(service: Service, headers: HeaderMap, form: Form) -> HttpRe
     let image = fields.required("file")?;
     let passphrase = passphrase(&mut fields)?;
     let extracted = service.extract(image, passphrase, permit).await?;
-    let ExtractResult { secret, name, mime, warning, memory } = extracted;
+    let ExtractResult { secret, name, mime, is_directory, warning, memory } = extracted;
     let request_id: RecordId = clock::uuid_v7().into();
     if reply::prefers(&headers, "application/octet-stream") {
         let secret = reply::with_guard(secret, memory);
@@ -252,6 +252,7 @@ pub async fn extract(service: Service, headers: HeaderMap, form: Form) -> HttpRe
         recovered_size_bytes: secret.len() as u64,
         recovered_mime: mime.to_owned(),
         recovered_name: name,
+        recovered_directory: is_directory,
         warnings: warning.iter().map(ToString::to_string).collect(),
         recovered_b64: String::new(),
     };

@@ -18,6 +18,8 @@ pub struct ExtractResult {
     pub name: Option<String>,
     /// Guessed from the secret's first bytes.
     pub mime: &'static str,
+    /// True if the secret is the tar archive of a directory.
+    pub is_directory: bool,
     pub warning: Option<ExtractWarning>,
     /// The memory reserved for the response.
     pub memory: Reservation,
@@ -45,7 +47,7 @@ impl Service {
             let mut reserve = |bytes| memory.try_grow(bytes);
             let extracted =
                 codec.extract_from_file(image.open()?, passphrase.as_ref(), &mut reserve)?;
-            let Secret { name, bytes: secret, warning } = extracted;
+            let Secret { name, bytes: secret, is_directory, warning } = extracted;
             // A bidirectional control could disguise the file's extension.
             let name =
                 name.and_then(|name| stegcluster_stego::sanitise_name(&strip_invisible(&name)));
@@ -53,7 +55,7 @@ impl Service {
             drop(image);
             // Keep memory for a JSON response, which holds the secret both raw and in base64.
             memory.shrink(cost::response_bytes(secret.len() as u64, true));
-            Ok(ExtractResult { secret: secret.into(), name, mime, warning, memory })
+            Ok(ExtractResult { secret: secret.into(), name, mime, is_directory, warning, memory })
         };
         self.run_job(cost, permit.timeout(), job).await?
     }

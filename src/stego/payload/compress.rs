@@ -53,6 +53,8 @@ pub struct Secret {
     pub name: Option<String>,
     /// The secret, decrypted and decompressed.
     pub bytes: Vec<u8>,
+    /// True if `bytes` are a tar archive that stands for a directory. See [`directory_name`].
+    pub is_directory: bool,
     /// What the user should know about the image.
     pub warning: Option<ExtractWarning>,
 }
@@ -76,18 +78,38 @@ pub fn sanitise_name(name: &str) -> Option<String> {
     (is_name && clean.len() <= NAME_BYTES_MAX).then(|| clean.to_owned())
 }
 
-/// Packs `secret` for a cover of `capacity` bytes. Omits `name` if only the secret fits.
+/// Precedes the name of a directory's archive. No file name has a slash. Version 0.1.0 strips this
+/// prefix like any path, and returns the archive as a file.
+const DIRECTORY_PREFIX: &str = "//";
+
+/// Returns the name to embed with the tar archive of the directory `name`. It sets
+/// [`Secret::is_directory`], and the extracted name is `NAME.tar`.
+pub fn directory_name(name: &str) -> String {
+    let marked = |name: &str| format!("{DIRECTORY_PREFIX}{name}.tar");
+    let name = sanitise_name(name).map(|name| marked(&name));
+    name.filter(|name| name.len() <= NAME_BYTES_MAX).unwrap_or_else(|| marked("directory"))
+}
+
+/// Returns true if `name` has the form of [`directory_name`].
+fn is_directory_name(name: &str) -> bool {
+    let rest = name.strip_prefix(DIRECTORY_PREFIX);
+    rest.is_some_and(|rest| rest.ends_with(".tar") && !rest.contains('/'))
+}
+
+/// Packs `secret` for a cover of `capacity` bytes. Omits a file's `name` if only the secret fits.
 ///
 /// High-entropy data is deflated only if it would not fit otherwise, because the attempt is slow:
 /// 1.5 ms for a 50 kB JPEG.
 pub(crate) fn pack<'a>(secret: &'a [u8], name: Option<&str>, capacity: u64) -> PackedSecret<'a> {
     let is_random = is_incompressible(secret);
-    if let Some(name) = name.and_then(sanitise_name)
+    let is_directory = name.is_some_and(is_directory_name);
+    let prefix = if is_directory { DIRECTORY_PREFIX } else { "" };
+    if let Some(name) = name.and_then(sanitise_name).map(|name| format!("{prefix}{name}"))
         && let Ok(length) = u8::try_from(name.len())
     {
         let named = [&[length], name.as_bytes(), secret].concat();
         let packed = maybe_deflate(Cow::Owned(named), is_random, capacity);
-        if packed.bytes.len() as u64 <= capacity {
+        if is_directory || packed.bytes.len() as u64 <= capacity {
             return PackedSecret { flags: PackFlags { named: true, ..packed.flags }, ..packed };
         }
     }
@@ -123,14 +145,15 @@ pub(crate) type ReserveFn<'a> = &'a mut dyn FnMut(u64) -> bool;
 pub(crate) fn unpack(bytes: Vec<u8>, flags: PackFlags, reserve: ReserveFn<'_>) -> Result<Secret> {
     let mut bytes = if flags.compressed { inflate(&bytes, reserve)? } else { bytes };
     if !flags.named {
-        return Ok(Secret { name: None, bytes, warning: None });
+        return Ok(Secret { name: None, bytes, is_directory: false, warning: None });
     }
     let name = bytes.split_first().and_then(|(length, rest)| rest.get(..usize::from(*length)));
     let name = name.ok_or(StegoError::NoPayload)?;
     let length = name.len();
     let name = String::from_utf8_lossy(name).into_owned();
     bytes.drain(..=length);
-    Ok(Secret { name: sanitise_name(&name), bytes, warning: None })
+    let is_directory = is_directory_name(&name);
+    Ok(Secret { name: sanitise_name(&name), bytes, is_directory, warning: None })
 }
 
 fn inflate(bytes: &[u8], reserve: ReserveFn<'_>) -> Result<Vec<u8>> {
@@ -290,6 +313,21 @@ mod tests {
         assert_eq!(inflate(&bytes, &mut |_| true), Ok(vec![7; 1000]));
         bytes.push(0);
         assert_eq!(inflate(&bytes, &mut |_| true), Err(StegoError::NoPayload));
+    }
+
+    #[test]
+    fn a_directory_keeps_its_mark_even_if_it_does_not_fit() {
+        let round_trip = |name: &str, capacity| {
+            let packed = pack(b"archive", Some(name), capacity);
+            let secret = unpack(packed.bytes.into_owned(), packed.flags, &mut |_| true).unwrap();
+            (secret.name.unwrap(), secret.is_directory)
+        };
+        assert_eq!(round_trip(&directory_name("a"), 7), ("a.tar".to_owned(), true));
+        let longest = directory_name(&"a".repeat(NAME_BYTES_MAX));
+        assert_eq!(round_trip(&longest, UNLIMITED), ("directory.tar".to_owned(), true));
+        for file in ["a.tar", "/a.tar", "//server/a.tar"] {
+            assert_eq!(round_trip(file, UNLIMITED), ("a.tar".to_owned(), false));
+        }
     }
 
     #[test]

@@ -27,6 +27,10 @@ pub fn sniff_mime(bytes: &[u8]) -> &'static str {
     if bytes.starts_with(b"RIFF") && bytes.get(8..12) == Some(b"WEBP") {
         return "image/webp";
     }
+    // The magic number of POSIX, and that of GNU.
+    if matches!(bytes.get(257..265), Some(b"ustar\x0000" | b"ustar  \0")) {
+        return "application/x-tar";
+    }
     match std::str::from_utf8(bytes) {
         Ok(text) if is_printable(text) && is_json(text) => "application/json",
         Ok(text) if is_printable(text) => "text/plain; charset=utf-8",

@@ -7,7 +7,7 @@ import { IMAGE_TYPES, showBlob } from "./image.js";
 import { bytes } from "./format.js";
 
 const TEXT_SHOWN_BYTES_MAX = 16_384;
-const EXTENSIONS = { "text/plain": "txt", "image/jpeg": "jpg", "image/svg+xml": "svg", "application/pdf": "pdf", "application/zip": "zip" };
+const EXTENSIONS = { "text/plain": "txt", "image/jpeg": "jpg", "image/svg+xml": "svg", "application/pdf": "pdf", "application/zip": "zip", "application/x-tar": "tar" };
 
 const form = byId("extract-form");
 const message = byId("extract-message");

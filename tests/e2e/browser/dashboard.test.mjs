@@ -240,6 +240,27 @@ describe("three nodes", () => {
     });
   });
 
+  test("a directory is an archive to download, and an old passphrase gets a warning", async () => {
+    const letters = await mkdtemp(path.join(cluster.dir, "letters-"));
+    await writeFile(path.join(letters, "a.txt"), SECRET);
+    const image = execFileSync(process.env.STEGCLUSTER, ["embed", "--offline", letters, "--out", "-"], { stdio: "pipe", maxBuffer: Infinity });
+    await withPage(cluster.url("n1"), {}, async (page) => {
+      await show(page, "extract");
+      await page.setInputFiles("#extract-image input", { name: "a.png", mimeType: "image/png", buffer: image });
+      await page.click("#extract-form button[type=submit]");
+      const [download] = await Promise.all([page.waitForEvent("download"), page.click("#extracted-download")]);
+      assert.equal(download.suggestedFilename(), `${path.basename(letters)}.tar`);
+      assert.deepEqual(execFileSync("tar", ["xOf", await download.path()]), SECRET);
+
+      const old = await readFile(new URL("../../it/testdata/decomposed.png", import.meta.url));
+      await page.setInputFiles("#extract-image input", { name: "old.png", mimeType: "image/png", buffer: old });
+      await page.fill("#extract-pass", "caf\u00e9");
+      await page.click("#extract-form button[type=submit]");
+      await textIs(page, "#extracted-text", /from 0\.1\.0/);
+      await textIs(page, "#extract-warnings", /as stegcluster 0\.1\.0 read it/);
+    });
+  });
+
   test("the page explains why a file cannot be embedded", async () => {
     await withPage(cluster.url("n3"), {}, async (page) => {
       await show(page, "embed");

@@ -12,7 +12,10 @@ use stegcluster_imaging::png::{self, DeflatedTail, Filter};
 use stegcluster_imaging::{ImageError, jpeg_artifacts, pdq};
 use stegcluster_types::{Digest, PdqHash};
 
+use super::embed;
 use super::method::adaptive::{self, CostMap};
+use super::payload::keys::MasterKey;
+use super::safety::{NoSafeSize, SafeSize, pixels};
 
 /// A decoded, upright cover.
 pub(crate) struct PixelCover {
@@ -25,7 +28,9 @@ pub(crate) struct PixelCover {
     pub is_lossy: bool,
     sha256: Digest,
     ancillary: AncillaryChunks,
-    was_jpeg: OnceLock<bool>,
+    can_become_grey: OnceLock<bool>,
+    safe_size: OnceLock<SafeSize>,
+    has_open_payload: OnceLock<bool>,
 }
 
 impl PixelCover {
@@ -39,7 +44,49 @@ impl PixelCover {
         let is_lossy = source.is_lossy();
         let image = source.decode_upright()?;
         let pdq = pdq::hash_image(&image).hash();
-        Ok(Self { image, pdq, losses, is_lossy, sha256, ancillary, was_jpeg: OnceLock::new() })
+        Ok(Self::new(image, pdq, losses, is_lossy, sha256, ancillary))
+    }
+
+    fn new(
+        image: Image,
+        pdq: Option<PdqHash>,
+        losses: Vec<Loss>,
+        is_lossy: bool,
+        sha256: Digest,
+        ancillary: AncillaryChunks,
+    ) -> Self {
+        Self {
+            image,
+            pdq,
+            losses,
+            is_lossy,
+            sha256,
+            ancillary,
+            can_become_grey: OnceLock::new(),
+            safe_size: OnceLock::new(),
+            has_open_payload: OnceLock::new(),
+        }
+    }
+
+    /// Returns this cover with one channel, if it is a grey image that is stored as RGB. Changes to
+    /// that channel add no colour. Returns `None` if the cover has a profile, which needs RGB.
+    pub fn as_grey(&self, cache: &CoverCache) -> Option<Arc<Self>> {
+        let check = || !self.ancillary.has_profile() && pixels::is_grey_as_colour(&self.image);
+        if !self.can_become_grey.get_or_init(check) {
+            return None;
+        }
+        let key = Digest::sha256_parts([&self.sha256.0[..], b"grey"]);
+        Some(cache.get_or_compute(key, || {
+            let image = pixels::to_grey(&self.image);
+            Self::new(
+                image,
+                self.pdq,
+                self.losses.clone(),
+                self.is_lossy,
+                key,
+                self.ancillary.clone(),
+            )
+        }))
     }
 
     /// Returns the HILL cost of each colour sample.
@@ -47,9 +94,33 @@ impl PixelCover {
         cache.get_or_compute(self.sha256, || adaptive::costs(&self.image))
     }
 
-    /// Returns true if the cover's samples show that it was decoded from a JPEG.
-    pub fn was_jpeg(&self) -> bool {
-        *self.was_jpeg.get_or_init(|| jpeg_artifacts::was_jpeg(&self.image))
+    /// Returns the safe size for the method `adaptive`. `costs` must be [`Self::costs`].
+    pub fn safe_size(&self, costs: &[u16]) -> SafeSize {
+        *self.safe_size.get_or_init(|| {
+            if jpeg_artifacts::was_jpeg(&self.image) {
+                return Err(NoSafeSize::DecodedJpeg);
+            }
+            if self.is_lossy {
+                return Err(NoSafeSize::DecodedLossy);
+            }
+            pixels::safe_size(&self.image, costs)
+        })
+    }
+
+    /// Returns the [`Self::safe_size`] that an embed with a passphrase has, without caching anything.
+    pub fn safe_size_uncached(&self) -> SafeSize {
+        let cache = CoverCache::new(0);
+        let grey = self.as_grey(&cache);
+        let cover = grey.as_deref().unwrap_or(self);
+        cover.safe_size(&cover.costs(&cache))
+    }
+
+    /// Returns true if the cover has a payload that needs no passphrase.
+    pub fn has_open_payload(&self) -> bool {
+        *self.has_open_payload.get_or_init(|| {
+            embed::has_plain_payload(&self.image)
+                || embed::has_keyed_payload(&self.image, &MasterKey::well_known())
+        })
     }
 
     /// Returns the cover as an ordinary PNG, with `top` in place of its first rows.

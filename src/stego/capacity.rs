@@ -121,6 +121,11 @@ impl Capacity {
         self.total_bytes.saturating_sub(head_bytes as u64)
     }
 
+    /// Returns true if a packed secret fits.
+    pub fn holds(&self, packed_bytes: u64) -> bool {
+        self.total_bytes >= self.overhead_bytes + packed_bytes
+    }
+
     /// Checks that a packed secret fits.
     ///
     /// # Errors
@@ -171,16 +176,14 @@ pub(crate) fn capacities(shape: &Shape, encrypted: bool) -> impl Iterator<Item =
             .secret_bytes_max()
             .min(SECRET_BYTES_MAX),
         safe_bytes: None,
+        no_safe_size: None,
     })
 }
 
 /// Returns the smallest number of pixels that can hold the secret, or `None` if even the largest
 /// allowed cover cannot.
 fn pixels_needed(packed_bytes: u64, colours: u8, plan: &EmbedPlan) -> Option<u64> {
-    let holds = |pixels| {
-        let capacity = Capacity::from_pixels(pixels, colours, plan);
-        capacity.total_bytes >= capacity.overhead_bytes + packed_bytes
-    };
+    let holds = |pixels| Capacity::from_pixels(pixels, colours, plan).holds(packed_bytes);
     // Rounding makes capacity slightly non-monotonic. The binary search may therefore miss the
     // minimum by a few pixels, but its result always holds the secret.
     let mut low = 0;

@@ -67,37 +67,54 @@ pub(crate) fn keyed_region(shape: &Shape) -> CarrierRegion {
 /// Returns a copy of the cover with its plain payload invalidated, or `None` if it has none.
 /// Extraction would otherwise return that payload instead of the new one.
 pub(crate) fn without_plain_payload(cover: &Image) -> Option<Image> {
-    if cover.shape.carriers() < HEADER_CARRIERS as u64 {
-        return None;
-    }
-    let layout = PixelLayout::new(&cover.shape);
-    let header = layout.read(&cover.raster, 0, BitsPerSample::ONE, HEADER_BYTES);
-    // A payload with an unknown format version must be invalidated too, or extraction would stop at
-    // it with an error.
-    let is_plain = PlainHeader::decode(&header) != Err(StegoError::NoPayload);
-    if !is_plain && Phase1Header::decode(&header).is_none() {
+    if !has_plain_payload(cover) {
         return None;
     }
     let mut cover = cover.clone();
-    cover.raster[layout.offset(0)] ^= 1;
+    cover.raster[PixelLayout::new(&cover.shape).offset(0)] ^= 1;
     Some(cover)
+}
+
+/// Returns true if `cover` has the header of a plain payload. An unknown format version counts too,
+/// because extraction stops at it with an error.
+pub(crate) fn has_plain_payload(cover: &Image) -> bool {
+    if cover.shape.carriers() < HEADER_CARRIERS as u64 {
+        return false;
+    }
+    let layout = PixelLayout::new(&cover.shape);
+    let header = layout.read(&cover.raster, 0, BitsPerSample::ONE, HEADER_BYTES);
+    PlainHeader::decode(&header) != Err(StegoError::NoPayload)
+        || Phase1Header::decode(&header).is_some()
+}
+
+/// Returns true if `cover` has the head of a payload that `master` decrypts.
+pub(crate) fn has_keyed_payload(cover: &Image, master: &MasterKey) -> bool {
+    let region = keyed_region(&cover.shape);
+    let raster = &cover.raster;
+    let Some((spread_head, _)) = spread::read_head(raster, &region, master) else { return false };
+    let lsb = |carrier| raster[region.offset(carrier)];
+    envelope::is_head(master, &sequential_head(raster, &region), Method::Lsb)
+        || envelope::is_head(master, &spread_head, Method::Spread)
+        || adaptive::read_head(region.carriers, lsb, master)
+            .is_some_and(|head| envelope::is_head(master, &head, Method::Adaptive))
+}
+
+/// Reads the bytes where `lsb` writes the head of a keyed payload.
+fn sequential_head(rows: &[u8], region: &CarrierRegion) -> [u8; HEAD_BYTES] {
+    let mut head = [0; HEAD_BYTES];
+    head.copy_from_slice(&region.layout.read(rows, region.first, BitsPerSample::ONE, HEAD_BYTES));
+    head
 }
 
 /// Corrupts the header of any existing payload that `master` decrypts, if extraction would
 /// otherwise return that payload instead of the new one.
 fn invalidate_heads(rows: &mut [u8], region: &CarrierRegion, master: &MasterKey, method: Method) {
-    let decrypts = |head: &[u8; HEAD_BYTES], method| {
-        envelope::open_head(master, head, method) != Err(StegoError::NoPayload)
-    };
-    let mut head = [0; HEAD_BYTES];
-    let sequential = region.layout.read(rows, region.first, BitsPerSample::ONE, HEAD_BYTES);
-    head.copy_from_slice(&sequential);
-    if decrypts(&head, Method::Lsb) {
+    if envelope::is_head(master, &sequential_head(rows, region), Method::Lsb) {
         (0..INVALIDATED_BITS).for_each(|carrier| region.flip(rows, carrier, true));
     }
     if method == Method::Adaptive
         && let Some((head, positions)) = spread::read_head(rows, region, master)
-        && decrypts(&head, Method::Spread)
+        && envelope::is_head(master, &head, Method::Spread)
     {
         let carriers = positions.carriers().take(INVALIDATED_BITS as usize);
         carriers.for_each(|carrier| region.flip(rows, carrier, true));
@@ -158,6 +175,7 @@ pub(crate) fn write_ciphertext<C: AsRef<adaptive::CostMap>>(
     plan: &EmbedPlan,
     master: &MasterKey,
     ciphertext: &Ciphertext,
+    effort: adaptive::SearchEffort,
 ) -> Vec<u8> {
     let region = keyed_region(&cover.shape);
     let nonce = ciphertext.nonce();
@@ -174,7 +192,7 @@ pub(crate) fn write_ciphertext<C: AsRef<adaptive::CostMap>>(
             let costs = &costs.as_ref()[region.first..];
             let mut rows = cover.raster.to_vec();
             invalidate_heads(&mut rows, &region, master, plan.method);
-            adaptive::write(&mut rows, &region, costs, master, ciphertext);
+            adaptive::write(&mut rows, &region, costs, master, ciphertext, effort);
             rows
         }
         Method::Lsb | Method::Jpeg | Method::Mark | Method::None | Method::Erasure => {
@@ -203,8 +221,9 @@ mod tests {
             let packed = compress::pack(b"old", None, 1000);
             let descriptor = envelope::PayloadDescriptor::new(&packed, method, BitsPerSample::ONE);
             let ciphertext = envelope::seal(&master, b"", &descriptor, &packed.bytes);
-            let old =
-                write_ciphertext(&cover, || adaptive::costs(&cover), &plan, &master, &ciphertext);
+            let costs = || adaptive::costs(&cover);
+            let effort = adaptive::SearchEffort::Thorough;
+            let old = write_ciphertext(&cover, costs, &plan, &master, &ciphertext, effort);
             let mut rows = [&old, &cover.raster[old.len()..]].concat();
             let before = rows.clone();
             invalidate_heads(&mut rows, &region, &master, Method::Adaptive);

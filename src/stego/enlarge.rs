@@ -91,7 +91,8 @@ pub fn choose_cover<'a>(
 ) -> Result<ChosenCover<'a>> {
     if let Some(file) = cover {
         let CoverNeeds { method, bits, .. } = *needs;
-        return Ok(ChosenCover { file: file.into(), is_common: false, method, bits });
+        let is_common = file == default_cover();
+        return Ok(ChosenCover { file: file.into(), is_common, method, bits });
     }
     let CoverFit { steps, method, bits } = fit(default_cover(), needs)?;
     let file = match steps {

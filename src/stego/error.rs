@@ -145,7 +145,8 @@ mod tests {
         let message = |fits: &[MethodCapacity], larger| message_for(Method::Spread, fits, larger);
         let prefix = "the cover holds 50 bytes, the secret needs 70, 20 more; ";
         let (method, capacity_bytes, safe_bytes) = (Method::Lsb, 99, None);
-        let lsb = |bits| MethodCapacity { method, bits, capacity_bytes, safe_bytes };
+        let lsb =
+            |bits| MethodCapacity { method, bits, capacity_bytes, safe_bytes, no_safe_size: None };
         assert_eq!(
             message(&[lsb(2), lsb(3)], Some((40, 30))),
             format!(

@@ -62,8 +62,9 @@ pub fn payload(input: &[u8]) {
         let descriptor = PayloadDescriptor { flags, method, bits, body_bytes };
         let ciphertext = envelope::seal(&MasterKey::well_known(), b"seed", &descriptor, plain);
         let costs = || Arc::new(adaptive::costs(&cover));
-        let rows =
-            embed::write_ciphertext(&cover, costs, &plan, &MasterKey::well_known(), &ciphertext);
+        let master = MasterKey::well_known();
+        let effort = adaptive::SearchEffort::SparingBlanks;
+        let rows = embed::write_ciphertext(&cover, costs, &plan, &master, &ciphertext, effort);
         let mut stego = cover.clone();
         stego.raster[..rows.len()].copy_from_slice(&rows);
         if honest && flags == PackFlags::default() && embed::without_plain_payload(&stego).is_none()

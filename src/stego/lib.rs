@@ -45,11 +45,12 @@ pub mod fuzzing;
 pub mod limits;
 mod method;
 mod payload;
+mod pixel_embed;
 mod precover;
+mod safety;
 #[cfg(test)]
 mod tests;
-
-use std::fmt;
+mod warning;
 
 pub use bytes::Bytes;
 pub use stegcluster_imaging::cache::CoverCache;
@@ -72,10 +73,12 @@ pub use self::payload::keys::{Passphrase, PassphraseKind};
 pub use self::payload::mime::sniff_mime;
 pub use self::payload::warning::ExtractWarning;
 pub use self::precover::defaults_to_jpeg;
+pub use self::safety::{NoSafeSize, Risk, report_public_cover};
+pub use self::warning::EmbedWarning;
 
 use stegcluster_imaging::decode::{ImageFile, RowReader, Shape, is_jpeg};
 use stegcluster_imaging::format::sniff;
-use stegcluster_imaging::{jpeg_artifacts, metadata};
+use stegcluster_imaging::metadata;
 use stegcluster_types::analysis::StegoQuality;
 
 use self::cache::PixelCover;
@@ -84,11 +87,8 @@ use self::embed::Padding;
 use self::error::Result;
 use self::method::jpeg::{self, JpegCover, JpegParams};
 use self::method::lsb;
-use self::payload::compress;
-use self::payload::envelope::{self, PayloadDescriptor};
-use self::payload::header::HEADER_CARRIERS;
-use self::payload::keys::MasterKey;
 use self::precover::{JpegSource, Precover};
+use self::warning::warnings;
 
 /// The parameters of [`Codec::embed`].
 #[derive(Debug, Clone, Copy)]
@@ -124,7 +124,7 @@ pub struct EmbedParams<'a> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StegoImage {
     /// The stego image. With the method `jpeg` it is a JPEG, otherwise a PNG of the
-    /// cover's depth and channels.
+    /// cover's depth and channels. With a passphrase, a grey image in RGB becomes a grey PNG.
     pub file: Bytes,
     /// The method that was used.
     pub method: Method,
@@ -136,53 +136,29 @@ pub struct StegoImage {
     pub pdq: Option<PdqHash>,
 }
 
-/// A warning for the user about a successful embed.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum EmbedWarning {
-    /// The result is a PNG, because the secret does not fit into the JPEG.
-    JpegTooSmall {
-        /// The capacity of the JPEG.
-        available_bytes: u64,
-    },
-    /// The result is a PNG, because the coefficients of this JPEG cannot be changed.
-    JpegUnsuitable {
-        /// What is unusual about the JPEG.
-        cause: String,
-    },
-    /// The secret is so large that trained detectors may find it in this JPEG.
-    AboveSafeSize {
-        /// The size of the secret and its name, after compression.
-        packed_bytes: u64,
-        /// The largest such size that is unlikely to be detected.
-        safe_bytes: u64,
-    },
-    /// Pixel changes are easy to detect, because the cover was decoded from a JPEG.
-    DecodedJpeg,
-    /// The result lacks a part of the cover.
-    Loss(Loss),
+impl StegoImage {
+    /// Adds a `risk` that only the caller knows of, such as [`Risk::ReusedCover`]. Does nothing if
+    /// there is no passphrase, or if a warning already rules out the cover.
+    pub fn add_cover_risk(&mut self, risk: Risk) {
+        let outweighs = |warning: &EmbedWarning| matches!(warning, EmbedWarning::Risk(other) if other.outweighs_cover_risks());
+        if !self.warnings.iter().any(outweighs) {
+            self.warnings.push(EmbedWarning::Risk(risk));
+        }
+    }
 }
 
-impl fmt::Display for EmbedWarning {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Loss(loss) => loss.fmt(f),
-            Self::JpegTooSmall { available_bytes } => write!(
-                f,
-                "the result is a PNG, because the JPEG holds only {available_bytes} bytes"
-            ),
-            Self::JpegUnsuitable { cause } => {
-                write!(f, "the result is a PNG, because the JPEG cannot be changed: {cause}")
-            }
-            Self::AboveSafeSize { packed_bytes, safe_bytes } => write!(
-                f,
-                "trained detectors may notice {packed_bytes} bytes in this JPEG; {safe_bytes} are \
-                 safe"
-            ),
-            Self::DecodedJpeg => f.write_str(
-                "this PNG was made from a JPEG and reveals that it was changed; embed in the JPEG \
-                 itself, or scale the cover to 70 % first",
-            ),
-        }
+/// What distinguishes the `embed*` methods of [`Codec`].
+struct EmbedMode {
+    padding: Option<Padding>,
+    /// True to keep grey covers grey and blank areas blank, if there is a passphrase.
+    keeps_structure: bool,
+}
+
+impl EmbedMode {
+    /// Returns true if the cover's structure is worth keeping. It cannot hide an open payload, nor
+    /// the changes to a public cover.
+    fn keeps_structure_for(&self, params: &EmbedParams<'_>) -> bool {
+        self.keeps_structure && params.passphrase.is_some() && !params.is_common
     }
 }
 
@@ -205,7 +181,15 @@ impl Codec {
     /// If the cover is unreadable or too small, the secret is too large, or method, bits and format
     /// conflict. Except for `jpeg`, the capacity is checked before the cover is decoded.
     pub fn embed(&self, params: &EmbedParams<'_>) -> Result<StegoImage> {
-        self.embed_padded(params, None)
+        self.embed_in_mode(params, &EmbedMode { padding: None, keeps_structure: true })
+    }
+
+    /// Like [`Self::embed`], but makes the same changes as version 0.1.0, to repeat one of its embeds.
+    ///
+    /// # Errors
+    /// See [`Self::embed`].
+    pub fn embed_like_0_1_0(&self, params: &EmbedParams<'_>) -> Result<StegoImage> {
+        self.embed_in_mode(params, &EmbedMode { padding: None, keeps_structure: false })
     }
 
     /// Like [`Self::embed`], but the result depends on `params.seed` with every method: `lsb`
@@ -215,14 +199,11 @@ impl Codec {
     /// # Errors
     /// See [`Self::embed`].
     pub fn embed_unpredictably(&self, params: &EmbedParams<'_>) -> Result<StegoImage> {
-        self.embed_padded(params, Some(&embed::padding(params.seed)))
+        let padding = Some(embed::padding(params.seed));
+        self.embed_in_mode(params, &EmbedMode { padding, keeps_structure: true })
     }
 
-    fn embed_padded(
-        &self,
-        params: &EmbedParams<'_>,
-        padding: Option<&Padding>,
-    ) -> Result<StegoImage> {
+    fn embed_in_mode(&self, params: &EmbedParams<'_>, mode: &EmbedMode) -> Result<StegoImage> {
         let bytes = params.secret.len() as u64;
         if bytes > limits::SECRET_BYTES_MAX {
             return Err(StegoError::SecretTooLarge { bytes, max_bytes: limits::SECRET_BYTES_MAX });
@@ -233,13 +214,13 @@ impl Codec {
             method_for(prefers_jpeg, params.method, params.bits, params.format, encrypted)?;
         let plan = EmbedPlan::new(Some(method), params.bits, encrypted)?;
         if method != Method::Jpeg {
-            return self.embed_in_pixels(params, &plan, padding);
+            return self.embed_in_pixels(params, &plan, mode);
         }
         // Never fall back to PNG with a passphrase: a PNG made from a JPEG is easy to detect.
         if encrypted || params.method.is_some() || params.format != OutputFormat::Auto {
-            return self.embed_in_jpeg(params, &plan);
+            return self.embed_in_jpeg(params, &plan, mode);
         }
-        let warning = match self.embed_in_jpeg(params, &plan) {
+        let warning = match self.embed_in_jpeg(params, &plan, mode) {
             Err(StegoError::CoverTooSmall { available_bytes, .. }) => {
                 EmbedWarning::JpegTooSmall { available_bytes }
             }
@@ -247,7 +228,7 @@ impl Codec {
             result => return result,
         };
         let plan = EmbedPlan::new(None, None, encrypted)?;
-        let mut stego = self.embed_in_pixels(params, &plan, padding)?;
+        let mut stego = self.embed_in_pixels(params, &plan, mode)?;
         stego.warnings.insert(0, warning);
         Ok(stego)
     }
@@ -268,12 +249,25 @@ impl Codec {
         Ok(defaults_to_jpeg(&info))
     }
 
-    fn embed_in_jpeg(&self, params: &EmbedParams<'_>, plan: &EmbedPlan) -> Result<StegoImage> {
+    fn embed_in_jpeg(
+        &self,
+        params: &EmbedParams<'_>,
+        plan: &EmbedPlan,
+        mode: &EmbedMode,
+    ) -> Result<StegoImage> {
         let EmbedParams { secret, name, passphrase, seed, is_common, .. } = *params;
         let bytes = params.cover.bytes;
         let source = JpegSource::load(&params.cover, &self.cache)?;
         let cover = source.jpeg();
-        let stego = cover.embed(&JpegParams { secret, name, passphrase, seed, is_common })?;
+        let spares_blanks = mode.keeps_structure_for(params);
+        let stego = cover.embed(&JpegParams {
+            secret,
+            name,
+            passphrase,
+            seed,
+            is_common,
+            spares_blanks,
+        })?;
         let (file, mut losses) = match (source.precover(), params.metadata) {
             (Some(precover), policy) => precover.add_metadata(&stego.file, policy),
             (None, MetadataPolicy::Drop) => {
@@ -284,78 +278,15 @@ impl Codec {
             }
         };
         losses.extend(cover.has_stray_data().then_some(Loss::StrayData));
-        let packed_bytes = stego.packed_bytes;
-        let safe_bytes = cover.safe_bytes;
-        let is_unsafe = plan.encrypted && packed_bytes > safe_bytes;
-        let above_safe_size = EmbedWarning::AboveSafeSize { packed_bytes, safe_bytes };
+        let risk = Risk::of_request(plan.encrypted, is_common)
+            .or_else(|| Risk::of_size(stego.packed_bytes, cover.safe_size()));
         let shape = cover.shape;
         Ok(StegoImage {
             file: file.into(),
             method: plan.method,
-            warnings: warnings(is_unsafe.then_some(above_safe_size), &losses),
+            warnings: warnings(risk, stego.overwrites, &losses),
             cover_info: cover_info(&shape, plan, &Capacity::new(&shape, plan)),
             pdq: cover.pdq(),
-        })
-    }
-
-    fn embed_in_pixels(
-        &self,
-        params: &EmbedParams<'_>,
-        plan: &EmbedPlan,
-        padding: Option<&Padding>,
-    ) -> Result<StegoImage> {
-        let mut source = None;
-        let shape = match self.cache.peek::<PixelCover>(params.cover.sha256) {
-            Some(cover) => cover.image.shape,
-            None => source.insert(params.cover.open()?).upright_shape(),
-        };
-        let capacity = Capacity::new(&shape, plan);
-        let packed = compress::pack(params.secret, params.name, capacity.secret_bytes_max());
-        capacity.check(packed.bytes.len(), &shape, plan)?;
-        let cover = self.cache.get_or_load(params.cover.sha256, || {
-            // `source` is `None` if the cover was evicted meanwhile.
-            let source = source.map_or_else(|| params.cover.open(), Ok)?;
-            PixelCover::open(source, params.cover.sha256)
-        })?;
-        let file = if plan.is_plain() {
-            let mut rows = embed::write_plain(&cover.image, plan.bits, &packed);
-            if let Some(padding) = padding {
-                let end = HEADER_CARRIERS + plan.bits.carriers(packed.bytes.len());
-                embed::write_padding(&cover.image, &mut rows, end, padding);
-            }
-            cover.encode_plain(rows, params.metadata, &self.cache)
-        } else {
-            let cleared = embed::without_plain_payload(&cover.image);
-            let image = cleared.as_ref().unwrap_or(&cover.image);
-            let needs_new_salt = params.is_common && params.passphrase.is_some();
-            let mut first_rows = Vec::new();
-            if needs_new_salt {
-                let rows = embed::salt_rows(&shape) as usize;
-                first_rows.extend_from_slice(&image.raster[..rows * shape.row_bytes()]);
-                embed::randomise_salt(&shape, &mut first_rows, params.seed);
-            }
-            let salted = if needs_new_salt { &first_rows } else { &image.raster };
-            let master = MasterKey::new(params.passphrase, &embed::salt(&shape, salted));
-            let descriptor = PayloadDescriptor::new(&packed, plan.method, plan.bits);
-            let ciphertext = envelope::seal(&master, params.seed, &descriptor, &packed.bytes);
-            // Compute the costs from the original cover. `without_plain_payload` changes at most
-            // one low bit, which makes no difference to them.
-            let costs = || cover.costs(&self.cache);
-            let mut rows = embed::write_ciphertext(image, costs, plan, &master, &ciphertext);
-            drop(ciphertext);
-            if needs_new_salt {
-                embed::randomise_salt(&shape, &mut rows, params.seed);
-            }
-            drop(cleared);
-            cover.encode(rows, params.metadata)
-        };
-        let is_detectable = plan.encrypted && (is_jpeg(params.cover.bytes) || cover.was_jpeg());
-        Ok(StegoImage {
-            file,
-            method: plan.method,
-            warnings: warnings(is_detectable.then_some(EmbedWarning::DecodedJpeg), &cover.losses),
-            cover_info: cover_info(&shape, plan, &capacity),
-            pdq: cover.pdq,
         })
     }
 
@@ -513,7 +444,13 @@ fn capacity_response(cover: &ImageFile<'_>, plan: EmbedPlan) -> CapacityResponse
     let jpeg = precover::check_sides(cover).is_ok().then(|| {
         let plan = EmbedPlan { method: Method::Jpeg, bits: lsb::BitsPerSample::ONE, encrypted };
         let capacity_bytes = Capacity::new(&shape, &plan).secret_bytes_max();
-        MethodCapacity { method: Method::Jpeg, bits: 1, capacity_bytes, safe_bytes: None }
+        MethodCapacity {
+            method: Method::Jpeg,
+            bits: 1,
+            capacity_bytes,
+            safe_bytes: None,
+            no_safe_size: None,
+        }
     });
     CapacityResponse {
         cover: cover_info(&shape, &plan, &Capacity::new(&shape, &plan)),
@@ -524,8 +461,8 @@ fn capacity_response(cover: &ImageFile<'_>, plan: EmbedPlan) -> CapacityResponse
     }
 }
 
-/// Like [`capacity()`], but decodes the cover, and also fills in `safe_bytes` (for `jpeg`) and
-/// `was_jpeg` (unless it is a JPEG).
+/// Like [`capacity()`], but decodes the cover, and also fills in `safe_bytes`, `no_safe_size` and
+/// `was_jpeg`.
 ///
 /// # Errors
 /// See [`capacity()`]. Also if the cover is corrupt, or if `method` is `jpeg` and this kind of JPEG
@@ -553,28 +490,33 @@ pub fn safe_capacity_of_file(
 ) -> Result<CapacityResponse> {
     let cover = source.bytes();
     let mut response = capacity_response(&source, capacity_plan(&source, method, bits, encrypted)?);
-    if !is_jpeg(cover) {
-        let image = source.decode_upright()?;
-        response.was_jpeg = jpeg_artifacts::was_jpeg(&image);
+    let mut adaptive = Err(NoSafeSize::DecodedJpeg);
+    if is_jpeg(cover) {
+        match JpegCover::open(cover) {
+            Ok(jpeg) => safety::report(&mut response.methods[0], jpeg.safe_size()),
+            Err(StegoError::UnsuitableJpeg { .. }) if method != Some(Method::Jpeg) => {
+                let fallback = method.unwrap_or(default_method(encrypted));
+                response = capacity(cover, Some(fallback), bits, encrypted)?;
+                response.methods.remove(0);
+            }
+            Err(error) => return Err(error),
+        }
+    } else {
+        // Nothing is cached, so the digest does not matter.
+        let pixels = PixelCover::open(source, Digest([0; 32]))?;
+        adaptive = pixels.safe_size_uncached();
         if let Some(row) = response.methods.iter_mut().find(|row| row.method == Method::Jpeg) {
-            row.safe_bytes = Some(precover::to_jpeg(image)?.safe_bytes);
+            safety::report(row, precover::to_jpeg(pixels.image)?.safe_size());
         }
-        return Ok(response);
+        response.was_jpeg = adaptive == Err(NoSafeSize::DecodedJpeg);
     }
-    match JpegCover::open(cover) {
-        Ok(jpeg) => response.methods[0].safe_bytes = Some(jpeg.safe_bytes),
-        Err(StegoError::UnsuitableJpeg { .. }) if method != Some(Method::Jpeg) => {
-            let fallback = method.unwrap_or(default_method(encrypted));
-            response = capacity(cover, Some(fallback), bits, encrypted)?;
-            response.methods.remove(0);
-        }
-        Err(error) => return Err(error),
+    for row in response.methods.iter_mut().filter(|row| row.method != Method::Jpeg) {
+        safety::report(row, safety::of_pixel_method(row.method, cover, || adaptive));
+    }
+    if cover == default_cover() {
+        report_public_cover(&mut response);
     }
     Ok(response)
-}
-
-fn warnings(risk: Option<EmbedWarning>, losses: &[Loss]) -> Vec<EmbedWarning> {
-    risk.into_iter().chain(losses.iter().cloned().map(EmbedWarning::Loss)).collect()
 }
 
 fn cover_info(shape: &Shape, plan: &EmbedPlan, capacity: &Capacity) -> CoverInfo {

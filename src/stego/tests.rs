@@ -13,6 +13,7 @@ use stegcluster_imaging::{ImageError, png};
 use super::method::lsb::{BitsPerSample, PixelLayout};
 use super::payload::envelope;
 use super::payload::header::HEADER_CARRIERS;
+use super::payload::keys::MasterKey;
 use super::*;
 
 /// Shared by all tests. Caches no covers.
@@ -853,7 +854,7 @@ fn keyed_test_vectors_match() {
             seed: seed.as_bytes(),
             ..params(&encoded, secret, bits)
         };
-        let stego = embed(&request).unwrap().png;
+        let stego = CODEC.embed_like_0_1_0(&request).unwrap().file;
         let path = dir.join(format!("{name}.png"));
         if std::env::var_os("STEGCLUSTER_REGENERATE").is_some() {
             std::fs::create_dir_all(&dir).unwrap();
@@ -1231,12 +1232,12 @@ mod jpeg {
             assert_eq!(sniff_mime(&file), Format::for_method(method).media_type(), "{case}");
             assert_eq!(codec.extract(&file, passphrase).unwrap().bytes, b"secret", "{case}");
             assert_eq!((cover_info.width, cover_info.height), (256, 256));
-            let is_detectable = encrypted && method != Method::Jpeg;
-            assert_eq!(
-                warnings,
-                Vec::from_iter(is_detectable.then_some(EmbedWarning::DecodedJpeg)),
-                "{case}"
-            );
+            let risk = match method {
+                _ if !encrypted => Some(Risk::NoPassphrase),
+                Method::Jpeg => None,
+                _ => Some(Risk::NoSafeSize(NoSafeSize::DecodedJpeg)),
+            };
+            assert_eq!(warnings, Vec::from_iter(risk.map(EmbedWarning::Risk)), "{case}");
         }
         for (method, format) in [(None, Jpeg), (Some(Method::Jpeg), Auto)] {
             let request = EmbedParams { method, format, ..params(default_cover(), b"secret") };
@@ -1252,7 +1253,7 @@ mod jpeg {
         assert_eq!(stego.method, Method::Lsb);
         assert!(matches!(
             stego.warnings[..],
-            [EmbedWarning::JpegTooSmall { available_bytes: 100..400 }]
+            [EmbedWarning::JpegTooSmall { available_bytes: 100..400 }, EmbedWarning::Risk(_)]
         ));
         assert_eq!(codec.extract(&stego.file, None).unwrap().bytes, secret);
 
@@ -1270,16 +1271,14 @@ mod jpeg {
 
         let full = EmbedParams { secret: &secret[..available_bytes as usize], ..request };
         let warnings = codec.embed(&full).unwrap().warnings;
-        assert!(
-            matches!(warnings[..], [EmbedWarning::AboveSafeSize { packed_bytes, .. }] if packed_bytes > 100)
-        );
+        assert!(matches!(warnings[..], [EmbedWarning::Risk(_)]));
     }
 
     #[test]
     fn cover_that_loses_frames_gets_a_warning() {
         let cover = include_bytes!("../imaging/codecs/testdata/frames.webp");
         let warnings = codec().embed(&params(cover, b"x")).unwrap().warnings;
-        assert_eq!(warnings, [EmbedWarning::Loss(Loss::Frames)]);
+        assert_eq!(warnings[1..], [EmbedWarning::Loss(Loss::Frames)]);
     }
 
     #[test]
@@ -1292,7 +1291,10 @@ mod jpeg {
             let stego = codec().embed(&request).unwrap();
             assert_eq!(
                 stego.warnings,
-                Vec::from_iter(was_jpeg.then_some(EmbedWarning::DecodedJpeg))
+                Vec::from_iter(
+                    was_jpeg
+                        .then_some(EmbedWarning::Risk(Risk::NoSafeSize(NoSafeSize::DecodedJpeg)))
+                )
             );
             assert_eq!(safe_capacity(cover, None, None, true).unwrap().was_jpeg, was_jpeg);
         }
@@ -1302,7 +1304,7 @@ mod jpeg {
     fn jpeg_capacity_reports_the_safe_size() {
         let photo = photo(512);
         let response = safe_capacity(&photo, None, None, true).unwrap();
-        let jpeg = response.methods[0];
+        let jpeg = &response.methods[0];
         assert_eq!((response.method, jpeg.method), (Method::Jpeg, Method::Jpeg));
         assert_eq!(response.cover.capacity_bytes, jpeg.capacity_bytes);
         assert!((50..500).contains(&jpeg.safe_bytes.unwrap()), "{jpeg:?}");

@@ -32,8 +32,11 @@ pub struct RateEstimates {
     /// Böhme 2008). 0 if no fully embedded region is detected.
     #[schema(minimum = 0, maximum = 1)]
     pub ws_from_top: f64,
+    /// True if the image has a secret that can be extracted without a passphrase.
+    #[serde(default)]
+    pub extractable: bool,
     pub verdict: Verdict,
-    /// The estimated fraction of samples that carry a payload bit, if the verdict is `found`. It is
+    /// The estimated fraction of samples that carry a payload bit, if the estimators found one. It is
     /// `ws_from_top` if the payload starts at the top, otherwise the rate of `ws`.
     #[schema(required)]
     pub likely_rate: Option<f64>,
@@ -41,9 +44,9 @@ pub struct RateEstimates {
 
 /// A summary of the estimates.
 /// - `nothing`: No estimate is higher than in images without a payload. This does not prove that
-///   the image is clean: these estimators cannot detect changes by plus or minus one.
+///   the image is clean: it may have a secret with a passphrase, or one from another program.
 /// - `doubtful`: Some estimates are too high for a clean image, but the others do not agree.
-/// - `found`: The lowest bits were overwritten.
+/// - `found`: The lowest bits were overwritten, or the image is `extractable`.
 /// - `unreadable`: The image has too few usable samples or too much noise for an estimate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]

@@ -110,7 +110,7 @@ pub struct CoverInfo {
 }
 
 /// A cover's capacity with one method.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MethodCapacity {
     pub method: Method,
     /// Low bits used in each colour sample.
@@ -118,10 +118,13 @@ pub struct MethodCapacity {
     pub bits: u8,
     /// Size in bytes of the largest secret that fits even if it cannot be compressed.
     pub capacity_bytes: u64,
-    /// Size in bytes of the largest secret that is likely to evade machine-learning steganalysis.
-    /// Only known for the `jpeg` method.
+    /// Size in bytes of the largest secret that is likely to evade machine-learning steganalysis,
+    /// with a passphrase. 0 if no size is safe. Absent in error responses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub safe_bytes: Option<u64>,
+    /// Why no size is safe, and what to do. Present only if `safe_bytes` is 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub no_safe_size: Option<String>,
 }
 
 /// Response to `GET` and `POST /api/capacity`.

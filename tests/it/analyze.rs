@@ -81,8 +81,22 @@ fn each_image_has_a_line() {
     top.png     512x512  RGB 8-bit   32 %   30 %   33 %    25 %      about 25 % of samples carry bits, starting at the top
     grey.png    512x512  grey 8-bit  1.3 %  0.2 %  -0.3 %  0.0 %     nothing found
     black.png   8x8      RGB 8-bit   0.0 %  0.0 %  0.0 %   0.0 %     too few usable samples
+
+    Finding nothing does not prove that an image is clean. It may have a secret with a passphrase, or one from another program. A trained detector or a comparison with the cover may still reveal it.
     ");
     assert_eq!((output.status.code(), stderr(&output).as_str()), (Some(3), ""));
+}
+
+#[test]
+fn secret_without_a_passphrase_is_found() {
+    let images = TestImages::new();
+    let [secret, stego] = ["letter.png", "stego.png"].map(|name| images.path(name));
+    let [secret, stego] = [&secret, &stego].map(|path| path.to_str().unwrap());
+    let embedded = stegcluster(&["embed", "--offline", secret, "--out", stego], &[]);
+    assert!(stderr(&embedded).contains("there is no passphrase"), "{}", stderr(&embedded));
+    let output = images.analyze(&["stego.png"]);
+    assert_eq!(output.status.code(), Some(3));
+    assert!(stdout(&output).ends_with("reads a secret without a passphrase\n"));
 }
 
 #[test]

@@ -12,7 +12,8 @@ use crate::{exit, files, output};
 
 /// Run steganalysis on images, and estimate their LSB payload
 ///
-/// Needs neither the cover nor a server. Four published estimators compute the fraction of samples
+/// Needs neither the cover nor a server. Finds every secret that `extract` reads without a
+/// passphrase. In addition, four published estimators compute the fraction of samples
 /// that carry payload bits: sample pairs, RS, weighted stego image (WS), and WS for a sequential
 /// payload. They detect LSB replacement but not LSB matching (changes by plus or minus one), so
 /// "nothing found" does not prove that an image is clean.
@@ -34,6 +35,9 @@ struct FileAnalysis {
     file: String,
     #[serde(flatten)]
     analysis: Analysis,
+    /// What the result does not rule out, unless a payload was found.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    caveat: Option<&'static str>,
 }
 
 /// Analyzes each file. Reports files that cannot be read, and continues with the others.
@@ -46,10 +50,12 @@ pub fn run(args: &AnalyzeArgs) -> anyhow::Result<exit::Code> {
     for file in &args.files {
         match analyze(file) {
             Ok(analysis) => {
-                if analysis.estimates.verdict == Verdict::Found && code == exit::OK {
+                let is_found = analysis.estimates.verdict == Verdict::Found;
+                if is_found && code == exit::OK {
                     code = exit::PAYLOAD_FOUND;
                 }
-                results.push(FileAnalysis { file: file.display().to_string(), analysis });
+                let caveat = (!is_found).then_some(analysis::NEGATIVE_RESULT_CAVEAT);
+                results.push(FileAnalysis { file: file.display().to_string(), analysis, caveat });
             }
             Err(error) => {
                 output::error(&format!("{error:#}"));
@@ -61,6 +67,9 @@ pub fn run(args: &AnalyzeArgs) -> anyhow::Result<exit::Code> {
         output::print(&output::json(&results)?);
     } else if !results.is_empty() {
         output::print(&table(&results));
+        if let Some(caveat) = results.iter().find_map(|result| result.caveat) {
+            output::print(&format!("\n{caveat}\n"));
+        }
     }
     Ok(code)
 }
@@ -107,6 +116,9 @@ pub(super) fn estimates_row(mut cells: Vec<String>, estimates: &RateEstimates) -
 
 fn verdict(estimates: &RateEstimates) -> String {
     match (estimates.verdict, estimates.likely_rate) {
+        _ if estimates.extractable => {
+            "found: `extract` reads a secret without a passphrase".to_owned()
+        }
         (Verdict::Found, Some(rate)) if rate == estimates.ws_from_top => {
             format!("about {} of samples carry bits, starting at the top", percent(rate))
         }

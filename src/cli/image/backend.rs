@@ -1,5 +1,8 @@
 //! Embeds and extracts, either in the cluster or, with `--offline`, in this process.
 
+use std::cell::RefCell;
+use std::collections::HashSet;
+
 use anyhow::{Context as _, Result};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -13,7 +16,7 @@ use stegcluster_imaging::decode::CoverFile;
 use stegcluster_imaging::metadata::MetadataPolicy;
 use stegcluster_ops::client::{Client, ClientError, EmbedRequest, RetryError, StopSignal};
 use stegcluster_ops::discovery::STATUS_TIMEOUT;
-use stegcluster_stego::{Codec, CoverNeeds, EmbedParams, Passphrase, StegoError, StegoImage};
+use stegcluster_stego::{Codec, CoverNeeds, EmbedParams, Passphrase, Risk, StegoError, StegoImage};
 use stegcluster_types::analysis::StegoQuality;
 use stegcluster_types::{CapacityResponse, Digest, Format, Method};
 
@@ -39,7 +42,8 @@ impl BackendArgs {
     pub fn open(&self) -> Result<Backend> {
         if self.offline {
             // Cache the cover, because several secrets may use the same one.
-            return Ok(Backend::Offline(Codec::new(CoverCache::new(COVER_CACHE_BYTES))));
+            let codec = Codec::new(CoverCache::new(COVER_CACHE_BYTES));
+            return Ok(Backend::Offline(codec, UsedCovers::default()));
         }
         match self.servers.image_client() {
             Ok(client) => Ok(Backend::Cluster(Box::new(client))),
@@ -56,8 +60,11 @@ const COVER_CACHE_BYTES: u64 = 256 * 1024 * 1024;
 /// Embeds and extracts, in the cluster or in this process.
 pub enum Backend {
     Cluster(Box<Client>),
-    Offline(Codec),
+    Offline(Codec, UsedCovers),
 }
+
+/// The digests of the covers that this process has embedded in. Offline, no ledger knows them.
+type UsedCovers = RefCell<HashSet<Digest>>;
 
 /// A stego image, and the details to print about it.
 pub struct EmbedOutput {
@@ -89,7 +96,7 @@ impl Backend {
     pub fn stop_signal(&self) -> StopSignal {
         match self {
             Self::Cluster(client) => client.stop_signal().clone(),
-            Self::Offline(_) => StopSignal::new(),
+            Self::Offline(..) => StopSignal::new(),
         }
     }
 
@@ -101,11 +108,11 @@ impl Backend {
     pub fn embed(&self, id: &RecordId, request: &EmbedRequest<'_>) -> Result<EmbedOutput> {
         let client = match self {
             Self::Cluster(client) => client,
-            Self::Offline(codec) => {
+            Self::Offline(codec, used_covers) => {
                 let passphrase = parse_passphrase(request.passphrase)?;
                 let chosen = stegcluster_stego::choose_cover(request.cover, &cover_needs(request))?;
                 let cover = CoverFile::new(&chosen.file);
-                let stego = codec.embed(&EmbedParams {
+                let mut stego = codec.embed(&EmbedParams {
                     cover,
                     secret: request.secret,
                     name: request.name,
@@ -117,6 +124,9 @@ impl Backend {
                     metadata: MetadataPolicy::from_keep(request.keep_metadata),
                     is_common: chosen.is_common,
                 })?;
+                if !used_covers.borrow_mut().insert(cover.sha256) {
+                    stego.add_cover_risk(Risk::ReusedCover);
+                }
                 return offline_output(codec, stego, &cover, request);
             }
         };
@@ -165,7 +175,7 @@ impl Backend {
                     json: Value::Null,
                 }
             }
-            Self::Offline(codec) => {
+            Self::Offline(codec, _) => {
                 let secret = codec.extract(image, passphrase)?;
                 ExtractOutput {
                     mime: stegcluster_stego::sniff_mime(&secret.bytes).to_owned(),
@@ -195,7 +205,7 @@ impl Backend {
     pub fn capacity(&self, cover: Option<&[u8]>, encrypted: bool) -> Result<CapacityResponse> {
         match self {
             Self::Cluster(client) => Ok(client.capacity(0, cover, encrypted)?.value),
-            Self::Offline(_) => {
+            Self::Offline(..) => {
                 let cover = cover.unwrap_or_else(|| stegcluster_stego::default_cover());
                 Ok(stegcluster_stego::safe_capacity(cover, None, None, encrypted)?)
             }

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use stegcluster_types::CapacityResponse;
+use stegcluster_types::{CapacityResponse, Method};
 
 use super::backend::{BackendArgs, report_error};
 use crate::files::{EscapedPath as _, expand, read};
@@ -63,23 +63,27 @@ fn table(response: &CapacityResponse) -> String {
     text.push_str("METHOD    BITS  BYTES\n");
     for row in &response.methods {
         let method = row.method.to_string();
-        let safe = row.safe_bytes.map(|bytes| format!(" (up to {bytes} are hard to detect)"));
-        let safe = safe.unwrap_or_default();
+        let safe = match row.safe_bytes {
+            None => String::new(),
+            Some(0) => " (no safe size)".to_owned(),
+            Some(bytes) if response.encrypted => format!(" (up to {bytes} are hard to detect)"),
+            Some(bytes) => format!(" (with a passphrase, up to {bytes} are hard to detect)"),
+        };
         let bytes = row.capacity_bytes;
         text.push_str(&format!("{method:<8}  {:>4}  {bytes}{safe}\n", row.bits));
     }
-    if response.was_jpeg {
-        text.push_str(
-            "This image was a JPEG, and changed pixels are easy to detect in it. Embed in the JPEG \
-             itself, or scale this image to 70 % first.\n",
-        );
+    // Explain the method that a secret with a passphrase gets by default.
+    let method = if response.method == Method::Jpeg { Method::Jpeg } else { Method::Adaptive };
+    let row = response.methods.iter().find(|row| row.method == method);
+    if let Some(cause) = row.and_then(|row| row.no_safe_size.as_ref()) {
+        text.push_str(&format!("No size is safe with {method}: {cause}.\n"));
     }
     text
 }
 
 #[cfg(test)]
 mod tests {
-    use stegcluster_types::{CoverInfo, Method, MethodCapacity};
+    use stegcluster_types::{CoverInfo, MethodCapacity};
 
     use super::*;
 
@@ -97,16 +101,19 @@ mod tests {
             bits,
             capacity_bytes,
             safe_bytes,
+            no_safe_size: None,
         };
-        let methods = vec![row(Method::Jpeg, 1, 120, Some(30)), row(Method::Lsb, 2, 800, None)];
-        let (method, encrypted, was_jpeg) = (Method::Lsb, false, false);
-        let response = CapacityResponse { cover, method, encrypted, methods, was_jpeg };
+        let methods = vec![row(Method::Jpeg, 1, 120, Some(30)), row(Method::Lsb, 2, 800, Some(0))];
+        let (method, encrypted, was_jpeg) = (Method::Jpeg, true, false);
+        let mut response = CapacityResponse { cover, method, encrypted, methods, was_jpeg };
         assert_eq!(
             table(&response),
             "40 x 30 pixels, colour\n\
              METHOD    BITS  BYTES\n\
              jpeg         1  120 (up to 30 are hard to detect)\n\
-             lsb          2  800\n"
+             lsb          2  800 (no safe size)\n"
         );
+        response.methods[0].no_safe_size = Some("it is blank".to_owned());
+        assert!(table(&response).ends_with("\nNo size is safe with jpeg: it is blank.\n"));
     }
 }

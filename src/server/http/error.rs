@@ -305,7 +305,13 @@ mod tests {
 
     fn too_small() -> StegoError {
         let (method, capacity_bytes, safe_bytes) = (Method::Lsb, 99, None);
-        let fits = vec![MethodCapacity { method, bits: 2, capacity_bytes, safe_bytes }];
+        let fits = vec![MethodCapacity {
+            method,
+            bits: 2,
+            capacity_bytes,
+            safe_bytes,
+            no_safe_size: None,
+        }];
         let (needed_bytes, available_bytes, larger) = (70, 50, Some((40, 30)));
         StegoError::CoverTooSmall { method, needed_bytes, available_bytes, fits, larger }
     }

@@ -29,6 +29,8 @@ const CHECK_PIXELS: u64 = 2_000_000;
 /// The work for each pixel of an embed, in sixteenths of a `JobCost::work` unit.
 const DECODING_WORK: u64 = 16;
 const REPORTING_WORK: u64 = 128;
+/// Memory for the pixels and blocks that decide a cover's safe size.
+const SAFETY_SAMPLE_BYTES: u64 = 4 << 20;
 /// The work of reading a header on a codec thread.
 pub(super) const PROBE_WORK: u64 = 100_000;
 
@@ -137,12 +139,14 @@ fn block_pixels(image: &ImageInfo) -> u64 {
     u64::from(image.width.next_multiple_of(16)) * u64::from(image.height.next_multiple_of(16))
 }
 
-/// Estimates the cost of computing the safe capacity and checking for JPEG artifacts.
+/// Estimates the cost of computing the safe sizes.
 pub(super) fn capacity(image: &ImageInfo) -> JobCost {
     if image.is_jpeg {
         return JobCost { bytes: image.decoding_bytes, work: BASE_WORK + image.pixels / 2 };
     }
-    JobCost { bytes: converting_bytes(image), work: BASE_WORK + 2 * image.pixels }
+    // The cost map has two bytes per carrier, and is computed from a copy of one byte per carrier.
+    let assessing = image.raster_bytes + 3 * image.carriers + SAFETY_SAMPLE_BYTES;
+    JobCost { bytes: converting_bytes(image).max(assessing), work: BASE_WORK + 5 * image.pixels }
 }
 
 /// Estimates an extraction that reads the whole image.

@@ -67,6 +67,12 @@ impl Service {
         Ok((enlarged.file.clone(), enlarged.sha256))
     }
 
+    /// Returns true if `cover` is the default cover, or a test image that this node has served.
+    pub(super) fn is_built_in(&self, cover: &Bytes, sha256: Digest) -> bool {
+        sha256 == self.inner.default_cover_sha256
+            || DATASET.iter().any(|slot| slot.get() == Some(cover))
+    }
+
     /// Returns the built-in image `index` as a PNG.
     ///
     /// # Errors

@@ -4,13 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use stegcluster_api::codec::Consistency;
+use stegcluster_api::filter::RecordFilter;
 use stegcluster_api::ident::{RecordId, TokenName};
 use stegcluster_api::record::{Durability, Record};
 use stegcluster_cluster::submit::Receipt;
 use stegcluster_host::clock;
 use stegcluster_imaging::decode::{CoverFile, ImageInfo, ProbedFile};
 use stegcluster_imaging::metadata::MetadataPolicy;
-use stegcluster_stego::{Codec, CoverFit, CoverNeeds, EmbedParams, Passphrase, StegoImage};
+use stegcluster_stego::{Codec, CoverFit, CoverNeeds, EmbedParams, Passphrase, Risk, StegoImage};
 use stegcluster_types::analysis::StegoQuality;
 use stegcluster_types::{Digest, Method, OutputFormat};
 
@@ -134,10 +136,32 @@ impl Service {
             }
             output = self.repeat_embed(&receipt.record, &input, seeds, output).await?;
         }
+        if let Some(risk) = self.cover_risk(&input, &receipt.record).await {
+            output.stego.add_cover_risk(risk);
+        }
         drop(input);
         let EmbedOutput { stego, quality, mut memory, .. } = output;
         memory.shrink(cost::response_bytes(stego.file.len() as u64, as_json));
         Ok(EmbedResult { receipt, stego, secret_bytes, quality, memory })
+    }
+
+    /// Returns what this node knows against the cover of `record`: it is public, or another record
+    /// has it. Every token that may embed may also read records.
+    ///
+    /// The record is committed already, so this needs no quorum and never fails.
+    async fn cover_risk(&self, input: &EmbedInput, record: &Record) -> Option<Risk> {
+        let EmbedInput { request, choice, .. } = input;
+        if request.passphrase.is_none() || request.test_run.is_some() || choice.is_common {
+            return None;
+        }
+        if self.is_built_in(&choice.cover, choice.sha256) {
+            return Some(Risk::PUBLIC_COVER);
+        }
+        let ledger = self.ledger_view(Consistency::Stale).await.ok()?;
+        let filter = RecordFilter { image: Some(choice.sha256), ..RecordFilter::default() };
+        // One of the two may be `record`.
+        let uses = self.deps().rt.blocking(move || ledger.list(&filter, None, 2)).await.ok()?;
+        uses.iter().any(|other| other.id != record.id).then_some(Risk::ReusedCover)
     }
 
     /// Reproduces the image of `record` with one of `seeds`, if `input` is a retry of the request
@@ -230,9 +254,10 @@ impl Service {
         let encrypted = request.passphrase.is_some();
         let as_json = request.as_json;
         let CoverChoice { method, bits, .. } = *choice;
+        let format = seed.output_format(request.format, &choice.cover);
         let method_for = |info: &ImageInfo| {
             let prefers_jpeg = stegcluster_stego::defaults_to_jpeg(info);
-            stegcluster_stego::method_for(prefers_jpeg, method, bits, request.format, encrypted)
+            stegcluster_stego::method_for(prefers_jpeg, method, bits, format, encrypted)
         };
         // Cached pixels do not spare the method `jpeg` the decoding of the file.
         let is_usable = |info: &ImageInfo| info.dct_cached || method_for(info) != Ok(Method::Jpeg);
@@ -291,7 +316,7 @@ fn embed_blocking(
         name: request.name.as_deref(),
         passphrase: request.passphrase.as_ref(),
         method: choice.method,
-        format: request.format,
+        format: seed.output_format(request.format, &choice.cover),
         bits: choice.bits,
         seed: &[],
         metadata: request.metadata,

@@ -263,7 +263,9 @@ impl Service {
         // The default cover uses the `jpeg` method only on explicit request.
         let method = method.unwrap_or(stegcluster_stego::default_method(encrypted));
         let job = move || stegcluster_stego::capacity(&cover, Some(method), bits, encrypted);
-        Ok(self.offload_if_large(self.deps().default_cover.len(), job).await?)
+        let mut response = self.offload_if_large(self.deps().default_cover.len(), job).await?;
+        stegcluster_stego::report_public_cover(&mut response);
+        Ok(response)
     }
 
     /// Returns a cover's maximum and safe capacity with each method.
@@ -278,12 +280,17 @@ impl Service {
         encrypted: bool,
         mut permit: Permit,
     ) -> Result<CapacityResponse> {
+        let is_public = self.is_built_in(&cover, self.digest(&cover).await);
         let cover = self.probe(cover, &mut permit).await?;
         let cost = cost::capacity(cover.info());
         let job = move |_| {
             stegcluster_stego::safe_capacity_of_file(cover.open()?, method, bits, encrypted)
         };
-        Ok(self.run_job(cost, permit.timeout(), job).await??)
+        let mut response = self.run_job(cost, permit.timeout(), job).await??;
+        if is_public {
+            stegcluster_stego::report_public_cover(&mut response);
+        }
+        Ok(response)
     }
 
     /// Returns the URL scheme of this cluster's nodes: `https` or `http`.

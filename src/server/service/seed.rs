@@ -9,8 +9,9 @@ use std::cmp::Reverse;
 use stegcluster_api::ident::{RecordId, TokenName};
 use stegcluster_api::record::{Durability, Record};
 use stegcluster_host::auth::{ClusterSecret, WatermarkKey};
+use stegcluster_imaging::decode::is_jpeg;
 use stegcluster_stego::{Codec, EmbedParams, StegoError, StegoImage};
-use stegcluster_types::Digest;
+use stegcluster_types::{Digest, OutputFormat};
 
 use super::{Result, Service};
 
@@ -47,6 +48,14 @@ impl Seed {
         Self::derive(&secret.derive(SEED_LABEL), embed)
     }
 
+    /// Returns the format to embed in. Version 0.1.0 made a JPEG only from a JPEG `cover`.
+    pub fn output_format(&self, requested: OutputFormat, cover: &[u8]) -> OutputFormat {
+        match (self, requested) {
+            (Self::Public(_), OutputFormat::Auto) if !is_jpeg(cover) => OutputFormat::Png,
+            _ => requested,
+        }
+    }
+
     /// Embeds with this seed instead of `params.seed`.
     pub fn embed(&self, codec: &Codec, params: EmbedParams<'_>) -> Result<StegoImage, StegoError> {
         match self {
@@ -54,7 +63,7 @@ impl Seed {
                 codec.embed_unpredictably(&EmbedParams { seed: &seed.0, ..params })
             }
             Self::Public(id) => {
-                codec.embed(&EmbedParams { seed: id.as_str().as_bytes(), ..params })
+                codec.embed_like_0_1_0(&EmbedParams { seed: id.as_str().as_bytes(), ..params })
             }
         }
     }

@@ -9,10 +9,10 @@ use stegcluster_api::codec::Consistency;
 use stegcluster_api::record::Durability;
 use stegcluster_api::trace::MatchKind;
 use stegcluster_cluster::submit::SubmitError;
-use stegcluster_fixtures::images::noise;
+use stegcluster_fixtures::images::{PHOTO, noise};
 use stegcluster_imaging::ImageError;
 use stegcluster_imaging::metadata::MetadataPolicy;
-use stegcluster_stego::{Passphrase, StegoError};
+use stegcluster_stego::{EmbedWarning, Passphrase, Risk, StegoError};
 use stegcluster_types::{Digest, Method, OutputFormat};
 use tokio::sync::Semaphore;
 
@@ -71,6 +71,31 @@ async fn embed_is_recorded_and_can_be_extracted() {
         (traced.matched, traced.records),
         (MatchKind::Exact, vec![embedded.receipt.record.into()])
     );
+}
+
+#[tokio::test]
+async fn reused_or_public_cover_gets_a_warning_but_a_retry_does_not() {
+    let fixture = TestService::new();
+    let service = &fixture.service;
+    let warnings = async |id, cover: &Bytes| {
+        let passphrase = Some(Passphrase::new("open".into()).unwrap());
+        let cover = Some(cover.clone());
+        let request = EmbedRequest { cover, passphrase, method: None, ..request(Some(id), b"x") };
+        service.embed(request, admit(service).await).await.unwrap().stego.warnings
+    };
+    // A trailing byte makes it another file than the default cover.
+    let own = Bytes::from([PHOTO, &[0]].concat());
+    assert_eq!(warnings("first", &own).await, []);
+    assert_eq!(warnings("first", &own).await, []);
+    assert_eq!(warnings("second", &own).await, [EmbedWarning::Risk(Risk::ReusedCover)]);
+
+    let public = service.dataset("0").await.unwrap();
+    assert!(warnings("third", &public).await.contains(&EmbedWarning::Risk(Risk::PUBLIC_COVER)));
+    let uploaded = service.capacity(public, None, None, true, admit(service).await).await;
+    for response in [uploaded, service.default_capacity(None, None, true).await] {
+        let row = &response.unwrap().methods[0];
+        assert_eq!(row.no_safe_size, Some(Risk::PUBLIC_COVER.to_string()));
+    }
 }
 
 #[tokio::test]

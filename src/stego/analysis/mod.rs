@@ -1,5 +1,5 @@
-//! Steganalysis: detects least significant bit (LSB) replacement, and measures embedding
-//! distortion.
+//! Steganalysis: detects least significant bit (LSB) replacement and our own unencrypted payloads,
+//! and measures embedding distortion.
 //!
 //! The estimators are independent of our payload format. [`analyze`] runs them all; each has its
 //! own file with its formulas and source.
@@ -25,23 +25,44 @@ use stegcluster_imaging::decode::{Image, ImageFile, is_jpeg};
 use stegcluster_imaging::{ImageError, jpeg_artifacts};
 
 use self::plane::Plane;
+use crate::{Codec, CoverCache, StegoError};
+
+/// What an analysis that finds nothing does not rule out.
+pub const NEGATIVE_RESULT_CAVEAT: &str = "Finding nothing does not prove that an image is clean. It \
+    may have a secret with a passphrase, or one from another program. A trained detector or a \
+    comparison with the cover may still reveal it.";
 
 /// Decodes an image file and estimates its LSB embedding rate, in time linear in the number of
-/// samples.
+/// samples. Also tries to extract a secret without a passphrase.
 ///
 /// # Errors
 /// If the image cannot be decoded.
 pub fn analyze(file: &[u8]) -> Result<Analysis, ImageError> {
     let image = ImageFile::open(file)?.decode()?;
     let shape = image.shape;
+    let was_jpeg = !is_jpeg(file) && jpeg_artifacts::was_jpeg(&image);
+    let mut estimates = estimates(&image);
+    drop(image);
+    try_extraction(file, &mut estimates);
     Ok(Analysis {
         width: shape.width,
         height: shape.height,
         channels: shape.colours,
         bits_per_sample: shape.sample_bytes * 8,
-        was_jpeg: !is_jpeg(file) && jpeg_artifacts::was_jpeg(&image),
-        estimates: estimates(&image),
+        was_jpeg,
+        estimates,
     })
+}
+
+/// Updates the `estimates` of `file` if it has a secret that needs no passphrase.
+fn try_extraction(file: &[u8], estimates: &mut RateEstimates) {
+    let Ok(image) = ImageFile::open(file) else { return };
+    // Grant no memory: a payload is verified before it is decompressed.
+    let result = Codec::new(CoverCache::new(0)).extract_from_file(image, None, &mut |_| false);
+    if let Ok(_) | Err(StegoError::OutOfMemory | StegoError::UnsupportedVersion { .. }) = result {
+        estimates.extractable = true;
+        estimates.verdict = Verdict::Found;
+    }
 }
 
 /// Runs each estimator on each colour channel.
@@ -64,6 +85,7 @@ pub(crate) fn estimates(image: &Image) -> RateEstimates {
         ws: combine(ws),
         ws_error: mean(&residuals.iter().map(|rows| ws::std_error(rows)).collect::<Vec<_>>()),
         ws_from_top: ws::sequential_rate(&residuals),
+        extractable: false,
         verdict: Verdict::Nothing,
         likely_rate: None,
     };

@@ -8,7 +8,8 @@ use stegcluster_imaging::luma::to_opaque_8_bit;
 use stegcluster_imaging::{ImageError, jpeg_artifacts, png};
 use stegcluster_types::analysis::{StegoQuality, Verdict};
 
-use super::estimates;
+use super::{NEGATIVE_RESULT_CAVEAT, estimates, try_extraction};
+use crate::safety::pixels::{is_grey_as_colour, to_grey};
 
 /// Included in every report, because the estimators do not model a known-cover attack.
 const KNOWN_COVER_ADVICE: &str = "Anyone with the cover, or a second image made from it, can find \
@@ -42,7 +43,13 @@ pub(crate) fn compare_decoded(
 ) -> Result<StegoQuality, ImageError> {
     // A stego PNG is already upright, while a stego JPEG keeps its cover's orientation tag.
     let after = ImageFile::open(stego)?.decode_upright()?;
-    let mut quality = quality(&in_format_of(stego, before), &after, payload_bits);
+    let mut quality =
+        quality(&with_channels_of(&in_format_of(stego, before), &after), &after, payload_bits);
+    drop(after);
+    try_extraction(stego, &mut quality.after);
+    if quality.after.verdict != Verdict::Found {
+        quality.advice.push(NEGATIVE_RESULT_CAVEAT.to_owned());
+    }
     if is_jpeg(stego) && !is_jpeg(cover) {
         quality.advice.push(COMPRESSION_ADVICE.to_owned());
     }
@@ -56,6 +63,14 @@ pub(crate) fn compare_decoded(
 fn in_format_of<'a>(stego: &[u8], cover: &'a Image) -> Cow<'a, Image> {
     if is_jpeg(stego) && (cover.shape.alpha || cover.shape.sample_bytes > 1) {
         return Cow::Owned(to_opaque_8_bit(cover.clone()));
+    }
+    Cow::Borrowed(cover)
+}
+
+/// Returns `cover` in grey if the embed has dropped its redundant colour channels.
+fn with_channels_of<'a>(cover: &'a Image, stego: &Image) -> Cow<'a, Image> {
+    if stego.shape.colours == 1 && is_grey_as_colour(cover) {
+        return Cow::Owned(to_grey(cover));
     }
     Cow::Borrowed(cover)
 }
@@ -109,6 +124,7 @@ pub fn changes(
     let cover = cover.decode_upright()?;
     let cover = in_format_of(stego.bytes(), &cover);
     let stego = stego.decode_upright()?;
+    let cover = with_channels_of(&cover, &stego);
     if cover.shape != stego.shape {
         return Ok(None);
     }

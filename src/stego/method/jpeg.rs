@@ -16,14 +16,15 @@ use stegcluster_imaging::pdq::hash_image;
 use stegcluster_types::{Method, PdqHash};
 use zeroize::Zeroizing;
 
-use super::adaptive::{self, CostMap, MODES, SearchEffort, WET_COST};
+use super::adaptive::{self, BLANK_COST, CostMap, MODES, SearchEffort, WET_COST};
 use super::lsb::BitsPerSample;
 use super::side_info::SideInfo;
 use crate::capacity::{Capacity, EmbedPlan};
 use crate::error::{Result, StegoError};
 use crate::payload::compress::{self, ReserveFn, Secret};
-use crate::payload::envelope::{self, Ciphertext, HEAD_BYTES, PayloadDescriptor, TAG_BYTES};
+use crate::payload::envelope::{self, Ciphertext, HEAD_BYTES, PayloadDescriptor};
 use crate::payload::keys::{Keystream, MasterKey, Passphrase};
+use crate::safety::{self, SafeSize};
 
 const SALT_DOMAIN: &[u8] = b"stegcluster/2/jpeg salt";
 const FRESH_DOMAIN: &[u8] = b"stegcluster/2/fresh jpeg salt";
@@ -47,8 +48,7 @@ pub(crate) struct JpegCover {
     pub shape: Shape,
     /// The low byte of each carrier.
     lsbs: Vec<u8>,
-    /// The largest secret, in bytes after compression, that trained detectors are unlikely to find.
-    pub safe_bytes: u64,
+    safe_size: OnceLock<SafeSize>,
     costs: OnceLock<CostMap>,
     pdq: OnceLock<Option<PdqHash>>,
 }
@@ -75,6 +75,8 @@ pub(crate) struct JpegParams<'a> {
     pub seed: &'a [u8],
     /// True for a widely shared cover, which needs a new salt for each embed.
     pub is_common: bool,
+    /// True to leave blank blocks unchanged if the secret fits without them.
+    pub spares_blanks: bool,
 }
 
 /// A stego JPEG.
@@ -83,6 +85,8 @@ pub(crate) struct JpegStego {
     pub file: Vec<u8>,
     /// The size of the secret after compression.
     pub packed_bytes: u64,
+    /// True if the cover had a payload with the same passphrase, or with none.
+    pub overwrites: bool,
 }
 
 impl JpegCover {
@@ -95,7 +99,6 @@ impl JpegCover {
         let shape = ImageFile::open(file)?.upright_shape();
         let jpeg = read(file)?;
         let lsbs = lsbs(&jpeg.luma().values);
-        let safe_bytes = safe_bytes(&jpeg).min(Capacity::new(&shape, &PLAN).secret_bytes_max());
 
         Ok(Self {
             jpeg,
@@ -103,7 +106,7 @@ impl JpegCover {
             side_info: None,
             shape,
             lsbs,
-            safe_bytes,
+            safe_size: OnceLock::new(),
             costs: OnceLock::new(),
             pdq: OnceLock::new(),
         })
@@ -121,6 +124,17 @@ impl JpegCover {
     /// See [`Jpeg::has_stray_data`].
     pub fn has_stray_data(&self) -> bool {
         self.jpeg.has_stray_data()
+    }
+
+    /// Returns the largest packed secret that trained detectors are unlikely to find.
+    pub fn safe_size(&self) -> SafeSize {
+        *self.safe_size.get_or_init(|| safety::jpeg::safe_size(self.jpeg.luma()))
+    }
+
+    /// Returns true if the cover has the head of a payload that `master` decrypts.
+    fn has_payload(&self, master: &MasterKey) -> bool {
+        adaptive::StcDecoder::new(Cow::Borrowed(&self.lsbs), master)
+            .is_some_and(|decoder| envelope::is_head(master, &decoder.head(), Method::Jpeg))
     }
 
     /// Returns the cost of changing each carrier. The costs are computed at the first call.
@@ -155,9 +169,15 @@ impl JpegCover {
         let master = master_key(&self.jpeg, &values, params.passphrase);
         let descriptor = PayloadDescriptor::new(&packed, Method::Jpeg, BitsPerSample::ONE);
         let ciphertext = envelope::seal(&master, params.seed, &descriptor, &packed.bytes);
-        let effort = if plan.encrypted { SearchEffort::Thorough } else { SearchEffort::Fast };
+        let effort = match plan.encrypted {
+            true if params.spares_blanks => SearchEffort::SparingBlanks,
+            true => SearchEffort::Thorough,
+            false => SearchEffort::Fast,
+        };
         let file = self.write(changes, &master, &ciphertext, effort)?;
-        Ok(JpegStego { file, packed_bytes: packed.bytes.len() as u64 })
+        let overwrites = self.has_payload(&master)
+            || (plan.encrypted && self.has_payload(&MasterKey::well_known()));
+        Ok(JpegStego { file, packed_bytes: packed.bytes.len() as u64, overwrites })
     }
 
     /// Embeds `ciphertext` and encodes the file. Also applies `changes`, which must not touch any
@@ -172,6 +192,11 @@ impl JpegCover {
         let values = &self.jpeg.luma().values;
         let salt_changes = changes.len();
         let mut costs = Cow::Borrowed(self.costs());
+        if matches!(effort, SearchEffort::SparingBlanks) {
+            for block in safety::jpeg::blank_blocks(self.jpeg.luma()) {
+                costs.to_mut()[block * MODES.len()..][..MODES.len()].fill(BLANK_COST);
+            }
+        }
         for _ in 0..ATTEMPTS {
             let flips = adaptive::flips(&self.lsbs, &costs, master, ciphertext, effort);
             let flips = flips.ok_or_else(uncodable)?;
@@ -272,14 +297,6 @@ fn carrier_at(pos: usize) -> Option<usize> {
     Some(pos / 64 * MODES.len() + index)
 }
 
-/// Returns the packed size at a payload rate of 0.05 bits per non-zero AC coefficient (bpnzAC).
-fn safe_bytes(jpeg: &Jpeg) -> u64 {
-    let count_nonzero =
-        |values: &[i16; 64]| values[1..].iter().filter(|value| **value != 0).count();
-    let nonzero: usize = jpeg.luma().values.as_chunks().0.iter().map(count_nonzero).sum();
-    (nonzero as u64 / 20 / 8).saturating_sub((HEAD_BYTES + TAG_BYTES) as u64)
-}
-
 /// Returns the low byte of each carrier. Only its LSB matters.
 fn lsbs(values: &[i16]) -> Vec<u8> {
     let mut lsbs = vec![0; values.len() / 64 * MODES.len()];
@@ -342,7 +359,14 @@ mod tests {
     }
 
     fn params(secret: &[u8]) -> JpegParams<'_> {
-        JpegParams { secret, name: None, passphrase: None, seed: b"seed", is_common: false }
+        JpegParams {
+            secret,
+            name: None,
+            passphrase: None,
+            seed: b"seed",
+            is_common: false,
+            spares_blanks: true,
+        }
     }
 
     fn extract_bytes(file: &[u8], passphrase: Option<&Passphrase>) -> Result<Vec<u8>> {

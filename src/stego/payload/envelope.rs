@@ -142,6 +142,11 @@ pub(crate) fn open_head(
     PayloadDescriptor::decode(descriptor, method)
 }
 
+/// Returns true if `master` decrypts `head`, even if its version is unknown.
+pub(crate) fn is_head(master: &MasterKey, head: &[u8; HEAD_BYTES], method: Method) -> bool {
+    open_head(master, head, method) != Err(StegoError::NoPayload)
+}
+
 /// Decrypts the body that belongs to `head`.
 ///
 /// # Errors

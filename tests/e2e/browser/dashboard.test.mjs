@@ -132,6 +132,7 @@ describe("three nodes", () => {
     await withPage(cluster.url("n1"), {}, async (page) => {
       await show(page, "embed");
       await page.setInputFiles("#embed-secret input", text("letter.txt"));
+      await textIs(page, "#capacity-text", /No size is safe: this cover is public/);
       await page.setInputFiles("#embed-cover input", jpeg);
       await textIs(page, "#capacity-text", /hard to detect/);
       await page.click("#embed-form button[type=submit]");

@@ -69,7 +69,7 @@ fn public_image(request: &EmbedRequest) -> Bytes {
         metadata: request.metadata,
         is_common: false,
     };
-    Codec::new(CoverCache::new(0)).embed(&params).unwrap().file
+    Codec::new(CoverCache::new(0)).embed_like_0_1_0(&params).unwrap().file
 }
 
 #[tokio::test]
@@ -155,10 +155,23 @@ async fn retry_gives_the_same_image_while_the_secret_is_replaced() {
 
 #[tokio::test]
 async fn retry_gives_the_image_that_version_0_1_0_recorded() {
-    for method in [Method::Lsb, Method::Jpeg] {
+    let grey = image::GrayImage::from_raw(128, 128, noise(1, 128 * 128)).unwrap();
+    let grey = encode(DynamicImage::from(grey).into_rgb8(), ImageFormat::Png);
+    let heic = Bytes::from_static(include_bytes!("../../../imaging/codecs/testdata/turned.heic"));
+    let passphrase = Some(Passphrase::new("open".into()).unwrap());
+    for (method, mut request) in [
+        (Method::Lsb, request(Method::Lsb)),
+        (Method::Jpeg, request(Method::Jpeg)),
+        // Today, these two give a grey PNG and a JPEG.
+        (
+            Method::Adaptive,
+            EmbedRequest { cover: Some(grey), passphrase, ..request(Method::Adaptive) },
+        ),
+        (Method::Lsb, EmbedRequest { cover: Some(heic), ..request(Method::Lsb) }),
+    ] {
         let fixture = TestService::new();
-        let request = request(method);
         let image = public_image(&request);
+        request.method = None;
         let old = Record {
             method,
             stego_bytes: image.len() as u64,

@@ -9,9 +9,9 @@
 use pulp::{Arch, Simd, WithSimd};
 use stegcluster_imaging::decode::Image;
 
-use super::WET_COST;
+use super::BLANK_COST;
 
-/// One cost for each carrier, less than [`WET_COST`]. Only the ratios between costs matter.
+/// One cost for each carrier, at most [`BLANK_COST`]. Only the ratios between costs matter.
 pub(crate) type CostMap = Vec<u16>;
 
 /// The radius of the second (15x15) averaging filter.
@@ -202,7 +202,7 @@ impl SlidingWindow {
         let single = &self.columns[14 * colours..][..row];
         for i in 0..row {
             let sum = eights[i] + fours[i] + pairs[i] + single[i];
-            out[i] = (sum >> SHIFT).clamp(1, u32::from(WET_COST - 1)) as u16;
+            out[i] = (sum >> SHIFT).clamp(1, u32::from(BLANK_COST)) as u16;
         }
     }
 }
@@ -317,6 +317,6 @@ mod tests {
         }
         let costs = costs(&Image { shape, raster });
         assert_eq!(costs.len(), 64 * 64);
-        assert!(costs[20 * 64 + 8] == WET_COST - 1 && costs[20 * 64 + 55] < 100);
+        assert!(costs[20 * 64 + 8] == BLANK_COST && costs[20 * 64 + 55] < 100);
     }
 }

@@ -49,6 +49,8 @@ pub(crate) enum SearchEffort {
     Fast,
     /// For payloads that should stay undetected.
     Thorough,
+    /// Like `Thorough`, but changes no carrier with [`BLANK_COST`] if the payload fits without them.
+    SparingBlanks,
 }
 
 impl SearchEffort {
@@ -57,13 +59,20 @@ impl SearchEffort {
     const fn width_max(self) -> usize {
         match self {
             Self::Fast => 4,
-            Self::Thorough => 16,
+            Self::Thorough | Self::SparingBlanks => 16,
         }
+    }
+
+    /// Returns the lowest cost that the search treats as wet.
+    const fn wet_cost_min(self) -> u16 {
+        if matches!(self, Self::SparingBlanks) { BLANK_COST } else { WET_COST }
     }
 }
 
 /// The cost of a wet carrier, that is, one that must not change.
 pub(crate) const WET_COST: u16 = u16::MAX;
+/// The cost of a carrier in or beside a blank area, where a change leaves a speck.
+pub(crate) const BLANK_COST: u16 = WET_COST - 1;
 
 /// How an image's cells (groups of 32 carriers) are divided between the payload's head and body.
 #[derive(Debug, Clone, Copy)]
@@ -154,8 +163,9 @@ pub(crate) fn write(
     costs: &[u16],
     master: &MasterKey,
     ciphertext: &Ciphertext,
+    effort: SearchEffort,
 ) {
-    let flips = flips(&lsbs(raster, region), costs, master, ciphertext, SearchEffort::Thorough)
+    let flips = flips(&lsbs(raster, region), costs, master, ciphertext, effort)
         .expect("HILL costs are never wet");
     for (carrier, up) in flips {
         region.flip(raster, carrier, up);
@@ -182,9 +192,17 @@ pub(crate) fn flips(
     // Carriers per payload bit. The head is small, so only the body counts.
     let inverse_rate = (cells.len() / row_cells.len()).max(WIDTH_MIN);
     let scale = CostScale::new(costs, inverse_rate);
-    let mut encoder = StcEncoder::new(Arch::new().dispatch(|| scale.values(lsbs, costs)), effort);
-    encoder.write(&layout.head_rows(), &order.head, &ciphertext.head)?;
-    encoder.write(&row_cells, &cells, &ciphertext.body)?;
+    let search = |effort: SearchEffort| {
+        let values = Arch::new().dispatch(|| scale.values(lsbs, costs, effort.wet_cost_min()));
+        let mut encoder = StcEncoder::new(values, effort);
+        encoder.write(&layout.head_rows(), &order.head, &ciphertext.head)?;
+        encoder.write(&row_cells, &cells, &ciphertext.body)?;
+        Some(encoder)
+    };
+    let encoder = match (search(effort), effort) {
+        (None, SearchEffort::SparingBlanks) => search(SearchEffort::Thorough)?,
+        (encoder, _) => encoder?,
+    };
     let mut signs = Keystream::new(&master.expand(b"adaptive signs", &nonce));
     Some(encoder.flips.into_iter().map(move |carrier| (carrier, signs.next() & 1 == 1)))
 }
@@ -221,14 +239,14 @@ impl CostScale {
     /// Packs each carrier's quantised cost and LSB into one byte, `cost << 1 | lsb`. Random access
     /// to one array is faster than to two. Must be inlined to use the caller's instruction set.
     #[inline(always)]
-    fn values(self, lsbs: &[u8], costs: &[u16]) -> Vec<u8> {
+    fn values(self, lsbs: &[u8], costs: &[u16], wet_cost_min: u16) -> Vec<u8> {
         // Clamp costs to `max`, so that `cost * factor` fits in 32 bits. Higher costs would map to
         // `COST_MAX` anyway.
         let max = (u32::from(COST_MAX + 1) << 16).div_ceil(self.factor);
         let value = |(&lsb, &cost): (&u8, &u16)| {
             let steps = (u32::from(cost).min(max) * self.factor) >> 16;
             let steps = steps.clamp(1, u32::from(COST_MAX)) as u8;
-            let steps = if cost == WET_COST { WET_STEPS } else { steps };
+            let steps = if cost >= wet_cost_min { WET_STEPS } else { steps };
             steps << 1 | lsb & 1
         };
         lsbs.iter().zip(costs).map(value).collect()
@@ -408,6 +426,22 @@ fn word(bytes: &[u8]) -> u32 {
     let mut word = [0; ROW_BYTES];
     word[..bytes.len()].copy_from_slice(bytes);
     u32::from_be_bytes(word)
+}
+
+/// Like [`StcDecoder::head`], but calls `lsb` only for the head's carriers, of all `carriers`.
+pub(crate) fn read_head(
+    carriers: u32,
+    lsb: impl Fn(u32) -> u8,
+    master: &MasterKey,
+) -> Option<[u8; HEAD_BYTES]> {
+    let mut decoder = StcDecoder::new(vec![0; carriers as usize].into(), master)?;
+    let lsbs = decoder.lsbs.to_mut();
+    for cell in &decoder.order.head {
+        for carrier in (0..LANES).map(|lane| cell.carrier(lane)) {
+            lsbs[carrier as usize] = lsb(carrier);
+        }
+    }
+    Some(decoder.head())
 }
 
 /// Extracts a payload by computing the syndromes of the carriers' LSBs.

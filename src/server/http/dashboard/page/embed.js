@@ -87,6 +87,13 @@ function selectedMethod(capacity) {
   return capacity.methods.find((one) => one.method === method && one.bits === bits) ?? capacity.methods[0];
 }
 
+/** Returns a sentence on how much is hard to detect, with a leading space. */
+function safety(safe_bytes, no_safe_size) {
+  if (no_safe_size) return ` No size is safe: ${no_safe_size}.`;
+  if (!safe_bytes) return "";
+  return ` Up to ${bytes(safe_bytes)} are hard to detect${isEncrypted() ? "" : " with a passphrase"}.`;
+}
+
 function showCapacity() {
   const capacity = capacities[String(isEncrypted())];
   byId("bits-field").hidden = (form.elements.method.value || defaultMethod()) !== "lsb";
@@ -97,7 +104,7 @@ function showCapacity() {
     setText(text, "Checking the capacity.");
     return;
   }
-  const { capacity_bytes, safe_bytes } = selectedMethod(capacity);
+  const { capacity_bytes, safe_bytes, no_safe_size } = selectedMethod(capacity);
   const size = secret.file?.size ?? 0;
   const own = !cover.file && !builtIn;
   const grows = own && size > capacity_bytes;
@@ -106,7 +113,7 @@ function showCapacity() {
   setAttr(meter, "data-state", part > 1 ? "over" : part > 0.5 ? "much" : "fits");
   setAttr(meter, "aria-valuenow", Math.min(100, Math.round(part * 100)));
   const shape = `${capacity.width} × ${capacity.height}`;
-  const risk = safe_bytes !== undefined ? ` Up to ${bytes(safe_bytes)} are hard to detect.` : capacity.was_jpeg ? " This image was a JPEG once, so changes are easy to detect." : "";
+  const risk = safety(safe_bytes, no_safe_size);
   if (!size) setText(text, `Capacity: ${bytes(capacity_bytes)} in ${shape} pixels.${risk}`);
   else if (grows) setText(text, `${bytes(size)}: the node enlarges its default cover to fit.`);
   else if (part <= 1) setText(text, `${bytes(size)} of ${bytes(capacity_bytes)}, ${(part * 100).toFixed(part < 0.1 ? 1 : 0)} % of the capacity.${risk}`);
@@ -216,13 +223,14 @@ async function show(body, original, elapsed_ms) {
 }
 
 const VERDICTS = {
-  nothing: "nothing detected",
+  nothing: "nothing detected, but a trained detector may do better",
   doubtful: "inconclusive",
   found: "payload detected",
   unreadable: "too little texture to analyse",
 };
 
 function verdict({ before, after }) {
+  if (after.extractable) return "anybody can extract the secret";
   const text = VERDICTS[after.verdict] ?? after.verdict;
   return before.verdict === after.verdict ? text : `${text}; in the cover: ${VERDICTS[before.verdict] ?? before.verdict}`;
 }

@@ -1,0 +1,75 @@
+//! Computes the safe size of a JPEG from its luma coefficients. Begin with [`safe_size`].
+
+use stegcluster_imaging::dct::decode_block;
+use stegcluster_imaging::jpeg::DctPlane;
+
+use super::{BLANK_SHARE_MAX, NoSafeSize, SafeSize, without_overhead};
+
+/// The safe payload is one bit for this many non-zero AC coefficients, or 0.05 bpnzAC.
+const COEFFICIENTS_PER_BIT: u64 = 20;
+/// The lowest mean square of the quantisation steps. libjpeg has 2.0 at quality 99, and 7.2 at 98.
+const STEP_SQUARE_MEAN_MIN: f64 = 4.0;
+/// The most steps of 1, of 64. libjpeg has 42 at quality 99, and 23 at 98. Large steps at high
+/// frequencies do not help, because most photos have nothing there to round.
+const UNIT_STEPS_MAX: usize = 32;
+/// About this many blocks are decoded to recognise a graphic.
+const SAMPLE_BLOCKS: usize = 1024;
+/// A block looks drawn if its samples span this many levels...
+const DRAWN_CONTRAST_MIN: f32 = 64.0;
+/// ...and this many of them, its background, span only a tenth of that.
+const BACKGROUND_SAMPLES: usize = 24;
+/// The largest share of the blocks with any detail that look drawn in a photo. 20 photos had up to
+/// 0.32, and screenshots of text at least 0.77.
+const DRAWN_SHARE_MAX: f64 = 0.6;
+
+/// Returns the safe size for the method `jpeg`.
+pub(crate) fn safe_size(luma: &DctPlane) -> SafeSize {
+    if is_finely_quantised(&luma.steps) {
+        return Err(NoSafeSize::FineQuantisation);
+    }
+    let blocks = luma.values.as_chunks::<64>().0;
+    if blank_blocks(luma).count() as f64 > BLANK_SHARE_MAX * blocks.len() as f64
+        || looks_drawn(luma)
+    {
+        return Err(NoSafeSize::Graphic);
+    }
+    let count_nonzero = |block: &[i16; 64]| block[1..].iter().filter(|value| **value != 0).count();
+    let nonzero: usize = blocks.iter().map(count_nonzero).sum();
+    without_overhead(nonzero as u64 / COEFFICIENTS_PER_BIT)
+}
+
+/// Returns the indices of the blocks that have one level, the same as the previous block.
+pub(crate) fn blank_blocks(luma: &DctPlane) -> impl Iterator<Item = usize> {
+    let blocks = luma.values.as_chunks::<64>().0;
+    (0..blocks.len()).filter(move |&index| {
+        let block = &blocks[index];
+        block[0] == blocks[index.saturating_sub(1)][0] && block[1..] == [0; 63]
+    })
+}
+
+/// Returns true if most blocks with any detail have text or lines on a plain background.
+fn looks_drawn(luma: &DctPlane) -> bool {
+    let blocks = luma.values.as_chunks::<64>().0;
+    let steps = luma.steps.map(f32::from);
+    let sample = blocks.iter().step_by((blocks.len() / SAMPLE_BLOCKS) | 1);
+    let detailed = sample.filter(|block| block[1..] != [0; 63]);
+    let is_drawn = |block: &&[i16; 64]| {
+        let mut decoded = decode_block(block, &steps);
+        let samples = decoded.as_flattened_mut();
+        samples.iter_mut().for_each(|sample| *sample = sample.clamp(-128.0, 127.0));
+        samples.sort_unstable_by(f32::total_cmp);
+        let contrast = samples[63] - samples[0];
+        let is_plain = |run: &[f32]| run[BACKGROUND_SAMPLES - 1] - run[0] <= contrast / 10.0;
+        contrast >= DRAWN_CONTRAST_MIN && samples.windows(BACKGROUND_SAMPLES).any(is_plain)
+    };
+    detailed.clone().filter(is_drawn).count() as f64 > DRAWN_SHARE_MAX * detailed.count() as f64
+}
+
+/// Returns true if the steps are so small that decoded samples stay close to integers. Each change
+/// moves a block's samples away from them (Butora, Fridrich 2020, "Reverse JPEG compatibility
+/// attack").
+fn is_finely_quantised(steps: &[u16; 64]) -> bool {
+    let square_mean = steps.iter().map(|&step| f64::from(step).powi(2)).sum::<f64>() / 64.0;
+    let unit_steps = steps.iter().filter(|&&step| step == 1).count();
+    square_mean < STEP_SQUARE_MEAN_MIN || unit_steps > UNIT_STEPS_MAX
+}

@@ -1,0 +1,301 @@
+//! Tests the verdicts of `capacity`, `embed` and `analyze` on each kind of cover.
+
+use std::io::Cursor;
+
+use image::codecs::jpeg::JpegEncoder;
+use image::imageops::{self, FilterType};
+use image::{DynamicImage, ImageEncoder as _, ImageFormat, Rgb, RgbImage};
+use stegcluster_fixtures::images::{PHOTO, noise};
+use stegcluster_imaging::decode::ImageFile;
+use stegcluster_imaging::jpeg::Jpeg;
+
+use super::*;
+use crate::analysis::{self, NEGATIVE_RESULT_CAVEAT, Verdict};
+use crate::{Codec, CoverCache, CoverFile, EmbedParams, EmbedWarning, MetadataPolicy};
+use crate::{OutputFormat, Passphrase, StegoImage, safe_capacity};
+
+const SIDE: u32 = 384;
+const WHITE: Rgb<u8> = Rgb([255; 3]);
+
+fn photo() -> RgbImage {
+    image::load_from_memory(PHOTO).unwrap().crop_imm(0, 0, SIDE, SIDE).into_rgb8()
+}
+
+fn grey_photo() -> RgbImage {
+    DynamicImage::from(photo()).grayscale().into_rgb8()
+}
+
+/// Returns the photo with `edit` applied to each sample.
+fn edited_photo(edit: impl Fn(u8) -> u8) -> RgbImage {
+    let mut image = photo();
+    image.iter_mut().for_each(|sample| *sample = edit(*sample));
+    image
+}
+
+/// Returns the photo at the left of a white image that is `width` pixels wide.
+fn photo_on_white(width: u32) -> RgbImage {
+    let mut image = RgbImage::from_pixel(width, SIDE, WHITE);
+    imageops::replace(&mut image, &photo(), 0, 0);
+    image
+}
+
+fn png(image: impl Into<DynamicImage>) -> Vec<u8> {
+    let mut file = Cursor::new(Vec::new());
+    image.into().write_to(&mut file, ImageFormat::Png).unwrap();
+    file.into_inner()
+}
+
+fn jpeg(image: &RgbImage, quality: u8) -> Vec<u8> {
+    let mut file = Vec::new();
+    JpegEncoder::new_with_quality(&mut file, quality).encode_image(image).unwrap();
+    file
+}
+
+fn passphrase() -> Passphrase {
+    Passphrase::new("correct horse".to_owned()).unwrap()
+}
+
+fn codec() -> Codec {
+    Codec::new(CoverCache::new(0))
+}
+
+fn params<'a>(
+    cover: &'a [u8],
+    secret: &'a [u8],
+    passphrase: Option<&'a Passphrase>,
+) -> EmbedParams<'a> {
+    EmbedParams {
+        cover: CoverFile::new(cover),
+        secret,
+        name: None,
+        passphrase,
+        method: None,
+        format: OutputFormat::Auto,
+        bits: None,
+        seed: b"seed",
+        metadata: MetadataPolicy::Auto,
+        is_common: false,
+    }
+}
+
+/// Embeds `bytes` random bytes with a passphrase, and checks that they can be extracted.
+fn embed(cover: &[u8], bytes: u64) -> StegoImage {
+    let secret = noise(1, bytes as usize);
+    let stego = codec().embed(&params(cover, &secret, Some(&passphrase()))).unwrap();
+    assert_eq!(codec().extract(&stego.file, Some(&passphrase())).unwrap().bytes, secret);
+    stego
+}
+
+fn risks(stego: &StegoImage) -> Vec<Risk> {
+    let risk = |warning: &EmbedWarning| match warning {
+        EmbedWarning::Risk(risk) => Some(*risk),
+        _ => None,
+    };
+    stego.warnings.iter().filter_map(risk).collect()
+}
+
+/// Returns what `capacity` says about the default method.
+fn default_row(cover: &[u8]) -> MethodCapacity {
+    let response = safe_capacity(cover, None, None, true).unwrap();
+    for row in &response.methods {
+        assert_eq!(row.safe_bytes.unwrap() == 0, row.no_safe_size.is_some(), "{row:?}");
+    }
+    response.methods.into_iter().find(|row| row.method == response.method).unwrap()
+}
+
+#[test]
+fn photo_gets_a_warning_only_above_its_safe_size() {
+    let with_alpha = DynamicImage::from(photo()).into_rgba8();
+    let covers = [
+        png(photo()),
+        png(with_alpha),
+        png(grey_photo()),
+        png(photo_on_white(2 * SIDE)),
+        jpeg(&photo(), 75),
+        jpeg(&photo(), 98),
+    ];
+    for (index, cover) in covers.iter().enumerate() {
+        let safe_bytes = default_row(cover).safe_bytes.unwrap();
+        assert!((50..1000).contains(&safe_bytes), "cover {index}: {safe_bytes}");
+        assert_eq!(risks(&embed(cover, safe_bytes)), [], "cover {index}");
+        let packed_bytes = safe_bytes + 1;
+        let expected = Risk::AboveSafeSize { packed_bytes, safe_bytes };
+        assert_eq!(risks(&embed(cover, packed_bytes)), [expected], "cover {index}");
+    }
+}
+
+#[test]
+fn safe_size_grows_with_the_square_root_of_the_area() {
+    let photo = photo();
+    let tile = |x, y| *photo.get_pixel(x % SIDE, y % SIDE);
+    let [small, large] = [SIDE, 2 * SIDE].map(|side| {
+        let safe_bytes = default_row(&png(RgbImage::from_fn(side, side, tile))).safe_bytes.unwrap();
+        safe_bytes as f64 + (HEAD_BYTES + TAG_BYTES) as f64
+    });
+    assert!((1.9..2.1).contains(&(large / small)), "{small} and {large}");
+}
+
+#[test]
+fn capacity_and_embed_name_the_same_reason_for_no_safe_size() {
+    use NoSafeSize::*;
+    let dots = noise(2, (SIDE * SIDE) as usize);
+    let dot = |x: u32, y: u32| dots[(y * SIDE + x) as usize];
+    let dense_text = RgbImage::from_fn(SIDE, SIDE, |x, y| Rgb([dot(x, y).saturating_mul(3); 3]));
+    let gradient =
+        RgbImage::from_fn(SIDE, SIDE, |x, y| Rgb([((x as f32).hypot(y as f32) * 0.41) as u8; 3]));
+    let mut sepia = grey_photo();
+    sepia.pixels_mut().for_each(|pixel| pixel[2] = pixel[2].saturating_sub(20));
+    let decoded = image::load_from_memory(&jpeg(&photo(), 90)).unwrap();
+    let mut with_profile = Vec::new();
+    let mut encoder = image::codecs::png::PngEncoder::new(&mut with_profile);
+    encoder.set_icc_profile(vec![0; 128]).unwrap();
+    grey_photo().write_with_encoder(encoder).unwrap();
+    let cases = [
+        (jpeg(&photo(), 100), FineQuantisation),
+        (jpeg(&photo(), 99), FineQuantisation),
+        (jpeg(&photo_on_white(5 * SIDE), 90), Graphic),
+        (png(photo_on_white(5 * SIDE)), Graphic),
+        (jpeg(&dense_text, 90), Graphic),
+        (png(dense_text), Graphic),
+        (png(imageops::resize(&photo(), 2 * SIDE, 2 * SIDE, FilterType::Nearest)), Graphic),
+        (png(gradient), LittleTexture),
+        (png(imageops::crop_imm(&photo(), 200, 20, 30, 30).to_image()), LittleTexture),
+        (png(sepia), Palette),
+        (png(edited_photo(|level| level & !1)), Palette),
+        (png(edited_photo(|level| level.saturating_add(level / 4))), Palette),
+        (png(DynamicImage::from(photo()).into_rgb16()), Palette),
+        (with_profile, GreyAsColour),
+        (png(decoded.crop_imm(3, 2, 300, 300)), DecodedJpeg),
+    ];
+    for (index, (cover, cause)) in cases.iter().enumerate() {
+        assert_eq!(default_row(cover).no_safe_size, Some(cause.to_string()), "cover {index}");
+        assert_eq!(risks(&embed(cover, 0)), [Risk::NoSafeSize(*cause)], "cover {index}");
+    }
+    assert_eq!(default_row(PHOTO).no_safe_size, Some(PublicCover.to_string()));
+}
+
+#[test]
+fn jpeg_from_another_format_has_its_own_verdict() {
+    let decoded = png(image::load_from_memory(&jpeg(&photo(), 90)).unwrap());
+    for (cover, cause) in
+        [(decoded, None), (png(photo_on_white(5 * SIDE)), Some(NoSafeSize::Graphic))]
+    {
+        let row = &safe_capacity(&cover, Some(Method::Jpeg), None, true).unwrap().methods[0];
+        assert_eq!(row.no_safe_size, cause.map(|cause| cause.to_string()));
+        let secret = noise(1, row.safe_bytes.unwrap() as usize);
+        let passphrase = passphrase();
+        let request = EmbedParams {
+            format: OutputFormat::Jpeg,
+            ..params(&cover, &secret, Some(&passphrase))
+        };
+        assert_eq!(
+            risks(&codec().embed(&request).unwrap()),
+            Vec::from_iter(cause.map(Risk::NoSafeSize))
+        );
+    }
+    let heic = include_bytes!("../../imaging/codecs/testdata/turned.heic");
+    let row = &safe_capacity(heic, None, None, true).unwrap().methods[1];
+    assert_eq!(row.no_safe_size, Some(NoSafeSize::DecodedLossy.to_string()));
+}
+
+#[test]
+fn table_with_many_unit_steps_has_no_safe_size() {
+    let mut luma = Jpeg::read(&jpeg(&photo(), 90), u64::MAX).unwrap().luma().clone();
+    assert!(jpeg::safe_size(&luma).is_ok());
+    luma.steps = std::array::from_fn(|index| if index / 8 + index % 8 < 8 { 1 } else { 8 });
+    assert_eq!(jpeg::safe_size(&luma), Err(NoSafeSize::FineQuantisation));
+}
+
+#[test]
+fn grey_photo_stays_grey_while_the_secret_fits() {
+    let cover = png(grey_photo());
+    let colours =
+        |stego: &StegoImage| ImageFile::open(&stego.file).unwrap().upright_shape().colours;
+    let stego = embed(&cover, 100);
+    assert_eq!(colours(&stego), 1);
+    let quality = analysis::compare(&cover, &stego.file, 800).unwrap();
+    assert!((100..800).contains(&quality.changed_samples), "{quality:?}");
+    let files = [&cover[..], &stego.file].map(|file| ImageFile::open(file).unwrap());
+    let [before, after] = files;
+    assert_eq!(analysis::changes(before, after).unwrap().unwrap().samples, quality.changed_samples);
+
+    let full = embed(&cover, default_row(&cover).capacity_bytes);
+    assert_eq!(colours(&full), 3);
+    assert_eq!(risks(&full), [Risk::NoSafeSize(NoSafeSize::GreyAsColour)]);
+}
+
+#[test]
+fn blank_areas_stay_blank() {
+    // A blurred photo is expensive to change, which tempts the encoder to use the blank area.
+    let mut image = photo_on_white(3 * SIDE);
+    imageops::replace(&mut image, &imageops::blur(&photo(), 1.0), 0, 0);
+    imageops::replace(&mut image, &*imageops::crop_imm(&photo(), 200, 20, 64, 64), 0, 0);
+    let specks = |stego: StegoImage| {
+        let image = image::load_from_memory(&stego.file).unwrap().into_rgb8();
+        image.enumerate_pixels().filter(|&(x, _, &pixel)| x >= SIDE + 16 && pixel != WHITE).count()
+    };
+    for cover in [png(image.clone()), jpeg(&image, 75)] {
+        let old = codec().embed_like_0_1_0(&params(&cover, b"", Some(&passphrase()))).unwrap();
+        assert!(specks(old) > 0);
+        assert_eq!(specks(embed(&cover, 0)), 0);
+    }
+}
+
+#[test]
+fn each_request_gets_only_its_most_serious_risk() {
+    let cover = png(photo());
+    let passphrase = passphrase();
+    for (passphrase, method, is_common, expected) in [
+        (None, None, true, Risk::NoPassphrase),
+        (None, Some(Method::Adaptive), false, Risk::NoPassphrase),
+        (Some(&passphrase), Some(Method::Lsb), true, Risk::PUBLIC_COVER),
+        (Some(&passphrase), Some(Method::Lsb), false, Risk::NoSafeSize(NoSafeSize::Method)),
+        (Some(&passphrase), Some(Method::Spread), false, Risk::NoSafeSize(NoSafeSize::Method)),
+    ] {
+        let request = EmbedParams { method, is_common, ..params(&cover, b"secret", passphrase) };
+        let mut stego = codec().embed(&request).unwrap();
+        assert_eq!(risks(&stego), [expected]);
+        stego.add_cover_risk(Risk::ReusedCover);
+        assert_eq!(risks(&stego).contains(&Risk::ReusedCover), passphrase.is_some() && !is_common);
+    }
+}
+
+/// Returns a stego image of each method.
+fn stego_images(passphrase: Option<&Passphrase>) -> [StegoImage; 4] {
+    [Method::Lsb, Method::Spread, Method::Adaptive, Method::Jpeg].map(|method| {
+        let cover = if method == Method::Jpeg { jpeg(&photo(), 85) } else { png(photo()) };
+        // One secret is compressed, the others are not.
+        let secret = vec![7; if method == Method::Spread { 100 } else { 1 }];
+        let request = EmbedParams { method: Some(method), ..params(&cover, &secret, passphrase) };
+        codec().embed(&request).unwrap()
+    })
+}
+
+#[test]
+fn overwriting_a_secret_gets_a_warning() {
+    let passphrase = passphrase();
+    for (old, new) in
+        [(None, None), (None, Some(&passphrase)), (Some(&passphrase), Some(&passphrase))]
+    {
+        for first in stego_images(old) {
+            assert!(!risks(&first).contains(&Risk::OverwrittenSecret));
+            let second = codec().embed(&params(&first.file, b"new", new)).unwrap();
+            assert!(risks(&second).contains(&Risk::OverwrittenSecret), "{}", first.method);
+        }
+    }
+}
+
+#[test]
+fn analysis_finds_exactly_the_secrets_without_a_passphrase() {
+    for passphrase in [None, Some(&passphrase())] {
+        for stego in stego_images(passphrase) {
+            let estimates = analysis::analyze(&stego.file).unwrap().estimates;
+            let is_open = passphrase.is_none();
+            assert_eq!(estimates.extractable, is_open, "{}", stego.method);
+            assert_eq!(estimates.verdict == Verdict::Found, is_open, "{}", stego.method);
+            let report = analysis::compare(&stego.file, &stego.file, 8).unwrap();
+            assert_eq!(report.after.extractable, is_open);
+            assert_eq!(report.advice.iter().any(|line| line == NEGATIVE_RESULT_CAVEAT), !is_open);
+        }
+    }
+}

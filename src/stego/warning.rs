@@ -1,0 +1,48 @@
+//! The warnings of a successful embed.
+
+use std::fmt;
+
+use stegcluster_imaging::loss::Loss;
+
+use super::safety::Risk;
+
+/// A warning for the user about a successful embed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum EmbedWarning {
+    /// The result is a PNG, because the secret does not fit into the JPEG.
+    JpegTooSmall {
+        /// The capacity of the JPEG.
+        available_bytes: u64,
+    },
+    /// The result is a PNG, because the coefficients of this JPEG cannot be changed.
+    JpegUnsuitable {
+        /// What is unusual about the JPEG.
+        cause: String,
+    },
+    /// Somebody may read, detect or lose a secret.
+    Risk(Risk),
+    /// The result lacks a part of the cover.
+    Loss(Loss),
+}
+
+impl fmt::Display for EmbedWarning {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Loss(loss) => loss.fmt(f),
+            Self::JpegTooSmall { available_bytes } => write!(
+                f,
+                "the result is a PNG, because the JPEG holds only {available_bytes} bytes"
+            ),
+            Self::JpegUnsuitable { cause } => {
+                write!(f, "the result is a PNG, because the JPEG cannot be changed: {cause}")
+            }
+            Self::Risk(risk) => risk.fmt(f),
+        }
+    }
+}
+
+/// Returns the warnings of an embed. `overwrites` is true if the cover had a secret.
+pub(crate) fn warnings(risk: Option<Risk>, overwrites: bool, losses: &[Loss]) -> Vec<EmbedWarning> {
+    let risks = risk.into_iter().chain(overwrites.then_some(Risk::OverwrittenSecret));
+    risks.map(EmbedWarning::Risk).chain(losses.iter().cloned().map(EmbedWarning::Loss)).collect()
+}

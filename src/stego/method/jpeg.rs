@@ -170,6 +170,7 @@ impl JpegCover {
         let descriptor = PayloadDescriptor::new(&packed, Method::Jpeg, BitsPerSample::ONE);
         let ciphertext = envelope::seal(&master, params.seed, &descriptor, &packed.bytes);
         let effort = match plan.encrypted {
+            true if self.side_info.is_some() => SearchEffort::Exact,
             true if params.spares_blanks => SearchEffort::SparingBlanks,
             true => SearchEffort::Thorough,
             false => SearchEffort::Fast,

@@ -94,6 +94,22 @@ fn changes_round_the_other_way_near_a_boundary() {
 }
 
 #[test]
+fn flat_and_saturated_blocks_stay_unchanged() {
+    let mut image = decode(default_cover());
+    let band_bytes = 64 * image.shape.row_bytes();
+    for (band, level) in image.raster.chunks_mut(band_bytes).zip([0, 131, 255]) {
+        band.fill(level);
+    }
+    let passphrase = passphrase();
+    let cover = png::encode(&image);
+    let secret = noise(1, 500);
+    let stego = embed(&EmbedParams { passphrase: Some(&passphrase), ..params(&cover, &secret) });
+    let after = luma(&stego.file);
+    let flat = &after.values.as_chunks::<64>().0[..3 * 8 * after.blocks_wide];
+    assert_eq!(flat.iter().filter(|block| block[1..] != [0; 63]).count(), 0);
+}
+
+#[test]
 fn decoded_jpeg_gets_its_earlier_quality() {
     let photo = decode(default_cover());
     for (earlier, expected) in [(40, 40), (75, 75), (83, 83), (90, 90), (96, quality::DEFAULT)] {

@@ -14,6 +14,7 @@ mod hill;
 mod juniward;
 mod lanes;
 mod trellis;
+mod wide;
 
 use std::borrow::Cow;
 
@@ -51,6 +52,8 @@ pub(crate) enum SearchEffort {
     Thorough,
     /// Like `Thorough`, but changes no carrier with [`BLANK_COST`] if the payload fits without them.
     SparingBlanks,
+    /// Finds the cheapest changes that the code allows, also if costs differ by orders of magnitude.
+    Exact,
 }
 
 impl SearchEffort {
@@ -60,6 +63,7 @@ impl SearchEffort {
         match self {
             Self::Fast => 4,
             Self::Thorough | Self::SparingBlanks => 16,
+            Self::Exact => WIDTH_MAX,
         }
     }
 
@@ -193,7 +197,10 @@ pub(crate) fn flips(
     let inverse_rate = (cells.len() / row_cells.len()).max(WIDTH_MIN);
     let scale = CostScale::new(costs, inverse_rate);
     let search = |effort: SearchEffort| {
-        let values = Arch::new().dispatch(|| scale.values(lsbs, costs, effort.wet_cost_min()));
+        let values = match effort {
+            SearchEffort::Exact => scale.levels(lsbs, costs),
+            _ => Arch::new().dispatch(|| scale.values(lsbs, costs, effort.wet_cost_min())),
+        };
         let mut encoder = StcEncoder::new(values, effort);
         encoder.write(&layout.head_rows(), &order.head, &ciphertext.head)?;
         encoder.write(&row_cells, &cells, &ciphertext.body)?;
@@ -248,6 +255,18 @@ impl CostScale {
             let steps = steps.clamp(1, u32::from(COST_MAX)) as u8;
             let steps = if cost >= wet_cost_min { WET_STEPS } else { steps };
             steps << 1 | lsb & 1
+        };
+        lsbs.iter().zip(costs).map(value).collect()
+    }
+
+    /// Like [`Self::values`], but with a [`wide::level`] in place of each cost.
+    fn levels(self, lsbs: &[u8], costs: &[u16]) -> Vec<u8> {
+        /// The wide search has this many steps for each one of the 8-bit search.
+        const REFINEMENT: u64 = 4;
+        let value = |(&lsb, &cost): (&u8, &u16)| {
+            let steps = (u64::from(cost) * u64::from(self.factor) * REFINEMENT) >> 16;
+            let level = if cost == WET_COST { WET_STEPS } else { wide::level(steps as u32) };
+            level << 1 | lsb & 1
         };
         lsbs.iter().zip(costs).map(value).collect()
     }
@@ -325,10 +344,14 @@ impl StcEncoder {
             let rows =
                 TrellisRows { widths: &kept_widths, columns: &kept_costs, codes: &kept_codes };
             let mut flipped = vec![[0; LANES]; kept.len()];
-            self.trellis.solve(&rows, &target, |column, lane| {
+            let flip = |column: usize, lane: usize| {
                 flipped[column][lane] = 1;
                 flips.push((kept[column], lane));
-            });
+            };
+            match self.effort {
+                SearchEffort::Exact => self.trellis.solve_wide(&rows, &target, flip),
+                _ => self.trellis.solve(&rows, &target, flip),
+            }
             // The code is linear, so it is enough to check the syndrome of the flips.
             if trellis::syndrome(&TrellisRows { columns: &flipped, ..rows }) == target {
                 self.record_flips(row_cells, cells, &columns, &flips);

@@ -15,10 +15,10 @@ use super::lanes::{LANES, LaneOps, Lanes, PortableOps};
 
 /// The constraint height: each carrier affects up to this many message bits.
 const HEIGHT: usize = 8;
-const STATES: usize = 1 << HEIGHT;
-const HALF: usize = STATES / 2;
+pub(super) const STATES: usize = 1 << HEIGHT;
+pub(super) const HALF: usize = STATES / 2;
 /// Columns per block. The flip decisions of a block are packed into one byte per state and lane.
-const BLOCK: usize = 8;
+pub(super) const BLOCK: usize = 8;
 
 /// The maximum submatrix width, in columns per message bit.
 pub(crate) const WIDTH_MAX: usize = 64;
@@ -65,7 +65,7 @@ pub(crate) struct TrellisRows<'a> {
 impl<'a> TrellisRows<'a> {
     /// Returns the columns of each message bit, and their codes.
     #[inline(always)]
-    fn iter(&self) -> impl Iterator<Item = (&'a [Lanes], &'a [u8])> + use<'a> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&'a [Lanes], &'a [u8])> + use<'a> {
         let mut later_columns = self.columns;
         let mut later_codes = self.codes;
         self.widths.iter().map(move |&width| {
@@ -140,31 +140,42 @@ impl Trellis {
         target: &[u32],
         flip: impl FnMut(usize, usize),
     ) {
-        let blocks = costs.widths.iter().map(|&width| usize::from(width).div_ceil(BLOCK)).sum();
-        if self.flips.len() < blocks {
-            self.flips.resize(blocks, [[0; LANES]; STATES]);
-        }
+        let blocks = self.decisions(costs).len();
         let weights = &mut *self.weights;
         let flips = &mut self.flips[..blocks];
         #[cfg(target_arch = "x86_64")]
         if let Some(token) = pulp::x86::V3::try_new() {
             token.vectorize(ForwardPass { ops: Avx2Ops(token), costs, target, weights, flips });
-            return self.backtrack(costs, target, flip);
+            return self.backtrack(self.final_states(), costs, target, flip);
         }
         ForwardPass { ops: PortableOps, costs, target, weights, flips }.run();
-        self.backtrack(costs, target, flip);
+        self.backtrack(self.final_states(), costs, target, flip);
     }
 
-    fn backtrack(
+    /// Returns the memory for the decisions of a forward pass over `rows`.
+    pub(super) fn decisions(&mut self, rows: &TrellisRows<'_>) -> &mut [[Lanes; STATES]] {
+        let blocks = rows.widths.iter().map(|&width| usize::from(width).div_ceil(BLOCK)).sum();
+        if self.flips.len() < blocks {
+            self.flips.resize(blocks, [[0; LANES]; STATES]);
+        }
+        &mut self.flips[..blocks]
+    }
+
+    /// Returns the cheapest state of each lane. Any final state is valid, because its bits lie past
+    /// the end of the message.
+    fn final_states(&self) -> [usize; LANES] {
+        let cheapest = |lane| (0..HALF).min_by_key(|&state| self.weights[state][lane]).unwrap_or(0);
+        std::array::from_fn(cheapest)
+    }
+
+    /// Follows the decisions from the final `states` back to the start, and reports each flip.
+    pub(super) fn backtrack(
         &self,
+        mut states: [usize; LANES],
         costs: &TrellisRows<'_>,
         target: &[u32],
         mut flip: impl FnMut(usize, usize),
     ) {
-        let mut states: [usize; LANES] = std::array::from_fn(|lane| {
-            // Any final state is valid, because its bits lie past the end of the message.
-            (0..HALF).min_by_key(|&state| self.weights[state][lane]).unwrap_or(0)
-        });
         let mut first = costs.columns.len();
         let mut blocks =
             costs.widths.iter().map(|&w| usize::from(w).div_ceil(BLOCK)).sum::<usize>();
@@ -388,7 +399,7 @@ fn prune(weights: &mut [Lanes; STATES], word: u32) {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use proptest::prelude::*;
     use rand::RngExt;
     use stegcluster_fixtures::images::rng;
@@ -397,7 +408,12 @@ mod tests {
 
     /// Returns the least cost of any flips with the syndrome `target` in one lane. Follows the
     /// definition: column `i` of message bit `k` influences message bits `k` to `k + 7`.
-    fn min_cost(rows: &TrellisRows<'_>, target: &[u32], lane: usize) -> u32 {
+    pub fn min_cost(
+        rows: &TrellisRows<'_>,
+        target: &[u32],
+        lane: usize,
+        decode: fn(u8) -> u32,
+    ) -> u32 {
         let mut weights = vec![u32::MAX; STATES];
         weights[0] = 0;
         for ((row, codes), word) in rows.iter().zip(target) {
@@ -405,7 +421,7 @@ mod tests {
                 let before = weights.clone();
                 for (state, weight) in weights.iter_mut().enumerate() {
                     let flipped = before[state ^ usize::from(*column)];
-                    *weight = (*weight).min(flipped.saturating_add(u32::from(cost[lane])));
+                    *weight = (*weight).min(flipped.saturating_add(decode(cost[lane])));
                 }
             }
             let bit = (word >> (31 - lane) & 1) as usize;
@@ -445,7 +461,7 @@ mod tests {
             });
             prop_assert_eq!(syndrome(&TrellisRows { widths: &widths, columns: &lsbs, codes: &codes }), message);
             for lane in [0, 7, 31] {
-                prop_assert_eq!(total[lane], min_cost(&rows, &target, lane));
+                prop_assert_eq!(total[lane], min_cost(&rows, &target, lane, u32::from));
             }
         }
     }

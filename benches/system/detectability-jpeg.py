@@ -1,25 +1,33 @@
 #!/usr/bin/env python3
-"""Measures how well a trained detector finds secrets in JPEGs, for four embedding methods.
+"""Measures how well a trained detector finds secrets in JPEGs, for several embedding methods.
 
-  ours       `stegcluster embed --offline` with a passphrase
-  J-UNIWARD  the published method: conseal's costs with an ideal code
-  nsF5       an older method, simulated by conseal
-  steghide   the Debian package; 0.5.1
+  ours-png    `stegcluster embed --offline` with a passphrase, from the uncompressed pixels
+  SI-UNIWARD  the published method for that: conseal's costs with an ideal code, in all modes
+  ours        the same command, from the JPEG
+  binary      an ideal code with the limits of our format: one bit in each of 20 modes
+  J-UNIWARD   the published method: conseal's costs with an ideal code
+  nsF5        an older method, simulated by conseal
+  steghide    the Debian package; 0.5.1
 
 Each photo becomes a grey JPEG of 512 x 512 pixels. Every method embeds random bytes in it. The
 detector is trained on half of the photos and tested on the other half. It uses features similar to
 DCTR (Holub, Fridrich 2015) and an ensemble of linear classifiers (Kodovsky, Fridrich, Holub 2012).
 The table shows its error rate: 0.5 is guessing, 0 is certainty.
 
+ours-png chooses its own quality, and has results only if that is --quality: 85, or that of an
+earlier JPEG. libjpeg compresses the covers.
+
 A second table counts JPEG-incompatible blocks (Fridrich, Goljan, Du 2001). It shows why a
 secret in a JPEG must not go into the decoded pixels.
 
-Needs steghide and, from PyPI, conseal, jpeglib, numba and pillow. A photo takes about 3 s.
+Needs steghide and, from PyPI, conseal, jpeglib, numba and pillow. A photo takes about 5 s.
 
     benches/system/detectability-jpeg.py --binary target/release/stegcluster ~/Pictures
 """
 
 import argparse
+import collections
+import functools
 import itertools
 import pathlib
 import random
@@ -34,16 +42,21 @@ from numba import njit
 from PIL import Image
 
 SIZE = 512
-METHODS = ["ours", "J-UNIWARD", "nsF5", "steghide"]
 # Our payload has a header, a tag and the secret's name. They count as payload bytes.
 OVERHEAD_BYTES = 66
 # The largest secret for 512 x 512 pixels (docs/FORMAT.md).
 SECRET_BYTES_MAX = 4478
+# Our carriers are the first 20 AC modes in zigzag order.
+IS_CARRIER = np.array([[1 <= v + u <= 5 for u in range(8)] for v in range(8)])
+# The cost of a change that must not happen.
+WET = 1e13
 SPLITS = 20
 LEARNERS = 60
 FEATURES_PER_LEARNER = 120
 DCT = np.array([[(8 ** -0.5 if k == 0 else 0.5) * np.cos(np.pi * k * (2 * i + 1) / 16)
                  for i in range(8)] for k in range(8)], np.float32)
+
+Sample = collections.namedtuple("Sample", "features bits_per_change")
 
 
 def main():
@@ -51,14 +64,17 @@ def main():
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("photos", type=pathlib.Path, nargs="+", help="files or directories")
     parser.add_argument("--binary", default="target/release/stegcluster")
-    parser.add_argument("--quality", type=int, default=75)
+    parser.add_argument("--quality", type=int, default=85)
+    parser.add_argument("--earlier-quality", type=int,
+                        help="first compress and decode each photo at this quality")
+    parser.add_argument("--methods", nargs="+", choices=METHODS, default=list(METHODS))
     parser.add_argument("--rates", type=float, nargs="+", default=[0.05, 0.1, 0.2, 0.4],
                         help="payload bits per non-zero AC coefficient")
     parser.add_argument("--count", type=int, default=250, help="how many photos to use")
     args = parser.parse_args()
     measured = []
-    for vectors in measure(args):
-        measured.append(vectors)
+    for samples in measure(args):
+        measured.append(samples)
         print(f"\r{len(measured)} photos", end="", file=sys.stderr, flush=True)
         if len(measured) == args.count:
             break
@@ -68,31 +84,89 @@ def main():
 
 
 def measure(args):
-    """Yields the features of each photo: of the cover, and of each method's results."""
+    """Yields a `Sample` of each photo's cover, and of each method's result at each rate."""
     for seed, cover in enumerate(covers(args)):
-        luma = jpeglib.read_dct(cover)
-        values, steps = luma.Y, luma.qt[0].astype(int)
-        nonzero_ac = conseal.tools.dct.nzAC(values)
-        if nonzero_ac * min(args.rates) / 8 < OVERHEAD_BYTES:
+        photo = Photo(args.binary, cover, seed)
+        if photo.nonzero_ac * min(args.rates) / 8 < OVERHEAD_BYTES:
             continue  # Too smooth for the smallest payload.
-        costs = juniward(values, steps)
-        vectors = {"clean": features(values, steps, args.quality)}
+        samples = {"clean": Sample(features(photo.values, photo.steps, args.quality), 0)}
         for rate in args.rates:
-            bits = rate * nonzero_ac
-            results = {
-                "ours": ours(args.binary, cover, int(bits / 8) - OVERHEAD_BYTES, seed),
-                "J-UNIWARD": values + ideal(*costs, bits, seed),
-                "nsF5": conseal.nsF5.simulate_single_channel(values, rate, seed=seed),
-                "steghide": steghide(cover, int(bits / 8), seed),
-            }
-            for method, result in results.items():
+            bits = rate * photo.nonzero_ac
+            # All methods get the same photos.
+            if bits / 8 - OVERHEAD_BYTES > SECRET_BYTES_MAX:
+                continue
+            for method in args.methods:
+                result = METHODS[method](photo, bits)
                 if result is not None:
-                    vectors[method, rate] = features(result, steps, args.quality)
-        yield vectors
+                    changes = np.count_nonzero(result != photo.values)
+                    vector = features(result, photo.steps, args.quality)
+                    samples[method, rate] = Sample(vector, bits / changes)
+        yield samples
+
+
+class Photo:
+    """A JPEG cover and the PNG beside it. Each embedding method returns the luma coefficients
+    of its result, or None if it has none."""
+
+    def __init__(self, binary, cover, seed):
+        self.binary = binary
+        self.cover = cover
+        self.seed = seed
+        luma = jpeglib.read_dct(cover)
+        self.values = luma.Y
+        self.steps = luma.qt[0].astype(int)
+        self.nonzero_ac = conseal.tools.dct.nzAC(self.values)
+
+    @functools.cached_property
+    def costs(self):
+        blocks = DCT.T @ (self.values * self.steps) @ DCT + 128
+        return uniward(blocks.swapaxes(1, 2).reshape(SIZE, SIZE), self.values, self.steps)
+
+    def ours(self, bits, suffix=".jpg"):
+        secret_bytes = int(bits / 8) - OVERHEAD_BYTES
+        path = embed(self.binary, self.cover.with_suffix(suffix), ".jpg", secret_bytes, self.seed)
+        result = jpeglib.read_dct(path)
+        return result.Y if (result.qt[0] == self.steps).all() else None
+
+    def ours_from_png(self, bits):
+        return self.ours(bits, ".png")
+
+    def juniward(self, bits):
+        return self.values + ideal(*self.costs, bits, self.seed)
+
+    def binary_code(self, bits):
+        up = np.random.default_rng(self.seed + 1).random(self.values.shape) < 0.5
+        return self.change_one_way(np.where(IS_CARRIER, self.costs[0], WET), up, bits)
+
+    def si_uniward(self, bits):
+        samples = np.array(Image.open(self.cover.with_suffix(".png")), float)
+        errors = DCT @ (to_blocks(samples) - 128) @ DCT.T / self.steps - self.values
+        margins = np.maximum(1 - 2 * abs(errors), 1e-3)
+        costs = np.minimum(*uniward(samples, self.values, self.steps)) * margins
+        # The paper excludes errors of 1/2 in the four modes whose coefficients are rational.
+        costs[..., ::4, ::4][margins[..., ::4, ::4] < 2e-3] = WET
+        return self.change_one_way(costs, errors > 0, bits)
+
+    def change_one_way(self, costs, up, bits):
+        return self.values + ideal(np.where(up, costs, WET), np.where(up, WET, costs), bits,
+                                   self.seed)
+
+    def nsf5(self, bits):
+        rate = bits / self.nonzero_ac
+        return conseal.nsF5.simulate_single_channel(self.values, rate, seed=self.seed)
+
+    def steghide(self, bits):
+        return steghide(self.cover, int(bits / 8), self.seed)
+
+
+METHODS = {"ours-png": Photo.ours_from_png, "SI-UNIWARD": Photo.si_uniward, "ours": Photo.ours,
+           "binary": Photo.binary_code, "J-UNIWARD": Photo.juniward, "nsF5": Photo.nsf5,
+           "steghide": Photo.steghide}
 
 
 def covers(args):
-    """Yields one JPEG after the other, always in the same file."""
+    """Yields one JPEG after the other, always in the same file. Beside it is a PNG with the pixels
+    from before the compression."""
     paths = [path for given in args.photos
              for path in ([given] if given.is_file() else sorted(given.rglob("*")))
              if path.suffix.lower() in (".png", ".jpg", ".jpeg")]
@@ -100,9 +174,14 @@ def covers(args):
     with tempfile.TemporaryDirectory() as directory:
         cover = pathlib.Path(directory) / "cover.jpg"
         for image in map(prepare_cover, paths):
-            if image is not None:
-                image.save(cover, quality=args.quality)
-                yield cover
+            if image is None:
+                continue
+            if args.earlier_quality:
+                image.save(cover, quality=args.earlier_quality)
+                image = Image.open(cover).copy()
+            image.save(cover.with_suffix(".png"), icc_profile=None)
+            image.save(cover, quality=args.quality)
+            yield cover
 
 
 def prepare_cover(path):
@@ -117,20 +196,14 @@ def prepare_cover(path):
     return image.crop((left, top, left + SIZE, top + SIZE))
 
 
-def ours(binary, cover, secret_bytes, seed):
-    """Returns None if the secret does not fit."""
-    if secret_bytes > SECRET_BYTES_MAX:
-        return None
-    return jpeglib.read_dct(embed(binary, cover, secret_bytes, seed)).Y
-
-
-def embed(binary, cover, secret_bytes, seed):
-    """Returns the path of the result, which has the cover's format."""
-    secret, key, result = (cover.with_name(name) for name in ("s", "key", "ours" + cover.suffix))
+def embed(binary, cover, suffix, secret_bytes, seed):
+    """Returns the path of the result, whose format `suffix` selects."""
+    secret, key, result = (cover.with_name(name) for name in ("s", "key", "ours" + suffix))
     secret.write_bytes(random.Random(seed).randbytes(secret_bytes))
     key.write_text(f"passphrase {seed}\n")
     subprocess.run([binary, "embed", "--offline", secret, "--cover", cover, "--passphrase-file",
-                    key, "--out", result, "--force"], check=True, capture_output=True)
+                    key, "--id", f"photo-{seed}", "--out", result, "--force"],
+                   check=True, capture_output=True)
     return result
 
 
@@ -147,12 +220,15 @@ def steghide(cover, secret_bytes, seed):
     return jpeglib.read_dct(result).Y
 
 
-def juniward(values, steps):
+def uniward(samples, values, steps):
     """Returns the costs of adding and of subtracting 1, by conseal."""
-    samples = np.einsum("ki,bckl,lj->bicj", DCT, values * steps, DCT, optimize=True) + 128
     return conseal.juniward._costmap.compute_cost_adjusted(
-        x0=samples.reshape(SIZE, SIZE), y0=values, qt=steps,
+        x0=samples, y0=values, qt=steps,
         implementation=conseal.JUNIWARD_FIX_OFF_BY_ONE)
+
+
+def to_blocks(samples):
+    return samples.reshape(SIZE // 8, 8, SIZE // 8, 8).swapaxes(1, 2)
 
 
 def ideal(up, down, bits, seed):
@@ -222,23 +298,26 @@ def histograms(samples, width, dct):
 
 
 def report(args, measured):
-    clean = np.array([vectors["clean"] for vectors in measured])
-    print(f"{len(measured)} photos, quality {args.quality}: error rate, "
-          f"± standard deviation over {SPLITS} splits")
-    print("| bits per non-zero AC coefficient | " + " | ".join(METHODS) + " |")
-    print("|---|" + "---|" * len(METHODS))
+    print(f"Quality {args.quality}: error rate ± standard deviation over {SPLITS} splits "
+          "(bits per change)")
+    print("| bits per non-zero AC coefficient | photos | " + " | ".join(args.methods) + " |")
+    print("|---|---|" + "---|" * len(args.methods))
     for rate in args.rates:
-        cells = []
-        for method in METHODS:
-            # Secrets do not fit into every photo.
-            changed = {at: vectors[method, rate] for at, vectors in enumerate(measured)
-                       if (method, rate) in vectors}
-            if len(changed) < 0.9 * len(measured):
-                cells.append("does not fit")
-                continue
-            errors = error_rates(clean[list(changed)], np.array(list(changed.values())))
-            cells.append(f"{np.mean(errors):.3f} ± {np.std(errors):.3f}")
-        print(f"| {rate} | " + " | ".join(cells) + " |", flush=True)
+        photos = [samples for samples in measured
+                  if any((method, rate) in samples for method in args.methods)]
+        cells = [cell(photos, (method, rate)) for method in args.methods]
+        print(f"| {rate} | {len(photos)} | " + " | ".join(cells) + " |", flush=True)
+
+
+def cell(photos, key):
+    usable = [samples for samples in photos if key in samples]
+    if len(usable) < 0.9 * len(photos):
+        return f"only {len(usable)} results"
+    clean, changed = (np.array([samples[it].features for samples in usable])
+                      for it in ("clean", key))
+    errors = error_rates(clean, changed)
+    efficiency = np.mean([samples[key].bits_per_change for samples in usable])
+    return f"{np.mean(errors):.3f} ± {np.std(errors):.3f} ({efficiency:.2f})"
 
 
 def error_rates(clean, changed):
@@ -268,7 +347,8 @@ def report_blocks(args):
         steps = jpeglib.read_dct(cover).qt[0].astype(int)
         png = cover.with_suffix(".png")
         Image.open(cover).save(png)
-        images = [cover, *(embed(args.binary, path, 100, seed) for path in (cover, png))]
+        images = [cover, *(embed(args.binary, path, path.suffix, 100, seed)
+                           for path in (cover, png))]
         counts += [incompatible_blocks(np.array(Image.open(path), float), steps) for path in images]
     print("\n| 100 bytes in each of 20 photos | JPEG-incompatible blocks |\n|---|---|")
     for name, (incompatible, blocks) in zip(["untouched", "JPEG", "PNG made from the JPEG"], counts, strict=True):
@@ -277,7 +357,7 @@ def report_blocks(args):
 
 def incompatible_blocks(samples, steps):
     """Returns the numbers of JPEG-incompatible blocks and of examined blocks."""
-    blocks = samples.reshape(SIZE // 8, 8, SIZE // 8, 8).swapaxes(1, 2).reshape(-1, 8, 8)
+    blocks = to_blocks(samples).reshape(-1, 8, 8)
     # Decoders clamp samples to 0..255, so skip saturated blocks.
     blocks = blocks[(blocks.min((1, 2)) > 0) & (blocks.max((1, 2)) < 255)]
     values = np.rint(DCT @ (blocks - 128) @ DCT.T / steps)

@@ -4,6 +4,7 @@
 //! Measured peak memory for 3000x2000 RGB images, in bytes per pixel:
 //! - Embed into a PNG: 9 (`lsb`), 11 (`spread`), 20 (`adaptive`). A report adds 3.6, and a cover of
 //!   pure noise adds 5 to 6.
+//! - Embed into a JPEG at full capacity (12 megapixels): 11.5 from a JPEG, 14 from a PNG.
 //! - Extract: 3.5 (PNG), 6.5 (JPEG).
 //!
 //! Unlike the estimates, these peaks include freed pages that the allocator retains.
@@ -81,8 +82,9 @@ pub(super) fn embed(
 
 /// Estimates an embed into the coefficients of a JPEG.
 fn jpeg_embed(cover: &ImageInfo, secret_bytes: u64, encrypted: bool, report: bool) -> JobCost {
-    let jpeg = if cover.is_jpeg { own_jpeg(cover, report) } else { converted_jpeg(cover, report) };
-    let jpeg = JobCost { bytes: jpeg.bytes + secret_bytes + key_bytes(encrypted), ..jpeg };
+    let estimate = if cover.is_jpeg { own_jpeg } else { converted_jpeg };
+    let jpeg = estimate(cover, encrypted, report);
+    let jpeg = JobCost { bytes: jpeg.bytes + secret_bytes, ..jpeg };
     // A JPEG holds at least one secret byte per 8x8 block. A larger unencrypted secret may be
     // embedded in a PNG instead, so the estimate must then allow for both formats.
     if encrypted || secret_bytes < cover.pixels / 64 {
@@ -93,15 +95,16 @@ fn jpeg_embed(cover: &ImageInfo, secret_bytes: u64, encrypted: bool, report: boo
 }
 
 /// Estimates the part of [`jpeg_embed`] that depends on a cover that is a JPEG.
-fn own_jpeg(cover: &ImageInfo, report: bool) -> JobCost {
-    let pixels = cover.pixels;
+fn own_jpeg(cover: &ImageInfo, encrypted: bool, report: bool) -> JobCost {
+    let pixels = block_pixels(cover);
     let raster = cover.raster_bytes;
-    // Coefficients take two bytes each. Computing their embedding costs takes four per sample.
-    let reading = if cover.dct_cached { 0 } else { 3 * raster + 5 * pixels + 2 * cover.file_bytes };
-    // Add memory for the new coefficients, the trellis, and the output file (at most `raster`
-    // bytes, or the cover with its metadata).
-    let output = (2 * raster).max(3 * cover.file_bytes);
-    let bytes = reading + 4 * pixels + output;
+    let coefficients = cover.coefficient_bytes.unwrap_or(3 * raster);
+    // The carriers and their costs take a byte per pixel.
+    let reading = if cover.dct_cached { 0 } else { coefficients + pixels + cover.file_bytes };
+    // The size of a cached file is unknown.
+    let output = if cover.dct_cached { raster } else { 3 * cover.file_bytes };
+    // New Huffman tables and a new salt need a copy of the luma.
+    let bytes = reading + jpeg_working_bytes(cover, encrypted) + 2 * pixels + output;
     let reporting = if report { 6 * raster } else { 0 };
     let work = pixels * if cover.dct_cached { 1 } else { 2 } + pixels * if report { 8 } else { 0 };
     JobCost { bytes: bytes + reporting, work: BASE_WORK + work }
@@ -109,23 +112,35 @@ fn own_jpeg(cover: &ImageInfo, report: bool) -> JobCost {
 
 /// Like [`own_jpeg`], for a cover in another format. The job has phases, and needs the memory of the
 /// largest.
-fn converted_jpeg(cover: &ImageInfo, report: bool) -> JobCost {
+fn converted_jpeg(cover: &ImageInfo, encrypted: bool, report: bool) -> JobCost {
     let pixels = block_pixels(cover);
     let converting = if cover.dct_cached { 0 } else { converting_bytes(cover) };
     let converted = converted_bytes(cover);
-    // Computing the costs takes 4 bytes per pixel. The changes and two files take no more than 6.
-    let embedding = converted + 6 * pixels + cover.metadata_bytes + 2 * cover.file_bytes;
+    let metadata = cover.metadata_bytes + copied_metadata_bytes(cover);
+    let embedding = converted + jpeg_working_bytes(cover, encrypted) + metadata;
     let reporting =
         if report { converted + cover.decoding_bytes + 4 * cover.raster_bytes } else { 0 };
     let work = pixels * if cover.dct_cached { 1 } else { 4 } + pixels * if report { 8 } else { 0 };
     JobCost { bytes: converting.max(embedding).max(reporting), work: BASE_WORK + work }
 }
 
+/// Returns the largest temporary memory of an embed in a JPEG. The phases compute the costs (4 bytes
+/// per pixel), derive the key, search the trellis, and apply the changes (6 at full capacity).
+fn jpeg_working_bytes(cover: &ImageInfo, encrypted: bool) -> u64 {
+    (6 * block_pixels(cover)).max(key_bytes(encrypted))
+}
+
 /// Returns the peak memory for decoding a cover and compressing it to a JPEG.
 fn converting_bytes(cover: &ImageInfo) -> u64 {
     // Removing alpha or depth copies the raster. The new file is copied once more.
     let compressing = cover.carriers + converted_bytes(cover) + 2 * block_pixels(cover);
-    cover.decoding_bytes.max((2 * cover.raster_bytes).max(compressing) + cover.file_bytes)
+    let peak = (2 * cover.raster_bytes).max(compressing) + copied_metadata_bytes(cover);
+    peak.max(cover.decoding_bytes)
+}
+
+/// Returns an upper bound for the metadata that a decoded cover keeps. Decoding holds it three times.
+fn copied_metadata_bytes(cover: &ImageInfo) -> u64 {
+    cover.file_bytes.min(cover.decoding_bytes.saturating_sub(cover.raster_bytes) / 3)
 }
 
 /// Returns the memory of the JPEG that is made from a cover. Per pixel, it has 3 bytes of coefficients,
@@ -151,8 +166,11 @@ pub(super) fn capacity(image: &ImageInfo) -> JobCost {
 
 /// Estimates an extraction that reads the whole image.
 pub(super) fn extract(image: &ImageInfo, encrypted: bool) -> JobCost {
+    // A JPEG has its carriers in a third of the luma coefficients.
+    let from_jpeg = |coefficients| coefficients + 2 * image.file_bytes + 2 * image.pixels;
+    let reading = image.coefficient_bytes.map_or(5 * image.carriers, from_jpeg);
     JobCost {
-        bytes: image.decoding_bytes + 5 * image.carriers + key_bytes(encrypted),
+        bytes: image.decoding_bytes + reading + key_bytes(encrypted),
         work: BASE_WORK + image.pixels,
     }
 }
@@ -292,6 +310,19 @@ mod tests {
         let estimate = |cover| embed(&cover, 1000, Method::Jpeg, 1, true, false).bytes;
         assert!(estimate(heic) > heic.decoding_bytes);
         assert!(estimate(ImageInfo { dct_cached: true, ..heic }) < 64 << 20);
+    }
+
+    #[test]
+    fn jpegs_of_12_megapixels_fit_a_node_with_512_mib() {
+        const JOB_BYTES_MAX: u64 = 192 << 20;
+        let shape = Shape { colours: 3, ..Shape::grey(4032, 3024) };
+        let png = ImageInfo { file_bytes: 25 << 20, ..ImageInfo::new(&shape, true) };
+        let coefficient_bytes = Some(png.pixels * 13 / 4);
+        let jpeg = ImageInfo { is_jpeg: true, coefficient_bytes, file_bytes: 5 << 20, ..png };
+        for cover in [png, jpeg] {
+            assert!(embed(&cover, 200_000, Method::Jpeg, 1, true, false).bytes < JOB_BYTES_MAX);
+        }
+        assert!(extract(&jpeg, true).bytes < JOB_BYTES_MAX);
     }
 
     #[test]

@@ -10,7 +10,7 @@ use std::sync::OnceLock;
 use sha2::{Digest, Sha256};
 use stegcluster_imaging::cache::Cacheable;
 use stegcluster_imaging::decode::{ImageFile, Shape};
-use stegcluster_imaging::jpeg::{CompressedImage, Jpeg, JpegError};
+use stegcluster_imaging::jpeg::{Jpeg, JpegError};
 use stegcluster_imaging::limits;
 use stegcluster_imaging::pdq::hash_image;
 use stegcluster_types::{Method, PdqHash};
@@ -116,9 +116,8 @@ impl JpegCover {
     ///
     /// # Errors
     /// See [`Self::open`].
-    pub fn with_side_info(compressed: CompressedImage) -> Result<Self> {
-        let CompressedImage { file, unquantised } = compressed;
-        Ok(Self { side_info: Some(SideInfo { unquantised }), ..Self::open(&file)? })
+    pub fn with_side_info(file: &[u8], side_info: SideInfo) -> Result<Self> {
+        Ok(Self { side_info: Some(side_info), ..Self::open(file)? })
     }
 
     /// See [`Jpeg::has_stray_data`].

@@ -4,5 +4,5 @@
 pub(crate) mod adaptive;
 pub(crate) mod jpeg;
 pub(crate) mod lsb;
-mod side_info;
+pub(crate) mod side_info;
 pub(crate) mod spread;

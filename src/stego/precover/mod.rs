@@ -21,6 +21,7 @@ use stegcluster_imaging::{ImageError, jpeg_artifacts};
 
 use crate::error::{Result, StegoError};
 use crate::method::jpeg::JpegCover;
+use crate::method::side_info::SideInfo;
 
 /// Returns true if a cover gives a JPEG unless the user asks for a PNG. It does if it is a JPEG, or
 /// if it is lossy and a JPEG can store it. A PNG would be many times as large.
@@ -131,13 +132,14 @@ pub(crate) fn to_jpeg(image: Image) -> Result<JpegCover> {
     let image = to_opaque_8_bit(image);
     let compress_at = |quality| compress(&image, quality).map_err(ImageError::from);
     let mut compressed = compress_at(quality::DEFAULT)?;
-    if jpeg_artifacts::was_jpeg(&image) {
-        let quality = quality::after_earlier_jpeg(&compressed.unquantised);
-        if quality != quality::DEFAULT {
-            drop(compressed);
-            compressed = compress_at(quality)?;
-        }
+    let was_jpeg = jpeg_artifacts::was_jpeg(&image);
+    let earlier_steps = was_jpeg.then(|| quality::earlier_steps(&compressed.unquantised)).flatten();
+    let quality = earlier_steps.as_ref().map_or(quality::DEFAULT, quality::after_earlier_jpeg);
+    if quality != quality::DEFAULT {
+        drop(compressed);
+        compressed = compress_at(quality)?;
     }
     drop(image);
-    JpegCover::with_side_info(compressed)
+    let side_info = SideInfo { unquantised: compressed.unquantised, earlier_steps };
+    JpegCover::with_side_info(&compressed.file, side_info)
 }

@@ -1,11 +1,14 @@
-//! Chooses the JPEG quality for a cover. Begin with [`after_earlier_jpeg`].
+//! Chooses the JPEG quality for a cover. Begin with [`earlier_steps`].
 //!
 //! The coefficients of a decoded JPEG lie at multiples of its quantisation steps. Finer steps would
 //! leave some values unused, and each change that produces one would be proof of embedding.
 
+use std::collections::HashSet;
+
 use stegcluster_imaging::jpeg::{UNQUANTISED_SCALE, luma_steps};
 
 use crate::method::adaptive::MODES;
+use crate::method::side_info::EarlierSteps;
 
 /// The quality for a cover that was never a JPEG.
 pub(super) const DEFAULT: u8 = 85;
@@ -28,50 +31,49 @@ const DEVIATIONS_MIN: f64 = 6.0;
 /// The fewest estimated steps from which a quality is derived.
 const STEPS_MIN: usize = 3;
 
-/// The quantisation step that an earlier JPEG had for one DCT mode.
-struct EarlierStep {
-    mode: usize,
-    step: u16,
+/// Estimates the steps of the JPEG that a cover was decoded from. `unquantised` are the cover's luma
+/// coefficients, as in `CompressedImage`. Returns `None` if they do not cluster on this block grid.
+pub(super) fn earlier_steps(unquantised: &[i16]) -> Option<EarlierSteps> {
+    let blocks = unquantised.as_chunks::<64>().0;
+    let sample = blocks.iter().step_by(blocks.len().div_ceil(BLOCKS_MAX).max(1));
+    // A graphic repeats its blocks, and their coefficients would look like multiples of a step.
+    let distinct: HashSet<[i16; MODES.len()]> =
+        sample.map(|block| MODES.map(|mode| block[usize::from(mode)])).collect();
+    let mut steps = [None; 64];
+    for (index, mode) in MODES.into_iter().enumerate() {
+        let values = distinct.iter().map(|carriers| carriers[index]);
+        steps[usize::from(mode)] = estimate_step(&histogram(values));
+    }
+    (steps.iter().flatten().count() >= STEPS_MIN).then_some(steps)
 }
 
-/// Returns the quality for a cover that was decoded from a JPEG. `unquantised` are its luma
-/// coefficients, as in `CompressedImage`.
+/// Returns the quality for a cover that was decoded from a JPEG with the `earlier` steps.
 ///
-/// If the earlier JPEG had one of libjpeg's tables, the same table restores its coefficients, and the
-/// result looks compressed once. Otherwise no step may be finer than before.
-pub(super) fn after_earlier_jpeg(unquantised: &[i16]) -> u8 {
-    let estimate = |mode: u8| {
-        let mode = usize::from(mode);
-        Some(EarlierStep { mode, step: estimate_step(&histogram(unquantised, mode))? })
-    };
-    let earlier: Vec<EarlierStep> = MODES.into_iter().filter_map(estimate).collect();
-    if earlier.len() < STEPS_MIN {
-        return DEFAULT;
-    }
+/// If that JPEG had one of libjpeg's tables, the same table restores its coefficients, and the result
+/// looks compressed once. Otherwise no step may be finer than before.
+pub(super) fn after_earlier_jpeg(earlier: &EarlierSteps) -> u8 {
+    let known = earlier.iter().flatten().count();
     let matches = |quality: u8| {
-        let steps = luma_steps(quality);
-        earlier.iter().filter(|it| steps[it.mode] == it.step).count()
+        earlier.iter().zip(luma_steps(quality)).filter(|&(&old, new)| old == Some(new)).count()
     };
     // Neighbouring qualities share many steps. People choose multiples of 5.
     let closest = (1..=100).max_by_key(|&quality| (matches(quality), quality % 5 == 0));
     // Clipping can spoil a few estimates.
-    let same = closest.filter(|&quality| 4 * matches(quality) >= 3 * earlier.len());
-    if let Some(quality) = same.filter(|&quality| quality <= INHERITED_MAX) {
-        return quality;
+    let same = closest.filter(|&quality| 4 * matches(quality) >= 3 * known);
+    if let Some(quality) = same {
+        return if quality <= INHERITED_MAX { quality } else { DEFAULT };
     }
     let is_coarse_enough = |quality: &u8| {
-        let steps = luma_steps(*quality);
-        earlier.iter().all(|it| steps[it.mode] >= it.step)
+        earlier.iter().zip(luma_steps(*quality)).all(|(old, new)| old.is_none_or(|old| new >= old))
     };
     (COARSENED_MIN..=DEFAULT).rev().find(is_coarse_enough).unwrap_or(COARSENED_MIN)
 }
 
-/// Counts the magnitudes of one mode's coefficients, in evenly spaced blocks.
-fn histogram(unquantised: &[i16], mode: usize) -> Vec<u32> {
-    let blocks = unquantised.as_chunks::<64>().0;
+/// Counts the magnitudes of coefficients.
+fn histogram(values: impl Iterator<Item = i16>) -> Vec<u32> {
     let mut counts = vec![0; VALUE_MAX];
-    for block in blocks.iter().step_by(blocks.len().div_ceil(BLOCKS_MAX).max(1)) {
-        if let Some(count) = counts.get_mut(usize::from(block[mode].unsigned_abs())) {
+    for value in values {
+        if let Some(count) = counts.get_mut(usize::from(value.unsigned_abs())) {
             *count += 1;
         }
     }

@@ -120,6 +120,18 @@ fn decoded_jpeg_gets_its_earlier_quality() {
 }
 
 #[test]
+fn repeated_blocks_do_not_lower_the_quality() {
+    let mut image = decode(default_cover());
+    let row_bytes = image.shape.row_bytes();
+    // Stripes with a period of one block fill most of the image.
+    for (i, sample) in image.raster[..400 * row_bytes].iter_mut().enumerate() {
+        *sample = if (i % row_bytes / 3) % 8 < 3 { 90 } else { 150 };
+    }
+    let cover = png::encode(&decode(&compress(&image, 95).unwrap().file));
+    assert_eq!(luma(&embed(&params(&cover, b"")).file).steps, luma_steps(quality::DEFAULT));
+}
+
+#[test]
 fn no_step_is_finer_than_in_an_earlier_jpeg_with_its_own_table() {
     let mut jpeg = compress(&decode(default_cover()), 75).unwrap().file;
     // Replace the first five AC steps. The luma table follows the JFIF segment.

@@ -301,7 +301,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__capacity)
-            opts="-p -h --servers --token-file --ca --offline --cover --passphrase --json --help"
+            opts="-p -h --servers --token-file --ca --offline --cover --passphrase --robust --json --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -499,7 +499,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__embed)
-            opts="-o -f -p -h --servers --token-file --ca --offline --out --force --cover --format --method --bits --passphrase --passphrase-file --id --keep-metadata --report --json --help"
+            opts="-o -f -p -h --servers --token-file --ca --offline --out --force --cover --format --method --bits --robust --passphrase --passphrase-file --id --keep-metadata --report --json --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0

@@ -231,6 +231,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l keep-m
 false\t''"
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l offline -d 'Run locally without a server; nothing is recorded in the ledger'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -s f -l force -d 'Overwrite existing files'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l robust -d 'Make a secret of up to 4 KiB survive scaling and recompression, as by a messenger, but not cropping. Needs a passphrase, gives a JPEG, and is detectable'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -s p -l passphrase -d 'Ask for the passphrase on the terminal'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l report -d 'Also report distortion and steganalysis estimates'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l json -d 'Print the response as JSON, without the image'
@@ -251,6 +252,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l ca 
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l cover -d 'Cover images; accepts glob patterns, and `-` for standard input [default: the node\'s default cover]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l offline -d 'Run locally without a server; nothing is recorded in the ledger'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -s p -l passphrase -d 'Show the capacity for a file that is encrypted with a passphrase'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l robust -d 'Also test how much the cover holds with `embed --robust`; takes about a second'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l json -d 'Print JSON instead of a table'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -s h -l help -d 'Print help'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l servers -d 'Comma-separated seed nodes, as HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r

@@ -33,6 +33,10 @@ pub struct EmbedResponse {
     /// The node that did the work.
     pub node: NodeName,
     pub method: Method,
+    /// True if the secret survives a messenger. The method is then `jpeg`, as in the record, and
+    /// `cover_info.capacity_bytes` considers only the cover's size.
+    #[serde(default)]
+    pub robust: bool,
     pub cover_info: CoverInfo,
     pub secret_size_bytes: u64,
     /// The format of the stego image.

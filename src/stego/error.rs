@@ -39,6 +39,39 @@ pub enum StegoError {
         /// the requested method. `None` if even the largest allowed cover is too small.
         larger: Option<(u32, u32)>,
     },
+    /// A robust secret exceeds what the cover's size allows.
+    #[error(
+        "this cover holds a robust secret of at most {available_bytes} bytes, and this one needs \
+         {needed_bytes}; {}",
+        if *needed_bytes > crate::limits::ROBUST_BYTES_MAX {
+            "shorten it, or embed a link and a key to the file instead"
+        } else {
+            "use a cover of 1080x720 pixels or more that is less than twice as long as it is wide"
+        }
+    )]
+    RobustTooLarge {
+        /// The size of the secret after compression.
+        needed_bytes: u64,
+        /// The most that a cover of this size holds.
+        available_bytes: u64,
+    },
+    /// No acceptable change of the cover made the secret survive the simulated messenger.
+    #[error(
+        "{needed_bytes} bytes would not survive a messenger in this cover; shorten the secret, or use \
+         a larger photo with more texture (`capacity --robust` tests a cover)"
+    )]
+    RobustTooWeak {
+        /// The size of the secret after compression.
+        needed_bytes: u64,
+    },
+    /// A robust embed has no passphrase.
+    #[error("a robust secret needs a passphrase; give one")]
+    RobustNeedsPassphrase,
+    /// A robust embed has parameters that only the other methods take.
+    #[error(
+        "a robust secret has its own method, and gives a JPEG; omit the method and the bits, and request no PNG"
+    )]
+    RobustConflict,
     /// The file may be readable as an image, but its coefficients cannot be changed.
     #[error("cannot embed in this JPEG ({cause}); re-save it with another tool, or request a PNG")]
     UnsuitableJpeg {

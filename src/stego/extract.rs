@@ -1,14 +1,15 @@
 //! Extracts a payload from pixels. A keyed payload has no visible marker, so extraction tries each
 //! method in turn.
 
-use stegcluster_imaging::decode::{RowReader, Shape};
+use stegcluster_imaging::decode::{Image, ImageFile, RowReader, Shape, is_jpeg};
 use stegcluster_types::Method;
 
 use super::capacity::{Capacity, EmbedPlan};
 use super::embed::{keyed_region, salt, salt_rows};
 use super::error::{Result, StegoError};
+use super::limits::ROBUST_SIDE_PIXELS_MIN;
 use super::method::lsb::{BitsPerSample, PixelLayout};
-use super::method::{adaptive, spread};
+use super::method::{adaptive, jpeg, robust, spread};
 use super::payload::compress::{self, PackFlags, ReserveFn, Secret};
 use super::payload::envelope::{self, HEAD_BYTES, PayloadDescriptor};
 use super::payload::header::{HEADER_BYTES, HEADER_CARRIERS, PlainHeader};
@@ -21,8 +22,36 @@ struct Plaintext {
     flags: PackFlags,
 }
 
+/// Implements [`Codec::extract_from_file`](crate::Codec::extract_from_file). Tries a robust payload
+/// last, because its key takes the longest. It is newer than the older readings of a passphrase.
+pub(crate) fn from_file(
+    source: ImageFile<'_>,
+    passphrase: Option<&Passphrase>,
+    reserve: ReserveFn<'_>,
+) -> Result<Secret> {
+    let file = source.bytes();
+    let shape = source.shape();
+    let mut reader = RowReader::new(source);
+    let result = with_readings(passphrase, |it| {
+        if is_jpeg(file) {
+            jpeg::extract(file, it, reserve)
+        } else {
+            extract(&mut reader, it, reserve)
+        }
+    });
+    let may_be_robust = shape.width.min(shape.height) >= ROBUST_SIDE_PIXELS_MIN;
+    match (result, passphrase) {
+        (Err(StegoError::NoPayload), Some(passphrase)) if may_be_robust => {
+            let image = Image { shape, raster: reader.rows(shape.height)?.to_vec() };
+            drop(reader);
+            robust::extract(image, passphrase, reserve)
+        }
+        (result, _) => result,
+    }
+}
+
 /// Calls `extract` with each reading of `passphrase`, until one finds a payload.
-pub(crate) fn with_readings(
+fn with_readings(
     passphrase: Option<&Passphrase>,
     mut extract: impl FnMut(Option<&Passphrase>) -> Result<Secret>,
 ) -> Result<Secret> {

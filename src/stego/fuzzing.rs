@@ -10,8 +10,8 @@ use stegcluster_types::Method;
 
 use crate::capacity::{Capacity, EmbedPlan};
 use crate::error::StegoError;
-use crate::method::adaptive;
 use crate::method::lsb::{BitsPerSample, PixelLayout};
+use crate::method::{adaptive, robust};
 use crate::payload::compress::PackFlags;
 use crate::payload::envelope::{self, HEAD_BYTES, PayloadDescriptor, TAG_BYTES};
 use crate::payload::header::PlainHeader;
@@ -25,6 +25,9 @@ pub fn payload(input: &[u8]) {
     else {
         return;
     };
+    if let Some((head, noise)) = rest.split_first_chunk().filter(|_| mode & 128 != 0) {
+        return robust::read_forged([width, height], head, noise);
+    }
     let shape = Shape {
         width: u32::from(width) + 1,
         height: u32::from(height) + 1,

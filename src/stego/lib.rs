@@ -61,6 +61,7 @@ pub use stegcluster_imaging::metadata::MetadataPolicy;
 pub use stegcluster_imaging::{ImageError, subprocess};
 pub use stegcluster_types::{
     CapacityResponse, CoverInfo, Digest, Format, Method, MethodCapacity, OutputFormat, PdqHash,
+    RobustCapacity,
 };
 
 pub use self::enlarge::{
@@ -68,6 +69,7 @@ pub use self::enlarge::{
     fit, steps_between,
 };
 pub use self::error::StegoError;
+pub use self::method::robust::{embed_robust, robust_capacity};
 pub use self::payload::compress::{Secret, directory_name, sanitise_name};
 pub use self::payload::keys::{Passphrase, PassphraseKind};
 pub use self::payload::mime::sniff_mime;
@@ -76,16 +78,15 @@ pub use self::precover::defaults_to_jpeg;
 pub use self::safety::{NoSafeSize, Risk, report_public_cover};
 pub use self::warning::EmbedWarning;
 
-use stegcluster_imaging::decode::{ImageFile, RowReader, Shape, is_jpeg};
+use stegcluster_imaging::decode::{ImageFile, Shape, is_jpeg};
 use stegcluster_imaging::format::sniff;
-use stegcluster_imaging::metadata;
 use stegcluster_types::analysis::StegoQuality;
 
 use self::cache::PixelCover;
 use self::capacity::{Capacity, EmbedPlan};
 use self::embed::Padding;
 use self::error::Result;
-use self::method::jpeg::{self, JpegCover, JpegParams};
+use self::method::jpeg::{JpegCover, JpegParams};
 use self::method::lsb;
 use self::precover::{JpegSource, Precover};
 use self::warning::warnings;
@@ -268,14 +269,9 @@ impl Codec {
             is_common,
             spares_blanks,
         })?;
-        let (file, mut losses) = match (source.precover(), params.metadata) {
-            (Some(precover), policy) => precover.add_metadata(&stego.file, policy),
-            (None, MetadataPolicy::Drop) => {
-                metadata::filter_jpeg(&stego.file, MetadataPolicy::Drop)
-            }
-            (None, MetadataPolicy::Auto | MetadataPolicy::Keep) => {
-                metadata::repair_after_embed(bytes, stego.file)
-            }
+        let (file, mut losses) = match source.precover() {
+            Some(precover) => precover.conversion.add_metadata(&stego.file, params.metadata),
+            None => precover::keep_metadata(bytes, stego.file, params.metadata),
         };
         losses.extend(cover.has_stray_data().then_some(Loss::StrayData));
         let risk = Risk::of_request(plan.encrypted, is_common)
@@ -302,11 +298,7 @@ impl Codec {
     /// - [`StegoError::Image`] if the image is unreadable or too large. Decoding stops after the
     ///   payload, so later corruption may go undetected.
     pub fn extract(&self, image: &[u8], passphrase: Option<&Passphrase>) -> Result<Secret> {
-        let reserve = &mut |_| true;
-        if is_jpeg(image) {
-            return extract::with_readings(passphrase, |it| jpeg::extract(image, it, reserve));
-        }
-        self.extract_from_file(ImageFile::open(image)?, passphrase, reserve)
+        self.extract_from_file(ImageFile::open(image)?, passphrase, &mut |_| true)
     }
 
     /// Like [`Self::extract`], for a file whose header was read already, and with a memory budget for
@@ -320,12 +312,7 @@ impl Codec {
         passphrase: Option<&Passphrase>,
         reserve: &mut dyn FnMut(u64) -> bool,
     ) -> Result<Secret> {
-        if is_jpeg(image.bytes()) {
-            let file = image.bytes();
-            return extract::with_readings(passphrase, |it| jpeg::extract(file, it, reserve));
-        }
-        let mut reader = RowReader::new(image);
-        extract::with_readings(passphrase, |it| extract::extract(&mut reader, it, reserve))
+        extract::from_file(image, passphrase, reserve)
     }
 
     /// Like [`analysis::compare`], but takes the cover's pixels from the cache if they are there.
@@ -458,6 +445,7 @@ fn capacity_response(cover: &ImageFile<'_>, plan: EmbedPlan) -> CapacityResponse
         encrypted,
         methods: jpeg.into_iter().chain(capacity::capacities(&shape, encrypted)).collect(),
         was_jpeg: false,
+        robust: None,
     }
 }
 

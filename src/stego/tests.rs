@@ -7,7 +7,7 @@ use image::{DynamicImage, ImageFormat};
 use proptest::prelude::*;
 use stegcluster_fixtures::images::noise;
 use stegcluster_imaging::cache::Cacheable;
-use stegcluster_imaging::decode::{Image, ImageFile};
+use stegcluster_imaging::decode::{Image, ImageFile, RowReader};
 use stegcluster_imaging::{ImageError, png};
 
 use super::method::lsb::{BitsPerSample, PixelLayout};

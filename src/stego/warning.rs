@@ -21,6 +21,8 @@ pub enum EmbedWarning {
     },
     /// Somebody may read, detect or lose a secret.
     Risk(Risk),
+    /// A robust secret needs a change that may show in flat areas.
+    Visible,
     /// The result lacks a part of the cover.
     Loss(Loss),
 }
@@ -29,6 +31,10 @@ impl fmt::Display for EmbedWarning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Loss(loss) => loss.fmt(f),
+            Self::Visible => f.write_str(
+                "sky, skin and other flat areas may look mottled; look at the result, and use a \
+                 shorter secret or a photo with more texture",
+            ),
             Self::JpegTooSmall { available_bytes } => write!(
                 f,
                 "the result is a PNG, because the JPEG holds only {available_bytes} bytes"

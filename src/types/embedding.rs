@@ -140,4 +140,17 @@ pub struct CapacityResponse {
     pub methods: Vec<MethodCapacity>,
     /// True if the cover is a decompressed JPEG, in which changed pixels are easy to detect.
     pub was_jpeg: bool,
+    /// Present if it was requested.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub robust: Option<RobustCapacity>,
+}
+
+/// A cover's capacity for a secret that survives a messenger. The sizes are in bytes, for a secret
+/// that cannot be compressed, and include its name.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RobustCapacity {
+    /// The largest secret that passed a simulated messenger, with a margin. 0 if none did.
+    pub capacity_bytes: u64,
+    /// The largest secret whose change is unlikely to be seen. Steganalysis detects any size.
+    pub invisible_bytes: u64,
 }

@@ -10,7 +10,7 @@ mod marking;
 
 pub use self::digest::{Digest, DigestError, PdqHash};
 pub use self::embedding::{
-    CapacityResponse, CoverInfo, Format, Method, MethodCapacity, OutputFormat,
+    CapacityResponse, CoverInfo, Format, Method, MethodCapacity, OutputFormat, RobustCapacity,
 };
 pub use self::marking::{Attack, Background, CopyFormat, Robustness, RobustnessCheck};
 

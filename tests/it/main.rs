@@ -18,6 +18,7 @@ mod pages;
 mod passphrases;
 mod reader;
 #[cfg(target_os = "linux")]
+mod robust;
 mod sandbox;
 mod tidy;
 mod workspace;

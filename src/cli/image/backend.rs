@@ -12,11 +12,13 @@ use stegcluster_api::ident::RecordId;
 use stegcluster_api::problem::Code;
 use stegcluster_api::record::Durability;
 use stegcluster_imaging::cache::CoverCache;
-use stegcluster_imaging::decode::CoverFile;
+use stegcluster_imaging::decode::{CoverFile, ImageFile};
 use stegcluster_imaging::metadata::MetadataPolicy;
 use stegcluster_ops::client::{Client, ClientError, EmbedRequest, RetryError, StopSignal};
 use stegcluster_ops::discovery::STATUS_TIMEOUT;
-use stegcluster_stego::{Codec, CoverNeeds, EmbedParams, Passphrase, Risk, StegoError, StegoImage};
+use stegcluster_stego::{
+    Codec, CoverNeeds, EmbedParams, Passphrase, Risk, StegoError, StegoImage, embed_robust,
+};
 use stegcluster_types::analysis::StegoQuality;
 use stegcluster_types::{CapacityResponse, Digest, Format, Method};
 
@@ -110,9 +112,11 @@ impl Backend {
             Self::Cluster(client) => client,
             Self::Offline(codec, used_covers) => {
                 let passphrase = parse_passphrase(request.passphrase)?;
-                let chosen = stegcluster_stego::choose_cover(request.cover, &cover_needs(request))?;
+                // A robust secret gains nothing from an enlarged default cover.
+                let cover = request.cover.or(request.robust.then(stegcluster_stego::default_cover));
+                let chosen = stegcluster_stego::choose_cover(cover, &cover_needs(request))?;
                 let cover = CoverFile::new(&chosen.file);
-                let mut stego = codec.embed(&EmbedParams {
+                let params = EmbedParams {
                     cover,
                     secret: request.secret,
                     name: request.name,
@@ -123,7 +127,9 @@ impl Backend {
                     seed: id.as_str().as_bytes(),
                     metadata: MetadataPolicy::from_keep(request.keep_metadata),
                     is_common: chosen.is_common,
-                })?;
+                };
+                let mut stego =
+                    if request.robust { embed_robust(&params) } else { codec.embed(&params) }?;
                 if !used_covers.borrow_mut().insert(cover.sha256) {
                     stego.add_cover_risk(Risk::ReusedCover);
                 }
@@ -198,16 +204,27 @@ impl Backend {
         Ok(output)
     }
 
-    /// Returns the capacity of `cover`, or of the default cover, in bytes for each method.
+    /// Returns the capacity of `cover`, or of the default cover, in bytes for each method. With
+    /// `robust`, also tests it for a robust secret.
     ///
     /// # Errors
     /// The cover is invalid, or the request failed.
-    pub fn capacity(&self, cover: Option<&[u8]>, encrypted: bool) -> Result<CapacityResponse> {
+    pub fn capacity(
+        &self,
+        cover: Option<&[u8]>,
+        encrypted: bool,
+        robust: bool,
+    ) -> Result<CapacityResponse> {
         match self {
-            Self::Cluster(client) => Ok(client.capacity(0, cover, encrypted)?.value),
+            Self::Cluster(client) => Ok(client.capacity(0, cover, encrypted, robust)?.value),
             Self::Offline(..) => {
                 let cover = cover.unwrap_or_else(|| stegcluster_stego::default_cover());
-                Ok(stegcluster_stego::safe_capacity(cover, None, None, encrypted)?)
+                let mut response = stegcluster_stego::safe_capacity(cover, None, None, encrypted)?;
+                if robust {
+                    let source = ImageFile::open(cover).map_err(StegoError::Image)?;
+                    response.robust = Some(stegcluster_stego::robust_capacity(source)?);
+                }
+                Ok(response)
             }
         }
     }
@@ -284,6 +301,7 @@ fn offline_output(
     let json = json!({
         "request_id": null,
         "method": embedded.method,
+        "robust": request.robust,
         "cover_info": embedded.cover_info,
         "secret_size_bytes": request.secret.len(),
         "format": Format::for_method(embedded.method),

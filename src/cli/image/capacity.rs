@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use stegcluster_types::{CapacityResponse, Method};
+use stegcluster_types::{CapacityResponse, Method, RobustCapacity};
 
 use super::backend::{BackendArgs, report_error};
 use crate::files::{EscapedPath as _, expand, read};
@@ -13,6 +13,7 @@ use crate::{exit, output};
 #[command(after_help = "Examples:
   stegcluster capacity
   stegcluster capacity --cover photo.jpg --passphrase
+  stegcluster capacity --cover photo.jpg --robust
   stegcluster capacity --offline --cover '*.jpg'")]
 pub struct CapacityArgs {
     #[command(flatten)]
@@ -24,6 +25,9 @@ pub struct CapacityArgs {
     /// Show the capacity for a file that is encrypted with a passphrase
     #[arg(long, short)]
     passphrase: bool,
+    /// Also test how much the cover holds with `embed --robust`; takes about a second
+    #[arg(long)]
+    robust: bool,
     /// Print JSON instead of a table
     #[arg(long)]
     json: bool,
@@ -43,7 +47,7 @@ pub fn run(args: CapacityArgs) -> anyhow::Result<exit::Code> {
     for cover in &covers {
         let bytes = cover.map(|cover| read(cover)).transpose()?;
         let name = cover.map_or("the default cover".into(), |cover| cover.escaped());
-        match backend.capacity(bytes.as_deref(), args.passphrase) {
+        match backend.capacity(bytes.as_deref(), args.passphrase, args.robust) {
             Ok(response) => {
                 if covers.len() > 1 && !args.json {
                     output::print(&format!("{name}: "));
@@ -78,7 +82,21 @@ fn table(response: &CapacityResponse) -> String {
     if let Some(cause) = row.and_then(|row| row.no_safe_size.as_ref()) {
         text.push_str(&format!("No size is safe with {method}: {cause}.\n"));
     }
-    text
+    text + &robust_line(response.robust)
+}
+
+fn robust_line(capacity: Option<RobustCapacity>) -> String {
+    let verdict = match capacity {
+        None => "add --robust to test how much survives a messenger".to_owned(),
+        Some(RobustCapacity { capacity_bytes: 0, .. }) => {
+            "nothing survives a messenger; use a larger photo with more texture".to_owned()
+        }
+        Some(RobustCapacity { capacity_bytes, invisible_bytes }) => format!(
+            "{capacity_bytes} bytes survive a messenger; more than {invisible_bytes} may be visible, \
+             and any size is detectable"
+        ),
+    };
+    format!("robust: {verdict}\n")
 }
 
 #[cfg(test)]
@@ -105,15 +123,17 @@ mod tests {
         };
         let methods = vec![row(Method::Jpeg, 1, 120, Some(30)), row(Method::Lsb, 2, 800, Some(0))];
         let (method, encrypted, was_jpeg) = (Method::Jpeg, true, false);
-        let mut response = CapacityResponse { cover, method, encrypted, methods, was_jpeg };
+        let mut response =
+            CapacityResponse { cover, method, encrypted, methods, was_jpeg, robust: None };
         assert_eq!(
             table(&response),
             "40 x 30 pixels, colour\n\
              METHOD    BITS  BYTES\n\
              jpeg         1  120 (up to 30 are hard to detect)\n\
-             lsb          2  800 (no safe size)\n"
+             lsb          2  800 (no safe size)\n\
+             robust: add --robust to test how much survives a messenger\n"
         );
         response.methods[0].no_safe_size = Some("it is blank".to_owned());
-        assert!(table(&response).ends_with("\nNo size is safe with jpeg: it is blank.\n"));
+        assert!(table(&response).contains("\nNo size is safe with jpeg: it is blank.\n"));
     }
 }

@@ -25,6 +25,7 @@ use crate::{exit, output, process};
   stegcluster embed letter.pdf --cover photo.jpg -p --out holiday.jpg
   stegcluster embed letter.pdf --cover photo.jpg --passphrase-file key.txt --out holiday.jpg
   stegcluster embed letter.pdf --cover phone.heic --passphrase-file key.txt --out holiday.jpg
+  stegcluster embed note.txt --cover photo.jpg --robust -p --out holiday.jpg
   stegcluster embed letter.pdf --method lsb --bits 2 --out holiday.png
   stegcluster embed letter.pdf --cover photo.jpg --report --out holiday.jpg
   stegcluster embed --offline 'letters/*.pdf' --out images/
@@ -58,6 +59,10 @@ pub struct EmbedArgs {
     /// Payload bits per sample, 1 to 4; only lsb supports more than 1
     #[arg(long, value_name = "N")]
     bits: Option<u8>,
+    /// Make a secret of up to 4 KiB survive scaling and recompression, as by a messenger, but not
+    /// cropping. Needs a passphrase, gives a JPEG, and is detectable
+    #[arg(long, conflicts_with_all = ["method", "bits"])]
+    robust: bool,
     #[command(flatten)]
     passphrase: PassphraseArgs,
     /// Id of the new record. Reuse an id to retry an embed whose outcome is unknown
@@ -81,6 +86,8 @@ pub struct EmbedArgs {
 /// The cover or passphrase cannot be read, an output file exists, or the backend cannot be opened.
 pub fn run(args: EmbedArgs) -> Result<exit::Code> {
     process::disable_core_dumps();
+    let has_key = !args.robust || args.passphrase.is_given();
+    anyhow::ensure!(has_key, "--robust needs a passphrase; add -p or --passphrase-file");
     let secrets = expand(&args.secrets)?;
     files::check_stdin(&[
         ("the passphrase", args.passphrase.passphrase_file.as_slice()),
@@ -89,20 +96,25 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
     ])?;
     let cover = args.cover.as_deref().map(read).transpose()?;
     let format = output_format(&args)?;
+    let is_jpeg_allowed = !args.robust || format != OutputFormat::Png;
+    anyhow::ensure!(
+        is_jpeg_allowed,
+        "--robust gives a JPEG; name the output .jpg, and request no PNG"
+    );
     // Only the names in a directory depend on this. The backend reports an invalid cover.
     let info = cover.as_deref().filter(|_| args.out.is_dir()).and_then(|cover| probe(cover).ok());
     let prefers_jpeg = info.as_ref().is_some_and(stegcluster_stego::defaults_to_jpeg);
     let encrypted = args.passphrase.is_given();
     let method =
         stegcluster_stego::method_for(prefers_jpeg, args.method, args.bits, format, encrypted);
-    let extension = if method == Ok(Method::Jpeg) { "jpg" } else { "png" };
+    let extension = if args.robust || method == Ok(Method::Jpeg) { "jpg" } else { "png" };
     let targets = targets(&secrets, &args.out, |name| format!("{name}.{extension}"))?;
     if args.id.is_some() && secrets.len() != 1 {
         anyhow::bail!("--id works with one file only, and {} are given", secrets.len());
     }
     targets.iter().try_for_each(|target| check_overwrite(target, args.force))?;
     // The output falls back to PNG if the secret exceeds the JPEG capacity.
-    let may_become_png = extension == "jpg" && args.out.is_dir();
+    let may_become_png = extension == "jpg" && !args.robust && args.out.is_dir();
     for target in targets.iter().filter(|_| may_become_png) {
         check_overwrite(&target.with_extension("png"), args.force)?;
     }
@@ -127,6 +139,7 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
                 bits: args.bits,
                 keep_metadata: args.keep_metadata,
                 report: args.report,
+                robust: args.robust,
             };
             let embedded = backend.embed(&id, &request)?;
             let became_png = may_become_png && embedded.method != Method::Jpeg;
@@ -174,7 +187,7 @@ fn print_result(
     } else {
         format!(
             "{size} bytes embedded by {} in {} ({} bytes); {}\n",
-            embedded.method,
+            if args.robust { "robust".to_owned() } else { embedded.method.to_string() },
             target.escaped(),
             embedded.image.len(),
             embedded.record_note

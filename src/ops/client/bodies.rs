@@ -42,6 +42,7 @@ pub(super) fn embed_form(
         .text("format", Some(request.format).filter(|format| *format != OutputFormat::Auto))
         .text("keep_metadata", request.keep_metadata)
         .text("report", request.report.then_some(true))
+        .text("robust", request.robust.then_some(true))
         .text("passphrase", request.passphrase);
     if let Some(cover) = request.cover {
         form = form.file("cover", cover);

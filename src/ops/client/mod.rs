@@ -130,6 +130,8 @@ pub struct EmbedRequest<'a> {
     pub keep_metadata: Option<bool>,
     /// Requests [`EmbedResponse::quality`]. Not supported by [`Client::embed_image`].
     pub report: bool,
+    /// Makes a small secret survive scaling and recompression. Needs a passphrase.
+    pub robust: bool,
 }
 
 /// The parameters of a request for a watermarked copy.
@@ -266,17 +268,22 @@ impl Client {
     }
 
     /// Returns the capacity in bytes of `cover`, or of the default cover, for each method. Set
-    /// `encrypted` if the secret will have a passphrase.
+    /// `encrypted` if the secret will have a passphrase, and `robust` to also test the cover for a
+    /// robust secret.
     pub fn capacity(
         &self,
         first: usize,
         cover: Option<&[u8]>,
         encrypted: bool,
+        robust: bool,
     ) -> RetryResult<CapacityResponse> {
+        // A node of version 0.1.0 rejects the parameter `robust`, even if it is false.
+        let robust_query = if robust { "&robust=true" } else { "" };
         let request = match cover {
-            None => RawRequest::get(format!("/api/capacity?encrypted={encrypted}")),
+            None => RawRequest::get(format!("/api/capacity?encrypted={encrypted}{robust_query}")),
             Some(cover) => MultipartForm::new()
                 .text("encrypted", Some(encrypted))
+                .text("robust", robust.then_some(true))
                 .file("cover", cover)
                 .post("/api/capacity"),
         };

@@ -274,6 +274,7 @@ fn an_embed_sends_its_fields_and_its_key() {
         format: OutputFormat::Jpeg,
         keep_metadata: Some(true),
         report: true,
+        robust: true,
     };
     assert_eq!(client.embed_image(0, &id(), &request).unwrap().value, b"png");
     let sent = good.requests().remove(0);
@@ -287,6 +288,7 @@ fn an_embed_sends_its_fields_and_its_key() {
         "name=\"passphrase\"",
         "name=\"keep_metadata\"\r\n\r\ntrue",
         "name=\"report\"\r\n\r\ntrue",
+        "name=\"robust\"\r\n\r\ntrue",
         "key-1",
     ];
     for part in parts {

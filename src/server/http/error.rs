@@ -231,13 +231,17 @@ fn classify_stego(error: &StegoError) -> (StatusCode, Code) {
         StegoError::UnsuitableJpeg { .. } => (S::UNSUPPORTED_MEDIA_TYPE, Code::NotAnImage),
         StegoError::SecretTooLarge { .. } => (S::PAYLOAD_TOO_LARGE, Code::TooLarge),
         StegoError::OutOfMemory => (S::SERVICE_UNAVAILABLE, Code::Busy),
-        StegoError::CoverTooSmall { .. } => (S::PAYLOAD_TOO_LARGE, Code::CoverTooSmall),
+        StegoError::CoverTooSmall { .. }
+        | StegoError::RobustTooLarge { .. }
+        | StegoError::RobustTooWeak { .. } => (S::PAYLOAD_TOO_LARGE, Code::CoverTooSmall),
         StegoError::NoPayload | StegoError::UnsupportedVersion { .. } => {
             (S::UNPROCESSABLE_ENTITY, Code::NoPayload)
         }
         StegoError::UnsupportedMethod
         | StegoError::TooLongForJpeg { .. }
         | StegoError::FormatMismatch { .. }
+        | StegoError::RobustNeedsPassphrase
+        | StegoError::RobustConflict
         | StegoError::UnsupportedBits { .. }
         | StegoError::OneBitOnly { .. }
         | StegoError::PassphraseLength { .. } => (S::BAD_REQUEST, Code::BadRequest),
@@ -267,7 +271,10 @@ pub fn respond(error: &HttpError, queue: Duration) -> Response {
             problem.cover_size_needed = larger.map(|(width, height)| CoverSize { width, height });
         }
         HttpError::Service(
-            ServiceError::Stego(StegoError::SecretTooLarge { bytes, max_bytes })
+            ServiceError::Stego(
+                StegoError::SecretTooLarge { bytes, max_bytes }
+                | StegoError::RobustTooLarge { needed_bytes: bytes, available_bytes: max_bytes },
+            )
             | ServiceError::MemoryLimit { bytes, max_bytes },
         ) => {
             problem.needed_bytes = Some(*bytes);

@@ -61,6 +61,10 @@ pub struct EmbedForm {
     /// response. This takes about as long as decoding and encoding both images.
     #[schema(default = false)]
     report: Option<bool>,
+    /// Makes a secret of up to 4,096 bytes survive scaling and recompression, as by a messenger, but
+    /// not cropping. Steganalysis can detect it. Needs a passphrase, and gives a JPEG.
+    #[schema(default = false)]
+    robust: Option<bool>,
 }
 
 #[derive(ToSchema)]
@@ -115,6 +119,9 @@ pub struct CapacityForm {
     /// True to get the capacity for a secret with a passphrase.
     #[schema(default = false)]
     encrypted: Option<bool>,
+    /// True to also test the cover for a robust secret. This takes about a second.
+    #[schema(default = false)]
+    robust: Option<bool>,
 }
 
 #[derive(ToSchema)]

@@ -47,6 +47,9 @@ pub struct CapacityQuery {
     /// True to get the capacity for a secret with a passphrase.
     #[serde(default)]
     encrypted: bool,
+    /// True to also test the cover for a robust secret. This takes about a second.
+    #[serde(default)]
+    robust: bool,
 }
 
 /// Response to `POST /api/commit`.
@@ -147,6 +150,7 @@ pub async fn embed(
         (false, true, false) => OutputFormat::Jpeg,
         _ => OutputFormat::Auto,
     };
+    let robust = fields.parsed("robust")?.unwrap_or(false);
     let request = EmbedRequest {
         id,
         name: fields.file_name("file"),
@@ -159,6 +163,7 @@ pub async fn embed(
         metadata: MetadataPolicy::from_keep(fields.parsed("keep_metadata")?),
         min_durability,
         report: fields.parsed("report")?.unwrap_or(false),
+        robust,
         by,
         test_run,
         as_json: !as_image,
@@ -177,6 +182,7 @@ pub async fn embed(
         request_id: record.id,
         node: service.deps().node.clone(),
         method: record.method,
+        robust,
         cover_info,
         secret_size_bytes: embedded.secret_bytes,
         format: Format::for_method(record.method),
@@ -387,8 +393,12 @@ pub async fn trace(service: Service, query: ReadQuery, upload: Upload) -> HttpRe
     responses((status = 200, description = "The capacity by method.", body = CapacityResponse)),
 )]
 pub async fn default_capacity(service: Service, query: CapacityQuery) -> HttpResult {
-    let CapacityQuery { method, bits, encrypted } = query;
-    Ok(reply::ok(&service.default_capacity(method, bits, encrypted).await?))
+    let CapacityQuery { method, bits, encrypted, robust } = query;
+    let mut response = service.default_capacity(method, bits, encrypted).await?;
+    if robust {
+        response.robust = Some(service.default_robust_capacity().await?);
+    }
+    Ok(reply::ok(&response))
 }
 
 /// Returns the capacity of a cover.
@@ -397,12 +407,17 @@ pub async fn default_capacity(service: Service, query: CapacityQuery) -> HttpRes
     request_body(content = inline(CapacityForm), content_type = "multipart/form-data"),
     responses((status = 200, description = "The capacity by method.", body = CapacityResponse)),
 )]
-pub async fn capacity(service: Service, (mut fields, permit): Form) -> HttpResult {
+pub async fn capacity(service: Service, (mut fields, mut permit): Form) -> HttpResult {
     let cover = fields.required("cover")?;
     let method = fields.parsed("method")?;
     let bits = fields.parsed("bits")?;
     let encrypted = fields.parsed("encrypted")?.unwrap_or(false);
-    Ok(reply::ok(&service.capacity(cover, method, bits, encrypted, permit).await?))
+    let mut robust = None;
+    if fields.parsed("robust")?.unwrap_or(false) {
+        robust = Some(service.robust_capacity(cover.clone(), &mut permit).await?);
+    }
+    let response = service.capacity(cover, method, bits, encrypted, permit).await?;
+    Ok(reply::ok(&CapacityResponse { robust, ..response }))
 }
 
 /// Compares an image with its cover.

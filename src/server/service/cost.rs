@@ -10,6 +10,7 @@
 //! Unlike the estimates, these peaks include freed pages that the allocator retains.
 
 use stegcluster_imaging::decode::{self, ImageInfo};
+use stegcluster_stego::limits::{ROBUST_KEY_BYTES, ROBUST_SIDE_PIXELS_MIN};
 use stegcluster_types::Method;
 use stegcluster_watermark::CopyOptions;
 
@@ -27,6 +28,10 @@ const PLANNING_BYTES_MAX: u64 = 17 * 1800 * 1800;
 /// Memory and work for checking a watermark, which uses at most 1024x1024 pixels.
 const CHECK_BYTES_MAX: u64 = 16 << 20;
 const CHECK_PIXELS: u64 = 2_000_000;
+/// Memory and work for a robust secret apart from its image, which is reduced to 1080x1080 at most.
+const ROBUST_BYTES: u64 = 28 << 20;
+const ROBUST_PIXELS: u64 = 10_000_000;
+
 /// The work for each pixel of an embed, in sixteenths of a `JobCost::work` unit.
 const DECODING_WORK: u64 = 16;
 const REPORTING_WORK: u64 = 128;
@@ -164,15 +169,52 @@ pub(super) fn capacity(image: &ImageInfo) -> JobCost {
     JobCost { bytes: converting_bytes(image).max(assessing), work: BASE_WORK + 5 * image.pixels }
 }
 
-/// Estimates an extraction that reads the whole image.
-pub(super) fn extract(image: &ImageInfo, encrypted: bool) -> JobCost {
-    // A JPEG has its carriers in a third of the luma coefficients.
-    let from_jpeg = |coefficients| coefficients + 2 * image.file_bytes + 2 * image.pixels;
-    let reading = image.coefficient_bytes.map_or(5 * image.carriers, from_jpeg);
+/// Estimates a robust embed. The job has phases, and needs the memory of the largest.
+pub(super) fn robust_embed(cover: &ImageInfo, secret_bytes: u64, report: bool) -> JobCost {
+    let pixels = block_pixels(cover);
+    // A lossless cover gets no chroma subsampling. Even a JPEG may be compressed again.
+    let converted = pixels * if cover.is_lossy { 13 } else { 25 } / 4;
+    let coefficients = converted.max(cover.coefficient_bytes.unwrap_or(0));
+    // Writing copies the luma coefficients, and enlarges the change to the image's width.
+    let enlarged = 4 * pixels.min(1080 * u64::from(cover.width.max(cover.height)));
+    let writing = coefficients + 2 * pixels + enlarged;
+    let compressing = cover.carriers + 5 * pixels;
+    // The result is decoded for its check.
+    let checking = if cover.is_jpeg { cover.decoding_bytes } else { coefficients } + pixels;
+    let files = 3 * if cover.is_jpeg { cover.file_bytes.max(pixels / 3) } else { pixels * 2 / 3 };
+    let held = files + cover.metadata_bytes + ROBUST_BYTES;
+    let converting = cover.decoding_bytes.max(2 * cover.raster_bytes) + cover.metadata_bytes;
+    let reporting = if report { cover.decoding_bytes + 5 * cover.raster_bytes } else { 0 };
+    let embedding = held + writing.max(compressing).max(checking);
     JobCost {
-        bytes: image.decoding_bytes + reading + key_bytes(encrypted),
-        work: BASE_WORK + image.pixels,
+        bytes: embedding.max(converting).max(reporting).max(ROBUST_KEY_BYTES) + 2 * secret_bytes,
+        work: ROBUST_PIXELS + pixels * if report { 11 } else { 3 },
     }
+}
+
+/// Estimates the test of a cover for a robust secret.
+pub(super) fn robust_capacity(cover: &ImageInfo) -> JobCost {
+    let embed = robust_embed(cover, 0, false);
+    JobCost { work: embed.work + 2 * ROBUST_PIXELS, ..embed }
+}
+
+/// Estimates an extraction that reads the whole image. With a passphrase, it may end with the search
+/// for a robust secret. That is rare, so it counts for the memory, but not for the work.
+pub(super) fn extract(image: &ImageInfo, encrypted: bool) -> JobCost {
+    let reading = match image.coefficient_bytes {
+        // The coefficients are freed before the pixels are decoded and copied for a robust secret.
+        Some(coefficients) => {
+            let pixels = if encrypted { image.decoding_bytes + image.raster_bytes } else { 0 };
+            pixels.max(coefficients + 2 * image.pixels + 3 * image.file_bytes)
+        }
+        None => image.decoding_bytes + 5 * image.carriers,
+    };
+    let bytes = reading + key_bytes(encrypted);
+    // The reduced image is held while the key is derived. The reader then needs ten such planes.
+    let frame_bytes = 4 * image.pixels.min(1080 * 1080);
+    let may_be_robust = encrypted && image.width.min(image.height) >= ROBUST_SIDE_PIXELS_MIN;
+    let robust_bytes = if may_be_robust { ROBUST_KEY_BYTES + 3 * frame_bytes } else { 0 };
+    JobCost { bytes: bytes.max(robust_bytes), work: BASE_WORK + image.pixels }
 }
 
 /// What watermarking needs for one kind of image.
@@ -332,6 +374,33 @@ mod tests {
         let copy = mark(&image, &CopyOptions::default(), false);
         let both = search_and_copy(&image, search, copy);
         assert!(both.bytes >= search.bytes + image.raster_bytes && both.bytes >= copy.bytes);
+    }
+
+    #[test]
+    fn robust_estimates_include_the_key() {
+        let small = ImageInfo::new(&Shape::grey(200, 200), true);
+        assert!(extract(&small, true).bytes > ROBUST_KEY_BYTES);
+        // The smallest node has 64 MiB for its requests.
+        assert!(extract(&photo(false), true).bytes < 60 << 20);
+        assert!(extract(&small, false).bytes < 1 << 20);
+        assert!(robust_embed(&small, 10, false).bytes > ROBUST_KEY_BYTES);
+    }
+
+    #[test]
+    fn a_robust_secret_in_12_megapixels_fits_a_node_of_512_mib() {
+        let shape = Shape { colours: 3, ..Shape::grey(4000, 3000) };
+        // A progressive JPEG without chroma subsampling needs the most.
+        let camera = ImageInfo {
+            is_jpeg: true,
+            is_lossy: true,
+            file_bytes: 6_000_000,
+            coefficient_bytes: Some(75_000_000),
+            decoding_bytes: 120_000_000,
+            ..ImageInfo::new(&shape, true)
+        };
+        for cost in [robust_embed(&camera, 4096, false), extract(&camera, true)] {
+            assert!(cost.bytes + camera.file_bytes < 192 << 20, "{cost:?}");
+        }
     }
 
     #[test]

@@ -46,6 +46,8 @@ pub struct EmbedRequest {
     pub metadata: MetadataPolicy,
     /// Whether to compute a [`StegoQuality`] report.
     pub report: bool,
+    /// Makes a small secret survive scaling and recompression.
+    pub robust: bool,
     /// True if the response is JSON, which needs extra memory for base64.
     pub as_json: bool,
     /// The name of the client's token, if the node requires tokens.
@@ -200,13 +202,18 @@ impl Service {
         metrics.covers_bytes.set(stats.bytes as i64);
     }
 
-    /// Returns the client's cover, or the default cover enlarged to fit the secret.
+    /// Returns the client's cover, or the default cover enlarged to fit the secret. A robust secret
+    /// gains nothing from that.
     async fn choose_cover(&self, request: &EmbedRequest, timeout: Duration) -> Result<CoverChoice> {
         let encrypted = request.passphrase.is_some();
         let (method, bits) = (request.method, request.bits);
         let format = request.format;
         let Some(cover) = request.cover.clone() else {
             let cover = self.deps().default_cover.clone();
+            if request.robust {
+                let sha256 = self.inner.default_cover_sha256;
+                return Ok(CoverChoice { cover, sha256, is_common: true, method, bits });
+            }
             let secret_bytes = request.secret.len() as u64;
             let name = request.name.clone();
             let fit = move || {
@@ -259,16 +266,22 @@ impl Service {
             let prefers_jpeg = stegcluster_stego::defaults_to_jpeg(info);
             stegcluster_stego::method_for(prefers_jpeg, method, bits, format, encrypted)
         };
-        // Cached pixels do not spare the method `jpeg` the decoding of the file.
-        let is_usable = |info: &ImageInfo| info.dct_cached || method_for(info) != Ok(Method::Jpeg);
+        // Cached pixels do not spare the method `jpeg` the decoding of the file. A robust embed uses
+        // no cache.
+        let is_usable = |info: &ImageInfo| {
+            !request.robust && (info.dct_cached || method_for(info) != Ok(Method::Jpeg))
+        };
         let info = match self.inner.codec.probe_cached(&cover).filter(is_usable) {
             Some(info) => info,
             None => *probed.insert(self.probe(choice.cover.clone(), permit).await?).info(),
         };
-        let method = method_for(&info)?;
-        let bits = bits.unwrap_or(1);
         let secret_bytes = request.secret.len() as u64;
-        let cost = cost::embed(&info, secret_bytes, method, bits, encrypted, request.report);
+        let cost = if request.robust {
+            cost::robust_embed(&info, secret_bytes, request.report)
+        } else {
+            let bits = bits.unwrap_or(1);
+            cost::embed(&info, secret_bytes, method_for(&info)?, bits, encrypted, request.report)
+        };
         let cost = cost::with_response(cost, &info, as_json);
         let codec = Arc::clone(&self.inner.codec);
         let input = Arc::clone(input);
@@ -322,7 +335,7 @@ fn embed_blocking(
         metadata: request.metadata,
         is_common: choice.is_common,
     };
-    let stego = seed.embed(codec, params)?;
+    let stego = if request.robust { seed.embed_robust(params) } else { seed.embed(codec, params) }?;
     let stego_sha256 = Digest::sha256(&stego.file);
     let payload_bits = request.secret.len() as u64 * 8;
     // Measure the encoded file, so that the report describes exactly what the client receives.

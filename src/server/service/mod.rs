@@ -62,7 +62,7 @@ use stegcluster_host::observe::traffic::TrafficCounters;
 use stegcluster_host::rt::ClientRt;
 use stegcluster_imaging::cache::CoverCache;
 use stegcluster_stego::Codec;
-use stegcluster_types::{CapacityResponse, Digest, Method};
+use stegcluster_types::{CapacityResponse, Digest, Method, RobustCapacity};
 
 use self::admin::{AdminHandle, AdminOp, AdminOutcome};
 use self::admission::{AdmissionController, Requester};
@@ -291,6 +291,30 @@ impl Service {
             stegcluster_stego::report_public_cover(&mut response);
         }
         Ok(response)
+    }
+
+    /// Tests how large a robust secret in `cover` may be.
+    ///
+    /// # Errors
+    /// The pool rejected the job, or the image cannot be read.
+    pub async fn robust_capacity(
+        &self,
+        cover: Bytes,
+        permit: &mut Permit,
+    ) -> Result<RobustCapacity> {
+        let cover = self.probe(cover, permit).await?;
+        let cost = cost::robust_capacity(cover.info());
+        let job = move |_| stegcluster_stego::robust_capacity(cover.open()?);
+        Ok(self.run_job(cost, permit.timeout(), job).await??)
+    }
+
+    /// Like [`Self::robust_capacity`], for the default cover.
+    ///
+    /// # Errors
+    /// The node is busy.
+    pub async fn default_robust_capacity(&self) -> Result<RobustCapacity> {
+        let mut permit = self.admit(WorkKind::Codec, 0).await?;
+        self.robust_capacity(self.deps().default_cover.clone(), &mut permit).await
     }
 
     /// Returns the URL scheme of this cluster's nodes: `https` or `http`.

@@ -67,6 +67,15 @@ impl Seed {
             }
         }
     }
+
+    /// Like [`Self::embed`], for a robust secret.
+    pub fn embed_robust(&self, params: EmbedParams<'_>) -> Result<StegoImage, StegoError> {
+        let seed: &[u8] = match self {
+            Self::Secret(seed) => &seed.0,
+            Self::Public(id) => id.as_str().as_bytes(),
+        };
+        stegcluster_stego::embed_robust(&EmbedParams { seed, ..params })
+    }
 }
 
 impl Service {

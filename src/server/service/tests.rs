@@ -35,6 +35,7 @@ fn request(id: Option<&str>, secret: &'static [u8]) -> EmbedRequest {
         min_durability: Durability::Local,
         metadata: MetadataPolicy::Drop,
         report: false,
+        robust: false,
         as_json: false,
         by: None,
         test_run: None,
@@ -96,6 +97,28 @@ async fn reused_or_public_cover_gets_a_warning_but_a_retry_does_not() {
         let row = &response.unwrap().methods[0];
         assert_eq!(row.no_safe_size, Some(Risk::PUBLIC_COVER.to_string()));
     }
+}
+
+#[tokio::test]
+async fn robust_embed_is_recorded_as_jpeg_and_a_retry_returns_the_same_image() {
+    let fixture = TestService::new();
+    let service = &fixture.service;
+    let passphrase = || Passphrase::new("open".into()).ok();
+    let embed = async |secret| {
+        let request = request(Some("one"), secret);
+        let request =
+            EmbedRequest { robust: true, method: None, passphrase: passphrase(), ..request };
+        service.embed(request, admit(service).await).await
+    };
+    let first = embed(b"attack at dawn").await.unwrap();
+    assert_eq!(first.receipt.record.method, Method::Jpeg);
+    assert_eq!(embed(b"attack at dawn").await.unwrap().stego.file, first.stego.file);
+    assert!(matches!(
+        embed(b"attack at dusk").await,
+        Err(ServiceError::IdempotencyConflict { .. })
+    ));
+    let extracted = service.extract(first.stego.file, passphrase(), admit(service).await).await;
+    assert_eq!(extracted.unwrap().secret, "attack at dawn");
 }
 
 #[tokio::test]

@@ -4,5 +4,6 @@
 pub(crate) mod adaptive;
 pub(crate) mod jpeg;
 pub(crate) mod lsb;
+pub(crate) mod robust;
 pub(crate) mod side_info;
 pub(crate) mod spread;

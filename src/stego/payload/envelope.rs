@@ -174,13 +174,27 @@ fn decrypt(key: &Key, nonce: &Nonce, aad: &[u8], text: &mut [u8], tag: &[u8]) ->
 
 /// Derives a nonce as the truncated HMAC-SHA256 of the length-prefixed `parts`.
 fn synthetic_nonce(key: &Key, parts: [&[u8]; 3]) -> Nonce {
+    *hmac(key, &parts).finalize().into_bytes().first_chunk().expect("a MAC is longer than a nonce")
+}
+
+/// Like [`synthetic_nonce`], but as long as a tag.
+pub(crate) fn mac(key: &Key, parts: &[&[u8]]) -> [u8; TAG_BYTES] {
+    *hmac(key, parts).finalize().into_bytes().first_chunk().expect("a MAC is longer than a tag")
+}
+
+/// Returns true if `tag` is the result of [`mac`]. The comparison takes constant time.
+pub(crate) fn is_mac(tag: &[u8; TAG_BYTES], key: &Key, parts: &[&[u8]]) -> bool {
+    hmac(key, parts).verify_truncated_left(tag).is_ok()
+}
+
+fn hmac(key: &Key, parts: &[&[u8]]) -> Hmac<Sha256> {
     let mut mac = <Hmac<Sha256> as Mac>::new_from_slice(key.as_slice())
         .expect("HMAC takes keys of any length (RFC 2104)");
     for part in parts {
         mac.update(&(part.len() as u64).to_be_bytes());
         mac.update(part);
     }
-    *mac.finalize().into_bytes().first_chunk().expect("a MAC is longer than a nonce")
+    mac
 }
 
 #[cfg(test)]

@@ -22,6 +22,10 @@ use crate::limits;
 const MEMORY_KIB: u32 = 19 * 1024;
 const PASSES: u32 = 2;
 const LANES: u32 = 1;
+/// With 32 MiB, this is more work than the second recommendation of RFC 9106 (64 MiB, three passes),
+/// which the smallest node could not afford.
+const ROBUST_PASSES: u32 = 8;
+const ROBUST_SALT: &[u8] = b"stegcluster/robust/1";
 
 pub(crate) const SALT_BYTES: usize = 16;
 pub(crate) const KEY_BYTES: usize = 32;
@@ -51,8 +55,23 @@ impl MasterKey {
     /// that a passphrase was used before.
     pub fn new(passphrase: Option<&Passphrase>, salt: &[u8; SALT_BYTES]) -> Self {
         let Some(passphrase) = passphrase else { return Self::well_known() };
+        Self::derive(passphrase, salt, MEMORY_KIB, PASSES)
+    }
+
+    /// Derives the key of a robust payload. Nothing of an image survives a messenger exactly, so the
+    /// salt is constant, and each guess must cost more instead.
+    pub fn for_robust(passphrase: &Passphrase) -> Self {
+        Self::derive(
+            passphrase,
+            ROBUST_SALT,
+            (limits::ROBUST_KEY_BYTES >> 10) as u32,
+            ROBUST_PASSES,
+        )
+    }
+
+    fn derive(passphrase: &Passphrase, salt: &[u8], memory_kib: u32, passes: u32) -> Self {
         let mut key = Zeroizing::new([0; KEY_BYTES]);
-        let params = Params::new(MEMORY_KIB, PASSES, LANES, Some(KEY_BYTES))
+        let params = Params::new(memory_kib, passes, LANES, Some(KEY_BYTES))
             .expect("the constants are within Argon2's bounds");
         let mut blocks = vec![Block::default(); params.block_count()];
         Argon2::new(Algorithm::Argon2id, Version::V0x13, params)
@@ -122,6 +141,19 @@ impl Keystream {
     #[inline]
     pub fn next_below(&mut self, count: u32) -> u32 {
         ((u64::from(self.next()) * u64::from(count)) >> 32) as u32
+    }
+
+    /// Returns a multiple of 2^-16 in `0.0..1.0`.
+    pub fn next_fraction(&mut self) -> f32 {
+        (self.next() >> 16) as f32 / 65536.0
+    }
+
+    /// Moves a random choice of `count` items to the front, by a Fisher-Yates shuffle.
+    pub fn shuffle<T>(&mut self, items: &mut [T], count: usize) {
+        for i in 0..count {
+            let offset = self.next_below((items.len() - i) as u32);
+            items.swap(i, i + offset as usize);
+        }
     }
 }
 

@@ -16,7 +16,7 @@ use stegcluster_imaging::jpeg::compress;
 use stegcluster_imaging::loss::Loss;
 use stegcluster_imaging::lossy::LossyFormat;
 use stegcluster_imaging::luma::{contrasting_background, to_opaque_8_bit};
-use stegcluster_imaging::metadata::{AncillaryChunks, MetadataPolicy};
+use stegcluster_imaging::metadata::{self, AncillaryChunks, MetadataPolicy};
 use stegcluster_imaging::{ImageError, jpeg_artifacts};
 
 use crate::error::{Result, StegoError};
@@ -84,43 +84,78 @@ pub(crate) struct Precover {
     jpeg: JpegCover,
     /// Describes the original file.
     pub info: ImageInfo,
-    /// What `jpeg` lacks, compared with the original file.
-    losses: Vec<Loss>,
-    ancillary: AncillaryChunks,
+    pub conversion: Conversion,
 }
 
 impl Precover {
     /// Decodes a cover, applies its orientation, and compresses it.
     ///
     /// # Errors
-    /// [`StegoError::TooLongForJpeg`], or [`StegoError::Image`] if the image cannot be decoded.
-    pub fn open(mut source: ImageFile<'_>) -> Result<Self> {
-        check_sides(&source)?;
+    /// See [`Conversion::decode`].
+    pub fn open(source: ImageFile<'_>) -> Result<Self> {
         let info = source.info();
+        let (conversion, image) = Conversion::decode(source)?;
+        Ok(Self { jpeg: to_jpeg(image)?, info, conversion })
+    }
+}
+
+/// What a JPEG that is made from a cover's pixels needs to know of the cover's file.
+pub(crate) struct Conversion {
+    was_jpeg: bool,
+    /// What the JPEG lacks, compared with the file.
+    losses: Vec<Loss>,
+    ancillary: AncillaryChunks,
+}
+
+impl Conversion {
+    /// Decodes a cover, and applies its orientation.
+    ///
+    /// # Errors
+    /// [`StegoError::TooLongForJpeg`], or [`StegoError::Image`] if the image cannot be decoded.
+    pub fn decode(mut source: ImageFile<'_>) -> Result<(Self, Image)> {
+        check_sides(&source)?;
+        let was_jpeg = is_jpeg(source.bytes());
+        let is_lossy = source.is_lossy();
         let ancillary = source.ancillary();
         let mut losses = source.conversion_losses();
         let image = source.decode_upright()?;
         losses.extend(contrasting_background(&image).map(|_| Loss::Transparency));
         // The 10 bits of a phone's HEIC are not worth a warning: its compression lost more.
-        let loses_depth = image.shape.sample_bytes > 1 && !info.is_lossy;
+        let loses_depth = image.shape.sample_bytes > 1 && !is_lossy;
         losses.extend(loses_depth.then_some(Loss::BitDepth));
         losses.extend(ancillary.needs_png_for_colour().then_some(Loss::ColourSpace));
-        Ok(Self { jpeg: to_jpeg(image)?, info, losses, ancillary })
+        Ok((Self { was_jpeg, losses, ancillary }, image))
     }
 
-    /// Adds the cover's metadata to `stego`, which was made from [`Self::jpeg`]. Also returns what the
-    /// result lacks. Like a stego PNG, it keeps texts and camera data only on request.
+    /// Adds the cover's metadata to `stego`, which has none. Also returns what the result lacks. Unless
+    /// the cover was a JPEG, it keeps texts and camera data only on request, like a stego PNG.
     pub fn add_metadata(&self, stego: &[u8], policy: MetadataPolicy) -> (Vec<u8>, Vec<Loss>) {
-        let policy = if policy == MetadataPolicy::Keep { policy } else { MetadataPolicy::Drop };
+        let policy = match policy {
+            MetadataPolicy::Auto if self.was_jpeg => MetadataPolicy::Keep,
+            MetadataPolicy::Auto => MetadataPolicy::Drop,
+            chosen => chosen,
+        };
         let (metadata, mut removed) = self.ancillary.filtered(policy);
         removed.retain(|loss| !self.losses.contains(loss));
         (metadata.add_to_jpeg(stego), [self.losses.clone(), removed].concat())
     }
 }
 
+/// Like [`Conversion::add_metadata`], for a `stego` that is the JPEG `cover` with other coefficients.
+pub(crate) fn keep_metadata(
+    cover: &[u8],
+    stego: Vec<u8>,
+    policy: MetadataPolicy,
+) -> (Vec<u8>, Vec<Loss>) {
+    match policy {
+        MetadataPolicy::Drop => metadata::filter_jpeg(&stego, MetadataPolicy::Drop),
+        MetadataPolicy::Auto | MetadataPolicy::Keep => metadata::repair_after_embed(cover, stego),
+    }
+}
+
 impl Cacheable for Precover {
     fn bytes(&self) -> usize {
-        self.jpeg.bytes() + self.ancillary.bytes()
+        self.jpeg.bytes() + self.conversion.ancillary.bytes()
     }
 }
 

@@ -247,7 +247,7 @@ fn orientation_is_applied_and_camera_data_stays_only_on_request() {
 fn colour_profile_is_kept() {
     let cover = Precover::open(ImageFile::open(TRANSPARENT_AVIF).unwrap()).unwrap();
     let plain = compress(&decode(default_cover()), 85).unwrap().file;
-    let (file, _) = cover.add_metadata(&plain, MetadataPolicy::Auto);
+    let (file, _) = cover.conversion.add_metadata(&plain, MetadataPolicy::Auto);
     assert!(ImageFile::open(&file).unwrap().ancillary().has_profile());
 }
 

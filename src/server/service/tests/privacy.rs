@@ -45,6 +45,7 @@ fn request(method: Method) -> EmbedRequest {
         min_durability: Durability::Local,
         metadata: MetadataPolicy::Auto,
         report: false,
+        robust: false,
         as_json: false,
         by: None,
         test_run: None,

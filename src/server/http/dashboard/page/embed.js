@@ -15,8 +15,8 @@ const form = byId("embed-form");
 const message = byId("embed-message");
 const result = byId("embed-result");
 
-/** Capacity of the current cover, with encryption (`true`) and without (`false`). */
-let capacities = { true: null, false: null };
+/** Capacity of the current cover, for each `capacityKey`. */
+let capacities = {};
 /** The keys of `capacities` that were already requested. */
 const requested = new Set();
 let coverVersion = 0;
@@ -33,11 +33,14 @@ const cover = dropZone(byId("embed-cover"), () => {
 });
 
 const isEncrypted = () => form.elements.passphrase.value !== "";
+const isRobust = () => form.elements.method.value === "robust";
+/** The parameters of the capacity request, as a query string. */
+const capacityKey = () => (isRobust() ? "robust=true" : `encrypted=${isEncrypted()}`);
 
 // ---- Capacity ----
 
 function newCover() {
-  capacities = { true: null, false: null };
+  capacities = {};
   requested.clear();
   coverVersion += 1;
   for (const button of byId("built-in").children) setAttr(button.firstChild, "aria-pressed", String(button.firstChild.dataset.index === builtIn?.index));
@@ -46,22 +49,23 @@ function newCover() {
 
 async function fetchCapacity() {
   const version = coverVersion;
-  const key = String(isEncrypted());
+  const key = capacityKey();
   if (requested.has(key)) {
     showCapacity();
     return;
   }
   requested.add(key);
+  if (isRobust()) showCapacity();
   const blob = cover.file ?? builtIn?.blob ?? null;
   try {
     let body;
     if (blob) {
       const data = new FormData();
       data.set("cover", blob);
-      data.set("encrypted", key);
+      for (const [name, value] of new URLSearchParams(key)) data.set(name, value);
       body = await requestJson("/api/capacity", { method: "POST", body: data });
     } else {
-      body = await requestJson(`/api/capacity?encrypted=${key}`);
+      body = await requestJson(`/api/capacity?${key}`);
     }
     if (version !== coverVersion) return;
     capacities[key] = body;
@@ -79,7 +83,7 @@ async function fetchCapacity() {
 }
 
 /** Returns the method that the node uses if the user chooses none. It depends on the cover. */
-const defaultMethod = () => capacities[String(isEncrypted())]?.method ?? (isEncrypted() ? "adaptive" : "lsb");
+const defaultMethod = () => capacities[capacityKey()]?.method ?? (isEncrypted() ? "adaptive" : "lsb");
 
 function selectedMethod(capacity) {
   const method = form.elements.method.value || capacity.method;
@@ -94,8 +98,10 @@ function safety(safe_bytes, no_safe_size) {
   return ` Up to ${bytes(safe_bytes)} are hard to detect${isEncrypted() ? "" : " with a passphrase"}.`;
 }
 
+const robustRisk = ({ invisible_bytes }) => ` More than ${bytes(invisible_bytes)} may be visible. Any size is detectable, and cropping destroys it.`;
+
 function showCapacity() {
-  const capacity = capacities[String(isEncrypted())];
+  const capacity = capacities[capacityKey()];
   byId("bits-field").hidden = (form.elements.method.value || defaultMethod()) !== "lsb";
   setText(byId("method-auto"), `Automatic: ${defaultMethod()}`);
   const [meter, text] = [byId("capacity-meter"), byId("capacity-text")];
@@ -104,22 +110,22 @@ function showCapacity() {
     setText(text, "Checking the capacity.");
     return;
   }
-  const { capacity_bytes, safe_bytes, no_safe_size } = selectedMethod(capacity);
+  const { capacity_bytes, safe_bytes, no_safe_size } = capacity.robust ?? selectedMethod(capacity);
   const size = secret.file?.size ?? 0;
   const own = !cover.file && !builtIn;
-  const grows = own && size > capacity_bytes;
+  const grows = own && !capacity.robust && size > capacity_bytes;
   const part = grows ? 0.5 : capacity_bytes ? size / capacity_bytes : 1;
   meter.style.setProperty("--full", Math.min(1, part));
   setAttr(meter, "data-state", part > 1 ? "over" : part > 0.5 ? "much" : "fits");
   setAttr(meter, "aria-valuenow", Math.min(100, Math.round(part * 100)));
   const shape = `${capacity.width} × ${capacity.height}`;
-  const risk = safety(safe_bytes, no_safe_size);
+  const risk = capacity.robust ? robustRisk(capacity.robust) : safety(safe_bytes, no_safe_size);
   if (!size) setText(text, `Capacity: ${bytes(capacity_bytes)} in ${shape} pixels.${risk}`);
   else if (grows) setText(text, `${bytes(size)}: the node enlarges its default cover to fit.`);
   else if (part <= 1) setText(text, `${bytes(size)} of ${bytes(capacity_bytes)}, ${(part * 100).toFixed(part < 0.1 ? 1 : 0)} % of the capacity.${risk}`);
   else {
-    const other = capacity.methods.find((one) => one.capacity_bytes >= size);
-    const hint = other ? ` The method ${other.method}${other.method === "lsb" ? ` with ${plural(other.bits, "bit")}` : ""} holds ${bytes(other.capacity_bytes)}.` : " Use a larger cover.";
+    const other = !capacity.robust && capacity.methods.find((one) => one.capacity_bytes >= size);
+    const hint = other ? ` The method ${other.method}${other.method === "lsb" ? ` with ${plural(other.bits, "bit")}` : ""} holds ${bytes(other.capacity_bytes)}.` : capacity.robust ? " Shorten the secret, or use another method." : " Use a larger cover.";
     setText(text, `${bytes(size)} exceed the capacity of ${bytes(capacity_bytes)}, unless they compress well.${hint}`);
   }
   setAttr(meter, "aria-valuetext", text.textContent);
@@ -162,16 +168,22 @@ async function send(submit) {
     showMissing(message, "Choose a file to embed first.", form.elements.file);
     return;
   }
+  if (isRobust() && !isEncrypted()) {
+    showMissing(message, "A robust secret needs a passphrase.", form.elements.passphrase);
+    return;
+  }
   data.set("file", secret.file);
   const original = cover.file ?? builtIn?.blob ?? null;
   if (original) data.set("cover", original);
   if (isEncrypted()) data.set("passphrase", form.elements.passphrase.value);
   const method = form.elements.method.value;
-  if (method) data.set("method", method);
+  if (isRobust()) data.set("robust", "true");
+  else if (method) data.set("method", method);
   // Without `bits`, the node uses one bit, or more if its default cover needs them.
   const bits = form.elements.bits.value;
   if (bits > 1 && (method || defaultMethod()) === "lsb") data.set("bits", bits);
-  if (form.elements.report.checked) data.set("report", "true");
+  // The estimators of the report cannot detect a robust secret, although others can.
+  if (form.elements.report.checked && !isRobust()) data.set("report", "true");
   delete message.dataset.about;
   showBusy(message, "Embedding the file, and waiting for a quorum to commit the record…");
   const started = performance.now();
@@ -191,7 +203,7 @@ async function send(submit) {
 async function show(body, original, elapsed_ms) {
   const stego = fromBase64(body.stego_image_b64, `image/${body.format}`);
   const { quality, cover_info } = body;
-  const grown = !original && capacities[String(isEncrypted())]?.width !== cover_info.width;
+  const grown = !original && capacities[capacityKey()]?.width !== cover_info.width;
   const own = original ?? (grown ? null : await request("/api/cover").then((response) => response.blob()).catch(() => null));
   showBlob(byId("shown-after"), stego);
   showImage(byId("shown-before"), own, (isShown) => {
@@ -211,8 +223,8 @@ async function show(body, original, elapsed_ms) {
     ["Record", code(body.request_id)],
     ["Stored by", body.durability === "quorum" ? "a quorum" : "only this node, until it reaches a quorum"],
     ["Created by", `${body.node}, in ${Math.round(elapsed_ms)} ms including the network`],
-    ["Method", body.method + (body.method === "lsb" ? `, ${plural(cover_info.lsb_per_channel, "bit")} per sample` : "")],
-    ["Secret", `${bytes(body.secret_size_bytes)} of ${bytes(cover_info.capacity_bytes)}`],
+    ["Method", body.robust ? "robust" : body.method + (body.method === "lsb" ? `, ${plural(cover_info.lsb_per_channel, "bit")} per sample` : "")],
+    ["Secret", body.robust ? bytes(body.secret_size_bytes) : `${bytes(body.secret_size_bytes)} of ${bytes(cover_info.capacity_bytes)}`],
     ["Image", `${cover_info.width} × ${cover_info.height}, ${bytes(body.payload_size_bytes)}`],
     ["Changed", changed === undefined ? null : `${number(changed)} of ${number(total)} samples (${((100 * changed) / total).toPrecision(2)} %)`],
     ["PSNR", psnr ? `${psnr.toFixed(1)} dB` : null],

@@ -1,0 +1,231 @@
+//! Embeds a small secret so that it survives scaling and recompression. Begin with [`embed_robust`].
+//!
+//! The payload is in the low frequencies of the DCT of the whole image, which do not depend on the
+//! image's size. `layout` and `ldpc` are the format, `writer` finds the change, and `reader` reads it.
+//! Unlike the other methods, this one is easy to detect.
+
+mod channel;
+mod cover;
+mod host;
+mod layout;
+mod ldpc;
+mod plane;
+mod reader;
+mod spectrum;
+#[cfg(test)]
+mod tests;
+mod writer;
+
+use stegcluster_imaging::decode::{Image, ImageFile, Shape};
+use stegcluster_imaging::luma::luma;
+use stegcluster_types::{Background, CoverInfo, Method, OutputFormat, RobustCapacity};
+
+use self::cover::RobustCover;
+use self::host::Host;
+use self::plane::{Plane, Size};
+use self::spectrum::{frame, frame_size};
+use self::writer::{Change, Writer};
+use crate::error::{Result, StegoError};
+use crate::payload::compress::{self, PackFlags, PackedSecret, ReserveFn, Secret};
+use crate::payload::keys::{MasterKey, Passphrase};
+use crate::warning::EmbedWarning;
+use crate::{EmbedParams, StegoImage, limits};
+
+/// A stronger change (a PSNR of 28 dB) spoils any image, so the cover is rejected.
+const POWER_MAX: f32 = 103.0;
+/// Above this [unmasked power](Host::unmasked_power), skies and skin begin to look mottled at full
+/// size. At 0.5 we saw nothing without the cover beside it, and at 1.5 it was plain.
+const VISIBLE_POWER: f32 = 0.75;
+/// The written file may exceed the planned [load](Writer::load) by this factor.
+const LOAD_TOLERANCE: f32 = 1.05;
+/// How often the file is written. Rounding and clipping may take more of the change than planned.
+const ATTEMPTS: usize = 4;
+/// Each further attempt aims this much lower than the last one suggests.
+const RETRY_MARGIN: f32 = 0.9;
+/// [`robust_capacity`] keeps this share of each limit, because the passphrase and the secret vary the
+/// result.
+const CAPACITY_MARGIN: f32 = 0.8;
+/// The number of sizes that [`robust_capacity`] tries for each limit.
+const CAPACITY_TRIALS: usize = 5;
+
+/// Embeds a secret of up to [`limits::ROBUST_BYTES_MAX`] bytes so that it survives scaling to 1,080
+/// pixels and two recompressions. It does not survive cropping, and steganalysis can detect it.
+/// [`Codec::extract`](crate::Codec::extract) reads it.
+///
+/// The result is a JPEG of the cover's size, and was read back through a simulated messenger. Its
+/// `method` is `jpeg`. Its `capacity_bytes` follows from the cover's size alone: see
+/// [`robust_capacity`]. The result depends on all of `params.seed`.
+///
+/// # Errors
+/// - [`StegoError::RobustNeedsPassphrase`] and [`StegoError::RobustConflict`] for other parameters.
+/// - [`StegoError::RobustTooLarge`] and [`StegoError::RobustTooWeak`] if the secret does not fit.
+/// - [`StegoError::Image`] if the cover is unreadable.
+pub fn embed_robust(params: &EmbedParams<'_>) -> Result<StegoImage> {
+    let passphrase = params.passphrase.ok_or(StegoError::RobustNeedsPassphrase)?;
+    if params.method.is_some_and(|method| method != Method::Jpeg)
+        || params.bits.is_some_and(|bits| bits != 1)
+        || params.format == OutputFormat::Png
+    {
+        return Err(StegoError::RobustConflict);
+    }
+    embed_with_key(params, || MasterKey::for_robust(passphrase))
+}
+
+/// Implements [`embed_robust`]. Derives the key only if the secret may fit.
+fn embed_with_key(params: &EmbedParams<'_>, key: impl FnOnce() -> MasterKey) -> Result<StegoImage> {
+    let bytes = params.secret.len() as u64;
+    if bytes > limits::SECRET_BYTES_MAX {
+        return Err(StegoError::SecretTooLarge { bytes, max_bytes: limits::SECRET_BYTES_MAX });
+    }
+    let source = params.cover.open()?;
+    let Shape { width, height, .. } = source.upright_shape();
+    let bytes_max = packed_bytes_max(&source.shape());
+    let available_bytes = bytes_max.unwrap_or(0) as u64;
+    let packed = compress::pack(params.secret, params.name, available_bytes);
+    let needed_bytes = packed.bytes.len() as u64;
+    if bytes_max.is_none() || needed_bytes > available_bytes {
+        return Err(StegoError::RobustTooLarge { needed_bytes, available_bytes });
+    }
+    let master = key();
+    let cover = RobustCover::open(source)?;
+    let written = write_checked(&cover, &master, params.seed, &packed)?;
+    let (file, change) = written.ok_or(StegoError::RobustTooWeak { needed_bytes })?;
+    let (file, losses) = cover.finish(file, params.metadata);
+    let visible = (change.unmasked_power > VISIBLE_POWER).then_some(EmbedWarning::Visible);
+    Ok(StegoImage {
+        file: file.into(),
+        method: Method::Jpeg,
+        warnings: visible.into_iter().chain(losses.into_iter().map(EmbedWarning::Loss)).collect(),
+        cover_info: CoverInfo {
+            width,
+            height,
+            channels: 1,
+            lsb_per_channel: 1,
+            capacity_bytes: available_bytes,
+        },
+        pdq: cover.pdq,
+    })
+}
+
+fn packed_bytes_max(shape: &Shape) -> Option<usize> {
+    writer::packed_bytes_max(frame_size(Size::of(shape)))
+}
+
+/// Returns a JPEG whose secret survived the simulated channel, or `None` if there is none.
+fn write_checked(
+    cover: &RobustCover<'_>,
+    master: &MasterKey,
+    seed: &[u8],
+    packed: &PackedSecret<'_>,
+) -> Result<Option<(Vec<u8>, Change)>> {
+    let Some(writer) = Writer::new(&cover.host, master, seed, packed) else { return Ok(None) };
+    let mut load_max = 1.0;
+    for _ in 0..ATTEMPTS {
+        let Some(change) = writer.search(load_max).filter(|it| it.power <= POWER_MAX) else {
+            break;
+        };
+        let file = cover.write(&change.spectrum)?;
+        let written = cover.host.reduce(&luma(&ImageFile::open(&file)?.decode()?, None));
+        let load = writer.load(&written, change.step);
+        // The load proves the margin. Reading proves that nothing else is wrong.
+        let is_readable = || {
+            let read = reader::read(&channel::recompress(&written), master);
+            read.is_ok_and(|(bytes, flags)| bytes == *packed.bytes && flags == packed.flags)
+        };
+        if load <= LOAD_TOLERANCE && is_readable() {
+            return Ok(Some((file, change)));
+        }
+        load_max = RETRY_MARGIN * change.load / load.max(LOAD_TOLERANCE);
+    }
+    Ok(None)
+}
+
+/// Returns how large a robust secret in this cover may be. It plans several embeds, and so takes
+/// about as long as two real ones.
+///
+/// # Errors
+/// If the cover is unreadable, or too long for a JPEG.
+pub fn robust_capacity(source: ImageFile<'_>) -> Result<RobustCapacity> {
+    let Some(bytes_max) = packed_bytes_max(&source.shape()) else {
+        return Ok(RobustCapacity::default());
+    };
+    let host = RobustCover::open(source)?.host;
+    let mut trial = Trial::new(&host, bytes_max);
+    let capacity_bytes = trial.shrink(&host, |change| change.power / POWER_MAX);
+    let invisible_bytes = trial.shrink(&host, |change| change.unmasked_power / VISIBLE_POWER);
+    Ok(RobustCapacity { capacity_bytes, invisible_bytes })
+}
+
+/// The plan for a secret of one size.
+struct Trial {
+    bytes: usize,
+    change: Option<Change>,
+}
+
+impl Trial {
+    fn new(host: &Host, bytes: usize) -> Self {
+        let packed = PackedSecret { bytes: vec![0; bytes].into(), flags: PackFlags::default() };
+        let writer = Writer::new(host, &MasterKey::well_known(), b"", &packed);
+        Self { bytes, change: writer.and_then(|writer| writer.search(1.0)) }
+    }
+
+    /// Reduces the size until `excess` is well below 1, and returns it. Returns 0 if no size does.
+    fn shrink(&mut self, host: &Host, excess: impl Fn(&Change) -> f32) -> u64 {
+        /// The next size aims this far below the limit.
+        const AIM: f32 = 0.9;
+        /// The excess that stands for a failed plan.
+        const FAILED_EXCESS: f32 = 3.0;
+        for remaining in (0..CAPACITY_TRIALS).rev() {
+            let excess = self.change.as_ref().map_or(FAILED_EXCESS, &excess) / CAPACITY_MARGIN;
+            if excess <= 1.0 {
+                return self.bytes as u64;
+            }
+            if self.bytes == 0 || remaining == 0 {
+                break;
+            }
+            // The powers grow at least in proportion to the size, and at most with its square.
+            *self = Self::new(host, (self.bytes as f32 * AIM / excess.powf(0.75)) as usize);
+        }
+        0
+    }
+}
+
+/// Extracts a robust secret. The image is freed before the key needs its memory.
+///
+/// # Errors
+/// See [`Codec::extract_from_file`](crate::Codec::extract_from_file).
+pub(crate) fn extract(
+    image: Image,
+    passphrase: &Passphrase,
+    reserve: ReserveFn<'_>,
+) -> Result<Secret> {
+    let frame = frame_of(&image);
+    drop(image);
+    stegcluster_imaging::cancel::checkpoint();
+    let (packed, flags) = reader::read(&frame, &MasterKey::for_robust(passphrase))?;
+    compress::unpack(packed, flags, reserve)
+}
+
+fn frame_of(image: &Image) -> Plane {
+    frame(&luma(image, image.shape.alpha.then_some(Background::White)))
+}
+
+/// The robust part of the `payload` fuzz target: reads a frame that has the pilots and the head of
+/// `head`, as an attacker with the key may forge them, and `noise` as the rest of its spectrum.
+pub(crate) fn read_forged(size: [u8; 2], head: &[u8; layout::FIELD_BYTES], noise: &[u8]) {
+    const STEP: f32 = 64.0;
+    let [width, height] = size.map(|side| usize::from(side) + 1);
+    let size = Size { width, height };
+    let mut noise = noise.iter().cycle();
+    let mut spectrum = Plane::from_fn(size, |_, _| noise.next().map_or(0.0, |&it| f32::from(it)));
+    let master = MasterKey::well_known();
+    let section = layout::Section::head(&master);
+    let bits = section.head_bits(&layout::with_checksum(head));
+    for (carrier, bit) in section.carriers.iter().zip(bits) {
+        if carrier.u < width && carrier.v < height {
+            spectrum.values[carrier.v * width + carrier.u] = STEP * carrier.phase(bit);
+        }
+    }
+    let frame = spectrum::Dct::new(size).inverse(&spectrum);
+    assert!(reader::read(&frame, &master).is_err(), "a forged body passed authentication");
+}

@@ -1,0 +1,41 @@
+//! Tests `embed --robust` and `capacity --robust` without a server.
+
+use image::imageops::FilterType;
+
+use crate::workspace::Workspace;
+
+/// Returns a workspace whose cover is large enough, with a passphrase in `key`.
+fn workspace() -> Workspace {
+    let dir = Workspace::new();
+    dir.write("cover.png", stegcluster_stego::default_cover());
+    dir.write("key", "open sesame\n");
+    dir
+}
+
+#[test]
+fn a_robust_secret_survives_scaling_and_another_format() {
+    let dir = workspace();
+    let summary = dir.ok("$EMBED note.txt --robust --passphrase-file key --out a.jpg");
+    assert!(summary.contains("embedded by robust"), "{summary}");
+    let sent = image::open(dir.path("a.jpg")).unwrap();
+    sent.resize(450, 450, FilterType::Triangle).save(dir.path("b.png")).unwrap();
+    assert_eq!(dir.ok("$EXTRACT b.png --passphrase-file key --out -"), "noon");
+}
+
+#[test]
+fn rejections_say_what_to_do() {
+    let dir = workspace();
+    dir.write("large", stegcluster_fixtures::images::noise(1, 5000));
+    dir.fails("$EMBED note.txt --robust --out a.jpg", "add -p or --passphrase-file");
+    dir.fails("$EMBED note.txt --robust --passphrase-file key --out a.png", "name the output .jpg");
+    dir.fails("$EMBED large --robust --passphrase-file key --out a.jpg", "shorten it");
+    assert!(!dir.path("a.jpg").exists());
+}
+
+#[test]
+fn capacity_tests_a_cover_on_request() {
+    let dir = Workspace::new();
+    let capacity = format!("'{}' capacity --offline", env!("CARGO_BIN_EXE_stegcluster"));
+    assert!(dir.ok(&capacity).contains("add --robust"));
+    assert!(dir.ok(&format!("{capacity} --robust")).contains("bytes survive a messenger"));
+}

@@ -211,6 +211,8 @@ impl Layer {
     /// # Errors
     /// See [`Self::from_file`].
     pub fn from_yaml(path: &str, text: &str) -> Result<Self> {
+        // Editors on Windows may write a byte order mark.
+        let text = text.trim_start_matches('\u{feff}');
         let file = YamlFile { path, text };
         let mut root: Value = serde_yaml::from_str(text).map_err(|error| {
             let line = error.location().map(|location| location.line());
@@ -443,6 +445,12 @@ timings:
   probe_misses: 4
 log: {format: json, filter: debug}
 ";
+
+    #[test]
+    fn a_file_from_windows_is_read() {
+        let text = "\u{feff}cluster: demo\r\nlog: {format: json}\r\n";
+        assert!(Layer::from_yaml("cluster.yaml", text).unwrap().value("cluster").is_some());
+    }
 
     #[test]
     fn values_carry_file_and_line() {

@@ -18,12 +18,19 @@ const OCCUPANCY_MIN: f32 = 0.5;
 /// A colour within this many levels of black or white gets less of the change, down to this share.
 const HEADROOM_LEVELS: f32 = 6.0;
 const CLIPPED_SHARE: f32 = 0.15;
+/// The largest mean square by which the reduced luma of a photo overshoots black and white, in squared
+/// grey levels. 20 photos had up to 0.3, and screenshots of text at least 40.
+const OVERSHOOT_POWER_MAX: f32 = 1.0;
+/// Text has a high activity, but a change shows between its strokes. It masks no more than this.
+const TEXT_ACTIVITY_MAX: f32 = 3.0;
 
 /// A cover, reduced to half of its frame's width and height. All planes have that size.
 pub(super) struct Host {
     pub frame_size: Size,
     pub dct: Dct,
     pub luma: Plane,
+    /// Whether the cover has many sharp edges beside white or black, as text has.
+    pub has_clipped_edges: bool,
     /// The amplitude of the detail around each sample, in grey levels. It is low beside an edge.
     activity: Plane,
     /// One pixel of the cover for each sample. It tells whether a change would be clipped.
@@ -49,7 +56,10 @@ impl Host {
             let x = (2 * (i % size.width) + 1) * from.width / (2 * size.width);
             if image.shape.colours == 1 { [row[x]; 3] } else { row.as_chunks().0[x] }
         };
-        Self { frame_size, dct, luma, activity, colours: (0..size.area()).map(colour).collect() }
+        let colours = (0..size.area()).map(colour).collect();
+        let overshoot = luma.map(|luma| luma - luma.clamp(0.0, 255.0));
+        let has_clipped_edges = overshoot.mean_square() > OVERSHOOT_POWER_MAX;
+        Self { frame_size, dct, luma, has_clipped_edges, activity, colours }
     }
 
     /// Like the field `luma`, for the grey version of a changed cover.
@@ -66,6 +76,12 @@ impl Host {
             *luma += weigh(*colour, |level| change.max(-level).min(255.0 - level));
         }
         result
+    }
+
+    /// Returns the power of the part of `change` that is clipped, in squared grey levels.
+    pub fn clipped_power(&self, change: &Plane) -> f32 {
+        let unclipped = self.luma.zip(change, |luma, change| luma + change);
+        unclipped.zip(&self.changed(change), |unclipped, clipped| unclipped - clipped).mean_square()
     }
 
     /// Returns how much of the change's power each place of a plane of `size` should get. Texture
@@ -88,9 +104,12 @@ impl Host {
 
     /// Returns the power of the part of `change` that no texture masks, in squared grey levels.
     pub fn unmasked_power(&self, change: &Plane) -> f32 {
-        change
-            .zip(&self.activity, |change, activity| change * change / (1.0 + activity * activity))
-            .mean()
+        let activity_max = if self.has_clipped_edges { TEXT_ACTIVITY_MAX } else { f32::INFINITY };
+        let unmasked = |change: f32, activity: f32| {
+            let activity = activity.min(activity_max);
+            change * change / (1.0 + activity * activity)
+        };
+        change.zip(&self.activity, unmasked).mean()
     }
 }
 

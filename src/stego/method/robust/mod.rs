@@ -9,6 +9,7 @@ mod cover;
 mod host;
 mod layout;
 mod ldpc;
+mod messenger;
 mod plane;
 mod reader;
 mod spectrum;
@@ -21,7 +22,6 @@ use stegcluster_imaging::luma::luma;
 use stegcluster_types::{Background, CoverInfo, Method, OutputFormat, RobustCapacity};
 
 use self::cover::RobustCover;
-use self::host::Host;
 use self::plane::{Plane, Size};
 use self::spectrum::{frame, frame_size};
 use self::writer::{Change, Writer};
@@ -33,15 +33,13 @@ use crate::{EmbedParams, StegoImage, limits};
 
 /// A stronger change (a PSNR of 28 dB) spoils any image, so the cover is rejected.
 const POWER_MAX: f32 = 103.0;
-/// Above this [unmasked power](Host::unmasked_power), skies and skin begin to look mottled at full
-/// size. At 0.5 we saw nothing without the cover beside it, and at 1.5 it was plain.
+/// Above this [unmasked power](host::Host::unmasked_power), skies and skin begin to look mottled at
+/// full size. At 0.5 we saw nothing without the cover beside it, and at 1.5 it was plain.
 const VISIBLE_POWER: f32 = 0.75;
 /// The written file may exceed the planned [load](Writer::load) by this factor.
 const LOAD_TOLERANCE: f32 = 1.05;
 /// How often the file is written. Rounding and clipping may take more of the change than planned.
-const ATTEMPTS: usize = 4;
-/// Each further attempt aims this much lower than the last one suggests.
-const RETRY_MARGIN: f32 = 0.9;
+const ATTEMPTS: usize = 5;
 /// [`robust_capacity`] keeps this share of each limit, because the passphrase and the secret vary the
 /// result.
 const CAPACITY_MARGIN: f32 = 0.8;
@@ -52,7 +50,8 @@ const CAPACITY_TRIALS: usize = 5;
 /// pixels and two recompressions. It does not survive cropping, and steganalysis can detect it.
 /// [`Codec::extract`](crate::Codec::extract) reads it.
 ///
-/// The result is a JPEG of the cover's size, and was read back through a simulated messenger. Its
+/// The result is a JPEG of the cover's size, and was read back through a simulated messenger. Text
+/// on white or black is also read back through a real scaler and encoder. The result's
 /// `method` is `jpeg`. Its `capacity_bytes` follows from the cover's size alone: see
 /// [`robust_capacity`]. The result depends on all of `params.seed`.
 ///
@@ -111,7 +110,8 @@ fn packed_bytes_max(shape: &Shape) -> Option<usize> {
     writer::packed_bytes_max(frame_size(Size::of(shape)))
 }
 
-/// Returns a JPEG whose secret survived the simulated channel, or `None` if there is none.
+/// Returns a JPEG whose secret survived the simulated channel, or `None` if there is none. In a cover
+/// with clipped edges, it also survived the real ones.
 fn write_checked(
     cover: &RobustCover<'_>,
     master: &MasterKey,
@@ -119,29 +119,38 @@ fn write_checked(
     packed: &PackedSecret<'_>,
 ) -> Result<Option<(Vec<u8>, Change)>> {
     let Some(writer) = Writer::new(&cover.host, master, seed, packed) else { return Ok(None) };
-    let mut load_max = 1.0;
+    let routes: &[_] = if cover.host.has_clipped_edges { &messenger::ROUTES } else { &[] };
+    let is_readable = |plane: &Plane| {
+        let read = reader::read(plane, master);
+        read.is_ok_and(|(bytes, flags)| bytes == *packed.bytes && flags == packed.flags)
+    };
+    let mut next = writer.search();
     for _ in 0..ATTEMPTS {
-        let Some(change) = writer.search(load_max).filter(|it| it.power <= POWER_MAX) else {
-            break;
-        };
+        let Some(change) = next.filter(|it| it.power <= POWER_MAX) else { break };
         let file = cover.write(&change.spectrum)?;
-        let written = cover.host.reduce(&luma(&ImageFile::open(&file)?.decode()?, None));
-        let load = writer.load(&written, change.step);
+        let grey = luma(&ImageFile::open(&file)?.decode()?, None);
+        let written = cover.host.reduce(&grey);
+        let mut load = writer.load(&written, change.step);
+        let mut received = vec![channel::recompress(&written)];
+        for route in routes {
+            if load > LOAD_TOLERANCE {
+                break;
+            }
+            let plane = cover.host.reduce(&route.send(&grey)?);
+            load = load.max(writer.real_load(&plane, change.step));
+            received.push(plane);
+        }
         // The load proves the margin. Reading proves that nothing else is wrong.
-        let is_readable = || {
-            let read = reader::read(&channel::recompress(&written), master);
-            read.is_ok_and(|(bytes, flags)| bytes == *packed.bytes && flags == packed.flags)
-        };
-        if load <= LOAD_TOLERANCE && is_readable() {
+        if load <= LOAD_TOLERANCE && received.iter().all(is_readable) {
             return Ok(Some((file, change)));
         }
-        load_max = RETRY_MARGIN * change.load / load.max(LOAD_TOLERANCE);
+        next = writer.strengthen(&change, load, POWER_MAX);
     }
     Ok(None)
 }
 
 /// Returns how large a robust secret in this cover may be. It plans several embeds, and so takes
-/// about as long as two real ones.
+/// about as long as two real ones. For text on white or black it writes and checks each of them.
 ///
 /// # Errors
 /// If the cover is unreadable, or too long for a JPEG.
@@ -149,10 +158,14 @@ pub fn robust_capacity(source: ImageFile<'_>) -> Result<RobustCapacity> {
     let Some(bytes_max) = packed_bytes_max(&source.shape()) else {
         return Ok(RobustCapacity::default());
     };
-    let host = RobustCover::open(source)?.host;
-    let mut trial = Trial::new(&host, bytes_max);
-    let capacity_bytes = trial.shrink(&host, |change| change.power / POWER_MAX);
-    let invisible_bytes = trial.shrink(&host, |change| change.unmasked_power / VISIBLE_POWER);
+    let cover = RobustCover::open(source)?;
+    // A short code tolerates less of the noise around text, so it may fail where a long one does not.
+    if cover.host.has_clipped_edges && Trial::new(&cover, 0)?.change.is_none() {
+        return Ok(RobustCapacity::default());
+    }
+    let mut trial = Trial::new(&cover, bytes_max)?;
+    let capacity_bytes = trial.shrink(&cover, |change| change.power / POWER_MAX)?;
+    let invisible_bytes = trial.shrink(&cover, |change| change.unmasked_power / VISIBLE_POWER)?;
     Ok(RobustCapacity { capacity_bytes, invisible_bytes })
 }
 
@@ -163,14 +176,19 @@ struct Trial {
 }
 
 impl Trial {
-    fn new(host: &Host, bytes: usize) -> Self {
+    fn new(cover: &RobustCover<'_>, bytes: usize) -> Result<Self> {
         let packed = PackedSecret { bytes: vec![0; bytes].into(), flags: PackFlags::default() };
-        let writer = Writer::new(host, &MasterKey::well_known(), b"", &packed);
-        Self { bytes, change: writer.and_then(|writer| writer.search(1.0)) }
+        let master = MasterKey::well_known();
+        let change = if cover.host.has_clipped_edges {
+            write_checked(cover, &master, b"", &packed)?.map(|(_, change)| change)
+        } else {
+            Writer::new(&cover.host, &master, b"", &packed).and_then(|writer| writer.search())
+        };
+        Ok(Self { bytes, change })
     }
 
     /// Reduces the size until `excess` is well below 1, and returns it. Returns 0 if no size does.
-    fn shrink(&mut self, host: &Host, excess: impl Fn(&Change) -> f32) -> u64 {
+    fn shrink(&mut self, cover: &RobustCover<'_>, excess: impl Fn(&Change) -> f32) -> Result<u64> {
         /// The next size aims this far below the limit.
         const AIM: f32 = 0.9;
         /// The excess that stands for a failed plan.
@@ -178,15 +196,15 @@ impl Trial {
         for remaining in (0..CAPACITY_TRIALS).rev() {
             let excess = self.change.as_ref().map_or(FAILED_EXCESS, &excess) / CAPACITY_MARGIN;
             if excess <= 1.0 {
-                return self.bytes as u64;
+                return Ok(self.bytes as u64);
             }
             if self.bytes == 0 || remaining == 0 {
                 break;
             }
             // The powers grow at least in proportion to the size, and at most with its square.
-            *self = Self::new(host, (self.bytes as f32 * AIM / excess.powf(0.75)) as usize);
+            *self = Self::new(cover, (self.bytes as f32 * AIM / excess.powf(0.75)) as usize)?;
         }
-        0
+        Ok(0)
     }
 }
 

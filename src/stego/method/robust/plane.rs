@@ -102,6 +102,10 @@ impl Plane {
         pass(&pass(self, 1, 0), 0, 1)
     }
 
+    pub fn mean_square(&self) -> f32 {
+        self.map(|it| it * it).mean()
+    }
+
     pub fn mean(&self) -> f32 {
         (self.values.iter().map(|&it| f64::from(it)).sum::<f64>() / self.values.len() as f64) as f32
     }

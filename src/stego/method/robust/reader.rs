@@ -9,8 +9,8 @@ use stegcluster_imaging::simd::vectorised;
 
 use super::channel;
 use super::layout::{
-    self, Carrier, HEAD_CODE_BITS, HEAD_RADIUS_MAX, Head, PILOTS, STEP_MAX, STEP_MIN, Section,
-    cos_turns,
+    self, Carrier, HEAD_CARRIERS, HEAD_CODE_BITS, HEAD_RADIUS_MAX, Head, PILOTS, STEP_MAX,
+    STEP_MIN, Section, cos_turns,
 };
 use super::plane::{Plane, Size, dot};
 use super::spectrum::{Dct, FRAME_SIDE};
@@ -51,9 +51,8 @@ pub(super) fn read(frame: &Plane, master: &MasterKey) -> Result<(Vec<u8>, PackFl
         llrs[i % HEAD_CODE_BITS] += equaliser.llr(symbol);
     }
     let head = Head::decode(&head_section.code.decode(&llrs).data.ok_or(StegoError::NoPayload)?)?;
-    let sign = |bit| if bit { -1.0 } else { 1.0 };
     let mut beliefs: Vec<f32> =
-        head_section.head_bits(&head.encode()).into_iter().map(sign).collect();
+        head_section.head_bits(&head.encode()).into_iter().map(belief).collect();
 
     let section = Section::body(master, &head, &head_section).ok_or(StegoError::NoPayload)?;
     let body_start = received.len();
@@ -69,6 +68,27 @@ pub(super) fn read(frame: &Plane, master: &MasterKey) -> Result<(Vec<u8>, PackFl
         beliefs.extend(decoded.beliefs);
     }
     Err(StegoError::NoPayload)
+}
+
+/// Returns the mean cosine of the phase errors that the equaliser leaves in an upright `frame`, if
+/// `carriers` should hold `bits`. The head's carriers come first.
+pub(super) fn agreement(frame: &Plane, step: f32, carriers: &[Carrier], bits: &[bool]) -> f32 {
+    let dct = Dct::new(frame.size);
+    let lattice = Lattice { step, is_transposed: false, flips_u: false, flips_v: false };
+    let mut equaliser = Equaliser::new(frame, &dct, dct.forward(frame, SPECTRUM_SIZE), lattice);
+    let received = equaliser.receive(carriers);
+    let beliefs: Vec<f32> = bits.iter().copied().map(belief).collect();
+    // A reader knows no more than this before it decodes the body.
+    for known in [PILOTS, HEAD_CARRIERS] {
+        equaliser.fit(&received[..known], &beliefs[..known]);
+    }
+    let cosines: Vec<f32> = received.iter().map(|it| cos_turns(equaliser.phase(it))).collect();
+    dot(&cosines, &beliefs) / beliefs.len() as f32
+}
+
+/// Returns the belief in a known bit.
+fn belief(bit: bool) -> f32 {
+    if bit { -1.0 } else { 1.0 }
 }
 
 /// How a payload lies in a spectrum.

@@ -235,3 +235,44 @@ fn capacity_agrees_with_embed() {
     assert_eq!(warnings(capacity.capacity_bytes), [EmbedWarning::Visible]);
     assert_eq!(warnings(capacity.invisible_bytes), []);
 }
+
+/// Returns lines of thin black strokes on the left half of a white page.
+fn text_page(size: Size) -> Image {
+    let glyphs = noise(8, size.area());
+    grey(&Plane::from_fn(size, |x, y| {
+        let glyph = glyphs[y / 28 * size.width + x / 9];
+        let has = |stroke: usize| (glyph >> stroke) & 1 == 1;
+        let is_stem = matches!(x % 9, 0 | 5) && has(x % 9 % 2);
+        let is_bar = x % 9 < 6 && matches!(y % 28, 0 | 6 | 12) && has(2 + y % 28 / 6);
+        if x < size.width / 2 && y % 28 <= 12 && (is_stem || is_bar) { 0.0 } else { 255.0 }
+    }))
+}
+
+#[test]
+fn text_on_white_survives_real_encoders() {
+    let secret = noise(9, 100);
+    let cover = png::encode(&text_page(Size { width: 1500, height: 1100 }));
+    let stego = embed(&cover, &secret).unwrap();
+    assert_eq!(stego.warnings, [EmbedWarning::Visible]);
+    let image = decode(&stego.file);
+    for (width, format, quality) in [
+        (1400, LossyFormat::Jpeg, 60),
+        (1080, LossyFormat::Jpeg, 60),
+        (1080, LossyFormat::WebP, 75),
+    ] {
+        let received = send(&image, width, format, quality);
+        assert_eq!(read(&received).as_ref(), Ok(&secret), "{width} {format}");
+    }
+    let photo = RobustCover::open(ImageFile::open(PHOTO).unwrap()).unwrap();
+    assert!(!photo.host.has_clipped_edges);
+}
+
+#[test]
+fn short_secrets_fit_into_white_and_black() {
+    for (level, bytes) in [(255.0, 0), (0.0, 8)] {
+        let cover = grey(&Plane::from_fn(Size { width: 800, height: 600 }, |_, _| level));
+        let secret = noise(10, bytes);
+        let image = decode(&embed(&png::encode(&cover), &secret).unwrap().file);
+        assert_eq!(read(&send(&image, 800, LossyFormat::Jpeg, 60)), Ok(secret));
+    }
+}

@@ -45,11 +45,20 @@ const BAND_MIN: f32 = 20_000.0;
 /// fails from about 1.35.
 const VARIANCE_MAX: f32 = 1.69;
 const SHORT_CODE_PENALTY: f32 = 6.0;
+/// The same for a real channel. It leaves a margin for other scalers and encoders.
+const REAL_VARIANCE_MAX: f32 = 1.2;
+const REAL_SHORT_CODE_PENALTY: f32 = 3.0;
+/// A stronger change aims at this load.
+const RETRY_LOAD: f32 = 0.9;
 
 /// How often the lattice points are chosen again, and the solver's iterations before and in each round.
 const ROUNDS: usize = 4;
 const FIRST_ITERATIONS: usize = 6;
 const LATER_ITERATIONS: usize = 3;
+/// If clipping takes more than this share of a change's power, the writer makes up for it in further
+/// rounds. What one round leaves grows with the step, and is more than a short code tolerates.
+const CLIPPED_POWER_SHARE: f32 = 0.1;
+const CLIPPING_ROUNDS: usize = 3;
 /// A carrier gets the next lattice point if its force exceeds this part of that of a whole step.
 const SWITCH_FORCE: f32 = 0.53;
 /// The error that a carrier keeps for each unit of its force.
@@ -93,6 +102,8 @@ pub(super) struct Writer<'a> {
     host: &'a Host,
     /// The carriers of the head, and then those of the body.
     carriers: Vec<Carrier>,
+    /// The code bit of each carrier.
+    bits: Vec<bool>,
     /// Where each carrier must be, in steps, apart from a whole number.
     phases: Vec<f32>,
     /// The coefficient of each carrier that a messenger is expected to deliver of the cover.
@@ -102,6 +113,8 @@ pub(super) struct Writer<'a> {
     solver: Solver,
     /// The variance of the phases at which a reader still succeeds, in squared radians.
     variance_max: f32,
+    /// The same after a real channel.
+    real_variance_max: f32,
 }
 
 impl<'a> Writer<'a> {
@@ -131,7 +144,7 @@ impl<'a> Writer<'a> {
             let jitter = (random.next_fraction() - 0.5) / 64.0;
             carrier.phase(bit) + jitter
         };
-        let phases = carriers.iter().zip(bits).map(phase).collect();
+        let phases = carriers.iter().zip(bits.iter().copied()).map(phase).collect();
 
         let size = head.band.map(|side| fast_length(side.max(HEAD_RADIUS_MAX) * 9 / 8));
         let earlier = reader::find_lattice(&host.dct.forward(&host.luma, size), &head_section);
@@ -139,34 +152,37 @@ impl<'a> Writer<'a> {
             (0..HEAD_CARRIERS).map(|_| (random.next_fraction() - 0.5) * earlier.step).collect()
         });
         let occupancy = carriers.len() as f32 / (FRAC_PI_4 * head.band.area() as f32);
+        // A short code needs a larger margin.
+        let margin = |penalty: f32| 1.0 + penalty / (body_bytes as f32).sqrt();
         let mut writer = Self {
             host,
             solver: Solver::new(host.mask(size, occupancy), &carriers),
             carriers,
+            bits,
             phases,
             expected: Vec::new(),
             erasure,
-            // A short code needs a larger margin.
-            variance_max: VARIANCE_MAX / (1.0 + SHORT_CODE_PENALTY / (body_bytes as f32).sqrt()),
+            variance_max: VARIANCE_MAX / margin(SHORT_CODE_PENALTY),
+            real_variance_max: REAL_VARIANCE_MAX / margin(REAL_SHORT_CODE_PENALTY),
         };
         writer.expected = writer.coefficients(&channel::expected(&host.luma));
         Some(writer)
     }
 
-    /// Returns a change whose [load](Self::load) is just below `load_max`, or `None` if there is none.
-    pub fn search(&self, load_max: f32) -> Option<Change> {
+    /// Returns a change whose [load](Self::load) is just below 1, or `None` if there is none.
+    pub fn search(&self) -> Option<Change> {
         let area_ratio = USUAL_FRAME.area() as f32 / self.host.frame_size.area() as f32;
         let mut step = (FIRST_STEP * area_ratio.sqrt()).min(STEP_MAX);
         let mut best: Option<Change> = None;
         for trial in 0..TRIALS_MAX {
             let change = self.change(step);
-            let ratio = change.load / load_max;
-            if ratio <= 1.0 && best.as_ref().is_none_or(|best| change.power < best.power) {
+            let load = change.load;
+            if load <= 1.0 && best.as_ref().is_none_or(|best| change.power < best.power) {
                 best = Some(change);
             }
-            let is_close = (1.0 - LOAD_SLACK * (1 + trial / 2) as f32..=1.0).contains(&ratio);
+            let is_close = (1.0 - LOAD_SLACK * (1 + trial / 2) as f32..=1.0).contains(&load);
             // The load falls about in proportion to the step.
-            let factor = (ratio / (1.0 - LOAD_SLACK / 2.0)).clamp(0.5, 2.0);
+            let factor = (load / (1.0 - LOAD_SLACK / 2.0)).clamp(0.5, 2.0);
             let next = (step * (1.0 + STEP_DAMPING * (factor - 1.0))).clamp(STEP_MIN, STEP_MAX);
             if is_close || next == step {
                 break;
@@ -176,16 +192,32 @@ impl<'a> Writer<'a> {
         best
     }
 
+    /// Returns a change with a larger step than `weak`, which turned out to have `load`. Its power is
+    /// at most about `power_max`. Returns `None` if no step is left.
+    pub fn strengthen(&self, weak: &Change, load: f32, power_max: f32) -> Option<Change> {
+        /// A smaller factor is not worth an attempt.
+        const FACTOR_MIN: f32 = 1.02;
+        // The load falls with a power of the step between 1 and 2. Square roots are exact on every CPU.
+        let excess = load.max(1.0) / RETRY_LOAD;
+        let wanted = (excess * excess.sqrt()).sqrt();
+        let allowed = (power_max / weak.power).sqrt() / FACTOR_MIN;
+        let step = (weak.step * wanted.min(allowed)).min(STEP_MAX);
+        (step >= weak.step * FACTOR_MIN).then(|| self.change(step))
+    }
+
+    /// Like [`Self::load`], for a plane that has passed a real channel.
+    pub fn real_load(&self, received: &Plane, step: f32) -> f32 {
+        let agreement = reader::agreement(received, step, &self.carriers, &self.bits);
+        variance(agreement) / self.real_variance_max
+    }
+
     /// Returns the noise that the simulated channel leaves on the carriers of `sent`, relative to the
     /// most that a reader tolerates.
     pub fn load(&self, sent: &Plane, step: f32) -> f32 {
         let coefficients = self.coefficients(&channel::recompress_twice(sent));
         let cosines =
             coefficients.iter().zip(&self.phases).map(|(it, to)| cos_turns(it / step - to));
-        let agreement = cosines.sum::<f32>() / self.phases.len() as f32;
-        // This holds for normally distributed errors.
-        let variance = -2.0 * f64::from(agreement.max(0.01)).ln();
-        variance as f32 / self.variance_max
+        variance(cosines.sum::<f32>() / self.phases.len() as f32) / self.variance_max
     }
 
     /// Returns the cheapest change for one step.
@@ -204,10 +236,7 @@ impl<'a> Writer<'a> {
             checkpoint();
             // Doing this in every round would force the change through flat areas, at a high price.
             if round + 1 == ROUNDS {
-                let changed = self.host.changed(&self.host.dct.inverse(&solution.spectrum));
-                offsets = self.coefficients(&channel::expected(&changed));
-                let own = self.solver.at_carriers(&solution.spectrum);
-                offsets.iter_mut().zip(own).for_each(|(offset, own)| *offset -= own);
+                offsets = self.offsets(&solution, &self.host.dct.inverse(&solution.spectrum));
             }
             // The mask couples the carriers, so the nearest lattice point is not always the cheapest
             // (vector perturbation). Switching all at once would overshoot.
@@ -220,14 +249,30 @@ impl<'a> Writer<'a> {
             }
             self.solver.improve(&mut solution, &targets, &offsets, LATER_ITERATIONS);
         }
-        let change = self.host.dct.inverse(&solution.spectrum);
+        let mut change = self.host.dct.inverse(&solution.spectrum);
+        if self.host.clipped_power(&change) > CLIPPED_POWER_SHARE * change.mean_square() {
+            for _ in 0..CLIPPING_ROUNDS {
+                checkpoint();
+                let offsets = self.offsets(&solution, &change);
+                self.solver.improve(&mut solution, &targets, &offsets, LATER_ITERATIONS);
+                change = self.host.dct.inverse(&solution.spectrum);
+            }
+        }
         Change {
             spectrum: solution.spectrum,
             step,
-            power: change.map(|it| it * it).mean(),
+            power: change.mean_square(),
             unmasked_power: self.host.unmasked_power(&change),
             load: self.load(&self.host.changed(&change), step),
         }
+    }
+
+    /// Returns what each carrier is expected to be, apart from its own part of `solution`. `change`
+    /// has the samples of that solution.
+    fn offsets(&self, solution: &Solution, change: &Plane) -> Vec<f32> {
+        let delivered = self.coefficients(&channel::expected(&self.host.changed(change)));
+        let own = self.solver.at_carriers(&solution.spectrum);
+        delivered.iter().zip(own).map(|(delivered, own)| delivered - own).collect()
     }
 
     /// Returns the coefficients of the carriers in a plane of the host's size.
@@ -235,6 +280,11 @@ impl<'a> Writer<'a> {
         let spectrum = self.host.dct.forward(plane, self.solver.mask.size);
         self.carriers.iter().map(|it| spectrum.get(it.u, it.v)).collect()
     }
+}
+
+/// Returns the variance of normally distributed phases whose mean cosine is `agreement`.
+fn variance(agreement: f32) -> f32 {
+    (-2.0 * f64::from(agreement.max(0.01)).ln()) as f32
 }
 
 /// Minimises `sum(change^2 / mask) + sum(error^2) / COMPLIANCE` by conjugate gradients. The errors are

@@ -21,6 +21,14 @@ const BACKGROUND_SAMPLES: usize = 24;
 /// The largest share of the blocks with any detail that look drawn in a photo. 20 photos had up to
 /// 0.32, and screenshots of text at least 0.77.
 const DRAWN_SHARE_MAX: f64 = 0.6;
+/// The histograms count about this many blocks, and the magnitudes below this number.
+const HISTOGRAM_BLOCKS: usize = 1 << 15;
+const HISTOGRAM_BINS: usize = 32;
+/// A bin is a gap if a later one has this many times its count, and at least this count.
+const GAP_DEPTH: u32 = 4;
+const PEAK_COUNT_MIN: u32 = 24;
+/// A regular pattern in a photo may cause gaps at this many frequencies.
+const GAPPED_FREQUENCIES_MAX: usize = 2;
 
 /// Returns the safe size for the method `jpeg`.
 pub(crate) fn safe_size(luma: &DctPlane) -> SafeSize {
@@ -32,6 +40,9 @@ pub(crate) fn safe_size(luma: &DctPlane) -> SafeSize {
         || looks_drawn(luma)
     {
         return Err(NoSafeSize::Graphic);
+    }
+    if is_double_compressed(blocks) {
+        return Err(NoSafeSize::DoubleCompression);
     }
     let count_nonzero = |block: &[i16; 64]| block[1..].iter().filter(|value| **value != 0).count();
     let nonzero: usize = blocks.iter().map(count_nonzero).sum();
@@ -63,6 +74,28 @@ fn looks_drawn(luma: &DctPlane) -> bool {
         contrast >= DRAWN_CONTRAST_MIN && samples.windows(BACKGROUND_SAMPLES).any(is_plain)
     };
     detailed.clone().filter(is_drawn).count() as f64 > DRAWN_SHARE_MAX * detailed.count() as f64
+}
+
+/// Returns true if the histograms of several AC frequencies have gaps. After one compression they fall
+/// steadily. An earlier one with larger steps leaves only the values near its multiples (Lukas,
+/// Fridrich 2003, "Estimation of primary quantization matrix in double compressed JPEG images").
+fn is_double_compressed(blocks: &[[i16; 64]]) -> bool {
+    let mut histograms = [[0_u32; HISTOGRAM_BINS]; 63];
+    for block in blocks.iter().step_by((blocks.len() / HISTOGRAM_BLOCKS) | 1) {
+        for (histogram, value) in histograms.iter_mut().zip(&block[1..]) {
+            if let Some(count) = histogram.get_mut(usize::from(value.unsigned_abs())) {
+                *count += 1;
+            }
+        }
+    }
+    let has_gap = |histogram: &&[u32; HISTOGRAM_BINS]| {
+        let is_peak = |bin: usize| {
+            let is_gap = |count: &u32| count * GAP_DEPTH <= histogram[bin];
+            histogram[bin] >= PEAK_COUNT_MIN && histogram[1..bin].iter().any(is_gap)
+        };
+        (2..HISTOGRAM_BINS).any(is_peak)
+    };
+    histograms.iter().filter(has_gap).count() > GAPPED_FREQUENCIES_MAX
 }
 
 /// Returns true if the steps are so small that decoded samples stay close to integers. Each change

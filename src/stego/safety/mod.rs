@@ -48,6 +48,12 @@ pub enum NoSafeSize {
          quality 95 or less"
     )]
     FineQuantisation,
+    /// The JPEG was compressed before, on the same grid and with larger steps.
+    #[error(
+        "this JPEG was saved before at a lower quality, so changes fill gaps in its histograms; use \
+         the original, or scale the cover to 70 % first"
+    )]
+    DoubleCompression,
     /// The cover is mostly blank, or a program drew it.
     #[error(
         "this cover is a screenshot, a graphic or mostly blank, so changes stand out; use a photo"

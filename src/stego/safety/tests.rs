@@ -199,6 +199,20 @@ fn jpeg_from_another_format_has_its_own_verdict() {
 }
 
 #[test]
+fn jpeg_that_was_coarser_before_has_no_safe_size() {
+    let saved_twice = |first, second| {
+        jpeg(&image::load_from_memory(&jpeg(&photo(), first)).unwrap().into_rgb8(), second)
+    };
+    for (first, second) in [(75, 92), (80, 95), (60, 90), (70, 80)] {
+        let expected = Risk::NoSafeSize(NoSafeSize::DoubleCompression);
+        assert_eq!(risks(&embed(&saved_twice(first, second), 0)), [expected], "{first}, {second}");
+    }
+    for (first, second) in [(85, 85), (95, 75)] {
+        assert_eq!(default_row(&saved_twice(first, second)).no_safe_size, None);
+    }
+}
+
+#[test]
 fn table_with_many_unit_steps_has_no_safe_size() {
     let mut luma = Jpeg::read(&jpeg(&photo(), 90), u64::MAX).unwrap().luma().clone();
     assert!(jpeg::safe_size(&luma).is_ok());

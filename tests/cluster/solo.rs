@@ -133,8 +133,9 @@ fn request_to_a_newly_isolated_member_succeeds_after_five_seconds() {
     let cluster = Cluster::formed(3, &[]);
     let leader = cluster.wait_healthy();
     let client = &cluster.nodes[(leader + 1) % 3].client;
-    isolate(client);
+    // The fault begins before its request returns.
     let isolated_at = clock::now();
+    isolate(client);
     assert_eq!(durability(client, "in-flight"), "local");
     let elapsed = isolated_at.elapsed();
     assert!(SOLO_DELAY.contains(&elapsed), "after {elapsed:?}");

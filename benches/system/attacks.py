@@ -432,7 +432,7 @@ def start_intruder(args, cluster, directory):
 def measure(args, cluster, directory):
     """Prints the figures, and returns the missed goals."""
     removed = remove_last_node(args, cluster, directory)
-    term_before, names_before = cluster_state(cluster)
+    term_before, _ = cluster_state(cluster)
     seconds = 60 * args.minutes
     outcomes_file = directory / "outcomes.json"
     attacker = multiprocessing.get_context("fork").Process(
@@ -474,7 +474,7 @@ def measure(args, cluster, directory):
     print(f"elections: {term_after - term_before}; nodes: {', '.join(sorted(names_after))}")
     if term_after != term_before:
         missed.append("there was an election")
-    if names_after != names_before:
+    if names_after != {node.name for node in cluster.nodes}:
         missed.append("the members have changed")
     missed += [f"{node.name} panicked" for node in cluster.nodes if "panicked" in Path(node.log).read_text()]
     return missed

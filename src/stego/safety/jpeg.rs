@@ -37,7 +37,7 @@ pub(crate) fn safe_size(luma: &DctPlane) -> SafeSize {
     }
     let blocks = luma.values.as_chunks::<64>().0;
     if blank_blocks(luma).count() as f64 > BLANK_SHARE_MAX * blocks.len() as f64
-        || looks_drawn(luma)
+        || is_mostly_line_art(luma)
     {
         return Err(NoSafeSize::Graphic);
     }
@@ -59,7 +59,7 @@ pub(crate) fn blank_blocks(luma: &DctPlane) -> impl Iterator<Item = usize> {
 }
 
 /// Returns true if most blocks with any detail have text or lines on a plain background.
-fn looks_drawn(luma: &DctPlane) -> bool {
+fn is_mostly_line_art(luma: &DctPlane) -> bool {
     let blocks = luma.values.as_chunks::<64>().0;
     let steps = luma.steps.map(f32::from);
     let sample = blocks.iter().step_by((blocks.len() / SAMPLE_BLOCKS) | 1);

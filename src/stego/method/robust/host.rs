@@ -24,6 +24,15 @@ const OVERSHOOT_POWER_MAX: f32 = 1.0;
 /// Text has a high activity, but a change shows between its strokes. It masks no more than this.
 const TEXT_ACTIVITY_MAX: f32 = 3.0;
 
+/// Where a change goes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Spread {
+    /// Mostly into texture, which hides it.
+    Textured,
+    /// Everywhere. An object on a plain background is too small to take all of it.
+    Even,
+}
+
 /// A cover, reduced to half of its frame's width and height. All planes have that size.
 pub(super) struct Host {
     pub frame_size: Size,
@@ -89,7 +98,10 @@ impl Host {
     ///
     /// `occupancy` is the share of the band that the carriers take. The fewer coefficients are free,
     /// the more it costs to spare the flat areas.
-    pub fn mask(&self, size: Size, occupancy: f32) -> Plane {
+    pub fn mask(&self, size: Size, occupancy: f32, spread: Spread) -> Plane {
+        if spread == Spread::Even {
+            return Plane::from_fn(size, |_, _| 1.0);
+        }
         let occupancy = occupancy.max(OCCUPANCY_MIN);
         let floor = FLOOR_PER_OCCUPANCY * occupancy;
         let cap = CAP_MAX + CAP_PER_OCCUPANCY * occupancy;

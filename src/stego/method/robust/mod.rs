@@ -22,6 +22,8 @@ use stegcluster_imaging::luma::luma;
 use stegcluster_types::{Background, CoverInfo, Method, OutputFormat, RobustCapacity};
 
 use self::cover::RobustCover;
+use self::host::Spread;
+use self::messenger::Route;
 use self::plane::{Plane, Size};
 use self::spectrum::{frame, frame_size};
 use self::writer::{Change, Writer};
@@ -43,6 +45,8 @@ const ATTEMPTS: usize = 5;
 /// [`robust_capacity`] keeps this share of each limit, because the passphrase and the secret vary the
 /// result.
 const CAPACITY_MARGIN: f32 = 0.8;
+/// Real encoders need about this many times the planned power in text.
+const TEXT_POWER_FACTOR: f32 = 3.0;
 /// The number of sizes that [`robust_capacity`] tries for each limit.
 const CAPACITY_TRIALS: usize = 5;
 
@@ -110,16 +114,33 @@ fn packed_bytes_max(shape: &Shape) -> Option<usize> {
     writer::packed_bytes_max(frame_size(Size::of(shape)))
 }
 
-/// Returns a JPEG whose secret survived the simulated channel, or `None` if there is none. In a cover
-/// with clipped edges, it also survived the real ones.
+/// Returns a JPEG whose secret survived the simulated channel, or `None` if there is none. Where
+/// much of the change is clipped, it also survived the real ones.
 fn write_checked(
     cover: &RobustCover<'_>,
     master: &MasterKey,
     seed: &[u8],
     packed: &PackedSecret<'_>,
 ) -> Result<Option<(Vec<u8>, Change)>> {
-    let Some(writer) = Writer::new(&cover.host, master, seed, packed) else { return Ok(None) };
-    let routes: &[_] = if cover.host.has_clipped_edges { &messenger::ROUTES } else { &[] };
+    for spread in [Spread::Textured, Spread::Even] {
+        let Some(writer) = Writer::new(&cover.host, master, seed, packed, spread) else { break };
+        let is_clipped = cover.host.has_clipped_edges || spread == Spread::Even;
+        let routes: &[Route] = if is_clipped { &messenger::ROUTES } else { &[] };
+        if let Some(written) = write_with(&writer, cover, routes, master, packed)? {
+            return Ok(Some(written));
+        }
+    }
+    Ok(None)
+}
+
+/// Strengthens the change of `writer` until it survives the simulated channel and all `routes`.
+fn write_with(
+    writer: &Writer<'_>,
+    cover: &RobustCover<'_>,
+    routes: &[Route],
+    master: &MasterKey,
+    packed: &PackedSecret<'_>,
+) -> Result<Option<(Vec<u8>, Change)>> {
     let is_readable = |plane: &Plane| {
         let read = reader::read(plane, master);
         read.is_ok_and(|(bytes, flags)| bytes == *packed.bytes && flags == packed.flags)
@@ -150,7 +171,7 @@ fn write_checked(
 }
 
 /// Returns how large a robust secret in this cover may be. It plans several embeds, and so takes
-/// about as long as two real ones. For text on white or black it writes and checks each of them.
+/// about as long as two real ones. For text on white or black it also writes and checks two or more.
 ///
 /// # Errors
 /// If the cover is unreadable, or too long for a JPEG.
@@ -159,32 +180,55 @@ pub fn robust_capacity(source: ImageFile<'_>) -> Result<RobustCapacity> {
         return Ok(RobustCapacity::default());
     };
     let cover = RobustCover::open(source)?;
-    // A short code tolerates less of the noise around text, so it may fail where a long one does not.
-    if cover.host.has_clipped_edges && Trial::new(&cover, 0)?.change.is_none() {
-        return Ok(RobustCapacity::default());
+    if cover.host.has_clipped_edges {
+        // A change always shows between the strokes.
+        let capacity_bytes = text_capacity(&cover, bytes_max)?;
+        return Ok(RobustCapacity { capacity_bytes, invisible_bytes: 0 });
     }
-    let mut trial = Trial::new(&cover, bytes_max)?;
+    let mut trial = Trial::new(&cover, bytes_max, Rigour::Plan)?;
     let capacity_bytes = trial.shrink(&cover, |change| change.power / POWER_MAX)?;
     let invisible_bytes = trial.shrink(&cover, |change| change.unmasked_power / VISIBLE_POWER)?;
     Ok(RobustCapacity { capacity_bytes, invisible_bytes })
 }
 
-/// The plan for a secret of one size.
+/// Returns the capacity of a cover with clipped edges. Plans estimate it, and real embeds confirm it.
+fn text_capacity(cover: &RobustCover<'_>, bytes_max: usize) -> Result<u64> {
+    // A short code tolerates less of the noise around text, so it may fail where a long one does not.
+    if Trial::new(cover, 0, Rigour::Write)?.change.is_none() {
+        return Ok(0);
+    }
+    let mut plan = Trial::new(cover, bytes_max, Rigour::Plan)?;
+    let estimate = plan.shrink(cover, |change| TEXT_POWER_FACTOR * change.power / POWER_MAX)?;
+    let mut trial = Trial::new(cover, estimate as usize, Rigour::Write)?;
+    trial.shrink(cover, |change| change.power / POWER_MAX)
+}
+
+/// How far a [`Trial`] goes.
+#[derive(Clone, Copy)]
+enum Rigour {
+    /// It finds the change.
+    Plan,
+    /// It also writes the file and checks it, as an embed does.
+    Write,
+}
+
+/// The change for a secret of one size.
 struct Trial {
     bytes: usize,
+    rigour: Rigour,
     change: Option<Change>,
 }
 
 impl Trial {
-    fn new(cover: &RobustCover<'_>, bytes: usize) -> Result<Self> {
+    fn new(cover: &RobustCover<'_>, bytes: usize, rigour: Rigour) -> Result<Self> {
         let packed = PackedSecret { bytes: vec![0; bytes].into(), flags: PackFlags::default() };
         let master = MasterKey::well_known();
-        let change = if cover.host.has_clipped_edges {
-            write_checked(cover, &master, b"", &packed)?.map(|(_, change)| change)
-        } else {
-            Writer::new(&cover.host, &master, b"", &packed).and_then(|writer| writer.search())
+        let plan = |spread| Writer::new(&cover.host, &master, b"", &packed, spread)?.search();
+        let change = match rigour {
+            Rigour::Plan => plan(Spread::Textured).or_else(|| plan(Spread::Even)),
+            Rigour::Write => write_checked(cover, &master, b"", &packed)?.map(|(_, change)| change),
         };
-        Ok(Self { bytes, change })
+        Ok(Self { bytes, rigour, change })
     }
 
     /// Reduces the size until `excess` is well below 1, and returns it. Returns 0 if no size does.
@@ -202,7 +246,8 @@ impl Trial {
                 break;
             }
             // The powers grow at least in proportion to the size, and at most with its square.
-            *self = Self::new(cover, (self.bytes as f32 * AIM / excess.powf(0.75)) as usize)?;
+            let bytes = (self.bytes as f32 * AIM / excess.powf(0.75)) as usize;
+            *self = Self::new(cover, bytes, self.rigour)?;
         }
         Ok(0)
     }

@@ -268,6 +268,19 @@ fn text_on_white_survives_real_encoders() {
 }
 
 #[test]
+fn an_object_on_white_carries_a_secret() {
+    let photo = scaled(&decode(default_cover()), 1080, 810);
+    let on_white = Plane::from_fn(photo.size, |x, y| {
+        let radius = (x as f32 - 540.0).hypot(y as f32 - 405.0);
+        let opacity = ((240.0 - radius) / 8.0).clamp(0.0, 1.0);
+        255.0 + opacity * (0.8 * photo.get(x, y) + 20.0 - 255.0)
+    });
+    let secret = noise(11, 300);
+    let image = decode(&embed(&png::encode(&grey(&on_white)), &secret).unwrap().file);
+    assert_eq!(read(&send(&image, 1080, LossyFormat::WebP, 75)), Ok(secret));
+}
+
+#[test]
 fn short_secrets_fit_into_white_and_black() {
     for (level, bytes) in [(255.0, 0), (0.0, 8)] {
         let cover = grey(&Plane::from_fn(Size { width: 800, height: 600 }, |_, _| level));

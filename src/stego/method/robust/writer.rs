@@ -8,7 +8,7 @@ use std::f32::consts::FRAC_PI_4;
 
 use stegcluster_imaging::cancel::checkpoint;
 
-use super::host::Host;
+use super::host::{Host, Spread};
 use super::layout::{
     self, BAND_UNIT, Carrier, HEAD_CARRIERS, HEAD_RADIUS_MAX, Head, OVERHEAD_BYTES, STEP_MAX,
     STEP_MIN, Section, cos_turns, wrap,
@@ -124,6 +124,7 @@ impl<'a> Writer<'a> {
         master: &MasterKey,
         seed: &[u8],
         packed: &PackedSecret<'_>,
+        spread: Spread,
     ) -> Option<Self> {
         let body_bytes = packed.bytes.len() + OVERHEAD_BYTES;
         let entropy = envelope::mac(&master.expand(b"robust seed", b""), &[seed, &packed.bytes]);
@@ -156,7 +157,7 @@ impl<'a> Writer<'a> {
         let margin = |penalty: f32| 1.0 + penalty / (body_bytes as f32).sqrt();
         let mut writer = Self {
             host,
-            solver: Solver::new(host.mask(size, occupancy), &carriers),
+            solver: Solver::new(host.mask(size, occupancy, spread), &carriers),
             carriers,
             bits,
             phases,

@@ -31,6 +31,8 @@ const CHECK_PIXELS: u64 = 2_000_000;
 /// Memory and work for a robust secret apart from its image, which is reduced to 1080x1080 at most.
 const ROBUST_BYTES: u64 = 28 << 20;
 const ROBUST_PIXELS: u64 = 10_000_000;
+/// Memory for the check with real encoders, which use at most 1600x1600 pixels.
+const ROBUST_CHECK_BYTES_MAX: u64 = 20 << 20;
 
 /// The work for each pixel of an embed, in sixteenths of a `JobCost::work` unit.
 const DECODING_WORK: u64 = 16;
@@ -181,18 +183,20 @@ pub(super) fn robust_embed(cover: &ImageInfo, secret_bytes: u64, report: bool) -
     let compressing = cover.carriers + 5 * pixels;
     // The result is decoded for its check.
     let checking = if cover.is_jpeg { cover.decoding_bytes } else { coefficients } + pixels;
+    let sending = pixels + ROBUST_CHECK_BYTES_MAX.min(8 * pixels);
     let files = 3 * if cover.is_jpeg { cover.file_bytes.max(pixels / 3) } else { pixels * 2 / 3 };
     let held = files + cover.metadata_bytes + ROBUST_BYTES;
     let converting = cover.decoding_bytes.max(2 * cover.raster_bytes) + cover.metadata_bytes;
     let reporting = if report { cover.decoding_bytes + 5 * cover.raster_bytes } else { 0 };
-    let embedding = held + writing.max(compressing).max(checking);
+    let embedding = held + writing.max(compressing).max(checking).max(sending);
     JobCost {
         bytes: embedding.max(converting).max(reporting).max(ROBUST_KEY_BYTES) + 2 * secret_bytes,
         work: ROBUST_PIXELS + pixels * if report { 11 } else { 3 },
     }
 }
 
-/// Estimates the test of a cover for a robust secret.
+/// Estimates the test of a cover for a robust secret. Text takes several times as long as this, but
+/// a header does not reveal it.
 pub(super) fn robust_capacity(cover: &ImageInfo) -> JobCost {
     let embed = robust_embed(cover, 0, false);
     JobCost { work: embed.work + 2 * ROBUST_PIXELS, ..embed }

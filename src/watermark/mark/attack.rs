@@ -1,6 +1,7 @@
 //! Simulates what happens to a copy, to calibrate the embedding strength and to check the result.
 
 use stegcluster_imaging::dct::{Block, forward_dct, inverse_dct};
+use stegcluster_imaging::jpeg::luma_steps;
 use stegcluster_imaging::simd::{round_to_i32, vectorised};
 use stegcluster_types::Attack;
 
@@ -9,23 +10,11 @@ use crate::vision::plane::{ImageView, Plane};
 
 /// The long side in pixels, and the JPEG quality, of [`Attack::Upload`].
 const UPLOAD_LONG_SIDE: f64 = 1080.0;
-const UPLOAD_JPEG_QUALITY: f32 = 70.0;
+const UPLOAD_JPEG_QUALITY: u8 = 70;
 /// The JPEG quality of [`Attack::Brightness`].
-const BRIGHTNESS_JPEG_QUALITY: f32 = 90.0;
+const BRIGHTNESS_JPEG_QUALITY: u8 = 90;
 /// The grey levels that a change of brightness by 5 % clips, at the dark or the light end.
 const CLIPPED_LEVELS: u8 = 13;
-
-/// The luminance quantisation table of ITU-T T.81, Annex K.
-const QUANTISATION: [[u8; 8]; 8] = [
-    [16, 11, 10, 16, 24, 40, 51, 61],
-    [12, 12, 14, 19, 26, 58, 60, 55],
-    [14, 13, 16, 24, 40, 57, 69, 56],
-    [14, 17, 22, 29, 51, 87, 80, 62],
-    [18, 22, 37, 56, 68, 109, 103, 77],
-    [24, 35, 55, 64, 81, 104, 113, 92],
-    [49, 64, 78, 87, 103, 121, 120, 101],
-    [72, 92, 95, 98, 112, 100, 103, 99],
-];
 
 /// An image after an attack.
 pub(crate) struct Attacked {
@@ -60,9 +49,8 @@ pub(crate) fn simulate(image: &ImageView, attack: Attack) -> Attacked {
 }
 
 /// Compresses `plane` like a JPEG of this `quality`. Leaves partial blocks unchanged.
-pub(crate) fn simulate_jpeg(mut plane: Plane, quality: f32) -> Plane {
-    let scale = if quality < 50.0 { 50.0 / quality } else { 2.0 - quality / 50.0 };
-    let steps = QUANTISATION.map(|row| row.map(|v| (f32::from(v) * scale).round().max(1.0)));
+pub(crate) fn simulate_jpeg(mut plane: Plane, quality: u8) -> Plane {
+    let steps = luma_steps(quality).map(f32::from);
     let width = plane.width;
     vectorised(
         #[inline(always)]
@@ -77,7 +65,7 @@ pub(crate) fn simulate_jpeg(mut plane: Plane, quality: f32) -> Plane {
                         *v = round_to_i32(*v - 128.0) as f32;
                     }
                     let mut block = forward_dct(&block);
-                    for (v, step) in block.as_flattened_mut().iter_mut().zip(steps.as_flattened()) {
+                    for (v, step) in block.as_flattened_mut().iter_mut().zip(steps) {
                         *v = round_to_i32(*v / step) as f32 * step;
                     }
                     let mut block = inverse_dct(&block);

@@ -46,9 +46,9 @@ const STRONGEST_DB: f64 = 43.0;
 const SCORE_PER_DB: f64 = 0.8;
 /// The first attack of the calibration downscales to this long side in pixels, and compresses.
 const DOWNSCALED_SIDE: f64 = 800.0;
-const DOWNSCALED_JPEG_QUALITY: f32 = 60.0;
+const DOWNSCALED_JPEG_QUALITY: u8 = 60;
 /// The second attack crops to the central quarter, and compresses.
-const CROPPED_JPEG_QUALITY: f32 = 70.0;
+const CROPPED_JPEG_QUALITY: u8 = 70;
 /// The gain of the mask in the textured areas of a graphic. A typical photo gets about as much.
 const GRAPHIC_GAIN: f32 = 0.35;
 

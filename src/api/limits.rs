@@ -91,8 +91,13 @@ pub const CLIENT_BUFFER_BYTES: usize = 32 * 1024;
 /// Buffer size of a peer connection, per direction. Sized for log replication.
 pub const PEER_BUFFER_BYTES: usize = 512 * 1024;
 
-/// Timeout for receiving a request head. Also closes idle keep-alive connections.
+/// Timeout for receiving the first request head of a connection. Also closes the idle connections
+/// of peers.
 pub const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a client's connection stays open after a response, unless a new one evicts it. A request
+/// that is sent just as the node closes the connection is lost. So this is longer than clients and
+/// proxies usually keep an idle connection, which is up to two minutes.
+pub const CLIENT_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Timeout for a client's or peer's handshake, which needs two round trips and a few milliseconds
 /// of CPU time.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);

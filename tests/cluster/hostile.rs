@@ -196,9 +196,12 @@ fn slow_senders_and_readers_are_disconnected() {
         scope.spawn(|| {
             let mut idle = connect(port);
             idle.write_all(b"GET /healthz HTTP/1.1\r\nhost: x\r\n\r\n").unwrap();
-            let started = clock::now();
-            assert_eq!(status(&read_to_end(&mut idle)), 200, "the first request succeeds");
-            assert!(started.elapsed() < limits::HEADER_READ_TIMEOUT * 3 / 2);
+            idle.peek(&mut [0]).unwrap();
+            // A client may reuse its connection after a younger, silent one was closed.
+            read_to_end(&mut connect(port));
+            idle.write_all(b"GET /healthz HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n")
+                .unwrap();
+            assert_eq!(read_to_end(&mut idle).matches("HTTP/1.1 200").count(), 2);
         });
         scope.spawn(|| {
             send_slowly(port, "GET /healthz HTTP/1.1\r\nx: ", limits::HEADER_READ_TIMEOUT, 0)

@@ -30,6 +30,7 @@ pub(crate) async fn serve(
         buffer_bytes: CLIENT_BUFFER_BYTES,
         min_write_rate: None,
         header_read_max: Duration::from_secs(5),
+        idle_max: Duration::from_secs(5),
         linger: Duration::ZERO,
         drain_max: Duration::ZERO,
     };

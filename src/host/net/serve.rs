@@ -43,8 +43,10 @@ pub struct ServeLimits {
     pub connections_per_client_max: usize,
     /// Buffer size of each connection in each direction.
     pub buffer_bytes: usize,
-    /// Timeout for reading the request headers. Also closes idle connections.
+    /// Timeout for reading the headers of a connection's first request.
     pub header_read_max: Duration,
+    /// Timeout from a response until the headers of the next request are read.
+    pub idle_max: Duration,
     /// Minimum rate at which a client must read responses. Slower clients are disconnected.
     pub min_write_rate: Option<RatePolicy>,
     /// How long to keep accepting connections after shutdown starts. During this time, connections
@@ -60,7 +62,7 @@ impl ServeLimits {
     fn http(&self, anonymous: bool) -> http1::Builder {
         let mut http = http1::Builder::new();
         http.timer(TokioTimer::new())
-            .header_read_timeout(self.header_read_max)
+            .header_read_timeout(self.idle_max)
             .max_header_size(limits::HEAD_BYTES_MAX)
             .max_headers(limits::HEADERS_MAX)
             .max_buf_size(self.buffer_bytes);
@@ -192,10 +194,17 @@ pub async fn serve<F, S, B>(
                 let io = TokioIo::new(TrackedStream { inner, entry: Arc::clone(&entry) });
                 let connection = limits.http(anonymous).serve_connection(io, service);
                 let mut connection = std::pin::pin!(connection);
+                let first_request_is_late = async {
+                    tokio::time::sleep(limits.header_read_max).await;
+                    if !is_unused.load(Ordering::Relaxed) {
+                        std::future::pending::<()>().await;
+                    }
+                };
                 let result = tokio::select! {
                     biased;
                     () = entry.evicted.cancelled() => Ok(()),
                     result = connection.as_mut() => result,
+                    () = first_request_is_late => Ok(()),
                     () = closing.cancelled() => {
                         // Let the request in progress finish, then close.
                         connection.as_mut().graceful_shutdown();

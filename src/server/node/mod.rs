@@ -398,6 +398,7 @@ impl Node {
             connections_per_client_max: config.connections_per_client_max,
             buffer_bytes: limits::CLIENT_BUFFER_BYTES,
             header_read_max: limits::HEADER_READ_TIMEOUT,
+            idle_max: limits::CLIENT_IDLE_TIMEOUT,
             min_write_rate: Some(RatePolicy { rate: limits::RESPONSE_MIN_RATE, memory_pressure }),
             linger: limits::LINGER,
             drain_max: limits::DRAIN_TIMEOUT,

@@ -111,6 +111,7 @@ impl FakeFollower {
                 buffer_bytes: 64 * 1024,
                 min_write_rate: None,
                 header_read_max: Duration::from_secs(60),
+                idle_max: Duration::from_secs(60),
                 linger: Duration::ZERO,
                 drain_max: Duration::ZERO,
             };

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use stegcluster_types::analysis::StegoQuality;
 use stegcluster_types::{
-    CoverInfo, Digest, Format, Method, Robustness, RobustnessCheck, display_as_json,
+    CoverInfo, Digest, Format, Method, Robustness, RobustnessCheck, Signal, display_as_json,
 };
 use utoipa::ToSchema;
 
@@ -93,18 +93,23 @@ pub struct RecordView {
     /// `record.time_ms` as RFC 3339, in UTC.
     #[schema(format = DateTime)]
     pub time: String,
+    /// What the watermark consists of. Absent if the image has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signal: Option<Signal>,
 }
 
 impl From<Record> for RecordView {
     /// Removes the thumbnail and the commitments, which only backups contain.
     fn from(mut record: Record) -> Self {
+        let signal = record.signal();
         if let Some(mark) = &mut record.mark {
+            record.secret_bytes = 0;
             mark.thumbnail = String::new();
             mark.commitments = None;
         }
         let since_epoch = std::time::Duration::from_millis(record.time_ms.min(TIME_MS_MAX));
         let time = humantime::format_rfc3339_millis(std::time::UNIX_EPOCH + since_epoch);
-        Self { time: time.to_string(), record }
+        Self { time: time.to_string(), signal, record }
     }
 }
 

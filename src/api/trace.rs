@@ -126,8 +126,9 @@ pub struct TracedImage {
     /// in pixels of the upright file. A corner may lie outside the file, as in a crop.
     #[schema(value_type = Vec<(f64, f64)>, min_items = 4, max_items = 4)]
     pub outline: [[f64; 2]; 4],
-    /// The share of the visible part that matches the recorded image, 0 to 1. Only luma is
-    /// compared, and blind detection sees little fine detail. So 1 does not rule out added content.
+    /// The share of the visible part that matches the recorded image, 0 to 1. Faint moiré and glare
+    /// count as matching. Blind detection sees no colours and little fine detail, so 1 does not
+    /// rule out added content.
     #[schema(minimum = 0, maximum = 1)]
     pub similarity: f64,
     /// The number of copies that were scored.

@@ -79,6 +79,48 @@ pub fn luma(image: &Image, background: Option<Background>) -> Image {
     Image { shape: Shape::grey(image.shape.width, image.shape.height), raster }
 }
 
+/// Returns Cb and Cr (ITU-R BT.601, full range) as 8-bit grey images, each averaged over squares of
+/// `factor` pixels. Incomplete squares are left out. Transparent pixels have no colour.
+///
+/// # Panics
+/// If `factor` is 0.
+pub fn chroma(image: &Image, factor: u32) -> [Image; 2] {
+    let shape = image.shape;
+    let reduced = Shape::grey(shape.width / factor, shape.height / factor);
+    let grey = Image { shape: reduced, raster: vec![128; reduced.pixels() as usize] };
+    let mut planes = [grey.clone(), grey];
+    if shape.colours == 1 || reduced.pixels() == 0 {
+        return planes;
+    }
+    let side = factor as usize;
+    let width = reduced.width as usize;
+    let sample_bytes = usize::from(shape.sample_bytes);
+    // Only the high byte of a sample is read.
+    let high_max = (white_level(image) >> (8 * (sample_bytes - 1))).max(1);
+    let scale = 1.0 / (f32::from(high_max) * (side * side) as f32);
+    for (y, band) in image.raster.chunks_exact(side * shape.row_bytes()).enumerate() {
+        let mut sums = vec![[0_u32; 3]; width];
+        for row in band.chunks_exact(shape.row_bytes()) {
+            for (sum, pixels) in sums.iter_mut().zip(row.chunks_exact(side * shape.pixel_bytes())) {
+                for pixel in pixels.chunks_exact(shape.pixel_bytes()) {
+                    let alpha = u32::from(*pixel.get(3 * sample_bytes).unwrap_or(&u8::MAX));
+                    for (i, sum) in sum.iter_mut().enumerate() {
+                        *sum = sum.saturating_add(alpha * u32::from(pixel[i * sample_bytes]));
+                    }
+                }
+            }
+        }
+        for (x, sum) in sums.into_iter().enumerate() {
+            let [red, green, blue] = sum.map(|sum| sum as f32 * scale);
+            planes[0].raster[y * width + x] =
+                (128.5 - 0.169 * red - 0.331 * green + 0.5 * blue) as u8;
+            planes[1].raster[y * width + x] =
+                (128.5 + 0.5 * red - 0.419 * green - 0.081 * blue) as u8;
+        }
+    }
+    planes
+}
+
 /// Composites the image over `background`, and removes its alpha channel.
 pub fn flatten(image: Image, background: Background) -> Image {
     if !image.shape.alpha {

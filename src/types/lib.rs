@@ -12,7 +12,7 @@ pub use self::digest::{Digest, DigestError, PdqHash};
 pub use self::embedding::{
     CapacityResponse, CoverInfo, Format, Method, MethodCapacity, OutputFormat, RobustCapacity,
 };
-pub use self::marking::{Attack, Background, CopyFormat, Robustness, RobustnessCheck};
+pub use self::marking::{Attack, Background, CopyFormat, Robustness, RobustnessCheck, Signal};
 
 /// Implements `Display` for a type that is a single string or number in JSON.
 #[macro_export]

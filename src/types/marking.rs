@@ -66,12 +66,16 @@ impl FromStr for Background {
 /// - `upload`: Scaled to 1,080 pixels on the long side, and saved as a JPEG of quality 70.
 /// - `brightness`: Made 5 % brighter or darker, whichever clips more pixels, and saved as a JPEG of
 ///   quality 90.
+/// - `bright_upload`: A page, made 10 % brighter, and then like `upload`.
+/// - `black_and_white_upload`: A page, reduced to black and white, and then like `upload`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "lowercase")]
+#[serde(rename_all = "snake_case")]
 pub enum Attack {
     None,
     Upload,
     Brightness,
+    BrightUpload,
+    BlackAndWhiteUpload,
 }
 
 /// How well the watermark can be read after one attack.
@@ -88,6 +92,22 @@ pub struct RobustnessCheck {
     pub score: f32,
     /// True if the score is at least 10, which is enough to trace the copy.
     pub detected: bool,
+    /// True if the score is that of detection with the original. Only a page is checked that way.
+    #[serde(default)]
+    #[schema(required)]
+    pub with_original: bool,
+}
+
+/// What the watermark of a copy consists of, apart from the periodic pattern.
+/// - `one_band`: A fingerprint of fine noise. Version 0.1.0 made these copies.
+/// - `two_bands`: The fingerprint also has a low band, which survives in a thumbnail.
+/// - `strokes`: Like `two_bands`, and the weight of text and lines carries the watermark too.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Signal {
+    OneBand,
+    TwoBands,
+    Strokes,
 }
 
 /// The verdict on a watermarked copy.
@@ -104,3 +124,4 @@ pub enum Robustness {
 display_as_json!(CopyFormat);
 display_as_json!(Background);
 display_as_json!(Robustness);
+display_as_json!(Signal);

@@ -43,6 +43,8 @@
 //! - *Pilots* are carriers with known symbols, used for synchronisation. The others carry the id.
 //! - A *pattern unit*, or *unit*, is a length that scales with the image: every original has an
 //!   area of 1,024² units. Its rectangle in units is its *frame*.
+//! - The fingerprint has a *fine band* and a *low band* of frequencies.
+//! - A *page* is an image of dark text or lines on light paper. Their *strokes* carry the watermark.
 //! - A *warp* is a 2 × 2 matrix from the pixels of a suspect image to units.
 //! - Detection is *blind* without the original, and *informed* with it.
 //!
@@ -96,5 +98,5 @@ pub use stegcluster_imaging::metadata::MetadataPolicy;
 pub use stegcluster_imaging::pdq::DihedralHashes;
 pub use stegcluster_imaging::{ImageError, subprocess};
 pub use stegcluster_types::{
-    Attack, Background, CopyFormat, Digest, PdqHash, Robustness, RobustnessCheck,
+    Attack, Background, CopyFormat, Digest, PdqHash, Robustness, RobustnessCheck, Signal,
 };

@@ -9,12 +9,15 @@ use stegcluster_imaging::luma::{contrasting_background, luma};
 use stegcluster_imaging::pdq::{DihedralHashes, hash_image};
 use stegcluster_imaging::{ImageError, jpeg};
 
+use crate::vision::chroma::Chroma;
 use crate::vision::plane::ImageView;
 use crate::warning::Warning;
 
-/// The luma of an image as a viewer shows it: upright, and over a contrasting background.
+/// An image as a viewer shows it: upright, and over a contrasting background.
 pub struct SuspectImage {
     luma: Image,
+    /// `None` if the image is only for blind detection, or if its colours are corrupt.
+    pub(crate) chroma: Option<Chroma>,
     pdq: OnceLock<DihedralHashes>,
     /// The parts of the file that were left out.
     pub warnings: Vec<Warning>,
@@ -34,22 +37,29 @@ impl SuspectImage {
     /// # Errors
     /// The image cannot be decoded.
     pub fn from_file(source: ImageFile<'_>) -> Result<Self, ImageError> {
-        let (image, warnings) = decode_for_detection(source)?;
-        let luma = match image.shape.pixel_bytes() {
-            1 => image,
-            _ => luma(&image, contrasting_background(&image)),
-        };
-        Ok(Self { pdq: OnceLock::new(), luma, warnings })
+        let (image, chroma, mut warnings) = decode_with_chroma(source)?;
+        warnings.extend(chroma.is_none().then_some(Warning::ColoursNotCompared));
+        Ok(Self { chroma, warnings, ..Self::from_luma(shown_luma(image)) })
     }
 
-    /// Takes the luma of a decoded, upright image. For a JPEG, prefer [`Self::open`], which reads
-    /// the luma as the file stores it.
+    /// Like [`Self::from_file`], but faster, because it drops the colours. Only a query with
+    /// originals compares them.
+    ///
+    /// # Errors
+    /// The image cannot be decoded.
+    pub fn without_colours(source: ImageFile<'_>) -> Result<Self, ImageError> {
+        let (image, warnings) = decode_for_detection(source)?;
+        Ok(Self { warnings, ..Self::from_luma(shown_luma(image)) })
+    }
+
+    /// Takes the luma of a decoded, upright image, and drops its colours. For a JPEG, prefer
+    /// [`Self::open`], which reads the luma as the file stores it.
     pub fn from_image(image: &Image) -> Self {
-        let luma = match image.shape.pixel_bytes() {
-            1 => image.clone(),
-            _ => luma(image, contrasting_background(image)),
-        };
-        Self { pdq: OnceLock::new(), luma, warnings: Vec::new() }
+        Self::from_luma(luma(image, contrasting_background(image)))
+    }
+
+    fn from_luma(luma: Image) -> Self {
+        Self { luma, chroma: None, pdq: OnceLock::new(), warnings: Vec::new() }
     }
 
     /// Returns the perceptual hashes. The first call computes them.
@@ -68,6 +78,31 @@ impl SuspectImage {
     }
 }
 
+fn shown_luma(image: Image) -> Image {
+    match image.shape.pixel_bytes() {
+        1 => image,
+        _ => luma(&image, contrasting_background(&image)),
+    }
+}
+
+/// Like [`decode_for_detection`], and also returns the chroma, unless a JPEG is too corrupt for that.
+///
+/// # Errors
+/// The image cannot be decoded.
+pub(crate) fn decode_with_chroma(
+    source: ImageFile<'_>,
+) -> Result<(Image, Option<Chroma>, Vec<Warning>), ImageError> {
+    let file = source.bytes();
+    if jpeg::coefficient_bytes(file).is_none() {
+        let (image, warnings) = decode_for_detection(source)?;
+        let chroma = Chroma::new(&image);
+        return Ok((image, Some(chroma), warnings));
+    }
+    let chroma = ImageFile::open(file)?.decode_upright().ok().map(|image| Chroma::new(&image));
+    let (luma, warnings) = decode_for_detection(source)?;
+    Ok((luma, chroma, warnings))
+}
+
 /// Like [`decode_for_detection`], for a copy that this process has just encoded.
 pub(crate) fn decode_own_copy(file: &[u8]) -> Result<Image, ImageError> {
     Ok(decode_for_detection(ImageFile::open_trusted(file)?)?.0)
@@ -77,9 +112,7 @@ pub(crate) fn decode_own_copy(file: &[u8]) -> Result<Image, ImageError> {
 ///
 /// # Errors
 /// The image cannot be decoded.
-pub(crate) fn decode_for_detection(
-    source: ImageFile<'_>,
-) -> Result<(Image, Vec<Warning>), ImageError> {
+fn decode_for_detection(source: ImageFile<'_>) -> Result<(Image, Vec<Warning>), ImageError> {
     let file = source.bytes();
     if jpeg::coefficient_bytes(file).is_some() {
         let (luma, error) = jpeg::decode_luma(file, COVER_PIXELS_MAX)?;

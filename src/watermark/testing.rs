@@ -40,6 +40,12 @@ impl Ledger {
         host
     }
 
+    /// Records a copy of `file` as version 0.1.0 did.
+    pub fn record_as_one_band(&mut self, file: &[u8], id: u64) {
+        let copy = RecordedCopy::new(id, Digest::sha256(file), &self.record(file, []));
+        self.index.insert(RecordedCopy { signal: Signal::OneBand, ..copy });
+    }
+
     /// Makes and records a copy of `file` for each id.
     pub fn mark<const N: usize>(&mut self, file: &[u8], ids: [u64; N]) -> [DynamicImage; N] {
         let host = self.record(file, ids);

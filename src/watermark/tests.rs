@@ -9,6 +9,7 @@ use super::testing::{Ledger, key};
 use super::*;
 use crate::detect::{detector, known_ids, log_polar, spectrum};
 use crate::mark::{embed, graphic};
+use crate::signal::fingerprint::Band;
 use crate::signal::{ecc, fingerprint, fold, pattern};
 use crate::vision::plane::{self, ImageView};
 use crate::vision::resample;
@@ -72,17 +73,19 @@ fn id_round_trips_only_with_its_key() {
 }
 
 #[test]
-fn fingerprint_has_unit_variance_and_depends_on_key_and_id() {
-    let signal = |byte, id| {
-        let chips = fingerprint::Fingerprints::new(&Key::new([byte; 32])).signal(id, [200, 200]);
+fn fingerprint_has_unit_variance_and_depends_on_key_id_and_band() {
+    let signal = |byte, id, band| {
+        let fingerprints = fingerprint::Fingerprints::new(&Key::new([byte; 32]));
+        let chips = fingerprints.signal(id, band, [200, 200]);
         resample::stretch(&chips, [830, 830]).to_plane().values
     };
     let covariance = |a: &[f32], b: &[f32]| {
         a.iter().zip(b).map(|(a, b)| f64::from(a * b)).sum::<f64>() / a.len() as f64
     };
-    let first = signal(1, 1);
+    let first = signal(1, 1, Band::Fine);
     assert!((covariance(&first, &first) - 1.0).abs() < 0.04);
-    assert!([signal(1, 2), signal(2, 1)].iter().all(|it| covariance(&first, it).abs() < 0.03));
+    let others = [signal(1, 2, Band::Fine), signal(2, 1, Band::Fine), signal(1, 1, Band::Low)];
+    assert!(others.iter().all(|it| covariance(&first, it).abs() < 0.03));
 }
 
 #[test]
@@ -178,7 +181,8 @@ fn known_id_is_found_where_decoding_fails() {
 /// Tests with whole image files.
 mod files {
     use image::codecs::jpeg::JpegEncoder;
-    use image::{DynamicImage, GrayImage, ImageEncoder as _, Luma, RgbImage};
+    use image::imageops::{self, FilterType};
+    use image::{DynamicImage, GrayImage, ImageEncoder as _, Luma};
     use stegcluster_fixtures::images::PHOTO;
     use stegcluster_imaging::decode::ImageFile;
     use stegcluster_imaging::format::FileFormat;
@@ -311,7 +315,7 @@ mod files {
         assert!(trace(&original, cut).is_some());
         assert!(matches!(
             SuspectImage::open(cut).unwrap().warnings[..],
-            [Warning::PartlySearched(_)]
+            [Warning::PartlySearched(_), Warning::ColoursNotCompared]
         ));
         let (start, end) = original.split_at(original.len() - 2);
         let stray = mark(&[start, b"unused", end].concat());
@@ -338,7 +342,10 @@ mod files {
         for (background, ink) in [(255, 0), (248, 60), (0, 255), (60, 255)] {
             let original = slide(background, ink);
             let copy = mark(&png(original.clone()));
-            assert_eq!(copy.robustness, Robustness::Strong, "{background}: {:?}", copy.checks);
+            // Text without anti-aliasing keeps no watermark in black and white.
+            let mut checks =
+                copy.checks.iter().filter(|it| it.attack != Attack::BlackAndWhiteUpload);
+            assert!(checks.all(|it| it.detected && !it.with_original), "{:?}", copy.checks);
             let marked = load(&copy.file);
             for levels in [13, -13] {
                 let leak = jpeg(&marked.brighten(levels), 90, &[]);
@@ -350,15 +357,52 @@ mod files {
         }
     }
 
-    #[test]
-    fn blank_page_gets_a_greyer_background_and_warnings() {
-        let blank = png(RgbImage::from_pixel(800, 600, image::Rgb([255; 3])));
-        let copy = mark(&blank);
-        let [Warning::BackgroundChanged, Warning::Growth { is_png: true, .. }] = copy.warnings[..]
-        else {
-            panic!("{:?}", copy.warnings);
+    /// Returns a page with `lines` of small, anti-aliased text on white.
+    fn page(lines: u32) -> GrayImage {
+        let bits = noise(3, 1 << 12);
+        let is_ink = |x: u32, y: u32| {
+            let (column, row) = (x / 4, y / 4);
+            let glyph = bits[(row / 14 * 101 + column / 6) as usize % bits.len()];
+            let is_bar = row % 14 % 3 == 0 && glyph >> (row % 14 / 3) & 1 == 1;
+            let is_stem = column % 6 % 3 == 0 && glyph >> (4 + column % 6 / 3) & 1 == 1;
+            let is_inside = (240..1800).contains(&x) && (4..4 + lines).contains(&(row / 14));
+            is_inside && column % 6 < 4 && row % 14 < 7 && (is_bar || is_stem)
         };
-        assert!(trace(&blank, &png(load(&copy.file).brighten(13))).is_some());
+        let large = GrayImage::from_fn(2040, 2880, |x, y| Luma([255 * u8::from(!is_ink(x, y))]));
+        imageops::resize(&large, 905, 1280, FilterType::Triangle)
+    }
+
+    /// Applies `edit` to each level of `copy`, and saves it as a website would.
+    fn posted(copy: &MarkedCopy, edit: impl Fn(u8) -> u8) -> Vec<u8> {
+        let mut image = load(&copy.file).into_luma8();
+        image.iter_mut().for_each(|level| *level = edit(*level));
+        jpeg(&DynamicImage::from(image).resize(1080, 1080, FilterType::Triangle), 70, &[])
+    }
+
+    #[test]
+    fn page_stays_white_and_survives_brightening_and_black_and_white() {
+        let original = png(page(40));
+        let copy = mark(&original);
+        let margin = load(&copy.file).crop_imm(0, 0, 905, 80).into_luma8();
+        assert!(margin.iter().all(|&level| level >= 253));
+        assert_eq!(copy.robustness, Robustness::Strong, "{:?}", copy.checks);
+        assert!(copy.warnings.contains(&Warning::NeedsOriginal(vec![Attack::BlackAndWhiteUpload])));
+        let mut ledger = Ledger::new();
+        assert_eq!(ledger.record(&original, [ID]).signal(), Signal::Strokes);
+        let brighter = posted(&copy, |level| level.saturating_add(level / 10));
+        assert_eq!(ledger.trace(&brighter, None).named().count(), 1);
+        let black_and_white = posted(&copy, |level| 255 * u8::from(level > 128));
+        assert_eq!(ledger.trace(&black_and_white, Some(&original)).named().count(), 1);
+    }
+
+    #[test]
+    fn page_with_little_text_stays_white_and_is_weak() {
+        for lines in [0, 1] {
+            let copy = mark(&png(page(lines)));
+            let lower_half = load(&copy.file).crop_imm(0, 640, 905, 640).into_luma8();
+            assert!(lower_half.iter().all(|&level| level >= 253), "{lines}");
+            assert_eq!(copy.robustness, Robustness::Weak, "{lines}: {:?}", copy.checks);
+        }
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! What the user must know about a watermarked copy or a traced image.
 
 use derive_more::Display;
+use itertools::Itertools as _;
 use stegcluster_imaging::loss::Loss;
 use stegcluster_types::{Attack, Background};
 
@@ -29,12 +30,12 @@ pub enum Warning {
         /// What would give a stronger watermark.
         remedy: Remedy,
     },
-    /// A white or black background was moved towards grey.
+    /// A page survives these attacks, but a trace may find that only with the original.
     #[display(
-        "the background was made 6 % greyer, because the image has too little detail to hold a \
-         robust watermark otherwise"
+        "keep the original: trace may need it if this page is {}",
+        _0.iter().map(|&attack| change(attack)).join(" or ")
     )]
-    BackgroundChanged,
+    NeedsOriginal(Vec<Attack>),
     /// The copy's file is much larger than the original's.
     #[display(
         "the copy is {:.1} times as large as the original{}",
@@ -57,6 +58,9 @@ pub enum Warning {
     /// The suspect is a corrupt JPEG. The text describes the corruption.
     #[display("{_0}, so only its intact part was searched")]
     PartlySearched(String),
+    /// Only the luma of a JPEG could be decoded.
+    #[display("the colours could not be decoded and compared; check that they show the same image")]
+    ColoursNotCompared,
 }
 
 /// What would give a stronger watermark.
@@ -71,6 +75,9 @@ pub enum Remedy {
     /// Split a long image into parts.
     #[display("split the image into parts that are less long")]
     Split,
+    /// Use a page with more text, or with smooth edges.
+    #[display("use a page with more text, and render it with anti-aliasing at about 150 dpi")]
+    MoreText,
     /// Use a larger image, or one with less noise.
     #[display("use a larger image, or one with less noise")]
     OtherImage,
@@ -81,9 +88,21 @@ fn describe(attack: Attack, background: Option<Background>) -> String {
         Attack::None => "cannot be read",
         Attack::Upload => "may not survive a typical upload (1,080 pixels, JPEG quality 70)",
         Attack::Brightness => "may not survive a 5 % change of brightness",
+        Attack::BrightUpload => "may not survive an upload that is 10 % brighter",
+        Attack::BlackAndWhiteUpload => "may not survive an upload in black and white",
     };
     match background {
         Some(background) => format!("{failure} on a {background} background"),
         None => failure.to_owned(),
+    }
+}
+
+/// Completes the sentence "this page is …".
+fn change(attack: Attack) -> &'static str {
+    match attack {
+        Attack::None => "unchanged",
+        Attack::Upload => "scaled down and compressed",
+        Attack::Brightness | Attack::BrightUpload => "made brighter",
+        Attack::BlackAndWhiteUpload => "turned black and white",
     }
 }

@@ -6,7 +6,7 @@ mod name;
 mod search;
 
 use serde::{Deserialize, Serialize};
-use stegcluster_types::{Digest, Method, PdqHash};
+use stegcluster_types::{Digest, Method, PdqHash, Signal};
 use utoipa::ToSchema;
 
 pub use self::mark::{Commitments, Erasure, KeyId, Parent, Watermark, WatermarkId};
@@ -48,7 +48,8 @@ pub struct Record {
     pub node: NodeName,
     pub method: Method,
     /// An upper bound on the size of the secret: a power of two, at least 1,024. Version 0.1.0
-    /// recorded the exact size.
+    /// recorded the exact size. A watermarked copy has no secret; in a backup, this field encodes its
+    /// signal.
     pub secret_bytes: u64,
     /// Size of the cover file as uploaded (or of the node's default cover).
     pub cover_bytes: u64,
@@ -133,6 +134,27 @@ impl Record {
     /// Returns the value of `secret_bytes` for a secret of this size.
     pub fn size_class(secret_bytes: u64) -> u64 {
         secret_bytes.max(SIZE_CLASS_BYTES_MIN).checked_next_power_of_two().unwrap_or(u64::MAX)
+    }
+
+    /// Returns what the watermark consists of, if the image has one.
+    ///
+    /// The signal is stored in `secret_bytes`, which version 0.1.0 left at 0. That version would
+    /// drop a new field during an upgrade, and compute another hash chain.
+    pub fn signal(&self) -> Option<Signal> {
+        self.mark.as_ref().map(|_| match self.secret_bytes {
+            0 => Signal::OneBand,
+            1 => Signal::TwoBands,
+            _ => Signal::Strokes,
+        })
+    }
+
+    /// Returns the value of `secret_bytes` for a copy with this `signal`.
+    pub fn signal_code(signal: Signal) -> u64 {
+        match signal {
+            Signal::OneBand => 0,
+            Signal::TwoBands => 1,
+            Signal::Strokes => 2,
+        }
     }
 
     /// Returns true if the record lacks the exact sizes of its secret and its stego image. Only the

@@ -229,7 +229,7 @@ fn export(
 }
 
 fn table(records: &[RecordView]) -> String {
-    let row = |RecordView { record, time }: &RecordView| {
+    let row = |RecordView { record, time, .. }: &RecordView| {
         let (recipient, title) = match (&record.mark, &record.erasure) {
             (Some(mark), _) => (recipient(mark), title(mark).to_owned()),
             (None, Some(Erasure { recipients, titles })) => {
@@ -255,7 +255,7 @@ fn title(mark: &Watermark) -> &str {
 }
 
 /// Returns one line for each field that the record has.
-fn details(RecordView { record, time }: &RecordView) -> String {
+fn details(RecordView { record, time, signal }: &RecordView) -> String {
     let mut fields = vec![
         ("id", record.id.to_string()),
         ("time", time.clone()),
@@ -266,6 +266,7 @@ fn details(RecordView { record, time }: &RecordView) -> String {
     if let Some(mark) = &record.mark {
         fields.extend([("for", recipient(mark).into()), ("title", title(mark).into())]);
         fields.push(("watermark", mark.id.to_string()));
+        fields.extend(signal.map(|signal| ("signal", signal.to_string())));
         fields.push(("key", mark.key.to_string()));
         fields.extend(mark.parents.iter().map(|Parent { id, image, .. }| {
             ("parent", format!("the copy with watermark {id}, of the original {image}"))
@@ -294,7 +295,7 @@ fn details(RecordView { record, time }: &RecordView) -> String {
 #[cfg(test)]
 mod tests {
     use stegcluster_fixtures::records::{child_record, mark_record, record};
-    use stegcluster_types::Method;
+    use stegcluster_types::{Method, Signal};
 
     use super::*;
 
@@ -303,6 +304,18 @@ mod tests {
         let child = child_record("b", "bob", &mark_record("a", "anna"));
         let text = details(&child.into());
         assert!(text.contains("parent    the copy with watermark ca978112ca1bbdca, of"), "{text}");
+    }
+
+    #[test]
+    fn signal_is_shown_instead_of_its_code() {
+        let old = Record { secret_bytes: 0, ..mark_record("a", "anna") };
+        assert!(details(&old.clone().into()).contains("signal    one_band\n"));
+        for signal in [Signal::OneBand, Signal::TwoBands, Signal::Strokes] {
+            let secret_bytes = Record::signal_code(signal);
+            let view = RecordView::from(Record { secret_bytes, ..old.clone() });
+            assert_eq!((view.signal, view.record.secret_bytes), (Some(signal), 0));
+        }
+        assert_eq!(RecordView::from(record("a", "a")).signal, None);
     }
 
     #[test]

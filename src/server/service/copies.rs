@@ -95,6 +95,7 @@ impl LedgerCopies {
 
     /// Returns `None` if the record has no watermark, or if its key or its thumbnail is unusable.
     fn convert(&self, record: Record) -> Option<RecordedCopy> {
+        let signal = record.signal()?;
         let mark = record.mark?;
         let parent = |parent: &Parent| ParentCopy {
             id: parent.id.0,
@@ -104,6 +105,7 @@ impl LedgerCopies {
             id: mark.id.0,
             key: self.keys.iter().position(|key| key.id() == mark.key)?,
             original: record.cover_sha256,
+            signal,
             thumbnail: Thumbnail::from_bytes(&STANDARD.decode(&mark.thumbnail).ok()?)?,
             pdq: record.pdq,
             parents: mark.parents.iter().map(parent).collect(),

@@ -23,6 +23,8 @@ const SEARCH_BYTES: u64 = 88 << 20;
 const SEARCH_PIXELS: u64 = 10_000_000;
 /// The most pixels that are kept of one original.
 const ORIGINAL_PIXELS_MAX: u64 = 1750 * 1750;
+/// Memory for the reduced chroma of one image.
+const CHROMA_BYTES: u64 = 1 << 20;
 /// Memory for calibrating a watermark, which uses at most 1800x1800 pixels.
 const PLANNING_BYTES_MAX: u64 = 17 * 1800 * 1800;
 /// Memory and work for checking a watermark, which uses at most 1024x1024 pixels.
@@ -270,13 +272,18 @@ pub(super) fn mark(image: &ImageInfo, options: &CopyOptions, is_cached: bool) ->
 /// Estimates a trace with `keys` keys. The images are downscaled first, so most of the work is
 /// independent of their size. The `originals` are decoded one by one, before the image.
 pub(super) fn trace(image: &ImageInfo, originals: &[ImageInfo], keys: u64) -> JobCost {
-    let decoding = |image: &ImageInfo| match image.coefficient_bytes {
-        // Only the luma is decoded.
-        Some(_) => 3 * image.pixels + 3 * image.file_bytes + 256 * u64::from(image.width),
-        None => image.decoding_bytes.max(image.raster_bytes + image.pixels),
+    let decoding = |image: &ImageInfo| {
+        let luma = 3 * image.pixels + 3 * image.file_bytes + 256 * u64::from(image.width);
+        match image.coefficient_bytes {
+            Some(_) if originals.is_empty() => luma,
+            // The colours are decoded first, and freed before the luma is decoded.
+            Some(_) => luma.max(image.decoding_bytes) + CHROMA_BYTES,
+            None => image.decoding_bytes.max(image.raster_bytes + image.pixels) + CHROMA_BYTES,
+        }
     };
     // A transparent original is kept on two backgrounds.
-    let kept = |it: &ImageInfo| it.pixels.min(ORIGINAL_PIXELS_MAX) * if it.is_jpeg { 1 } else { 2 };
+    let layers = |it: &ImageInfo| if it.is_jpeg { 1 } else { 2 };
+    let kept = |it: &ImageInfo| it.pixels.min(ORIGINAL_PIXELS_MAX) * layers(it) + CHROMA_BYTES;
     let phases = originals.iter().map(|original| decoding(original) + 4 * ORIGINAL_PIXELS_MAX);
     let bytes = phases.fold(decoding(image).max(2 * image.pixels + SEARCH_BYTES), u64::max);
     let searches = keys + originals.len() as u64;

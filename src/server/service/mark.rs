@@ -16,7 +16,7 @@ use stegcluster_cluster::submit::{Receipt, SubmitError};
 use stegcluster_host::auth::WatermarkKey;
 use stegcluster_host::clock;
 use stegcluster_imaging::cache::CoverCache;
-use stegcluster_types::{Digest, Method, PdqHash, Robustness, RobustnessCheck};
+use stegcluster_types::{Digest, Method, PdqHash, Robustness, RobustnessCheck, Signal};
 use stegcluster_watermark::{
     CopyIndex as _, CopyOptions, Embedder, HostImage, MarkedCopy, SuspectImage, WatermarkError,
 };
@@ -73,6 +73,7 @@ struct WatermarkOutput {
     copy: MarkedCopy,
     sha256: Digest,
     mark: Watermark,
+    signal: Signal,
     pdq: Option<PdqHash>,
     memory: Reservation,
 }
@@ -123,6 +124,7 @@ impl Service {
         let (parents, parent_warnings) = self.describe_ancestry(ancestry, index).await?;
         let record = Record {
             method: Method::Mark,
+            secret_bytes: Record::signal_code(output.signal),
             cover_bytes: input.upload.file.bytes().len() as u64,
             stego_bytes: output.copy.file.len() as u64,
             cover_sha256: input.upload.sha256,
@@ -219,7 +221,7 @@ impl Service {
         let upload = Arc::clone(upload);
         let index = Arc::clone(index);
         let search = move |_: Reservation| {
-            index.parents_in(&SuspectImage::from_file(upload.file.open()?)?, upload.sha256)
+            index.parents_in(&SuspectImage::without_colours(upload.file.open()?)?, upload.sha256)
         };
         match self.run_job(cost, permit.timeout(), search).await {
             Err(error @ ServiceError::MemoryLimit { .. }) => Ok(Ancestry::NotSearched(error)),
@@ -386,7 +388,8 @@ impl WatermarkInput {
             thumbnail: STANDARD.encode(host.thumbnail.to_bytes()),
             commitments: Some(Commitments::generate(clock::uuid_v4)),
         };
-        WatermarkOutput { sha256: Digest::sha256(&copy.file), copy, mark, pdq: host.pdq, memory }
+        let sha256 = Digest::sha256(&copy.file);
+        WatermarkOutput { sha256, copy, mark, signal: host.signal(), pdq: host.pdq, memory }
     }
 }
 

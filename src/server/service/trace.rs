@@ -115,7 +115,10 @@ impl Service {
                 Original::from_file(original.file.open()?, original.sha256)
             };
             let originals: Vec<_> = uploads.into_iter().map(open).try_collect()?;
-            let suspect = SuspectImage::from_file(image.open()?)?;
+            let suspect = match originals.is_empty() {
+                true => SuspectImage::without_colours(image.open()?)?,
+                false => SuspectImage::from_file(image.open()?)?,
+            };
             drop(image);
             let exact = exact.map(|id| id.0);
             let query =
@@ -408,14 +411,23 @@ fn stray_lead(
         return Ok(Lead { kind: LeadKind::Unrecorded, mark: Some(id), record: None, message });
     };
     let next_step = next_step(originals.contains(&record.cover_sha256));
-    Ok(if stray == Stray::WrongImage {
-        let message = "the file has a watermark, but does not show the image that it belongs to";
-        let message = format!("{message}; if that image was heavily edited, {next_step}");
-        lead(LeadKind::Forgery, record, message)
-    } else {
-        let message = "the file has a watermark, but too little of it matches the image that it \
-                       belongs to; it was heavily edited, or forged";
-        lead(LeadKind::Unconfirmed, record, format!("{message}; {next_step}"))
+    Ok(match stray {
+        Stray::WrongImage => {
+            let message =
+                "the file has a watermark, but does not show the image that it belongs to";
+            let message = format!("{message}; if that image was heavily edited, {next_step}");
+            lead(LeadKind::Forgery, record, message)
+        }
+        Stray::ForeignColours => {
+            let message = "the brightness matches the original and has a fingerprint, but the \
+                           colours show another picture; compare the file with the original";
+            lead(LeadKind::Unconfirmed, record, message)
+        }
+        Stray::Unverified | Stray::Unrecorded => {
+            let message = "the file has a watermark, but too little of it matches the image that \
+                           it belongs to";
+            lead(LeadKind::Unconfirmed, record, format!("{message}; {next_step}"))
+        }
     })
 }
 

@@ -12,10 +12,11 @@ use crate::detect::warp::{Alignment, WARP_BASIS, WarpSearch, best_by_phase, best
 use crate::signal::demodulate::{Aligner, Llr, Shift};
 use crate::signal::ecc::{P_VALUE_MAX, PolarCode, bit_sign, correlation, p_value};
 use crate::signal::fingerprint::Fingerprints;
-use crate::signal::fold::{FoldedSpectrum, phase_origin, prefilter};
+use crate::signal::fold::{FoldedSpectrum, phase_origin};
 use crate::signal::frame::Frame;
 use crate::signal::key::Key;
 use crate::signal::pattern::{PERIOD, Pattern, SIDE};
+use crate::signal::strokes::{Residuals, is_text};
 use crate::vision::homography::{
     Homography, Point, Quad, distance, is_upright, rectangle, signed_area,
 };
@@ -141,7 +142,12 @@ impl Region {
 
     fn new(luma: &Plane, to_suspect: Homography) -> Option<Self> {
         let is_large = luma.width.min(luma.height) >= SHORT_SIDE_MIN;
-        is_large.then(|| Self { residual: prefilter(luma), to_suspect, spectrum: OnceCell::new() })
+        if !is_large {
+            return None;
+        }
+        // In text, the watermark may have survived in the paper or in the strokes.
+        let residual = Residuals::blind(luma, is_text(luma)).blended(|_| 1.0);
+        Some(Self { residual, to_suspect, spectrum: OnceCell::new() })
     }
 
     /// Removes the pixels for which `is_excluded` returns true. It gets the suspect's coordinates.

@@ -15,6 +15,10 @@ const UPLOAD_JPEG_QUALITY: u8 = 70;
 const BRIGHTNESS_JPEG_QUALITY: u8 = 90;
 /// The grey levels that a change of brightness by 5 % clips, at the dark or the light end.
 const CLIPPED_LEVELS: u8 = 13;
+/// The factor of [`Attack::BrightUpload`], in tenths.
+const BRIGHTENING_TENTHS: u16 = 11;
+/// [`Attack::BlackAndWhiteUpload`] makes all higher levels white.
+const THRESHOLD_LEVEL: u8 = 150;
 
 /// An image after an attack.
 pub(crate) struct Attacked {
@@ -30,10 +34,13 @@ pub(crate) fn simulate(image: &ImageView, attack: Attack) -> Attacked {
     let factor = ((width * height).sqrt() / SIDE).max(1.0);
     match attack {
         Attack::None => Attacked { luma: Plane::from_image(image, factor), factor },
-        Attack::Upload => {
-            let factor = factor.max(width.max(height) / UPLOAD_LONG_SIDE);
-            let small = Plane::from_image(image, factor);
-            Attacked { luma: simulate_jpeg(small, UPLOAD_JPEG_QUALITY), factor }
+        Attack::Upload => upload(image, |level| level, factor),
+        Attack::BrightUpload => {
+            let brighten = |level| (u16::from(level) * BRIGHTENING_TENTHS / 10).min(255) as u8;
+            upload(image, brighten, factor)
+        }
+        Attack::BlackAndWhiteUpload => {
+            upload(image, |level| if level > THRESHOLD_LEVEL { u8::MAX } else { 0 }, factor)
         }
         // Detection ignores offset and gain, so only the clipping matters.
         Attack::Brightness => {
@@ -41,11 +48,18 @@ pub(crate) fn simulate(image: &ImageView, attack: Attack) -> Attacked {
             let high = u8::MAX - CLIPPED_LEVELS;
             let sample = (0..image.height).step_by(7).flat_map(|y| image.row(y));
             let excess: i64 = sample.map(|&v| i64::from(v > high) - i64::from(v < low)).sum();
-            let range = if excess >= 0 { [0, high] } else { [low, u8::MAX] };
-            let clipped = Plane::from_clipped_image(image, range, factor);
+            let [darkest, lightest] = if excess >= 0 { [0, high] } else { [low, u8::MAX] };
+            let clipped = Plane::from_edited_image(image, |v| v.max(darkest).min(lightest), factor);
             Attacked { luma: simulate_jpeg(clipped, BRIGHTNESS_JPEG_QUALITY), factor }
         }
     }
+}
+
+/// Applies `edit` to each level, downscales by at least `factor`, and compresses.
+fn upload(image: &ImageView, edit: impl Fn(u8) -> u8, factor: f64) -> Attacked {
+    let factor = factor.max(image.width.max(image.height) as f64 / UPLOAD_LONG_SIDE);
+    let small = Plane::from_edited_image(image, edit, factor);
+    Attacked { luma: simulate_jpeg(small, UPLOAD_JPEG_QUALITY), factor }
 }
 
 /// Compresses `plane` like a JPEG of this `quality`. Leaves partial blocks unchanged.

@@ -3,12 +3,16 @@
 
 use stegcluster_imaging::decode::Image;
 use stegcluster_imaging::luma::{contrasting_background, luma};
-use stegcluster_types::{Attack, Background, RobustnessCheck};
+use stegcluster_types::{Attack, Background, RobustnessCheck, Signal};
 
-use crate::mark::attack::simulate;
+use crate::mark::attack::{Attacked, simulate};
 use crate::mark::embed::Embedder;
 use crate::signal::frame::Frame;
-use crate::vision::plane::ImageView;
+use crate::signal::strokes::Residuals;
+use crate::verify::original::Layer;
+use crate::vision::homography::Homography;
+use crate::vision::plane::{ImageView, Plane};
+use crate::vision::resample::Resampler;
 
 /// The lowest score that counts as detected. A fingerprint needs 7.3 to name one of 1,000
 /// recipients; the rest is a margin for estimating the position.
@@ -17,36 +21,98 @@ const DETECTED_SCORE: f32 = 10.0;
 /// of its deviation from the other background.
 const VISIBLE_SHARE: f64 = 0.25;
 
-/// Returns the result of each attack on the upright `image`, which should carry `id`. The first
-/// result is that of the unchanged image, on the background that shows it best.
-pub(crate) fn check(embedder: &Embedder, image: &Image, id: u64) -> Vec<RobustnessCheck> {
-    let run = |luma: &Image, background, attack| {
-        let view = ImageView::from_grey(luma);
-        let attacked = simulate(&view, attack);
-        let frame = Frame { pixels: [view.width, view.height] };
-        let score = embedder.score(&attacked.luma, frame, attacked.factor, id);
-        let score = (score.max(0.0) * 10.0).round() / 10.0;
-        RobustnessCheck { attack, background, score, detected: score >= DETECTED_SCORE }
-    };
-    let all = [Attack::None, Attack::Upload, Attack::Brightness];
-    if image.shape.pixel_bytes() == 1 {
-        return all.map(|attack| run(image, None, attack)).to_vec();
+/// The attacks on any image, and those on a page.
+const ATTACKS: [Attack; 3] = [Attack::None, Attack::Upload, Attack::Brightness];
+const PAGE_ATTACKS: [Attack; 4] =
+    [Attack::None, Attack::Upload, Attack::BrightUpload, Attack::BlackAndWhiteUpload];
+
+/// Checks the copies of one image.
+#[derive(Clone, Copy)]
+pub(crate) struct Checker<'a> {
+    pub embedder: &'a Embedder,
+    pub signal: Signal,
+    pub subject: Subject<'a>,
+}
+
+/// What is checked.
+#[derive(Clone, Copy)]
+pub(crate) enum Subject<'a> {
+    /// Any image but a page.
+    Picture,
+    /// A page whose strength is being chosen. It gets only the hardest check without the original.
+    TrialPage,
+    /// A page, with its original.
+    Page(&'a Layer),
+}
+
+impl Checker<'_> {
+    /// Returns the result of each attack on the upright `image`, which should carry `id`. Except in
+    /// a trial, the first is that of the unchanged image, on the background that shows it best.
+    pub fn check(&self, image: &Image, id: u64) -> Vec<RobustnessCheck> {
+        let attacks: &[Attack] = match self.subject {
+            Subject::Picture => &ATTACKS,
+            Subject::TrialPage => &[Attack::BrightUpload],
+            Subject::Page(_) => &PAGE_ATTACKS,
+        };
+        let run = |luma: &Image, background, attacks: &[Attack]| -> Vec<RobustnessCheck> {
+            let check = |&attack| RobustnessCheck { background, ..self.run(luma, attack, id) };
+            attacks.iter().map(check).collect()
+        };
+        if image.shape.pixel_bytes() == 1 {
+            return run(image, None, attacks);
+        }
+        let background = contrasting_background(image);
+        let shown = luma(image, background);
+        let mut checks = run(&shown, background, attacks);
+        if let Some(best) = background {
+            let other = best.opposite();
+            let best_deviation = deviation(&shown, best);
+            drop(shown);
+            let shown = luma(image, Some(other));
+            // Black lines on black show nothing that could leak.
+            if deviation(&shown, other) >= VISIBLE_SHARE * best_deviation {
+                checks.extend(run(&shown, Some(other), &[Attack::None, Attack::Upload]));
+            }
+        }
+        checks
     }
-    let background = contrasting_background(image);
-    let shown = luma(image, background);
-    let mut checks = all.map(|attack| run(&shown, background, attack)).to_vec();
-    if let Some(best) = background {
-        let other = best.opposite();
-        let best_deviation = deviation(&shown, best);
-        drop(shown);
-        let shown = luma(image, Some(other));
-        // Black lines on black show nothing that could leak.
-        if deviation(&shown, other) >= VISIBLE_SHARE * best_deviation {
-            let attacks = [Attack::None, Attack::Upload];
-            checks.extend(attacks.map(|attack| run(&shown, Some(other), attack)));
+
+    fn run(&self, luma: &Image, attack: Attack, id: u64) -> RobustnessCheck {
+        let view = ImageView::from_grey(luma);
+        let frame = Frame { pixels: [view.width, view.height] };
+        let attacked = simulate(&view, attack);
+        let result = |score: f32, with_original| {
+            let score = (score.max(0.0) * 10.0).round() / 10.0;
+            let detected = score >= DETECTED_SCORE;
+            RobustnessCheck { attack, background: None, score, detected, with_original }
+        };
+        let blind = || {
+            let residuals = Residuals::blind(&attacked.luma, self.signal == Signal::Strokes);
+            result(self.embedder.score(residuals, frame, attacked.factor, id), false)
+        };
+        let Subject::Page(original) = self.subject else { return blind() };
+        let informed = || {
+            let residual = informed_residual(&attacked, frame, original);
+            result(residual.map_or(0.0, |it| self.embedder.fine_band_score(&it, id)), true)
+        };
+        match attack {
+            Attack::None => blind(),
+            // Blind detection passes this one too rarely to promise it.
+            Attack::BlackAndWhiteUpload => informed(),
+            _ => Some(blind()).filter(|check| check.detected).unwrap_or_else(informed),
         }
     }
-    checks
+}
+
+/// Subtracts `original` from an attacked page, and returns what remains in its strokes.
+fn informed_residual(attacked: &Attacked, frame: Frame, original: &Layer) -> Option<Plane> {
+    let samples = attacked.luma.to_samples();
+    let [width, height] = attacked.luma.size();
+    let to_image = frame.to_pixels().then(&Homography::scaling([1.0 / attacked.factor; 2]));
+    let image = ImageView { width, height, samples: &samples };
+    let seen = Resampler::new(&image, &to_image, frame.extent(), frame.samples())?.resample(None);
+    let reference = original.reference(frame, &Homography::scaling([1.0; 2]))?;
+    reference.residuals(&seen.luma, &seen.inside, true).strokes
 }
 
 /// Returns the lowest score.

@@ -21,16 +21,21 @@ use stegcluster_imaging::luma::{contrasting_background, flatten, is_stencil, lum
 use stegcluster_imaging::metadata::{self, AncillaryChunks, MetadataPolicy};
 use stegcluster_imaging::pdq::hash_image;
 use stegcluster_imaging::{ImageError, png};
-use stegcluster_types::{Background, CopyFormat, PdqHash, Robustness, RobustnessCheck};
+use stegcluster_types::{
+    Attack, Background, CopyFormat, PdqHash, Robustness, RobustnessCheck, Signal,
+};
 
-use crate::mark::check::{check, lowest_score};
+use crate::mark::check::{Checker, Subject, lowest_score};
 use crate::mark::embed::{Embedder, Strength, WatermarkPlan, WatermarkSignal};
 use crate::mark::error::WatermarkError;
 use crate::mark::graphic;
 use crate::mark::hidden::clear_hidden_colours;
+use crate::signal::pattern::SIDE;
+use crate::signal::strokes::is_text;
 use crate::suspect::decode_own_copy;
+use crate::verify::original::Layer;
 use crate::verify::thumbnail::Thumbnail;
-use crate::vision::plane::ImageView;
+use crate::vision::plane::{ImageView, Plane};
 use crate::warning::{Remedy, Warning};
 
 /// Maximum gain that compensates for JPEG quantisation.
@@ -40,8 +45,6 @@ const LOSSY_BOOSTS: [f32; 3] = [1.0, 1.4, 2.0];
 /// A strength is enough if a trial copy reaches this score in all checks. The scores of other
 /// copies differ by about 1, so they need no check if the first one reaches it.
 const AMPLE_SCORE: f32 = 14.0;
-/// The background changes noticeably only if no other strength reaches this score.
-const ADEQUATE_SCORE: f32 = 11.0;
 /// Lower scores are mostly noise, so their differences mean nothing.
 const NOISE_SCORE: f32 = 6.0;
 /// The watermark is weak if the image's long side has fewer pixels than this.
@@ -54,8 +57,6 @@ const LOSSY_GROWTH_MAX: u64 = 2;
 const LOSSLESS_GROWTH_MAX: u64 = 5;
 /// A stronger watermark is more visible, so its merit must be higher by this much.
 const MERIT_MARGIN: f32 = 0.5;
-/// The same margin for a watermark that changes the background.
-const BACKGROUND_MERIT_MARGIN: f32 = 4.0;
 
 /// The user's choices for the copies of an image.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -82,6 +83,8 @@ pub struct HostImage {
     data: HostData,
     plan: WatermarkPlan,
     strength: Strength,
+    /// The luma of a page of text, for the checks with the original. `None` for any other image.
+    page: Option<Layer>,
     /// The warnings that apply to all copies.
     warnings: Vec<Warning>,
     /// The checks of the first copy that reached [`AMPLE_SCORE`].
@@ -133,10 +136,6 @@ impl Trial {
     fn is_ample(&self) -> bool {
         self.lowest_score >= AMPLE_SCORE
     }
-
-    fn is_adequate(&self) -> bool {
-        self.lowest_score >= ADEQUATE_SCORE
-    }
 }
 
 /// A watermarked copy whose watermark is readable.
@@ -144,7 +143,8 @@ impl Trial {
 pub struct MarkedCopy {
     /// A JPEG, PNG or WebP file.
     pub file: Bytes,
-    /// Weak if a check failed, or if the image's long side has fewer than 512 pixels.
+    /// Weak if a check failed, or if the image's long side has fewer than 512 pixels. A page is also
+    /// weak if it needs the original after any change but that to black and white.
     pub robustness: Robustness,
     /// The results of simulated attacks. The first one is for the unchanged copy. Once a copy has
     /// passed with a wide margin, later copies of the same [`HostImage`] repeat its results.
@@ -191,15 +191,19 @@ impl HostImage {
         let plan = embedder.prepare(&ImageView::from_grey(&stored_luma), orientation)?;
         let upright = apply_orientation(stored_luma, orientation);
         let mut thumbnail = Thumbnail::new(&ImageView::from_grey(&upright));
+        let mut page = None;
         if let HostData::Raster(Raster { image, .. }) = &data
             && let Some(background) = contrasting_background(image)
         {
             thumbnail.add_layer(&ImageView::from_grey(&luma(image, Some(background.opposite()))));
+        } else if plan.is_graphic() && is_page(&upright) {
+            page = Some(Layer::new(&upright));
         }
         let mut host = Self {
             data,
             plan,
             strength: Strength::default(),
+            page,
             warnings,
             ample_checks: OnceLock::new(),
             file_bytes: file.len() as u64,
@@ -214,6 +218,11 @@ impl HostImage {
         Ok(host)
     }
 
+    /// Returns what the watermark of the copies consists of. A trace needs to know that.
+    pub fn signal(&self) -> Signal {
+        signal_of(self.strength)
+    }
+
     /// Returns a copy that is watermarked with `id`. `embedder` must be the one passed to
     /// [`Self::open`]. The file depends only on the original, the options, the key and `id`.
     ///
@@ -226,7 +235,10 @@ impl HostImage {
         let file = self.encode(embedder.signal(&self.plan, self.strength, id))?;
         let checks = match self.ample_checks.get() {
             Some(checks) => checks.clone(),
-            None => check_file(embedder, &file, id)?,
+            None => {
+                let subject = self.page.as_ref().map_or(Subject::Picture, Subject::Page);
+                check_file(Checker { embedder, signal: self.signal(), subject }, &file, id)?
+            }
         };
         if !checks[0].detected {
             return Err(WatermarkError::Unreadable { remedy: self.remedy(&checks) });
@@ -245,8 +257,14 @@ impl HostImage {
                 remedy: self.remedy(&checks),
             })
         };
-        let robustness = if weakness.is_some() { Robustness::Weak } else { Robustness::Strong };
-        let warnings = weakness.into_iter().chain(self.warnings.clone()).chain(self.growth(&file));
+        let informed = checks.iter().filter(|check| check.with_original && check.detected);
+        let informed = informed.map(|check| check.attack).collect_vec();
+        let is_strong =
+            weakness.is_none() && informed.iter().all(|&it| it == Attack::BlackAndWhiteUpload);
+        let robustness = if is_strong { Robustness::Strong } else { Robustness::Weak };
+        let note = (!informed.is_empty()).then_some(Warning::NeedsOriginal(informed));
+        let warnings = weakness.into_iter().chain(note).chain(self.warnings.clone());
+        let warnings = warnings.chain(self.growth(&file));
         Ok(MarkedCopy { robustness, warnings: warnings.collect(), checks, file })
     }
 
@@ -254,35 +272,41 @@ impl HostImage {
     /// it. A photo that stays a JPEG or becomes a PNG needs no trial.
     fn calibrate(&mut self, embedder: &Embedder, may_be_webp: bool) -> Result<(), ImageError> {
         if let HostData::Jpeg(jpeg) = &self.data {
-            let signal = embedder.signal(&self.plan, self.strength, 0);
-            self.strength.boost = quantisation_gain(jpeg, signal);
+            let gain = |strength| quantisation_gain(jpeg, embedder.signal(&self.plan, strength, 0));
+            let boost = gain(self.strength.without_low_band());
+            // In a graphic, only the textured areas have the low band.
+            let low_boost = if self.plan.is_graphic() {
+                1.0
+            } else {
+                gain(Strength { boost: 0.0, ..self.strength })
+            };
+            self.strength = Strength { boost, low_boost, ..self.strength };
         }
         let base = self.strength;
         let strengths = match (self.plan.is_graphic(), self.encoder()) {
-            (true, _) => graphic::STRENGTHS.map(|graphic| Strength { graphic, ..base }).to_vec(),
+            (true, _) => {
+                let first = if self.page.is_some() { graphic::FIRST_PAGE_STRENGTH } else { 0 };
+                let strengths = graphic::STRENGTHS[first..].iter();
+                strengths.map(|&graphic| Strength { graphic, ..base }).collect()
+            }
             (false, Some(_)) => LOSSY_BOOSTS.map(|boost| Strength { boost, ..base }).to_vec(),
             (false, None) => return Ok(()),
         };
         let mut best =
             Trial { strength: base, encoder: None, merit: f32::MIN, lowest_score: f32::MIN };
         for strength in strengths {
-            let changes_background = strength.graphic.changes_background();
-            if best.is_ample() || (best.is_adequate() && changes_background) {
+            if best.is_ample() {
                 break;
             }
             let checks = self.check_trial_copy(embedder, strength, may_be_webp)?;
             let trial = Trial::new(strength, self.encoder(), &checks);
-            let margin = if changes_background { BACKGROUND_MERIT_MARGIN } else { MERIT_MARGIN };
-            if trial.is_ample() || trial.merit > best.merit + margin {
+            if trial.is_ample() || trial.merit > best.merit + MERIT_MARGIN {
                 best = trial;
             }
         }
         self.strength = best.strength;
         if let HostData::Raster(raster) = &mut self.data {
             raster.encoder = best.encoder;
-        }
-        if self.strength.graphic.changes_background() {
-            self.warnings.push(Warning::BackgroundChanged);
         }
         Ok(())
     }
@@ -295,12 +319,14 @@ impl HostImage {
         strength: Strength,
         may_be_webp: bool,
     ) -> Result<Vec<RobustnessCheck>, ImageError> {
+        let subject = if self.page.is_some() { Subject::TrialPage } else { Subject::Picture };
+        let checker = Checker { embedder, signal: signal_of(strength), subject };
         let mut signal = embedder.signal(&self.plan, strength, 0);
         let file = match &mut self.data {
             HostData::Jpeg(jpeg) => jpeg.with_changes(|y, row| signal.row(y, row))?,
             HostData::Raster(Raster { image, white, metadata, encoder }) => {
                 let marked = signal.apply(image, *white);
-                let Some(encoder) = encoder else { return Ok(check(embedder, &marked, 0)) };
+                let Some(encoder) = encoder else { return Ok(checker.check(&marked, 0)) };
                 // Leave a margin, because the size is estimated and differs between copies.
                 let bytes_max = self.file_bytes * LOSSY_GROWTH_MAX * 93 / 100;
                 let bytes_max = bytes_max.saturating_sub(metadata.bytes() as u64);
@@ -318,7 +344,7 @@ impl HostImage {
             }
         };
         drop(signal);
-        check_file(embedder, &file, 0)
+        check_file(checker, &file, 0)
     }
 
     fn encode(&self, mut signal: WatermarkSignal<'_>) -> Result<Bytes, ImageError> {
@@ -354,6 +380,7 @@ impl HostImage {
             Some(background) => Remedy::Background(background),
             None if is_long && checks[0].detected => Remedy::Split,
             None if is_coarse => Remedy::Lossless,
+            None if self.page.is_some() => Remedy::MoreText,
             None => Remedy::OtherImage,
         }
     }
@@ -375,8 +402,18 @@ impl Cacheable for HostImage {
             HostData::Jpeg(jpeg) => jpeg.memory_bytes(),
             HostData::Raster(raster) => raster.image.raster.capacity() + raster.metadata.bytes(),
         };
-        data_bytes + self.plan.bytes()
+        data_bytes + self.plan.bytes() + self.page.as_ref().map_or(0, Layer::bytes)
     }
+}
+
+fn signal_of(strength: Strength) -> Signal {
+    if strength.graphic.has_strokes() { Signal::Strokes } else { Signal::TwoBands }
+}
+
+/// Returns true if a graphic shows dark text or lines on light paper.
+fn is_page(luma: &Image) -> bool {
+    let factor = ((luma.shape.pixels() as f64).sqrt() / SIDE).max(1.0);
+    is_text(&Plane::from_image(&ImageView::from_grey(luma), factor))
 }
 
 fn open_jpeg(
@@ -438,13 +475,13 @@ fn open_raster(
 
 /// Decodes a copy as a trace would, and checks it.
 fn check_file(
-    embedder: &Embedder,
+    checker: Checker<'_>,
     file: &[u8],
     id: u64,
 ) -> Result<Vec<RobustnessCheck>, ImageError> {
     stegcluster_imaging::cancel::checkpoint();
     let image = decode_own_copy(file)?;
-    Ok(check(embedder, &image, id))
+    Ok(checker.check(&image, id))
 }
 
 /// Checks that `format` can store the image with its colours.

@@ -6,22 +6,26 @@
 
 use std::sync::Arc;
 
+use itertools::izip;
 use stegcluster_fft::{self as fft, Fft, FftDirection};
 use stegcluster_imaging::decode::{Image, Orientation};
 use stegcluster_imaging::simd::{round_to_i32, vectorised};
 
 use crate::mark::attack::simulate_jpeg;
 use crate::mark::error::WatermarkError;
-use crate::mark::graphic::{self, GraphicMask, GraphicStrength, is_graphic};
+use crate::mark::graphic::{self, GraphicMask, GraphicStrength, Textured, is_graphic};
 use crate::mark::hidden::SHOWN_ALPHA_MIN;
 use crate::signal::demodulate::Aligner;
 use crate::signal::ecc::{PolarCode, correlation};
-use crate::signal::fingerprint::{Evidence, Fingerprints, POWER_SHARE};
+use crate::signal::fingerprint::{
+    Band, Evidence, Fingerprints, LOW_CHIP_FACTOR, LOW_POWER_SHARE, POWER_SHARE,
+};
 use crate::signal::fold::{FoldedSpectrum, prefilter};
 use crate::signal::frame::{Frame, SHORT_SIDE_MIN};
 use crate::signal::key::Key;
 use crate::signal::mask::perceptual_mask;
 use crate::signal::pattern::{OVERSAMPLING, PERIOD, Pattern, SIDE, TILE};
+use crate::signal::strokes::Residuals;
 use crate::vision::plane::{ImageView, LerpTaps, Plane, UpsampledPlane, upsample};
 
 /// Minimum long side in pixels.
@@ -80,15 +84,24 @@ pub(crate) struct WatermarkPlan {
 /// Adjusts the strength of a [`WatermarkPlan`].
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Strength {
-    /// Multiplies the signal, to make up for lossy encoding.
+    /// Multiplies the pattern and the fine band, to make up for lossy encoding.
     pub boost: f32,
+    /// The same for the low band.
+    pub low_boost: f32,
     /// Ignored for a photo.
     pub graphic: GraphicStrength,
 }
 
 impl Default for Strength {
     fn default() -> Self {
-        Self { boost: 1.0, graphic: graphic::STRENGTHS[0] }
+        Self { boost: 1.0, low_boost: 1.0, graphic: graphic::STRENGTHS[0] }
+    }
+}
+
+impl Strength {
+    /// Returns this strength for the pattern and the fine band, and no low band.
+    pub fn without_low_band(self) -> Self {
+        Self { low_boost: 0.0, ..self }
     }
 }
 
@@ -97,9 +110,11 @@ pub(crate) struct WatermarkSignal<'a> {
     plan: &'a WatermarkPlan,
     strength: Strength,
     tile: UpsampledPlane,
-    fingerprint: UpsampledPlane,
-    /// A buffer for one row of the fingerprint or of the mask.
+    fine_band: UpsampledPlane,
+    low_band: UpsampledPlane,
+    /// A buffer for one row of the fine band or of the mask.
     mask_row: Vec<f32>,
+    low_row: Vec<f32>,
 }
 
 /// The correlations of an image with the pattern, in standard deviations.
@@ -188,27 +203,43 @@ impl Embedder {
         let step = plan.units_per_pixel * OVERSAMPLING as f64;
         let tile = self.pattern.tile(Some(&self.code.encode(id)));
         let tile = plan.lay_over(tile, |_, length| LerpTaps::repeated(TILE, length, step));
-        let fingerprint = self.fingerprints.signal(id, plan.frame().chips());
+        let chips = plan.frame().chips();
+        let fine_band = self.fingerprints.signal(id, Band::Fine, chips);
         let stretch =
             |chips, length| LerpTaps::stretched(chips, length, length as f64 / chips as f64);
-        let fingerprint = plan.lay_over(fingerprint, stretch);
-        WatermarkSignal { plan, strength, tile, fingerprint, mask_row: vec![0.0; plan.width] }
+        let low_chips = chips.map(|length| Plane::scaled_len(length, LOW_CHIP_FACTOR));
+        let low_band = self.fingerprints.signal(id, Band::Low, low_chips);
+        let low_band = upsample(&low_band, chips, LOW_CHIP_FACTOR).to_plane();
+        WatermarkSignal {
+            plan,
+            strength,
+            tile,
+            fine_band: plan.lay_over(fine_band, stretch),
+            low_band: plan.lay_over(low_band, stretch),
+            mask_row: vec![0.0; plan.width],
+            low_row: vec![0.0; plan.width],
+        }
     }
 
-    /// Correlates an upright, uncropped image with the code word and with the fingerprint of `id`,
-    /// like the detector. Returns the lower score, in standard deviations of the noise. `luma` is
-    /// the image of `frame`, downscaled by `factor`.
-    pub(crate) fn score(&self, luma: &Plane, frame: Frame, factor: f64, id: u64) -> f32 {
-        let residual = prefilter(luma);
-        let word = self.scores(&residual, frame.units_per_pixel() * factor, id).word;
+    /// Correlates the residuals of an upright, uncropped image with the code word and with the fine
+    /// band of `id`, like the detector. Returns the lower score, in standard deviations of the noise.
+    /// The residuals cover `frame`, downscaled by `factor`.
+    pub(crate) fn score(&self, residuals: Residuals, frame: Frame, factor: f64, id: u64) -> f32 {
+        let scores = |it: &Plane| self.scores(it, frame.units_per_pixel() * factor, id);
+        let residual = residuals.blended(|residual| scores(residual).pilots);
+        let word = scores(&residual).word;
         let taps = |axis: usize| {
             let from = residual.size()[axis];
             let to = frame.samples()[axis];
             LerpTaps::stretched(from, to, to as f64 * factor / frame.pixels[axis] as f64)
         };
         let samples = UpsampledPlane::new(&residual, &taps(0), taps(1)).to_plane();
-        let tiles = self.fingerprints.correlate(id, &Evidence::new(&samples));
-        word.min(tiles.iter().sum())
+        word.min(self.fine_band_score(&samples, id))
+    }
+
+    /// Correlates a `residual` that has two samples per chip with the fine band of `id`.
+    pub(crate) fn fine_band_score(&self, residual: &Plane, id: u64) -> f32 {
+        self.fingerprints.correlate(id, &Evidence::new(residual, Band::Fine)).iter().sum()
     }
 
     /// Returns the correlations of a prefiltered image with the pilots and the code word of `id`.
@@ -221,11 +252,11 @@ impl Embedder {
     }
 
     /// Returns the lowest gain that survives two attacks: downscaling and cropping, each followed
-    /// by JPEG compression. `plan` must have a gain of 1.
+    /// by JPEG compression. `plan` must have a gain of 1. The low band does not count.
     fn calibrate(&self, plan: &WatermarkPlan, mut luma: Plane) -> f32 {
         let width = luma.width;
         let height = luma.height;
-        let mut signal = self.signal(plan, Strength::default(), 0);
+        let mut signal = self.signal(plan, Strength::default().without_low_band(), 0);
         let mut delta = vec![0.0; width];
         // Sampling every 7th row is accurate enough for the PSNR.
         let mut sample = Vec::new();
@@ -311,16 +342,19 @@ impl WatermarkPlan {
 impl WatermarkSignal<'_> {
     /// Writes row `y` of the signal to `delta`, in unrounded grey levels.
     pub fn row(&mut self, y: usize, delta: &mut [f32]) {
-        let Self { plan, strength, tile, fingerprint, mask_row } = self;
+        let Self { plan, strength, tile, fine_band, low_band, mask_row, low_row } = self;
         tile.write_row(y, (1.0 - POWER_SHARE).sqrt(), delta);
-        fingerprint.write_row(y, POWER_SHARE.sqrt(), mask_row);
+        fine_band.write_row(y, POWER_SHARE.sqrt(), mask_row);
         vectorised(|| delta.iter_mut().zip(&*mask_row).for_each(|(delta, chip)| *delta += chip));
+        low_band.write_row(y, strength.low_boost * LOW_POWER_SHARE.sqrt(), low_row);
+        plan.mask.write_row(y, plan.gain, mask_row);
         if let Some(graphic) = &plan.graphic {
-            plan.mask.write_row(y, plan.gain, mask_row);
-            return graphic.shape_row(y, strength.graphic, mask_row, strength.boost, delta);
+            let textured = Textured { deviations: mask_row, low: low_row };
+            return graphic.shape_row(y, strength.graphic, textured, strength.boost, delta);
         }
-        plan.mask.write_row(y, plan.gain * strength.boost, mask_row);
-        vectorised(|| delta.iter_mut().zip(mask_row).for_each(|(delta, mask)| *delta *= *mask));
+        let boost = strength.boost;
+        let pixels = izip!(delta, &*low_row, &*mask_row);
+        vectorised(|| pixels.for_each(|(delta, low, mask)| *delta = (boost * *delta + low) * mask));
     }
 
     /// Adds the signal to the colour channels of the image that the plan was prepared for. `white`

@@ -2,8 +2,10 @@
 //!
 //! Their flat areas mask almost no signal, and a brighter copy clips a white background together
 //! with its signal. Text and lines, called *strokes* here, tolerate much more: the watermark varies
-//! their contrast. A stroke is what a morphological top-hat transform finds (Serra, 1982).
+//! their contrast and their width, which together make their *weight*. A stroke is what a
+//! morphological top-hat transform finds (Serra, 1982).
 
+use itertools::izip;
 use stegcluster_imaging::simd::vectorised;
 
 use crate::vision::plane::{ImageView, Plane, RowPair, upsample};
@@ -26,25 +28,26 @@ pub(crate) struct GraphicStrength {
     pub flat: f32,
     /// The mean share of its contrast that a stroke loses. The signal is as large.
     pub stroke: f32,
-    /// Moves a white or black background towards grey by this many levels, against clipping.
-    pub headroom: f32,
+    /// The signal moves an edge by up to this many pattern units. Unlike a change of contrast, that
+    /// survives in black and white.
+    pub shift: f32,
 }
 
-/// The strengths to try, least visible first. Only the last one changes the background noticeably.
-pub(crate) const STRENGTHS: [GraphicStrength; 7] = [
-    GraphicStrength { flat: 0.7, stroke: 0.0, headroom: 0.0 },
-    GraphicStrength { flat: 0.7, stroke: 0.05, headroom: 0.0 },
-    GraphicStrength { flat: 0.7, stroke: 0.08, headroom: 0.0 },
-    GraphicStrength { flat: 0.7, stroke: 0.12, headroom: 0.0 },
-    GraphicStrength { flat: 0.9, stroke: 0.08, headroom: 1.0 },
-    GraphicStrength { flat: 0.9, stroke: 0.16, headroom: 1.0 },
-    GraphicStrength { flat: 1.0, stroke: 0.05, headroom: 15.0 },
+/// The strengths to try, least visible first.
+pub(crate) const STRENGTHS: [GraphicStrength; 5] = [
+    GraphicStrength { flat: 0.7, stroke: 0.0, shift: 0.0 },
+    GraphicStrength { flat: 0.7, stroke: 0.04, shift: 0.03 },
+    GraphicStrength { flat: 0.7, stroke: 0.07, shift: 0.07 },
+    GraphicStrength { flat: 0.9, stroke: 0.11, shift: 0.1 },
+    GraphicStrength { flat: 0.9, stroke: 0.16, shift: 0.13 },
 ];
+/// A page needs at least this one of the [`STRENGTHS`] to survive in black and white.
+pub(crate) const FIRST_PAGE_STRENGTH: usize = 2;
 
 impl GraphicStrength {
-    /// Returns true if a viewer may notice the change of the background.
-    pub fn changes_background(&self) -> bool {
-        self.headroom > 2.0
+    /// Returns true if the strokes carry the watermark.
+    pub fn has_strokes(&self) -> bool {
+        self.stroke > 0.0
     }
 }
 
@@ -111,7 +114,7 @@ pub(crate) struct GraphicMask {
     /// Bit 0 is set in flat areas. The other bits are a quarter of the distance from a stroke's
     /// level to that of its background, signed.
     pixels: Vec<i8>,
-    is_bright: bool,
+    units_per_pixel: f32,
 }
 
 impl GraphicMask {
@@ -122,7 +125,6 @@ impl GraphicMask {
         let sigma = BACKGROUND_SIGMA / units_per_pixel;
         let factor = (sigma / 2.0).floor().max(1.0);
         let means = Plane::from_image(image, factor).blurred(sigma / factor);
-        let is_bright = means.values.iter().sum::<f32>() > 128.0 * means.values.len() as f32;
         let means = upsample(&means, [width, height], factor);
         let closing = dilate_then_erode(luma.to_vec(), width, radius);
         let inverted_opening = dilate_then_erode(luma.iter().map(|v| !v).collect(), width, radius);
@@ -144,7 +146,7 @@ impl GraphicMask {
         }
         drop(closing);
         drop(inverted_opening);
-        Self { width, luma: luma.to_vec(), pixels, is_bright }
+        Self { width, luma: luma.to_vec(), pixels, units_per_pixel: units_per_pixel as f32 }
     }
 
     /// Returns the heap memory in bytes.
@@ -152,39 +154,63 @@ impl GraphicMask {
         self.luma.len() + self.pixels.len()
     }
 
-    /// Turns row `y` of the unit-variance pattern into the signal, in grey levels. `textured` is
-    /// the signal's standard deviation outside flat areas. `gain` multiplies all but the stroke
-    /// signal.
+    /// Turns row `y` of the unit-variance pattern into the signal, in grey levels. `gain`
+    /// multiplies the pattern, but not in the strokes.
     pub fn shape_row(
         &self,
         y: usize,
         strength: GraphicStrength,
-        textured: &[f32],
+        Textured { deviations, low }: Textured<'_>,
         gain: f32,
         pattern: &mut [f32],
     ) {
-        let row = y * self.width..(y + 1) * self.width;
-        let pixels = self.pixels[row.clone()].iter().zip(&self.luma[row]).zip(textured);
-        // The headroom fades out over four times its size, so that light greys stay distinct.
-        let limit = if self.is_bright { 255.0 } else { 0.0 };
-        let direction = if self.is_bright { -1.0 } else { 1.0 };
+        let pixels = &self.pixels[y * self.width..(y + 1) * self.width];
+        let lighter = self.steps_to_neighbour(y, u8::max);
+        let darker = self.steps_to_neighbour(y, u8::min);
         let light_stroke = strength.stroke.min(LIGHT_STROKE_MAX);
+        let shift_pixels = (strength.shift / self.units_per_pixel).min(1.0);
         vectorised(
             #[inline(always)]
             || {
-                for (value, ((&pixel, &luma), &textured)) in pattern.iter_mut().zip(pixels) {
-                    let deviation = if pixel & 1 == 1 { strength.flat } else { textured };
+                for (value, &pixel, &textured, &low, &lighter, &darker) in
+                    izip!(pattern, pixels, deviations, low, &lighter, &darker)
+                {
+                    // Limit the peaks, which the eye would notice first.
+                    let noise = gain * value.clamp(-2.0, 2.0);
+                    let is_flat = pixel & 1 == 1;
+                    let noise =
+                        if is_flat { strength.flat * noise } else { textured * (noise + low) };
+                    let weight = (1.2 * *value).clamp(-1.0, 1.0);
                     let share = if pixel < 0 { light_stroke } else { strength.stroke };
                     let contrast = f32::from(pixel >> 1) * 4.0 * share;
-                    let stroke = contrast + contrast.abs() * (1.2 * *value).clamp(-1.0, 1.0);
-                    let headroom = strength.headroom - (limit - f32::from(luma)).abs() / 4.0;
-                    // Limit the peaks, which the eye would notice first.
-                    let noise = gain * deviation * value.clamp(-2.0, 2.0);
-                    *value = noise + stroke + direction * headroom.max(0.0);
+                    let step = f32::from(if weight > 0.0 { lighter } else { darker });
+                    *value = noise + contrast + (contrast.abs() + shift_pixels * step) * weight;
                 }
             },
         );
     }
+
+    /// Returns how far each pixel of row `y` is from the level that `pick` selects among itself and
+    /// its four neighbours.
+    fn steps_to_neighbour(&self, y: usize, pick: impl Fn(u8, u8) -> u8) -> Vec<u8> {
+        let last = self.luma.len() / self.width - 1;
+        let [above, row, below] = [y.saturating_sub(1), y, (y + 1).min(last)]
+            .map(|y| &self.luma[y * self.width..(y + 1) * self.width]);
+        let mut levels = row.to_vec();
+        for (start, neighbours) in [(0, above), (0, below), (0, &row[1..]), (1, row)] {
+            levels[start..].iter_mut().zip(neighbours).for_each(|(to, &v)| *to = pick(*to, v));
+        }
+        levels.iter_mut().zip(row).for_each(|(level, &own)| *level = level.abs_diff(own));
+        levels
+    }
+}
+
+/// What the pixels of one row get outside flat areas.
+pub(crate) struct Textured<'a> {
+    /// The signal's standard deviation, in grey levels.
+    pub deviations: &'a [f32],
+    /// The fingerprint's low band, in units of `deviations`. It would show in a flat area.
+    pub low: &'a [f32],
 }
 
 /// Marks the pixels of row `y` that belong to a uniform square of 2x2 pixels.

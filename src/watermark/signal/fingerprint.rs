@@ -4,6 +4,8 @@
 //! The periodic pattern can be estimated from one copy, and then removed or forged. The fingerprint
 //! cannot, so it decides who is named. Its samples are called *chips*.
 //!
+//! It has two independent [`Band`]s. They have the same filters, but the low band's chips are larger.
+//!
 //! A copy's score is the dot product of its chips with a vector of length 1 that comes from the
 //! suspect image. If the copy had no part in that image, the score is standard normal, whatever was
 //! done to the image. This holds only if **the fingerprint never influences the alignment or the
@@ -20,14 +22,27 @@ use wide::f32x8;
 use crate::signal::key::Key;
 use crate::vision::plane::Plane;
 
-/// The fingerprint's share of the watermark's power.
+/// The fine band's share of the power that it has together with the periodic pattern.
 pub(crate) const POWER_SHARE: f32 = 0.25;
+/// The low band adds this share to that power, which costs 1.2 dB.
+pub(crate) const LOW_POWER_SHARE: f32 = 0.33;
+/// The side of a chip of the low band, in chips of the fine one.
+pub(crate) const LOW_CHIP_FACTOR: f64 = 3.0;
 /// Subtracting a blur of this many chips removes the frequencies that the image would drown.
 const HIGH_PASS_SIGMA: f64 = 1.5;
 /// The standard deviation of the chips after the high-pass filter and bilinear interpolation.
 const FILTERED_DEVIATION: f32 = 0.597;
 /// Scores are also summed for each of this many by this many tiles, to find the parts of a collage.
 pub(crate) const TILES: usize = 6;
+
+/// A range of frequencies with its own chips.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Band {
+    /// About 0.05 to 0.2 cycles per unit. It can be read without the original.
+    Fine,
+    /// A third of these frequencies. It survives in a thumbnail, and in most neural networks.
+    Low,
+}
 
 /// One value for each tile, in row-major order.
 pub(crate) type Tiles = [f32; TILES * TILES];
@@ -51,24 +66,28 @@ impl Fingerprints {
     }
 
     /// Returns an index into [`LEVELS`] for each of `count` chips.
-    fn chips(&self, id: u64, count: usize) -> Vec<u8> {
+    fn chips(&self, id: u64, band: Band, count: usize) -> Vec<u8> {
+        let nonce = match band {
+            Band::Fine => [0; 12],
+            Band::Low => [1; 12],
+        };
         let key = self.0.clone().chain_update(id.to_le_bytes()).finalize().into_bytes();
         let mut chips = vec![0; count];
-        ChaCha20::new(&key, &[0; 12].into()).apply_keystream(&mut chips);
+        ChaCha20::new(&key, &nonce.into()).apply_keystream(&mut chips);
         chips
     }
 
     /// Returns the filtered chips of `id`. They have unit variance after bilinear interpolation.
-    pub fn signal(&self, id: u64, [width, height]: [usize; 2]) -> Plane {
+    pub fn signal(&self, id: u64, band: Band, [width, height]: [usize; 2]) -> Plane {
         let levels = LEVELS.map(|level| level / FILTERED_DEVIATION);
-        let chips = self.chips(id, width * height);
+        let chips = self.chips(id, band, width * height);
         let values = chips.into_iter().map(|chip| levels[usize::from(chip)]).collect();
         Plane { width, height, values }.high_passed(HIGH_PASS_SIGMA)
     }
 
     /// Returns each tile's part of the score of `id`. Their sum is the score of the whole image.
     pub fn correlate(&self, id: u64, evidence: &Evidence) -> Tiles {
-        let chips = self.chips(id, evidence.weights.values.len());
+        let chips = self.chips(id, evidence.band, evidence.weights.values.len());
         let levels = &*LEVELS;
         sum_by_tile(&evidence.weights, |start, weights| {
             let (weights, last_weights) = weights.as_chunks::<8>();
@@ -86,20 +105,21 @@ impl Fingerprints {
 
 /// What a suspect image says about the chips: a vector of length 1, or of zeros.
 pub(crate) struct Evidence {
+    band: Band,
     weights: Plane,
     /// Each tile's part of the squared length. It is the variance of that tile's part of a score.
     pub variances: Tiles,
 }
 
 impl Evidence {
-    /// Applies the matched filter to a weighted `residual` that has two samples per chip.
-    pub fn new(residual: &Plane) -> Self {
+    /// Applies the matched filter to a weighted `residual` that has two samples per chip of `band`.
+    pub fn new(residual: &Plane, band: Band) -> Self {
         // The blur and the box filter together approximate the chips' bilinear interpolation.
         let mut weights = residual.blurred(0.7).downscale(2.0).high_passed(HIGH_PASS_SIGMA);
         let squares = sum_by_tile(&weights, |_, row| row.iter().map(|v| v * v).sum());
         let total = squares.iter().sum::<f32>() + 1e-6;
         weights.values.iter_mut().for_each(|weight| *weight *= total.sqrt().recip());
-        Self { weights, variances: squares.map(|sum| sum / total) }
+        Self { band, weights, variances: squares.map(|sum| sum / total) }
     }
 }
 

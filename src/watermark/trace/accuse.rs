@@ -3,13 +3,15 @@
 //! A copy is named by one of three tests. Each probability is multiplied by the number of
 //! hypotheses that could have passed (a Bonferroni correction).
 //! 1. Its fingerprint alone, in the whole image.
-//! 2. Its fingerprint alone, in a rectangle of tiles. That finds a small part of a collage.
+//! 2. The fine band of its fingerprint, in a rectangle of tiles. That finds a small part of a
+//!    collage.
 //! 3. Its fingerprint and its periodic pattern together. The pattern can be forged, so the
 //!    fingerprint must also pass a lower threshold by itself.
 
 use itertools::{Itertools as _, iproduct};
 
 use crate::signal::fingerprint::{TILES, Tiles};
+use crate::trace::normal::{combine, tail, threshold};
 use crate::verify::observation::Mode;
 
 /// The probability that a trace names anybody whose copy had no part in the image.
@@ -28,21 +30,34 @@ const STRONGEST_SHARE_MIN: f32 = 0.2;
 const INFORMED_PATTERN_SHARE_MIN: f32 = 0.35;
 /// The same share for blind detection, where a textured image drowns the fingerprint first.
 const BLIND_PATTERN_SHARE_MIN: f32 = 0.2;
+/// The same share for the low band, of which an estimated pattern holds even less.
+const LOW_PATTERN_SHARE_MIN: f32 = 0.5;
+/// If the low band names a copy, its fine band may be this much too faint, by chance.
+const FINE_BAND_SLACK: f32 = 3.0;
 /// A rectangle with less of the evidence's variance than this is not tested.
 const VARIANCE_MIN: f32 = 0.01;
 
 /// The measurements for one copy.
 pub(crate) struct Measurement {
     pub id: u64,
-    /// Each tile's part of the fingerprint's score.
-    pub tiles: Tiles,
+    /// Each tile's part of the fine band's score.
+    tiles: Tiles,
+    /// The low band's score. `None` if the copy has no such band, or if detection is blind.
+    low: Option<f32>,
+    /// The score of both bands in the whole image.
+    fingerprint: f32,
     /// The score of the periodic pattern's code word.
-    pub pattern: f32,
+    pattern: f32,
 }
 
 impl Measurement {
-    /// Returns the fingerprint's score in the whole image.
-    fn fingerprint(&self) -> f32 {
+    pub fn new(id: u64, tiles: Tiles, low: Option<f32>, pattern: f32) -> Self {
+        let fine = tiles.iter().sum();
+        Self { id, tiles, low, fingerprint: low.map_or(fine, |low| combine(fine, low)), pattern }
+    }
+
+    /// Returns the fine band's score in the whole image.
+    fn fine(&self) -> f32 {
         self.tiles.iter().sum()
     }
 }
@@ -105,18 +120,6 @@ pub struct Scores {
     pub confirmation_threshold: f32,
 }
 
-/// Returns an upper bound on the probability that a standard normal variable exceeds `score`.
-pub(crate) fn tail(score: f32) -> f64 {
-    let z = f64::from(score);
-    if z < 1.0 { 1.0 } else { (-0.5 * z * z).exp() / (z * std::f64::consts::TAU.sqrt()) }
-}
-
-/// Returns the score whose [`tail`] is `probability`.
-fn threshold(probability: f64) -> f32 {
-    let scale = probability * std::f64::consts::TAU.sqrt();
-    (0..8).fold(5.0, |z: f64, _| (-2.0 * (scale * z).ln()).sqrt()) as f32
-}
-
 /// A rectangle of tiles, with the standard deviation and the highest value of its scores.
 struct Part {
     tiles: Vec<usize>,
@@ -141,8 +144,9 @@ impl Part {
 struct Judge {
     /// The rectangles for the second test.
     parts: Vec<Part>,
-    /// The highest fingerprint score in the whole image.
-    strongest: f32,
+    /// The highest score of a fine band in the whole image, and of a low band.
+    strongest_fine: f32,
+    strongest_low: f32,
     pattern_share_min: f32,
     /// The number of hypotheses about a fingerprint in the whole image.
     fingerprint_hypotheses: f64,
@@ -164,7 +168,8 @@ impl Judge {
         let rectangles = iproduct!(ranges.clone(), ranges).map(tiles);
         Self {
             parts: rectangles.filter_map(|tiles| Part::new(tiles, variances, copies)).collect(),
-            strongest: copies.iter().map(Measurement::fingerprint).fold(0.0, f32::max),
+            strongest_fine: copies.iter().map(Measurement::fine).fold(0.0, f32::max),
+            strongest_low: copies.iter().filter_map(|copy| copy.low).fold(0.0, f32::max),
             pattern_share_min: match mode {
                 Mode::Blind => BLIND_PATTERN_SHARE_MIN,
                 Mode::Informed => INFORMED_PATTERN_SHARE_MIN,
@@ -176,7 +181,7 @@ impl Judge {
     }
 
     fn judge(&self, copy: &Measurement) -> CopyScore {
-        let whole = copy.fingerprint();
+        let whole = copy.fingerprint;
         let pattern = copy.pattern;
         let result =
             |fingerprint, outcome| CopyScore { id: copy.id, fingerprint, pattern, outcome };
@@ -187,7 +192,7 @@ impl Judge {
         let forged = tail(whole) * self.forgery_hypotheses;
         let is_confirmed = pattern >= PATTERN_MIN && forged <= CHANCE_IF_FORGED_MAX;
         let chance = if is_confirmed { alone.min(together) } else { alone };
-        if chance <= CHANCE_MAX && whole >= self.proportionate_min(copy, self.strongest) {
+        if chance <= CHANCE_MAX && self.is_proportionate(copy) {
             let chance_if_forged = if alone <= CHANCE_MAX { alone } else { forged.max(chance) };
             return result(whole, Outcome::Named { chance, chance_if_forged });
         }
@@ -206,7 +211,18 @@ impl Judge {
         }
     }
 
-    /// Returns the lowest fingerprint score that is in proportion to the pattern of `copy`, and to
+    /// Returns true if one band of `copy` is in proportion to its pattern and to the other copies.
+    fn is_proportionate(&self, copy: &Measurement) -> bool {
+        let low_min =
+            (STRONGEST_SHARE_MIN * self.strongest_low).max(LOW_PATTERN_SHARE_MIN * copy.pattern);
+        // A forger can take the low frequencies of his own copy from somebody else's thumbnail.
+        let has_foreign_detail =
+            copy.fine() + FINE_BAND_SLACK < STRONGEST_SHARE_MIN * self.strongest_fine;
+        copy.fine() >= self.proportionate_min(copy, self.strongest_fine)
+            || (copy.low.is_some_and(|low| low >= low_min) && !has_foreign_detail)
+    }
+
+    /// Returns the fine band's lowest score that is in proportion to the pattern of `copy`, and to
     /// the `strongest` fingerprint in the same place.
     fn proportionate_min(&self, copy: &Measurement, strongest: f32) -> f32 {
         (STRONGEST_SHARE_MIN * strongest).max(self.pattern_share_min * copy.pattern)
@@ -250,22 +266,12 @@ mod tests {
 
     /// Returns the outcome for the first of `copies`, which have a fingerprint and a pattern score.
     fn outcome(copies: &[(f32, f32)], tested: Hypotheses) -> Outcome {
-        let measure = |(id, &(fingerprint, pattern)): (u64, &(f32, f32))| Measurement {
-            id,
-            tiles: [fingerprint * SHARE; TILES * TILES],
-            pattern,
+        let measure = |(id, &(fingerprint, pattern)): (u64, &(f32, f32))| {
+            Measurement::new(id, [fingerprint * SHARE; TILES * TILES], None, pattern)
         };
         let copies: Vec<_> = (0..).zip(copies).map(measure).collect();
         let scores = accuse(&copies, &[SHARE; TILES * TILES], tested, Mode::Blind);
         scores.copies.iter().find(|copy| copy.id == 0).unwrap().outcome
-    }
-
-    #[test]
-    fn tail_bounds_the_normal_distribution_closely() {
-        for (score, exact) in [(3.0, 1.350e-3), (4.0, 3.167e-5), (6.0, 9.866e-10)] {
-            assert!((exact..1.1 * exact).contains(&tail(score)), "{score}");
-            assert!((threshold(tail(score)) - score).abs() < 1e-3);
-        }
     }
 
     #[test]

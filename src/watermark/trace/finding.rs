@@ -19,7 +19,7 @@ pub struct Findings {
     pub is_incomplete: bool,
 }
 
-/// Why a watermark could not be scored.
+/// Why a watermark names nobody.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stray {
     /// The index has no record with this id and key.
@@ -28,6 +28,8 @@ pub enum Stray {
     WrongImage,
     /// The suspect shows too little of the recorded image, or only resembles it.
     Unverified,
+    /// The luma has the recorded image and the fingerprint, but the colours show another picture.
+    ForeignColours,
 }
 
 /// A recorded image within a suspect image, with the scores of its copies.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use stegcluster_types::{Digest, PdqHash};
+use stegcluster_types::{Digest, PdqHash, Signal};
 
 use crate::detect::detector::Detector;
 use crate::mark::copy::HostImage;
@@ -18,6 +18,8 @@ pub struct RecordedCopy {
     pub key: usize,
     /// The digest of the file from which it was made.
     pub original: Digest,
+    /// See [`HostImage::signal`].
+    pub signal: Signal,
     /// See [`HostImage::thumbnail`].
     pub thumbnail: Thumbnail,
     /// See [`HostImage::pdq`].
@@ -31,7 +33,8 @@ impl RecordedCopy {
     /// `original`. The copy has key 0 and no parents.
     pub fn new(id: u64, original: Digest, host: &HostImage) -> Self {
         let thumbnail = host.thumbnail.clone();
-        Self { id, key: 0, original, thumbnail, pdq: host.pdq, parents: Vec::new() }
+        let signal = host.signal();
+        Self { id, key: 0, original, signal, thumbnail, pdq: host.pdq, parents: Vec::new() }
     }
 }
 

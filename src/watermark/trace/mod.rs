@@ -7,6 +7,7 @@ pub(crate) mod accuse;
 pub(crate) mod finding;
 pub(crate) mod index;
 pub(crate) mod memory_index;
+pub(crate) mod normal;
 pub(crate) mod scorer;
 pub(crate) mod search;
 #[cfg(test)]

@@ -1,17 +1,19 @@
 //! Scores all copies of a recorded image, once the search has proposed where it lies in the
 //! suspect. Begin with [`Scorer::score`].
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, VecDeque};
 
 use itertools::{Itertools as _, iproduct};
-use stegcluster_types::Digest;
+use stegcluster_types::{Digest, Signal};
 
 use crate::detect::detector::Demodulated;
-use crate::signal::fingerprint::Evidence;
+use crate::signal::fingerprint::{Band, Evidence};
 use crate::signal::frame::Frame;
 use crate::signal::pattern::SIDE;
+use crate::suspect::SuspectImage;
 use crate::trace::accuse::{Hypotheses, Measurement, Outcome, Scores, accuse};
-use crate::trace::finding::{Findings, Geometry, LocatedImage};
+use crate::trace::finding::{Findings, Geometry, LocatedImage, Stray};
 use crate::trace::index::{CopyIndex, RecordedCopy};
 use crate::verify::observation::{Mode, Observation};
 use crate::verify::original::Original;
@@ -110,6 +112,7 @@ impl Examined {
 /// The score of one copy's code word, in standard deviations.
 struct WordScore {
     id: u64,
+    signal: Signal,
     score: f32,
 }
 
@@ -143,6 +146,8 @@ struct CellRectangle {
 /// Collects the findings of one trace.
 pub(crate) struct Scorer<'a, I> {
     index: &'a I,
+    /// The suspect, and its luma.
+    source: &'a SuspectImage,
     suspect: ImageView<'a>,
     originals: &'a [Original],
     examined: Vec<Examined>,
@@ -159,10 +164,11 @@ fn distance_units(a: &Quad, b: &Quad) -> f64 {
 }
 
 impl<'a, I: CopyIndex> Scorer<'a, I> {
-    pub fn new(index: &'a I, suspect: ImageView<'a>, originals: &'a [Original]) -> Self {
+    pub fn new(index: &'a I, source: &'a SuspectImage, originals: &'a [Original]) -> Self {
         Self {
             index,
-            suspect,
+            source,
+            suspect: source.image(),
             originals,
             examined: Vec::new(),
             explained: vec![CellFit::None; COVERAGE_CELLS * COVERAGE_CELLS],
@@ -229,6 +235,12 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
         let is_scored =
             |id| scores.clone().any(|copy| copy.id == id && copy.outcome != Outcome::Absent);
         let strays = findings.strays.into_iter().filter(|&(id, _)| !is_scored(id));
+        // A fingerprint in a part that matches overrules the verdict at any other position.
+        let strays = strays.sorted_by_key(|&(_, stray)| match stray {
+            Stray::ForeignColours => 0,
+            Stray::Unverified => 1,
+            Stray::WrongImage | Stray::Unrecorded => 2,
+        });
         findings.strays = strays.unique_by(|&(id, _)| id).collect();
         findings
     }
@@ -274,7 +286,7 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
             return Ok(Examination::INCONCLUSIVE);
         };
         let mut result = Examination { verdict: observation.comparison.verdict, is_named: false };
-        if observation.is_shown() {
+        if observation.is_shown() || observation.comparison.has_fragment {
             let mut family = self.index.family(original)?;
             if !family.iter().any(|member| member.id == copy.id) {
                 family.push(copy.clone());
@@ -282,12 +294,18 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
             let (copies, children): (Vec<_>, Vec<_>) =
                 family.into_iter().partition(|member| member.original == original);
             let scores = self.measure(&mut observation, &copies, proposal.precision);
+            if let Some(doubt) = doubt(&observation) {
+                let present = scores.copies.iter().filter(|copy| copy.is_named());
+                self.findings.strays.extend(present.map(|copy| (copy.id, doubt)));
+                self.examined.push(Examined { original, mode, outline, result });
+                return Ok(result);
+            }
             relatives.extend(self.parents(proposal, &copies[0])?);
             relatives.extend(children_of(proposal, informer, &scores, children));
             let image = LocatedImage {
                 original,
                 is_informed: mode == Mode::Informed,
-                similarity: observation.comparison.unfiltered_similarity,
+                similarity: observation.comparison.reported_similarity,
                 geometry,
                 scores,
             };
@@ -316,7 +334,7 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
         match informer {
             Some(Informer { index, to_original }) => {
                 let original = &self.originals[index];
-                Observation::informed(&self.suspect, to_suspect, thumbnail, original, &to_original)
+                Observation::informed(self.source, to_suspect, thumbnail, original, &to_original)
             }
             None => Observation::blind(&self.suspect, to_suspect, thumbnail),
         }
@@ -330,7 +348,17 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
         copies: &[RecordedCopy],
         precision: Precision,
     ) -> Scores {
-        let mut residual = seen.residual();
+        let has_strokes = copies.iter().any(|copy| copy.signal == Signal::Strokes);
+        let keys = copies.iter().map(|copy| copy.key).unique().collect_vec();
+        let index = self.index;
+        let residual_of = |seen: &Observation| {
+            seen.residuals(has_strokes).blended(|residual| {
+                let pilots =
+                    |&key| index.detector(key).demodulate(seen.frame, residual).pilot_score;
+                keys.iter().map(pilots).fold(0.0, f32::max)
+            })
+        };
+        let mut residual = residual_of(seen);
         let patterns = self.score_patterns(seen.frame, &residual, copies);
         // An original has already aligned the suspect better than a pattern can.
         if precision == Precision::Approximate
@@ -341,16 +369,19 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
             let word = id.map(|id| detector.code.encode(id));
             let tile = detector.pattern.tile(word.as_ref());
             seen.align_to_pattern(&residual, &tile, score);
-            residual = seen.residual();
+            residual = residual_of(seen);
         }
-        let evidence = Evidence::new(&residual);
+        let evidence = Evidence::new(&residual, Band::Fine);
+        // It is computed only if a copy has the low band.
+        let low_evidence = LazyCell::new(|| Some(Evidence::new(&seen.low_residual()?, Band::Low)));
         let mut measurements = Vec::with_capacity(copies.len());
         for (key, words) in patterns.by_key {
-            let detector = self.index.detector(key);
-            measurements.extend(words.into_iter().map(|word| Measurement {
-                id: word.id,
-                tiles: detector.fingerprints.correlate(word.id, &evidence),
-                pattern: word.score,
+            let fingerprints = &self.index.detector(key).fingerprints;
+            measurements.extend(words.into_iter().map(|WordScore { id, signal, score }| {
+                let low_evidence = if signal == Signal::OneBand { &None } else { &*low_evidence };
+                let low =
+                    low_evidence.as_ref().map(|it| fingerprints.correlate(id, it).iter().sum());
+                Measurement::new(id, fingerprints.correlate(id, &evidence), low, score)
             }));
         }
         self.tested.scorings += 1;
@@ -366,7 +397,8 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
     ) -> PatternScores {
         let mut by_key = BTreeMap::<usize, Vec<WordScore>>::new();
         for copy in copies {
-            by_key.entry(copy.key).or_default().push(WordScore { id: copy.id, score: 0.0 });
+            let word = WordScore { id: copy.id, signal: copy.signal, score: 0.0 };
+            by_key.entry(copy.key).or_default().push(word);
         }
         let mut strongest: Option<StrongestPattern> = None;
         let mut offer = |pattern: StrongestPattern| {
@@ -438,6 +470,14 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
             images.push(image);
         }
     }
+}
+
+/// Returns why a fingerprint in the observed image is only a lead.
+fn doubt(seen: &Observation) -> Option<Stray> {
+    if !seen.is_shown() {
+        return Some(Stray::Unverified);
+    }
+    seen.has_foreign_colours.then_some(Stray::ForeignColours)
 }
 
 /// Returns the transform from the frame of `parent` to that of `child`, in whose pixels it has

@@ -16,9 +16,10 @@ use stegcluster_types::PdqHash;
 use crate::detect::detector::{Candidate, Detection, Region, Undecoded};
 use crate::detect::known_ids::best_ids;
 use crate::suspect::SuspectImage;
-use crate::trace::accuse::{CHANCE_MAX, tail};
+use crate::trace::accuse::CHANCE_MAX;
 use crate::trace::finding::{Findings, LocatedImage, Stray};
 use crate::trace::index::{CopyIndex, RecordedCopy};
+use crate::trace::normal::tail;
 use crate::trace::scorer::{Precision, Proposal, Scorer};
 use crate::verify::original::Original;
 use crate::verify::similarity::{CellFit, Verdict};
@@ -90,7 +91,7 @@ impl<'a> Query<'a> {
 /// The index cannot be read.
 pub fn trace<I: CopyIndex>(index: &I, query: Query<'_>) -> Result<Findings, I::Error> {
     let suspect = query.suspect.image();
-    let scorer = Scorer::new(index, suspect, query.originals);
+    let scorer = Scorer::new(index, query.suspect, query.originals);
     let mut tracer = Tracer { index, suspect, scorer, ids: None };
     tracer.run(query)?;
     Ok(tracer.scorer.finish())
@@ -391,20 +392,39 @@ impl<I: CopyIndex> Tracer<'_, I> {
         let Some(copy) = self.index.copy(id)?.filter(|copy| copy.key == key) else {
             return Ok(Some(Stray::Unrecorded));
         };
-        let mut verdicts = Vec::new();
-        for to_suspect in copy.thumbnail.locate(&self.suspect, candidate) {
-            let proposal = Proposal::new(copy.clone(), to_suspect, precision);
-            let result = self.scorer.score(proposal)?;
-            verdicts.push(result.verdict);
-            if result.is_named {
-                break;
+        let positions = copy.thumbnail.locate(&self.suspect, candidate);
+        let verdict = self.score_positions(&copy, positions, precision)?;
+        // Before this is called a forgery, look for a part of the image that has the fingerprint.
+        if verdict == Some(Verdict::Different) {
+            let positions = copy.thumbnail.locate_part(&self.suspect, candidate);
+            // One of these positions may resemble the image by chance, so only a match counts.
+            if self.score_positions(&copy, positions, precision)? == Some(Verdict::Shown) {
+                return Ok(None);
             }
         }
-        Ok(match verdicts.into_iter().max() {
+        Ok(match verdict {
             Some(Verdict::Shown) => None,
             Some(Verdict::Different) => Some(Stray::WrongImage),
             Some(Verdict::Unknown) | None => Some(Stray::Unverified),
         })
+    }
+
+    /// Scores the image of `copy` at each position until a copy is named. Returns the best verdict.
+    fn score_positions(
+        &mut self,
+        copy: &RecordedCopy,
+        positions: Vec<Homography>,
+        precision: Precision,
+    ) -> Result<Option<Verdict>, I::Error> {
+        let mut best = None;
+        for to_suspect in positions {
+            let result = self.scorer.score(Proposal::new(copy.clone(), to_suspect, precision))?;
+            best = best.max(Some(result.verdict));
+            if result.is_named {
+                break;
+            }
+        }
+        Ok(best)
     }
 }
 

@@ -154,6 +154,73 @@ fn copy_that_was_blended_with_another_photo_is_not_called_a_forgery() {
 }
 
 #[test]
+fn subject_on_a_new_background_is_not_called_a_forgery() {
+    let (ledger, [anna]) = marked();
+    let other = other_photo();
+    for [left, top] in [[0, 0], [90, 40]] {
+        let leak = draw(SIDE, SIDE, |x, y| {
+            let [x_from, y_from] = [x + left, y + top];
+            let is_subject = x_from.abs_diff(256).pow(2) + y_from.abs_diff(280).pow(2) < 140 * 140;
+            if is_subject { level(&anna, x_from, y_from) } else { level(&other, x, y) }
+        });
+        for original in [None, Some(PHOTO)] {
+            let findings = trace(&ledger, &leak, original);
+            let is_lead = findings.strays == [(ANNA, Stray::Unverified)];
+            assert!(is_lead || named(&findings) == [ANNA], "{left}: {findings:?}");
+        }
+    }
+}
+
+#[test]
+fn moire_does_not_lower_the_similarity() {
+    let (ledger, [anna]) = marked();
+    let bands = |x: u32, y: u32| (f64::from(x + 150).hypot(f64::from(y) - 100.0) / 4.0).sin();
+    let leak = draw(SIDE, SIDE, |x, y| level(&anna, x, y) * (1.0 + 0.04 * bands(x, y)));
+    for findings in assert_named(&ledger, &leak, &[ANNA]) {
+        assert!(findings.images[0].similarity > 0.9, "{findings:?}");
+    }
+}
+
+#[test]
+fn original_exposes_another_picture_in_the_colours() {
+    let (ledger, [anna]) = marked();
+    let other = other_photo();
+    // These two colours have no luma.
+    let coloured = |amount: &dyn Fn(u32, u32) -> f64| {
+        png(image::RgbImage::from_fn(SIDE, SIDE, |x, y| {
+            let luma = 64.0 + level(&anna, x, y) / 2.0;
+            image::Rgb([-0.7, 0.185, 0.886].map(|share| (luma + share * amount(x, y)) as u8))
+        }))
+    };
+    let forged = ledger.trace(&coloured(&|x, y| level(&other, x, y) - 128.0), Some(PHOTO));
+    assert_eq!((named(&forged), forged.strays), (vec![], vec![(ANNA, Stray::ForeignColours)]));
+    let toned = coloured(&|x, y| level(&anna, x, y) / 2.0 - 64.0);
+    assert_eq!(named(&ledger.trace(&toned, Some(PHOTO))), [ANNA]);
+}
+
+#[test]
+fn low_band_traces_a_thumbnail_only_if_the_record_has_it() {
+    let mut ledger = Ledger::new();
+    let [anna] = ledger.mark(PHOTO, [ANNA]).map(DynamicImage::into_luma8);
+    let thumbnail = scaled(&anna, 150, 150);
+    assert_eq!(named(&trace(&ledger, &thumbnail, Some(PHOTO))), [ANNA]);
+    let mut old_ledger = Ledger::new();
+    old_ledger.record_as_one_band(PHOTO, ANNA);
+    assert_eq!(named(&trace(&old_ledger, &thumbnail, Some(PHOTO))), [0; 0]);
+    assert_named(&old_ledger, &anna, &[ANNA]);
+}
+
+#[test]
+fn low_frequencies_from_the_victims_thumbnail_name_only_the_forger() {
+    let (ledger, [anna, bob]) = marked();
+    let coarse = |image| scaled(&scaled(image, 110, 110), SIDE, SIDE);
+    let (own, framed) = (coarse(&anna), coarse(&bob));
+    let forged =
+        draw(SIDE, SIDE, |x, y| level(&anna, x, y) - level(&own, x, y) + level(&framed, x, y));
+    assert_named(&ledger, &forged, &[ANNA]);
+}
+
+#[test]
 fn forged_pattern_names_the_forger_or_nobody() {
     let (ledger, [anna, bob]) = marked();
     let (own, framed, original) = (fold(&anna), fold(&bob), original());

@@ -1,10 +1,15 @@
 //! Compares a suspect image with one recorded image at one position. Begin with
 //! [`Observation::blind`] or [`Observation::informed`].
 
+use std::cell::OnceCell;
+
 use crate::signal::fold::prefilter;
 use crate::signal::frame::Frame;
+use crate::signal::strokes::{Residuals, stroke_residual};
+use crate::suspect::SuspectImage;
+use crate::verify::colour::foreign_share;
 use crate::verify::displacement::Displacement;
-use crate::verify::original::{Original, Reference};
+use crate::verify::original::{CELL_UNITS, Original, Reference};
 use crate::verify::similarity::{Comparison, Verdict};
 use crate::verify::thumbnail::Thumbnail;
 use crate::vision::homography::Homography;
@@ -14,6 +19,8 @@ use crate::vision::resample::{Flow, Rectified, Resampler};
 /// An alignment is kept only if it preserves this share of the similarity. The iteration can
 /// diverge in an image with little detail.
 const REFINED_SIMILARITY_SHARE_MIN: f32 = 0.9;
+/// With a larger [`foreign_share`], the colours show another picture.
+const FOREIGN_COLOUR_SHARE_MAX: f32 = 0.35;
 
 /// Whether detection has the original. Informed detection is the stronger one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,14 +33,17 @@ pub(crate) enum Mode {
 pub(crate) struct Observation {
     pub frame: Frame,
     pub comparison: Comparison,
+    /// True if the part that matches in the luma shows another picture in the chroma.
+    pub has_foreign_colours: bool,
     rectification: Rectification,
 }
 
 enum Rectification {
-    /// `resampler` has the prefiltered suspect. A blind observation is only prefiltered if it shows
-    /// the recorded image.
     Blind {
         resampler: Resampler,
+        /// The prefiltered suspect, and its strokes. They are computed on first use.
+        plain: OnceCell<Box<Resampler>>,
+        strokes: OnceCell<Box<Resampler>>,
         flow: Option<Flow>,
     },
     Informed {
@@ -51,27 +61,28 @@ impl Observation {
         thumbnail: &Thumbnail,
     ) -> Option<Self> {
         let frame = thumbnail.frame;
-        let mut resampler = Resampler::new(suspect, to_suspect, frame.extent(), frame.samples())?;
+        let resampler = Resampler::new(suspect, to_suspect, frame.extent(), frame.samples())?;
         let comparison = thumbnail.compare(&resampler.resample(None))?;
-        if comparison.verdict == Verdict::Shown {
-            resampler.filter(prefilter);
-        }
-        let rectification = Rectification::Blind { resampler, flow: None };
-        Some(Self { frame, comparison, rectification })
+        let plain = OnceCell::new();
+        let strokes = OnceCell::new();
+        let rectification = Rectification::Blind { resampler, plain, strokes, flow: None };
+        Some(Self { frame, comparison, has_foreign_colours: false, rectification })
     }
 
     /// Like [`Self::blind`], but aligns and compares with `original`. `to_original` maps the frame
     /// of `thumbnail` to the original's own, which differs for a copy of a copy.
     pub fn informed(
-        suspect: &ImageView,
+        suspect: &SuspectImage,
         to_suspect: &Homography,
         thumbnail: &Thumbnail,
         original: &Original,
         to_original: &Homography,
     ) -> Option<Self> {
         let frame = thumbnail.frame;
-        let resampler = Resampler::new(suspect, to_suspect, frame.extent(), frame.samples())?;
+        let luma = suspect.image();
+        let resampler = Resampler::new(&luma, to_suspect, frame.extent(), frame.samples())?;
         let mut rectified = resampler.resample(None);
+        let mut flow = None;
         let references =
             original.layers.iter().filter_map(|layer| layer.reference(frame, to_original));
         let compared = references.map(|reference| (reference.compare(&rectified), reference));
@@ -81,20 +92,29 @@ impl Observation {
             || thumbnail.compare(&rectified)?.verdict > Verdict::Different
         {
             let mut displacement = Displacement::new(frame);
-            displacement.fit_original(frame, suspect, to_suspect, &reference.luma);
+            displacement.fit_original(frame, &luma, to_suspect, &reference.luma);
             let aligned = resampler.resample(Some(&displacement.flow()));
             let refined = reference.compare(&aligned);
             let similarity_min = REFINED_SIMILARITY_SHARE_MIN * comparison.similarity;
             if refined.verdict >= comparison.verdict && refined.similarity > similarity_min {
                 comparison = refined;
                 rectified = aligned;
+                flow = Some(displacement.flow());
             }
         }
-        Some(Self {
-            frame,
-            comparison,
-            rectification: Rectification::Informed { reference, rectified },
-        })
+        let foreign_share = || {
+            let seen = reference.cells(&rectified.luma);
+            let seen =
+                suspect.chroma.as_ref()?.cells(seen, CELL_UNITS, to_suspect, flow.as_ref())?;
+            let known = reference.cells(&reference.luma);
+            let to_pixels = to_original.then(&original.frame.to_pixels());
+            let known = original.chroma.as_ref()?.cells(known, CELL_UNITS, &to_pixels, None)?;
+            Some(foreign_share(&seen, &known, |cell| comparison.is_good(cell)))
+        };
+        let has_foreign_colours = comparison.verdict == Verdict::Shown
+            && foreign_share().is_some_and(|share| share > FOREIGN_COLOUR_SHARE_MAX);
+        let rectification = Rectification::Informed { reference, rectified };
+        Some(Self { frame, comparison, has_foreign_colours, rectification })
     }
 
     /// Returns true if the suspect shows the recorded image.
@@ -111,18 +131,39 @@ impl Observation {
     }
 
     /// Returns the suspect without most of the image, and 0 where it shows something else.
-    pub fn residual(&self) -> Plane {
+    /// `has_strokes` is true if the strokes may carry a watermark.
+    pub fn residuals(&self, has_strokes: bool) -> Residuals {
         match &self.rectification {
             Rectification::Informed { reference, rectified } => {
-                reference.residual(rectified, &self.comparison)
+                reference.residuals(&rectified.luma, &self.valid(rectified), has_strokes)
             }
-            Rectification::Blind { resampler, flow } => {
-                let Rectified { luma, inside } = resampler.resample(flow.as_ref());
-                let mut residual = luma.zip(&inside, |value, inside| value * inside);
-                self.comparison.restrict(self.frame, &mut residual);
-                residual
+            Rectification::Blind { resampler, plain, strokes, flow } => {
+                let rectify = |filtered: &Resampler| {
+                    let rectified = filtered.resample(flow.as_ref());
+                    self.valid(&rectified).zip(&rectified.luma, |valid, value| valid * value)
+                };
+                let strokes = || strokes.get_or_init(|| resampler.filtered(stroke_residual).into());
+                Residuals {
+                    plain: rectify(plain.get_or_init(|| resampler.filtered(prefilter).into())),
+                    strokes: has_strokes.then(|| rectify(strokes())),
+                }
             }
         }
+    }
+
+    /// Like [`Self::residuals`], for the low band. Without the original, the image drowns that band.
+    pub fn low_residual(&self) -> Option<Plane> {
+        let Rectification::Informed { reference, rectified } = &self.rectification else {
+            return None;
+        };
+        Some(reference.low_residual(&rectified.luma, &self.valid(rectified)))
+    }
+
+    /// Returns 1 where `rectified` shows the recorded image, and otherwise 0.
+    fn valid(&self, rectified: &Rectified) -> Plane {
+        let mut valid = rectified.inside.clone();
+        self.comparison.restrict(self.frame, &mut valid);
+        valid
     }
 
     /// Improves a blind alignment with one period of the pattern, `tile`, whose correlation with

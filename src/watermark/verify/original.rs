@@ -7,10 +7,13 @@ use stegcluster_imaging::decode::{Image, ImageFile, Shape};
 use stegcluster_imaging::luma::{contrasting_background, luma};
 use stegcluster_types::{Background, Digest};
 
+use crate::signal::fingerprint::LOW_CHIP_FACTOR;
 use crate::signal::frame::Frame;
 use crate::signal::mask::perceptual_mask;
-use crate::suspect::decode_for_detection;
+use crate::signal::strokes::Residuals;
+use crate::suspect::decode_with_chroma;
 use crate::verify::similarity::{Comparison, despite_overlay};
+use crate::vision::chroma::Chroma;
 use crate::vision::homography::Homography;
 use crate::vision::plane::{ImageView, Plane, upsample};
 use crate::vision::resample::{DOWNSCALE_FACTOR_MIN, Rectified, Resampler};
@@ -19,7 +22,7 @@ use crate::vision::sift::Features;
 /// An original is downscaled to at most this many pixels, squared.
 const SIDE_MAX: f64 = 1400.0;
 /// The side of the cells in which a suspect is compared with an original, in units.
-const CELL_UNITS: f64 = 16.0;
+pub(crate) const CELL_UNITS: f64 = 16.0;
 /// Slower changes than a blur of this many samples are not part of the residual.
 const HIGH_PASS_SIGMA: f64 = 3.5;
 /// The suspect is modelled as a weighted sum of the original and these blurs of it, in samples.
@@ -31,6 +34,12 @@ const NOISE_SIGMA: f64 = 5.0;
 /// Is added to the noise power, in grey levels squared. Where compression left no noise, it left no
 /// watermark either.
 const NOISE_FLOOR: f32 = 1.5;
+/// The same for the low band, whose larger samples average most of the noise away.
+const LOW_NOISE_FLOOR: f32 = 0.3;
+/// Keeps the fitted local contrast near 0 in flat areas, in grey levels squared.
+const GAIN_FLOOR: f32 = 0.3;
+/// A blur of this many samples keeps the fine band from aliasing into the low one.
+const ANTI_ALIAS_SIGMA: f64 = 1.0;
 
 /// The file from which copies were made, reduced to what detection needs.
 ///
@@ -40,6 +49,9 @@ pub struct Original {
     pub(crate) sha256: Digest,
     /// The luma. A transparent image has two: on white and on black.
     pub(crate) layers: Vec<Layer>,
+    /// `None` if the file is corrupt.
+    pub(crate) chroma: Option<Chroma>,
+    pub(crate) frame: Frame,
 }
 
 /// The downscaled luma of an original.
@@ -50,7 +62,7 @@ pub(crate) struct Layer {
 }
 
 impl Original {
-    /// Decodes an image file whose digest is `sha256`. Keeps at most 3.1 MB, or twice that if it is
+    /// Decodes an image file whose digest is `sha256`. Keeps at most 4 MB, or 7 MB if it is
     /// transparent.
     ///
     /// # Errors
@@ -64,29 +76,35 @@ impl Original {
     /// # Errors
     /// The image cannot be decoded.
     pub fn from_file(source: ImageFile<'_>, sha256: Digest) -> Result<Self, ImageError> {
-        let (image, _) = decode_for_detection(source)?;
+        let (image, chroma, _) = decode_with_chroma(source)?;
         let frame = Frame { pixels: [image.shape.width as usize, image.shape.height as usize] };
-        let factor = ((image.shape.pixels() as f64).sqrt() / SIDE_MAX).max(1.0);
-        let factor = if factor < DOWNSCALE_FACTOR_MIN { 1.0 } else { factor };
-        let layer = |luma: &Image| {
-            let small = Plane::from_image(&ImageView::from_grey(luma), factor);
-            let shape = Shape::grey(small.width as u32, small.height as u32);
-            let to_pixels = frame.to_pixels().then(&Homography::scaling([1.0 / factor; 2]));
-            let luma = Image { shape, raster: small.to_samples() };
-            Layer { luma, to_pixels }
+        let layer = |background| Layer::new(&luma(&image, background));
+        let layers = match image.shape.pixel_bytes() {
+            1 => vec![Layer::new(&image)],
+            _ if contrasting_background(&image).is_none() => vec![layer(None)],
+            _ => vec![layer(Some(Background::White)), layer(Some(Background::Black))],
         };
-        let backgrounds = match image.shape.pixel_bytes() {
-            1 => return Ok(Self { sha256, layers: vec![layer(&image)] }),
-            _ if contrasting_background(&image).is_none() => vec![None],
-            _ => vec![Some(Background::White), Some(Background::Black)],
-        };
-        let layers =
-            backgrounds.into_iter().map(|background| layer(&luma(&image, background))).collect();
-        Ok(Self { sha256, layers })
+        Ok(Self { sha256, layers, chroma, frame })
     }
 }
 
 impl Layer {
+    /// Downscales the upright `luma` of an original.
+    pub fn new(luma: &Image) -> Self {
+        let frame = Frame { pixels: [luma.shape.width as usize, luma.shape.height as usize] };
+        let factor = ((luma.shape.pixels() as f64).sqrt() / SIDE_MAX).max(1.0);
+        let factor = if factor < DOWNSCALE_FACTOR_MIN { 1.0 } else { factor };
+        let small = Plane::from_image(&ImageView::from_grey(luma), factor);
+        let shape = Shape::grey(small.width as u32, small.height as u32);
+        let to_pixels = frame.to_pixels().then(&Homography::scaling([1.0 / factor; 2]));
+        Self { luma: Image { shape, raster: small.to_samples() }, to_pixels }
+    }
+
+    /// Returns the heap memory in bytes.
+    pub fn bytes(&self) -> usize {
+        self.luma.raster.len()
+    }
+
     pub fn features(&self) -> Features {
         Features::of_original(&ImageView::from_grey(&self.luma))
     }
@@ -109,39 +127,77 @@ pub(crate) struct Reference {
 impl Reference {
     /// Compares the original with a suspect that was rectified to the same frame.
     pub fn compare(&self, suspect: &Rectified) -> Comparison {
-        let cells = self.luma.downscale(CELL_UNITS / self.units_per_sample());
+        let cells = self.cells(&self.luma);
         despite_overlay(suspect, |suspect| Comparison::new(&cells, CELL_UNITS, self.frame, suspect))
+    }
+
+    /// Returns the means of a rectified `luma` over the cells of a comparison.
+    pub fn cells(&self, luma: &Plane) -> Plane {
+        luma.downscale(CELL_UNITS / self.units_per_sample())
     }
 
     fn units_per_sample(&self) -> f64 {
         self.frame.extent()[0] / self.luma.width as f64
     }
 
-    /// Subtracts the original, after fitting its tones, sharpness and local contrast to `suspect`.
-    /// Weights the rest by the watermark's expected strength over the local noise power.
-    pub fn residual(&self, suspect: &Rectified, comparison: &Comparison) -> Plane {
-        let mut valid = suspect.inside.clone();
-        comparison.restrict(self.frame, &mut valid);
-        let mut rest = suspect.luma.high_passed(HIGH_PASS_SIGMA).zip(&valid, |v, valid| v * valid);
-        let toned = match_tones(&self.luma, &suspect.luma, &valid);
-        let model = match_sharpness(toned.high_passed(HIGH_PASS_SIGMA), &rest, &valid);
-        rest = rest.zip(&model, |rest, model| rest - model);
-        // The derivatives absorb small errors of position.
-        let [along_x, along_y] = model.gradient();
-        for part in [model, along_x, along_y] {
-            let local = |plane: Plane| plane.downscale(LOCAL_FACTOR).blurred(2.0);
-            let products = local(part.clone().zip(&rest, |a, b| a * b));
-            let squares = local(part.clone().map(|v| v * v));
-            let gains = products.zip(&squares, |product, square| product / (square + 0.3));
-            let gains = upsample(&gains, rest.size(), LOCAL_FACTOR).to_plane();
-            rest = rest.zip(&gains.zip(&part, |gain, part| gain * part), |rest, part| rest - part);
-        }
-        let mask = perceptual_mask(&self.luma, self.units_per_sample());
-        let mask = upsample(&mask.values, rest.size(), mask.factor).to_plane();
-        let noise = upsample(&rest.local_rms(NOISE_SIGMA, 2.0), rest.size(), 2.0).to_plane();
-        let weights = mask.zip(&noise, |mask, noise| mask / (noise * noise + NOISE_FLOOR));
-        rest.zip(&weights, |rest, weight| rest * weight).zip(&valid, |v, valid| v * valid)
+    /// Subtracts the original from the rectified `suspect`. Weights the rest by the watermark's
+    /// expected strength over the local noise power. `valid` is 1 where the suspect shows the
+    /// original, and otherwise 0.
+    pub fn residuals(&self, suspect: &Plane, valid: &Plane, has_strokes: bool) -> Residuals {
+        let toned = match_tones(&self.luma, suspect, valid);
+        let rest = over_noise(subtract(&toned, suspect, valid), NOISE_FLOOR);
+        let rest = rest.zip(valid, |rest, valid| rest * valid);
+        let strokes = has_strokes.then(|| self.stroke_strength().zip(&rest, |a, b| a * b));
+        Residuals { plain: self.mask(1.0, rest.size()).zip(&rest, |a, b| a * b), strokes }
     }
+
+    /// Like [`Self::residuals`], for the low band. The result has two samples per chip of that band.
+    pub fn low_residual(&self, suspect: &Plane, valid: &Plane) -> Plane {
+        let reduce = |plane: &Plane| plane.blurred(ANTI_ALIAS_SIGMA).downscale(LOW_CHIP_FACTOR);
+        let toned = reduce(&match_tones(&self.luma, suspect, valid));
+        let valid = valid.downscale(LOW_CHIP_FACTOR).map(|share| f32::from(share > 0.99));
+        let rest = over_noise(subtract(&toned, &reduce(suspect), &valid), LOW_NOISE_FLOOR);
+        let rest = rest.zip(&valid, |rest, valid| rest * valid);
+        self.mask(LOW_CHIP_FACTOR, rest.size()).zip(&rest, |mask, rest| mask * rest)
+    }
+
+    /// Returns the perceptual mask, downscaled by `factor` to `size`.
+    fn mask(&self, factor: f64, size: [usize; 2]) -> Plane {
+        let mask = perceptual_mask(&self.luma, self.units_per_sample());
+        upsample(&mask.values, size, mask.factor / factor).to_plane()
+    }
+
+    /// Returns the relative strength of the signal in the weight of strokes.
+    fn stroke_strength(&self) -> Plane {
+        let [along_x, along_y] = self.luma.gradient();
+        let slope = along_x.zip(&along_y, |x, y| (x * x + y * y).sqrt());
+        slope.zip(&self.luma.high_passed(HIGH_PASS_SIGMA), |slope, detail| slope + detail.abs())
+    }
+}
+
+/// Returns the high frequencies of `suspect` without those of `original`, after fitting their
+/// sharpness and their local contrast.
+fn subtract(original: &Plane, suspect: &Plane, valid: &Plane) -> Plane {
+    let mut rest = suspect.high_passed(HIGH_PASS_SIGMA).zip(valid, |v, valid| v * valid);
+    let model = match_sharpness(original.high_passed(HIGH_PASS_SIGMA), &rest, valid);
+    rest = rest.zip(&model, |rest, model| rest - model);
+    // The derivatives absorb small errors of position.
+    let [along_x, along_y] = model.gradient();
+    for part in [model, along_x, along_y] {
+        let local = |plane: Plane| plane.downscale(LOCAL_FACTOR).blurred(2.0);
+        let products = local(part.clone().zip(&rest, |a, b| a * b));
+        let squares = local(part.clone().map(|v| v * v));
+        let gains = products.zip(&squares, |product, square| product / (square + GAIN_FLOOR));
+        let gains = upsample(&gains, rest.size(), LOCAL_FACTOR).to_plane();
+        rest = rest.zip(&gains.zip(&part, |gain, part| gain * part), |rest, part| rest - part);
+    }
+    rest
+}
+
+/// Divides `rest` by its local power plus `floor`.
+fn over_noise(rest: Plane, floor: f32) -> Plane {
+    let noise = upsample(&rest.local_rms(NOISE_SIGMA, 2.0), rest.size(), 2.0).to_plane();
+    rest.zip(&noise, |rest, noise| rest / (noise * noise + floor))
 }
 
 /// Applies to `original` the tone curve that best explains `suspect` where `valid` is 1.

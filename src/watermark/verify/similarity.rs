@@ -37,6 +37,10 @@ const PART_WINDOW_STRUCTURE_MIN: f32 = 0.4;
 /// correlation over all cells. Unrelated images stay below both.
 const RESEMBLANCE_SIMILARITY_MIN: f32 = 0.1;
 const RESEMBLANCE_CORRELATION_MIN: f32 = 0.35;
+/// A part that is too small to name anybody has at least this much structure, counted in cells.
+const FRAGMENT_STRUCTURE_MIN: f32 = 3.0;
+/// Moiré and glare add steps of up to this many grey levels (root mean square) to a window.
+const INTERFERENCE_LEVELS_MAX: f32 = 9.0;
 /// Overlays are removed in an image of this many samples, squared. Their strokes have at most this
 /// radius in samples, and differ from their surroundings by more than this many grey levels.
 const OVERLAY_SIDE: f64 = 400.0;
@@ -66,26 +70,34 @@ pub(crate) struct Comparison {
     pub verdict: Verdict,
     /// The share of the visible structure that matches, 0 to 1.
     pub similarity: f32,
-    /// The same before an overlay was removed. Users get this one, because a forger can draw
-    /// another image with strokes.
-    pub unfiltered_similarity: f32,
+    /// The share that users get. It ignores faint interference, such as moiré. But it counts an
+    /// overlay, because a forger can draw another image with strokes.
+    pub reported_similarity: f32,
+    /// True if at least a small part matches closely.
+    pub has_fragment: bool,
     /// 1 for the cells that match and for their neighbours, otherwise 0.
     matches: Plane,
     /// 1 for the visible cells that do not match, otherwise 0.
     mismatches: Plane,
+    /// True for the cells that match themselves.
+    good: Vec<bool>,
     cell_units: f64,
 }
 
 /// Returns the compressed difference from each value to the one `distance` to the right, and to
 /// the one as far below. It is NaN at the border, and where a value is NaN.
 pub(crate) fn steps(cells: &Plane, distance: usize) -> [Plane; 2] {
+    differences(cells, distance).map(|plane| plane.map(|step| step / (step.abs() + STEP_LEVELS)))
+}
+
+/// Like [`steps`], in grey levels.
+fn differences(cells: &Plane, distance: usize) -> [Plane; 2] {
     let [width, height] = cells.size();
     [(distance, 0), (0, distance)].map(|(right, down)| {
         let step = |(y, x): (usize, usize)| {
             let is_inside = x + right < width && y + down < height;
             let next = if is_inside { cells.row(y + down)[x + right] } else { f32::NAN };
-            let step = next - cells.row(y)[x];
-            step / (step.abs() + STEP_LEVELS)
+            next - cells.row(y)[x]
         };
         Plane { width, height, values: iproduct!(0..height, 0..width).map(step).collect() }
     })
@@ -100,6 +112,8 @@ struct StepCorrelation {
     seen_structure: f32,
     /// The same for the recorded image.
     known_structure: f32,
+    /// The variance of the suspect's steps that the recorded image does not explain.
+    foreign_variance: f32,
 }
 
 impl StepCorrelation {
@@ -133,6 +147,7 @@ impl StepCorrelation {
             correlation: uv / (uu * vv).sqrt(),
             seen_structure: structure(uu),
             known_structure: structure(vv),
+            foreign_variance: uu - uv.max(0.0).powi(2) / (vv + 1.0),
         }
     }
 
@@ -172,10 +187,10 @@ pub(crate) fn despite_overlay(
         let comparison = compare(&filtered);
         (comparison.similarity >= SIMILARITY_MIN).then_some(comparison)
     };
-    let unfiltered_similarity = plain.similarity;
+    let reported_similarity = plain.reported_similarity;
     // Negating the image turns dark strokes into bright ones.
     let best = [1.0, -1.0].into_iter().find_map(without).unwrap_or(plain);
-    Comparison { unfiltered_similarity, ..best }
+    Comparison { reported_similarity, ..best }
 }
 
 /// Returns the means of `suspect` over cells of `factor` samples. They are NaN beyond the image.
@@ -217,6 +232,8 @@ impl Comparison {
         let [width, height] = size;
         let cells = iproduct!(0..height, 0..width);
         let means = cell_means(suspect, factor, size);
+        let seen_levels = differences(&means, 1);
+        let known_levels = differences(known, 1);
         let seen = steps(&means, 1);
         let known = steps(known, 1);
         let compare = |(y, x): (usize, usize)| {
@@ -233,11 +250,18 @@ impl Comparison {
         let structure: f32 = visible.clone().map(StepCorrelation::any_structure).sum();
         let similarity = (matching + 0.1) / (structure + 0.1);
         let is_whole = similarity >= SIMILARITY_MIN;
+        let foreign_structure = |(cell, correlation): (_, &Option<StepCorrelation>)| {
+            let mismatch = correlation.filter(|it| !it.is_match())?;
+            let levels = StepCorrelation::new(&seen_levels, &known_levels, window(cell, 1, size));
+            let is_foreign = levels.foreign_variance > INTERFERENCE_LEVELS_MAX.powi(2);
+            is_foreign.then(|| mismatch.any_structure())
+        };
+        let foreign: f32 = cells.clone().zip(&windows).filter_map(foreign_structure).sum();
+        let shared: f32 = visible.clone().map(StepCorrelation::shared_structure).sum();
         let has_part = || {
             let own =
                 |cell| StepCorrelation::new(&known, &known, window(cell, 1, size)).known_structure;
             let known_structure: f32 = cells.clone().map(own).sum();
-            let shared: f32 = visible.clone().map(StepCorrelation::shared_structure).sum();
             shared >= PART_STRUCTURE_SHARE_MIN * known_structure
                 && shared >= PART_CELL_SHARE_MIN * (width * height) as f32
         };
@@ -246,6 +270,7 @@ impl Comparison {
             similarity >= RESEMBLANCE_SIMILARITY_MIN
                 || correlation.abs() >= RESEMBLANCE_CORRELATION_MIN
         };
+        let has_fragment = shared >= FRAGMENT_STRUCTURE_MIN;
         let verdict = if visible.clone().count() < CELLS_MIN {
             Verdict::Unknown
         } else if is_whole || has_part() {
@@ -261,15 +286,18 @@ impl Comparison {
             Some(window) => window.shared_structure() > PART_WINDOW_STRUCTURE_MIN,
             None => false,
         };
+        let good = cells.clone().map(is_evidence).collect();
         let matches = cells.map(|cell| f32::from(window(cell, 2, size).any(is_evidence)));
         let mismatches =
             windows.iter().map(|cell| f32::from(cell.is_some_and(|window| !window.is_match())));
         Self {
             verdict,
             similarity,
-            unfiltered_similarity: similarity,
+            reported_similarity: (matching + 0.1) / (matching + foreign + 0.1),
+            has_fragment,
             matches: Plane { width, height, values: matches.collect() },
             mismatches: Plane { width, height, values: mismatches.collect() },
+            good,
             cell_units,
         }
     }
@@ -288,6 +316,11 @@ impl Comparison {
             (true, true) => CellFit::Nearby,
             (true, false) => CellFit::Good,
         }
+    }
+
+    /// Returns true if the cell with this index is visible, and matches.
+    pub fn is_good(&self, cell: usize) -> bool {
+        self.good[cell]
     }
 
     /// Sets the samples of `plane` that do not show the recorded image to 0. It covers `frame`.

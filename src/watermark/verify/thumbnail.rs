@@ -10,7 +10,7 @@ use crate::detect::detector::Candidate;
 use crate::signal::frame::{Frame, SHORT_SIDE_MIN};
 use crate::signal::pattern::PERIOD;
 use crate::verify::similarity::{Comparison, despite_overlay, steps};
-use crate::vision::homography::{Homography, contains};
+use crate::vision::homography::{Homography, Point, centroid, contains};
 use crate::vision::plane::{ImageView, Plane};
 use crate::vision::resample::{Rectified, Resampler};
 
@@ -19,10 +19,15 @@ const CELL: usize = 48;
 /// The greatest common divisor of [`CELL`] and [`PERIOD`]. At every possible position, the cells
 /// lie on a lattice with this spacing.
 const LATTICE: usize = 16;
+/// The side of a cell in lattice points.
+const STRIDE: usize = CELL / LATTICE;
 /// Bounds the search. A suspect of 6 times the original's area has 25,000 lattice points.
 const LATTICE_POINTS_MAX: usize = 150_000;
 /// The most positions that are returned.
 const POSITIONS_MAX: usize = 6;
+/// The same for a part. Its agreement is summed under a Gaussian window of this many cells.
+const PART_POSITIONS_MAX: usize = 2;
+const PART_SIGMA: f64 = 2.0;
 /// A position must reach this share of the best one's agreement.
 const AGREEMENT_SHARE_MIN: f32 = 0.7;
 /// The image and the searched region overlap by at least one of this many parts of the smaller one.
@@ -46,6 +51,8 @@ struct Lattice {
     steps: [Plane; 2],
     /// Maps the lattice's units to the suspect's pixels.
     to_image: Homography,
+    /// The centre of the region, in the lattice's units.
+    centre: Point,
 }
 
 /// A possible position of the frame on the lattice.
@@ -125,59 +132,101 @@ impl Thumbnail {
     /// Returns the likeliest transforms from the frame to `image` that agree with `candidate`, best
     /// first.
     pub(crate) fn locate(&self, image: &ImageView, candidate: &Candidate) -> Vec<Homography> {
-        let Some(Lattice { steps: seen, to_image }) = sample_lattice(image, candidate) else {
-            return Vec::new();
-        };
+        let Some(lattice) = sample_lattice(image, candidate) else { return Vec::new() };
         let [columns, rows] = self.size();
-        let [width, height] = seen[0].size();
-        let stride = CELL / LATTICE;
-        let period = PERIOD / LATTICE;
-        // Where the frame's corner may lie on the lattice.
-        let corners = |cells: usize, points: usize| {
-            let first = (cells * stride).next_multiple_of(period) as isize;
-            (-first..points as isize).step_by(period)
-        };
-        let layers: Vec<_> = self.layers().iter().map(|layer| steps(layer, 1)).collect();
         // The pattern was found in the region, so the image cannot just touch it.
-        let visible =
-            seen.iter().flat_map(|axis| &axis.values).filter(|step| !step.is_nan()).count();
-        let overlap_min = (visible / (stride * stride)).min(2 * columns * rows) / OVERLAP_PARTS;
-        let agreement = |known: &[Plane; 2], [left, top]: [isize; 2]| {
-            let cells = |corner: isize, cells: usize, points: usize| {
-                let on_lattice = move |cell| (cell, (corner + (cell * stride) as isize) as usize);
-                (0..cells).map(on_lattice).filter(move |&(_, point)| point < points)
-            };
-            let pairs = iproduct!(cells(top, rows, height), cells(left, columns, width), 0..2);
-            let terms = pairs.map(|((row, y), (column, x), axis)| {
-                let u = seen[axis].row(y)[x];
-                let v = known[axis].row(row)[column];
-                // The constant prefers a large overlap in flat images.
-                u * v - 0.25 * (u - v) * (u - v) + 0.005
-            });
+        let steps = lattice.steps.iter().flat_map(|axis| &axis.values);
+        let visible = steps.filter(|step| !step.is_nan()).count();
+        let overlap_min = (visible / (STRIDE * STRIDE)).min(2 * columns * rows) / OVERLAP_PARTS;
+        let positions = self.rank(&lattice, |known, corner| {
             let mut count = 0;
             let mut sum = 0.0;
-            terms.filter(|term| !term.is_nan()).for_each(|term| {
+            lattice.agreements(known, corner).for_each(|(_, agreement)| {
                 count += 1;
-                sum += term;
+                sum += agreement;
             });
             (count >= overlap_min).then_some(sum)
-        };
+        });
+        let best = positions.first().map_or(0.0, |best| best.agreement);
+        let agreement_min = best.min(AGREEMENT_SHARE_MIN * best);
+        let likeliest = positions.into_iter().take(POSITIONS_MAX);
+        let likeliest = likeliest.filter(|position| position.agreement >= agreement_min);
+        likeliest.map(|position| lattice.to_image_from(position.corner)).collect()
+    }
+
+    /// Like [`Self::locate`], for an `image` that has only a small part of the original, such as its
+    /// subject on another background. Ranks the positions by the part that agrees best.
+    pub(crate) fn locate_part(&self, image: &ImageView, candidate: &Candidate) -> Vec<Homography> {
+        let Some(lattice) = sample_lattice(image, candidate) else { return Vec::new() };
+        let [columns, rows] = self.size();
+        let positions = self.rank(&lattice, |known, corner| {
+            let mut cells = Plane::new(columns, rows);
+            for (cell, agreement) in lattice.agreements(known, corner) {
+                cells.values[cell] += agreement;
+            }
+            cells.blurred(PART_SIGMA).values.into_iter().reduce(f32::max)
+        });
+        let likeliest = positions.into_iter().take(PART_POSITIONS_MAX).map(|it| it.corner);
+        // A flat part agrees everywhere. But a new background usually keeps the framing.
+        let centred = [0, 1].map(|axis| {
+            let margin = lattice.centre[axis] - self.frame.extent()[axis] / 2.0;
+            (margin / PERIOD as f64).round() as isize * (PERIOD / LATTICE) as isize
+        });
+        likeliest.chain([centred]).map(|corner| lattice.to_image_from(corner)).collect()
+    }
+
+    /// Returns all positions on `lattice`, best first. `agreement` rates the [`steps`] of one layer
+    /// at one corner, or rules that corner out.
+    fn rank(
+        &self,
+        lattice: &Lattice,
+        agreement: impl Fn(&[Plane; 2], [isize; 2]) -> Option<f32>,
+    ) -> Vec<Position> {
+        let period = PERIOD / LATTICE;
+        let [lefts, tops] = [0, 1].map(|axis| {
+            let first = (self.size()[axis] * STRIDE).next_multiple_of(period) as isize;
+            (-first..lattice.steps[0].size()[axis] as isize).step_by(period)
+        });
+        let layers: Vec<_> = self.layers().iter().map(|layer| steps(layer, 1)).collect();
         let position = |(left, top): (isize, isize)| {
             let corner = [left, top];
             let agreements = layers.iter().filter_map(|layer| agreement(layer, corner));
             Some(Position { corner, agreement: agreements.reduce(f32::max)? })
         };
-        let all = iproduct!(corners(columns, width), corners(rows, height));
-        let mut positions: Vec<Position> = all.filter_map(position).collect();
+        let mut positions: Vec<Position> = iproduct!(lefts, tops).filter_map(position).collect();
         positions.sort_by(|a, b| b.agreement.total_cmp(&a.agreement));
-        let best = positions.first().map_or(0.0, |best| best.agreement);
-        let agreement_min = best.min(AGREEMENT_SHARE_MIN * best);
-        let transform = |position: Position| {
-            let shift = position.corner.map(|point| (point * LATTICE as isize) as f64);
-            Homography::translation(shift).then(&to_image)
+        positions
+    }
+}
+
+impl Lattice {
+    /// Lays the steps of a thumbnail on the lattice, with their top left corner at this point. For
+    /// each visible step, returns the index of its cell and how well it agrees with the suspect.
+    fn agreements(
+        &self,
+        known: &[Plane; 2],
+        [left, top]: [isize; 2],
+    ) -> impl Iterator<Item = (usize, f32)> {
+        let [columns, rows] = known[0].size();
+        let [width, height] = self.steps[0].size();
+        let cells = |corner: isize, cells: usize, points: usize| {
+            let on_lattice = move |cell| (cell, (corner + (cell * STRIDE) as isize) as usize);
+            (0..cells).map(on_lattice).filter(move |&(_, point)| point < points)
         };
-        let likeliest = positions.into_iter().take(POSITIONS_MAX);
-        likeliest.filter(|position| position.agreement >= agreement_min).map(transform).collect()
+        let pairs = iproduct!(cells(top, rows, height), cells(left, columns, width), 0..2);
+        let terms = pairs.map(move |((row, y), (column, x), axis)| {
+            let u = self.steps[axis].row(y)[x];
+            let v = known[axis].row(row)[column];
+            // The constant prefers a large overlap in flat images.
+            (row * columns + column, u * v - 0.25 * (u - v) * (u - v) + 0.005)
+        });
+        terms.filter(|(_, term)| !term.is_nan())
+    }
+
+    /// Returns the transform to the suspect from a frame whose top left corner is at this point.
+    fn to_image_from(&self, corner: [isize; 2]) -> Homography {
+        let shift = corner.map(|point| (point * LATTICE as isize) as f64);
+        Homography::translation(shift).then(&self.to_image)
     }
 }
 
@@ -204,10 +253,10 @@ fn sample_lattice(image: &ImageView, candidate: &Candidate) -> Option<Lattice> {
         let is_seen = x < width && y < height && contains(&candidate.region, centre);
         if is_seen { blocks.row(y)[x] } else { f32::NAN }
     };
-    let side = CELL / LATTICE;
     let mean = |(y, x): (usize, usize)| {
-        iproduct!(y..y + side, x..x + side).map(block).sum::<f32>() / (side * side) as f32
+        iproduct!(y..y + STRIDE, x..x + STRIDE).map(block).sum::<f32>() / (STRIDE * STRIDE) as f32
     };
     let cells = Plane { width, height, values: iproduct!(0..height, 0..width).map(mean).collect() };
-    Some(Lattice { steps: steps(&cells, side), to_image })
+    let [x, y] = centroid(&candidate.region);
+    Some(Lattice { steps: steps(&cells, STRIDE), to_image, centre: [x - left, y - top] })
 }

@@ -57,14 +57,14 @@ impl Plane {
 
     /// Returns the luma of `image`, downscaled by `factor` (at least 1).
     pub fn from_image(image: &ImageView, factor: f64) -> Self {
-        Self::from_clipped_image(image, [0, u8::MAX], factor)
+        Self::from_edited_image(image, |sample| sample, factor)
     }
 
-    /// Like [`Self::from_image`], but first limits the samples to the range from `low` to `high`.
-    pub fn from_clipped_image(image: &ImageView, [low, high]: [u8; 2], factor: f64) -> Self {
+    /// Like [`Self::from_image`], but first applies `edit` to each sample.
+    pub fn from_edited_image(image: &ImageView, edit: impl Fn(u8) -> u8, factor: f64) -> Self {
         Self::downscale_rows(image.width, image.height, factor, |y, row| {
             let pixels = row.iter_mut().zip(image.row(y));
-            vectorised(|| pixels.for_each(|(out, &v)| *out = v.max(low).min(high).into()));
+            vectorised(|| pixels.for_each(|(out, &v)| *out = edit(v).into()));
         })
     }
 
@@ -125,6 +125,18 @@ impl Plane {
             row[self.width - 1] = 0.0;
         }
         planes
+    }
+
+    /// Returns the maximum of each 3 × 3 neighbourhood.
+    pub fn dilated(&self) -> Self {
+        let mut out = Self::new(self.width, self.height);
+        let mut columns = vec![f32::MIN; self.width + 2];
+        for y in 0..self.height {
+            let rows = [y.saturating_sub(1), y, (y + 1).min(self.height - 1)].map(|y| self.row(y));
+            write_maximum(rows, &mut columns[1..]);
+            write_maximum([&columns, &columns[1..], &columns[2..]], out.row_mut(y));
+        }
+        out
     }
 
     /// Rounds the values to 8-bit samples.
@@ -252,6 +264,11 @@ impl Plane {
         }
         out
     }
+}
+
+/// Writes the maximum of three rows to `out`, as far as the shortest of them reaches.
+fn write_maximum([a, b, c]: [&[f32]; 3], out: &mut [f32]) {
+    vectorised(|| izip!(out, a, b, c).for_each(|(out, a, b, c)| *out = a.max(*b).max(*c)));
 }
 
 /// A 1D box filter that downscales by a fractional factor.

@@ -87,8 +87,8 @@ impl Resampler {
     }
 
     /// Filters the source, before any interpolation has blurred its edges.
-    pub fn filter(&mut self, filter: impl FnOnce(&Plane) -> Plane) {
-        self.source = filter(&self.source);
+    pub fn filtered(&self, filter: impl FnOnce(&Plane) -> Plane) -> Self {
+        Self { source: filter(&self.source), ..*self }
     }
 
     /// Returns the rectangle. With `flow`, each sample is read at its position plus that

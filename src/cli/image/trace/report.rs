@@ -38,8 +38,9 @@ const POLICY: &str = "default-src 'none'; img-src data:; style-src 'unsafe-inlin
 const LIMITS: [&str; 7] = [
     "A match proves that the image was made from that copy. It does not prove who leaked it.",
     "Anybody who has the recipient's copy, or a post of it, can pass it on.",
-    "The content may have been changed, and colours are not compared. A watermark can also be \
-     moved into an image that looks alike. So compare the leak with the original yourself.",
+    "The content may have been changed, and only informed detection compares colours. A watermark \
+     can also be moved into an image that looks alike. So compare the leak with the original \
+     yourself.",
     "Whoever has the cluster's watermark key can forge any recipient's copy.",
     "The probabilities cover only coincidence. They are not the probability of innocence.",
     "A lead is not proof. A recipient who is not named is not cleared either: edits can remove a \

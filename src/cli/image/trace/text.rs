@@ -113,7 +113,7 @@ impl Finding<'_> {
         } else if is_blind && partial.is_some() {
             lines.push("  confirm this with --original before you act on it".into());
         } else if is_informed && partial.is_some() {
-            lines.push("  the rest differs from the original and may be forged; look at it".into());
+            lines.push("  the name holds only for that part; the rest was changed or added".into());
         }
         let advice = if is_informed { "" } else { "; pass --original for stronger evidence" };
         for view in &self.copies {
@@ -292,7 +292,7 @@ the copy made for carl (record carl); scaled to 50 %; by chance: tiny
         };
         let partial = lines(0.794);
         assert!(partial[0].contains("; only 79 % of it matches"), "{partial:?}");
-        assert!(partial[1].contains("may be forged"), "{partial:?}");
+        assert!(partial[1].contains("the name holds only for that part"), "{partial:?}");
         let whole = lines(0.796);
         assert!(whole.len() == 1 && !whole[0].contains("only"), "{whole:?}");
     }

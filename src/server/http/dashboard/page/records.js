@@ -101,6 +101,7 @@ export function recordDetails(record) {
     ["For", recipient(record)],
     ["Title", record.mark?.title],
     ["Watermark", record.mark && code(record.mark.id)],
+    ["Signal", record.signal?.replace("_", " ")],
     ["Marked again from", record.mark?.parents?.map(({ id }) => `the copy with watermark ${id}`).join(", ")],
     ["Recipient erased in", record.erasure?.recipients.join(", ") || null],
     ["Title erased in", record.erasure?.titles.join(", ") || null],

@@ -30,6 +30,7 @@ class Copy:
     record: str
     watermark_id: int
     path: pathlib.Path
+    is_strong: bool
 
     def image(self):
         return images.load(self.path)
@@ -96,7 +97,7 @@ class Client:
         file, record = base64.b64decode(body.get("image_b64") or body["picture_b64"]), body["record"]
         path = self.directory / f"{recipient}-{record['id']}{images.extension_of(file)}"
         path.write_bytes(file)
-        return Copy(record["id"], int(record["mark"]["id"], 16), path)
+        return Copy(record["id"], int(record["mark"]["id"], 16), path, body.get("robustness") == "strong")
 
     def distribute(self, original, recipients=RECIPIENTS):
         """Marks the file at this path for each recipient."""

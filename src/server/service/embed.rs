@@ -147,8 +147,8 @@ impl Service {
         Ok(EmbedResult { receipt, stego, secret_bytes, quality, memory })
     }
 
-    /// Returns what this node knows against the cover of `record`: it is public, or another record
-    /// has it. Every token that may embed may also read records.
+    /// Returns what this node knows against the cover of `record`: it is public, a stego image, or
+    /// the cover of another record. Every token that may embed may also read records.
     ///
     /// The record is committed already, so this needs no quorum and never fails.
     async fn cover_risk(&self, input: &EmbedInput, record: &Record) -> Option<Risk> {
@@ -163,6 +163,9 @@ impl Service {
         let filter = RecordFilter { image: Some(choice.sha256), ..RecordFilter::default() };
         // One of the two may be `record`.
         let uses = self.deps().rt.blocking(move || ledger.list(&filter, None, 2)).await.ok()?;
+        if uses.iter().any(|other| other.mark.is_none() && other.stego_sha256 == choice.sha256) {
+            return Some(Risk::OverwrittenSecret);
+        }
         uses.iter().any(|other| other.id != record.id).then_some(Risk::ReusedCover)
     }
 

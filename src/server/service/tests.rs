@@ -117,6 +117,12 @@ async fn robust_embed_is_recorded_as_jpeg_and_a_retry_returns_the_same_image() {
         embed(b"attack at dusk").await,
         Err(ServiceError::IdempotencyConflict { .. })
     ));
+    // An ordinary embed does not look for a robust secret, but the ledger knows the file.
+    let cover = Some(first.stego.file.clone());
+    let again =
+        EmbedRequest { cover, method: None, passphrase: passphrase(), ..request(None, b"x") };
+    let warnings = service.embed(again, admit(service).await).await.unwrap().stego.warnings;
+    assert!(warnings.contains(&EmbedWarning::Risk(Risk::OverwrittenSecret)), "{warnings:?}");
     let extracted = service.extract(first.stego.file, passphrase(), admit(service).await).await;
     assert_eq!(extracted.unwrap().secret, "attack at dawn");
 }

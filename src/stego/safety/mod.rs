@@ -100,7 +100,7 @@ pub enum Risk {
     )]
     ReusedCover,
     /// The cover is a stego image.
-    #[error("the cover already has a secret, which the result no longer holds; use a new cover")]
+    #[error("the cover already has a secret, and one of the two will be lost; use a new cover")]
     OverwrittenSecret,
 }
 

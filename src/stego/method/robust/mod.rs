@@ -17,7 +17,7 @@ mod spectrum;
 mod tests;
 mod writer;
 
-use stegcluster_imaging::decode::{Image, ImageFile, Shape};
+use stegcluster_imaging::decode::{Image, ImageFile, Shape, is_jpeg};
 use stegcluster_imaging::luma::luma;
 use stegcluster_types::{Background, CoverInfo, Method, OutputFormat, RobustCapacity};
 
@@ -30,7 +30,7 @@ use self::writer::{Change, Writer};
 use crate::error::{Result, StegoError};
 use crate::payload::compress::{self, PackFlags, PackedSecret, ReserveFn, Secret};
 use crate::payload::keys::{MasterKey, Passphrase};
-use crate::warning::EmbedWarning;
+use crate::warning::{EmbedWarning, warnings};
 use crate::{EmbedParams, StegoImage, limits};
 
 /// A stronger change (a PSNR of 28 dB) spoils any image, so the cover is rejected.
@@ -89,8 +89,10 @@ fn embed_with_key(params: &EmbedParams<'_>, key: impl FnOnce() -> MasterKey) -> 
     if bytes_max.is_none() || needed_bytes > available_bytes {
         return Err(StegoError::RobustTooLarge { needed_bytes, available_bytes });
     }
+    let has_ordinary_secret = has_ordinary_secret(params);
     let master = key();
     let cover = RobustCover::open(source)?;
+    let overwrites = has_ordinary_secret || reader::read(&cover.host.luma, &master).is_ok();
     let written = write_checked(&cover, &master, params.seed, &packed)?;
     let (file, change) = written.ok_or(StegoError::RobustTooWeak { needed_bytes })?;
     let (file, losses) = cover.finish(file, params.metadata);
@@ -98,7 +100,7 @@ fn embed_with_key(params: &EmbedParams<'_>, key: impl FnOnce() -> MasterKey) -> 
     Ok(StegoImage {
         file: file.into(),
         method: Method::Jpeg,
-        warnings: visible.into_iter().chain(losses.into_iter().map(EmbedWarning::Loss)).collect(),
+        warnings: visible.into_iter().chain(warnings(None, overwrites, &losses)).collect(),
         cover_info: CoverInfo {
             width,
             height,
@@ -108,6 +110,17 @@ fn embed_with_key(params: &EmbedParams<'_>, key: impl FnOnce() -> MasterKey) -> 
         },
         pdq: cover.pdq,
     })
+}
+
+/// Returns true if the cover is a JPEG with a secret of the method `jpeg`, open or with this passphrase.
+fn has_ordinary_secret(params: &EmbedParams<'_>) -> bool {
+    let file = params.cover.bytes;
+    let opens = |passphrase| {
+        // The secret is not needed, so it gets no memory.
+        let result = crate::method::jpeg::extract(file, passphrase, &mut |_| false);
+        matches!(result, Ok(_) | Err(StegoError::OutOfMemory))
+    };
+    is_jpeg(file) && (opens(None) || params.passphrase.is_some_and(|it| opens(Some(it))))
 }
 
 fn packed_bytes_max(shape: &Shape) -> Option<usize> {

@@ -58,6 +58,17 @@ fn send(image: &Image, width: usize, format: LossyFormat, quality: u8) -> Image 
 }
 
 #[test]
+fn cover_with_a_secret_gets_a_warning() {
+    let overwritten = EmbedWarning::Risk(crate::Risk::OverwrittenSecret);
+    let robust = embed(PHOTO, b"old").unwrap();
+    assert!(!robust.warnings.contains(&overwritten));
+    let ordinary = Codec::new(CoverCache::new(0)).embed(&params(PHOTO, b"old")).unwrap();
+    for old in [robust, ordinary] {
+        assert!(embed(&old.file, b"new").unwrap().warnings.contains(&overwritten));
+    }
+}
+
+#[test]
 fn a_kilobyte_survives_two_messengers() {
     let secret = noise(1, 1024);
     let stego = embed(PHOTO, &secret).unwrap();

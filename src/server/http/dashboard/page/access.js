@@ -69,7 +69,7 @@ function showPrompt(node, reason, forAll) {
   byId("token-why").textContent = reason;
   byId("token-where").replaceChildren(
     ...(forAll
-      ? ["Your operator has one for you, from the file that the nodes were started with ", h("code", {}, "--tokens"), "."]
+      ? ["Your operator has one for you, from the cluster’s token file."]
       : ["It is in the file ", h("code", {}, "admin.token"), ` in the data directory of ${node ?? "the node"}; the node shows the path when it starts.`]),
   );
   input.value = "";

@@ -4,13 +4,15 @@
 
 import { adminTokenFor, promptToken, forgetToken, tokenFor } from "./access.js";
 import { h } from "./dom.js";
+import { sha256 } from "./sha256.js";
 import { state } from "./state.js";
 import { baseUrl, isGone, reachable } from "./streams.js";
 import { bytes, sentence } from "./format.js";
+import { reword } from "./wording.js";
 
 export class ApiError extends Error {
   constructor(node, problem, status) {
-    super(problem.error ?? `status ${status}`);
+    super(reword(problem.error ?? `status ${status}`));
     this.node = node;
     this.problem = problem;
     this.status = status;
@@ -66,14 +68,14 @@ function advice(error) {
 
 /**
  * Shows in `box` what failed (`action`, such as "embed the file"), on which node, and what to do.
- * Hides the box if the user cancelled.
+ * Hides the box if the user cancelled. An error of this page may bring its own `advice`.
  */
 export function showError(box, action, error) {
   box.hidden = error.name === "AbortError";
   if (box.hidden) return;
   const where = error.node ? `${error.node} reports: ` : "";
-  const what = error instanceof ApiError ? error.message : `${error.message} (in this page)`;
-  const hint = error instanceof ApiError ? advice(error) : "Reload the page.";
+  const hint = error instanceof ApiError ? advice(error) : (error.advice ?? "Reload the page.");
+  const what = error instanceof ApiError || error.advice ? error.message : `${error.message} (in this page)`;
   box.replaceChildren(
     h("strong", {}, `Could not ${action}. `),
     h("span", {}, where + sentence(what)),
@@ -91,7 +93,7 @@ function showText(box, kind, text) {
 export const showBusy = (box, text) => showText(box, "busy", text);
 
 /** Returns a paragraph for each warning of a response. */
-export const warningNotes = (warnings) => warnings.map((warning) => h("p", { class: "message warn" }, sentence(warning)));
+export const warningNotes = (warnings) => warnings.map((warning) => h("p", { class: "message warn" }, sentence(reword(warning))));
 
 /** Shows in `box` what is missing in a form, and focuses the input for it. */
 export function showMissing(box, text, input) {
@@ -147,7 +149,7 @@ async function requestNode(node, path, { admin = false, why = "", headers = {}, 
     } catch (error) {
       if (signal?.aborted) throw error;
       const file = await findUnreadable(init.body);
-      if (file) throw new ApiError(null, { error: `this browser cannot read ${file.name}`, code: "unreadable" }, 0);
+      if (file) throw unreadable(file);
       throw new ApiError(node, UNREACHABLE, 0);
     } finally {
       clearInterval(watch);
@@ -178,10 +180,26 @@ async function findUnreadable(form) {
   return null;
 }
 
+const unreadable = (file) => new ApiError(null, { error: `this browser cannot read ${file.name}`, code: "unreadable" }, 0);
+
+const digests = new WeakMap();
+
+/** Returns the SHA-256 by which the ledger knows a user's file. Reads each file only once. */
+export async function fileDigest(file) {
+  try {
+    if (!digests.has(file)) digests.set(file, await sha256(file));
+  } catch {
+    throw unreadable(file);
+  }
+  return digests.get(file);
+}
+
 const aborted = () => Object.assign(new Error("cancelled"), { name: "AbortError" });
 
-export async function requestJson(path, options) {
-  return (await request(path, options)).json();
+/** Like `request`, but asks for JSON and returns the parsed body. */
+export async function requestJson(path, options = {}) {
+  const headers = { Accept: "application/json", ...options.headers };
+  return (await request(path, { ...options, headers })).json();
 }
 
 /** Returns a new UUIDv7 (RFC 9562, section 5.7), like the ids that the service generates. */

@@ -7,6 +7,7 @@ import { confirm } from "./confirm.js";
 import { announce, byId, h, setClass, setText } from "./dom.js";
 import { nodes, on, state } from "./state.js";
 import { reachable } from "./streams.js";
+import { reword } from "./wording.js";
 
 const message = byId("drill-message");
 
@@ -15,7 +16,7 @@ const durations = (seconds) => seconds.map((s) => (s ? [String(s * 1000), `${s} 
 const FAULTS = {
   crash: {
     name: "Crash",
-    text: (node) => `The process of ${node} exits immediately, as by SIGKILL. Something must restart it: serve --supervise, or systemd.`,
+    text: (node) => `The process of ${node} exits immediately, as by SIGKILL. A supervisor such as systemd must restart it.`,
   },
   freeze: {
     name: "Freeze",
@@ -57,7 +58,7 @@ async function sendAdmin(action, path, body, target) {
       admin: true,
       why: `To ${action}, ${node} requires its admin token.`,
     });
-    message.textContent = `${response.node ?? node}: ${response.done ?? "done"}`;
+    message.textContent = `${response.node ?? node}: ${reword(response.done ?? "done")}`;
     message.className = "message good";
     announce(message.textContent);
   } catch (error) {

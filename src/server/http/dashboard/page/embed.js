@@ -7,6 +7,7 @@ import { dropZone } from "./drop.js";
 import { drawChanges, fromBase64, showBlob, showImage } from "./image.js";
 import { onShown } from "./router.js";
 import { bytes, number, plural } from "./format.js";
+import { reword } from "./wording.js";
 
 const BUILT_IN = 50;
 const OFFERED = 6;
@@ -93,7 +94,7 @@ function selectedMethod(capacity) {
 
 /** Returns a sentence on how much is hard to detect, with a leading space. */
 function safety(safe_bytes, no_safe_size) {
-  if (no_safe_size) return ` No size is safe: ${no_safe_size}.`;
+  if (no_safe_size) return ` No size is safe: ${reword(no_safe_size)}.`;
   if (!safe_bytes) return "";
   return ` Up to ${bytes(safe_bytes)} are hard to detect${isEncrypted() ? "" : " with a passphrase"}.`;
 }

@@ -10,6 +10,11 @@ const rotr = (word, bits) => (word >>> bits) | (word << (32 - bits));
 
 /** Returns the digest of a Blob as 64 hex digits. */
 export async function sha256(blob) {
+  // The browser's own implementation is several times as fast.
+  if (crypto.subtle) {
+    const digest = new Uint8Array(await crypto.subtle.digest("SHA-256", await blob.arrayBuffer()));
+    return Array.from(digest, (byte) => byte.toString(16).padStart(2, "0")).join("");
+  }
   const padding = new DataView(new ArrayBuffer(72 - ((blob.size + 8) % 64)));
   padding.setUint8(0, 0x80);
   padding.setBigUint64(padding.byteLength - 8, BigInt(blob.size * 8));

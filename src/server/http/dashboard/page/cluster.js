@@ -3,6 +3,7 @@
 import { announce, byId, h, setAttr, setClass, setText, svg } from "./dom.js";
 import { isProxied, nodeAddress, nodes, on, state } from "./state.js";
 import { NONE, clockTime, duration, list, millis, number, plural, rate, sentence } from "./format.js";
+import { reword } from "./wording.js";
 
 const COLUMNS = [
   ["Role", (node) => node.role],
@@ -24,6 +25,8 @@ const COLUMNS = [
 const SPARK_POINTS = 60;
 // Suspicions that follow each other within this time belong to the same failure.
 const SUSPICION_GAP_MS = 1500;
+// A leadership transfer explains a leader change within this time, before or after it.
+const TRANSFER_GAP_MS = 10_000;
 // How long a healthy node must be unreachable before the page reports it. A restarting node is back
 // sooner.
 const UNREACHABLE_MS = 5000;
@@ -144,7 +147,7 @@ function fillRow(row, node) {
 
 function detailOf(node) {
   if (node.isSelfReported) return "self-reported";
-  if (!node.healthy) return node.last_error ?? "";
+  if (!node.healthy) return reword(node.last_error ?? "");
   if (node.transferring) return "transferring leadership";
   return node.journal ? `${plural(node.journal, "record")} pending` : node.detector;
 }
@@ -171,9 +174,10 @@ function showTable(all) {
 function summary(all) {
   const { status } = state;
   const me = status.nodes.find((node) => node.id === status.node);
+  const warnings = (status.warnings ?? []).map(reword).map(sentence).join(" ");
   if (silent) return ["bad", `No node responds. This page shows the state at ${silentSince}; retrying.`];
-  if (["stuck runtime", "missing files"].includes(me?.condition)) return ["bad", status.warnings.map(sentence).join(" ")];
-  if (!status.cluster_uuid && status.warnings?.length) return ["warn", status.warnings.map(sentence).join(" ")];
+  if (["stuck runtime", "missing files"].includes(me?.condition)) return ["bad", warnings];
+  if (!status.cluster_uuid && warnings) return ["warn", warnings];
   if (me?.mode === "solo") return ["warn", `${me.id} reaches no quorum and is in solo mode. It drains its journal when the others are back.`];
   if (!status.quorum) return ["bad", "No quorum: writes wait until a majority of the voters reach each other."];
   const faulted = all.filter((node) => node.mode === "faulted").map((node) => node.id);
@@ -188,9 +192,9 @@ function summary(all) {
   if (faulted.length) return ["warn", `Fault injected: ${list(faulted)}. Restore it under Load and drill.${also}`];
   if (down.length) return ["warn", `${also.trim()} ${sentence(spare)}`];
   if (!status.healthy) return ["warn", `Degraded: not all nodes vote and reach each other. ${sentence(spare)}`];
-  if (status.warnings?.length) return ["quiet", status.warnings.map(sentence).join(" ")];
+  if (warnings) return ["quiet", warnings];
   const voters = all.filter((node) => node.voter).length;
-  return ["good", voters > 1 ? `All ${plural(all.length, "node")} healthy, ${spare}.` : "One node, healthy. Start more with --peers to survive its loss."];
+  return ["good", voters > 1 ? `All ${plural(all.length, "node")} healthy, ${spare}.` : "One node, healthy. A cluster of three nodes would survive its loss."];
 }
 
 let silent = false;
@@ -243,21 +247,42 @@ function showAll() {
 
 // ---- Duration of the last leader change ----
 
-function showFailover({ id, term, before }) {
+/** The leader of each term, as far as this page knows. */
+const leaders = new Map();
+
+function onLeader({ id, term }) {
   showLeader();
-  if (!id) {
-    announce(`No leader, term ${term}`);
-    return;
-  }
-  announce(`${id} leads, term ${term}`);
-  const change = state.events.findLast((event) => event.kind === "leader_changed" && event.leader === id && event.term === term);
-  if (!change) return;
-  const recent = (event) => event.time_ms <= change.time_ms && change.time_ms - event.time_ms < 10_000;
-  const suspected = firstSuspicion(change, state.events.filter((event) => event.kind === "suspected" && event.leader !== id && recent(event)));
-  const transfer = state.events.findLast((event) => event.kind === "transferred" && event.to === id && recent(event));
-  const old = suspected?.leader ?? transfer?.node ?? before;
-  const detail = suspected ? `, ${change.time_ms - suspected.time_ms} ms after ${change.reporter} first suspected ${suspected.leader}` : transfer ? ", by leadership transfer" : "";
-  setText(byId("failover"), `Last leader change: ${old && old !== id ? `${old} → ` : ""}${id} at ${clockTime(change.time_ms)}${detail}.`);
+  announce(id ? `${id} leads, term ${term}` : `No leader, term ${term}`);
+  if (id) leaders.set(term, id);
+  showFailover();
+}
+
+function onChange({ kind, leader, term }) {
+  if (kind === "leader_changed" && leader) leaders.set(term, leader);
+  showFailover();
+}
+
+/**
+ * Describes how the current leader came to lead. A status and the events come from several nodes,
+ * in any order, so this runs again after each event.
+ */
+function showFailover() {
+  const { id, term, since_ms } = state.leader;
+  if (!id) return;
+  const reports = state.events.filter((event) => event.kind === "leader_changed" && event.leader === id && event.term === term);
+  const [change] = reports.sort((a, b) => a.time_ms - b.time_ms);
+  const time_ms = change?.time_ms ?? since_ms;
+  const old = leaders.get(Math.max(...[...leaders.keys()].filter((other) => other < term)));
+  setText(byId("failover"), `Last leader change: ${old && old !== id ? `${old} → ` : ""}${id}${time_ms ? ` at ${clockTime(time_ms)}` : ""}${change ? causeOf(change) : ""}.`);
+}
+
+/** Returns the clause that says why the leader changed, or "" if no event explains it. */
+function causeOf(change) {
+  const suspicions = state.events.filter((event) => event.kind === "suspected" && event.leader !== change.leader && event.time_ms <= change.time_ms);
+  const suspected = firstSuspicion(change, suspicions);
+  if (suspected) return `, ${change.time_ms - suspected.time_ms} ms after ${change.reporter} first suspected ${suspected.leader}`;
+  const isTransfer = (event) => event.kind === "transferred" && event.to === change.leader && Math.abs(event.time_ms - change.time_ms) < TRANSFER_GAP_MS;
+  return state.events.some(isTransfer) ? ", by leadership transfer" : "";
 }
 
 /** Returns the first suspicion that led to `change`. Ignores older ones, which had no consequences. */
@@ -274,7 +299,8 @@ export function startCluster() {
   const head = byId("nodes").tHead.rows[0];
   for (const [name, , style] of COLUMNS) head.append(h("th", { scope: "col", role: "columnheader", class: style ?? "" }, name));
   on("status", showAll);
-  on("leader", showFailover);
+  on("leader", onLeader);
+  on("change", onChange);
   on("streams", () => {
     showLive();
     showSummary();

@@ -79,9 +79,8 @@ function applyLeader({ leader, term, reporter, time_ms }) {
 }
 
 function setLeader(id, term, since_ms) {
-  const before = state.leader.id;
   Object.assign(state.leader, { id, term, since_ms });
-  emit("leader", { id, term, before });
+  emit("leader", { id, term });
 }
 
 /**

@@ -4,6 +4,7 @@
 import { byId, h, setText } from "./dom.js";
 import { on } from "./state.js";
 import { clockTime, describe, FAMILIES } from "./format.js";
+import { reword } from "./wording.js";
 
 const LINES_MAX = 400;
 // Reports of the same change may differ by this much, because nodes notice it at different times
@@ -14,22 +15,28 @@ const SUSPICION_WINDOW_MS = 1000;
 
 const list = byId("events");
 const hiddenFamilies = new Set();
-/** Newest first: `{about, term, time_ms, reports, element}`. */
+/** Newest first: `{subject, about, term, time_ms, reports, element}`. */
 let lines = [];
+
+const isBetween = (value, a, b) => Math.min(a, b) <= value && value <= Math.max(a, b);
 
 function addEvent(change) {
   const { family, tone, text, about } = describe(change);
   const isSuspicion = change.kind === "suspected";
   const window_ms = isSuspicion ? SUSPICION_WINDOW_MS : MERGE_WINDOW_MS;
   const isSame = (line) => line.about === about && line.term === change.term && Math.abs(line.time_ms - change.time_ms) < window_ms;
-  const same = lines.find((line) => isSame(line) && (isSuspicion || !line.reports.has(change.reporter)));
+  const subject = `${change.kind} ${change.node ?? ""}`;
+  // "Healthy, down, healthy" is three changes, even if different nodes report the first and the last.
+  // Merging those two would leave "down" as the newest line.
+  const isReversed = (line) => lines.some((other) => other.subject === subject && other.about !== about && isBetween(other.time_ms, line.time_ms, change.time_ms));
+  const same = lines.find((line) => isSame(line) && (isSuspicion || (!line.reports.has(change.reporter) && !isReversed(line))));
   if (same) {
     if (!same.reports.has(change.reporter)) same.reports.set(change.reporter, change.time_ms);
     if (change.time_ms < same.time_ms) move(same, change.time_ms);
     showReports(same);
     return;
   }
-  const line = { about, term: change.term, time_ms: change.time_ms, reports: new Map([[change.reporter, change.time_ms]]) };
+  const line = { subject, about, term: change.term, time_ms: change.time_ms, reports: new Map([[change.reporter, change.time_ms]]) };
   line.reporters = h("span", { class: "reporters" });
   line.time = h("time");
   line.element = h(
@@ -37,7 +44,7 @@ function addEvent(change) {
     { class: `event ${tone}`, "data-family": family, "data-kind": change.kind, hidden: hiddenFamilies.has(family) },
     line.time,
     h("i", { class: "mark", "aria-hidden": "true" }),
-    h("span", { class: "text" }, text),
+    h("span", { class: "text" }, reword(text)),
     line.reporters,
   );
   showTime(line);

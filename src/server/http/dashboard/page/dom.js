@@ -4,6 +4,8 @@
 export const byId = (id) => document.getElementById(id);
 
 const SVG = "http://www.w3.org/2000/svg";
+/** The command line prints and accepts the same number of characters. */
+const SHORT_ID_CHARS = 12;
 
 /**
  * Creates an HTML element. Functions in `props` become event listeners, and other values become
@@ -83,7 +85,10 @@ export function setDetails(list, pairs) {
   );
 }
 
-/** Shows a digest or id, shortened to `shown` characters. The tooltip shows the full text. */
+/** Shows the end of a record id. Its start is a time, which many records share. The tooltip shows the full id. */
+export const shortId = (id) => h("code", { title: id }, id.length > SHORT_ID_CHARS ? `…${id.slice(-SHORT_ID_CHARS)}` : id);
+
+/** Shows a full id, or a digest that is shortened to `shown` characters. The tooltip shows the full text. */
 export function code(text, shown = text.length) {
   const element = h("code", { title: text }, text.slice(0, shown) + (shown < text.length ? "…" : ""));
   return element;

@@ -1,7 +1,7 @@
 // The Records view: shows the ledger page by page, newest first, with filters and a text search.
 
 import { requestJson, showError } from "./api.js";
-import { byId, code, setDetails, h, setText } from "./dom.js";
+import { byId, code, setDetails, h, setText, shortId } from "./dom.js";
 import { onShown } from "./router.js";
 import { sha256 } from "./sha256.js";
 import { mustReadStale } from "./state.js";
@@ -115,10 +115,10 @@ export function recordDetails(record) {
 }
 
 /** Returns a name, and below it a text that ends with a button for the record. */
-export const recordLine = (name, text, record) => h("div", {}, h("strong", {}, name), h("p", { class: "quiet note" }, `${text}; record `, recordButton(record, 8)));
+export const recordLine = (name, text, record) => h("div", {}, h("strong", {}, name), h("p", { class: "quiet note" }, `${text}; record `, recordButton(record, shortId(record.id))));
 
-function recordButton(record, shown) {
-  const button = h("button", { type: "button", class: "link", "aria-label": `Record ${record.id}` }, code(record.id, shown));
+function recordButton(record, label = code(record.id)) {
+  const button = h("button", { type: "button", class: "link", "aria-label": `Record ${record.id}` }, label);
   button.addEventListener("click", () => openRecord(record));
   return button;
 }
@@ -132,8 +132,9 @@ function openRecord(record) {
 /** Shows the first page of the search results. */
 function search() {
   clearTimeout(timer);
-  const [q, name, minutes] = ["search", "for", "since"].map((field) => byId(`records-${field}`).value.trim());
-  filters = { q, for: name, since: minutes && `${minutes}m` };
+  const [text, name, minutes] = ["search", "for", "since"].map((field) => byId(`records-${field}`).value.trim());
+  // A short id may be pasted with its ellipsis.
+  filters = { q: text.replace(/^…/, ""), for: name, since: minutes && `${minutes}m` };
   load(null, []);
 }
 

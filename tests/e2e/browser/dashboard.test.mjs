@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { createHash, randomBytes } from "node:crypto";
-import { mkdtemp, readdir, readFile, rm, writeFile } from "node:fs/promises";
+import { mkdtemp, open, readFile, rm, writeFile } from "node:fs/promises";
 import { createRequire } from "node:module";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -44,6 +44,23 @@ async function assertAccessible(page, what) {
   const { violations } = await page.evaluate(() => axe.run(document, { resultTypes: ["violations"] }));
   const messages = violations.map(({ id, nodes }) => `${id}: ${nodes.map((node) => `${node.target} ${node.failureSummary}`).join("; ")}`);
   assert.deepEqual(messages, [], what);
+}
+
+/** Clicks, and returns the download's `name`, `path` and `bytes`. */
+async function download(page, selector) {
+  const [file] = await Promise.all([page.waitForEvent("download"), page.click(selector)]);
+  return { name: file.suggestedFilename(), path: await file.path(), bytes: await readFile(await file.path()) };
+}
+
+const UNZIP = `
+import base64, io, json, sys, zipfile
+archive = zipfile.ZipFile(io.BytesIO(sys.stdin.buffer.read()))
+print(json.dumps([[name, base64.b64encode(archive.read(name)).decode()] for name in archive.namelist()]))`;
+
+/** Returns the files of a ZIP by name. Python checks each CRC-32. */
+function unzip(bytes) {
+  const entries = JSON.parse(execFileSync("python3", ["-c", UNZIP], { input: bytes, maxBuffer: Infinity }));
+  return new Map(entries.map(([name, content]) => [name, Buffer.from(content, "base64")]));
 }
 
 async function restore(cluster, record) {
@@ -124,7 +141,7 @@ describe("three nodes", () => {
 
       await show(page, "trace");
       await page.setInputFiles("#trace-image input", { name: "holiday.png", mimeType: "image/png", buffer: image });
-      await textIs(page, "#trace-verdict", /^Created by this cluster/);
+      await textIs(page, ".traced .verdict", /^Created by this cluster/);
     });
   });
 
@@ -157,20 +174,20 @@ describe("three nodes", () => {
       await page.setInputFiles("#mark-image input", jpeg);
       await page.click("#mark-form button[type=submit]");
       await textIs(page, "#mark-message", /^Name at least one recipient/);
-      await page.fill("#mark-names", "press, legal\n press\n");
+      await page.fill("#mark-names", "press\n legal\n");
       await page.click("#mark-form button[type=submit]");
-      await page.waitForSelector("#mark-copies li:nth-child(2)");
-      await page.waitForSelector("#mark-message", { state: "hidden" });
-      const names = await page.$$eval("#mark-copies a", (links) => links.map((link) => link.download));
-      assert.deepEqual(names, ["photo.press.jpg", "photo.legal.jpg"]);
+      await page.waitForSelector("#mark-summary");
+      const names = await page.$$eval("#mark-copies li > button", (buttons) => buttons.map((button) => button.ariaLabel));
+      assert.deepEqual(names, ["Download photo.press.jpg", "Download photo.legal.jpg"]);
+      const { id } = (await (await fetch(`${cluster.url("n2")}/api/records?for=press`)).json()).records[0];
+      assert.equal(await page.textContent(`#mark-copies [aria-label="Record ${id}"]`), `…${id.slice(-12)}`);
       await textIs(page, "#mark-shown", /^The copy for press$/);
       await page.click("#mark-flip");
       await textIs(page, "#mark-shown", /^The original$/);
       assert.ok((await page.isVisible("#mark-before")) && !(await page.isVisible("#mark-after")));
       await assertAccessible(page, "marked copies");
 
-      const [download] = await Promise.all([page.waitForEvent("download"), page.click("#mark-copies li:nth-child(2) a")]);
-      const copy = await readFile(await download.path());
+      const { bytes: copy } = await download(page, "#mark-copies li:nth-child(2) > button");
       const leak = async (isRotated) => {
         const part = await page.evaluate(async ([copy, isRotated]) => {
           const bytes = Uint8Array.from(atob(copy), (char) => char.charCodeAt(0));
@@ -186,35 +203,39 @@ describe("three nodes", () => {
       };
       await show(page, "trace");
       await leak(false);
-      await textIs(page, "#trace-verdict", /^This is the copy for legal$/);
+      await textIs(page, ".traced .verdict", /^This is the copy for legal$/);
       assert.match(await page.textContent("#trace-result"), /less than 1 in.*cropped to 5\d %/s);
       await textIs(page, ".traced tbody tr", /^legalnamed/);
       // The outline must show where the part was cut out.
-      const [x, y] = (await page.getAttribute(".traced polygon", "points")).split(",").map(Number);
-      const { width, height } = await page.$eval(".traced rect", (all) => ({ width: all.width.baseVal.value, height: all.height.baseVal.value }));
+      const [x, y] = (await page.getAttribute(".part polygon", "points")).split(",").map(Number);
+      const { width, height } = await page.$eval(".part rect", (all) => ({ width: all.width.baseVal.value, height: all.height.baseVal.value }));
       assert.ok(Math.abs(x / width - 0.2) < 0.03 && Math.abs(y / height - 0.1) < 0.03, `${x}, ${y} of ${width} x ${height}`);
+      assert.ok(await page.isHidden(".traced table"));
+      await page.click(".traced summary");
+      assert.ok(await page.isVisible(".traced table"));
       await assertAccessible(page, "a traced image");
       // The outline must keep the copy upright, so the top left corner of the leak is at the bottom.
       await leak(true);
       await textIs(page, ".traced dl", /rotated by 90° to the right(?!, as)/);
-      const [left, bottom] = (await page.getAttribute(".traced polygon", "points")).split(",").map(Number);
+      const [left, bottom] = (await page.getAttribute(".part polygon", "points")).split(",").map(Number);
       assert.ok(Math.abs(left / width - 0.2) < 0.03 && Math.abs(bottom / height - 0.9) < 0.03, `${left}, ${bottom} of ${width} x ${height}`);
-      assert.equal(await page.locator(".traced svg > rect:not([transform])").count(), 1);
+      assert.equal(await page.locator(".part svg > rect:not([transform])").count(), 1);
 
-      await page.setInputFiles("#trace-original input", { name: "white.bmp", mimeType: "image/bmp", buffer: bmp(300) });
-      await textIs(page, "#trace-message", /No copy was marked from this original/);
-      await page.setInputFiles("#trace-original input", jpeg);
-      await page.waitForSelector("#trace-result");
-      await textIs(page, "#trace-verdict", /^This is the copy for legal$/);
+      const white = { name: "white.bmp", mimeType: "image/bmp", buffer: bmp(300) };
+      await page.setInputFiles("#trace-original input", [white, { ...jpeg, name: "copy.jpg", buffer: copy }, jpeg]);
+      await textIs(page, "#trace-warnings", /^Skipped white\.bmp: no copy was marked.*Skipped copy\.jpg: a marked copy/);
+      await textIs(page, ".traced", /This is the copy for legal.*Detectionwith the original/);
+      const report = await download(page, "#trace-report");
+      assert.equal(report.name, "leaked.report.html");
+      assert.match(report.bytes.toString(), /^<!doctype html>.*legal/is);
       await page.click("#trace-original-clear");
       await page.waitForSelector("#trace-original:not(.filled)");
 
       await page.setInputFiles("#trace-image input", { name: "copy.jpg", mimeType: "image/jpeg", buffer: copy });
-      await textIs(page, "#trace-details", /this is the exact file/);
+      await textIs(page, ".traced dl", /this is the exact file/);
       await page.setInputFiles("#trace-image input", jpeg);
-      await textIs(page, "#trace-verdict", /^This is the original, not a copy$/);
-      await textIs(page, "#trace-leads", /Not a copy.*photo\.jpg/);
-      await page.setInputFiles("#trace-image input", { name: "white.bmp", mimeType: "image/bmp", buffer: bmp(300) });
+      await textIs(page, ".traced", /^photo\.jpgThis is the original, not a copy/);
+      await page.setInputFiles("#trace-image input", white);
       await textIs(page, "#trace-verdict", /^Not found$/);
       await page.setInputFiles("#trace-image input", text("notes.txt"));
       await textIs(page, "#trace-message", /Could not trace the image/);
@@ -370,6 +391,7 @@ describe("three nodes", () => {
         );
         delays.push(shown.at_ms - event_ms);
         await textIs(page, "#banner", new RegExp(`Not healthy: ${leader}`));
+        await textIs(page, "#failover", new RegExp(`${leader} → ${shown.leader} at`));
       });
       cluster.run(leader);
       await cluster.healthy(follower);
@@ -569,7 +591,7 @@ test("copies are listed by recipient and image, also without crypto.subtle", asy
       await page.fill("#mark-names", name);
       await page.fill("#mark-image-title", title);
       await page.click("#mark-form button[type=submit]");
-      await textIs(page, "#mark-copies", new RegExp(`^${name}`));
+      await page.waitForSelector("#mark-summary");
     }
     const listed = (expected) =>
       page.waitForFunction((expected) => Array.from(document.querySelectorAll("#records-table td.name"), (cell) => cell.textContent).join(" ") === expected, expected);
@@ -608,37 +630,158 @@ describe("batches and formats", () => {
     assert.match(await page.textContent("#mark-summary"), summary);
   }
 
-  async function download(page, locator) {
-    const [file] = await Promise.all([page.waitForEvent("download"), locator.click()]);
-    return file.path();
+  const texts = (page, selector) => page.locator(selector).allTextContents();
+  const fakeImage = (name) => ({ name, mimeType: "image/jpeg", buffer: Buffer.from(name) });
+
+  /**
+   * Responds to `/api/mark` without marking, and returns the requests as `{id, recipient, name}`. A
+   * request for which `isHeld` returns true gets no response.
+   */
+  async function fakeMarking(page, isHeld = () => false) {
+    const requests = [];
+    await page.exposeFunction("onMark", (request) => {
+      requests.push(request);
+      return isHeld(requests);
+    });
+    await page.context().addInitScript(() => {
+      const send = fetch;
+      globalThis.fetch = async (url, init) => {
+        if (!url.endsWith("/api/mark")) return send(url, init);
+        const request = { id: init.headers["Idempotency-Key"], recipient: init.body.get("for"), name: init.body.get("file").name };
+        if (await onMark(request)) await new Promise((_, reject) => init.signal.addEventListener("abort", () => reject(init.signal.reason)));
+        const image_b64 = btoa(`${request.name} for ${request.recipient}`);
+        return Response.json({ image_b64, media_type: "image/jpeg", record: { id: request.id }, robustness: "strong", warnings: [], durability: "quorum" });
+      };
+    });
+    await page.reload();
+    return requests;
   }
 
-  test("a bad file is listed, and the ZIP holds all other copies", async () => {
+  const asksBeforeUnload = (page) => page.evaluate(() => !dispatchEvent(new Event("beforeunload", { cancelable: true })));
+
+  test("the list is shown as the node reads it, and a rejected list marks nothing", async () => {
+    await withPage(cluster.url("n1"), {}, async (page) => {
+      const requests = await fakeMarking(page);
+      await show(page, "mark");
+      await page.setInputFiles("#mark-image input", fakeImage("a.jpg"));
+      await page.fill("#mark-names", "Weber, Tom\nMeyer, Tom");
+      await textIs(page, "#mark-list", /^2 recipients, read as one name on each line/);
+      assert.deepEqual(await texts(page, "#mark-list li"), ["Weber, Tom", "Meyer, Tom"]);
+
+      await page.fill("#mark-names", `anna\n${"x".repeat(1000)}`);
+      await page.click("#mark-form button[type=submit]");
+      await textIs(page, "#mark-message", /^Could not read the list of recipients.*[Ll]ine 2/);
+      assert.deepEqual(requests, []);
+
+      await page.setInputFiles("#mark-list-file", text("list.csv", Buffer.from('\ufeffname,email\r\n"Weber, Ida",ida@example.org\r\n=1+1,sum@example.org\r\n')));
+      await mark(page, /^Marked 2 of 2 copies/);
+      assert.deepEqual(await texts(page, "#mark-list li"), ["Weber, Ida ida@example.org", "=1+1 sum@example.org"]);
+      await assertAccessible(page, "a parsed list");
+      const rows = [`"Weber, Ida",ida@example.org,a.Weber__Ida.jpg,${requests[0].id},`, `'=1+1,sum@example.org,a._1+1.jpg,${requests[1].id},`];
+      assert.equal((await download(page, "#mark-manifest")).bytes.toString(), `recipient,email,file,record,zip\r\n${rows.join("\r\n")}\r\n`);
+    });
+  });
+
+  test("a bad file is listed, and each recipient gets a ZIP with the other copies", async () => {
     await withPage(cluster.url("n1"), {}, async (page) => {
       page.setDefaultTimeout(90_000);
       await show(page, "mark");
       const before = await total();
-      await page.setInputFiles("#mark-image input", [{ ...png, name: "Grün:1.png" }, text("notes.jpg"), { name: "grün\\1.dat", mimeType: "application/octet-stream", buffer: PNG_COVER }]);
-      await page.fill("#mark-names", "a/b, 李");
+      const images = [{ ...png, name: "Grün:1.png" }, { name: "grün\\1.dat", mimeType: "application/octet-stream", buffer: PNG_COVER }];
+      await page.setInputFiles("#mark-image input", [images[0], text("notes.jpg"), images[1]]);
+      await page.fill("#mark-names", "anna\n李");
       await mark(page, /^Marked 4 of 6 copies\. 2 failed\./);
       assert.equal(await page.locator("#mark-failures li").count(), 1);
-      await textIs(page, "#mark-failures", /^Could not mark notes\.jpg for a\/b and 李\. n1 reports/);
-      assert.equal(await page.locator("#mark-copies .pill", { hasText: /^(strong|weak) watermark$/ }).count(), 4);
+      await textIs(page, "#mark-failures", /^Could not mark notes\.jpg for anna and 李\. n1 reports/);
       await assertAccessible(page, "a batch");
+      const incomplete = await download(page, "#mark-zip");
+      assert.equal(incomplete.name, "marked-copies.INCOMPLETE.zip");
+      assert.deepEqual([...unzip(incomplete.bytes).keys()], ["anna.INCOMPLETE.zip", "李.INCOMPLETE.zip", "manifest.csv"]);
 
-      await mark(page, /^Marked 4 of 6 copies/);
+      await page.setInputFiles("#mark-image input", images);
+      await mark(page, /^Marked 4 of 4 copies/);
       assert.equal(await total(), before + 4, "a second press makes no records");
-
-      const names = await page.$$eval("#mark-copies a", (links) => links.map((link) => link.download));
-      assert.deepEqual(names, ["Grün_1.a_b.png", "Grün_1.李.png", "grün_1.a_b-2.png", "grün_1.李-2.png"]);
-      // Python checks each entry's CRC-32 while it extracts.
-      const dir = path.join(cluster.dir, "unzipped");
-      execFileSync("python3", ["-X", "utf8", "-m", "zipfile", "-e", await download(page, page.locator("#mark-zip")), dir]);
-      assert.deepEqual((await readdir(dir)).sort(), [...names].sort());
-      for (const [i, name] of names.entries()) {
-        const single = await readFile(await download(page, page.locator("#mark-copies a").nth(i)));
-        assert.ok(single.equals(await readFile(path.join(dir, name))), name);
+      assert.equal(await page.locator("#mark-copies li").count(), 2);
+      const all = unzip((await download(page, "#mark-zip")).bytes);
+      assert.deepEqual([...all.keys()], ["anna.zip", "李.zip", "manifest.csv"]);
+      assert.deepEqual([...unzip(all.get("李.zip")).keys()], ["Grün_1.png", "grün_1-2.png"]);
+      assert.deepEqual(unzip((await download(page, "#mark-copies li:nth-child(2) > button")).bytes), unzip(all.get("李.zip")));
+      // The ledger must confirm each row of the manifest: this file is this recipient's copy.
+      const rows = all.get("manifest.csv").toString().trim().split("\r\n").slice(1);
+      assert.equal(rows.length, 4);
+      for (const [recipient, , file, id, zip] of rows.map((row) => row.split(","))) {
+        const record = await (await fetch(`${cluster.url("n1")}/api/records/${id}`)).json();
+        const copy = unzip(all.get(zip)).get(file.replace(`${recipient}/`, ""));
+        assert.deepEqual([record.mark.for, record.stego_sha256], [recipient, createHash("sha256").update(copy).digest("hex")]);
       }
+    });
+  });
+
+  test("a stopped, extended or reloaded batch makes only what is missing", async () => {
+    await withPage(cluster.url("n1"), {}, async (page) => {
+      const requests = await fakeMarking(page, (requests) => requests.length === 4);
+      const fill = async (names, files) => {
+        await show(page, "mark");
+        await page.setInputFiles("#mark-image input", files.map(fakeImage));
+        await page.fill("#mark-names", names);
+      };
+      assert.ok(!(await asksBeforeUnload(page)));
+      await fill("anna\nbob", ["a.jpg", "b.jpg"]);
+      await page.click("#mark-form button[type=submit]");
+      await textIs(page, "#mark-progress-text", /^Marking copy 4 of 4/);
+      await assertAccessible(page, "a running batch");
+      await page.click("#mark-stop");
+      await page.waitForSelector("#mark-summary");
+      await textIs(page, "#mark-summary", /^Marked 3 of 4 copies\. Stopped with 1 left/);
+      assert.deepEqual(await texts(page, "#mark-copies .pill"), ["strong watermarks", "incomplete"]);
+
+      await fill("anna\nbob\ncarl", ["a.jpg", "b.jpg", "c.jpg"]);
+      await mark(page, /^Marked 9 of 9 copies/);
+      const made = requests.slice(4).map(({ name, recipient }) => `${name} ${recipient}`);
+      assert.deepEqual(made, ["a.jpg carl", "b.jpg bob", "b.jpg carl", "c.jpg anna", "c.jpg bob", "c.jpg carl"]);
+      await download(page, "#mark-copies li:first-child > button");
+      assert.ok(await asksBeforeUnload(page));
+
+      // Another tab cleans up when it opens. It must leave this tab's copies alone.
+      const other = await page.context().newPage();
+      await other.goto(cluster.url("n1"));
+      await textIs(other, "#live", /^live/);
+      const all = unzip((await download(page, "#mark-zip")).bytes);
+      assert.equal(unzip(all.get("bob.zip")).get("b.jpg").toString(), "b.jpg for bob");
+      assert.ok(!(await asksBeforeUnload(page)));
+
+      await page.reload();
+      await until("the old copies to be deleted", () => page.evaluate(async () => (await indexedDB.databases()).length === 0));
+      await fill("anna\nbob\ncarl", ["a.jpg", "b.jpg", "c.jpg"]);
+      await mark(page, /^Marked 9 of 9 copies/);
+      assert.equal(new Set(requests.map(({ id }) => id)).size, 9, "each copy has one record");
+    });
+  });
+
+  test("a full storage stops the batch, and earlier batches give way", async () => {
+    await withPage(cluster.url("n1"), {}, async (page) => {
+      await fakeMarking(page);
+      // This storage holds two copies.
+      await page.evaluate(() => {
+        const { put, delete: remove } = IDBObjectStore.prototype;
+        const keys = new Set();
+        IDBObjectStore.prototype.put = function (blob, key) {
+          if (keys.size === 2) throw new DOMException("full", "QuotaExceededError");
+          keys.add(key);
+          return put.call(this, blob, key);
+        };
+        IDBObjectStore.prototype.delete = function (key) {
+          keys.delete(key);
+          return remove.call(this, key);
+        };
+      });
+      await show(page, "mark");
+      await page.setInputFiles("#mark-image input", fakeImage("a.jpg"));
+      await page.fill("#mark-names", "anna\nbob\ncarl\ndora");
+      await mark(page, /^Marked 2 of 4 copies\. Stopped with 2 left/);
+      await textIs(page, "#mark-message", /no space for more copies.*a part of the list/);
+      await page.fill("#mark-names", "carl\ndora");
+      await mark(page, /^Marked 2 of 2 copies/);
     });
   });
 
@@ -686,7 +829,7 @@ describe("batches and formats", () => {
       await page.check("[name=keep_metadata]");
       await mark(page, /^Marked 1 of 1 copy\./);
       assert.equal(await page.evaluate(() => fields), "for,anna format,webp background,white keep_metadata,true");
-      assert.equal(await page.getAttribute("#mark-copies a", "download"), "photo.anna.webp");
+      assert.equal((await download(page, "#mark-copies li > button")).name, "photo.anna.webp");
       assert.equal(await total(), before + 2);
     });
   });
@@ -700,14 +843,15 @@ describe("batches and formats", () => {
     const traced = { match: "mark", sha256: "0".repeat(64), records: [record], leads: [], images: [], file_record: { ...record, mark: undefined, method: "lsb" }, warnings: ["only one frame was searched"] };
     const heic = { name: "phone.heic", mimeType: "image/heic", buffer: SECRET };
     await withPage(cluster.url("n1"), {}, async (page) => {
-      await page.route("**/api/mark", (route) => route.fulfill({ json: { ...marked, robustness: "weak", warnings: ["the watermark is weak"] } }));
+      await page.route("**/api/mark", (route) => route.fulfill({ json: { ...marked, robustness: "weak", warnings: ["the watermark is weak; use --format png"] } }));
       await page.route("**/api/trace*", (route) => route.fulfill({ json: traced }));
       assert.equal(await page.locator("input[accept]").count(), 0);
       await show(page, "mark");
       await page.setInputFiles("#mark-image input", heic);
       await page.fill("#mark-names", "anna");
       await mark(page, /^Marked 1 of 1 copy\. 1 has a weak watermark\. 1 has a warning\.$/);
-      await textIs(page, "#mark-copies", /weak watermark.*The watermark is weak\./);
+      await textIs(page, "#mark-copies", /weak watermark/);
+      await textIs(page, "#mark-warnings", /^phone\.heic: The watermark is weak; set Format to PNG\.$/);
       await page.waitForSelector("#mark-no-original");
       assert.ok((await page.isHidden("#mark-flip")) && (await page.isHidden("#mark-image img")) && (await page.isVisible("#mark-after")));
 
@@ -734,25 +878,128 @@ describe("batches and formats", () => {
       await page.route("**/api/trace*", (route) => route.fulfill({ json: responses.shift() }));
       await show(page, "trace");
       await page.setInputFiles("#trace-image input", png);
-      await textIs(page, "#trace-verdict", /^This comes from the copies for anna and <b>bob$/);
-      await textIs(page, "#trace-records", /The copy for anna, marked again for <b>bob/);
-      await textIs(page, "#trace-warnings", /forged, the chance for <b>bob is less than 1 in 10,000\. Add the original/);
+      await textIs(page, ".traced .verdict", /^This comes from the copies for anna and <b>bob$/);
+      await textIs(page, ".traced .copies", /The copy for anna, marked again for <b>bob/);
+      await textIs(page, ".traced .message", /forged, the chance for <b>bob is less than 1 in 10,000\. Add the original/);
       await textIs(page, ".traced tbody", /^annanamed21\.042\.0.*carlnot named0\.30\.6$/);
       await assertAccessible(page, "a chain with a lead");
       assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth));
 
-      await page.setInputFiles("#trace-original input", png);
-      await textIs(page, "#trace-verdict", /^Probably a forgery$/);
-      await textIs(page, "#trace-leads", /^Probable forgery.*No evidence against the recipient/);
-      assert.equal(await page.locator(".traced, #trace-records li").count(), 0);
+      await page.setInputFiles("#trace-image input", jpeg);
+      await textIs(page, "#trace-verdict", /^Nobody is named$/);
+      await textIs(page, "#trace-images", /^A watermark of photo\.pngProbably a forgery.*No evidence against the recipient/);
+      assert.equal(await page.locator(".traced.proved").count(), 0);
     });
   });
 
-  test("no ZIP is written beyond the format's limits", async () => {
+  /** Returns a record of the image `title`, whose original has the content `title`. */
+  const recordOf = (title, name) => ({ id: name, time_ms: 0, method: "mark", cover_sha256: createHash("sha256").update(title).digest("hex"), mark: { id: name, for: name, title } });
+
+  /** Returns the located image of a record. */
+  function located({ id, cover_sha256, mark }, named) {
+    const view = { part: 1, scale: 1, degrees: 0, mirrored: false, aspect: 1 };
+    const scores = [{ record: id, for: mark.for, fingerprint: 1, pattern: 1, named, chance: named ? 1e-12 : undefined }];
+    return { original_sha256: cover_sha256, title: mark.title, detection: "informed", view, similarity: 1, copies: 1, threshold: 6, confirmation_threshold: 3, scores };
+  }
+
+  const NOT_FOUND = { match: "none", sha256: "0".repeat(64), records: [], leads: [], images: [], warnings: [] };
+
+  test("each image has its own card, and a lead stays with its image", async () => {
+    const anna = recordOf("a.jpg", "anna");
+    const bob = recordOf("b.jpg", "bob");
+    const leads = [
+      { kind: "unconfirmed", record: recordOf("c.jpg", "carl"), message: "too little matches" },
+      { kind: "similar", record: bob, message: "nobody's fingerprint; pass --original, or crop to the image" },
+    ];
     await withPage(cluster.url("n1"), {}, async (page) => {
-      const zip = (count, size) => page.evaluate(async ([count, size]) => (await import("./page/zip.js")).zip(Array(count).fill({ name: "a", blob: { size } })), [count, size]);
-      await assert.rejects(zip(65_535, 0), /fewer than 65,535 files/);
-      await assert.rejects(zip(2, 2 ** 31 - 50), /less than 4 GiB/);
+      await page.route("**/api/trace*", (route) => route.fulfill({ json: { ...NOT_FOUND, match: "mark", records: [anna], images: [located(bob, false), located(anna, true)], leads } }));
+      await show(page, "trace");
+      await page.setInputFiles("#trace-image input", png);
+      await textIs(page, "#trace-verdict", /^1 image traced, 2 other findings$/);
+      assert.deepEqual(await texts(page, ".traced h3"), ["a.jpg", "b.jpg", "A watermark of c.jpg"]);
+      const [first, second, third] = await page.locator(".traced").allInnerTexts();
+      assert.match(first, /This is the copy for\s+anna\s+By chance/);
+      assert.doesNotMatch(first, /proof|fingerprint/);
+      assert.match(second, /no recipient was found.*add the original, or crop/s);
+      assert.doesNotMatch(second, /bob/);
+      assert.match(third, /A lead, not proof.*Unconfirmed: the copy for carl/s);
+    });
+  });
+
+  test("40 originals are sent in batches, and the report gets those of the shown response", async () => {
+    const anna = recordOf("20.jpg", "anna");
+    const files = Array.from({ length: 40 }, (_, number) => fakeImage(`${number}.jpg`));
+    await withPage(cluster.url("n1"), {}, async (page) => {
+      const batches = [];
+      const originalsIn = (route) => [...route.request().postData().matchAll(/name="original"; filename="(.*?)"/g)].map((match) => match[1]);
+      await page.route("**/api/records?*", (route) => route.fulfill({ json: { records: [{ ...anna, cover_sha256: new URL(route.request().url()).searchParams.get("image") }] } }));
+      await page.route("**/api/trace*", (route) => {
+        batches.push(originalsIn(route));
+        return route.fulfill({ json: batches.at(-1).includes("20.jpg") ? { ...NOT_FOUND, match: "mark", records: [anna], images: [located(anna, true)] } : NOT_FOUND });
+      });
+      await page.route("**/api/report*", (route) => route.fulfill({ contentType: "text/html", body: originalsIn(route).join() }));
+      await show(page, "trace");
+      await page.setInputFiles("#trace-original input", files);
+      await page.setInputFiles("#trace-image input", fakeImage("leak.jpg"));
+      await textIs(page, ".traced .verdict", /anna$/);
+      assert.deepEqual(batches.map((batch) => batch.length), [0, 16, 16]);
+      assert.equal((await download(page, "#trace-report")).bytes.toString(), batches.at(-1).join());
+    });
+  });
+
+  test("no view and no message of a node shows a command-line flag", async () => {
+    const sources = ["server", "watermark", "imaging", "stego", "cluster", "api"].map((name) => new URL(`../../../src/${name}`, import.meta.url).pathname);
+    const messages = execFileSync("grep", ["-rhE", "--include=*.rs", "[ (]--[a-z]", ...sources], { encoding: "utf8" }).trim().split("\n");
+    const flag = /(^|[\s(`])--[a-z]/;
+    await withPage(cluster.url("n1"), {}, async (page) => {
+      await textIs(page, "#banner", /^One node, healthy/);
+      assert.doesNotMatch(await page.$$eval("body *", (all) => all.map((element) => element.textContent).join("\n")), flag);
+      const reworded = await page.evaluate(async (messages) => messages.map((await import("./page/wording.js")).reword), messages);
+      assert.deepEqual(reworded.filter((message) => flag.test(message)), []);
+    });
+  });
+
+  test("the last leader change and the newest event do not depend on the order of the reports", async () => {
+    const status = await cluster.status("n1");
+    const start = Date.now() + 1000;
+    const health = (reporter, healthy, after_ms) => ["change", { kind: "health_changed", node: "n1", healthy, reporter, term: 9, time_ms: start + after_ms }];
+    const events = [
+      ["status", status],
+      // The status names the new leader before any event does.
+      ["status", { ...status, leader_id: "n2", term: 9 }],
+      ["change", { kind: "leader_changed", leader: "n2", reporter: "n2", term: 9, time_ms: start }],
+      health("n3", true, 100),
+      health("n2", false, 200),
+      health("n2", true, 300),
+    ];
+    await withPage("about:blank", {}, async (page) => {
+      const body = events.map(([name, data]) => `event:${name}\ndata:${JSON.stringify(data)}\n\n`).join("");
+      await page.route("**/cluster/events*", () => {});
+      await page.route("**/cluster/events*", (route) => route.fulfill({ contentType: "text/event-stream", body }), { times: 1 });
+      await page.goto(cluster.url("n1"));
+      await textIs(page, "#events", /n1 is down/);
+      assert.deepEqual(await texts(page, "#events .text"), ["n1 is healthy", "n1 is down", "n1 is healthy", "n2 leads"]);
+      assert.match(await page.textContent("#failover"), /^Last leader change: n1 → n2 at /);
+    });
+  });
+
+  test("a ZIP above 4 GiB is valid", async () => {
+    await withPage(cluster.url("n1"), {}, async (page) => {
+      // The first file has only zeros, so the archive's two ends are enough to rebuild it as a sparse file.
+      const { size, head, tail } = await page.evaluate(async () => {
+        const { concatenate, contentOf, zip } = await import("./page/zip.js");
+        const zeros = concatenate(Array(257).fill(contentOf(new Uint8Array(2 ** 24))));
+        const { blob } = zip([{ name: "zeros", ...zeros }, { name: "last", ...contentOf(Uint8Array.of(1, 2, 3)) }]);
+        const read = async (part) => [...new Uint8Array(await part.arrayBuffer())];
+        return { size: blob.size, head: await read(blob.slice(0, 1000)), tail: await read(blob.slice(-1000)) };
+      });
+      const name = path.join(cluster.dir, "large.zip");
+      const file = await open(name, "w");
+      await file.write(Buffer.from(head));
+      await file.write(Buffer.from(tail), 0, tail.length, size - tail.length);
+      await file.close();
+      const check = "import sys, zipfile; z = zipfile.ZipFile(sys.argv[1]); print(z.testzip(), [it.file_size for it in z.infolist()])";
+      assert.equal(execFileSync("python3", ["-c", check, name], { encoding: "utf8" }), `None [${257 * 2 ** 24}, 3]\n`);
     });
   });
 });

@@ -1,6 +1,7 @@
 // Formats numbers and events.
 
 const NONE = "–";
+const NAMES_SHOWN = 3;
 
 export const number = (n) => Math.round(n).toLocaleString("en");
 export const plural = (n, one, many = `${one}s`) => `${number(n)} ${n === 1 ? one : many}`;
@@ -50,8 +51,13 @@ export function clockTime(time_ms) {
 
 export const list = (names) => {
   if (names.length < 2) return names[0] ?? "none";
-  return `${names.slice(0, -1).join(", ")} and ${names.at(-1)}`;
+  // "Weber, Tom" is one name, so commas cannot separate such names.
+  const separator = names.some((name) => String(name).includes(",")) ? "; " : ", ";
+  return `${names.slice(0, -1).join(separator)} and ${names.at(-1)}`;
 };
+
+/** Like `list`, but only counts the names after the first few. */
+export const shortList = (names) => list(names.length > NAMES_SHOWN + 1 ? [...names.slice(0, NAMES_SHOWN), `${number(names.length - NAMES_SHOWN)} more`] : names);
 
 export { NONE };
 

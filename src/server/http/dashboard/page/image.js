@@ -7,6 +7,8 @@ const PIXELS_MAX = 40_000_000;
 const VIEW_WIDTH = 720;
 // If fewer than 3 % of the points have changed, they are enlarged to be visible.
 const SPARSE_FRACTION = 0.03;
+// A browser has this long to start a download. After the start, it no longer needs the URL.
+const DOWNLOAD_START_MS = 60_000;
 
 /** Image types that browsers show without running code. */
 export const IMAGE_TYPES = ["image/png", "image/jpeg", "image/webp", "image/gif", "image/bmp"];
@@ -88,7 +90,7 @@ function paint(canvas, { columns, rows, peak, background }) {
 }
 
 /** Decodes base64 into a `Uint8Array`. */
-function decodeBase64(text) {
+export function decodeBase64(text) {
   const binary = atob(text);
   const bytes = new Uint8Array(binary.length);
   for (let i = 0; i < binary.length; i += 1) bytes[i] = binary.charCodeAt(i);
@@ -96,6 +98,13 @@ function decodeBase64(text) {
 }
 
 export const fromBase64 = (text, type) => new Blob([decodeBase64(text)], { type });
+
+/** Lets the browser download `blob` as a file. */
+export function saveBlob(blob, name) {
+  const link = Object.assign(document.createElement("a"), { href: URL.createObjectURL(blob), download: name });
+  link.click();
+  setTimeout(() => URL.revokeObjectURL(link.href), DOWNLOAD_START_MS);
+}
 
 const urls = new WeakMap();
 

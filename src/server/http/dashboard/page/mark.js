@@ -1,182 +1,210 @@
-// The Mark view: creates a watermarked copy of each image for each recipient. Start at `mark`.
+// The Mark view: runs a batch (`batch.js`), shows a row for each recipient, and offers the downloads
+// (`delivery.js`). Start at `mark`.
 
-import { requestJson, newId, showBusy, showMissing, showError, warningNotes } from "./api.js";
-import { byId, h, setText, withLocked } from "./dom.js";
+import { showBusy, showMissing, showError } from "./api.js";
+import { Batch } from "./batch.js";
+import { batchFile, deliveries, manifestFile, recipientFile } from "./delivery.js";
+import { byId, h, setAttr, setText, withLocked } from "./dom.js";
 import { dropZone } from "./drop.js";
-import { fromBase64, showBlob, showImage } from "./image.js";
+import { saveBlob, showBlob, showImage } from "./image.js";
+import { hasRecipients, readRecipients, startRecipients } from "./recipients.js";
 import { recordLine } from "./records.js";
-import { bytes, list, number, plural, sentence } from "./format.js";
-import { zip } from "./zip.js";
+import { cleanStorage, loadCopy } from "./storage.js";
+import { bytes, number, plural, sentence, shortList } from "./format.js";
+import { reword } from "./wording.js";
 
-const RECIPIENT_CHARS_MAX = 48;
-// File systems allow 255 bytes. The rest is for a number and the extension.
-const STEM_BYTES_MAX = 240;
-/** Errors that would repeat for the image's other recipients. */
-const IMAGE_ERRORS = ["not_an_image", "too_large", "image_too_small", "cannot_mark", "unreadable"];
+/** After Stop, the current copy may take this long. Its record may exist already, so it is worth a wait. */
+const STOP_GRACE_MS = 3000;
+/** While a batch runs, the rows are drawn this often. */
+const REDRAW_INTERVAL_MS = 500;
 
 const form = byId("mark-form");
 const message = byId("mark-message");
 const result = byId("mark-result");
 const progress = byId("mark-progress");
+const stopButton = byId("mark-stop");
 const summary = byId("mark-summary");
-const zipButton = byId("mark-zip");
-const zipMessage = byId("mark-zip-message");
-const [before, after] = [byId("mark-before"), byId("mark-after")];
+const downloadMessage = byId("mark-zip-message");
+const before = byId("mark-before");
+const after = byId("mark-after");
 
-/** The record ids of each file, by recipient and options. A second press of the button makes no new records. */
-const ids = new WeakMap();
-/** The shown copies as `{name, blob, isWeak, hasWarnings}`, by their name in upper case. */
-const copies = new Map();
+/** The batch whose copies are shown, or null. */
+let batch = null;
+/** The elements of each recipient's row, in the order of `batch.rows`. */
+let rows = [];
+/** Stops the running batch. Null if none runs. */
+let stopBatch = null;
 
-const images = dropZone(byId("mark-image"), clear);
+const images = dropZone(byId("mark-image"), () => (message.hidden = true));
 
-function clear() {
-  copies.clear();
-  for (const link of result.querySelectorAll("a")) showBlob(link, null);
-  for (const id of ["mark-copies", "mark-failures"]) byId(id).replaceChildren();
-  for (const element of [message, result, summary, zipButton, zipMessage, byId("mark-figure")]) element.hidden = true;
-  byId("mark-empty").hidden = false;
-}
+const allDeliveries = () => deliveries(batch.rows, batch.files.length);
 
-function showResult() {
-  byId("mark-empty").hidden = true;
-  result.hidden = false;
-}
+// ---- Running a batch ----
 
 async function mark(submit) {
   submit.preventDefault();
-  const { names, title, format, background, keep_metadata } = form.elements;
-  const { files } = images;
-  const recipients = [...new Set(names.value.split(/[\n,]/).map((name) => name.trim()))].filter(Boolean);
-  if (!files.length) return showMissing(message, "Choose an image first.", form.elements.file);
-  if (!recipients.length) return showMissing(message, "Name at least one recipient.", names);
-  const options = { title: title.value.trim(), format: format.value, background: background.value, keep_metadata: keep_metadata.checked };
-  clear();
+  if (!images.file) return showMissing(message, "Choose an image first.", form.elements.file);
+  if (!hasRecipients()) return showMissing(message, "Name at least one recipient.", form.elements.names);
   await withLocked(form, async () => {
-    Object.assign(progress, { max: files.length * recipients.length, value: 0, hidden: false });
-    const { failed, isStopped } = await markAll(files, recipients, options);
-    progress.hidden = true;
-    showSummary(progress.max, failed);
-    if (isStopped) return;
-    message.hidden = true;
-    result.querySelector("h2").focus();
+    const stop = new AbortController();
+    const abort = new AbortController();
+    setRunning(() => {
+      stop.abort();
+      setTimeout(() => abort.abort(), STOP_GRACE_MS);
+    });
+    const redraw = setInterval(showBatch, REDRAW_INTERVAL_MS);
+    const earlier = batch;
+    await runBatch({ stop: stop.signal, abort: abort.signal });
+    clearInterval(redraw);
+    if (batch) await showComparison();
+    setRunning(null);
+    // If the list was rejected, the earlier copies stay. Their summary would look like a new success.
+    summary.hidden = batch === earlier;
+    if (!summary.hidden && message.hidden) result.querySelector("h2").focus();
   });
 }
 
-/** Returns true if the cluster is unavailable or denies access, so that no other image can succeed. */
-const stopsBatch = (error) => error.name === "AbortError" || error.code === "unreachable" || [401, 403, 429, 503].includes(error.status);
-
-/** Makes the copies one by one. Returns how many failed, and whether an error stopped the batch. */
-async function markAll(files, recipients, options) {
-  let failed = 0;
-  for (const file of files) {
-    const waiting = [...recipients];
-    while (waiting.length) {
-      const recipient = waiting.shift();
-      progress.value = copies.size + failed;
-      showBusy(message, `Marking copy ${progress.value + 1} of ${progress.max}: ${file.name} for ${recipient}…`);
-      try {
-        showCopy(file, recipient, await requestCopy(file, { for: recipient, ...options }));
-      } catch (error) {
-        if (stopsBatch(error)) {
-          showError(message, `mark ${file.name} for ${recipient}`, error);
-          return { failed, isStopped: true };
-        }
-        const affected = [recipient, ...(IMAGE_ERRORS.includes(error.code) ? waiting.splice(0) : [])];
-        failed += affected.length;
-        const failure = h("li");
-        showError(failure, `mark ${file.name} for ${list(affected)}`, error);
-        byId("mark-failures").append(failure);
-        showResult();
-      }
-    }
-  }
-  return { failed, isStopped: false };
-}
-
-async function requestCopy(file, fields) {
-  if (!ids.has(file)) ids.set(file, new Map());
-  const [fileIds, key] = [ids.get(file), JSON.stringify(fields)];
-  if (!fileIds.has(key)) fileIds.set(key, newId());
-  const data = new FormData();
-  data.set("file", file);
-  for (const [name, value] of Object.entries(fields)) if (value) data.set(name, value);
-  const headers = { Accept: "application/json", "Idempotency-Key": fileIds.get(key) };
+/** Parses the list, makes the missing copies, and shows the error that ends the batch early. */
+async function runBatch(signals) {
+  const { title, format, background, keep_metadata } = form.elements;
+  const options = { title: title.value.trim(), format: format.value, background: background.value, keep_metadata: keep_metadata.checked };
+  let action = "read the list of recipients";
   try {
-    return await requestJson("/api/mark", { method: "POST", body: data, headers });
+    showProgress("Reading the list…", null);
+    const next = new Batch(images.files, await readRecipients(signals.stop), options);
+    action = "prepare the copies";
+    await next.plan(signals.stop, (file) => showProgress(`Reading ${file.name}…`, null));
+    replaceBatch(next);
+    await batch.run(signals, (file, recipient) => {
+      const finished = batch.copies.length + batch.failed;
+      action = `mark ${file.name} for ${recipient.name}`;
+      showProgress(`Marking copy ${number(finished + 1)} of ${number(batch.total)}: ${file.name} for ${recipient.name}…`, finished / batch.total);
+    });
   } catch (error) {
-    if (error.code === "idempotency_conflict") fileIds.delete(key);
-    throw error;
+    showError(message, action, error);
   }
 }
 
-function showCopy(file, recipient, { image_b64, media_type, record, robustness, warnings, durability }) {
-  const blob = fromBase64(image_b64, media_type);
-  const name = copyName(file.name, recipient, media_type);
-  const isWeak = robustness !== "strong";
-  if (durability !== "quorum") warnings.push("only one node has the record, until it reaches a quorum");
-  if (!copies.size) showComparison(file, blob, recipient);
-  copies.set(name.toUpperCase(), { name, blob, isWeak, hasWarnings: warnings.length > 0 });
-  const link = h("a", { class: "button", download: name, "aria-label": `Download ${name}` }, "Download");
-  showBlob(link, blob);
-  const line = recordLine(recipient, `${name}, ${bytes(blob.size)}`, record);
-  line.firstChild.after(" ", h("span", { class: `pill ${isWeak ? "warn" : "good"}` }, `${robustness} watermark`));
-  byId("mark-copies").append(h("li", {}, line, link, ...warningNotes(warnings)));
-  showResult();
-}
-
-/** Returns a name such as `photo.press.jpg` that no other copy has, even if case is ignored. */
-function copyName(file, recipient, type) {
-  const safe = [...recipient.normalize()].slice(0, RECIPIENT_CHARS_MAX).join("").replace(/[^\p{L}\p{N}\-_.@+]/gu, "_");
-  const [, base, old] = /^\.*(.*?)(?:\.([^.]*))?$/s.exec(file.normalize().replace(/[\p{Cc}/\\:*?"<>|]/gu, "_"));
-  const chars = [...(base || "image")];
-  while (new TextEncoder().encode(`${chars.join("")}.${safe}`).length > STEM_BYTES_MAX) chars.pop();
-  const jpeg = /^(jpe?g?|jfif)$/i.test(old) ? old : "jpg";
-  const extension = type === "image/jpeg" ? jpeg : type.replace("image/", "");
-  for (let n = 1; ; n += 1) {
-    const name = `${chars.join("")}.${safe}${n > 1 ? `-${n}` : ""}.${extension}`;
-    if (!copies.has(name.toUpperCase())) return name;
+/** Switches the view to a running batch that `stop` ends. Null switches back. */
+function setRunning(stop) {
+  stopBatch = stop;
+  byId("mark-running").hidden = !stop;
+  if (stop) {
+    for (const element of [message, downloadMessage, summary]) element.hidden = true;
+    setText(stopButton, "Stop");
+    // The focus would otherwise stay in the locked form. Stop does not get it, because a second
+    // press of Enter would end the batch.
+    byId("mark-running").focus();
   }
+  showBatch();
 }
 
-function showSummary(total, failed) {
-  const count = (property) => [...copies.values()].filter((copy) => copy[property]).length;
-  const [weak, warned, left] = [count("isWeak"), count("hasWarnings"), total - copies.size - failed];
+/** @param {number|null} share of the finished copies; null if it is unknown. */
+function showProgress(text, share) {
+  setText(byId("mark-progress-text"), text);
+  setAttr(progress, "value", share);
+}
+
+// ---- The result ----
+
+function replaceBatch(next) {
+  batch = next;
+  rows = batch.rows.map((_, index) => {
+    const text = h("div");
+    const button = h("button", { type: "button", click: () => downloadFor(index) }, "Download");
+    return { element: h("li", {}, text, button), text, button, shown: null };
+  });
+  byId("mark-copies").replaceChildren(...rows.map((row) => row.element));
+  byId("mark-figure").hidden = true;
+  byId("mark-empty").hidden = true;
+  result.hidden = false;
+  showBatch();
+}
+
+function showBatch() {
+  if (!batch) return;
+  allDeliveries().forEach((delivery, index) => showRow(rows[index], delivery));
+  const { copies } = batch;
+  byId("mark-failures").replaceChildren(...batch.failures.map(failureItem));
+  byId("mark-warnings").replaceChildren(...warningItems(copies));
+  showSummary(copies);
+  byId("mark-manifest").hidden = stopBatch !== null || !copies.length;
+  byId("mark-zip").hidden = stopBatch !== null || !copies.length || batch.total === 1;
+  setText(byId("mark-zip"), copies.length === batch.total ? "Download all (ZIP)" : "Download what is finished (ZIP)");
+}
+
+function showRow(row, { recipient, files, isZip, isComplete, name }) {
+  const copies = files.map((file) => file.copy);
+  const isDownloaded = copies.length > 0 && copies.every((copy) => copy.isDownloaded);
+  // Draw only what has changed, so that a button in the row keeps the focus.
+  const state = `${copies.length} ${isDownloaded} ${stopBatch !== null}`;
+  if (row.shown === state) return;
+  row.shown = state;
+
+  const size = bytes(copies.reduce((sum, copy) => sum + copy.size, 0));
+  const count = `${number(copies.length)} of ${plural(batch.files.length, "copy", "copies")}`;
+  const line =
+    isComplete && !isZip
+      ? recordLine(recipient.name, `${name}, ${size}`, copies[0].record)
+      : h("div", {}, h("strong", {}, recipient.name), h("p", { class: "quiet note" }, copies.length ? `${count}, ${size}` : count));
+  const weak = copies.filter((copy) => copy.isWeak).length;
+  const pill = (tone, text) => [" ", h("span", { class: `pill ${tone}` }, text)];
+  line.firstChild.after(
+    ...(!isComplete && !stopBatch ? pill("bad", "incomplete") : []),
+    ...(weak ? pill("warn", isZip ? plural(weak, "weak watermark") : "weak watermark") : []),
+    ...(isComplete && !weak ? pill("good", isZip ? "strong watermarks" : "strong watermark") : []),
+    ...(isDownloaded ? pill("", "downloaded") : []),
+  );
+  row.text.replaceChildren(line);
+  row.button.hidden = !isComplete && (!copies.length || stopBatch !== null);
+  setAttr(row.button, "aria-label", name ? `Download ${name}` : null);
+}
+
+function failureItem({ file, names, error }) {
+  const item = h("li");
+  showError(item, `mark ${file.name} for ${shortList(names)}`, error);
+  return item;
+}
+
+/** Returns an item for each different warning, with the images that it is about. */
+function warningItems(copies) {
+  const originals = new Map();
+  for (const { original, warnings } of copies) {
+    for (const warning of warnings) originals.set(warning, (originals.get(warning) ?? new Set()).add(original));
+  }
+  return [...originals].map(([warning, names]) => h("li", { class: "message warn" }, h("strong", {}, `${shortList([...names])}: `), sentence(reword(warning))));
+}
+
+function showSummary(copies) {
+  const { total, failed } = batch;
+  const weak = copies.filter((copy) => copy.isWeak).length;
+  const warned = copies.filter((copy) => copy.warnings.length).length;
+  const left = total - copies.length - failed;
   const parts = [
-    `Marked ${number(copies.size)} of ${plural(total, "copy", "copies")}.`,
+    `Marked ${number(copies.length)} of ${plural(total, "copy", "copies")}.`,
     failed && `${number(failed)} failed.`,
     weak && `${plural(weak, "has", "have")} a weak watermark.`,
     warned && `${plural(warned, "has", "have")} a warning.`,
     left && `Stopped with ${number(left)} left. Press Mark to continue.`,
+    failed && !left && copies.length && "Correct or leave out what failed, and press Mark again: finished copies are kept.",
   ];
   setText(summary, parts.filter(Boolean).join(" "));
   summary.className = `message ${failed || left ? "bad" : weak || warned ? "warn" : "good"}`;
-  summary.hidden = false;
-  zipButton.hidden = copies.size < 2;
 }
 
-async function downloadZip() {
-  const link = byId("mark-zip-link");
-  showBusy(zipMessage, "Creating the ZIP file…");
-  zipButton.disabled = true;
-  try {
-    showBlob(link, await zip([...copies.values()]));
-    link.click();
-    zipMessage.hidden = true;
-  } catch (error) {
-    setText(zipMessage, `Could not create the ZIP file. ${sentence(error.message)} Download the copies one by one, or mark fewer images.`);
-    zipMessage.className = "message bad";
-  }
-  zipButton.disabled = false;
-}
-
-function showComparison(original, copy, recipient) {
-  showImage(before, original, (isShown) => {
+/** Shows the first copy, and a button that flips to its original. */
+async function showComparison() {
+  const row = batch.rows.find((row) => row.copies.length);
+  const copy = row?.copies[0];
+  // A download reports a lost copy, so no error is shown here.
+  const blob = copy && (await loadCopy(copy.key).catch(() => null));
+  if (!blob) return;
+  showImage(before, row.slots.find((slot) => slot.key === copy.key).file, (isShown) => {
     byId("mark-flip").hidden = !isShown;
     byId("mark-no-original").hidden = isShown;
   });
-  showBlob(after, copy);
-  flip(true, recipient);
+  showBlob(after, blob);
+  flip(true, row.recipient.name);
   byId("mark-figure").hidden = false;
 }
 
@@ -188,8 +216,44 @@ function flip(toCopy, recipient = after.dataset.for) {
   setText(byId("mark-shown"), toCopy ? `The copy for ${recipient}` : "The original");
 }
 
+// ---- Downloads ----
+
+/** Saves the file that `pending` resolves to. It contains the copies of the deliveries in `included`. */
+async function download(pending, included) {
+  showBusy(downloadMessage, "Preparing the download…");
+  try {
+    const { blob, name } = await pending;
+    saveBlob(blob, name);
+    for (const { copy } of included.flatMap((delivery) => delivery.files)) copy.isDownloaded = true;
+    downloadMessage.hidden = true;
+    showBatch();
+  } catch (error) {
+    showError(downloadMessage, "prepare the download", error);
+  }
+}
+
+function downloadFor(index) {
+  const delivery = allDeliveries()[index];
+  download(recipientFile(delivery), [delivery]);
+}
+
+function downloadAll() {
+  const all = allDeliveries();
+  download(batchFile(all), all);
+}
+
 export function startMark() {
+  cleanStorage();
+  startRecipients();
   form.addEventListener("submit", mark);
-  zipButton.addEventListener("click", downloadZip);
+  stopButton.addEventListener("click", () => {
+    setText(stopButton, "Stopping…");
+    stopBatch();
+  });
+  byId("mark-zip").addEventListener("click", downloadAll);
+  byId("mark-manifest").addEventListener("click", () => download(manifestFile(allDeliveries()), []));
   byId("mark-flip").addEventListener("click", () => flip(after.classList.contains("away")));
+  addEventListener("beforeunload", (event) => {
+    if (stopBatch || batch?.copies.some((copy) => !copy.isDownloaded)) event.preventDefault();
+  });
 }

@@ -1,13 +1,16 @@
-// The Trace view: shows the recipients of a leaked image, the leads that prove nothing, and for each
-// located image its changes and the scores of its copies.
+// The Trace view: shows a card for each image in a leak, with its own verdict. The changes to the
+// image and the scores of its copies are folded away. Start at `trace`.
 
-import { requestJson, showBusy, showError, warningNotes } from "./api.js";
+import { request, showBusy, showError, warningNotes } from "./api.js";
 import { byId, code, setDetails, h, setText, svg } from "./dom.js";
 import { dropZone } from "./drop.js";
-import { showImage } from "./image.js";
+import { findings, isParent } from "./findings.js";
+import { saveBlob, showImage } from "./image.js";
+import { traceRequest, traceWithOriginals } from "./originals.js";
 import { recordDetails, recordLine } from "./records.js";
 import { mustReadStale } from "./state.js";
 import { list, number, plural, sentence } from "./format.js";
+import { reword } from "./wording.js";
 
 /**
  * A screenshot can show more than the marked image. At most this much is drawn on each side of
@@ -18,93 +21,184 @@ const MARGIN_MAX = 0.25;
 const SCORES_SHOWN = 5;
 /** Smaller probabilities are shown as this one. */
 const CHANCE_MIN = 1e-9;
+/** A lower similarity gets a warning, as on the command line. This is the lowest value that is rounded to 80 %. */
+const SIMILARITY_WARNED = 0.795;
+
+/** The verdict on an image without a name, by the kind of its lead. The first kind that it has decides. */
+const LEAD_VERDICTS = {
+  forgery: "Probably a forgery",
+  unconfirmed: "A lead, not proof",
+  unrecorded: "A lead, not proof",
+  original: "This is the original, not a copy",
+};
 
 const message = byId("trace-message");
 const result = byId("trace-result");
 const retry = byId("trace-retry");
-let generation = 0;
+const reportButton = byId("trace-report");
+const reportMessage = byId("trace-report-message");
+
+/** Cancels the requests for the current files. */
+let cancel = new AbortController();
+/** The `query` of the shown response, and the originals that were `sent` with it. */
+let shown = null;
 
 const upload = dropZone(byId("trace-image"), trace);
 const originals = dropZone(byId("trace-original"), trace);
 
 async function trace() {
-  const current = (generation += 1);
+  cancel.abort();
+  cancel = new AbortController();
+  const { signal } = cancel;
   const { file } = upload;
-  result.hidden = true;
-  retry.hidden = true;
-  message.hidden = true;
+  for (const element of [result, retry, message, reportMessage]) element.hidden = true;
   byId("trace-empty").hidden = false;
   byId("trace-original-clear").hidden = !originals.file;
   if (!file) return;
-  showBusy(message, "Tracing the image…");
-  const data = new FormData();
-  data.set("file", file);
-  for (const original of originals.files) data.append("original", original);
-  const isStale = mustReadStale();
+  const onProgress = (text) => signal.aborted || showBusy(message, text);
+  const query = { file, isStale: mustReadStale(), signal, onProgress };
   try {
-    const response = await requestJson(`/api/trace${isStale ? "?consistency=stale" : ""}`, { method: "POST", body: data });
-    if (current !== generation) return;
-    show(response, isStale);
+    const { response, sent, notes } = await traceWithOriginals(query, originals.files);
+    if (signal.aborted) return;
+    shown = { query, sent };
+    show(response, notes);
     message.hidden = true;
   } catch (error) {
-    if (current !== generation) return;
+    if (signal.aborted) return;
     showError(message, "trace the image", error);
     retry.hidden = false;
   }
 }
 
-const LEAD_LABELS = { forgery: "Probable forgery", original: "Not a copy" };
+/** Saves the report. The node traces the same files again for it. */
+async function downloadReport() {
+  const { query, sent } = shown;
+  showBusy(reportMessage, "Writing the report…");
+  reportButton.disabled = true;
+  try {
+    const response = await request(...traceRequest("/api/report", "text/html", query, sent));
+    saveBlob(await response.blob(), `${query.file.name.replace(/\.[^.]*$/, "")}.report.html`);
+    reportMessage.hidden = true;
+  } catch (error) {
+    showError(reportMessage, "write the report", error);
+  }
+  reportButton.disabled = false;
+}
+
+// ---- The whole result ----
 
 const nameOf = (copy) => copy.for ?? "an erased recipient";
 const percent = (share) => `${Math.round(share * 100)} %`;
+const namesIn = ({ records }) => [...new Set(records.filter(({ mark }) => mark).map(({ mark }) => nameOf(mark)))];
+const warning = (text) => h("p", { class: "message warn" }, text);
 
-/** Returns the result as a heading and an explanation. */
-function verdictOn({ match, records, leads, ledger_empty }) {
-  if (ledger_empty) return [["The ledger is empty"], "Check that this is the right cluster and data directory, or restore a backup."];
-  const names = records.filter(({ mark }) => mark).map(({ mark }) => nameOf(mark));
-  if (names.length) {
-    const intro = names.length > 1 ? "This comes from the copies for " : "This is the copy for ";
-    return [[intro, h("strong", {}, list(names))], "This proves where the image comes from, not who leaked it."];
+/** Returns the `heading` and the `explanation` above the cards. They name nobody: the cards do that. */
+function overview(all, { ledger_empty }) {
+  if (ledger_empty) return { heading: "The ledger is empty", explanation: "Check that this is the right cluster and data directory, or restore a backup." };
+  if (!all.length) {
+    const advice = shown.sent.length ? "Crop" : "Add the original, or crop";
+    return { heading: "Not found", explanation: `No marked image was found. ${advice} the leak to the image. Try the largest and least changed version that you can get.` };
   }
-  if (match === "exact") return [["Created by this cluster, without a recipient"], "This exact file is in the ledger. Use Extract to recover its secret."];
-  if (match === "forgery") return [["Probably a forgery"], "Nobody is named."];
-  if (match === "lead") return [["A lead, not proof"], "Nobody is named."];
-  if (leads.some(({ kind }) => kind === "original")) return [["This is the original, not a copy"], "Nobody is named."];
-  if (match === "similar") return [["Only similar to a known image"], "Nobody is named."];
-  return [["Not found"], `No marked image was found. ${originals.file ? "Crop" : "Add the original, or crop"} the leak to the image. Try the largest and least changed version that you can get.`];
+  const traced = all.filter((finding) => namesIn(finding).length).length;
+  if (!traced) return { heading: "Nobody is named", explanation: "" };
+  const others = all.length > traced ? `, ${plural(all.length - traced, "other finding")}` : "";
+  return { heading: `${plural(traced, "image")} traced${others}`, explanation: "A name proves where an image comes from, not who leaked it." };
 }
 
-function show(response, isStale) {
-  const { match, records, chance, leads, images, file_record, sha256, warnings } = response;
-  let [title, more] = verdictOn(response);
-  if (isStale) more += " There is no quorum now, so the newest records may be missing.";
-  const verdict = byId("trace-verdict");
-  verdict.replaceChildren(...title);
-  verdict.className = `verdict ${records.length ? "good" : "warn"}`;
-  setText(byId("trace-more"), more);
-  byId("trace-warnings").replaceChildren(...warningNotes(warnings), ...images.flatMap(weakEvidenceNotes));
-  setDetails(byId("trace-details"), [
-    ["Changes", match === "exact" ? "none, this is the exact file" : null],
-    ["By chance", chance === undefined ? null : odds(chance)],
-    ...(records.length === 1 ? recordDetails(records[0]) : []),
-    ["SHA-256", code(sha256, 16)],
-  ]);
-  const named = records.length > 1 ? records.map((record) => recordItem(record, describe(record, records))) : [];
+function show(response, notes) {
+  const all = findings(response);
+  const { heading, explanation } = overview(all, response);
+  setText(byId("trace-verdict"), heading);
+  setText(byId("trace-more"), explanation + (shown.query.isStale ? " There is no quorum now, so the newest records may be missing." : ""));
+  byId("trace-warnings").replaceChildren(...warningNotes(response.warnings), ...notes.map((note) => h("p", { class: "message" }, note)));
+  byId("trace-images").replaceChildren(...all.map((finding) => card(finding, response)));
+  const { file_record } = response;
   const claim = file_record?.mark ? "Not proof: another record claims this exact file" : "This exact file";
-  const own = file_record ? [recordItem(file_record, `${claim}: ${describe(file_record, [])}`)] : [];
-  byId("trace-records").replaceChildren(...named, ...own);
-  byId("trace-leads").replaceChildren(...leads.map(leadItem));
-  byId("trace-images").replaceChildren(...images.map(imageSection));
+  byId("trace-records").replaceChildren(...(file_record ? [recordItem(file_record, `${claim}: ${describe(file_record, [])}`)] : []));
+  setDetails(byId("trace-details"), [["SHA-256 of the file", code(response.sha256, 16)]]);
   byId("trace-empty").hidden = true;
   result.hidden = false;
-  verdict.focus();
+  byId("trace-verdict").focus();
+}
+
+// ---- The card of one image ----
+
+function card(finding, response) {
+  const { images, records, leads } = finding;
+  const isProved = records.length > 0;
+  const head = h("div", {}, h("h3", {}, titleOf(finding)), h("h4", { class: `verdict ${isProved ? "good" : "warn"}` }, ...verdictOn(finding)));
+  return h(
+    "article",
+    { class: isProved ? "traced proved" : "traced" },
+    h("div", { class: "traced-head" }, head, images.length && response.size ? locator(images, response.size) : null),
+    ...(isProved ? evidence(finding, response) : []),
+    leads.length ? h("ul", { class: "copies leads" }, ...leads.map((lead) => leadItem(lead, isProved))) : null,
+    images.length || isProved ? details(finding) : null,
+  );
+}
+
+function titleOf({ images, records, leads }) {
+  const untitled = "Image without a title";
+  if (images.length) return list([...new Set(images.map((image) => image.title ?? untitled))]);
+  if (records.length) return records[0].mark?.title ?? untitled;
+  const [{ kind, record }] = leads;
+  if (!record) return "An unknown image";
+  const title = record.mark?.title ?? untitled;
+  // The file has a watermark of that image, but the image itself was not found in it.
+  return kind === "forgery" || kind === "unconfirmed" ? `A watermark of ${title}` : title;
+}
+
+/** Returns the content of a finding's heading. */
+function verdictOn(finding) {
+  const { images, records, leads } = finding;
+  const names = namesIn(finding);
+  if (names.length) return [names.length > 1 ? "This comes from the copies for " : "This is the copy for ", h("strong", {}, list(names))];
+  if (records.length) return ["Created by this cluster, without a recipient"];
+  const kind = Object.keys(LEAD_VERDICTS).find((kind) => leads.some((lead) => lead.kind === kind));
+  if (kind) return [LEAD_VERDICTS[kind]];
+  return [images.length ? "A known image, but no recipient was found" : "Only similar to a known image"];
+}
+
+/** Returns what a reader must know before acting on the names: their records, the odds, and the limits. */
+function evidence({ images, records }, response) {
+  const isExact = response.match === "exact" && records.some((record) => record.stego_sha256 === response.sha256);
+  const scores = images.flatMap((image) => image.scores).filter((score) => score.named);
+  const chances = scores.map((score) => score.chance ?? response.chance).filter((chance) => chance !== undefined);
+  const facts = h("dl");
+  setDetails(facts, [
+    ["By chance", chances.length ? odds(Math.max(...chances)) : null],
+    ["Changes", isExact ? "none, this is the exact file" : images.length ? changes(images[0].view) : null],
+  ]);
+  return [
+    facts,
+    h("ul", { class: "copies" }, ...records.map((record) => recordItem(record, describe(record, records)))),
+    ...(records.some(({ mark }) => mark) ? [] : [h("p", { class: "note" }, "Use Extract to recover its secret.")]),
+    ...(isExact && records.length === 1 ? [] : images.flatMap(limits)),
+  ];
+}
+
+/** Returns a warning for each reason to doubt the names of an image. */
+function limits({ scores, detection, similarity }) {
+  const isBlind = detection === "blind";
+  // The periodic pattern can be forged, so say what a name is worth without it.
+  const weak = scores.filter((score) => score.named && score.chance_if_forged > CHANCE_MIN);
+  const advice = isBlind ? " Add the original for stronger evidence." : "";
+  const texts = weak.map((score) => `If the pattern was forged, the chance for ${nameOf(score)} is ${odds(score.chance_if_forged)}.${advice}`);
+  if (similarity < SIMILARITY_WARNED) {
+    const consequence = isBlind ? "Add the original to confirm the name before you act on it." : "The name holds only for that part; the rest was changed or added.";
+    texts.push(`Only ${percent(similarity)} of it matches the recorded image. ${consequence}`);
+  } else if (isBlind && shown.sent.length) {
+    texts.push("It was not compared with its original, which was not among those given.");
+  }
+  return texts.map(warning);
 }
 
 /** Describes a record. If its parent is one of `named`, says that it was marked again. */
-function describe({ mark, method }, named) {
+function describe(record, named) {
+  const { mark, method } = record;
   if (!mark) return `Created with the method ${method}`;
-  const parent = named.find((other) => mark.parents?.some(({ id }) => id === other.mark?.id));
-  return parent ? `The copy for ${nameOf(parent.mark)}, marked again for ${nameOf(mark)}` : `The copy for ${nameOf(mark)}`;
+  const parents = named.filter((other) => isParent(other, record)).map((parent) => nameOf(parent.mark));
+  return parents.length ? `The copy for ${list(parents)}, marked again for ${nameOf(mark)}` : `The copy for ${nameOf(mark)}`;
 }
 
 function recordItem(record, what) {
@@ -112,35 +206,46 @@ function recordItem(record, what) {
   return h("li", {}, recordLine(what, created, record));
 }
 
-function leadItem({ kind, message, mark, record }) {
-  const label = LEAD_LABELS[kind] ?? "Lead, not proof";
-  if (!record) return h("li", {}, h("div", {}, h("strong", {}, label), h("p", { class: "note" }, sentence(message), ...(mark ? [" Watermark ", code(mark)] : []))));
+/** @param {boolean} isBesideName true if somebody is named for the same image. */
+function leadItem({ kind, message, mark, record }, isBesideName) {
+  const explanation = h("p", { class: "note" }, sentence(reword(message)), ...(mark && !record ? [" Watermark ", code(mark)] : []));
+  const label = `${isBesideName ? "Also in this image. " : ""}${kind === "forgery" ? "Probable forgery" : "Lead, not proof"}`;
   // The record of a similar image stands only for that image, so its recipient is not shown.
-  let subject = `Image: ${record.mark?.title ?? "without a title"}`;
-  if (kind === "unconfirmed") subject = `Unconfirmed: the copy for ${nameOf(record.mark)}`;
-  if (kind === "forgery") subject = `No evidence against the recipient: the misused watermark is from the copy for ${nameOf(record.mark)}`;
+  if (kind !== "unconfirmed" && kind !== "forgery") return h("li", {}, h("div", {}, isBesideName ? h("strong", {}, label) : null, explanation));
+  const name = nameOf(record.mark);
+  const subject = kind === "forgery" ? `No evidence against the recipient: the misused watermark is from the copy for ${name}` : `Unconfirmed: the copy for ${name}`;
   const line = recordLine(label, subject, record);
-  line.firstChild.after(h("p", { class: "note" }, sentence(message)));
+  line.firstChild.after(explanation);
   return h("li", {}, line);
 }
 
-/** Returns a note for each name that depends on the periodic pattern, which can be forged. */
-function weakEvidenceNotes({ scores, detection }) {
-  const advice = detection === "blind" ? " Add the original for stronger evidence." : "";
-  const weak = scores.filter((score) => score.named && score.chance_if_forged > CHANCE_MIN);
-  return weak.map((score) => h("p", { class: "message warn" }, `If the pattern was forged, the chance for ${nameOf(score)} is ${odds(score.chance_if_forged)}.${advice}`));
+/** Draws the traced file, and outlines the images of one finding in it. */
+function locator(images, [width, height]) {
+  const file = svg("image", { width, height, preserveAspectRatio: "none" });
+  showImage(file, shown.query.file, (isShown) => isShown || file.remove());
+  const outlines = images.map((image) => svg("polygon", { points: image.outline }));
+  return svg("svg", { class: "locator", viewBox: `0 0 ${width} ${height}`, role: "img", "aria-label": "The position of this image in the traced file" }, svg("rect", { width, height }), file, ...outlines);
 }
 
-function imageSection(image) {
-  const { title, view, detection, similarity, threshold, confirmation_threshold } = image;
-  const details = h("dl");
-  setDetails(details, [
+// ---- The details of a card ----
+
+function details({ images, records }) {
+  const record = h("dl");
+  if (records.length === 1) setDetails(record, recordDetails(records[0]));
+  const sections = images.flatMap((image) => [images.length > 1 ? h("h5", {}, image.title ?? "Image without a title") : null, ...imageDetails(image)]);
+  return h("details", {}, h("summary", {}, "Details"), ...sections, records.length === 1 ? record : null);
+}
+
+function imageDetails(image) {
+  const { view, detection, similarity, threshold, confirmation_threshold } = image;
+  const facts = h("dl");
+  setDetails(facts, [
     ["Changes", changes(view)],
     ["Similarity", `${percent(similarity)} of the visible part matches`],
     ["Detection", detection === "informed" ? "with the original" : "without the original"],
     ["Threshold", `fingerprint ${threshold.toFixed(1)}, or ${confirmation_threshold.toFixed(1)} if the pattern agrees`],
   ]);
-  return h("div", { class: "traced" }, h("h3", {}, title ?? "Image without a title"), view.corners ? partFigure(image, upload.file) : null, details, scoreTable(image));
+  return [view.corners ? partFigure(image, shown.query.file) : null, facts, scoreTable(image)];
 }
 
 function scoreTable({ scores, copies }) {
@@ -190,10 +295,11 @@ function partFigure({ width, height, view: { corners } }, file) {
   const [[x, wide], [y, high]] = [range(0, width), range(1, height)];
   const caption = "The traced image, within the outline of the watermarked copy";
   const shapes = [traced, svg("rect", { width, height }), svg("polygon", { points: corners })];
-  return h("figure", {}, svg("svg", { viewBox: `${x} ${y} ${wide} ${high}`, role: "img", "aria-label": caption }, ...shapes), h("figcaption", {}, caption));
+  return h("figure", { class: "part" }, svg("svg", { viewBox: `${x} ${y} ${wide} ${high}`, role: "img", "aria-label": caption }, ...shapes), h("figcaption", {}, caption));
 }
 
 export function startTrace() {
+  reportButton.addEventListener("click", downloadReport);
   byId("trace-original-clear").addEventListener("click", () => {
     originals.clear();
     byId("trace-original").querySelector("input").focus();

@@ -1,0 +1,139 @@
+// Makes a watermarked copy of each image for each recipient, unless this page has that copy already.
+// This module does not use the document. Start at `Batch.run`.
+
+import { fileDigest, requestJson } from "./api.js";
+import { decodeBase64 } from "./image.js";
+import { sha256 } from "./sha256.js";
+import { StorageError, deleteCopy, recordIdFor, renewRecordId, storeCopy, storedKeys } from "./storage.js";
+import { contentOf } from "./zip.js";
+
+/** Errors that would repeat for the image's other recipients. */
+const IMAGE_ERRORS = ["not_an_image", "too_large", "image_too_small", "cannot_mark", "unreadable"];
+/** The cluster is unavailable or denies access, so no other copy can succeed. */
+const FATAL_STATUSES = [401, 403, 429, 503];
+
+const stopsBatch = (error) => error.name === "AbortError" || error instanceof StorageError || error.code === "unreachable" || FATAL_STATUSES.includes(error.status);
+
+/**
+ * All copies that this page has stored, by their `key`, as `{key, original, type, size, crc, record,
+ * isWeak, warnings, isDownloaded}`. `original` is the name of the file that was marked.
+ */
+const stored = new Map();
+
+export class Batch {
+  /** @param {object} options the other fields of the form for `/api/mark`. */
+  constructor(files, recipients, options) {
+    this.options = options;
+    this.files = files;
+    /** For each recipient, `slots` has a `{file, key}` for each readable image, and `copies` the finished ones. */
+    this.rows = recipients.map((recipient) => ({ recipient, slots: [], copies: [] }));
+    /** `{file, names, error}`: the copies of `file` for `names` failed with this error. */
+    this.failures = [];
+  }
+
+  get total() {
+    return this.files.length * this.rows.length;
+  }
+
+  get copies() {
+    return this.rows.flatMap((row) => row.copies);
+  }
+
+  get failed() {
+    return this.failures.reduce((sum, failure) => sum + failure.names.length, 0);
+  }
+
+  /** Reads the images, and finds the copies that exist already. Calls `onFile` before each image. */
+  async plan(signal, onFile) {
+    const keys = await storedKeys();
+    for (const key of stored.keys()) if (!keys.has(key)) stored.delete(key);
+    for (const file of this.files) {
+      signal.throwIfAborted();
+      onFile(file);
+      try {
+        const digest = await fileDigest(file);
+        for (const row of this.rows) {
+          // The key is a digest, because it outlives the page and must not reveal a name.
+          const key = await sha256(new Blob([JSON.stringify([digest, file.name, row.recipient.name, this.options])]));
+          row.slots.push({ file, key });
+          updateCopies(row);
+        }
+      } catch (error) {
+        this.addFailure(file, this.rows, error);
+      }
+    }
+  }
+
+  /**
+   * Makes the missing copies one by one. Goes image by image, because the node caches the image that
+   * it marked last. Throws an error that no other copy could avoid.
+   *
+   * @param {{stop: AbortSignal, abort: AbortSignal}} signals `stop` lets the current copy finish.
+   * @param {(file: File, recipient: object) => void} onCopy is called before each request.
+   */
+  async run({ stop, abort }, onCopy) {
+    for (const file of this.files) {
+      const slotIn = (row) => row.slots.find((slot) => slot.file === file);
+      const waiting = this.rows.filter((row) => slotIn(row) && !stored.has(slotIn(row).key));
+      while (waiting.length) {
+        stop.throwIfAborted();
+        const row = waiting.shift();
+        onCopy(file, row.recipient);
+        try {
+          await this.makeCopy(slotIn(row), row.recipient, abort);
+        } catch (error) {
+          if (stopsBatch(error)) throw error;
+          this.addFailure(file, [row, ...(IMAGE_ERRORS.includes(error.code) ? waiting.splice(0) : [])], error);
+        }
+        updateCopies(row);
+      }
+    }
+    // A file that was chosen twice has one copy for both slots.
+    this.rows.forEach(updateCopies);
+  }
+
+  addFailure(file, rows, error) {
+    const names = rows.map((row) => row.recipient.name);
+    const same = this.failures.find((failure) => failure.file === file && failure.error.message === error.message);
+    if (same) same.names.push(...names);
+    else this.failures.push({ file, names, error });
+  }
+
+  async makeCopy({ file, key }, recipient, signal) {
+    const body = new FormData();
+    body.set("file", file);
+    body.set("for", recipient.name);
+    for (const [name, value] of Object.entries(this.options)) if (value) body.set(name, value);
+    const send = (id) => requestJson("/api/mark", { method: "POST", body, signal, headers: { "Idempotency-Key": id } });
+    const response = await send(recordIdFor(key)).catch((error) => {
+      // The node cannot repeat the earlier copy, for example because its record was erased.
+      if (error.code === "idempotency_conflict") return send(renewRecordId(key));
+      throw error;
+    });
+    const { image_b64, media_type, record, robustness, warnings, durability } = response;
+    if (durability !== "quorum") warnings.push("only one node has the record, until it reaches a quorum");
+    const { blob, crc } = contentOf(decodeBase64(image_b64), media_type);
+    await this.store(key, blob);
+    stored.set(key, { key, original: file.name, type: media_type, size: blob.size, crc, record, isWeak: robustness !== "strong", warnings, isDownloaded: false });
+  }
+
+  /** Stores a copy. If the storage is full, deletes the copies of earlier batches and tries again. */
+  async store(key, blob) {
+    try {
+      await storeCopy(key, blob);
+    } catch (error) {
+      if (!error.isFull) throw error;
+      const needed = new Set(this.copies);
+      for (const copy of stored.values()) {
+        if (needed.has(copy)) continue;
+        stored.delete(copy.key);
+        await deleteCopy(copy.key);
+      }
+      await storeCopy(key, blob);
+    }
+  }
+}
+
+function updateCopies(row) {
+  row.copies = row.slots.map(({ key }) => stored.get(key)).filter(Boolean);
+}

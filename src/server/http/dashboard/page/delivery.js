@@ -1,0 +1,104 @@
+// Decides what each recipient gets: the names of the copies, the ZIP files and the manifest. Start at
+// `deliveries`.
+
+import { loadCopy } from "./storage.js";
+import { contentOf, zip } from "./zip.js";
+
+const RECIPIENT_CHARS_MAX = 48;
+// File systems allow 255 bytes. The rest is for a number and the extension.
+const STEM_BYTES_MAX = 240;
+const MANIFEST_NAME = "manifest.csv";
+const MANIFEST_COLUMNS = ["recipient", "email", "file", "record", "zip"];
+
+/**
+ * @typedef {object} Delivery the one file that a recipient gets.
+ * @property {{name, email?, directory}} recipient
+ * @property {{name, copy}[]} files the finished copies, with their names.
+ * @property {boolean} isZip false if the batch has one image. The delivery is then that copy.
+ * @property {boolean} isComplete
+ * @property {string|undefined} name undefined if no copy is finished.
+ */
+
+/**
+ * Returns a `Delivery` for each recipient.
+ *
+ * @param {{recipient, copies: {original: string, type: string}[]}[]} rows the finished copies of each recipient.
+ */
+export function deliveries(rows, imageCount) {
+  if (imageCount > 1) return rows.map((row) => zipDelivery(row, imageCount));
+  const finished = rows.filter((row) => row.copies.length);
+  const names = uniqueNames(finished.map(({ recipient, copies }) => copyName(copies[0], `.${safeName(recipient.name)}`)));
+  const nameOf = new Map(finished.map((row, index) => [row, names[index]]));
+  return rows.map((row) => {
+    const name = nameOf.get(row);
+    return { recipient: row.recipient, files: row.copies.map((copy) => ({ name, copy })), isZip: false, isComplete: nameOf.has(row), name };
+  });
+}
+
+function zipDelivery({ recipient, copies }, imageCount) {
+  const names = uniqueNames(copies.map((copy) => copyName(copy, "")));
+  const files = copies.map((copy, index) => ({ name: names[index], copy }));
+  const isComplete = copies.length === imageCount;
+  const name = copies.length ? `${recipient.directory}${isComplete ? "" : ".INCOMPLETE"}.zip` : undefined;
+  return { recipient, files, isZip: true, isComplete, name };
+}
+
+// ---- Names ----
+
+const safeName = (name) => [...name.normalize()].slice(0, RECIPIENT_CHARS_MAX).join("").replace(/[^\p{L}\p{N}\-_.@+]/gu, "_");
+
+/** Returns the original's name as `{stem, extension}`, with `suffix` and the extension of the copy's format. */
+function copyName({ original, type }, suffix) {
+  const portable = original.normalize().replace(/[\p{Cc}/\\:*?"<>|]/gu, "_");
+  const [, base, oldExtension = ""] = /^\.*(.*?)(?:\.([^.]*))?$/s.exec(portable);
+  const chars = [...(base || "image")];
+  while (new TextEncoder().encode(chars.join("") + suffix).length > STEM_BYTES_MAX) chars.pop();
+  const extensions = type === "image/jpeg" ? ["jpg", "jpeg", "jpe", "jfif"] : [type.replace("image/", "")];
+  const extension = extensions.includes(oldExtension.toLowerCase()) ? oldExtension : extensions[0];
+  return { stem: chars.join("") + suffix, extension };
+}
+
+/** Returns file names that differ even if case is ignored. Only a repeated name gets a number. */
+function uniqueNames(wanted) {
+  const reserved = new Set(wanted.map(({ stem, extension }) => `${stem}.${extension}`.toUpperCase()));
+  const taken = new Set();
+  return wanted.map(({ stem, extension }) => {
+    for (let number = 1; ; number += 1) {
+      const name = number === 1 ? `${stem}.${extension}` : `${stem}-${number}.${extension}`;
+      const folded = name.toUpperCase();
+      if (taken.has(folded) || (number > 1 && reserved.has(folded))) continue;
+      taken.add(folded);
+      return name;
+    }
+  });
+}
+
+// ---- Files to download ----
+
+/** Returns a CSV field (RFC 4180). The apostrophe keeps a spreadsheet from running it as a formula. */
+function csvField(text) {
+  const inert = /^[=+\-@]/.test(text) ? `'${text}` : text;
+  return /[",\r\n]/.test(inert) ? `"${inert.replaceAll('"', '""')}"` : inert;
+}
+
+/** Returns the manifest as `{name, blob, crc}`. It has a row for each finished copy. */
+export function manifestFile(all) {
+  const rows = all.flatMap(({ recipient, files, isZip, name: zipName }) =>
+    files.map(({ name, copy }) => [recipient.name, recipient.email ?? "", isZip ? `${recipient.directory}/${name}` : name, copy.record.id, isZip ? zipName : ""]),
+  );
+  const text = [MANIFEST_COLUMNS, ...rows].map((row) => `${row.map(csvField).join(",")}\r\n`).join("");
+  return { name: MANIFEST_NAME, ...contentOf(new TextEncoder().encode(text), "text/csv") };
+}
+
+/** Returns one recipient's file as `{name, blob, crc}`. Throws a `StorageError` if a copy is lost. */
+export async function recipientFile({ files, isZip, name }) {
+  const loaded = await Promise.all(files.map(async (file) => ({ name: file.name, blob: await loadCopy(file.copy.key), crc: file.copy.crc })));
+  return isZip ? { name, ...zip(loaded) } : loaded[0];
+}
+
+/** Returns a ZIP with the file of each recipient, and the manifest. Throws like `recipientFile`. */
+export async function batchFile(all) {
+  const files = await Promise.all(all.filter((delivery) => delivery.files.length).map(recipientFile));
+  const isComplete = all.every((delivery) => delivery.isComplete);
+  return { name: `marked-copies${isComplete ? "" : ".INCOMPLETE"}.zip`, ...zip([...files, manifestFile(all)]) };
+}

@@ -1,0 +1,121 @@
+// Keeps marked copies on the browser's disk, because a batch may not fit into memory. Also remembers
+// the record id of each copy, so that a repeated batch makes no second record. Start at `storeCopy`.
+//
+// Each page has its own IndexedDB database, which it keeps open. A browser deletes a database only
+// when no page has it open. So a new page can request the deletion of all others: those of open tabs
+// stay until their tab closes.
+
+import { newId } from "./api.js";
+
+const DATABASE_PREFIX = "stegcluster.copies.";
+const STORE = "copies";
+const ID_PREFIX = "stegcluster.record.";
+/** A batch that is repeated later than this gets new records. */
+const ID_AGE_MAX_MS = 7 * 24 * 3600 * 1000;
+
+/** The browser cannot store a copy, or has lost one. */
+export class StorageError extends Error {
+  constructor(cause) {
+    const isFull = cause?.name === "QuotaExceededError";
+    super(isFull ? "this browser has no space for more copies" : `this browser’s storage failed (${cause?.message ?? "a copy is missing"})`);
+    this.isFull = isFull;
+    this.advice = isFull
+      ? "Free some disk space, or leave the private window. Or mark for a part of the list, download those copies, and then mark for the rest."
+      : "Allow this site to store data, and press Mark again. That makes no second records.";
+  }
+}
+
+// ---- Copies ----
+
+/** A promise of this page's database, or null if it is not open. */
+let database = null;
+
+function openDatabase() {
+  return new Promise((resolve, reject) => {
+    const request = indexedDB.open(DATABASE_PREFIX + newId());
+    request.onupgradeneeded = () => request.result.createObjectStore(STORE);
+    request.onerror = () => reject(request.error);
+    request.onsuccess = () => {
+      // The browser closes the database if the user clears the site's data.
+      request.result.onclose = () => (database = null);
+      resolve(request.result);
+    };
+  });
+}
+
+/** Runs `work` in a transaction, waits for its commit, and returns the result of its request. */
+async function transact(mode, work) {
+  try {
+    database ??= openDatabase();
+    const opened = await database.catch((error) => {
+      database = null;
+      throw error;
+    });
+    const transaction = opened.transaction(STORE, mode);
+    const request = work(transaction.objectStore(STORE));
+    await new Promise((resolve, reject) => {
+      transaction.oncomplete = resolve;
+      transaction.onabort = () => reject(transaction.error);
+    });
+    return request.result;
+  } catch (error) {
+    throw new StorageError(error);
+  }
+}
+
+// These throw a `StorageError` if they fail.
+export const storeCopy = (key, blob) => transact("readwrite", (store) => store.put(blob, key));
+export const deleteCopy = (key) => transact("readwrite", (store) => store.delete(key));
+export const storedKeys = async () => new Set(await transact("readonly", (store) => store.getAllKeys()));
+
+/** Returns a blob that refers to the stored copy. This does not read the copy into memory. */
+export async function loadCopy(key) {
+  const blob = await transact("readonly", (store) => store.get(key));
+  if (!blob) throw new StorageError(null);
+  return blob;
+}
+
+// ---- Record ids ----
+
+/** Holds the ids if `localStorage` is full or blocked. They then last until the page is closed. */
+const unsavedIds = new Map();
+
+/** Returns the id of the record for the copy `key`. It stays the same in other tabs and after a reload. */
+export function recordIdFor(key) {
+  try {
+    return unsavedIds.get(key) ?? localStorage.getItem(ID_PREFIX + key) ?? renewRecordId(key);
+  } catch {
+    return renewRecordId(key);
+  }
+}
+
+/** Replaces the id for the copy `key`, and returns the new one. */
+export function renewRecordId(key) {
+  const id = newId();
+  try {
+    localStorage.setItem(ID_PREFIX + key, id);
+    unsavedIds.delete(key);
+  } catch {
+    unsavedIds.set(key, id);
+  }
+  return id;
+}
+
+// ---- Cleaning up ----
+
+/** Returns when a UUIDv7 was made, from its first 48 bits. */
+const createdMs = (id) => parseInt(id.replace("-", "").slice(0, 12), 16);
+
+/** Deletes the copies of closed pages, and old record ids. */
+export async function cleanStorage() {
+  try {
+    for (const { name } of await indexedDB.databases()) {
+      if (name.startsWith(DATABASE_PREFIX)) indexedDB.deleteDatabase(name);
+    }
+    for (const [name, id] of Object.entries(localStorage)) {
+      if (name.startsWith(ID_PREFIX) && Date.now() - createdMs(id) > ID_AGE_MAX_MS) localStorage.removeItem(name);
+    }
+  } catch {
+    // The browser blocks this site's storage, so there is nothing to delete.
+  }
+}

@@ -317,7 +317,7 @@ def run_attacker(nodes, removed, names, seconds, outcomes_file):
 
 def honest_request(node, path, body=None, content_type=FORM_TYPE):
     """Returns the status and the body. The status is 0 if there is no response."""
-    headers = {"Authorization": f"Bearer {TOKENS['honest']}", "Content-Type": content_type, "Accept": "*/*"}
+    headers = {"Authorization": f"Bearer {TOKENS['honest']}", "Content-Type": content_type, "Accept": "image/*"}
     try:
         return fetch(node.url + path, body, headers, HONEST_TIMEOUT_S)
     except OSError as error:

@@ -48,7 +48,7 @@ def thin_png():
 
 def post(node, route, file):
     """Returns the HTTP status."""
-    return post_form(node, route, {"file": file, **({"for": b"anna"} if route == "mark" else {})})[0]
+    return post_form(node, route, {"file": file, **({"for": b"anna"} if route == "mark" else {})}, "image/*")[0]
 
 
 def peak(binary, flags, route, files):

@@ -17,7 +17,7 @@ use crate::watermarks::{expect_output, run};
 /// Returns a copy with a changed digest, so that only its watermark identifies it.
 fn mark(client: &Client, id: &str, recipient: &str) -> Vec<u8> {
     let fields = [("file", stegcluster_stego::default_cover()), ("for", recipient.as_bytes())];
-    let headers = [("accept", "*/*"), ("idempotency-key", id)];
+    let headers = [("accept", "image/*"), ("idempotency-key", id)];
     let reply = client.with_timeout(TIMEOUT * 4).form("/api/mark", &headers, &fields).unwrap();
     assert_eq!(reply.status, 200, "{}", reply.text());
     [reply.body, b"changed".to_vec()].concat()

@@ -93,7 +93,8 @@ fn wrong_clock_shows_in_the_status_the_metrics_and_each_mark() {
     let skew_days = metric(&cluster, 0, "clock_skew_seconds").unwrap() / 86_400.0;
     assert!((skew_days - 365.0).abs() < 0.01, "{skew_days}");
     let fields = [("file", stegcluster_stego::default_cover()), ("for", b"anna")];
-    let reply = cluster.nodes[0].client.form("/api/mark", &[], &fields).unwrap();
+    let headers = [("accept", "image/*")];
+    let reply = cluster.nodes[0].client.form("/api/mark", &headers, &fields).unwrap();
     assert!(reply.header("x-warning").contains(WARNING), "{:?}", reply.headers);
 
     std::fs::remove_file(&shift).unwrap();

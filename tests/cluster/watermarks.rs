@@ -41,7 +41,7 @@ pub fn expect_output(cluster: &Cluster, args: &[&str], code: i32, part: &str) ->
 pub fn mark(client: &Client, recipient: &str) -> Vec<u8> {
     let image = stegcluster_stego::default_cover();
     let fields: [(&str, &[u8]); 2] = [("file", image), ("for", recipient.as_bytes())];
-    let reply = client.form("/api/mark", &[("accept", "*/*")], &fields).unwrap();
+    let reply = client.form("/api/mark", &[("accept", "image/*")], &fields).unwrap();
     assert_eq!(
         (reply.status, reply.header("content-type")),
         (200, "image/png"),
@@ -144,7 +144,7 @@ fn copies_marked_before_the_first_bootstrap_are_traced_on_every_node() {
     let mut cluster = Cluster::configured(5, &["solo_after=2100ms"]);
     let request = |client: &Client, name: &str, durability| {
         let fields = [("file", stegcluster_stego::default_cover()), ("for", name.as_bytes())];
-        let headers = [("accept", "*/*"), ("idempotency-key", name), ("x-durability", durability)];
+        let headers = [("accept", "image/*"), ("idempotency-key", name), ("x-durability", durability)];
         client.form("/api/mark", &headers, &fields).ok().filter(|reply| reply.status == 200)
     };
     // Each node creates its own key, and crashes before any other node has that key.
@@ -178,7 +178,7 @@ fn copies_marked_before_the_first_bootstrap_are_traced_on_every_node() {
 /// Marks `image` for `recipient`. Returns the copy and its warning.
 fn mark_image(client: &Client, image: &[u8], recipient: &str) -> (Vec<u8>, String) {
     let fields: [(&str, &[u8]); 2] = [("file", image), ("for", recipient.as_bytes())];
-    let reply = client.form("/api/mark", &[("accept", "*/*")], &fields).unwrap();
+    let reply = client.form("/api/mark", &[("accept", "image/*")], &fields).unwrap();
     assert_eq!(reply.status, 200, "{}", reply.text());
     let warning = reply.header("x-warning").to_owned();
     (reply.body, warning)

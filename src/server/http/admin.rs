@@ -13,6 +13,7 @@ use stegcluster_api::record::Record;
 use super::body::Upload;
 use super::error::HttpError;
 use super::filters::{self, AdminRequest};
+use super::forms::Binary;
 use super::{HttpResult, multipart, reply};
 use crate::service::admin::{AdminError, AdminOp};
 use crate::service::{ServiceError, WorkKind};
@@ -21,10 +22,10 @@ use crate::service::{ServiceError, WorkKind};
 ///
 /// Adds the records that the ledger lacks, in order. Skips a record that would change whom a copy
 /// traces to. Adds nothing if a record is invalid. Safe to repeat. The body has at most 1000
-/// records, in the format of `GET /api/ledger`.
+/// records, as JSON lines in the format of `GET /api/ledger`.
 #[utoipa::path(
     post, path = "/admin/records", operation_id = "restore_records", tag = "Admin",
-    request_body(content((String = "application/jsonl"))),
+    request_body(content((Binary = "application/octet-stream"))),
     responses(
         (status = 200, description = "The counts and conflicts.", body = RestoreResponse),
         (status = 500),

@@ -16,7 +16,9 @@ use stegcluster_cluster::submit::Receipt;
 use stegcluster_host::clock;
 use stegcluster_imaging::metadata::MetadataPolicy;
 use stegcluster_stego::{Passphrase, PassphraseKind, StegoImage, sniff_mime};
-use stegcluster_types::{CapacityResponse, Digest, Format, Method, OutputFormat, Robustness};
+use stegcluster_types::{
+    CapacityResponse, CopyFormat, Digest, Format, Method, OutputFormat, Robustness,
+};
 use stegcluster_watermark::CopyOptions;
 use utoipa::{IntoParams, ToSchema};
 
@@ -27,6 +29,7 @@ use super::forms::{
     self, Binary, CapacityForm, CompareForm, EmbedForm, ExtractForm, MarkForm, TraceForm,
 };
 use super::multipart::{self, Fields};
+use super::negotiation::{Representation, negotiate, vary};
 use super::records::ReadQuery;
 use super::reply::Response;
 use super::{HttpResult, reply};
@@ -34,6 +37,16 @@ use crate::service::{
     EmbedRequest, EmbedResult, ExtractResult, MarkRequest, MarkResult, Service, ServiceError,
     TraceRequest, WorkKind,
 };
+
+/// The formats of a stego image, by media type.
+const STEGO_FORMATS: [(&str, OutputFormat); 2] =
+    [("image/png", OutputFormat::Png), ("image/jpeg", OutputFormat::Jpeg)];
+/// The formats of a watermarked copy, by media type. PNG is first, because it can hold any image.
+const COPY_FORMATS: [(&str, CopyFormat); 3] = [
+    ("image/png", CopyFormat::Png),
+    ("image/jpeg", CopyFormat::Jpeg),
+    ("image/webp", CopyFormat::WebP),
+];
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
@@ -141,16 +154,9 @@ pub async fn embed(
     (mut fields, permit): Form,
 ) -> HttpResult {
     let WriteOptions { id, min_durability, test_run, by } = options;
-    let [png, jpeg, bytes] = ["image/png", "image/jpeg", "application/octet-stream"]
-        .map(|media_type| reply::prefers(&headers, media_type));
-    let as_image = png || jpeg || bytes;
-    // A client that accepts only one of the formats gets that one.
-    let default = match (png, jpeg, bytes) {
-        (true, false, false) => OutputFormat::Png,
-        (false, true, false) => OutputFormat::Jpeg,
-        _ => OutputFormat::Auto,
-    };
-    let robust = fields.parsed("robust")?.unwrap_or(false);
+    let representation = negotiate(&headers, &STEGO_FORMATS);
+    let as_json = representation.is_json();
+    let robust = fields.flag("robust")?.unwrap_or(false);
     let request = EmbedRequest {
         id,
         name: fields.file_name("file"),
@@ -158,23 +164,23 @@ pub async fn embed(
         cover: fields.file("cover")?,
         passphrase: passphrase(&mut fields)?,
         method: fields.parsed("method")?,
-        format: fields.parsed("format")?.unwrap_or(default),
+        format: representation.format(fields.parsed("format")?),
         bits: fields.parsed("bits")?,
-        metadata: MetadataPolicy::from_keep(fields.parsed("keep_metadata")?),
+        metadata: MetadataPolicy::from_keep(fields.flag("keep_metadata")?),
         min_durability,
-        report: fields.parsed("report")?.unwrap_or(false),
+        report: fields.flag("report")?.unwrap_or(false),
         robust,
         by,
         test_run,
-        as_json: !as_image,
+        as_json,
     };
-    if as_image && request.report {
+    if !as_json && request.report {
         let cause = "a report requires JSON: omit `report`, or accept application/json";
         return Err(HttpError::BadRequest(cause.into()));
     }
     let embedded = service.embed(request, permit).await?;
-    if as_image {
-        return Ok(image_response(&service, embedded));
+    if !as_json {
+        return Ok(vary(image_response(&service, embedded)));
     }
     let Receipt { record, replayed, durability } = embedded.receipt;
     let StegoImage { file, warnings, cover_info, .. } = embedded.stego;
@@ -195,7 +201,7 @@ pub async fn embed(
         quality: embedded.quality,
     };
     let body = service.blocking(move || reply::json_with_base64(&body, "stego_image_b64", &file));
-    Ok(reply::json_with_guard(body.await, embedded.memory))
+    Ok(vary(reply::json_with_guard(body.await, embedded.memory)))
 }
 
 fn image_response(service: &Service, embedded: EmbedResult) -> Response {
@@ -242,7 +248,7 @@ pub async fn extract(service: Service, headers: HeaderMap, form: Form) -> HttpRe
     let extracted = service.extract(image, passphrase, permit).await?;
     let ExtractResult { secret, name, mime, is_directory, warning, memory } = extracted;
     let request_id: RecordId = clock::uuid_v7().into();
-    if reply::prefers(&headers, "application/octet-stream") {
+    if let Representation::Raw(_) = negotiate::<Format>(&headers, &[]) {
         let secret = reply::with_guard(secret, memory);
         let mut response = reply::bytes(StatusCode::OK, "application/octet-stream", secret);
         reply::header(&mut response, "x-request-id", request_id);
@@ -251,7 +257,7 @@ pub async fn extract(service: Service, headers: HeaderMap, form: Form) -> HttpRe
         // Force a download, so that browsers never render extracted HTML under our origin.
         let disposition = name.as_deref().map_or_else(|| "attachment".to_owned(), attachment);
         reply::header(&mut response, "content-disposition", disposition);
-        return Ok(response);
+        return Ok(vary(response));
     }
     let body = ExtractResponse {
         request_id,
@@ -263,15 +269,16 @@ pub async fn extract(service: Service, headers: HeaderMap, form: Form) -> HttpRe
         recovered_b64: String::new(),
     };
     let body = service.blocking(move || reply::json_with_base64(&body, "recovered_b64", &secret));
-    Ok(reply::json_with_guard(body.await, memory))
+    Ok(vary(reply::json_with_guard(body.await, memory)))
 }
 
 /// Creates a watermarked copy of an image for one recipient.
 ///
-/// `POST /api/trace` identifies the copy even after scaling, cropping or a screenshot. Returns the
-/// raw image, unless the client prefers `application/json`. Further copies of the same image are
-/// faster. Watermarks are not secret: comparing copies reveals their differences. After 503
-/// `no_quorum` the outcome is unknown: retry with the same `Idempotency-Key`.
+/// `POST /api/trace` identifies the copy even after scaling, cropping or a screenshot. Send
+/// `Accept: image/*` to get the raw image, with the metadata in headers. A client that accepts only
+/// `image/png` gets a PNG. Further copies of the same image are faster. Watermarks are not secret:
+/// comparing copies reveals their differences. After 503 `no_quorum` the outcome is unknown: retry
+/// with the same `Idempotency-Key`.
 ///
 /// Responds once the record is on disk: on a quorum, or on this node if the durability is `local`.
 /// The node checks the watermark first, and responds with 422 `cannot_mark` if it is unreadable. A
@@ -308,16 +315,17 @@ pub async fn mark(
         let cause = "a watermarked copy always needs a real record; omit X-Test-Run";
         return Err(HttpError::BadRequest(cause.into()));
     };
-    let as_json = reply::prefers_json(&headers);
+    let representation = negotiate(&headers, &COPY_FORMATS);
+    let as_json = representation.is_json();
     let file_name = fields.file_name("file");
     let missing = || HttpError::BadRequest("the field `for` is missing: name the recipient".into());
     let image = fields.required("file")?;
     let recipient = fields.parsed("for")?.ok_or_else(missing)?;
     let title = fields.parsed("title")?.or_else(|| Title::from_file_name(file_name.as_ref()?));
     let options = CopyOptions {
-        format: fields.parsed("format")?.unwrap_or_default(),
+        format: representation.format(fields.parsed("format")?),
         background: fields.parsed("background")?,
-        metadata: MetadataPolicy::from_keep(fields.parsed("keep_metadata")?),
+        metadata: MetadataPolicy::from_keep(fields.flag("keep_metadata")?),
     };
     let request = MarkRequest { id, image, recipient, title, options, min_durability, as_json, by };
     let MarkResult { receipt, file, robustness, checks, warnings, memory } =
@@ -335,7 +343,7 @@ pub async fn mark(
             image_b64: String::new(),
         };
         let json = move || reply::json_with_base64(&body, "image_b64", &file);
-        return Ok(reply::json_with_guard(service.blocking(json).await, memory));
+        return Ok(vary(reply::json_with_guard(service.blocking(json).await, memory)));
     }
     let mut response = reply::bytes(StatusCode::OK, media_type, reply::with_guard(file, memory));
     record_headers(&mut response, &service, &receipt);
@@ -347,7 +355,7 @@ pub async fn mark(
         let name = copy_name(&name, &recipient, media_type);
         reply::header(&mut response, "content-disposition", attachment(&name));
     }
-    Ok(response)
+    Ok(vary(response))
 }
 
 /// Finds the recipients of an image.
@@ -360,14 +368,13 @@ pub async fn mark(
 /// `curl -F file=@leaked.png -F original=@photo.jpg http://127.0.0.1:8081/api/trace`. The node
 /// responds with 422 `unknown_original` if no copy was marked from any of the originals.
 ///
+/// Without originals, the body may also be the image itself instead of a form.
+///
 /// The search is linearizable by default. With `consistency=stale` it reads only this node's
 /// records, and also works in solo mode.
 #[utoipa::path(
     post, path = "/api/trace", tag = "Images", params(ReadQuery),
-    request_body(content(
-        (inline(TraceForm) = "multipart/form-data"),
-        (Binary = "image/png"), (Binary = "image/jpeg"), (Binary = "application/octet-stream"),
-    )),
+    request_body(content = inline(TraceForm), content_type = "multipart/form-data"),
     responses(
         (status = 200, description = "The verdict, with its evidence.", body = TraceResponse),
         (status = 422),
@@ -411,9 +418,9 @@ pub async fn capacity(service: Service, (mut fields, mut permit): Form) -> HttpR
     let cover = fields.required("cover")?;
     let method = fields.parsed("method")?;
     let bits = fields.parsed("bits")?;
-    let encrypted = fields.parsed("encrypted")?.unwrap_or(false);
+    let encrypted = fields.flag("encrypted")?.unwrap_or(false);
     let mut robust = None;
-    if fields.parsed("robust")?.unwrap_or(false) {
+    if fields.flag("robust")?.unwrap_or(false) {
         robust = Some(service.robust_capacity(cover.clone(), &mut permit).await?);
     }
     let response = service.capacity(cover, method, bits, encrypted, permit).await?;

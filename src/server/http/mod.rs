@@ -17,6 +17,7 @@ pub mod fuzzing;
 mod images;
 mod keys;
 mod multipart;
+mod negotiation;
 mod openapi;
 mod origin;
 mod records;

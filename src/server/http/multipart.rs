@@ -95,6 +95,24 @@ const FILE_FIELDS: [&str; 3] = ["file", "cover", REPEATED_FIELD];
 /// The only field that may occur several times.
 const REPEATED_FIELD: &str = "original";
 
+/// What clients in Python and JavaScript send for an option without a value.
+const NULL_SPELLINGS: [&str; 3] = ["None", "null", "undefined"];
+
+/// A boolean in a form. Forms have no standard for it: Python sends `True`, and PHP sends `1`.
+struct Flag(bool);
+
+impl FromStr for Flag {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text.to_ascii_lowercase().as_str() {
+            "true" | "1" => Ok(Self(true)),
+            "false" | "0" => Ok(Self(false)),
+            _ => Err("expected `true` or `false`"),
+        }
+    }
+}
+
 struct Field {
     name: String,
     bytes: Bytes,
@@ -182,13 +200,26 @@ impl Fields {
             .map_err(|_| HttpError::BadRequest(format!("the field `{name}` is not valid UTF-8")))
     }
 
-    /// Returns a field, parsed as `T`. An empty field counts as missing.
+    /// Returns a field, parsed as `T`. An empty field counts as missing. So does one of
+    /// [`NULL_SPELLINGS`], unless it is a valid `T`: a recipient may be called "None".
     ///
     /// # Errors
     /// The field does not parse.
     pub fn parsed<T: FromStr<Err: Display>>(&mut self, name: &str) -> Result<Option<T>, HttpError> {
         let Some(text) = self.text(name)?.filter(|text| !text.is_empty()) else { return Ok(None) };
-        text.parse().map(Some).map_err(HttpError::invalid(&format!("the field `{name}`")))
+        match text.parse() {
+            Ok(value) => Ok(Some(value)),
+            Err(_) if NULL_SPELLINGS.contains(&text.as_str()) => Ok(None),
+            Err(error) => Err(HttpError::invalid(&format!("the field `{name}`"))(error)),
+        }
+    }
+
+    /// Like [`Self::parsed`], for a boolean in any of the spellings of [`Flag`].
+    ///
+    /// # Errors
+    /// The field is not a boolean.
+    pub fn flag(&mut self, name: &str) -> Result<Option<bool>, HttpError> {
+        Ok(self.parsed(name)?.map(|Flag(value)| value))
     }
 }
 
@@ -444,6 +475,27 @@ mod tests {
         assert!(rejection(fields.text("passphrase")).contains("UTF-8"));
         let mut fields = read_parts(&[("bits", "")]).await.unwrap();
         assert_eq!(fields.parsed::<u8>("bits").unwrap(), None);
+    }
+
+    #[tokio::test]
+    async fn flag_may_have_the_spelling_of_any_language() {
+        let spellings =
+            [("true", true), ("True", true), ("1", true), ("False", false), ("0", false)];
+        for (text, expected) in spellings {
+            let mut fields = read_parts(&[("bits", text)]).await.unwrap();
+            assert_eq!(fields.flag("bits").unwrap(), Some(expected), "{text}");
+        }
+        let mut fields = read_parts(&[("bits", "maybe")]).await.unwrap();
+        assert!(rejection(fields.flag("bits")).contains("`true` or `false`"));
+    }
+
+    #[tokio::test]
+    async fn null_counts_as_missing_unless_it_is_a_valid_value() {
+        for text in ["None", "null", "undefined"] {
+            let mut fields = read_parts(&[("bits", text), ("passphrase", text)]).await.unwrap();
+            assert_eq!(fields.flag("bits").unwrap(), None, "{text}");
+            assert_eq!(fields.parsed::<String>("passphrase").unwrap().as_deref(), Some(text));
+        }
     }
 
     #[tokio::test]

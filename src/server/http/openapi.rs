@@ -1,10 +1,12 @@
 //! Generates the OpenAPI description from the handlers' annotations and the types in `api`.
-//! [`description`] then adds the security requirements and the common error responses.
+//! [`description`] then adds the security requirements and the common error responses, and
+//! rewrites what generators of clients cannot read. `tests/e2e/clients` runs two such generators.
 
 use std::io::Read;
 use std::sync::LazyLock;
 
 use http::{HeaderMap, Method};
+use itertools::Itertools as _;
 use serde_json::{Value, json};
 use stegcluster_api::cluster::TrafficReport;
 use stegcluster_api::codec::BUSY_MS;
@@ -15,6 +17,7 @@ use utoipa::{OpenApi, ToSchema};
 
 use super::dashboard::{self, Asset};
 use super::error::{CHALLENGE, HttpError};
+use super::forms::Binary;
 use super::{
     CODEC_ROUTES, HttpResult, admin, auth, cluster, events, images, keys, origin, records,
     test_runs,
@@ -25,12 +28,14 @@ use crate::service::Service;
 #[openapi(
     info(title = "stegcluster",
         description = "Watermarks images, embeds files in images, and keeps a replicated ledger of \
-        the results. The body of an error is a `Problem`. An unknown path gets 404. An unsupported \
-        method gets 405, and `Allow` lists the supported ones. A node that was paused on purpose \
-        responds with 503, except on `/admin`, `/healthz`, `/metrics`, `/cluster/node` and \
-        `/cluster/status`. Invalid HTTP and contradictory lengths get 400, and a head of more than \
-        16 KiB or 100 fields gets 431. Both have no body, and close the connection. If too many \
-        connections are open, a new one gets 503, or 429 if its address has too many."),
+        the results. A route with several representations responds with JSON, unless `Accept` \
+        prefers raw bytes. The body of an error is a `Problem`. An unknown path gets 404. \
+        An unsupported method gets 405, and `Allow` lists the supported ones. A node that was \
+        paused on purpose responds with 503, except on `/admin`, `/healthz`, `/metrics`, \
+        `/cluster/node` and `/cluster/status`. Invalid HTTP and contradictory lengths get 400, and \
+        a head of more than 16 KiB or 100 fields gets 431. Both have no body, and close the \
+        connection. If too many connections are open, a new one gets 503, or 429 if its address \
+        has too many."),
     servers((url = ".")),
     tags(
         (name = "Images", description = "Embed, extract, mark, trace, compare and measure."),
@@ -92,6 +97,8 @@ pub fn description() -> Value {
     api["components"]["securitySchemes"]["token"] =
         json!({ "type": "http", "scheme": "bearer", "description": TOKEN });
     forbid_optional_nulls(&mut api);
+    replace_tuples(&mut api);
+    merge_event_kinds(&mut api["components"]["schemas"]);
     api
 }
 
@@ -138,10 +145,22 @@ fn complete(operation: &mut Value, method: &Method, path: &str) {
         responses["200"]["headers"][BUSY_MS] =
             json!({ "description": BUSY, "schema": { "type": "integer", "minimum": 0 } });
     }
+    describe_as_bytes(&mut responses["200"]);
     if method == Method::HEAD {
         responses["200"] = json!({ "description": "The headers of the same GET request." });
         let id = &mut operation["operationId"];
         *id = format!("{}_head", id.as_str().unwrap_or_default()).into();
+    }
+}
+
+/// Adds `application/octet-stream` to a response that is neither JSON nor text. Generators do not
+/// know other binary media types, and would discard the body.
+fn describe_as_bytes(response: &mut Value) {
+    let Some(content) = response.get_mut("content") else { return };
+    let is_known = |name: &str| name == "application/json" || name.starts_with("text/");
+    if !entries(content).any(|(media_type, _)| is_known(media_type)) {
+        content["application/octet-stream"]["schema"]["$ref"] =
+            format!("#/components/schemas/{}", Binary::name()).into();
     }
 }
 
@@ -184,6 +203,40 @@ fn shared_responses() -> Value {
         responses[status]["headers"][header]["schema"] = schema;
     }
     responses
+}
+
+/// Describes each tuple whose elements have one type as an array of fixed length. utoipa writes
+/// `prefixItems` and `"items": false`, which most generators reject.
+fn replace_tuples(value: &mut Value) {
+    if let Some(elements) = value["prefixItems"].as_array().cloned()
+        && let Ok(element) = elements.iter().all_equal_value()
+        && let Some(schema) = value.as_object_mut()
+    {
+        schema.remove("prefixItems");
+        schema.insert("items".into(), element.clone());
+        schema.insert("minItems".into(), elements.len().into());
+        schema.insert("maxItems".into(), elements.len().into());
+    }
+    value.as_array_mut().into_iter().flatten().for_each(replace_tuples);
+    entries(value).for_each(|(_, child)| replace_tuples(child));
+}
+
+/// Describes an [`Event`] as one of several complete objects. utoipa writes it as `allOf` the common
+/// fields and the `oneOf` of `EventKind`, and the Python generator drops such a schema.
+fn merge_event_kinds(schemas: &mut Value) {
+    let kinds = schemas.as_object_mut().and_then(|schemas| schemas.remove("EventKind"));
+    let mut variants = kinds.expect("an event has a kind")["oneOf"].take();
+    let event = &mut schemas["Event"];
+    let mut common = event["allOf"][1].take();
+    for variant in variants.as_array_mut().into_iter().flatten() {
+        for (name, property) in entries(&mut common["properties"]) {
+            variant["properties"][name] = property.clone();
+        }
+        let required = [&variant["required"], &common["required"]];
+        variant["required"] =
+            required.into_iter().filter_map(Value::as_array).flatten().cloned().collect();
+    }
+    *event = json!({ "description": event["description"], "oneOf": variants });
 }
 
 /// Removes `null` from the types of optional properties. utoipa makes every `Option` nullable, but

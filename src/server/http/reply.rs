@@ -1,4 +1,4 @@
-//! Builds responses: JSON or raw bytes, whichever the client prefers.
+//! Builds responses: JSON, raw bytes or a stream.
 
 use std::error::Error;
 
@@ -7,43 +7,12 @@ use base64::engine::{Engine as _, Simd};
 use bytes::Bytes;
 use futures_util::Stream;
 use http::StatusCode;
-use http::header::{ACCEPT, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use serde::Serialize;
 use warp::Reply;
 
 type BoxError = Box<dyn Error + Send + Sync>;
 pub type Response = warp::reply::Response;
-
-/// Returns true if `Accept` ranks the media type `wanted` at least as high as JSON (RFC 9110,
-/// section 12.5.1). Ignores `*/*`.
-pub fn prefers(headers: &HeaderMap, wanted: &str) -> bool {
-    let (family, _) = wanted.split_once('/').unwrap_or((wanted, ""));
-    let family = format!("{family}/*");
-    let raw = quality(headers, ACCEPT, |range| range == wanted || range == family);
-    let json = quality(headers, ACCEPT, |range| range == "application/json");
-    raw > 0.0 && raw >= json
-}
-
-/// Returns true if the client prefers JSON to an image. A client that accepts everything gets the
-/// image.
-pub fn prefers_json(headers: &HeaderMap) -> bool {
-    let json = quality(headers, ACCEPT, |range| range == "application/json");
-    json > quality(headers, ACCEPT, |range| range.starts_with("image/"))
-}
-
-/// Returns the highest `q` value among the matching entries of a header such as `Accept`, or 0 if
-/// none matches.
-pub fn quality(headers: &HeaderMap, name: HeaderName, matches: impl Fn(&str) -> bool) -> f32 {
-    let ranges = headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
-    let ranges = ranges.flat_map(|value| value.split(','));
-    let qualities = ranges.filter_map(|range| {
-        let mut parts = range.split(';').map(str::trim);
-        let name = parts.next()?.to_ascii_lowercase();
-        let q = parts.find_map(|parameter| parameter.strip_prefix("q="));
-        matches(&name).then(|| q.map_or(1.0, |q| q.parse().unwrap_or(0.0)))
-    });
-    qualities.fold(0.0, f32::max)
-}
 
 /// Returns a JSON response.
 pub fn json<T: Serialize>(status: StatusCode, body: &T) -> Response {
@@ -145,28 +114,6 @@ mod tests {
             });
             let body: serde_json::Value = serde_json::from_slice(&body).unwrap();
             assert_eq!(body, expected, "{length}");
-        }
-    }
-
-    #[test]
-    fn raw_bytes_are_sent_only_on_request() {
-        for (accept, expected) in [
-            (None, false),
-            (Some("*/*"), false),
-            (Some("application/json"), false),
-            (Some("image/png"), true),
-            (Some("IMAGE/PNG;q=0.5"), true),
-            (Some("text/html, image/PNG;q=0.9"), true),
-            (Some("image/*, */*;q=0.1"), true),
-            (Some("application/json, image/png;q=0.9"), false),
-            (Some("application/json;q=0.3, image/png;q=0.9"), true),
-            (Some("image/png;q=0"), false),
-        ] {
-            let mut headers = HeaderMap::new();
-            if let Some(accept) = accept {
-                headers.insert(ACCEPT, HeaderValue::from_static(accept));
-            }
-            assert_eq!(prefers(&headers, "image/png"), expected, "{accept:?}");
         }
     }
 }

@@ -213,6 +213,38 @@ fn every_reference_in_the_description_resolves() {
     check(&description, &description);
 }
 
+/// `tests/e2e/clients` runs real generators. This test finds their known obstacles much sooner.
+#[test]
+fn the_description_avoids_what_generators_cannot_read() {
+    let text = description().to_string();
+    for keyword in [r#""prefixItems""#, r#""items":false"#, r#""items":true"#] {
+        assert!(!text.contains(keyword), "{keyword}");
+    }
+    let api = description();
+    for (name, schema) in api["components"]["schemas"].as_object().unwrap() {
+        for part in schema["allOf"].as_array().into_iter().flatten() {
+            let target = part["$ref"].as_str().and_then(|target| api.pointer(&target[1..]));
+            assert!(target.unwrap_or(part).get("oneOf").is_none(), "{name} is allOf a oneOf");
+        }
+    }
+    let is_known = |name: &String| {
+        ["application/json", "application/octet-stream", "multipart/form-data"].contains(&&**name)
+    };
+    for (path, operations) in described() {
+        for operation in operations.values() {
+            if let Some(body) = operation["requestBody"]["content"].as_object() {
+                assert!(body.len() == 1 && body.keys().all(is_known), "the request of {path}");
+            }
+            let form = &operation["requestBody"]["content"]["multipart/form-data"]["schema"];
+            assert!(!form.to_string().contains(r#""null""#), "{path} has a nullable field");
+            if let Some(body) = operation["responses"]["200"]["content"].as_object() {
+                let is_readable = body.keys().any(|it| is_known(it) || it.starts_with("text/"));
+                assert!(is_readable, "the response of {path}");
+            }
+        }
+    }
+}
+
 #[tokio::test]
 async fn described_routes_exist_and_reject_other_methods() {
     let routes = router(&PauseGate::default());
@@ -648,7 +680,7 @@ async fn mark_returns_an_image_or_json() {
     let fixture = Fixture::new();
     let image = stegcluster_stego::default_cover();
     let fields: &[Field<'_>] = &[("file", image), ("for", "Die Zeit é".as_bytes())];
-    let headers = [("idempotency-key", "m1"), ("accept", "*/*")];
+    let headers = [("idempotency-key", "m1"), ("accept", "image/*")];
     let copy = fixture.form("/api/mark", &headers, fields).await;
     assert_eq!((copy.status(), copy.header(CONTENT_TYPE)), (200, "image/png"));
     assert_eq!((copy.header("x-request-id"), copy.header("x-replayed")), ("m1", "false"));
@@ -678,6 +710,39 @@ async fn mark_returns_an_image_or_json() {
     pixels.write_to(&mut tiny, image::ImageFormat::Png).unwrap();
     let tiny = fixture.form("/api/mark", &[], &[("file", tiny.get_ref()), ("for", b"a")]).await;
     assert_eq!((tiny.problem().0, &*tiny.problem().1), (422, "image_too_small"));
+}
+
+#[tokio::test]
+async fn all_routes_negotiate_alike() {
+    const JSON: &str = "application/json";
+    const BYTES: &str = "application/octet-stream";
+    let fixture = Fixture::new();
+    let photo = jpeg_photo();
+    let embed: &[Field<'_>] = &[("file", b"hidden"), ("cover", &photo)];
+    let stego = fixture.form("/api/embed", &[("accept", "image/*")], embed).await.body;
+    let extract: &[Field<'_>] = &[("file", &stego)];
+    let mark: &[Field<'_>] = &[("file", &photo), ("for", b"anna")];
+    for (accept, of_image, of_secret) in [
+        (None, JSON, JSON),
+        (Some("*/*"), JSON, JSON),
+        (Some("application/xml"), JSON, JSON),
+        (Some("image/*;q=0.5, application/json"), JSON, JSON),
+        (Some("image/*"), "image/jpeg", BYTES),
+        (Some(BYTES), "image/jpeg", BYTES),
+        (Some("image/png"), "image/png", JSON),
+    ] {
+        let headers = Vec::from_iter(accept.map(|accept| ("accept", accept)));
+        for (path, fields, expected) in [
+            ("/api/embed", embed, of_image),
+            ("/api/mark", mark, of_image),
+            ("/api/extract", extract, of_secret),
+        ] {
+            let response = fixture.form(path, &headers, fields).await;
+            let actual =
+                (response.status(), response.header(CONTENT_TYPE), response.header("vary"));
+            assert_eq!(actual, (200, expected, "accept"), "{path} {accept:?}");
+        }
+    }
 }
 
 #[tokio::test]

@@ -10,6 +10,7 @@ use http::header::{ACCEPT_ENCODING, HeaderMap, IF_NONE_MATCH};
 use stegcluster_types::Digest;
 
 use super::error::HttpError;
+use super::negotiation::quality;
 use super::{HttpResult, origin, reply};
 use crate::service::Service;
 
@@ -100,7 +101,7 @@ pub async fn file(name: String, service: Service, headers: HeaderMap) -> HttpRes
 
 /// Returns the file, compressed if the client accepts gzip, or 304 if the client has it already.
 pub fn serve(file: &'static Asset, etag: &str, headers: &HeaderMap, policy: String) -> HttpResult {
-    let accepts_gzip = reply::quality(headers, ACCEPT_ENCODING, |coding| coding == "gzip") > 0.0;
+    let accepts_gzip = quality(headers, ACCEPT_ENCODING, &["gzip"]).is_some_and(|q| q > 0);
     let (status, body) = if is_cached(headers, etag) {
         (StatusCode::NOT_MODIFIED, Bytes::new())
     } else if accepts_gzip {

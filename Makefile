@@ -91,10 +91,11 @@ test-slow: setup ## Run all other tests: disk and network faults, end-to-end, 20
 	  || echo "test-slow: without root and iproute2, tests that need a namespace or a mount pass without running"
 	@echo "test-slow 1/5: the other tests with real nodes"
 	$(TEST) --test cluster -- $(addprefix --skip ,$(MAIN_CLUSTER_TESTS))
-	@echo "test-slow 2/5: check the responses against the OpenAPI description"
+	@echo "test-slow 2/5: check the responses against the OpenAPI description, and generate clients from it"
+	@./packaging/setup.sh python browser
 	@./tests/e2e/api/run.sh $(TARGET_DIR)/debug/stegcluster $(TOOLS_DIR)
+	@./tests/e2e/clients/run.sh $(TARGET_DIR)/debug/stegcluster $(TOOLS_DIR)
 	@echo "test-slow 3/5: the dashboard in a browser"
-	@./packaging/setup.sh browser
 	./tests/e2e/browser/run.sh $(TARGET_DIR)/debug/stegcluster
 	@echo "test-slow 4/5: clients without retries"
 	./tests/e2e/outside/run.py $(TARGET_DIR)/debug/stegcluster
@@ -106,9 +107,11 @@ browser-test: ## Test the dashboard with three real nodes; skipped if there is n
 	$(CARGO) build --locked --workspace --bin stegcluster
 	./tests/e2e/browser/run.sh $(TARGET_DIR)/debug/stegcluster
 
-api-test: setup ## Check every response of a node against openapi.json (schemathesis, by pip)
+api-test: ## Check a node's responses against openapi.json, and use generated Python and TypeScript clients
+	@./packaging/setup.sh python browser
 	$(CARGO) build --locked --workspace --bin stegcluster
 	STEGCLUSTER_API_TEST=must ./tests/e2e/api/run.sh $(TARGET_DIR)/debug/stegcluster $(TOOLS_DIR)
+	STEGCLUSTER_API_TEST=must ./tests/e2e/clients/run.sh $(TARGET_DIR)/debug/stegcluster $(TOOLS_DIR)
 
 # MARKS takes more options, such as MARKS='--only leaks --count 4'. Needs chromium, ffmpeg, pdftoppm and libmagic.
 bench-marks: $(STEGCLUSTER) ## Mark, leak, attack and trace photos (PHOTOS=DIR [BASELINE=BINARY]): docs/TRACING.md

@@ -20,18 +20,7 @@ skip() {
 }
 reason=$(tests/python.sh "$venv" "$wanted") || skip "$reason"
 
-# The kernel chooses free ports. If another process takes one first, the node reports that.
-ports() {
-  python3 -c 'import socket
-sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(2)]
-print(*(s.getsockname()[1] for s in sockets))'
-}
-read -r client raft <<<"$(ports)"
-dir=$(mktemp -d)
-"$binary" serve --listen "127.0.0.1:$client" --raft-listen "127.0.0.1:$raft" \
-  --data-dir "$dir/n1" >"$dir/log" 2>&1 &
-node=$!
-trap 'kill "$node" 2>/dev/null || true; wait "$node" 2>/dev/null || true; rm -rf "$dir"' EXIT
+. tests/e2e/node.sh "$binary"
 
 # Excluded, with the reasons:
 # - POST /admin/fail injects faults; tests/cluster tests it.
@@ -41,8 +30,7 @@ trap 'kill "$node" 2>/dev/null || true; wait "$node" 2>/dev/null || true; rm -rf
 # - negative_data_rejection: all form fields are texts, so a number instead of a text is no visible
 #   error. And unknown query parameters are ignored on purpose, because some proxies add them.
 status=0
-SCHEMATHESIS_HOOKS=hooks PYTHONPATH=tests/e2e/api PYTHONDONTWRITEBYTECODE=1 \
-  timeout "${API_TEST_SECONDS:-300}" "$venv/bin/st" --config-file tests/e2e/api/schemathesis.toml run "http://127.0.0.1:$client/openapi.json" \
+timeout "${API_TEST_SECONDS:-300}" "$venv/bin/st" --config-file tests/e2e/api/schemathesis.toml run "$url/openapi.json" \
   --wait-for-schema 20 --request-timeout 20 --no-color --seed 1 \
   --max-examples "${API_TEST_EXAMPLES:-60}" --continue-on-failure --no-shrink \
   --exclude-path /cluster/events --exclude-operation-id fail \

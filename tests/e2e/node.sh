@@ -1,0 +1,18 @@
+# Starts a node for a test script: . tests/e2e/node.sh BINARY
+# Sets `url`, the node's process id `node`, and the temporary directory `dir` with its `log`. The
+# node and the directory are removed when the script exits.
+# shellcheck shell=bash
+
+# The kernel chooses free ports. If another process takes one first, the node reports that.
+ports() {
+  python3 -c 'import socket
+sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(2)]
+print(*(s.getsockname()[1] for s in sockets))'
+}
+read -r client raft <<<"$(ports)"
+url=http://127.0.0.1:$client
+dir=$(mktemp -d)
+"$1" serve --listen "127.0.0.1:$client" --raft-listen "127.0.0.1:$raft" \
+  --data-dir "$dir/n1" >"$dir/log" 2>&1 &
+node=$!
+trap 'kill "$node" 2>/dev/null || true; wait "$node" 2>/dev/null || true; rm -rf "$dir"' EXIT

@@ -8,6 +8,5 @@ pub mod drill;
 pub mod fleet;
 pub mod health;
 pub mod load;
-pub mod plot;
 pub mod quorum;
 pub mod units;

@@ -98,7 +98,9 @@ pub enum StegoError {
     },
     /// The payload is absent or corrupt, or the passphrase is wrong or missing. These cases share
     /// one error, so that an attacker cannot distinguish them.
-    #[error("no payload found; check the passphrase (or omit it), and use the original image file; a robust secret does not survive cropping")]
+    #[error(
+        "no payload found; check the passphrase (or omit it), and use the original image file; a robust secret does not survive cropping"
+    )]
     NoPayload,
     /// A newer release wrote the payload.
     #[error("the payload has the unsupported format version {version}; upgrade stegcluster")]

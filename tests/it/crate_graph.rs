@@ -15,6 +15,8 @@ const FORBIDDEN: &[(&str, &[&[&str]])] = &[
     ("fft", &[IMAGE_CODE, NODE_CODE, &["stegcluster-types"]]),
     ("watermark", &[NODE_CODE, &["stegcluster-stego"]]),
     ("api", &[IMAGE_CODE, &["tokio", "rocksdb", "anyhow"]]),
+    ("plot", &[IMAGE_CODE, NODE_CODE]),
+    ("report", &[&["tokio", "rocksdb", "anyhow"]]),
     ("host", &[IMAGE_CODE, &["openraft", "rocksdb", "anyhow"]]),
     ("cluster", &[IMAGE_CODE, &["rocksdb", "warp", "ureq", "anyhow"]]),
     ("ops", &[IMAGE_CODE, &["openraft", "rocksdb", "clap", "indicatif", "anyhow"]]),

@@ -48,7 +48,7 @@ const LAYERS: &[(&str, Layers)] = &[
     (
         "ops",
         &[
-            &["client", "plot", "units"],
+            &["client", "units"],
             &["fleet", "health", "load", "quorum"],
             &["discovery", "drill"],
             &["doctor"],
@@ -76,7 +76,7 @@ const LIBRARIES: &[(&str, &[&str])] = &[
     ("multer", &["src/server/http/"]),
     ("openraft", &["src/cluster/raft/"]),
     ("openraft_rt_tokio", &["src/cluster/raft/"]),
-    ("plotters", &["src/ops/plot.rs"]),
+    ("plotters", &["src/plot/"]),
     ("prometheus", &["src/server/node/status/", "src/host/observe/"]),
     // Simulated code must draw its random numbers from the seed.
     ("rand", &["src/cluster/raft/sim_runtime.rs", "src/ops/"]),

@@ -2,7 +2,7 @@
 
 use super::report::{DrillReport, DrillSummary};
 use super::timeline::{IterationReport, MetricFn};
-use crate::plot::{Axis, Colour, Figure, Panel, Series, SeriesStyle, colours};
+use stegcluster_plot::{Axis, Colour, Figure, Panel, Series, SeriesStyle, colours};
 
 /// Plots `client_gap_ms` and `first_commit_ms` of every iteration, grouped by fault. The scale is
 /// logarithmic, because the values range from milliseconds to seconds.

@@ -2,9 +2,7 @@
 
 use stegcluster_ops::load::BenchReport;
 use stegcluster_ops::load::timeline::TimeBucket;
-use stegcluster_ops::plot::{
-    Annotation, Axis, Colour, Figure, Panel, Series, SeriesStyle, colours,
-};
+use stegcluster_plot::{Annotation, Axis, Colour, Figure, Panel, Series, SeriesStyle, colours};
 
 use super::text::title;
 use crate::output::ms;

@@ -1,17 +1,15 @@
 //! `stegcluster trace`: finds the recipients of leaked images. Begin with [`run`]. `originals` sends
-//! the requests, `text` words the result, and `report` turns it into a web page.
+//! the requests, and `stegcluster_report` words the result.
 
 mod originals;
-mod report;
-#[cfg(test)]
-mod testing;
-mod text;
 
 use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::trace::TraceResponse;
+use stegcluster_host::clock;
+use stegcluster_report::{Report, summary};
 
 use self::originals::Originals;
 use super::batch::Batch;
@@ -99,7 +97,7 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
         let response = originals.trace(file.len() as u64, |originals| {
             Ok(client.trace(0, &file, originals, consistency)?.value)
         })?;
-        let summary = text::summary(&response, !args.originals.is_empty());
+        let summary = summary(&response, !args.originals.is_empty());
         output::print(&if args.json {
             let file = &path.to_string_lossy();
             serde_json::to_string(&TraceOutput { file, response: &response })? + "\n"
@@ -108,13 +106,14 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
         });
         response.warnings.iter().for_each(|warning| output::warn(path, warning));
         if let Some(target) = &args.report {
-            let page = report::Report {
+            let page = Report {
                 name: &files::base_name(path),
                 file: &file,
                 originals: &originals.read_located(&response)?,
                 response: &response,
                 summary: &summary,
                 is_stale: args.stale,
+                time_ms: clock::unix_ms(),
             };
             files::write(target, page.html().as_bytes(), args.force)?;
             let written = format!("report written to {}", target.escaped());

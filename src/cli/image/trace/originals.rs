@@ -222,8 +222,8 @@ fn likely_originals(response: &TraceResponse) -> BTreeSet<Digest> {
 mod tests {
     use stegcluster_api::trace::LeadKind;
 
-    use super::super::testing::{copy, lead, naming};
     use super::*;
+    use stegcluster_fixtures::traces::{copy, lead, naming};
 
     /// Returns 40 originals. The content of each is its number.
     fn originals(dir: &Path) -> Originals {

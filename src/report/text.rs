@@ -224,8 +224,8 @@ pub fn odds(chance: f64) -> String {
 mod tests {
     use stegcluster_fixtures::records::child_record;
 
-    use super::super::testing::{UNCHANGED, copy, lead, naming};
     use super::*;
+    use stegcluster_fixtures::traces::{UNCHANGED, copy, lead, naming};
 
     /// Returns the summary without its dates, and with the smallest odds shortened to `tiny`.
     fn text(response: &TraceResponse) -> String {

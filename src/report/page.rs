@@ -15,13 +15,11 @@ use stegcluster_api::codec::RecordView;
 use stegcluster_api::ident::counted;
 use stegcluster_api::record::{Recipient, TIME_MS_MAX, escape_invisible};
 use stegcluster_api::trace::{CopyScore, DetectionMode, MatchKind, TraceResponse, TracedImage};
-use stegcluster_host::clock;
 use stegcluster_imaging::preview::Preview;
-use stegcluster_ops::plot::{Axis, Figure, Panel, Series, SeriesStyle, colours};
+use stegcluster_plot::{Axis, Figure, Panel, Series, SeriesStyle, colours};
 use stegcluster_types::Digest;
 
 use super::text::{changes, odds, percent, recipient};
-use crate::output;
 
 const LEAK_SIDE_PIXELS_MAX: u32 = 1600;
 /// An original has no watermark, so the page shows it no larger than necessary.
@@ -60,6 +58,8 @@ pub struct Report<'a> {
     pub summary: &'a [String],
     /// True if the ledger was read without a quorum check.
     pub is_stale: bool,
+    /// The time of the trace, in milliseconds since 1970.
+    pub time_ms: u64,
 }
 
 impl Report<'_> {
@@ -74,7 +74,7 @@ impl Report<'_> {
                     meta http-equiv="Content-Security-Policy" content=(POLICY);
                     meta name="viewport" content="width=device-width, initial-scale=1";
                     title { "Trace of " (escape_invisible(self.name)) }
-                    style { (PreEscaped(include_str!("report.css"))) }
+                    style { (PreEscaped(include_str!("page.css"))) }
                 }
                 body {
                     (self.header())
@@ -160,7 +160,7 @@ impl Report<'_> {
     fn provenance(&self) -> Markup {
         let TraceResponse { sha256, head, size, .. } = self.response;
         let size = size.map_or_else(String::new, |[x, y]| format!(", {x} × {y} pixels"));
-        let now = UNIX_EPOCH + Duration::from_millis(clock::unix_ms().min(TIME_MS_MAX));
+        let now = UNIX_EPOCH + Duration::from_millis(self.time_ms.min(TIME_MS_MAX));
         let stale = if self.is_stale { "; a stale read, so records may be missing" } else { "" };
         let rows = [
             ("File", format!("{}, {}{size}", self.name, counted(self.file.len(), "byte"))),
@@ -338,7 +338,7 @@ fn plot(image: &TracedImage) -> Figure {
         dots("not named", false, colours::BLUE),
         dots("named", true, colours::RED),
     ];
-    let scored = output::count(image.copies as usize, "copy", "copies");
+    let scored = format!("{} {}", image.copies, if image.copies == 1 { "copy" } else { "copies" });
     let is_cut = image.copies > count as u64;
     let shown = if is_cut { format!(", the best {count} shown") } else { String::new() };
     Figure {
@@ -427,14 +427,14 @@ mod tests {
     use stegcluster_api::trace::LeadKind;
     use stegcluster_fixtures::images::PHOTO;
 
-    use super::super::testing::{copy, lead, naming};
     use super::super::text::summary;
     use super::*;
+    use stegcluster_fixtures::traces::{copy, lead, naming};
 
     fn html(name: &str, file: &[u8], response: &TraceResponse) -> String {
         let originals = &BTreeMap::from([(Digest::sha256(b"a"), PHOTO.to_vec())]);
         let summary = &summary(response, true);
-        Report { name, file, originals, response, summary, is_stale: false }.html()
+        Report { name, file, originals, response, summary, is_stale: false, time_ms: 0 }.html()
     }
 
     #[test]

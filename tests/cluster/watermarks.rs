@@ -144,7 +144,8 @@ fn copies_marked_before_the_first_bootstrap_are_traced_on_every_node() {
     let mut cluster = Cluster::configured(5, &["solo_after=2100ms"]);
     let request = |client: &Client, name: &str, durability| {
         let fields = [("file", stegcluster_stego::default_cover()), ("for", name.as_bytes())];
-        let headers = [("accept", "image/*"), ("idempotency-key", name), ("x-durability", durability)];
+        let headers =
+            [("accept", "image/*"), ("idempotency-key", name), ("x-durability", durability)];
         client.form("/api/mark", &headers, &fields).ok().filter(|reply| reply.status == 200)
     };
     // Each node creates its own key, and crashes before any other node has that key.

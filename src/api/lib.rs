@@ -14,6 +14,7 @@ pub mod ledger_check;
 pub mod limits;
 pub mod machine;
 pub mod problem;
+pub mod recipients;
 pub mod record;
 pub mod trace;
 pub mod traffic;

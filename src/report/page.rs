@@ -52,9 +52,9 @@ pub struct Report<'a> {
     pub name: &'a str,
     pub file: &'a [u8],
     /// The originals that the user passed, by their digest.
-    pub originals: &'a BTreeMap<Digest, Vec<u8>>,
+    pub originals: &'a BTreeMap<Digest, &'a [u8]>,
     pub response: &'a TraceResponse,
-    /// The lines from [`super::text::summary`].
+    /// The lines from [`summary`](crate::summary).
     pub summary: &'a [String],
     /// True if the ledger was read without a quorum check.
     pub is_stale: bool,
@@ -248,7 +248,10 @@ fn image_section(number: usize, image: &TracedImage) -> Markup {
         DetectionMode::Informed => "informed: the original was aligned and subtracted",
     };
     let unchanged = || "neither cropped, scaled nor rotated".to_owned();
+    let names = image.named().map(score_name).join("; ");
+    let result = if names.is_empty() { "nobody is named".into() } else { format!("names {names}") };
     let rows = [
+        ("Result", result),
         ("Original", format!("{} × {} pixels", image.width, image.height)),
         ("Original's SHA-256", image.original_sha256.to_string()),
         ("Detection", detection.to_owned()),
@@ -432,7 +435,7 @@ mod tests {
     use stegcluster_fixtures::traces::{copy, lead, naming};
 
     fn html(name: &str, file: &[u8], response: &TraceResponse) -> String {
-        let originals = &BTreeMap::from([(Digest::sha256(b"a"), PHOTO.to_vec())]);
+        let originals = &BTreeMap::from([(Digest::sha256(b"a"), PHOTO)]);
         let summary = &summary(response, true);
         Report { name, file, originals, response, summary, is_stale: false, time_ms: 0 }.html()
     }

@@ -13,6 +13,9 @@ const CHANCE_MIN: f64 = 1e-9;
 /// This is the lowest value that is rounded to 80 %.
 const SIMILARITY_SHOWN: f64 = 0.795;
 
+/// Each advice to use the original contains this. The command line then names its flag.
+pub const ADD_ORIGINAL: &str = "add the original";
+
 /// The named copies of one image in the file, and the copies that were made from them.
 struct Finding<'a> {
     image: Option<&'a TracedImage>,
@@ -25,17 +28,18 @@ pub fn summary(response: &TraceResponse, has_originals: bool) -> Vec<String> {
     let findings = findings(response);
     let mut lines = Vec::new();
     if findings.len() > 1 {
-        let advice = if has_originals { "" } else { "; --original may find more" };
+        let advice = if has_originals { "" } else { "; add the originals to find more" };
         lines.push(format!("shows {} marked images{advice}", findings.len()));
     }
     lines.extend(findings.iter().flat_map(|finding| finding.lines(response, has_originals)));
-    lines.extend(response.leads.iter().flat_map(lead_lines));
+    lines.extend(response.leads.iter().flat_map(|lead| lead_lines(lead, response)));
     if lines.is_empty() {
         let line = match (response.ledger_empty, has_originals) {
             (true, _) => {
-                "the ledger is empty; check --servers and the node's --data-dir, or restore a backup"
+                "the ledger is empty; check that this is the right cluster and data directory, or \
+                 restore a backup"
             }
-            (false, false) => "no marked image found; pass --original, or crop to the image",
+            (false, false) => "no marked image found; add the original, or crop to the image",
             (false, true) => "no marked image found; crop to the image, or try a better version",
         };
         lines.push(line.to_owned());
@@ -81,7 +85,8 @@ impl Finding<'_> {
         };
         let file = self.copies.iter().copied().find(is_file);
         if let (Some(file), 1) = (file, self.copies.len()) {
-            return vec![format!("{}; unchanged", describe(file))];
+            let facts = [Some(describe(file)), image_fact(file), Some("unchanged".into())];
+            return vec![facts.into_iter().flatten().join("; ")];
         }
         let is_ours =
             |score: &&CopyScore| self.copies.iter().any(|it| it.record.id == score.record);
@@ -95,6 +100,7 @@ impl Finding<'_> {
         let partial = self.image.filter(|image| image.similarity < SIMILARITY_SHOWN);
         let facts = [
             Some(subject),
+            self.copies.first().copied().and_then(image_fact),
             file.map(|file| format!("this exact file is the copy for {}", recipient(file))),
             self.image.and_then(|image| changes(&image.view)),
             partial.map(|image| {
@@ -111,11 +117,11 @@ impl Finding<'_> {
         if is_blind && has_originals {
             lines.push("  not compared with its original, which was not among those given".into());
         } else if is_blind && partial.is_some() {
-            lines.push("  confirm this with --original before you act on it".into());
+            lines.push("  add the original to confirm this before you act on it".into());
         } else if is_informed && partial.is_some() {
             lines.push("  the name holds only for that part; the rest was changed or added".into());
         }
-        let advice = if is_informed { "" } else { "; pass --original for stronger evidence" };
+        let advice = if is_informed { "" } else { "; add the original for stronger evidence" };
         for view in &self.copies {
             let own = scores().filter(|score| score.record == view.record.id);
             let chance = own.filter_map(|score| score.chance_if_forged).reduce(f64::min);
@@ -144,14 +150,23 @@ impl Finding<'_> {
 }
 
 /// Returns a lead with its label, and below it what it refers to.
-fn lead_lines(lead: &Lead) -> Vec<String> {
+fn lead_lines(lead: &Lead, response: &TraceResponse) -> Vec<String> {
+    let has_name = |view: &RecordView| {
+        response.records.iter().any(|named| named.record.cover_sha256 == view.record.cover_sha256)
+    };
+    let is_other_image =
+        response.is_traced() && lead.record.as_ref().is_some_and(|it| !has_name(it));
+    let scope = if is_other_image { "for another image, " } else { "" };
     let label = match lead.kind {
         LeadKind::Unconfirmed | LeadKind::Unrecorded | LeadKind::Similar => "lead, not proof",
         LeadKind::Forgery => "probable forgery",
         LeadKind::Original => "not a copy",
     };
     let subject = match (lead.kind, &lead.record) {
-        (LeadKind::Unconfirmed, Some(view)) => Some(format!("unconfirmed: {}", describe(view))),
+        (LeadKind::Unconfirmed, Some(view)) => {
+            let facts = [Some(describe(view)), image_fact(view)];
+            Some(format!("unconfirmed: {}", facts.into_iter().flatten().join("; ")))
+        }
         (LeadKind::Forgery, Some(view)) => Some(format!(
             "no evidence against the recipient: the misused watermark is from {}",
             describe(view)
@@ -165,7 +180,7 @@ fn lead_lines(lead: &Lead) -> Vec<String> {
         (_, None) => lead.mark.map(|id| format!("watermark {id}")),
     };
     let subject = subject.map(|subject| format!("  {subject}"));
-    [format!("{label}: {}", lead.message)].into_iter().chain(subject).collect()
+    [format!("{scope}{label}: {}", lead.message)].into_iter().chain(subject).collect()
 }
 
 /// Returns the recipient of a copy, or `nobody` for a record without a watermark.
@@ -181,6 +196,11 @@ fn describe(view: &RecordView) -> String {
             format!("made by {} with {} {}", view.record.node, view.record.method, origin(view))
         }
     }
+}
+
+/// Names the image of a copy, if it has a title.
+fn image_fact(view: &RecordView) -> Option<String> {
+    Some(format!("image: {}", view.record.mark.as_ref()?.title.as_ref()?))
 }
 
 fn origin(view: &RecordView) -> String {
@@ -237,14 +257,15 @@ mod tests {
     fn chain_is_one_line_in_order() {
         let anna = copy("anna", "a");
         let bob = child_record("bob", "bob", &anna);
-        let chain = "the copy made for anna (record anna), marked again for bob (record bob); ";
+        let chain = "the copy made for anna (record anna), marked again for bob (record bob); \
+                     image: anna.jpg; ";
         assert_eq!(text(&naming(&[&[&anna, &bob]])), format!("{chain}by chance: tiny"));
         let mut exact = naming(&[&[&anna], &[&bob]]);
         (exact.matched, exact.sha256) = (MatchKind::Exact, bob.stego_sha256);
         let expected = format!("{chain}this exact file is the copy for bob; by chance: tiny");
         assert_eq!(text(&exact), expected);
         exact.records.remove(0);
-        assert_eq!(text(&exact), "the copy made for bob (record bob); unchanged");
+        assert_eq!(text(&exact), "the copy made for bob (record bob); image: bob.jpg; unchanged");
     }
 
     #[test]
@@ -253,12 +274,12 @@ mod tests {
         let mut response = naming(&[&[&anna, &bob], &[&carl]]);
         response.images[1].view.scale = 0.5;
         response.images[1].scores[0].chance_if_forged = Some(1e-4);
-        let expected = "shows 2 marked images; --original may find more
-the image combines several copies; by chance: tiny
+        let expected = "shows 2 marked images; add the originals to find more
+the image combines several copies; image: anna.jpg; by chance: tiny
   the copy made for anna (record anna)
   the copy made for bob (record bob)
-the copy made for carl (record carl); scaled to 50 %; by chance: tiny
-  for carl, if the pattern was forged: less than 1 in 10,000; pass --original for stronger evidence";
+the copy made for carl (record carl); image: carl.jpg; scaled to 50 %; by chance: tiny
+  for carl, if the pattern was forged: less than 1 in 10,000; add the original for stronger evidence";
         assert_eq!(text(&response), expected);
     }
 
@@ -279,7 +300,7 @@ the copy made for carl (record carl); scaled to 50 %; by chance: tiny
         response.images[0].similarity = 0.4;
         let text = text(&response);
         assert!(text.contains("; only 40 % of it matches the recorded image; "), "{text}");
-        assert!(text.ends_with("confirm this with --original before you act on it"), "{text}");
+        assert!(text.ends_with("add the original to confirm this before you act on it"), "{text}");
     }
 
     #[test]
@@ -314,9 +335,18 @@ the copy made for carl (record carl); scaled to 50 %; by chance: tiny
     }
 
     #[test]
+    fn lead_below_a_name_says_if_it_is_about_another_image() {
+        let mut response = naming(&[&[&copy("anna", "a")]]);
+        for (original, start) in [("a", "lead, not proof"), ("b", "for another image, lead")] {
+            response.leads = lead(LeadKind::Unconfirmed, &copy("bob", original)).leads;
+            assert!(summary(&response, false)[1].starts_with(start), "{}", text(&response));
+        }
+    }
+
+    #[test]
     fn no_match_gives_the_next_step() {
-        assert!(text(&naming(&[])).ends_with("pass --original, or crop to the image"));
-        assert!(!summary(&naming(&[]), true)[0].contains("--original"));
+        assert!(text(&naming(&[])).ends_with("add the original, or crop to the image"));
+        assert!(!summary(&naming(&[]), true)[0].contains(ADD_ORIGINAL));
     }
 
     #[test]

@@ -22,7 +22,7 @@ pub(super) fn required_role(method: &Method, path: &str) -> Option<Role> {
     match (parts.next(), parts.next()) {
         // Only a backup has thumbnails and sealed keys.
         (Some("admin"), _) | (Some("api"), Some("ledger")) => Some(Role::Admin),
-        (Some("api"), Some("capacity" | "trace")) => Some(Role::Read),
+        (Some("api"), Some("capacity" | "trace" | "report" | "recipients")) => Some(Role::Read),
         (Some("api"), _) => Some(if is_read { Role::Read } else { Role::Embed }),
         (Some("cluster" | "metrics"), _) => Some(Role::Monitor),
         // Health checks, the dashboard's files, and unknown paths.

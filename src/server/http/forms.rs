@@ -108,6 +108,12 @@ pub struct TraceForm {
 }
 
 #[derive(ToSchema)]
+pub struct RecipientsForm {
+    /// Text in UTF-8, or in UTF-16 with a byte order mark. At most 1 MiB and 10,000 recipients.
+    list: Binary,
+}
+
+#[derive(ToSchema)]
 pub struct CapacityForm {
     /// An image in any format that `mark` reads.
     cover: Binary,

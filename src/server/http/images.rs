@@ -394,6 +394,32 @@ pub async fn trace(service: Service, query: ReadQuery, upload: Upload) -> HttpRe
     Ok(reply::ok(&service.trace(request, permit).await?))
 }
 
+/// Traces an image, and returns the evidence as a self-contained web page.
+///
+/// The page is that of `stegcluster trace --report`. It has the recipients' names, and a small
+/// version of each original that was used.
+#[utoipa::path(
+    post, path = "/api/report", tag = "Images", params(ReadQuery),
+    request_body(content = inline(TraceForm), content_type = "multipart/form-data"),
+    responses(
+        (status = 200, description = "The report.", content((String = "text/html"))),
+        (status = 422),
+    ),
+)]
+pub async fn report(service: Service, query: ReadQuery, (mut fields, permit): Form) -> HttpResult {
+    let name = fields.file_name("file").and_then(|name| Title::from_file_name(&name));
+    let name = name.map_or_else(|| "an image".to_owned(), String::from);
+    let image = fields.required("file")?;
+    let originals = fields.files("original")?;
+    let request = TraceRequest { image, originals, consistency: query.consistency };
+    let (page, memory) = service.report(request, name, permit).await?;
+    let page = reply::with_guard(page.into(), memory);
+    let mut response = reply::bytes(StatusCode::OK, "text/html; charset=utf-8", page);
+    // The page has text from the client, so browsers must not show it under our origin.
+    reply::header(&mut response, "content-disposition", attachment("report.html"));
+    Ok(response)
+}
+
 /// Returns the capacity of the default cover.
 #[utoipa::path(
     get, path = "/api/capacity", tag = "Images", params(CapacityQuery),

@@ -20,6 +20,7 @@ mod multipart;
 mod negotiation;
 mod openapi;
 mod origin;
+mod recipients;
 mod records;
 mod reply;
 mod revocation;

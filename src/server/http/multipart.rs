@@ -91,7 +91,7 @@ fn next_capacity(needed: u64, bytes_max: u64) -> u64 {
 }
 
 /// Fields that hold a file. All others are short texts.
-const FILE_FIELDS: [&str; 3] = ["file", "cover", REPEATED_FIELD];
+const FILE_FIELDS: [&str; 4] = ["file", "cover", "list", REPEATED_FIELD];
 /// The only field that may occur several times.
 const REPEATED_FIELD: &str = "original";
 

@@ -19,8 +19,8 @@ use super::dashboard::{self, Asset};
 use super::error::{CHALLENGE, HttpError};
 use super::forms::Binary;
 use super::{
-    CODEC_ROUTES, HttpResult, admin, auth, cluster, events, images, keys, origin, records,
-    test_runs,
+    CODEC_ROUTES, HttpResult, admin, auth, cluster, events, images, keys, origin, recipients,
+    records, test_runs,
 };
 use crate::service::Service;
 
@@ -46,7 +46,8 @@ use crate::service::Service;
         (name = "Dashboard", description = "The dashboard and this description."),
     ),
     paths(
-        images::embed, images::extract, images::mark, images::trace, images::default_capacity,
+        images::embed, images::extract, images::mark, images::trace, images::report,
+        recipients::recipients, images::default_capacity,
         images::capacity, images::compare, images::commit, images::cover, images::dataset,
         records::page, records::record, records::export, events::events,
         cluster::status, cluster::node, cluster::healthz, cluster::readyz, cluster::leaderz,

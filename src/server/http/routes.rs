@@ -13,8 +13,11 @@ use super::filters::{
     admin_request, allow, connection, form, headers, json, optional_json, query, service,
     stream_permit, unpaused_service, upload, write_options,
 };
-use super::forms::{CapacityForm, CompareForm, EmbedForm, ExtractForm, MarkForm};
+use super::forms::{
+    CapacityForm, CompareForm, EmbedForm, ExtractForm, MarkForm, RecipientsForm, TraceForm,
+};
 use super::images::{capacity, commit, compare, default_capacity, embed, extract, mark, trace};
+use super::recipients::recipients;
 use super::reply::Response;
 use super::test_runs::{end_test_run, test_record, test_records};
 use super::{
@@ -48,6 +51,8 @@ fn api_routes() -> Vec<Route> {
     let extract = post().and(headers()).and(form::<ExtractForm>()).then(extract);
     let mark = write().and(headers()).and(form::<MarkForm>()).then(mark);
     let trace = post().and(query()).and(upload()).then(trace);
+    let report = post().and(query()).and(form::<TraceForm>()).then(images::report);
+    let recipients = post().and(form::<RecipientsForm>()).then(recipients);
     let compare = post().and(form::<CompareForm>()).then(compare);
     let default_capacity = warp::get().and(unpaused_service()).and(query()).then(default_capacity);
     let capacity = warp::post().and(unpaused_service()).and(form::<CapacityForm>()).then(capacity);
@@ -67,6 +72,8 @@ fn api_routes() -> Vec<Route> {
         route("api_extract", path!("api" / "extract").and(extract)),
         route("api_mark", path!("api" / "mark").and(mark)),
         route("api_trace", path!("api" / "trace").and(trace)),
+        route("api_report", path!("api" / "report").and(report)),
+        route("api_recipients", path!("api" / "recipients").and(recipients)),
         route("api_capacity", path!("api" / "capacity").and(capacity)),
         route("api_compare", path!("api" / "compare").and(compare)),
         route("api_cover", path!("api" / "cover").and(get()).then(images::cover)),

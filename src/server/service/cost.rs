@@ -9,6 +9,7 @@
 //!
 //! Unlike the estimates, these peaks include freed pages that the allocator retains.
 
+use stegcluster_api::recipients::LIST_BYTES_MAX;
 use stegcluster_imaging::decode::{self, ImageInfo};
 use stegcluster_stego::limits::{ROBUST_KEY_BYTES, ROBUST_SIDE_PIXELS_MIN};
 use stegcluster_types::Method;
@@ -25,6 +26,8 @@ const SEARCH_PIXELS: u64 = 10_000_000;
 const ORIGINAL_PIXELS_MAX: u64 = 1750 * 1750;
 /// Memory for the reduced chroma of one image.
 const CHROMA_BYTES: u64 = 1 << 20;
+/// Memory for one image in a report: its JPEG, and that in base64 in a growing page.
+const PREVIEW_BYTES_MAX: u64 = 8 << 20;
 /// Memory for calibrating a watermark, which uses at most 1800x1800 pixels.
 const PLANNING_BYTES_MAX: u64 = 17 * 1800 * 1800;
 /// Memory and work for checking a watermark, which uses at most 1024x1024 pixels.
@@ -292,6 +295,25 @@ pub(super) fn trace(image: &ImageInfo, originals: &[ImageInfo], keys: u64) -> Jo
         bytes: bytes + originals.iter().map(kept).sum::<u64>(),
         work: BASE_WORK + image.pixels + original_pixels + SEARCH_PIXELS * searches,
     }
+}
+
+/// Estimates the page of a report, which decodes `images` one by one, and keeps a preview of each.
+pub(super) fn report(images: &[ImageInfo]) -> JobCost {
+    // A preview is made from an upright, opaque copy in 8-bit RGB.
+    let previewing = |it: &ImageInfo| it.decoding_bytes.max(2 * it.raster_bytes + 3 * it.pixels);
+    let kept = PREVIEW_BYTES_MAX * (images.len() as u64 + 1);
+    JobCost {
+        bytes: images.iter().map(previewing).max().unwrap_or(0) + kept,
+        work: BASE_WORK + 2 * images.iter().map(|it| it.pixels).sum::<u64>(),
+    }
+}
+
+/// Estimates the parsing of a list of recipients.
+pub(super) fn recipients(list_bytes: usize) -> JobCost {
+    /// A line of two bytes becomes an entry with a string of its own, in vectors that double.
+    const BYTES_PER_BYTE: u64 = 96;
+    let bytes = list_bytes.min(LIST_BYTES_MAX) as u64;
+    JobCost { bytes: BYTES_PER_BYTE * bytes, work: BASE_WORK + 16 * bytes }
 }
 
 /// Estimates one job that first does `search`, from [`trace`], and then `copy`, from [`mark`]. The

@@ -19,6 +19,7 @@ mod keys;
 mod listing;
 mod mark;
 mod pages;
+mod recipients;
 mod records;
 mod seed;
 mod stats;

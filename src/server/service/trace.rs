@@ -1,5 +1,7 @@
 //! Traces a file to the copies from which it was made. Begin with [`Service::trace`].
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use itertools::Itertools as _;
 use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus};
@@ -9,7 +11,9 @@ use stegcluster_api::trace::{
     CopyScore, DetectionMode, Lead, LeadKind, MatchKind, TraceGeometry, TraceResponse, TracedImage,
 };
 use stegcluster_cluster::solo::KnownRecords;
+use stegcluster_host::clock;
 use stegcluster_imaging::ImageError;
+use stegcluster_report::{Report, summary};
 use stegcluster_types::Digest;
 use stegcluster_watermark::{
     CopyIndex as _, Effort, Findings, Geometry, LocatedImage, Original, Outcome, Query, Stray,
@@ -32,6 +36,7 @@ const IS_UNRECORDED: &str =
     "the watermark is one of this cluster, but the ledger has no record of it";
 
 /// A request to trace an image.
+#[derive(Clone)]
 pub struct TraceRequest {
     pub image: Bytes,
     /// Files from which copies may have been made.
@@ -50,7 +55,61 @@ impl Service {
     ///
     /// # Errors
     /// The read barrier or the store failed, or an image cannot be decoded, or no original is known.
-    pub async fn trace(&self, request: TraceRequest, permit: Permit) -> Result<TraceResponse> {
+    pub async fn trace(&self, request: TraceRequest, mut permit: Permit) -> Result<TraceResponse> {
+        self.trace_under(request, &mut permit).await
+    }
+
+    /// Like [`Self::trace`], but returns a web page about the file `name`, and the page's memory.
+    ///
+    /// # Errors
+    /// See [`Self::trace`].
+    pub async fn report(
+        &self,
+        request: TraceRequest,
+        name: String,
+        mut permit: Permit,
+    ) -> Result<(String, Reservation)> {
+        let response = self.trace_under(request.clone(), &mut permit).await?;
+        let TraceRequest { image, originals: given, consistency } = request;
+        let mut originals = BTreeMap::new();
+        for file in &given {
+            let sha256 = self.digest(file).await;
+            if response.images.iter().any(|image| image.original_sha256 == sha256) {
+                originals.insert(sha256, file.clone());
+            }
+        }
+        let mut infos = Vec::new();
+        for file in originals.values().chain([&image]) {
+            match self.read_header(file.clone()).await {
+                Ok(header) => infos.push(*header.info()),
+                // The page has a note instead of such an image.
+                Err(ServiceError::Image(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        let has_originals = !given.is_empty();
+        let write = move |mut memory: Reservation| {
+            let report = Report {
+                name: &name,
+                file: &image,
+                originals: &originals.iter().map(|(sha256, file)| (*sha256, &**file)).collect(),
+                response: &response,
+                summary: &summary(&response, has_originals),
+                is_stale: consistency == Consistency::Stale,
+                time_ms: clock::unix_ms(),
+            };
+            let page = report.html();
+            memory.shrink(page.capacity() as u64);
+            (page, memory)
+        };
+        self.run_job(cost::report(&infos), permit.timeout(), write).await
+    }
+
+    async fn trace_under(
+        &self,
+        request: TraceRequest,
+        permit: &mut Permit,
+    ) -> Result<TraceResponse> {
         let TraceRequest { image, originals, consistency } = request;
         let sha256 = self.digest(&image).await;
         let mut hashed = Vec::new();
@@ -99,14 +158,14 @@ impl Service {
         originals: Vec<HashedFile>,
         exact: Option<WatermarkId>,
         index: LedgerCopies,
-        mut permit: Permit,
+        permit: &mut Permit,
     ) -> Result<TraceResponse> {
         let mut uploads = Vec::new();
         for HashedFile { bytes, sha256 } in originals {
-            uploads.push(InspectedImage { file: self.probe(bytes, &mut permit).await?, sha256 });
+            uploads.push(InspectedImage { file: self.probe(bytes, permit).await?, sha256 });
         }
         let HashedFile { bytes, sha256 } = image;
-        let image = self.probe(bytes, &mut permit).await?;
+        let image = self.probe(bytes, permit).await?;
         let infos: Vec<_> = uploads.iter().map(|original| *original.file.info()).collect();
         let cost = cost::trace(image.info(), &infos, index.keys() as u64);
         let search = move |_: Reservation| {
@@ -364,7 +423,7 @@ fn describe_image(
 fn next_step(has_original: bool) -> &'static str {
     match has_original {
         true => "look for a larger or less edited version of the leak",
-        false => "pass --original, or crop to the image",
+        false => "add the original, or crop to the image",
     }
 }
 

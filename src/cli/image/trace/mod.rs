@@ -9,13 +9,15 @@ use serde::Serialize;
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::trace::TraceResponse;
 use stegcluster_host::clock;
-use stegcluster_report::{Report, summary};
+use stegcluster_report::{ADD_ORIGINAL, Report, summary};
 
 use self::originals::Originals;
 use super::batch::Batch;
 use crate::files::{self, EscapedPath as _};
 use crate::servers::ServersArgs;
 use crate::{exit, output};
+
+const ORIGINAL_HINT: &str = "\n  to add an original, pass --original FILE";
 
 /// Trace a watermarked image to its recipient, even from a crop or a screenshot
 ///
@@ -102,14 +104,17 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
             let file = &path.to_string_lossy();
             serde_json::to_string(&TraceOutput { file, response: &response })? + "\n"
         } else {
-            format!("{}: {}\n", path.escaped(), summary.join("\n  "))
+            let text = summary.join("\n  ");
+            let hint = if text.contains(ADD_ORIGINAL) { ORIGINAL_HINT } else { "" };
+            format!("{}: {text}{hint}\n", path.escaped())
         });
         response.warnings.iter().for_each(|warning| output::warn(path, warning));
         if let Some(target) = &args.report {
+            let located = originals.read_located(&response)?;
             let page = Report {
                 name: &files::base_name(path),
                 file: &file,
-                originals: &originals.read_located(&response)?,
+                originals: &located.iter().map(|(sha256, file)| (*sha256, &**file)).collect(),
                 response: &response,
                 summary: &summary,
                 is_stale: args.stale,

@@ -1,0 +1,110 @@
+//! Reads a list without a header: a name, or some mail addresses, on each line. Begin with [`parse`].
+
+use mailparse::{MailAddr, SingleInfo};
+
+use super::{Entry, LineFault, ListError, ListFormat, has_address};
+
+/// What a mail program puts before the addresses, in lower case.
+const FIELD_NAMES: [&str; 4] = ["to", "cc", "bcc", "an"];
+
+/// Returns the recipients in `text`.
+pub(super) fn parse(
+    text: &str,
+    warnings: &mut Vec<String>,
+) -> Result<(ListFormat, Vec<Entry>), ListError> {
+    let lines = (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty());
+    let lines: Vec<(usize, &str)> = lines.collect();
+    let mut entries: Vec<Entry> = Vec::new();
+    for &(number, line) in &lines {
+        if !has_address(line) {
+            let name = name(line, lines.len() == 1, warnings).map_err(|fault| fault.at(number))?;
+            entries.push(Entry::new(&name, None, number)?);
+            continue;
+        }
+        // The name above may be a recipient, or belong to this address.
+        if line.starts_with('<') && entries.last().is_some_and(|above| above.email.is_none()) {
+            return Err(LineFault::Addresses.at(number));
+        }
+        for mailbox in mailboxes(line).ok_or(LineFault::Addresses.at(number))? {
+            let name = mailbox.display_name.unwrap_or_default();
+            // Outlook puts some names in single quotes.
+            let name =
+                name.strip_prefix('\'').and_then(|it| it.strip_suffix('\'')).unwrap_or(&name);
+            entries.push(Entry::new(name, Some(&mailbox.addr), number)?);
+        }
+    }
+    let has_addresses = entries.iter().any(|entry| entry.email.is_some());
+    Ok((if has_addresses { ListFormat::Addresses } else { ListFormat::Lines }, entries))
+}
+
+/// Returns the name on a line. It may have one comma and a space, as in `Weber, Tom`.
+fn name(line: &str, is_only_line: bool, warnings: &mut Vec<String>) -> Result<String, LineFault> {
+    let line = line.trim_end_matches([',', ';', ' ', '\t']);
+    let quoted = line.strip_prefix('"').and_then(|it| it.strip_suffix('"'));
+    if let Some(name) = quoted.filter(|name| !name.replace("\"\"", "").contains('"')) {
+        return Ok(name.replace("\"\"", "\""));
+    }
+    if line.contains([';', '\t']) {
+        return Err(LineFault::SeveralNames);
+    }
+    let Some((before, after)) = line.split_once(',') else { return Ok(line.to_owned()) };
+    let is_one_name = after.starts_with(' ') && !after.contains([',', '"']);
+    // Other lines show that the list has one name on each. A single line must look like a name.
+    if !is_one_name || is_only_line && looks_like_two_names(before, after.trim()) {
+        return Err(LineFault::SeveralNames);
+    }
+    if is_only_line {
+        warnings.push(format!("{line} is read as one name; put several names on separate lines"));
+    }
+    Ok(line.to_owned())
+}
+
+fn looks_like_two_names(before_comma: &str, after_comma: &str) -> bool {
+    before_comma.contains(' ') && after_comma.contains(' ')
+        || after_comma.starts_with(char::is_lowercase)
+}
+
+/// Returns the mailboxes on a line, or `None` if a part of it is no mailbox.
+fn mailboxes(line: &str) -> Option<Vec<SingleInfo>> {
+    let is_field = |name: &str| FIELD_NAMES.contains(&name.to_lowercase().as_str());
+    let list = line.split_once(':').filter(|(name, _)| is_field(name)).map_or(line, |it| it.1);
+    // Outlook separates mailboxes by semicolons.
+    let mut is_quoted = false;
+    let parts = list.split(|c| {
+        is_quoted ^= c == '"';
+        c == ';' && !is_quoted
+    });
+    let mut found = Vec::new();
+    for part in parts.map(|part| part.trim().trim_end_matches(',')).filter(|it| !it.is_empty()) {
+        found.extend(address_list(&with_quoted_name(part).unwrap_or_else(|| part.to_owned()))?);
+    }
+    Some(found)
+}
+
+/// Quotes the name of a single mailbox, such as `Weber, Tom <address>` or `Tom (address)`.
+fn with_quoted_name(part: &str) -> Option<String> {
+    let (name, address) = part.strip_suffix(['>', ')'])?.rsplit_once(['<', '('])?;
+    let name = name.trim();
+    let is_plain =
+        !has_address(name) && !name.contains(['"', '\\', '<']) && !name.starts_with("=?");
+    let is_one_name = name.split_once(',').is_none_or(|(before, after)| {
+        !after.contains(',') && !looks_like_two_names(before, after.trim())
+    });
+    (is_plain && is_one_name).then(|| format!("\"{name}\" <{address}>"))
+}
+
+/// Parses an address list of RFC 5322, with the encoded words of RFC 2047.
+fn address_list(list: &str) -> Option<Vec<SingleInfo>> {
+    let field = format!("To: {list}");
+    let (header, _) = mailparse::parse_header(field.as_bytes()).ok()?;
+    let valid = |address: MailAddr| {
+        let MailAddr::Single(mailbox) = address else { return None };
+        let is_separator = |c: char| c.is_whitespace() || ",;\"<>".contains(c);
+        let is_address = has_address(&mailbox.addr) && !mailbox.addr.contains(is_separator);
+        // Another address in the name is a second recipient that lacks its comma.
+        let hides_address = |name: &str| has_address(name) && !name.contains(&mailbox.addr);
+        let is_clear = !mailbox.display_name.as_deref().is_some_and(hides_address);
+        (is_address && is_clear).then_some(mailbox)
+    };
+    mailparse::addrparse_header(&header).ok()?.into_inner().into_iter().map(valid).collect()
+}

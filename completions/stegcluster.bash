@@ -1159,7 +1159,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__records__subcmd__forget)
-            opts="-h --for --json --servers --token-file --ca --help"
+            opts="-y -h --for --yes --json --servers --token-file --ca --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0

@@ -157,19 +157,31 @@ pub struct MarkResponse {
 /// In the recipient's name, characters that file systems or shells may not accept become `_`.
 pub fn copy_name(file_name: &str, recipient: &Recipient, media_type: &str) -> String {
     const RECIPIENT_CHARS_MAX: usize = 48;
-    let name = file_name.rsplit(['/', '\\']).next().unwrap_or_default();
-    let (stem, extension) = name.rsplit_once('.').unwrap_or((name, ""));
-    let is_jpeg = ["jpg", "jpeg", "jpe", "jfif"].contains(&extension.to_ascii_lowercase().as_str());
-    let extension = match media_type {
-        "image/jpeg" if is_jpeg => extension,
-        "image/jpeg" => "jpg",
-        "image/webp" => "webp",
-        _ => "png",
-    };
+    let (stem, extension) = stem_and_extension(file_name, media_type);
     let safe = |c: char| if c.is_alphanumeric() || "-_.@+".contains(c) { c } else { '_' };
     let recipient: String =
         recipient.as_str().chars().take(RECIPIENT_CHARS_MAX).map(safe).collect();
     format!("{stem}.{recipient}.{extension}")
+}
+
+/// Returns the name of a copy in its recipient's directory: the original's name, with an extension
+/// that suits `media_type`.
+pub fn delivered_name(file_name: &str, media_type: &str) -> String {
+    let (stem, extension) = stem_and_extension(file_name, media_type);
+    format!("{stem}.{extension}")
+}
+
+/// Splits the last component of `file_name`. Replaces an extension that misstates `media_type`.
+fn stem_and_extension<'a>(file_name: &'a str, media_type: &str) -> (&'a str, &'a str) {
+    let name = file_name.rsplit(['/', '\\']).next().unwrap_or_default();
+    let (stem, extension) = name.rsplit_once('.').unwrap_or((name, ""));
+    let suitable: &[&str] = match media_type {
+        "image/jpeg" => &["jpg", "jpeg", "jpe", "jfif"],
+        "image/webp" => &["webp"],
+        _ => &["png"],
+    };
+    let is_suitable = suitable.iter().any(|it| it.eq_ignore_ascii_case(extension));
+    (stem, if is_suitable { extension } else { suitable[0] })
 }
 
 /// Response to `GET /api/records`.

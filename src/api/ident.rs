@@ -168,6 +168,16 @@ display_as_json!(InstanceUuid);
 pub struct RecordId(String);
 
 impl RecordId {
+    /// A short id is this many characters from the end, where a UUID has 48 random bits. The start
+    /// of a version 7 UUID is a time, which many records share.
+    pub const SHORT_LENGTH: usize = 12;
+
+    /// Returns true if `text` is the short form of this id, with or without a leading ellipsis.
+    pub fn has_short_id(&self, text: &str) -> bool {
+        let end = text.trim_start_matches('…');
+        end.len() == Self::SHORT_LENGTH && self.as_str().ends_with(end)
+    }
+
     /// Longest id, in bytes.
     pub const LENGTH_MAX: usize = 128;
 }

@@ -22,6 +22,9 @@ pub const COULD_NOT_RUN: Code = 3;
 /// No server responded.
 pub const UNREACHABLE: Code = 4;
 
+/// Ctrl-C or another signal ended the command. A shell uses the same code for SIGINT.
+pub const INTERRUPTED: Code = 130;
+
 /// `status`: a node is down, but the cluster is available.
 pub const DEGRADED: Code = 1;
 /// `status`: nodes respond, but there is no quorum. Shares its value with [`USAGE`].
@@ -96,7 +99,12 @@ const USAGE_ERROR: CodeDoc = (USAGE, "usage error");
 const NO_SERVER: CodeDoc = (UNREACHABLE, "no server could be reached");
 
 /// Returns the exit codes of a subcommand, in ascending order.
-pub fn codes(command: &str) -> &'static [CodeDoc] {
+pub fn codes(command: &str) -> Vec<CodeDoc> {
+    let interrupted = (command != "serve").then_some((INTERRUPTED, "interrupted, as by Ctrl-C"));
+    own_codes(command).iter().copied().chain(interrupted).collect()
+}
+
+fn own_codes(command: &str) -> &'static [CodeDoc] {
     match command {
         "serve" => &[
             (OK, "stopped on request"),
@@ -153,7 +161,7 @@ pub fn codes(command: &str) -> &'static [CodeDoc] {
             USAGE_ERROR,
         ],
         "mark" => &[
-            (OK, "every image was marked for every recipient, perhaps with warnings"),
+            (OK, "every recipient has a copy of every image, perhaps with warnings"),
             (FAILED, "an image could not be read, marked or written, or there was none"),
             USAGE_ERROR,
             NO_SERVER,

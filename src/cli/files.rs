@@ -3,8 +3,9 @@
 
 use std::borrow::Cow;
 use std::fs::{self, OpenOptions};
-use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::PermissionsExt as _;
+use std::io::{self, IsTerminal as _, Read as _, Write as _};
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
@@ -165,11 +166,54 @@ pub fn read(path: &Path) -> Result<Vec<u8>> {
 /// # Errors
 /// The file cannot be read.
 pub fn first_line(path: &Path) -> Result<Zeroizing<String>> {
-    let text = fs::read_to_string(path).map(Zeroizing::new);
+    let text =
+        if is_stdio(path) { io::read_to_string(io::stdin()) } else { fs::read_to_string(path) };
+    let text = text.map(Zeroizing::new);
     let text = text.with_context(|| format!("cannot read {}", path.escaped()))?;
     Ok(Zeroizing::new(
         text.trim_start_matches('\u{feff}').lines().next().unwrap_or_default().to_owned(),
     ))
+}
+
+/// Returns true if `out` names a directory for the results of `inputs` files. It need not exist.
+pub fn is_out_dir(out: &Path, inputs: usize) -> bool {
+    let can_be_dir = !is_stdio(out) && !out.exists() && !has_image_extension(out);
+    out.is_dir() || out.as_os_str().as_bytes().ends_with(b"/") || inputs > 1 && can_be_dir
+}
+
+/// Creates a directory and its parents.
+///
+/// # Errors
+/// That is not permitted, or a file has this name.
+pub fn create_dir(dir: &Path) -> Result<()> {
+    fs::create_dir_all(dir)
+        .with_context(|| format!("cannot create the directory {}", dir.escaped()))
+}
+
+/// Checks that `path` is no terminal, so that commands with a binary result can fail early.
+///
+/// # Errors
+/// It is one.
+pub fn check_not_terminal(path: &Path) -> Result<()> {
+    // Opening a pipe could block.
+    let is_device = path.metadata().is_ok_and(|it| it.file_type().is_char_device());
+    let is_terminal = match is_stdio(path) {
+        true => io::stdout().is_terminal(),
+        false => {
+            is_device && OpenOptions::new().write(true).open(path).is_ok_and(|it| it.is_terminal())
+        }
+    };
+    anyhow::ensure!(
+        !is_terminal,
+        "binary data would go to the terminal; redirect it, or name a file"
+    );
+    Ok(())
+}
+
+/// Returns true if `bytes` is text that cannot control a terminal.
+fn is_printable(bytes: &[u8]) -> bool {
+    let is_control = |c: char| c.is_control() && !"\n\r\t".contains(c);
+    str::from_utf8(bytes).is_ok_and(|text| !text.contains(is_control))
 }
 
 /// Returns the output path for each input file. If `out` is a directory, that is
@@ -210,10 +254,12 @@ pub fn check_overwrite(path: &Path, force: bool) -> Result<()> {
     Ok(())
 }
 
-/// Writes `bytes` to `path` atomically, via a temporary file. `-` writes to stdout.
+/// Writes `bytes` to `path` atomically, via a temporary file, and creates its directory. `-` writes to
+/// stdout.
 ///
 /// # Errors
-/// The file cannot be written, or it exists and `force` is not set.
+/// The file cannot be written, or it exists and `force` is not set. Or binary data would go to a
+/// terminal.
 pub fn write(path: &Path, bytes: &[u8], force: bool) -> Result<()> {
     // Use the same permissions as a shell's redirection.
     write_with_mode(path, bytes, force, 0o666)
@@ -229,6 +275,9 @@ pub fn write_private(path: &Path, bytes: &[u8], force: bool) -> Result<()> {
 
 fn write_with_mode(path: &Path, bytes: &[u8], force: bool, mode: u32) -> Result<()> {
     let context = || format!("cannot write {}", path.escaped());
+    if !is_printable(bytes) {
+        check_not_terminal(path)?;
+    }
     if is_stdio(path) {
         let mut stdout = io::stdout().lock();
         return stdout.write_all(bytes).and_then(|()| stdout.flush()).with_context(context);
@@ -252,8 +301,10 @@ pub fn parent_dir(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-/// Creates a temporary file in the directory of `path`. The umask applies to `mode`.
+/// Creates a temporary file in the directory of `path`, and that directory. The umask applies to
+/// `mode`.
 pub fn temp_sibling(path: &Path, mode: u32) -> io::Result<NamedTempFile> {
+    fs::create_dir_all(parent_dir(path))?;
     let mut builder = tempfile::Builder::new();
     builder.prefix(TEMPORARY_PREFIX).permissions(fs::Permissions::from_mode(mode));
     builder.tempfile_in(parent_dir(path))
@@ -271,6 +322,7 @@ pub fn persist(temporary: NamedTempFile, path: &Path, force: bool) -> io::Result
 /// The file cannot be written, or it exists and `force` is not set.
 pub fn create(path: &Path, force: bool) -> Result<fs::File> {
     check_overwrite(path, force)?;
+    create_dir(parent_dir(path))?;
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true).create_new(!force);
     options.open(path).with_context(|| format!("cannot write {}", path.escaped()))

@@ -12,6 +12,7 @@ mod files;
 mod help;
 mod image;
 mod init;
+mod interrupt;
 mod ledger;
 mod output;
 mod process;
@@ -127,14 +128,27 @@ pub fn run() -> ExitCode {
             cli.unwrap_or_else(|error| error.exit()).command.run()
         }
     };
-    let report = |error| output::fail(exit::from_error(&error), &format!("{error:#}"));
-    let code = result.unwrap_or_else(report);
+    let code = result.unwrap_or_else(|error| output::report(exit::from_error(&error), "", &error));
     stegcluster_host::observe::log::flush();
     ExitCode::from(code)
 }
 
 impl Command {
     fn run(self) -> anyhow::Result<exit::Code> {
+        if matches!(self, Self::Serve(_)) {
+            return self.dispatch();
+        }
+        interrupt::install()?;
+        let is_drill = matches!(self, Self::FailoverDrill(_));
+        Ok(match self.dispatch() {
+            // A lost record matters more than the interruption.
+            Ok(exit::SAFETY_VIOLATED) if is_drill => exit::SAFETY_VIOLATED,
+            Ok(code) if interrupt::is_raised() && code != exit::INTERRUPTED => interrupt::report(),
+            result => result?,
+        })
+    }
+
+    fn dispatch(self) -> anyhow::Result<exit::Code> {
         match self {
             Self::Serve(args) => serve::run(&args),
             Self::Status(args) => status::run(args),

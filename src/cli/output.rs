@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::io::{IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Context as _;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -11,12 +12,22 @@ use itertools::Itertools as _;
 use serde::Serialize;
 use stegcluster_api::record::is_invisible;
 use stegcluster_host::observe::log::{self, escape_controls};
+use stegcluster_ops::client::{ClientError, RetryError};
+use stegcluster_ops::discovery::DiscoveryError;
 
-use super::exit;
 use super::files::{self, EscapedPath as _};
+use super::{exit, interrupt};
 
 /// The bar that [`progress_bar`] created. Other output is printed above it.
 static PROGRESS_BAR: OnceLock<ProgressBar> = OnceLock::new();
+
+/// True if standard output carries a file.
+static STDOUT_HAS_FILE: AtomicBool = AtomicBool::new(false);
+
+/// If `file` is standard output, sends all later text to standard error instead.
+pub fn make_room_for(file: &Path) {
+    STDOUT_HAS_FILE.fetch_or(files::is_stdio(file), Ordering::Relaxed);
+}
 
 /// Shows a progress bar of `length` steps, if stderr is a terminal. A process has only one.
 pub fn progress_bar(length: usize) -> &'static ProgressBar {
@@ -47,6 +58,9 @@ pub fn sanitize(text: &str) -> String {
 
 /// Prints to standard output. Ignores errors: the reader may have closed the pipe, as `head` does.
 pub fn print(text: &str) {
+    if STDOUT_HAS_FILE.load(Ordering::Relaxed) {
+        return eprint(text.trim_end());
+    }
     above_progress_bar(|| std::io::stdout().lock().write_all(sanitize(text).as_bytes()));
 }
 
@@ -79,6 +93,34 @@ pub fn count(count: usize, singular: &str, plural: &str) -> String {
 pub fn fail(code: exit::Code, message: &dyn Display) -> exit::Code {
     error(message);
     code
+}
+
+/// Like [`fail`], for `error` after `prefix`. After Ctrl-C, says so instead of blaming the node for
+/// the cancelled request.
+pub fn report(code: exit::Code, prefix: &str, error: &anyhow::Error) -> exit::Code {
+    if !interrupt::is_raised() {
+        return fail(code, &format!("{prefix}{error:#}"));
+    }
+    let is_request = |it: &(dyn std::error::Error + 'static)| {
+        it.is::<RetryError>() || it.is::<ClientError>() || it.is::<DiscoveryError>()
+    };
+    let causes = error.chain().take_while(|&it| !is_request(it)).map(ToString::to_string);
+    let context: String = causes.filter(|it| it != "interrupted").map(|it| it + ": ").collect();
+    fail(exit::INTERRUPTED, &format!("{prefix}{context}interrupted"))
+}
+
+/// Asks `question` if standard input is a terminal. Returns false if the user does not agree.
+///
+/// # Errors
+/// The terminal failed.
+pub fn confirm(question: &str) -> std::io::Result<bool> {
+    if !std::io::stdin().is_terminal() {
+        return Ok(true);
+    }
+    write!(std::io::stderr(), "{question} [y/N] ")?;
+    let mut line = String::new();
+    std::io::stdin().read_line(&mut line)?;
+    Ok(["y", "yes"].contains(&line.trim().to_lowercase().as_str()))
 }
 
 /// Returns `value` as pretty-printed JSON with a trailing newline.
@@ -115,11 +157,14 @@ pub fn write_json(path: &Path, value: &impl Serialize) -> anyhow::Result<()> {
     write(path, text)
 }
 
-/// Creates or overwrites a file.
+/// Creates or overwrites a file. `-` is standard output.
 ///
 /// # Errors
 /// The file cannot be written.
 pub fn write(path: &Path, bytes: impl AsRef<[u8]>) -> anyhow::Result<()> {
+    if files::is_stdio(path) {
+        return files::write(path, bytes.as_ref(), true);
+    }
     std::fs::write(path, bytes).with_context(|| format!("cannot write {}", path.escaped()))
 }
 

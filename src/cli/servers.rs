@@ -1,4 +1,4 @@
-//! Setup shared by the client commands: server addresses, credentials and Ctrl-C handling.
+//! Setup shared by the client commands: server addresses and credentials.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use stegcluster_host::auth::issue::CA_CERT;
 use stegcluster_host::config::raw::{Layer, key};
 use stegcluster_host::config::resolve::CONFIG_VARIABLE;
 use stegcluster_ops::client::{
-    Client, ClientError, Interrupt, RetryPolicy, Server, Servers, StopSignal, TestRun, Token,
+    Client, ClientError, RetryPolicy, Server, Servers, StopSignal, TestRun, Token,
 };
 use stegcluster_ops::discovery::{Cluster, STATUS_TIMEOUT, SeedServers};
 use stegcluster_ops::drill::DrillTarget;
@@ -20,7 +20,7 @@ use zeroize::Zeroizing;
 
 use super::files::{EscapedPath as _, first_line};
 use super::help::CONNECTION;
-use super::output;
+use super::{interrupt, output};
 
 /// How long to retry while the cluster is unreachable or has no quorum. Outlasts an election, a
 /// restart and the default `solo_after`.
@@ -151,9 +151,9 @@ impl ServersArgs {
     /// Returns a client that Ctrl-C cancels, and its stop signal.
     ///
     /// # Errors
-    /// [`Self::cluster`] or [`interrupt`] failed.
+    /// See [`Self::cluster`].
     pub fn client(&self, timeout: Duration) -> anyhow::Result<(Client, StopSignal)> {
-        connect(self.cluster()?.servers(), timeout)
+        Ok(connect(self.cluster()?.servers(), timeout))
     }
 
     /// Like [`Self::client`], but admin requests go through the node on this host, if there is one.
@@ -163,7 +163,7 @@ impl ServersArgs {
     pub fn admin_client(&self, timeout: Duration) -> anyhow::Result<(Client, StopSignal)> {
         let cluster = self.seeds()?.discover(STATUS_TIMEOUT);
         cluster.status()?;
-        connect(cluster.servers().with_relays(cluster.relays()), timeout)
+        Ok(connect(cluster.servers().with_relays(cluster.relays()), timeout))
     }
 
     /// Like [`Self::client`], but with the longer timeouts for image requests.
@@ -177,18 +177,15 @@ impl ServersArgs {
 }
 
 /// Returns a client of `servers` that Ctrl-C cancels, and its stop signal.
-///
-/// # Errors
-/// [`interrupt`] failed.
-pub fn connect(servers: Servers, timeout: Duration) -> anyhow::Result<(Client, StopSignal)> {
-    let stop = interrupt()?.graceful;
+pub fn connect(servers: Servers, timeout: Duration) -> (Client, StopSignal) {
+    let stop = interrupt::cancel_signal();
     let policy = RetryPolicy {
         total_timeout: timeout,
         outage_timeout: Some(OUTAGE_TIMEOUT),
         ..RetryPolicy::default()
     };
     let client = Client::new(servers, policy, stop.clone());
-    Ok((client.on_slow_request(output::eprint), stop))
+    (client.on_slow_request(output::eprint), stop)
 }
 
 /// Calls [`quorum::require`], and prints a note if the check is slow.
@@ -249,16 +246,4 @@ pub fn in_test_run<T>(
         ));
     }
     result
-}
-
-/// Installs the handler for Ctrl-C, SIGTERM and terminal hangup. Call it only once.
-///
-/// # Errors
-/// The handler could not be installed.
-pub fn interrupt() -> anyhow::Result<Interrupt> {
-    let interrupt = Interrupt::default();
-    let handle = interrupt.clone();
-    stegcluster_server::node::signals::on_stop(move || handle.raise(), || {})
-        .context("cannot catch Ctrl-C")?;
-    Ok(interrupt)
 }

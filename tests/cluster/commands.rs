@@ -1,6 +1,7 @@
 //! Runs the core commands on three hosts, relying on cluster discovery instead of flags. The first
 //! test follows the four scenarios of the deployment guide.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader};
 use std::os::unix::fs::PermissionsExt as _;
@@ -41,6 +42,27 @@ fn on_three_hosts(test: impl FnOnce(&mut Hosts)) {
     let binary = dir.path().join("stegcluster");
     fs::hard_link(BINARY, &binary).or_else(|_| fs::copy(BINARY, &binary).map(drop)).unwrap();
     test(&mut Hosts { lan, dir, processes: Vec::new() });
+}
+
+/// Returns the examples in the help of `command` and its subcommands, each as one line.
+fn examples(command: &clap::Command) -> BTreeSet<String> {
+    let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+    let help = help.replace("\\\n", "");
+    let own = help.lines().skip(1).map(|line| line.trim().to_owned());
+    own.chain(command.get_subcommands().flat_map(examples)).collect()
+}
+
+#[test]
+fn every_example_of_every_help_runs() {
+    on_three_hosts(|hosts| {
+        let examples = Vec::from_iter(examples(&stegcluster::reference::public_command()));
+        let list = hosts.dir.path().join("examples");
+        fs::write(&list, examples.join("\n")).unwrap();
+        let root = env!("CARGO_MANIFEST_DIR");
+        let files = format!("{} {root}/assets/dandelions.jpg", list.display());
+        let line = format!("bash {root}/tests/cluster/help_examples.sh {files}");
+        hosts.check(0, &line, 0, &[&format!("{} examples, 0 failed", examples.len())]);
+    });
 }
 
 /// Returns the deployment guide's `serve` command for a host.
@@ -281,11 +303,9 @@ fn only_root_and_the_nodes_user_may_administer_and_drills_leave_all_nodes_runnin
         hosts.wait(0, &format!("! ({})", probes.join(" && ")), 0, &[]);
         kill_process(Pid::from_child(&drill), Signal::INT).unwrap();
         let lines = BufReader::new(drill.stdout.take().unwrap()).lines();
-        let last = lines.map_while(Result::ok).last().unwrap_or_default();
-        assert!(
-            drill.wait().unwrap().code() == Some(3) && last.starts_with("INTERRUPTED"),
-            "{last}"
-        );
+        let lines: Vec<String> = lines.map_while(Result::ok).collect();
+        let is_reported = lines.iter().any(|line| line.starts_with("INTERRUPTED"));
+        assert!(drill.wait().unwrap().code() == Some(130) && is_reported, "{lines:?}");
         hosts.wait_healthy(0);
     });
 }

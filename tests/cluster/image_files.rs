@@ -84,19 +84,19 @@ fn batches_go_on_after_bad_files_and_report_every_file() {
     for part in ["pdftoppm", "b.jpg: no copy", "notes.txt: skipped", "the name bob is repeated"] {
         assert!(output.contains(part), "{part}: {output}");
     }
-    assert!(fs::exists(space.path("out/sub/d.anna.png")).unwrap(), "{output}");
+    assert!(fs::exists(space.path("out/anna/sub/d.png")).unwrap(), "{output}");
 
-    let summary = "4 traced, 0 not traced, 1 skipped";
+    let summary = "4 traced, 0 not traced, 2 skipped";
     expect_output(&space.cluster, &["trace", "--recursive", &out], 0, summary);
     space.write("out/cut.avif", &LOSSY_FILES[1].1[..2000]);
     expect_output(
         &space.cluster,
         &["trace", &out],
         1,
-        "2 traced, 0 not traced, 1 failed, 2 skipped",
+        "0 traced, 0 not traced, 1 failed, 4 skipped",
     );
 
-    let copies = space.path("out/sub");
+    let copies = space.path("out/bob/sub");
     expect_output(
         &space.cluster,
         &["mark", &copies, "--for", "eve"],
@@ -147,7 +147,7 @@ fn originals_are_checked_against_the_ledger_and_sent_in_batches() {
         space.write(&format!("in/{number}.jpg"), &[&jpeg[..], &padding].concat());
     }
     let [dir, out, original, copy] =
-        ["in", "out", "in/9.jpg", "out/9.anna.jpg"].map(|it| space.path(it));
+        ["in", "out", "in/9.jpg", "out/anna/9.jpg"].map(|it| space.path(it));
     fs::create_dir(&out).unwrap();
     run(&["mark", &dir, "--for=anna", "--out", &out], 0, "");
     let leak = space.write("leak.jpg", &[fs::read(&copy).unwrap(), b"changed".to_vec()].concat());

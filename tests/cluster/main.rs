@@ -17,6 +17,7 @@ mod bootstrap;
 mod commands;
 #[cfg(target_os = "linux")]
 mod decoder_processes;
+mod delivery;
 mod deployment;
 #[cfg(target_os = "linux")]
 mod disks;

@@ -114,7 +114,7 @@ fn file_names_cannot_control_the_terminal() {
     let (copy, missing) = (photo.replace(".png", ".anna.png"), format!("{photo}.missing"));
     for (args, code) in [
         (&["mark", &photo, "--for=anna"][..], 0),
-        (&["mark", &photo, "--for=anna"], 1),
+        (&["mark", &missing, "--for=anna"], 1),
         (&["trace", &copy], 0),
         (&["trace", &missing], 1),
         (&["records", "list"], 0),

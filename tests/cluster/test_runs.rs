@@ -98,7 +98,7 @@ fn commands_delete_their_records_and_no_others() {
         }
         let code = command.wait_exit(2 * TIMEOUT).and_then(|status| status.code());
         let output = std::fs::read_to_string(cluster.dir().join("command.log")).unwrap();
-        assert_eq!(code, Some(0), "{line}: {output}");
+        assert_eq!(code, Some(if line.ends_with("1h") { 130 } else { 0 }), "{line}: {output}");
         assert_eq!(end(client, "other")["deleted"], 1, "{line}");
         wait_for_count(&cluster, |count| count == 0);
         assert_eq!(client.record_ids().unwrap(), real, "{line}");

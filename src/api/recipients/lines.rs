@@ -2,10 +2,15 @@
 
 use mailparse::{MailAddr, SingleInfo};
 
-use super::{Entry, LineFault, ListError, ListFormat, has_address};
+use super::{Entry, LineFault, ListError, ListFormat, has_address, is_address};
 
 /// What a mail program puts before the addresses, in lower case.
 const FIELD_NAMES: [&str; 4] = ["to", "cc", "bcc", "an"];
+/// The other fields of a mail's header.
+const OTHER_FIELD_NAMES: [&str; 8] =
+    ["from", "subject", "date", "sent", "reply-to", "von", "betreff", "gesendet"];
+/// What separates names, but is never part of one. The last three are Chinese and Japanese.
+const SEPARATORS: [char; 5] = [';', '\t', '，', '、', '；'];
 
 /// Returns the recipients in `text`.
 pub(super) fn parse(
@@ -14,10 +19,19 @@ pub(super) fn parse(
 ) -> Result<(ListFormat, Vec<Entry>), ListError> {
     let lines = (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty());
     let lines: Vec<(usize, &str)> = lines.collect();
+    // A line such as `Weber, Tom` shows that a comma in this list is part of a name.
+    let mut halves = lines.iter().filter_map(|(_, line)| line.split_once(", "));
+    let has_inverted_names = halves.any(|(before, after)| !looks_like_two_names(before, after));
     let mut entries: Vec<Entry> = Vec::new();
     for &(number, line) in &lines {
+        if field_value(line, &OTHER_FIELD_NAMES).is_some() {
+            return Err(LineFault::MailField.at(number));
+        }
         if !has_address(line) {
-            let name = name(line, lines.len() == 1, warnings).map_err(|fault| fault.at(number))?;
+            let name = name(line, has_inverted_names).map_err(|fault| fault.at(number))?;
+            if lines.len() == 1 && name.contains(',') && !line.starts_with('"') {
+                warnings.push(format!("{name} is read as one name; give each name its own line"));
+            }
             entries.push(Entry::new(&name, None, number)?);
             continue;
         }
@@ -38,25 +52,24 @@ pub(super) fn parse(
 }
 
 /// Returns the name on a line. It may have one comma and a space, as in `Weber, Tom`.
-fn name(line: &str, is_only_line: bool, warnings: &mut Vec<String>) -> Result<String, LineFault> {
+fn name(line: &str, has_inverted_names: bool) -> Result<String, LineFault> {
     let line = line.trim_end_matches([',', ';', ' ', '\t']);
     let quoted = line.strip_prefix('"').and_then(|it| it.strip_suffix('"'));
     if let Some(name) = quoted.filter(|name| !name.replace("\"\"", "").contains('"')) {
         return Ok(name.replace("\"\"", "\""));
     }
-    if line.contains([';', '\t']) {
+    if line.contains(SEPARATORS) {
         return Err(LineFault::SeveralNames);
     }
-    let Some((before, after)) = line.split_once(',') else { return Ok(line.to_owned()) };
-    let is_one_name = after.starts_with(' ') && !after.contains([',', '"']);
-    // Other lines show that the list has one name on each. A single line must look like a name.
-    if !is_one_name || is_only_line && looks_like_two_names(before, after.trim()) {
-        return Err(LineFault::SeveralNames);
-    }
-    if is_only_line {
-        warnings.push(format!("{line} is read as one name; put several names on separate lines"));
-    }
-    Ok(line.to_owned())
+    let Some((_, after)) = line.split_once(',') else { return Ok(line.to_owned()) };
+    let is_one_name = has_inverted_names && after.starts_with(' ') && !after.contains([',', '"']);
+    if is_one_name { Ok(line.to_owned()) } else { Err(LineFault::SeveralNames) }
+}
+
+/// Returns the rest of a line such as `To: ...`, if it begins with one of `names`.
+fn field_value<'a>(line: &'a str, names: &[&str]) -> Option<&'a str> {
+    let (name, value) = line.split_once(':')?;
+    names.contains(&name.to_lowercase().as_str()).then_some(value)
 }
 
 fn looks_like_two_names(before_comma: &str, after_comma: &str) -> bool {
@@ -66,8 +79,7 @@ fn looks_like_two_names(before_comma: &str, after_comma: &str) -> bool {
 
 /// Returns the mailboxes on a line, or `None` if a part of it is no mailbox.
 fn mailboxes(line: &str) -> Option<Vec<SingleInfo>> {
-    let is_field = |name: &str| FIELD_NAMES.contains(&name.to_lowercase().as_str());
-    let list = line.split_once(':').filter(|(name, _)| is_field(name)).map_or(line, |it| it.1);
+    let list = field_value(line, &FIELD_NAMES).unwrap_or(line);
     // Outlook separates mailboxes by semicolons.
     let mut is_quoted = false;
     let parts = list.split(|c| {
@@ -99,12 +111,10 @@ fn address_list(list: &str) -> Option<Vec<SingleInfo>> {
     let (header, _) = mailparse::parse_header(field.as_bytes()).ok()?;
     let valid = |address: MailAddr| {
         let MailAddr::Single(mailbox) = address else { return None };
-        let is_separator = |c: char| c.is_whitespace() || ",;\"<>".contains(c);
-        let is_address = has_address(&mailbox.addr) && !mailbox.addr.contains(is_separator);
         // Another address in the name is a second recipient that lacks its comma.
         let hides_address = |name: &str| has_address(name) && !name.contains(&mailbox.addr);
         let is_clear = !mailbox.display_name.as_deref().is_some_and(hides_address);
-        (is_address && is_clear).then_some(mailbox)
+        (is_address(&mailbox.addr) && is_clear).then_some(mailbox)
     };
     mailparse::addrparse_header(&header).ok()?.into_inner().into_iter().map(valid).collect()
 }

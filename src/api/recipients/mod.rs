@@ -56,6 +56,8 @@ pub enum LineFault {
          \"Name\" <address>, or add a header such as name,email"
     )]
     Addresses,
+    #[error("this line of a mail names no recipient; paste only the addresses")]
+    MailField,
     #[error("several columns may be the name; keep only one of them")]
     SeveralNameColumns,
     #[error(
@@ -145,7 +147,7 @@ impl RecipientList {
         }
         let text = decode(list)?;
         let mut warnings = Vec::new();
-        let (format, listed) = match table::parse(&text)? {
+        let (format, listed) = match table::parse(&text, &mut warnings)? {
             Some(entries) => (ListFormat::Csv, entries),
             None => lines::parse(&text, &mut warnings)?,
         };
@@ -230,7 +232,8 @@ fn directory(recipient: &Recipient, has_twin: bool) -> String {
     let start = &name[..name.floor_char_boundary(DIRECTORY_BYTES_MAX)];
     // Only suffixes have a `~`, so that no name can imitate another's directory.
     let safe = start.replace(|c| "/\\:*?\"<>|~".contains(c), "_");
-    let safe = safe.trim_start_matches(['.', '-']).trim_end_matches(['.', ' ']);
+    // Such a start would hide the file, or look like a flag or a spreadsheet's formula.
+    let safe = safe.trim_start_matches(['.', '-', '+', '=', '@']).trim_end_matches(['.', ' ']);
     let is_reserved = is_reserved(safe);
     if safe == name && !has_twin && !is_reserved {
         return name.to_owned();
@@ -250,9 +253,14 @@ fn is_reserved(name: &str) -> bool {
 
 /// Returns true if `text` contains a mail address. A handle such as `@anna` is none.
 fn has_address(text: &str) -> bool {
-    let is_address = |(at, _): (usize, &str)| {
+    let joins_words = |(at, _): (usize, &str)| {
         text[..at].ends_with(|c: char| c.is_alphanumeric() || "_-+".contains(c))
             && text[at + 1..].starts_with(char::is_alphanumeric)
     };
-    text.match_indices('@').any(is_address)
+    text.match_indices('@').any(joins_words)
+}
+
+/// Returns true if `text` is one mail address, and nothing else.
+fn is_address(text: &str) -> bool {
+    has_address(text) && !text.contains(|c: char| c.is_whitespace() || ",;\"<>".contains(c))
 }

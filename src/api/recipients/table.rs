@@ -5,7 +5,8 @@ use std::collections::HashMap;
 
 use csv::{ReaderBuilder, StringRecord, Trim};
 
-use super::{Entry, LineFault, ListError};
+use super::{Entry, LineFault, ListError, is_address, lines};
+use crate::record::escape_invisible;
 
 const DELIMITERS: [u8; 3] = *b",;\t";
 
@@ -24,6 +25,11 @@ const FULL_NAMES: &[&str] = &[
     "empfänger",
     "nom",
     "nombre",
+    "nome",
+    "naam",
+    "reporter",
+    "氏名",
+    "姓名",
 ];
 const GIVEN_NAMES: &[&str] = &["firstname", "givenname", "forename", "vorname", "prénom"];
 const FAMILY_NAMES: &[&str] =
@@ -79,11 +85,23 @@ impl Columns {
             (None, Some(_)) => columns.given_name = columns.full_name.take(),
             _ => {}
         }
-        let known = [columns.full_name, columns.given_name, columns.family_name, columns.email];
-        Ok(known.iter().any(Option::is_some).then_some(columns))
+        if !columns.has_name() {
+            let is_name = |title: &str| title.to_lowercase().ends_with(" name");
+            columns.full_name = row.iter().position(is_name);
+        }
+        Ok((columns.has_name() || columns.email.is_some()).then_some(columns))
     }
 
-    fn entry(&self, row: &StringRecord, line: usize) -> Result<Entry, ListError> {
+    fn has_name(&self) -> bool {
+        self.full_name.or(self.given_name).or(self.family_name).is_some()
+    }
+
+    fn entry(
+        &self,
+        row: &StringRecord,
+        line: usize,
+        warnings: &mut Vec<String>,
+    ) -> Result<Entry, ListError> {
         if row.len() != self.count {
             return Err(LineFault::RowLength { columns: self.count, cells: row.len() }.at(line));
         }
@@ -91,12 +109,19 @@ impl Columns {
         let parts: Vec<&str> =
             [self.given_name, self.family_name].into_iter().filter_map(cell).collect();
         let name = cell(self.full_name).map_or_else(|| parts.join(" "), str::to_owned);
-        Entry::new(&name, cell(self.email), line)
+        let email = cell(self.email);
+        if let Some(text) = email.filter(|it| !is_address(it)).map(escape_invisible) {
+            warnings.push(format!("line {line}: {text} is not one mail address, and is left out"));
+        }
+        Entry::new(&name, email.filter(|it| is_address(it)), line)
     }
 }
 
 /// Returns the rows of `text`, or `None` if its first line is no header.
-pub(super) fn parse(text: &str) -> Result<Option<Vec<Entry>>, ListError> {
+pub(super) fn parse(
+    text: &str,
+    warnings: &mut Vec<String>,
+) -> Result<Option<Vec<Entry>>, ListError> {
     // A first line such as `sep=;` is a hint for Excel. Blank it, so that the numbers stay right.
     let has_hint = text.starts_with("sep=");
     let text = &text[if has_hint { text.find('\n').unwrap_or(text.len()) } else { 0 }..];
@@ -107,11 +132,18 @@ pub(super) fn parse(text: &str) -> Result<Option<Vec<Entry>>, ListError> {
     let Some(columns) = Columns::find(&header).map_err(|fault| fault.at(line))? else {
         return Ok(None);
     };
-    check_quotes(text)?;
+    if columns.count == 1 {
+        let title = &header[0];
+        warnings.push(format!("{} is read as a header, and gets no copy", escape_invisible(title)));
+        let is_title = |line: &str| line.trim().trim_matches('"') == title;
+        let rest: Vec<&str> = text.lines().map(|it| if is_title(it) { "" } else { it }).collect();
+        return Ok(Some(lines::parse(&rest.join("\n"), warnings)?.1));
+    }
+    check_quotes(text, delimiter.into())?;
     let mut entries = Vec::new();
     let mut rows_by_name = HashMap::new();
     for (line, row) in rows.filter(|(_, row)| *row != header) {
-        let entry = columns.entry(&row, line)?;
+        let entry = columns.entry(&row, line, warnings)?;
         if entry.email.is_none()
             && *rows_by_name.entry(entry.name.folded()).or_insert_with(|| row.clone()) != row
         {
@@ -138,9 +170,15 @@ fn rows(text: &str, delimiter: u8) -> impl Iterator<Item = (usize, StringRecord)
 }
 
 /// Fails if a quote stays open. Its cell would swallow all later rows.
-fn check_quotes(text: &str) -> Result<(), ListError> {
+fn check_quotes(text: &str, delimiter: char) -> Result<(), ListError> {
     let mut opened_in = None;
     for (number, line) in (1..).zip(text.lines()) {
+        // A quote within a word does not end a cell of several lines on purpose.
+        let unescaped = line.replace("\"\"", "");
+        let after_quote = unescaped.split_once('"').map_or("", |(_, rest)| rest);
+        if opened_in.is_some() && !after_quote.is_empty() && !after_quote.starts_with(delimiter) {
+            break;
+        }
         if line.matches('"').count() % 2 == 1 {
             opened_in = opened_in.xor(Some(number));
         }

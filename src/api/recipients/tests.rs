@@ -35,6 +35,11 @@ fn csv_header_selects_the_columns() {
         assert_eq!(parse(list).unwrap().format, ListFormat::Csv);
     }
     assert_eq!(read("Name\n\"Weber, Tom\"\nName\nida"), "Weber, Tom|ida");
+    assert_eq!(read("Guest Name\nWeber, Tom\nvan Dam, Ida Marie"), "Weber, Tom|van Dam, Ida Marie");
+    assert_eq!(read("name,email\nida,n/a"), "ida");
+    for list in ["name,email\nida,n/a", "Mail\nTimes"] {
+        assert_eq!(parse(list).unwrap().warnings.len(), 1, "{list}");
+    }
     assert_eq!(read("email\nt@x.org"), "t@x.org=t@x.org");
     let utf16: Vec<u8> = "\u{feff}name\nZoë".encode_utf16().flat_map(u16::to_le_bytes).collect();
     assert_eq!(read(utf16), "Zoë");
@@ -60,6 +65,10 @@ fn ambiguous_lists_are_rejected_with_their_line() {
         ("anna, bob", 1, SeveralNames),
         ("Anna Weber, Tom Meyer", 1, SeveralNames),
         ("ida\n\nAnna Weber,Post", 3, SeveralNames),
+        ("Ann Lee, Bob Ray\nCy Young, Di Fox", 1, SeveralNames),
+        ("张三，李四", 1, SeveralNames),
+        ("To: a@x.org\nFrom: Me <me@x.org>", 2, MailField),
+        ("Name,Notes\nAnn,\"big\nBob,27\" screen", 2, OpenQuote),
         ("anna; bob", 1, SeveralNames),
         ("\"anna\",\"bob\"", 1, SeveralNames),
         ("Anna Weber,a@x.org,Post", 1, Addresses),

@@ -26,7 +26,7 @@ const NODE_DAYS: u32 = 825;
   stegcluster certs init
   stegcluster certs node n1 --host 10.0.0.1 --host n1.example
   stegcluster certs show certs/n1/node.pem
-  stegcluster serve --id n1 --tls-dir certs/n1 --peers ...
+  stegcluster serve --id n1 --tls-dir certs/n1 --config cluster.yaml
   stegcluster status --servers 10.0.0.1:8081 --ca certs/ca.pem")]
 pub struct CertsArgs {
     #[command(subcommand)]

@@ -1,6 +1,5 @@
 //! `stegcluster failover-drill`: injects faults under load, and verifies that no record is lost.
 
-use std::io::{self, IsTerminal as _, Write as _};
 use std::path::PathBuf;
 
 use anyhow::ensure;
@@ -17,8 +16,9 @@ use stegcluster_ops::health::address;
 use stegcluster_ops::units;
 
 use crate::files::EscapedPath as _;
-use crate::files::is_stdio;
-use crate::servers::{TargetArgs, in_test_run, interrupt};
+use crate::files::{STDIO, is_stdio};
+use crate::interrupt;
+use crate::servers::{TargetArgs, in_test_run};
 use crate::{exit, output, term};
 
 /// The smallest cluster that survives the loss of a node.
@@ -100,8 +100,8 @@ pub struct FailoverDrillArgs {
     /// LIMIT, such as client_gap_ms.p99<250,failed<0.1%
     #[arg(long, value_name = "TARGETS", value_parser = Slo::parse_list)]
     slo: Option<std::vec::Vec<Slo>>,
-    /// Also write the report as JSON; `-` is standard output
-    #[arg(long, value_name = "FILE")]
+    /// Print JSON instead of text; with FILE, write the JSON there and still print the text
+    #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = STDIO)]
     json: Option<PathBuf>,
     /// Also draw an SVG chart of the gaps
     #[arg(long, value_name = "FILE.svg", value_parser = output::svg_path)]
@@ -119,9 +119,10 @@ pub struct FailoverDrillArgs {
 /// # Errors
 /// None: failures are printed and mapped to the exit code.
 pub fn run(args: FailoverDrillArgs) -> anyhow::Result<exit::Code> {
+    args.html.as_deref().into_iter().for_each(output::make_room_for);
     let DrillSetup { mut target, interrupt, name_width } = match args.setup() {
         Ok(setup) => setup,
-        Err(error) => return Ok(output::fail(exit::COULD_NOT_RUN, &format!("{error:#}"))),
+        Err(error) => return Ok(output::report(exit::COULD_NOT_RUN, "", &error)),
     };
     let print = |text: &str| {
         if !args.is_json_on_stdout() {
@@ -152,7 +153,6 @@ pub fn run(args: FailoverDrillArgs) -> anyhow::Result<exit::Code> {
     let mut code = match (report.is_safe(), report.meets_slos()) {
         (false, _) => exit::SAFETY_VIOLATED,
         (true, false) => exit::TARGET_MISSED,
-        (true, true) if report.summary.interrupted => exit::COULD_NOT_RUN,
         (true, true) => exit::OK,
     };
     if !report.is_safe() || report.summary.unfinished.is_some() {
@@ -186,16 +186,6 @@ struct DrillSetup {
     interrupt: Interrupt,
     /// The length of the longest node name.
     name_width: usize,
-}
-
-/// Prompts for confirmation, and fails if the user declines.
-fn confirm(faults: u32) -> anyhow::Result<()> {
-    write!(io::stderr(), "This makes nodes of that cluster fail {faults} times. Continue? [y/N] ")?;
-    let mut line = String::new();
-    io::stdin().read_line(&mut line)?;
-    let agreed = ["y", "yes"].contains(&line.trim().to_lowercase().as_str());
-    ensure!(agreed, "cancelled; --yes skips the prompt, and --local 3 uses temporary nodes");
-    Ok(())
 }
 
 impl FailoverDrillArgs {
@@ -232,18 +222,21 @@ impl FailoverDrillArgs {
         let servers = ready.fault_targets(self.force || keeps_all_nodes)?;
         let target = DrillTarget::Remote(servers, self.restart_cmd.clone().map(RestartCommand));
         target.check_supported(&self.faults)?;
-        // Prompt before installing the signal handler, so that Ctrl-C aborts the prompt.
-        if !self.yes && io::stdin().is_terminal() {
-            confirm(self.plan().iterations)?;
-        }
+        // Ask before taking over Ctrl-C, so that it aborts the prompt.
+        let faults = self.plan().iterations;
+        let question = format!("This makes nodes of that cluster fail {faults} times. Continue?");
+        ensure!(
+            self.yes || output::confirm(&question)?,
+            "cancelled; --yes skips the prompt, and --local 3 uses temporary nodes"
+        );
         let name_width = status.nodes.iter().map(|node| node.id.as_str().len()).max().unwrap_or(0);
-        Ok(DrillSetup { target, interrupt: interrupt()?, name_width })
+        Ok(DrillSetup { target, interrupt: interrupt::take_over(), name_width })
     }
 
     fn temporary(&self, nodes: usize, reason: &str) -> anyhow::Result<DrillSetup> {
         ensure!(nodes >= NODES_MIN, "a drill needs at least {NODES_MIN} nodes; use --local 3");
         self.print_target(&format!("{nodes} temporary nodes on this host ({reason})"));
-        let interrupt = interrupt()?;
+        let interrupt = interrupt::take_over();
         // The nodes must survive the first Ctrl-C, because the drill still has to read their
         // ledgers.
         let target = self.target.start_local(nodes, &interrupt.forced)?;

@@ -9,7 +9,8 @@ use stegcluster_ops::discovery::STATUS_TIMEOUT;
 use stegcluster_ops::drill::timeline::IterationReport;
 use stegcluster_ops::drill::{self, DrillPlan, DrillTarget, FaultKind, IterationOutcome};
 
-use crate::servers::{ServersArgs, in_test_run, interrupt};
+use crate::interrupt;
+use crate::servers::{ServersArgs, in_test_run};
 use crate::{exit, output};
 
 /// With `--force`: how long to wait for a supervisor to restore the quorum, in milliseconds.
@@ -92,7 +93,7 @@ pub fn run(args: KillLeaderArgs) -> anyhow::Result<exit::Code> {
     let cluster = cluster.ready_for_faults(output::eprint)?;
     let status = cluster.status()?;
     let servers = cluster.fault_targets(args.force)?;
-    let stop = interrupt()?.graceful;
+    let stop = interrupt::take_over().graceful;
     let old = status.leader_id.as_ref().context("no node leads; see stegcluster status")?;
     let old_term = status.term;
     let (signal, fault) = match args.signal {

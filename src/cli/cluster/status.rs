@@ -8,7 +8,8 @@ use stegcluster_ops::discovery::Cluster;
 use stegcluster_ops::health::{Health, HealthReport};
 
 use super::status_table::{StyledLine, render};
-use crate::servers::{ServersArgs, interrupt};
+use crate::interrupt;
+use crate::servers::ServersArgs;
 use crate::term::{Screen, Style};
 use crate::{exit, output, term};
 
@@ -64,7 +65,7 @@ pub fn run(args: StatusArgs) -> anyhow::Result<exit::Code> {
             known = Some(cluster).filter(Cluster::is_reachable);
             report
         };
-        return watch(&mut poll, &interrupt()?.graceful, &args);
+        return watch(&mut poll, &interrupt::take_over().graceful, &args);
     }
     let report = seeds.discover(timeout).settled(timeout).health_report();
     if args.json {

@@ -8,7 +8,7 @@ use serde::Serialize;
 use stegcluster_api::admin::{TransferReport, TransferRequest};
 use stegcluster_api::ident::NodeName;
 
-use crate::files::is_stdio;
+use crate::files::{STDIO, is_stdio};
 use crate::servers::{ServersArgs, require_quorum};
 use crate::{exit, output};
 
@@ -20,7 +20,7 @@ use crate::{exit, output};
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster transfer-leader
-  stegcluster transfer-leader --to n2 --json -
+  stegcluster transfer-leader --to n2 --json
   stegcluster transfer-leader --servers 127.0.0.1:8081")]
 pub struct TransferLeaderArgs {
     #[command(flatten)]
@@ -28,8 +28,8 @@ pub struct TransferLeaderArgs {
     /// The new leader [default: the node with the newest log]
     #[arg(long, value_name = "NODE")]
     to: Option<NodeName>,
-    /// Write a report as JSON to this file, `-` for standard output
-    #[arg(long, value_name = "FILE")]
+    /// Print JSON instead of text; with FILE, write the JSON there and still print the text
+    #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = STDIO)]
     json: Option<PathBuf>,
 }
 

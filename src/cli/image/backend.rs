@@ -262,8 +262,7 @@ pub fn is_no_payload(error: &anyhow::Error) -> bool {
 pub fn report_error(file: &str, error: &anyhow::Error) -> exit::Code {
     // A `ReadError` already names the file.
     let prefix = if error.is::<ReadError>() { String::new() } else { format!("{file}: ") };
-    output::error(&format!("{prefix}{error:#}"));
-    exit::from_error(error)
+    output::report(exit::from_error(error), &prefix, error)
 }
 
 /// Decodes a base64 field of a response.

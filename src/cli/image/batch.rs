@@ -7,8 +7,8 @@ use stegcluster_api::problem::Code;
 use stegcluster_ops::client::{ClientError, RetryError};
 
 use super::backend::report_error;
-use crate::files::{EscapedPath as _, expand, is_image, list};
-use crate::{exit, output};
+use crate::files::{EscapedPath as _, check_stdin, expand, is_image, list};
+use crate::{exit, interrupt, output};
 
 /// The images of one command.
 pub struct Batch {
@@ -39,6 +39,7 @@ impl Batch {
     /// A pattern is invalid or matches nothing.
     pub fn new(args: &[PathBuf], recursive: bool) -> anyhow::Result<Self> {
         let paths = expand(args)?;
+        check_stdin(&[("an image", &paths)])?;
         let mut batch = Self {
             images: Vec::new(),
             skipped: 0,
@@ -90,6 +91,11 @@ impl Batch {
         }
     }
 
+    /// Returns true if the user named several images, or a directory.
+    pub fn is_several(&self) -> bool {
+        self.has_summary
+    }
+
     /// Calls `process` for each image, and reports its errors. Stops early only if an error would
     /// repeat for all other images.
     pub fn run(&mut self, mut process: impl FnMut(&mut Self, &BatchImage) -> anyhow::Result<()>) {
@@ -99,7 +105,7 @@ impl Batch {
             progress.inspect(|bar| bar.set_message(image.path.escaped()));
             if let Err(error) = process(self, image) {
                 self.fail(&image.path.escaped(), &error);
-                if affects_all_images(&error) {
+                if affects_all_images(&error) || interrupt::is_raised() {
                     self.remaining = images.len() - index - 1;
                     break;
                 }

@@ -95,6 +95,10 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
         ("a secret", &secrets),
     ])?;
     let cover = args.cover.as_deref().map(read).transpose()?;
+    files::check_not_terminal(&args.out)?;
+    if files::is_out_dir(&args.out, secrets.len()) {
+        files::create_dir(&args.out)?;
+    }
     let format = output_format(&args)?;
     let is_jpeg_allowed = !args.robust || format != OutputFormat::Png;
     anyhow::ensure!(
@@ -153,6 +157,9 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
             // A retry with another id could create a second record.
             if error.downcast_ref().is_some_and(|error: &RetryError| error.outcome_unknown) {
                 output::error(&format!("the record may exist already; repeat with --id {id}"));
+            }
+            if code == exit::INTERRUPTED {
+                break;
             }
         }
     }

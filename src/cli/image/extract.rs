@@ -21,7 +21,7 @@ use crate::{exit, output, process};
   stegcluster extract holiday.png
   stegcluster extract holiday.png --passphrase-file key.txt --out letter.pdf
   stegcluster extract --offline 'images/*.png' --out letters/
-  stegcluster extract holiday.png --out - | tar tz")]
+  stegcluster extract letters.png --out - | tar t")]
 pub struct ExtractArgs {
     #[command(flatten)]
     backend: BackendArgs,
@@ -56,7 +56,7 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
     // The output directory, or `None` if --out is a file.
     let dir = match &args.out {
         None => Some(Path::new("")),
-        Some(out) if out.is_dir() => Some(out.as_path()),
+        Some(out) if files::is_out_dir(out, images.len()) => Some(out.as_path()),
         Some(out) => {
             anyhow::ensure!(
                 images.len() == 1,
@@ -68,6 +68,8 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
             None
         }
     };
+    // A single directory becomes a new `--out DIR/`, instead of a directory within it.
+    let new_dir = args.out.as_ref().filter(|out| images.len() == 1 && !out.exists());
     let backend = args.backend.open()?;
     let given = args.passphrase.for_extracting(&backend.stop_signal())?;
     let stdin_has_image = images.iter().any(|image| files::is_stdin(image));
@@ -78,9 +80,10 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
     for image in &images {
         let extract = |bytes: Vec<u8>| {
             let extracted = extractor.extract(&bytes, image)?;
-            let target = match dir {
-                Some(dir) => dir.join(output_name(&extracted, image)),
-                None => args.out.clone().unwrap_or_default(),
+            let target = match (dir, new_dir) {
+                (_, Some(out)) if extracted.is_directory => out.clone(),
+                (Some(dir), _) => dir.join(output_name(&extracted, image)),
+                (None, _) => args.out.clone().unwrap_or_default(),
             };
             anyhow::ensure!(
                 !written.contains(&target),
@@ -90,6 +93,7 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
             let keeps_archive =
                 dir.is_none() && (is_stdio(&target) || files::extension(&target) == "tar");
             let summary = if extracted.is_directory && !keeps_archive {
+                files::create_dir(files::parent_dir(&target))?;
                 let count = directory::unpack(&extracted.secret, &target, args.force)?;
                 format!("a directory with {}", output::count(count, "file", "files"))
             } else {
@@ -108,6 +112,9 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
         };
         if let Err(error) = read(image).and_then(extract) {
             code = report_error(&image.escaped(), &error);
+        }
+        if code == exit::INTERRUPTED {
+            break;
         }
     }
     Ok(code)

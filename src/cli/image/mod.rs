@@ -9,6 +9,7 @@ pub mod capacity;
 mod directory;
 pub mod embed;
 pub mod extract;
+mod manifest;
 pub mod mark;
 pub mod passphrase;
 mod prompt;

@@ -17,6 +17,9 @@ const LINE_BYTES_MAX: usize = 4096;
 /// How often to check the stop signal while the user types.
 const STOP_POLL: Duration = Duration::from_millis(50);
 
+/// How long to wait for the handler of a signal.
+const HANDLER_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// The user's terminal.
 pub struct Terminal {
     file: File,
@@ -56,8 +59,9 @@ impl Terminal {
         self.show("\n");
         let line = line?;
         if line.last() == Some(&interrupt_key) {
-            // This returns only if the command handles the signal.
             kill_process(getpid(), Signal::INT)?;
+            // The handler runs on another thread. It triggers `stop`, or ends the process.
+            stop.wait(HANDLER_TIMEOUT);
             return Err(interrupted());
         }
         if line.len() >= LINE_BYTES_MAX {

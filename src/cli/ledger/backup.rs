@@ -37,7 +37,7 @@ use crate::{exit, files, output};
 pub struct BackupArgs {
     #[command(flatten)]
     servers: ServersArgs,
-    /// Where to write the backup
+    /// Where to write the backup; `-` is standard output
     #[arg(long, short, value_name = "FILE")]
     out: PathBuf,
     /// Overwrite an existing file
@@ -48,6 +48,8 @@ pub struct BackupArgs {
     stale: bool,
 }
 
+/// If a backup on standard output needs a new secret, the secret's file is named after this.
+const PIPED_NAME: &str = "backup";
 /// Timeout for the start of the backup stream.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to wait for the nodes to drain their journals.
@@ -68,9 +70,11 @@ struct MemberState {
 /// No server sent its whole ledger, or the file could not be written.
 pub fn run(args: &BackupArgs) -> Result<exit::Code> {
     files::check_overwrite(&args.out, args.force)?;
+    output::make_room_for(&args.out);
+    let is_piped = files::is_stdio(&args.out);
     let cluster = args.servers.cluster()?;
     let (client, stop) =
-        connect(sources(args, &cluster).with_relays(cluster.relays()), ATTEMPT_TIMEOUT)?;
+        connect(sources(args, &cluster).with_relays(cluster.relays()), ATTEMPT_TIMEOUT);
     let client = client.with_attempt_timeout(ATTEMPT_TIMEOUT);
     let mut members = survey(&cluster, &client);
     let is_out = |secret: &String| {
@@ -96,7 +100,12 @@ pub fn run(args: &BackupArgs) -> Result<exit::Code> {
     }
     let context = || format!("cannot write {}", args.out.escaped());
     // Write to a temporary file, and rename it only after verification.
-    let mut temporary = files::temp_sibling(&args.out, 0o600).with_context(context)?;
+    let temporary = if is_piped {
+        tempfile::NamedTempFile::new()
+    } else {
+        files::temp_sibling(&args.out, 0o600)
+    };
+    let mut temporary = temporary.with_context(context)?;
     let new_secret = SecretText::generate();
     let copied = download(args, &client, &without_files, &new_secret, temporary.as_file_mut());
     let (server, bytes) = copied.with_context(context)?.map_err(with_advice)?;
@@ -112,13 +121,19 @@ pub fn run(args: &BackupArgs) -> Result<exit::Code> {
 
     // An incomplete backup is better than none, but must not replace a complete one.
     let is_complete = problems.is_empty();
-    let out = args.out.with_added_extension(if is_complete { "" } else { "incomplete" });
+    let name = if is_piped { Path::new(PIPED_NAME) } else { &args.out };
+    let out = name.with_added_extension(if is_complete { "" } else { "incomplete" });
     let secret_file = save_secret(&new_secret, &header, &out)?;
-    files::persist(temporary, &out, args.force || !is_complete).with_context(context)?;
-    sync_parent(&out).with_context(context)?;
+    if is_piped {
+        let mut file = temporary.reopen().with_context(context)?;
+        std::io::copy(&mut file, &mut std::io::stdout()).with_context(context)?;
+    } else {
+        files::persist(temporary, &out, args.force || !is_complete).with_context(context)?;
+        sync_parent(&out).with_context(context)?;
+    }
     let records = counted(header.state.head.records, "record");
     let head = verify::describe_head(&header);
-    let out = out.escaped();
+    let out = if is_piped { "standard output".to_owned() } else { out.escaped() };
     output::print(&format!("{records}, {bytes} bytes, written to {out}; {head}\n"));
     let source = source.first().copied();
     print_secret(&header, source, secret_file.as_deref());

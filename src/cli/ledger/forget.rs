@@ -22,6 +22,9 @@ pub struct ForgetArgs {
     /// The recipient's whole name; case does not matter
     #[arg(long = "for", value_name = "NAME")]
     recipient: Recipient,
+    /// Do not ask on a terminal
+    #[arg(long, short)]
+    yes: bool,
     /// Print JSON instead of text
     #[arg(long)]
     json: bool,
@@ -30,8 +33,10 @@ pub struct ForgetArgs {
 /// Erases the name, and reports where it may remain.
 ///
 /// # Errors
-/// There is no quorum, or the request was rejected or interrupted.
+/// The user declined, there is no quorum, or the request was rejected or interrupted.
 pub fn run(servers: &ServersArgs, args: ForgetArgs) -> anyhow::Result<exit::Code> {
+    let question = format!("This erases the name {} for ever. Continue?", args.recipient);
+    anyhow::ensure!(args.yes || output::confirm(&question)?, "cancelled; nothing was erased");
     // Allow as long for the search as for the scrub.
     let timeout = SCRUB_TIMEOUT * 2;
     let (client, stop) = servers.admin_client(timeout)?;

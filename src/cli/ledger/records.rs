@@ -10,9 +10,10 @@ use stegcluster_api::codec::{Consistency, RecordView};
 use stegcluster_api::filter::{RecordFilter, Since};
 use stegcluster_api::ident::{RecordId, counted};
 use stegcluster_api::limits::{RECORDS_PAGE, RECORDS_PAGE_MAX};
+use stegcluster_api::problem::Code;
 use stegcluster_api::record::{Erasure, Parent, Recipient, Record, Title, Watermark};
 use stegcluster_host::clock;
-use stegcluster_ops::client::Client;
+use stegcluster_ops::client::{Client, ClientError};
 use stegcluster_types::Digest;
 
 use super::forget;
@@ -57,8 +58,8 @@ enum RecordsCommand {
     },
     /// Show one record
     Get {
-        /// The record's id
-        #[arg(value_name = "ID")]
+        /// The record's id, or its last 12 characters, as the dashboard shows them
+        #[arg(value_name = "ID", value_parser = |text: &str| text.trim_start_matches('…').parse::<RecordId>())]
         id: RecordId,
         /// Allow a stale read from the first node that responds, even without a quorum
         #[arg(long)]
@@ -88,7 +89,7 @@ enum RecordsCommand {
 }
 
 /// The filters, start position and read consistency of a scan.
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 struct ScanArgs {
     /// Only the copies for this recipient; case is ignored
     #[arg(long = "for", value_name = "NAME")]
@@ -132,8 +133,7 @@ pub fn run(args: RecordsArgs) -> anyhow::Result<exit::Code> {
             list(&connect()?, &scan, if all { usize::MAX } else { limit }, json)?;
         }
         RecordsCommand::Get { id, stale, json } => {
-            let read = if stale { Client::stale_record } else { Client::record };
-            output::emit(json, &[read(&connect()?, 0, &id)?.value], |[record]| details(record))?;
+            output::emit(json, &[get(&connect()?, &id, stale)?], |[record]| details(record))?;
         }
         RecordsCommand::Export { out, force, scan } => {
             let filter = scan.filter()?;
@@ -160,6 +160,28 @@ pub fn run(args: RecordsArgs) -> anyhow::Result<exit::Code> {
         RecordsCommand::Forget(forget) => return forget::run(&args.servers, forget),
     }
     Ok(exit::OK)
+}
+
+/// Returns the record with this id, or else the only one with this short id.
+fn get(client: &Client, id: &RecordId, stale: bool) -> anyhow::Result<RecordView> {
+    let read = if stale { Client::stale_record } else { Client::record };
+    let error = match read(client, 0, id) {
+        Ok(response) => return Ok(response.value),
+        Err(error) => error,
+    };
+    let is_absent = matches!(error.last, ClientError::Rejected { code: Some(Code::NotFound), .. });
+    let mut found = Vec::new();
+    if is_absent && id.as_str().len() == RecordId::SHORT_LENGTH {
+        // No index has the ends of the ids.
+        let scan = ScanArgs { stale, ..ScanArgs::default() };
+        for_each_page(client, &scan, &RecordFilter::default(), usize::MAX, |page| {
+            found.extend(page.into_iter().filter(|view| view.record.id.has_short_id(id.as_str())));
+            Ok(())
+        })?;
+    }
+    let ids = found.iter().map(|view| &view.record.id).join(", ");
+    anyhow::ensure!(found.len() < 2, "several ids end with {id}; pass one of them: {ids}");
+    Ok(found.pop().ok_or(error)?)
 }
 
 /// Prints up to `limit` records, and a note if there are more or none.

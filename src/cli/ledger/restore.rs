@@ -1,8 +1,8 @@
 //! `stegcluster restore`: adds a backup's keys and records to a running cluster.
 
 use std::fs::File;
-use std::io::{BufReader, Seek as _};
-use std::path::PathBuf;
+use std::io::{self, BufReader, Seek as _};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -15,7 +15,7 @@ use stegcluster_cluster::ledger::backup::{self, BackupHeader, BackupSummary};
 use stegcluster_ops::client::Client;
 
 use super::verify;
-use crate::files::EscapedPath as _;
+use crate::files::{EscapedPath as _, is_stdin};
 use crate::servers::{ServersArgs, require_quorum};
 use crate::{exit, output};
 
@@ -59,7 +59,7 @@ pub struct RestoreArgs {
 pub fn run(args: &RestoreArgs) -> Result<exit::Code> {
     let file = args.file.escaped();
     let context = || format!("cannot read {file}");
-    let mut reader = BufReader::new(File::open(&args.file).with_context(context)?);
+    let mut reader = BufReader::new(open_seekable(&args.file).with_context(context)?);
     let BackupSummary { header, defect } =
         backup::read(&mut reader, &mut |_, _| anyhow::Ok(())).context(file.clone())?;
     reader.rewind().with_context(context)?;
@@ -103,6 +103,17 @@ pub fn run(args: &RestoreArgs) -> Result<exit::Code> {
         code = output::fail(exit::FAILED, &message);
     }
     Ok(code)
+}
+
+/// Opens a backup, which is read twice. Copies standard input to a temporary file.
+fn open_seekable(path: &Path) -> io::Result<File> {
+    if !is_stdin(path) {
+        return File::open(path);
+    }
+    let mut file = tempfile::tempfile()?;
+    io::copy(&mut io::stdin(), &mut file)?;
+    file.rewind()?;
+    Ok(file)
 }
 
 /// Sends the keys. Without `--secret-file`, leaves them sealed for the cluster to decrypt.

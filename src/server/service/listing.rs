@@ -103,6 +103,7 @@ fn matches(record: &Record, text: &str, lowercase: &str) -> bool {
     let recipient = record.mark.as_ref().and_then(|mark| mark.recipient.as_ref());
     let title = record.mark.as_ref().and_then(|mark| mark.title.as_ref());
     record.id.as_str().starts_with(text)
+        || record.id.has_short_id(text)
         || record.node.as_str() == text
         || record.method.to_string() == lowercase
         || record.stego_sha256.to_string().starts_with(lowercase)

@@ -21,8 +21,9 @@ use stegcluster_ops::load::{
 use stegcluster_types::Method;
 
 use crate::files::EscapedPath as _;
-use crate::files::is_stdio;
-use crate::servers::{OUTAGE_TIMEOUT, TargetArgs, in_test_run, interrupt};
+use crate::files::{STDIO, is_stdio};
+use crate::interrupt;
+use crate::servers::{OUTAGE_TIMEOUT, TargetArgs, in_test_run};
 use crate::{exit, output, process};
 
 /// How long local nodes may take to form a cluster.
@@ -107,8 +108,8 @@ pub struct BenchArgs {
     /// Seed for the random secrets
     #[arg(long, value_name = "SEED", default_value_t = 0)]
     seed: u64,
-    /// Also write the report as JSON; `-` is standard output
-    #[arg(long, value_name = "FILE")]
+    /// Print JSON instead of text; with FILE, write the JSON there and still print the text
+    #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = STDIO)]
     json: Option<PathBuf>,
     /// Also write an SVG chart of throughput, latency and leader changes over time
     #[arg(long, value_name = "FILE.svg", value_parser = output::svg_path)]
@@ -130,11 +131,11 @@ fn nonzero_duration(text: &str) -> Result<Duration, String> {
 /// # Errors
 /// None: failures are printed and mapped to the exit code.
 pub fn run(args: BenchArgs) -> anyhow::Result<exit::Code> {
-    Ok(load(&args).unwrap_or_else(|error| output::fail(exit::COULD_NOT_RUN, &format!("{error:#}"))))
+    Ok(load(&args).unwrap_or_else(|error| output::report(exit::COULD_NOT_RUN, "", &error)))
 }
 
 fn load(args: &BenchArgs) -> anyhow::Result<exit::Code> {
-    let interrupt = interrupt()?;
+    let interrupt = interrupt::take_over();
     // Fail early if an output file is not writable, instead of after the run.
     args.check_outputs()?;
     let (report, totals) = measure(args, &interrupt)?;

@@ -73,7 +73,9 @@ struct TraceOutput<'a> {
 fn html_path(text: &str) -> Result<PathBuf, &'static str> {
     let path = PathBuf::from(text);
     let is_html = ["html", "htm"].contains(&files::extension(&path).as_str());
-    is_html.then_some(path).ok_or("a report is a web page; use a name that ends with .html")
+    (is_html || files::is_stdio(&path))
+        .then_some(path)
+        .ok_or("a report is a web page; use a name that ends with .html")
 }
 
 /// Traces each image. A failure does not stop the rest.
@@ -90,6 +92,7 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
     let originals = Originals::find(&client, &args.originals, args.recursive, consistency)?;
     if let Some(report) = &args.report {
         check_report(report, batch.paths().chain(originals.paths()), args.force)?;
+        output::make_room_for(report);
     }
     let mut traced = 0;
     let mut untraced = 0;

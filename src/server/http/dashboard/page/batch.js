@@ -54,7 +54,9 @@ export class Batch {
         const digest = await fileDigest(file);
         for (const row of this.rows) {
           // The key is a digest, because it outlives the page and must not reveal a name.
-          const key = await sha256(new Blob([JSON.stringify([digest, file.name, row.recipient.name, this.options])]));
+          // With the address, a namesake in a later list gets copies of their own.
+          const { name, email } = row.recipient;
+          const key = await sha256(new Blob([JSON.stringify([digest, file.name, name, email, this.options])]));
           row.slots.push({ file, key });
           updateCopies(row);
         }

@@ -1,0 +1,61 @@
+//! Handles Ctrl-C, SIGTERM and a terminal's hangup for every command except `serve`. Begin with
+//! [`install`].
+//!
+//! A command ends at once, unless it takes over with [`cancel_signal`] or [`take_over`].
+
+use std::io::Write as _;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use parking_lot::Mutex;
+use stegcluster_host::rt::sleep_blocking;
+use stegcluster_ops::client::{Interrupt, StopSignal};
+use stegcluster_server::node::signals;
+
+use super::exit;
+
+/// How long a cancelled command may take to end. It may be reading standard input, and never notice.
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
+
+static INTERRUPT: LazyLock<Interrupt> = LazyLock::new(Interrupt::default);
+/// How long after a signal the process exits. `None` leaves that to the command.
+static EXIT_DELAY: Mutex<Option<Duration>> = Mutex::new(Some(Duration::ZERO));
+
+/// Installs the signal handler. Call it only once.
+///
+/// # Errors
+/// The handler could not be installed.
+pub fn install() -> anyhow::Result<()> {
+    let on_signal = || {
+        INTERRUPT.raise();
+        let Some(delay) = *EXIT_DELAY.lock() else { return };
+        sleep_blocking(delay);
+        #[expect(clippy::disallowed_methods, reason = "the main thread is blocked or computing")]
+        std::process::exit(report().into());
+    };
+    signals::on_stop(on_signal, || {}).context("cannot catch Ctrl-C")
+}
+
+/// Returns a signal for a command that ends as soon as its requests are cancelled.
+pub fn cancel_signal() -> StopSignal {
+    *EXIT_DELAY.lock() = Some(CANCEL_TIMEOUT);
+    INTERRUPT.graceful.clone()
+}
+
+/// Returns the signals for a command that must clean up, however long that takes.
+pub fn take_over() -> Interrupt {
+    *EXIT_DELAY.lock() = None;
+    INTERRUPT.clone()
+}
+
+/// Returns true if a signal has arrived.
+pub fn is_raised() -> bool {
+    INTERRUPT.graceful.is_triggered()
+}
+
+/// Tells the user that the command was interrupted, and returns the exit code.
+pub fn report() -> exit::Code {
+    let _ = writeln!(std::io::stderr(), "stegcluster: interrupted");
+    exit::INTERRUPTED
+}

@@ -1,0 +1,161 @@
+//! Tests the way from a list of recipients to a report, and the habits of the commands on that way.
+
+use std::fs;
+use std::io::Write as _;
+use std::process::{Command, Stdio};
+
+use rustix::process::{Pid, Signal, kill_process};
+use stegcluster_api::recipients::RecipientList;
+use stegcluster_fixtures::images::PHOTO;
+use stegcluster_stego::default_cover;
+
+use crate::support::{BINARY, Cluster, TIMEOUT, command, poll};
+
+const MARK: &str = "$S mark kit --for-file list --out new/out";
+
+/// A node, and a directory in which `kit` has an image.
+struct Office {
+    cluster: Cluster,
+    dir: tempfile::TempDir,
+}
+
+impl Office {
+    fn new() -> Self {
+        let office = Self { cluster: Cluster::formed(1, &[]), dir: tempfile::tempdir().unwrap() };
+        fs::create_dir(office.dir.path().join("kit")).unwrap();
+        fs::write(office.dir.path().join("kit/a.png"), default_cover()).unwrap();
+        office
+    }
+
+    /// Prepares a shell script, in which `$S` is the binary.
+    fn shell(&self, script: &str) -> Command {
+        let mut shell = Command::new("sh");
+        shell.args(["-ec", &format!("exec 2>&1; {script}")]).current_dir(self.dir.path());
+        let server = format!("127.0.0.1:{}", self.cluster.nodes[0].http_port);
+        shell.env("S", BINARY).env("STEGCLUSTER_SERVERS", server);
+        shell.stdin(Stdio::null()).stdout(Stdio::piped());
+        shell
+    }
+
+    #[track_caller]
+    fn expect(&self, script: &str, code: i32, part: &str) -> String {
+        let output = self.shell(script).output().unwrap();
+        let text = String::from_utf8_lossy(&output.stdout).into_owned();
+        assert!(output.status.code() == Some(code) && text.contains(part), "{script}: {text}");
+        text
+    }
+
+    fn records(&self) -> usize {
+        self.cluster.nodes[0].client.record_ids().unwrap().len()
+    }
+}
+
+#[test]
+fn repeated_run_makes_only_the_missing_copies() {
+    let office = Office::new();
+    office.expect(
+        &format!("echo 'anna, bob, carl' > list; {MARK}"),
+        1,
+        "list: line 1: this may be",
+    );
+    office.expect(&format!("echo 'Weber, Tom <t@x.org>' > list; {MARK}"), 0, "(1 copy, 0 weak)");
+    office.expect(&format!("echo ida >> list; {MARK}"), 0, "kept 1 copy of an earlier run");
+    let manifest = office.expect("cat new/out/manifest.csv", 0, "\nida,,ida/a.png,");
+    assert!(manifest.contains("\n\"Weber, Tom\",t@x.org,\"Weber, Tom/a.png\","), "{manifest}");
+
+    // This is what a run leaves if it is killed before it writes a recorded copy.
+    office.expect(&format!("mv new/out/ida/a.png lost; {MARK}; cmp lost new/out/ida/a.png"), 0, "");
+    assert_eq!(office.expect("cat new/out/manifest.csv", 0, ""), manifest);
+    assert_eq!(office.records(), 2);
+
+    let other_list = "$S mark kit --for-file - --out new/out";
+    office.expect(
+        &format!("echo 'Weber, Tom <u@x.org>' | {other_list}"),
+        1,
+        "address t@x.org, not",
+    );
+    office.expect(&format!("echo ida | {other_list}"), 0, "earlier copies for Weber, Tom");
+
+    let swap = "cp new/out/Weber*/a.png new/out/ida";
+    office.expect(&format!("{swap}; {MARK}"), 1, "a copy for Weber, Tom; do not send it to ida");
+    assert!(!office.expect("cat new/out/manifest.csv", 0, "Weber").contains("ida/a.png"));
+}
+
+#[test]
+fn existing_copy_with_unwanted_metadata_is_not_kept() {
+    let office = Office::new();
+    let (start, rest) = PHOTO.split_at(2);
+    let commented = [start, b"\xff\xfe\0\x06note", rest].concat();
+    fs::write(office.dir.path().join("b.jpg"), commented).unwrap();
+    office.expect("$S mark b.jpg --for ida; $S mark b.jpg --for ida", 0, "kept 1 copy");
+    office.expect("$S mark b.jpg --for ida --keep-metadata=false", 1, "from other options");
+}
+
+#[test]
+fn ctrl_c_says_interrupted() {
+    let office = Office::new();
+    let mark = office.shell(&format!("seq 1000 > list; exec {MARK}")).spawn().unwrap();
+    poll(TIMEOUT, || (office.records() > 0).then_some(())).unwrap();
+    kill_process(Pid::from_child(&mark), Signal::INT).unwrap();
+    let output = mark.wait_with_output().unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(text.contains(" more: interrupted") && !text.contains("no response"), "{text}");
+    assert_eq!(output.status.code(), Some(130), "{text}");
+
+    // This command has no request to cancel. Once it takes input, its handler is installed.
+    let mut analyze = command(&["analyze".into(), "-".into()]);
+    let mut analyze = analyze.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut input = analyze.stdin.take().unwrap();
+    input.write_all(&[0; 1 << 20]).unwrap();
+    kill_process(Pid::from_child(&analyze), Signal::INT).unwrap();
+    let output = analyze.wait_with_output().unwrap();
+    assert_eq!(
+        (output.status.code(), &*output.stderr),
+        (Some(130), &b"stegcluster: interrupted\n"[..])
+    );
+}
+
+#[test]
+fn commands_use_pipes_and_spare_the_terminal() {
+    let office = Office::new();
+    office.expect("echo anna | $S mark kit/a.png --for-file - --out - > copy", 0, "strong");
+    office.expect(
+        "$S trace --report - - < copy > page; cat page",
+        0,
+        "<h1>Made from the copy for anna",
+    );
+    office.expect("$S backup --out - > backup; $S restore - < backup", 0, "1 already there");
+    let short =
+        office.cluster.nodes[0].client.record_ids().unwrap().pop_first().unwrap().split_off(24);
+    office.expect(&format!("$S records get …{short}"), 0, "anna");
+    office.expect("$S records get 000000000000", 1, "404");
+
+    let on_terminal = |line: &str| format!("script -qec \"$S {line}\" /dev/null");
+    office.expect(r"printf '\033[8m' > secret; $S embed secret --out a/b.png", 0, "");
+    for line in ["embed secret", "extract a/b.png", "mark kit/a.png --for bob"] {
+        office.expect(&on_terminal(&format!("{line} --out -")), 1, "would go to the terminal");
+    }
+    let forget = on_terminal("records forget --for anna");
+    office.expect(&format!("echo n | {forget}"), 1, "nothing was erased");
+    office.expect("$S records list --for anna", 0, "a.png");
+    assert_eq!(office.records(), 2);
+}
+
+#[test]
+fn node_reads_lists_and_writes_reports() {
+    let office = Office::new();
+    let client = &office.cluster.nodes[0].client;
+    let read = |list: &[u8]| client.form("/api/recipients", &[], &[("list", list)]).unwrap();
+    let long: String = (0..1000).map(|number| format!("Weber, Tom {number}\n")).collect();
+    assert_eq!(read(long.as_bytes()).ok::<RecipientList>().recipients.len(), 1000);
+    let rejected = read(b"ida\nanna;bob");
+    assert!(rejected.status == 400 && rejected.text().contains("line 2"), "{}", rejected.text());
+
+    let copy = crate::watermarks::crop(&crate::watermarks::mark(client, "anna"));
+    let page = client.form("/api/report", &[], &[("file", &copy), ("original", default_cover())]);
+    let page = page.unwrap().text();
+    assert!(
+        page.contains("<h1>Made from the copy for anna")
+            && page.contains("The original of image 1")
+    );
+}

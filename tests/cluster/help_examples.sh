@@ -1,0 +1,153 @@
+#!/bin/bash
+# Runs each line of the file $1, an example from a --help, in a new directory with the files that it
+# names. $2 is a photo. Needs a network namespace of its own, because it uses the default ports.
+set -u
+mapfile -t examples < "$1"
+PEERS=n1=127.0.0.1:8081,n2=127.0.0.1:8082,n3=127.0.0.1:8083
+TEMPLATE=$PWD/template
+
+# Moves the examples' machines to ports of this one, and makes the long runs short.
+localised() {
+  sed -E 's/10\.0\.0\.([1-4]):8081/127.0.0.1:808\1/g; s/n1\.example\.com/127.0.0.1/
+    s| /var/lib/stegcluster/| data/|; s/ssh \$STEGCLUSTER_HOST/echo/
+    s/--(iterations|reqs|rounds) [0-9]+/--\1 1/; s/--faults all/--faults transfer/
+    s/--rate 500 --duration 60s --warm-up 5s/--rate 20 --duration 300ms --warm-up 100ms/
+    s/^stegcluster failover-drill/& --yes/; s/^stegcluster bench --mode/stegcluster bench --clients 2 --reqs 2 --mode/' <<< "$1"
+}
+
+# Repeats a command until it succeeds, for up to 30 seconds.
+await() {
+  local deadline=$((SECONDS + 30))
+  until "$@" > await.log 2>&1; do
+    if ((SECONDS > deadline)); then cat await.log; return 1; fi
+    sleep 0.05
+  done
+}
+
+listens() { [ -n "$(ss -Htln "$1")" ]; }
+start() { stegcluster serve "$@" >> nodes.log 2>&1 & }
+start_members() { for id in "$@"; do start --id "$id" --peers "$PEERS" --supervise; done; }
+start_cluster() { start_members n1 n2 n3; await stegcluster status; }
+stop_all() { kill $(jobs -p) 2> /dev/null; wait; }
+
+start_n4() {
+  mkdir -m 700 data/n4
+  cp -p data/n1/cluster.secret data/n4
+  start --id n4 --peers "$PEERS,n4=127.0.0.1:8084"
+}
+
+start_with_tls() {
+  stegcluster certs node n1 --host 127.0.0.1 --out tls
+  start --tls-dir tls
+  await stegcluster status --ca ca.pem
+}
+
+# Runs an example on a terminal, and types q after each of the prompts: to quit, or as a passphrase.
+on_terminal() {
+  timeout 60 script -qefc "$1" screen < <(for prompt in "${@:2}"; do await grep -F "$prompt" screen; echo q; done)
+}
+
+# The examples that start, change or destroy a cluster. The others share one.
+has_own_nodes() {
+  case $1 in
+    *--print-config | *'members list'*) false ;;
+    *' serve'* | *' members '* | *' recover '* | *' certs '* | *' doctor --id'* | *--ca\ * | *--local\ *) true ;;
+    *) false ;;
+  esac
+}
+
+# Creates what an example needs, and runs it.
+run() {
+  local example=$1
+  case $example in
+    *--print-config) ;;
+    *' serve'*)
+      eval "exec $example" &
+      await listens '( sport >= :8081 and sport <= :8083 )'
+      kill $!
+      wait $!
+      return ;;
+    *' -p '*) on_terminal "$example" 'Passphrase' 'Repeat the passphrase'; return ;;
+    *--watch*) on_terminal "$example" 'q quits'; return ;;
+    *'certs init'*) rm -r certs ;;
+    *'certs node'*) rm -r certs/n1 ;;
+    *' recover '*) start_cluster; stop_all ;;
+    *--ca\ *) start_with_tls ;;
+    *'members form'*) start_members n1 n2; await eval 'stegcluster status 2>&1 | grep "members form"' ;;
+    *'members remove'*) start_cluster ;;
+    *'members add'* | *'members replace'*) start_cluster; start_n4 ;;
+    *'members promote'*) start_cluster; start_n4; stegcluster members add n4=127.0.0.1:8084 ;;
+    *'records get'*) example="${example% *} $(stegcluster records export | jq -rs '.[0].id')" ;;
+    *'backup '* | *'embed '*) rm -r ledger.jsonl holiday.png images ;;
+    *--head*) example=${example/5f0c.../$(grep -oE '[0-9a-f]{64}' backup.log | head -1)} ;;
+    *' extract '*--passphrase-file*)
+      stegcluster embed letter.pdf --passphrase-file key.txt --force --out holiday.png
+      rm letter.pdf ;;
+    *' extract '*) rm -r letter.pdf letters ;;
+    # The verdict and the objectives depend on the images and the machine.
+    *' analyze '* | *--slo*) bash -c "$example" || [[ $? = [23] ]]; return ;;
+    # A debug build in a temporary directory gets warnings.
+    # This checks a machine before its node starts, and so finds that node missing.
+    *' doctor --id'*) start_members n1 n3; bash -c "$example" | grep 'this machine, as n2'; return ;;
+    *' doctor'*) bash -c "$example" || [ $? = 1 ]; return ;;
+  esac
+  bash -o pipefail -ec "$example"
+}
+
+# Runs an example in a copy of the template, and reports a failure.
+check() {
+  local dir
+  dir=$(mktemp -d -p "$HOME")
+  cp -a "$TEMPLATE/." "$dir"
+  local home=$HOME
+  # A node remembers its data directory in the home directory.
+  if has_own_nodes "$1"; then home=$dir; fi
+  (HOME=$home; cd "$dir"; trap 'set +e; stop_all' EXIT; set -e; run "$(localised "$1")") > "$dir.log" 2>&1
+  local code=$?
+  if [ $code != 0 ]; then
+    echo "FAILED with $code: $1"
+    tail -n 8 "$dir.log"
+    failures=$((failures + 1))
+  fi
+}
+
+make_files() {
+  mkdir -p "$TEMPLATE"/{slides,shoot,photos,letters,downloads,kept,old}
+  cd "$TEMPLATE"
+  for file in photo.jpg phone.heic shoot/a.jpg slides/a.png photos/a.jpg; do cp "$1" $file; done
+  for file in letter.pdf note.txt letters/a.pdf letters/b.pdf key.txt; do echo "open sesame" > $file; done
+  printf 'anna\nbob\n' > newsrooms.txt
+  printf 'nodes:\n  n1: 127.0.0.1:8081\n  n2: 127.0.0.1:8082\n  n3: 127.0.0.1:8083\n' > cluster.yaml
+  echo 0123456789abcdef0123456789abcdef > token
+  stegcluster certs init
+  stegcluster certs node n1 --host 127.0.0.1
+  cp certs/ca.pem .
+}
+
+# Makes the files that need the shared cluster.
+make_results() {
+  cd "$TEMPLATE"
+  stegcluster mark photo.jpg --for anna --format png --out - > leaked.png
+  cp leaked.png downloads
+  stegcluster embed letter.pdf --out holiday.png
+  stegcluster embed letters/ --out letters.png
+  stegcluster embed 'letters/*.pdf' --out images
+  stegcluster backup --out ledger.jsonl > backup.log
+  for copy in kept/secret old/cluster.secret; do cp "$HOME/data/n1/cluster.secret" $copy; done
+}
+
+failures=0
+trap stop_all EXIT
+(set -e; make_files "$2")
+[ $? = 0 ] || exit 1
+for example in "${examples[@]}"; do
+  if has_own_nodes "$example"; then check "$example"; fi
+done
+start_cluster || exit
+(set -e; make_results)
+[ $? = 0 ] || exit 1
+for example in "${examples[@]}"; do
+  if ! has_own_nodes "$example"; then await stegcluster status; check "$example"; fi
+done
+echo "${#examples[@]} examples, $failures failed"
+[ $failures = 0 ]

@@ -42,9 +42,9 @@ start_with_tls() {
   await stegcluster status --ca ca.pem
 }
 
-# Runs an example on a terminal, and types q after each of the prompts: to quit, or as a passphrase.
+# Runs an example on a terminal, and types $2 after each of the prompts that follow it.
 on_terminal() {
-  timeout 60 script -qefc "$1" screen < <(for prompt in "${@:2}"; do await grep -F "$prompt" screen; echo q; done)
+  timeout 60 script -qefc "$1" screen < <(for prompt in "${@:3}"; do await grep -F "$prompt" screen; printf "$2"; done)
 }
 
 # The examples that start, change or destroy a cluster. The others share one.
@@ -67,8 +67,8 @@ run() {
       kill $!
       wait $!
       return ;;
-    *' -p '*) on_terminal "$example" 'Passphrase' 'Repeat the passphrase'; return ;;
-    *--watch*) on_terminal "$example" 'q quits'; return ;;
+    *' -p '*) on_terminal "$example" 'sesame\n' 'Passphrase' 'Repeat the passphrase'; return ;;
+    *--watch*) on_terminal "$example" q 'q quits'; return ;;
     *'certs init'*) rm -r certs ;;
     *'certs node'*) rm -r certs/n1 ;;
     *' recover '*) start_cluster; stop_all ;;

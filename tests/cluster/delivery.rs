@@ -6,11 +6,11 @@ use std::process::{Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 use stegcluster_api::recipients::RecipientList;
-use stegcluster_fixtures::images::PHOTO;
 use stegcluster_stego::default_cover;
 
 use crate::support::{BINARY, Cluster, TIMEOUT, command, poll};
 
+const PHOTO: &[u8] = include_bytes!("../../assets/dandelions.jpg");
 const MARK: &str = "$S mark kit --for-file list --out new/out";
 
 /// A node, and a directory in which `kit` has an image.
@@ -153,7 +153,7 @@ fn node_reads_lists_and_writes_reports() {
 
     let copy = crate::watermarks::crop(&crate::watermarks::mark(client, "anna"));
     let page = client.form("/api/report", &[], &[("file", &copy), ("original", default_cover())]);
-    let page = page.unwrap().text();
+    let page = String::from_utf8(page.unwrap().body).unwrap();
     assert!(
         page.contains("<h1>Made from the copy for anna")
             && page.contains("The original of image 1")

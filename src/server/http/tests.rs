@@ -419,7 +419,8 @@ const ROLES: [(&str, &str); 5] = [
     (
         "read",
         "/api/records /api/records/some-record /api/trace /api/capacity /api/cover /api/dataset/0 \
-         /api/keys /api/test-runs/some-run/records /api/test-runs/some-run/records/some-record",
+         /api/keys /api/test-runs/some-run/records /api/test-runs/some-run/records/some-record \
+         /api/report /api/recipients",
     ),
     (
         "embed",

@@ -83,13 +83,14 @@ fn injected_freeze_stops_the_whole_process_and_expires() {
     let cluster = Cluster::formed(3, &[]);
     let old = cluster.wait_healthy();
     let client = &cluster.nodes[old].client;
-    fail(client, "freeze", ",\"duration_ms\":1500");
+    // A status that is two seconds old gets 503, and it may be half a second old before the freeze.
+    fail(client, "freeze", ",\"duration_ms\":1100");
     // The process freezes a few milliseconds after it responds to the admin request.
     cluster.wait("a request waits until the process runs again", |_| {
         let sent_at = clock::now();
         let response = client.get("/healthz").unwrap();
         assert_eq!(response.status, 200);
-        (sent_at.elapsed() > Duration::from_millis(1000)).then_some(())
+        (sent_at.elapsed() > Duration::from_millis(600)).then_some(())
     });
     cluster.wait_healthy();
 }

@@ -86,7 +86,7 @@ test: setup ## Run the everyday tests: units, commands, real clusters, 50 simula
 	STEGCLUSTER_SIM_RUNS=50 $(TEST) $(SIM_TARGET) $(SIM_SHORT) -- seeds::
 
 test-slow: setup ## Run all other tests: disk and network faults, end-to-end, 2000 simulated clusters
-	@./packaging/setup.sh demo
+	@./packaging/setup.sh demo jq
 	@[ "$$(id -u)" = 0 ] && command -v ip >/dev/null \
 	  || echo "test-slow: without root and iproute2, tests that need a namespace or a mount pass without running"
 	@echo "test-slow 1/5: the other tests with real nodes"

@@ -1,12 +1,13 @@
 #!/bin/sh
 # Installs missing build tools: a C++ compiler, libclang, make, git and Rust.
 #
-#   packaging/setup.sh [demo] [static] [browser] [alerts] [python]
+#   packaging/setup.sh [demo] [static] [browser] [alerts] [python] [jq]
 #
 # `demo`: also jpegtran, which crops an image in `make demo` and in the README.
 # `static`: also the static C and C++ libraries for `make static`.
 # `alerts`: also promtool, which tests the alert rules.
 # `python`: also Python with venv, into which `make check` installs ruff.
+# `jq`: also jq, which the examples in the help and in the docs use.
 # `browser`: also Chromium, Node, npm and nginx for the dashboard's tests. If that fails, the script still
 # succeeds, because the tests are then skipped.
 #
@@ -20,14 +21,16 @@ want_static=no
 want_browser=no
 want_alerts=no
 want_python=no
+want_jq=no
 for argument in "$@"; do
   case $argument in
     demo) want_demo=yes ;;
     static) want_static=yes ;;
     alerts) want_alerts=yes ;;
     python) want_python=yes ;;
+    jq) want_jq=yes ;;
     browser) want_browser=yes ;;
-    *) echo "usage: packaging/setup.sh [demo] [static] [browser] [alerts] [python]" >&2; exit 2 ;;
+    *) echo "usage: packaging/setup.sh [demo] [static] [browser] [alerts] [python] [jq]" >&2; exit 2 ;;
   esac
 done
 
@@ -229,6 +232,7 @@ have_libclang || missing="$missing libclang"
 for tool in make git; do have "$tool" || missing="$missing $tool"; done
 [ $want_demo = no ] || have jpegtran || missing="$missing jpegtran"
 [ $want_static = no ] || have_static_libraries || missing="$missing static_libraries"
+[ $want_jq = no ] || have jq || missing="$missing jq"
 [ $want_python = no ] || have_python || missing="$missing python3"
 have_rust || have rustup || have curl || missing="$missing curl ca-certificates"
 

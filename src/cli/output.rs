@@ -25,7 +25,7 @@ static PROGRESS_BAR: OnceLock<ProgressBar> = OnceLock::new();
 static STDOUT_HAS_FILE: AtomicBool = AtomicBool::new(false);
 
 /// If `file` is standard output, sends all later text to standard error instead.
-pub fn make_room_for(file: &Path) {
+pub fn reserve_stdout_for(file: &Path) {
     STDOUT_HAS_FILE.fetch_or(files::is_stdio(file), Ordering::Relaxed);
 }
 

@@ -21,7 +21,7 @@ pub(super) fn parse(
     let lines: Vec<(usize, &str)> = lines.collect();
     // A line such as `Weber, Tom` shows that a comma in this list is part of a name.
     let mut halves = lines.iter().filter_map(|(_, line)| line.split_once(", "));
-    let has_inverted_names = halves.any(|(before, after)| !looks_like_two_names(before, after));
+    let has_inverted_names = halves.any(|(before, after)| !may_be_two_names(before, after));
     let mut entries: Vec<Entry> = Vec::new();
     for &(number, line) in &lines {
         if field_value(line, &OTHER_FIELD_NAMES).is_some() {
@@ -72,7 +72,7 @@ fn field_value<'a>(line: &'a str, names: &[&str]) -> Option<&'a str> {
     names.contains(&name.to_lowercase().as_str()).then_some(value)
 }
 
-fn looks_like_two_names(before_comma: &str, after_comma: &str) -> bool {
+fn may_be_two_names(before_comma: &str, after_comma: &str) -> bool {
     before_comma.contains(' ') && after_comma.contains(' ')
         || after_comma.starts_with(char::is_lowercase)
 }
@@ -100,7 +100,7 @@ fn with_quoted_name(part: &str) -> Option<String> {
     let is_plain =
         !has_address(name) && !name.contains(['"', '\\', '<']) && !name.starts_with("=?");
     let is_one_name = name.split_once(',').is_none_or(|(before, after)| {
-        !after.contains(',') && !looks_like_two_names(before, after.trim())
+        !after.contains(',') && !may_be_two_names(before, after.trim())
     });
     (is_plain && is_one_name).then(|| format!("\"{name}\" <{address}>"))
 }

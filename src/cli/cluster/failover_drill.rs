@@ -119,7 +119,7 @@ pub struct FailoverDrillArgs {
 /// # Errors
 /// None: failures are printed and mapped to the exit code.
 pub fn run(args: FailoverDrillArgs) -> anyhow::Result<exit::Code> {
-    args.html.as_deref().into_iter().for_each(output::make_room_for);
+    args.html.as_deref().into_iter().for_each(output::reserve_stdout_for);
     let DrillSetup { mut target, interrupt, name_width } = match args.setup() {
         Ok(setup) => setup,
         Err(error) => return Ok(output::report(exit::COULD_NOT_RUN, "", &error)),

@@ -197,7 +197,7 @@ fn prepare_layout(args: &MarkArgs, batch: &Batch, recipients: usize) -> anyhow::
             let is_single = !batch.is_several() && recipients == 1;
             anyhow::ensure!(is_single, "--out - takes only one copy; name a directory");
             files::check_not_terminal(out)?;
-            output::make_room_for(out);
+            output::reserve_stdout_for(out);
             return Ok(Layout::Stdout);
         }
         Some(out) => {

@@ -70,7 +70,7 @@ struct MemberState {
 /// No server sent its whole ledger, or the file could not be written.
 pub fn run(args: &BackupArgs) -> Result<exit::Code> {
     files::check_overwrite(&args.out, args.force)?;
-    output::make_room_for(&args.out);
+    output::reserve_stdout_for(&args.out);
     let is_piped = files::is_stdio(&args.out);
     let cluster = args.servers.cluster()?;
     let (client, stop) =

@@ -92,7 +92,7 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
     let originals = Originals::find(&client, &args.originals, args.recursive, consistency)?;
     if let Some(report) = &args.report {
         check_report(report, batch.paths().chain(originals.paths()), args.force)?;
-        output::make_room_for(report);
+        output::reserve_stdout_for(report);
     }
     let mut traced = 0;
     let mut untraced = 0;

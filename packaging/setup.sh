@@ -1,13 +1,14 @@
 #!/bin/sh
 # Installs missing build tools: a C++ compiler, libclang, make, git and Rust.
 #
-#   packaging/setup.sh [demo] [static] [browser] [alerts] [python] [jq]
+#   packaging/setup.sh [demo] [static] [browser] [alerts] [python] [jq] [containers]
 #
 # `demo`: also jpegtran, which crops an image in `make demo` and in the README.
 # `static`: also the static C and C++ libraries for `make static`.
 # `alerts`: also promtool, which tests the alert rules.
 # `python`: also Python with venv, into which `make check` installs ruff.
 # `jq`: also jq, which the examples in the help and in the docs use.
+# `containers`: also podman, Compose and debootstrap, which test the image and the Debian package. Only with apt.
 # `browser`: also Chromium, Node, npm and nginx for the dashboard's tests. If that fails, the script still
 # succeeds, because the tests are then skipped.
 #
@@ -22,6 +23,7 @@ want_browser=no
 want_alerts=no
 want_python=no
 want_jq=no
+want_containers=no
 for argument in "$@"; do
   case $argument in
     demo) want_demo=yes ;;
@@ -29,8 +31,9 @@ for argument in "$@"; do
     alerts) want_alerts=yes ;;
     python) want_python=yes ;;
     jq) want_jq=yes ;;
+    containers) want_containers=yes ;;
     browser) want_browser=yes ;;
-    *) echo "usage: packaging/setup.sh [demo] [static] [browser] [alerts] [python] [jq]" >&2; exit 2 ;;
+    *) echo "usage: packaging/setup.sh [demo] [static] [browser] [alerts] [python] [jq] [containers]" >&2; exit 2 ;;
   esac
 done
 
@@ -91,6 +94,14 @@ have_chromium() {
 have_python() { python3 -c 'import ensurepip, venv' 2>/dev/null; }
 
 have_nginx() { have nginx || [ -x /usr/sbin/nginx ]; }
+
+# Debian installs the programs that only root needs outside of a user's PATH.
+have_containers() (
+  PATH=$PATH:/usr/sbin:/usr/lib/podman
+  for tool in podman runc netavark aardvark-dns iptables ip docker-compose debootstrap curl jq pgrep; do
+    have $tool || return 1
+  done
+)
 
 have_browser() { have node && have npm && have_nginx && have_chromium; }
 
@@ -159,6 +170,10 @@ package() {
     dnf.jpegtran) echo libjpeg-turbo-utils ;;
     brew.jpegtran) echo jpeg-turbo ;;
     apt-get.python3) echo python3 python3-venv ;;
+    apt-get.containers)
+      echo podman runc netavark aardvark-dns iptables iproute2 docker-compose debootstrap curl jq procps
+      ;;
+    *.containers) fail "the tests in containers need Debian or Ubuntu" ;;
     dnf.compiler) echo gcc gcc-c++ ;;
     dnf.libclang) echo clang clang-devel ;;
     dnf.static_libraries) echo glibc-static libstdc++-static ;;
@@ -234,6 +249,7 @@ for tool in make git; do have "$tool" || missing="$missing $tool"; done
 [ $want_static = no ] || have_static_libraries || missing="$missing static_libraries"
 [ $want_jq = no ] || have jq || missing="$missing jq"
 [ $want_python = no ] || have_python || missing="$missing python3"
+[ $want_containers = no ] || have_containers || missing="$missing containers"
 have_rust || have rustup || have curl || missing="$missing curl ca-certificates"
 
 if [ -n "$missing" ]; then

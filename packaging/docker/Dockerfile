@@ -1,5 +1,6 @@
 # An image with one static binary and nothing else. Build it in the repository, after `make static`:
 #   docker build -t stegcluster -f packaging/docker/Dockerfile .
+# podman also needs `--format docker`, because its default format has no HEALTHCHECK.
 FROM scratch
 ARG BINARY=target/x86_64-unknown-linux-gnu/dist/stegcluster
 COPY ${BINARY} /stegcluster

@@ -1,0 +1,30 @@
+#!/bin/sh
+# Builds OUT/old.deb and OUT/new.deb from existing static binaries, for `make test-deb`.
+#
+#   packaging/tests/build-debs.sh OLD_COMMIT OLD_BINARY NEW_BINARY OUT
+#
+# Each package has the unit, the configuration and the maintainer scripts of its own version.
+set -eu
+
+[ $# = 4 ] || { echo "usage: packaging/tests/build-debs.sh OLD_COMMIT OLD_BINARY NEW_BINARY OUT" >&2; exit 2; }
+root=$(cd "$(dirname "$0")/../.." && pwd)
+target=x86_64-unknown-linux-gnu
+mkdir -p "$4"
+out=$(cd "$4" && pwd)
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+
+# Packages a binary as release.sh does, with faster compression: build SOURCE PROFILE BINARY NAME.
+build() (
+  export CARGO_TARGET_DIR="$work/target-$4"
+  built=$CARGO_TARGET_DIR/$target/$2
+  install -D "$3" "$built/stegcluster"
+  cd "$1"
+  packaging/notices.py $target >"$built/THIRD-PARTY"
+  cargo deb --quiet --locked --no-build --no-strip --fast --profile "$2" --target $target --output "$out/$4.deb"
+)
+
+git -C "$root" archive --prefix old/ --output "$work/old.tar" "$1"
+tar -xf "$work/old.tar" -C "$work"
+build "$work/old" release "$2" old
+build "$root" dist "$3" new

@@ -1,0 +1,121 @@
+#!/usr/bin/env bash
+# Builds the container image from a static binary, and tests it alone and with compose.yaml.
+# `make test-container` runs this as root.
+#
+#   packaging/tests/container.sh BINARY
+set -euo pipefail
+
+[ $# = 1 ] || { echo "usage: packaging/tests/container.sh BINARY" >&2; exit 2; }
+root=$(cd "$(dirname "$0")/../.." && pwd)
+. "$root/packaging/tests/podman.sh"
+. "$root/packaging/tests/checks.sh"
+
+photo=$root/tests/cluster/testdata/photo.heic
+nodes=(n1 n2 n3)
+
+# The build context is a copy, so that the binary can have the path that the Dockerfile expects.
+binary=$work/context/target/x86_64-unknown-linux-gnu/dist/stegcluster
+install -D "$1" "$binary"
+mkdir "$work/context/packaging"
+cp -R "$root/packaging/docker" "$work/context/packaging"
+compose_file=$work/context/packaging/docker/compose.yaml
+# Version 1 of Compose, which Debian 12 has, takes the project's name only as a flag.
+sed -i '/^name:/d' "$compose_file"
+cd "$work"
+
+stegcluster() { "$binary" "$@"; }
+address() { echo "127.0.0.1:808${1#n}"; }
+container() { podman ps --all --quiet --filter "label=com.docker.compose.service=$1"; }
+inside() { podman exec "$(container "$1")" /stegcluster "${@:2}"; }
+inspect() { podman inspect --format "{{$2}}" "$1"; }
+cluster_status() {
+  # `status` fails for a degraded cluster, but still describes it.
+  { inside n1 status --json || true; } | jq -er "$1"
+}
+all_nodes_serve() { for node in "${nodes[@]}"; do inside "$node" healthcheck || return; done; }
+is_healthy() { all_nodes_serve && cluster_status '.can_lose == 1'; }
+
+# The node is the only child of the container's process 1.
+node_pid() { pgrep --parent "$(inspect "$1" .State.Pid)"; }
+
+compose() {
+  DOCKER_HOST=unix:///run/podman.sock DOCKER_BUILDKIT=0 \
+    docker-compose --project-name stegcluster --file "$compose_file" "$@" >compose.log 2>&1 \
+    || fail "docker-compose $*: $(cat compose.log)"
+}
+
+print_logs() {
+  for id in $(podman ps --all --quiet); do podman logs --names --tail 20 "$id"; done
+}
+trap '[ $? = 0 ] || print_logs >&2 || true; clean_up' EXIT
+
+# Without systemd, podman has no timer for health checks. So this test starts each check itself.
+podman system service --time 0 unix:///run/podman.sock 2>service.log &
+await "podman listens" test -S /run/podman.sock
+
+step "1/7 Build the image, and run it alone"
+# podman's default format, OCI, has no HEALTHCHECK.
+podman build --quiet --format docker --tag alone --file context/packaging/docker/Dockerfile context
+podman run --detach --name alone --publish 127.0.0.1:8081:8081 --volume alone:/data alone >run.log 2>&1 \
+  || fail "podman run: $(cat run.log)"
+await "the image's health check passes" podman healthcheck run alone
+node=$(node_pid alone)
+expect "the node's user" "$(status_field "$node" Uid)" 65532
+mark_copy alone --servers "$(address n1)"
+trace_copy alone --servers "$(address n1)"
+kill -STOP "$node"
+! podman healthcheck run alone || fail "the health check passed while the node was frozen"
+kill -CONT "$node"
+podman stop --time 30 alone >/dev/null
+expect "the exit code after podman stop" "$(inspect alone .State.ExitCode)" 0
+podman rm alone >/dev/null
+
+step "2/7 Start three nodes with compose.yaml"
+compose build n1
+compose up --detach
+for node in "${nodes[@]}"; do
+  await "the health check of $node passes" podman healthcheck run "$(container "$node")"
+  expect "$node" "$(inspect "$(container "$node")" .State.Health.Status)" healthy
+done
+await "the cluster is healthy" is_healthy
+inside n1 status
+
+step "3/7 Decode in the sandbox"
+for node in "${nodes[@]}"; do
+  check_sandbox "$(address "$node")" "$(node_pid "$(container "$node")")"
+done
+mark_copy press --servers "$(address n1)"
+trace_copy press --servers "$(address n3)"
+
+step "4/7 Kill the leader: its container restarts"
+await "the cluster is healthy" is_healthy
+leader=$(cluster_status .leader_id)
+started=$(inspect "$(container "$leader")" .State.StartedAt)
+# A command in the leader's container would end with that container.
+follower=$(cluster_status 'first(.nodes[] | select(.role == "Follower") | .id)')
+inside "$follower" kill-leader --wait --timeout-ms $((AWAIT_S * 1000)) || fail "kill-leader failed"
+[ "$(inspect "$(container "$leader")" .State.StartedAt)" != "$started" ] \
+  || fail "the container of $leader did not restart"
+
+step "5/7 Run the drill"
+await "the cluster is healthy" is_healthy
+inside n1 failover-drill --yes --faults crash,term,freeze,isolate --rounds 1 --evidence /data \
+  || fail "the drill failed"
+
+step "6/7 Remove the containers and create them again: the data stays"
+await "the cluster is healthy" is_healthy
+cluster=$(cluster_status .cluster_uuid)
+compose down
+expect "containers after down" "$(podman ps --all --quiet | wc -l)" 0
+compose up --detach
+await "the cluster is healthy" is_healthy
+expect "the cluster's id" "$(cluster_status .cluster_uuid)" "$cluster"
+for node in "${nodes[@]}"; do trace_copy press --servers "$(address "$node")"; done
+
+step "7/7 Stop two nodes: the third passes its health check in solo mode"
+compose stop n2 n3
+await "n1 is in solo mode" cluster_status '.nodes[] | select(.id == "n1") | .mode == "solo"'
+podman healthcheck run "$(container n1)" || fail "the health check of n1 failed"
+mark_copy solo --servers "$(address n1)"
+
+step "The container test passed"

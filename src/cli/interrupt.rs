@@ -3,7 +3,7 @@
 //!
 //! A command ends at once, unless it takes over with [`cancel_signal`] or [`take_over`].
 
-use std::io::Write as _;
+use std::io::{self, Write as _};
 use std::sync::LazyLock;
 use std::time::Duration;
 
@@ -54,8 +54,18 @@ pub fn is_raised() -> bool {
     INTERRUPT.graceful.is_triggered()
 }
 
+/// Returns the error for work that stops because the user has interrupted it.
+pub fn error() -> io::Error {
+    io::Error::new(io::ErrorKind::Interrupted, "interrupted")
+}
+
+/// Returns true if `error` is of the kind that [`error()`] returns.
+pub fn is_error(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::Interrupted
+}
+
 /// Tells the user that the command was interrupted, and returns the exit code.
 pub fn report() -> exit::Code {
-    let _ = writeln!(std::io::stderr(), "stegcluster: interrupted");
+    let _ = writeln!(io::stderr(), "stegcluster: interrupted");
     exit::INTERRUPTED
 }

@@ -101,11 +101,13 @@ pub fn report(code: exit::Code, prefix: &str, error: &anyhow::Error) -> exit::Co
     if !interrupt::is_raised() {
         return fail(code, &format!("{prefix}{error:#}"));
     }
-    let is_request = |it: &(dyn std::error::Error + 'static)| {
-        it.is::<RetryError>() || it.is::<ClientError>() || it.is::<DiscoveryError>()
+    let is_cancelled = |it: &(dyn std::error::Error + 'static)| {
+        let is_request =
+            it.is::<RetryError>() || it.is::<ClientError>() || it.is::<DiscoveryError>();
+        is_request || it.downcast_ref().is_some_and(interrupt::is_error)
     };
-    let causes = error.chain().take_while(|&it| !is_request(it)).map(ToString::to_string);
-    let context: String = causes.filter(|it| it != "interrupted").map(|it| it + ": ").collect();
+    let causes = error.chain().take_while(|&it| !is_cancelled(it));
+    let context: String = causes.map(|it| format!("{it}: ")).collect();
     fail(exit::INTERRUPTED, &format!("{prefix}{context}interrupted"))
 }
 

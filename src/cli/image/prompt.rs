@@ -12,6 +12,8 @@ use rustix::termios::{Termios, tcgetattr, tcgetpgrp, tcsetattr};
 use stegcluster_ops::client::StopSignal;
 use zeroize::Zeroizing;
 
+use crate::interrupt;
+
 /// Linux cuts a line to this size, including its ending, and reports no error (termios(3)).
 const LINE_BYTES_MAX: usize = 4096;
 /// How often to check the stop signal while the user types.
@@ -62,7 +64,7 @@ impl Terminal {
             kill_process(getpid(), Signal::INT)?;
             // The handler runs on another thread. It triggers `stop`, or ends the process.
             stop.wait(HANDLER_TIMEOUT);
-            return Err(interrupted());
+            return Err(interrupt::error());
         }
         if line.len() >= LINE_BYTES_MAX {
             return Err(io::Error::other("the line is too long; use --passphrase-file"));
@@ -85,7 +87,7 @@ impl Terminal {
             == 0
         {
             if stop.is_triggered() {
-                return Err(interrupted());
+                return Err(interrupt::error());
             }
         }
         let mut line = Zeroizing::new(vec![0; LINE_BYTES_MAX]);
@@ -103,8 +105,4 @@ fn without_echo(settings: &Termios) -> Termios {
     hidden.local_modes.insert(LocalModes::ICANON);
     hidden.special_codes[SpecialCodeIndex::VEOL] = settings.special_codes[SpecialCodeIndex::VINTR];
     hidden
-}
-
-fn interrupted() -> io::Error {
-    io::Error::new(io::ErrorKind::Interrupted, "interrupted")
 }

@@ -17,7 +17,7 @@ use stegcluster_ops::client::Client;
 use super::verify;
 use crate::files::{EscapedPath as _, is_stdin};
 use crate::servers::{ServersArgs, require_quorum};
-use crate::{exit, output};
+use crate::{exit, interrupt, output};
 
 /// Timeout for restoring one page of records.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -82,7 +82,7 @@ pub fn run(args: &RestoreArgs) -> Result<exit::Code> {
     let bar = ProgressBar::new(head.records);
     let mut upload = RecordUpload::default();
     let sent = backup::read(&mut reader, &mut |record, _| {
-        ensure!(!stop.is_triggered(), "interrupted");
+        ensure!(!stop.is_triggered(), interrupt::error());
         bar.inc(1);
         upload.push(&client, record)
     });

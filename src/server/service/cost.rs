@@ -30,8 +30,10 @@ const CHROMA_BYTES: u64 = 1 << 20;
 const PREVIEW_BYTES_MAX: u64 = 8 << 20;
 /// Memory for calibrating a watermark, which uses at most 1800x1800 pixels.
 const PLANNING_BYTES_MAX: u64 = 17 * 1800 * 1800;
-/// Memory and work for checking a watermark, which uses at most 1024x1024 pixels.
-const CHECK_BYTES_MAX: u64 = 16 << 20;
+/// Memory and work for checking a watermark, which uses at most 1024x1024 pixels. A page takes the
+/// most, because it is also read with its original.
+const CHECK_BYTES_PER_PIXEL: u64 = 36;
+const CHECK_BYTES_MAX: u64 = CHECK_BYTES_PER_PIXEL << 20;
 const CHECK_PIXELS: u64 = 2_000_000;
 /// Memory and work for a robust secret apart from its image, which is reduced to 1080x1080 at most.
 const ROBUST_BYTES: u64 = 28 << 20;
@@ -260,8 +262,9 @@ pub(super) fn mark(image: &ImageInfo, options: &CopyOptions, is_cached: bool) ->
             work_per_pixel: 4,
         },
     };
+    let checking = CHECK_BYTES_MAX.min(CHECK_BYTES_PER_PIXEL * pixels);
     // The mask of a graphic has 2 bytes per pixel.
-    let copying = phases.copying_bytes + 2 * pixels + CHECK_BYTES_MAX.min(16 * pixels);
+    let copying = phases.copying_bytes + 2 * pixels + checking;
     let bytes = if is_cached {
         copying
     } else {

@@ -90,8 +90,10 @@ fn event_stream_reports_elections_live_and_from_history() {
     let followers: Vec<usize> = (0..3).filter(|index| *index != old).collect();
 
     cluster.wait("history, heartbeats and probes are seen", |_| {
-        let changes = streams[old].changes("leader_changed");
-        changes.iter().find(|change| change.data["leader"] == names[old].as_str())?;
+        for stream in &streams {
+            let newest = stream.changes("leader_changed").pop()?;
+            (newest.data["leader"] == names[old].as_str()).then_some(())?;
+        }
         let beats = followers.iter().all(|to| streams[old].sent("heartbeat", &names[*to])[1] > 1);
         let probes = followers.iter().all(|from| streams[*from].sent("probe", &names[old])[1] > 1);
         (beats && probes).then_some(())

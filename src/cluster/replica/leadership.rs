@@ -15,9 +15,9 @@ pub async fn report(replica: Replica) {
     let mut before = Arc::new(LeaderView::default());
     loop {
         let view = Arc::clone(&views.borrow_and_update());
-        if (view.leader, view.leader.map(|_| view.term))
-            != (before.leader, before.leader.map(|_| before.term))
-        {
+        // A new follower learns the leader's id first, and its name only with the membership.
+        let known_leader = |view: &LeaderView| Some((view.leader_member()?.raft_id, view.term));
+        if known_leader(&view) != known_leader(&before) {
             leader_changed(&before, &view, &replica);
         }
         if voters(&view) != voters(&before) || view.members.len() != before.members.len() {

@@ -22,6 +22,7 @@ pub(super) fn parse(
     // A line such as `Weber, Tom` shows that a comma in this list is part of a name.
     let mut halves = lines.iter().filter_map(|(_, line)| line.split_once(", "));
     let has_inverted_names = halves.any(|(before, after)| !may_be_two_names(before, after));
+    check_one_line_each(&lines)?;
     let mut entries: Vec<Entry> = Vec::new();
     for &(number, line) in &lines {
         if field_value(line, &OTHER_FIELD_NAMES).is_some() {
@@ -41,14 +42,32 @@ pub(super) fn parse(
         }
         for mailbox in mailboxes(line).ok_or(LineFault::Addresses.at(number))? {
             let name = mailbox.display_name.unwrap_or_default();
-            // Outlook puts some names in single quotes.
-            let name =
-                name.strip_prefix('\'').and_then(|it| it.strip_suffix('\'')).unwrap_or(&name);
-            entries.push(Entry::new(name, Some(&mailbox.addr), number)?);
+            entries.push(Entry::new(unquoted(&name), Some(unquoted(&mailbox.addr)), number)?);
         }
     }
     let has_addresses = entries.iter().any(|entry| entry.email.is_some());
     Ok((if has_addresses { ListFormat::Addresses } else { ListFormat::Lines }, entries))
+}
+
+/// Rejects a list that spends several lines on each recipient: vCards, or names and addresses in turn.
+fn check_one_line_each(lines: &[(usize, &str)]) -> Result<(), ListError> {
+    if let Some((number, _)) = lines.iter().find(|(_, it)| it.eq_ignore_ascii_case("BEGIN:VCARD")) {
+        return Err(LineFault::VCard.at(*number));
+    }
+    let is_pair = |&[(_, first), (_, second)]: &[(usize, &str); 2]| {
+        !has_address(first) && is_address(second) || is_address(first) && !has_address(second)
+    };
+    match lines.as_chunks() {
+        (pairs @ [[_, (number, _)], ..], []) if pairs.iter().all(is_pair) => {
+            Err(LineFault::Addresses.at(*number))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Removes the single quotes that Outlook puts around some names and addresses.
+fn unquoted(text: &str) -> &str {
+    text.strip_prefix('\'').and_then(|it| it.strip_suffix('\'')).unwrap_or(text)
 }
 
 /// Returns the name on a line. It may have one comma and a space, as in `Weber, Tom`.

@@ -58,6 +58,8 @@ pub enum LineFault {
     Addresses,
     #[error("this line of a mail names no recipient; paste only the addresses")]
     MailField,
+    #[error("this is a vCard; export the contacts as CSV")]
+    VCard,
     #[error("several columns may be the name; keep only one of them")]
     SeveralNameColumns,
     #[error(

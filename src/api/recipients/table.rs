@@ -41,6 +41,7 @@ const EMAILS: &[&str] = &[
     "emailaddress",
     "mailaddress",
     "emailadresse",
+    "mailadresse",
     "primaryemail",
     "workemail",
     "email1value",

@@ -50,6 +50,7 @@ fn addresses_are_read_as_mail_programs_copy_them() {
     for list in [
         "\"Weber, Tom\" <t@x.org>, Zoë <z@x.org>",
         "To: Weber, Tom <t@x.org>; 'Zoë' <z@x.org>;",
+        "'Weber, Tom' <'t@x.org'>; Zoë <z@x.org>",
         "Weber, Tom (t@x.org),\n=?utf-8?q?Zo=C3=AB?= <z@x.org>",
     ] {
         assert_eq!(read(list), "Weber, Tom=t@x.org|Zoë=z@x.org", "{list}");
@@ -79,6 +80,9 @@ fn ambiguous_lists_are_rejected_with_their_line() {
         ("Anna <a@x.org>, Tom\nMeyer <t@x.org>", 1, Addresses),
         ("Anna Weber, Tom Meyer <t@x.org>", 1, Addresses),
         ("Anna\n<a@x.org>", 2, Addresses),
+        ("Tom Weber\nt@x.org\n\nIda Lund\ni@x.org", 2, Addresses),
+        ("t@x.org\nTom Weber", 2, Addresses),
+        ("BEGIN:VCARD\nVERSION:3.0\nFN:Tom Weber\nEND:VCARD", 1, VCard),
         ("name,recipient\na,b", 1, SeveralNameColumns),
         ("name,email\n\nWeber, Tom,t@x.org", 3, RowLength { columns: 2, cells: 3 }),
         ("name,outlet\nanna,\"Post\nbob,Herald", 2, OpenQuote),

@@ -365,10 +365,12 @@ fn score_table(scores: &[CopyScore]) -> Markup {
     ];
     let listed = (1..).zip(scores).filter(|(rank, score)| *rank <= TABLE_SCORES || score.named);
     html! {
-        table {
-            caption { "The best scores" }
-            thead { tr { @for name in HEADER { th { (name) } } } }
-            @for (rank, score) in listed { (score_row(rank, score)) }
+        div class="scores" role="region" aria-label="The best scores" tabindex="0" {
+            table {
+                caption { "The best scores" }
+                thead { tr { @for name in HEADER { th { (name) } } } }
+                @for (rank, score) in listed { (score_row(rank, score)) }
+            }
         }
     }
 }

@@ -149,7 +149,8 @@ function detailOf(node) {
   if (node.isSelfReported) return "self-reported";
   if (!node.healthy) return reword(node.last_error ?? "");
   if (node.transferring) return "transferring leadership";
-  return node.journal ? `${plural(node.journal, "record")} pending` : node.detector;
+  if (node.journal) return `${plural(node.journal, "record")} pending`;
+  return node.role === "Leader" ? "" : node.detector;
 }
 
 function showTable(all) {

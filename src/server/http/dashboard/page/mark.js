@@ -7,7 +7,7 @@ import { batchFile, deliveries, manifestFile, recipientFile } from "./delivery.j
 import { byId, h, setAttr, setText, withLocked } from "./dom.js";
 import { dropZone } from "./drop.js";
 import { saveBlob, showBlob, showImage } from "./image.js";
-import { hasRecipients, readRecipients, startRecipients } from "./recipients.js";
+import { addressNote, hasRecipients, readRecipients, startRecipients } from "./recipients.js";
 import { recordLine } from "./records.js";
 import { cleanStorage, loadCopy } from "./storage.js";
 import { bytes, number, plural, sentence, shortList } from "./format.js";
@@ -150,6 +150,7 @@ function showRow(row, { recipient, files, isZip, isComplete, name }) {
   const weak = copies.filter((copy) => copy.isWeak).length;
   const pill = (tone, text) => [" ", h("span", { class: `pill ${tone}` }, text)];
   line.firstChild.after(
+    addressNote(recipient) ?? "",
     ...(!isComplete && !stopBatch ? pill("bad", "incomplete") : []),
     ...(weak ? pill("warn", isZip ? plural(weak, "weak watermark") : "weak watermark") : []),
     ...(isComplete && !weak ? pill("good", isZip ? "strong watermarks" : "strong watermark") : []),

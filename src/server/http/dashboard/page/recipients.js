@@ -46,6 +46,9 @@ export async function readRecipients(signal) {
   }
 }
 
+/** Returns an element with the recipient's address, or null if there is none or the name includes it. */
+export const addressNote = ({ name, email }) => (email && !name.includes(email) ? h("small", {}, ` ${email}`) : null);
+
 function showPreview(...content) {
   preview.replaceChildren(...content);
   preview.removeAttribute("aria-busy");
@@ -53,7 +56,7 @@ function showPreview(...content) {
 
 function showList({ format, recipients, warnings }) {
   const count = h("strong", {}, plural(recipients.length, "recipient"));
-  const item = ({ name, email }) => h("li", {}, h("bdi", {}, name), email && email !== name ? h("small", {}, ` ${email}`) : null);
+  const item = (recipient) => h("li", {}, h("bdi", {}, recipient.name), addressNote(recipient));
   showPreview(h("p", { role: "status" }, count, `, ${FORMATS[format] ?? format}.`), ...warningNotes(warnings), h("ol", {}, ...recipients.map(item)));
 }
 

@@ -293,7 +293,7 @@ function partFigure({ width, height, view: { corners } }, file) {
     return [first, Math.min(length + margin, Math.max(length, ...ends)) + length * 0.01 - first];
   };
   const [[x, wide], [y, high]] = [range(0, width), range(1, height)];
-  const caption = "The traced image, within the outline of the watermarked copy";
+  const caption = "The traced image, and where the watermarked copy lies in it";
   const shapes = [traced, svg("rect", { width, height }), svg("polygon", { points: corners })];
   return h("figure", { class: "part" }, svg("svg", { viewBox: `${x} ${y} ${wide} ${high}`, role: "img", "aria-label": caption }, ...shapes), h("figcaption", {}, caption));
 }

@@ -22,6 +22,7 @@ use stegcluster_types::{Background, CopyFormat, Digest, Robustness};
 use super::backend::decode_base64;
 use super::batch::{Batch, BatchImage};
 use super::manifest::Manifest;
+use super::names::NameAllocator;
 use crate::files::{self, EscapedPath as _, is_stdio, read};
 use crate::servers::ServersArgs;
 use crate::{exit, output};
@@ -560,55 +561,4 @@ fn recipients(args: &MarkArgs) -> anyhow::Result<Vec<ListedRecipient>> {
     let list = RecipientList::parse(&text, &args.recipients).with_context(context)?;
     list.warnings.iter().for_each(|warning| output::error(warning));
     Ok(list.recipients)
-}
-
-/// Assigns a unique file name to each copy.
-#[derive(Default)]
-struct NameAllocator {
-    /// Assigned paths, lowercased because some file systems are case-insensitive.
-    used: HashSet<String>,
-}
-
-impl NameAllocator {
-    /// Returns `path`, with a number if it was already assigned.
-    fn first_unused(&self, path: &Path) -> PathBuf {
-        let stem = path.file_stem().unwrap_or_default().display();
-        let extension = path.extension().unwrap_or_default().display();
-        let numbered = |number: u32| match number {
-            1 => path.to_owned(),
-            _ => path.with_file_name(format!("{stem}-{number}.{extension}")),
-        };
-        let is_new = |path: &PathBuf| !self.used.contains(&path.to_string_lossy().to_lowercase());
-        (1..).map(numbered).find(is_new).unwrap_or_default()
-    }
-
-    /// Like [`Self::first_unused`], and assigns the result.
-    fn allocate(&mut self, path: &Path) -> PathBuf {
-        let path = self.first_unused(path);
-        self.used.insert(path.to_string_lossy().to_lowercase());
-        path
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn copy_names_are_safe_and_unique() {
-        let mut names = NameAllocator::default();
-        for (image, recipient, media_type, expected) in [
-            ("photo.JPG", "press", "image/jpeg", "photo.press.JPG"),
-            ("photo.JPG", "Press", "image/jpeg", "photo.Press-2.JPG"),
-            ("photo.heic", "press", "image/jpeg", "photo.press-3.jpg"),
-            ("photo.avif", "press", "image/webp", "photo.press.webp"),
-            ("C:\\a\\photo.tif", "Die Zeit", "image/png", "photo.Die_Zeit.png"),
-            ("photo", "../../etc", "image/jpeg", "photo..._.._etc.jpg"),
-            ("photo", "..\\..\\etc", "image/jpeg", "photo..._.._etc-2.jpg"),
-            ("photo.png", "Müller", "image/png", "photo.Müller.png"),
-        ] {
-            let name = copy_name(image, &recipient.parse().unwrap(), media_type);
-            assert_eq!(names.allocate(Path::new(&name)), Path::new(expected));
-        }
-    }
 }

@@ -11,6 +11,7 @@ pub mod embed;
 pub mod extract;
 mod manifest;
 pub mod mark;
+mod names;
 pub mod passphrase;
 mod prompt;
 pub mod trace;

@@ -4,17 +4,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use itertools::Itertools as _;
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::recipients::{ListedRecipient, MANIFEST_NAME};
+use stegcluster_api::record::Recipient;
 
 use crate::files::{self, EscapedPath as _};
 
+/// The file that names the copy that was last requested. It stays behind if a run is interrupted.
+const PENDING_NAME: &str = ".stegcluster-pending";
 const HEADER: [&str; 4] = ["recipient", "email", "file", "record"];
 const RECIPIENT_COLUMN: usize = 0;
 const EMAIL_COLUMN: usize = 1;
 const FILE_COLUMN: usize = 2;
+const RECORD_COLUMN: usize = 3;
 /// A spreadsheet runs a cell with such a start as a formula.
 const FORMULA_STARTS: [char; 4] = ['=', '+', '-', '@'];
 
@@ -25,8 +29,8 @@ pub struct Manifest {
     dir: PathBuf,
     /// By the copy's path, relative to `dir`.
     rows: BTreeMap<String, Row>,
-    /// True if an earlier run wrote to this directory.
-    pub is_resumed: bool,
+    /// The copies that an earlier run has recorded or requested, but whose files are missing.
+    missing: Vec<Row>,
 }
 
 impl Manifest {
@@ -35,18 +39,20 @@ impl Manifest {
     /// # Errors
     /// It cannot be written, or another file has its name and `force` is not set.
     pub fn open(dir: &Path, force: bool) -> Result<Self> {
-        let mut manifest = Self { dir: dir.to_owned(), rows: BTreeMap::new(), is_resumed: false };
+        let mut manifest = Self { dir: dir.to_owned(), rows: BTreeMap::new(), missing: Vec::new() };
         let path = manifest.path();
-        let rows = if path.exists() { parse(&files::read(&path)?) } else { None };
-        manifest.is_resumed = rows.is_some();
-        if !manifest.is_resumed {
+        let rows = read_rows(&path)?;
+        if rows.is_none() {
             files::check_overwrite(&path, force).context("another file has the manifest's name")?;
         }
         for row in rows.unwrap_or_default() {
             if dir.join(&row[FILE_COLUMN]).exists() {
                 manifest.rows.insert(row[FILE_COLUMN].clone(), row);
+            } else {
+                manifest.missing.push(row);
             }
         }
+        manifest.missing.extend(read_rows(&dir.join(PENDING_NAME))?.unwrap_or_default());
         manifest.save()?;
         Ok(manifest)
     }
@@ -57,29 +63,65 @@ impl Manifest {
 
     /// Lists the copy at `path`, which begins with the manifest's directory.
     pub fn insert(&mut self, recipient: &ListedRecipient, path: &Path, record: &RecordId) {
+        let row = self.row(recipient, path, record);
+        self.rows.insert(row[FILE_COLUMN].clone(), row);
+    }
+
+    fn row(&self, recipient: &ListedRecipient, path: &Path, record: &RecordId) -> Row {
         let file = self.relative(path);
         let known_email = || Some(self.rows.get(&file)?[EMAIL_COLUMN].clone());
         let email = recipient.email.clone().or_else(known_email).unwrap_or_default();
-        self.rows
-            .insert(file.clone(), [recipient.name.to_string(), email, file, record.to_string()]);
+        [recipient.name.to_string(), email, file, record.to_string()]
     }
 
-    /// Checks that no recipient would inherit the copies of a namesake.
+    /// Returns the record that an earlier run in this directory has used for the missing copy at
+    /// `path`. The ledger cannot tell: its record for this name may be that of a namesake.
+    pub fn missing_record(&self, recipient: &ListedRecipient, path: &Path) -> Option<RecordId> {
+        let email = recipient.email.as_deref().unwrap_or_default();
+        let wanted = [recipient.name.as_str(), email, &self.relative(path)];
+        let row = self.missing.iter().rfind(|row| row[..RECORD_COLUMN] == wanted)?;
+        row[RECORD_COLUMN].parse().ok()
+    }
+
+    /// Notes that the copy for `path` is about to be requested with the id `record`. Until
+    /// [`Self::clear_pending`], the next run gets that id from [`Self::missing_record`].
     ///
     /// # Errors
-    /// A name is listed with another address.
+    /// The directory cannot be written.
+    pub fn set_pending(&self, to: &ListedRecipient, path: &Path, record: &RecordId) -> Result<()> {
+        write_rows(&self.dir.join(PENDING_NAME), [&self.row(to, path, record)])
+    }
+
+    /// Ends [`Self::set_pending`], once the copy is written or rejected.
+    pub fn clear_pending(&self) {
+        // A file that stays behind does no harm.
+        let _ = std::fs::remove_file(self.dir.join(PENDING_NAME));
+    }
+
+    /// Checks that no recipient would inherit the copies of a namesake, or get a second set.
+    ///
+    /// # Errors
+    /// A name is listed with another address, or an address only with another name.
     pub fn check_addresses(&self, recipients: &[ListedRecipient]) -> Result<()> {
-        let emails =
-            recipients.iter().filter_map(|it| Some((it.name.as_str(), it.email.as_ref()?)));
-        let emails: BTreeMap<&str, &String> = emails.collect();
-        for [name, old, ..] in self.rows.values().filter(|row| !row[EMAIL_COLUMN].is_empty()) {
-            let Some(new) = emails.get(name.as_str()) else { continue };
-            ensure!(
-                new.eq_ignore_ascii_case(old),
-                "{} lists {name} with the address {old}, not {new}; give another person another \
-                 name, or correct the address in that file",
-                self.path().escaped()
-            );
+        let addressed = || recipients.iter().filter_map(|it| Some((&it.name, it.email.as_ref()?)));
+        let emails: BTreeMap<String, &String> =
+            addressed().map(|(name, email)| (name.as_str().to_lowercase(), email)).collect();
+        let names: BTreeMap<String, &Recipient> =
+            addressed().map(|(name, email)| (email.to_lowercase(), name)).collect();
+        let path = self.path().escaped();
+        for [name, email, ..] in self.rows.values().filter(|row| !row[EMAIL_COLUMN].is_empty()) {
+            match (emails.get(&name.to_lowercase()), names.get(&email.to_lowercase())) {
+                (Some(new), _) => ensure!(
+                    new.eq_ignore_ascii_case(email),
+                    "{path} lists {name} with the address {email}, not {new}; give another person \
+                     another name, or correct the address in that file"
+                ),
+                (None, Some(new)) => bail!(
+                    "{path} lists {email} as {name}, not as {new}, so this address would get its \
+                     copies twice; give a new namesake another name, or delete the copies for {name}"
+                ),
+                (None, None) => {}
+            }
         }
         Ok(())
     }
@@ -105,16 +147,23 @@ impl Manifest {
     /// # Errors
     /// The file cannot be written.
     pub fn save(&self) -> Result<()> {
-        let path = self.path();
-        let mut writer = csv::Writer::from_writer(Vec::new());
-        writer.write_record(HEADER)?;
-        for row in self.rows.values() {
-            writer.write_record(row.iter().map(|cell| as_text(cell)))?;
-        }
-        let file =
-            writer.into_inner().with_context(|| format!("cannot write {}", path.escaped()))?;
-        files::write(&path, &file, true)
+        write_rows(&self.path(), self.rows.values())
     }
+}
+
+fn write_rows<'a>(path: &Path, rows: impl IntoIterator<Item = &'a Row>) -> Result<()> {
+    let mut writer = csv::Writer::from_writer(Vec::new());
+    writer.write_record(HEADER)?;
+    for row in rows {
+        writer.write_record(row.iter().map(|cell| as_text(cell)))?;
+    }
+    let file = writer.into_inner().with_context(|| format!("cannot write {}", path.escaped()))?;
+    files::write(path, &file, true)
+}
+
+/// Returns `None` if there is no manifest at `path`.
+fn read_rows(path: &Path) -> Result<Option<Vec<Row>>> {
+    Ok(if path.exists() { parse(&files::read(path)?) } else { None })
 }
 
 /// Returns the rows of `file`, or `None` if it is no manifest.
@@ -152,7 +201,7 @@ mod tests {
         }
         manifest.save().unwrap();
         std::fs::write(dir.path().join("-kept"), "").unwrap();
-        assert!(!manifest.is_resumed && Manifest::open(dir.path(), false).unwrap().is_resumed);
+        Manifest::open(dir.path(), false).unwrap();
         let expected = "recipient,email,file,record\n\"'=1,2\",a@x.org,'-kept,r1\n";
         assert_eq!(std::fs::read_to_string(manifest.path()).unwrap(), expected);
     }
@@ -162,6 +211,20 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join(MANIFEST_NAME), "name,email\n").unwrap();
         assert!(Manifest::open(dir.path(), false).is_err());
-        assert!(!Manifest::open(dir.path(), true).unwrap().is_resumed);
+        assert!(Manifest::open(dir.path(), true).unwrap().rows.is_empty());
+    }
+
+    #[test]
+    fn pending_record_is_only_for_the_same_person_and_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let person = |list: &str| RecipientList::parse(list.as_bytes(), &[]).unwrap().recipients;
+        let (tom, namesake) = (&person("Tom <a@x.org>")[0], &person("Tom <b@x.org>")[0]);
+        let path = dir.path().join("a.png");
+        let record: RecordId = "r1".parse().unwrap();
+        Manifest::open(dir.path(), false).unwrap().set_pending(tom, &path, &record).unwrap();
+        let resumed = Manifest::open(dir.path(), false).unwrap();
+        assert_eq!(resumed.missing_record(tom, &path), Some(record));
+        assert_eq!(resumed.missing_record(namesake, &path), None);
+        assert_eq!(resumed.missing_record(tom, &dir.path().join("b.png")), None);
     }
 }

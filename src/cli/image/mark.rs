@@ -375,8 +375,11 @@ impl Marker<'_> {
             outcome.blocked.push(format!("{error:#}"));
             return Ok(());
         }
-        let mut response = self.request_copy(source, &to.name)?;
+        let mut response = self.request_copy(source, to, &paths)?;
         let path = self.save(&self.wanted_path(source, to, &response.media_type), &mut response)?;
+        if let Some(manifest) = self.manifests.get(source.root) {
+            manifest.clear_pending();
+        }
         self.add_to_manifest(source, to, &path, &response.record.record.id);
         outcome.written.push(path);
         outcome.is_weak |= response.robustness == Robustness::Weak;
@@ -447,25 +450,34 @@ impl Marker<'_> {
         Ok(self.client.mark(0, id, &request)?.value)
     }
 
-    /// Asks a node for a copy. An earlier run may have been interrupted after the ledger recorded
-    /// that copy. Repeating its request then gives the same file, and no second record.
+    /// Asks a node for the copy that will get one of `paths`. An earlier run may have been
+    /// interrupted after the ledger recorded that copy. Repeating its request then gives the same
+    /// file, and no second record.
     fn request_copy(
         &self,
         source: &Source<'_>,
-        recipient: &Recipient,
+        to: &ListedRecipient,
+        paths: &[PathBuf],
     ) -> anyhow::Result<MarkResponse> {
-        if !self.args.force && self.manifests.get(source.root).is_some_and(|it| it.is_resumed) {
-            let image = Some(source.sha256);
-            let filter = RecordFilter { recipient: Some(recipient.clone()), image, since: None };
-            if let Some(view) = self.find_record(&filter, |it| source.has_copy(it, recipient))? {
-                match self.send(source, recipient, &view.record.id) {
-                    // That copy was made with other options.
-                    Err(error) if is_conflict(&error) => {}
-                    result => return Ok(result?),
-                }
+        let new_id = RecordId::from(clock::uuid_v7());
+        let Some((manifest, path)) = self.manifests.get(source.root).zip(paths.first()) else {
+            return Ok(self.send(source, &to.name, &new_id)?);
+        };
+        let send = |id: &RecordId| -> anyhow::Result<MarkResponse> {
+            manifest.set_pending(to, path, id)?;
+            let result = self.send(source, &to.name, id);
+            if result.as_ref().is_err_and(is_rejection) {
+                manifest.clear_pending();
             }
+            Ok(result?)
+        };
+        let earlier_id = paths.iter().find_map(|path| manifest.missing_record(to, path));
+        match earlier_id.filter(|_| !self.args.force).as_ref().map(send) {
+            // That copy was made from another image, or with other options.
+            Some(Err(error)) if error.downcast_ref().is_some_and(is_conflict) => send(&new_id),
+            Some(result) => result,
+            None => send(&new_id),
         }
-        Ok(self.send(source, recipient, &clock::uuid_v7().into())?)
     }
 
     /// Moves the copy from `response` to a file like `wanted`, and returns its path.
@@ -521,6 +533,10 @@ impl Source<'_> {
         let recorded = record.mark.as_ref().and_then(|mark| mark.recipient.as_ref());
         record.cover_sha256 == self.sha256 && recorded == Some(recipient)
     }
+}
+
+fn is_rejection(error: &RetryError) -> bool {
+    matches!(error.last, ClientError::Rejected { status: 400..500, .. })
 }
 
 fn is_conflict(error: &RetryError) -> bool {

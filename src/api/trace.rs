@@ -114,6 +114,7 @@ pub enum DetectionMode {
 pub struct TracedImage {
     /// SHA-256 of the file from which the copies were made.
     pub original_sha256: Digest,
+    /// The title of the copy that was found, or else of the newest copy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub title: Option<Title>,
     /// Width of the recorded image, in pixels.

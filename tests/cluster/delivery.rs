@@ -82,6 +82,33 @@ fn repeated_run_makes_only_the_missing_copies() {
 }
 
 #[test]
+fn namesake_in_another_mailing_gets_another_copy() {
+    let office = Office::new();
+    let mark =
+        |list: &str, out: &str| format!("printf '{list}' | $S mark kit --for-file - -o {out}");
+    office.expect(&mark("Max <a@x.org>", "first"), 0, "");
+    office.expect(&mark("Eva <e@x.org>", "second"), 0, "");
+    office.expect(&mark(r"Eva <e@x.org>\nMax <b@y.org>", "second"), 0, "kept 1 copy");
+    office.expect("cmp first/Max/a.png second/Max/a.png", 1, "differ");
+    assert_eq!(office.expect("LC_ALL=C ls -A second", 0, ""), "Eva\nMax\nmanifest.csv\n");
+
+    office.expect(&mark("max <b@y.org>", "first"), 1, "address a@x.org, not b@y.org");
+    office.expect(&mark(r"Max <a@x.org>\nMax <b@y.org>", "first"), 1, "would get its copies twice");
+    assert_eq!(office.records(), 3);
+}
+
+#[test]
+fn report_has_the_title_of_the_leaked_copy() {
+    let office = Office::new();
+    office.expect("$S mark kit/a.png --for anna; $S mark kit/a.png --for bob --title Board", 0, "");
+    office.expect(
+        "echo >> kit/a.anna.png; $S trace kit/a.anna.png --report -",
+        0,
+        "Image 1: a.png",
+    );
+}
+
+#[test]
 fn existing_copy_with_unwanted_metadata_is_not_kept() {
     let office = Office::new();
     let (start, rest) = PHOTO.split_at(2);

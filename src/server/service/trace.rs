@@ -6,7 +6,7 @@ use bytes::Bytes;
 use itertools::Itertools as _;
 use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus};
 use stegcluster_api::codec::Consistency;
-use stegcluster_api::record::{ChainHead, Record, WatermarkId};
+use stegcluster_api::record::{ChainHead, Record, Title, WatermarkId};
 use stegcluster_api::trace::{
     CopyScore, DetectionMode, Lead, LeadKind, MatchKind, TraceGeometry, TraceResponse, TracedImage,
 };
@@ -365,6 +365,8 @@ fn describe_image(
     let next_step = next_step(image.is_informed);
     let mut scores = Vec::new();
     let mut newest: Option<Record> = None;
+    // The title of the best named copy, or else of the best lead. Others may be of another mailing.
+    let mut own_title: Option<Option<Title>> = None;
     let leads_before = traced.leads.len();
     let is_anybody_named = image.named().next().is_some();
     for copy in image.scores.copies.iter().take(SCORES_MAX) {
@@ -385,6 +387,9 @@ fn describe_image(
             named.push(NamedCopy { fingerprint: copy.fingerprint, record: record.clone() });
         }
         let unproved = unproved(copy, is_anybody_named, next_step);
+        if score.named || !is_anybody_named && unproved.is_some() {
+            own_title.get_or_insert_with(|| record.mark.as_ref()?.title.clone());
+        }
         traced.leads.extend(unproved.map(|(kind, message)| lead(kind, record.clone(), message)));
         scores.push(score);
         // The copy with the best score would look like a suspect.
@@ -405,7 +410,7 @@ fn describe_image(
     let Geometry { outline, corners, part, scale, degrees, is_mirrored, aspect } = image.geometry;
     traced.images.push(TracedImage {
         original_sha256: image.original,
-        title: mark.title,
+        title: own_title.unwrap_or(mark.title),
         width: mark.width,
         height: mark.height,
         detection: if image.is_informed { DetectionMode::Informed } else { DetectionMode::Blind },

@@ -47,6 +47,7 @@ mod peer_auth;
 mod processes;
 mod queries;
 mod readiness;
+mod releases;
 mod replication;
 mod revoke;
 #[cfg(target_os = "linux")]

@@ -1,0 +1,131 @@
+#!/usr/bin/env python3
+"""Saves what a release writes, in a directory that is named after its version. Needs Pillow.
+
+    tests/releases/make.py BINARY
+
+Run it once for each release, and never change its files afterwards. tests/cluster/releases.rs reads them.
+
+    data.tar.gz     the data directories of three nodes after SIGKILL; n3 has a record from solo mode
+    backup.jsonl    a backup from before that record; cluster.secret opens its keys
+    original.jpg    the image that was marked
+    copies/         NAME.jpg is the copy for NAME
+    stego/          images that hold secret.txt; those named keyed-* need passphrase.txt
+"""
+
+import pathlib
+import shutil
+import subprocess
+import sys
+import tarfile
+import tempfile
+import time
+
+from PIL import Image
+
+HERE = pathlib.Path(__file__).resolve().parent
+ROOT = HERE.parents[1]
+sys.path.append(str(ROOT / "benches" / "system"))
+
+from nodes import HEALTHY_TIMEOUT_S, Cluster, fill  # noqa: E402
+
+KEYED = ["--passphrase-file", "passphrase.txt"]
+STEGO_IMAGES = {
+    "lsb.png": ["--method", "lsb"],
+    "lsb-3-bits.png": ["--method", "lsb", "--bits", "3"],
+    "spread.png": ["--method", "spread"],
+    "adaptive.png": ["--method", "adaptive"],
+    "jpeg.jpg": [],
+    "keyed-lsb.png": ["--method", "lsb", *KEYED],
+    "keyed-spread.png": ["--method", "spread", *KEYED],
+    "keyed-adaptive.png": ["--method", "adaptive", *KEYED],
+    "keyed-jpeg.jpg": KEYED,
+}
+# With these settings, a few records give a snapshot and a purged log.
+SETTINGS = ["--set=snapshots.every_entries=20", "--set=snapshots.keep_entries=5", "--solo-after=3s"]
+FILLER_RECORDS = 40
+
+
+class Release:
+    """Runs the binary's commands in the directory of the fixtures."""
+
+    def __init__(self, binary, work):
+        self.binary, self.work = binary, work
+        version = subprocess.check_output([binary, "--version"], text=True).split()[1]
+        self.out = HERE / version
+        self.out.mkdir()
+        (self.out / "copies").mkdir()
+        (self.out / "stego").mkdir()
+
+    def run(self, node, *args):
+        subprocess.run([self.binary, *args, "--servers", node.url], cwd=self.out, check=True)
+
+    def mark(self, node, image, recipient):
+        directory = self.work / recipient
+        directory.mkdir()
+        self.run(node, "mark", image, "--for", recipient, "--out", directory)
+        (copy,) = directory.glob("*.jpg")
+        shutil.copy(copy, self.out / "copies" / f"{recipient}.jpg")
+
+    def embed(self, node, photo):
+        (self.out / "secret.txt").write_text("meet at noon\n")
+        (self.out / "passphrase.txt").write_text("open sesame\n")
+        photo.crop((200, 200, 248, 248)).save(self.work / "cover.png")
+        photo.crop((200, 200, 328, 328)).save(self.work / "cover.jpg", quality=90)
+        for name, flags in STEGO_IMAGES.items():
+            cover = self.work / f"cover{pathlib.Path(name).suffix}"
+            self.run(node, "embed", "secret.txt", "--cover", cover, "--out", f"stego/{name}", *flags)
+
+
+def wait_for_solo_mode(node):
+    deadline = time.monotonic() + HEALTHY_TIMEOUT_S
+    while not any(it["id"] == node.name and it["mode"] == "solo" for it in node.status()["nodes"]):
+        if time.monotonic() > deadline:
+            raise SystemExit(f"{node.name} did not enter solo mode")
+        time.sleep(0.1)
+
+
+def start(cluster, binary):
+    for node in cluster.nodes:
+        cluster.start(node, binary, SETTINGS)
+    cluster.wait_healthy()
+
+
+def write(release, cluster):
+    n1, n2, n3 = cluster.nodes
+    photo = Image.open(ROOT / "assets/astronaut.png").convert("RGB")
+    photo.save(release.out / "original.jpg", quality=75)
+    start(cluster, release.binary)
+    release.mark(n1, "original.jpg", "anna")
+    release.mark(n2, "original.jpg", "erased")
+    release.run(n1, "records", "forget", "--for", "erased")
+    fill(n1, FILLER_RECORDS, clients=1)
+    # A restart moves the records so far from the write-ahead log into tables.
+    cluster.terminate()
+    start(cluster, release.binary)
+    release.run(n1, "keys", "rotate")
+    release.mark(n2, "original.jpg", "bob")
+    release.mark(n3, "copies/bob.jpg", "carol")
+    release.embed(n1, photo)
+    release.run(n1, "backup", "--out", "backup.jsonl")
+    shutil.copy(pathlib.Path(n1.data_dir, "cluster.secret"), release.out)
+    n1.kill()
+    n2.kill()
+    wait_for_solo_mode(n3)
+    release.mark(n3, "original.jpg", "solo")
+    n3.kill()
+    with tarfile.open(release.out / "data.tar.gz", "w:gz") as archive:
+        for node in cluster.nodes:
+            archive.add(node.data_dir, node.name)
+
+
+def main():
+    with tempfile.TemporaryDirectory() as work:
+        cluster = Cluster(work, 3)
+        try:
+            write(Release(pathlib.Path(sys.argv[1]).resolve(), pathlib.Path(work)), cluster)
+        finally:
+            cluster.stop()
+
+
+if __name__ == "__main__":
+    main()

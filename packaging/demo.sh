@@ -11,7 +11,7 @@ binary=$(cd "$(dirname "$1")" && pwd)/${1##*/}
 photo=$(cd "$(dirname "$0")/../assets" && pwd)/dandelions.jpg
 mkdir -p "$2"
 cd "$2"
-rm -f photo.jpg photo.{press,legal}.jpg plan.txt holiday.jpg extracted.txt leak.{jpg,html} n[123].log
+rm -f photo.jpg photo.{press,legal}.jpg plan.txt key.txt {holiday,received}.jpg extracted.txt leak.{jpg,html} n[123].log
 
 # The settings of a real cluster must not reach the demo.
 unset "${!STEGCLUSTER_@}"
@@ -67,14 +67,16 @@ run stegcluster status --servers "$n1"
 step "2/5 Hide a file in a photo, and mark a copy for each of two recipients, through n1"
 cp "$photo" photo.jpg
 echo 'meet at noon' >plan.txt
-run stegcluster embed plan.txt --cover photo.jpg --out holiday.jpg --servers "$n1"
+echo 'five random words are better' >key.txt
+run stegcluster embed plan.txt --cover photo.jpg --robust --passphrase-file key.txt --out holiday.jpg --servers "$n1"
 run stegcluster mark photo.jpg --for press --for legal --servers "$n1"
 
 step "3/5 Kill the leader five times under load"
 run stegcluster failover-drill --iterations 5 --yes --servers "$n1,$n2,$n3"
 
-step "4/5 Extract the file, through n2"
-run stegcluster extract holiday.jpg --out extracted.txt --servers "$n2"
+step "4/5 Shrink and recompress the photo as a messenger would, and extract the file through n2"
+run sh -c 'djpeg -scale 5/8 holiday.jpg | cjpeg -quality 70 >received.jpg'
+run stegcluster extract received.jpg --passphrase-file key.txt --out extracted.txt --servers "$n2"
 run cat extracted.txt
 cmp -s plan.txt extracted.txt || fail "the extracted file differs from plan.txt"
 
@@ -86,6 +88,6 @@ grep -q 'the copy made for press' "$data/trace" || fail "trace did not name pres
 
 step "The demo passed. Its files are in $PWD"
 echo "photo.jpg                         the original"
-echo "holiday.jpg                       the photo with plan.txt in it"
+echo "holiday.jpg, received.jpg         the photo with plan.txt in it, and after recompression"
 echo "photo.press.jpg, photo.legal.jpg  the watermarked copies"
 echo "leak.jpg, leak.html               the cropped copy, and the evidence: open it in a browser"

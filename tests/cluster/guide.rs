@@ -30,7 +30,7 @@ use crate::support::{BINARY, TIMEOUT, poll, serial_lock};
 pub const GETTING_STARTED: &str = include_str!("../../docs/GETTING_STARTED.md");
 const README: &str = include_str!("../../README.md");
 const LEARN_RAFT: &str = include_str!("../../docs/LEARN_RAFT.md");
-/// The `photo.jpg` of the examples, and the README's `assets/dandelions.jpg`.
+/// The `photo.jpg` of the examples.
 const PHOTO: &[u8] = include_bytes!("../../assets/dandelions.jpg");
 const MACHINES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
 /// The machines that `all` stands for.
@@ -274,9 +274,8 @@ fn getting_started_examples_work() {
 #[test]
 fn readme_examples_work() {
     on_three_machines("README", |machines| {
-        let assets = machines.home("n1").join("assets");
-        fs::create_dir(&assets).unwrap();
-        fs::write(assets.join("dandelions.jpg"), PHOTO).unwrap();
+        let assets = concat!(env!("CARGO_MANIFEST_DIR"), "/assets");
+        std::os::unix::fs::symlink(assets, machines.home("n2").join("assets")).unwrap();
         let commands = run_page(machines, "README.md", README);
         assert!(commands >= 6, "only {commands} blocks of commands were found");
     });

@@ -34,12 +34,12 @@ VERSION := $(shell sed -n 's/^version *= *"\(.*\)"/\1/p' Cargo.toml | head -n 1)
 # The output directory of `make release`.
 DIST := $(TARGET_DIR)/packages
 
-.PHONY: install attacks bench-links bench-marks deb rpm test-deb release reproducible cargo-tools help demo drill-all test test-slow browser-test api-test outside-test overload sim sim-soak soak upgrade-test cold-start build static check audit bench bench-codec fuzz screencast clean setup cargo-deny cargo-nextest
+.PHONY: install attacks bench-links bench-marks deb rpm test-container test-deb release reproducible cargo-tools help demo drill-all test test-slow browser-test api-test outside-test overload sim sim-soak soak upgrade-test cold-start build static check audit bench bench-codec fuzz screencast clean setup cargo-deny cargo-nextest
 
 help: ## Show this list (the default)
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/make \1\t\2/p' Makefile | expand -t 18
 
-demo: ## Build, start three nodes, hide a file, mark copies, kill the leader, extract and trace
+demo: ## Build, start three nodes, hide a file, mark copies, kill the leader, recompress, extract and trace
 	@./packaging/setup.sh demo
 	@echo "Compiling. The first time this includes RocksDB, and takes about 5 minutes on two cores."
 	@$(CARGO) build --locked --workspace --bin stegcluster
@@ -71,7 +71,7 @@ $(TARGET_DIR)/release/stegcluster:
 DOC_PACKAGES := $(addprefix --package ,stegcluster stegcluster-imaging stegcluster-stego stegcluster-watermark)
 UNIT_TARGETS := --lib --examples --test it
 # The tests in tests/cluster that `make test` runs. `make test-slow` runs all others.
-MAIN_CLUSTER_TESTS := bootstrap:: failover:: image_files:: leader_transfer:: single_node:: solo::both_sides stego:: test_runs::records tokens:: watermarks::
+MAIN_CLUSTER_TESTS := bootstrap:: failover:: image_files:: leader_transfer:: releases:: single_node:: solo::both_sides stego:: test_runs::records tokens:: watermarks::
 
 test: setup ## Run the everyday tests: units, commands, real clusters, 50 simulated clusters
 	@echo "test 1/4: compile the tests, and meanwhile install what docs/read_stego.py needs"
@@ -114,7 +114,7 @@ api-test: ## Check a node's responses against openapi.json, and use generated Py
 	STEGCLUSTER_API_TEST=must ./tests/e2e/clients/run.sh $(TARGET_DIR)/debug/stegcluster $(TOOLS_DIR)
 
 # MARKS takes more options, such as MARKS='--only leaks --count 4'. Needs chromium, ffmpeg, pdftoppm and libmagic.
-bench-marks: $(STEGCLUSTER) ## Mark, leak, attack and trace photos (PHOTOS=DIR [BASELINE=BINARY]): docs/TRACING.md
+bench-marks: $(STEGCLUSTER) ## Mark, leak, attack and trace photos (PHOTOS=DIR [BASELINE=BINARY]): docs/BENCHMARKS.md
 	@./tests/python.sh $(TARGET_DIR)/tmp/watermark benches/system/watermark/requirements.txt
 	@$(TARGET_DIR)/tmp/watermark/bin/python benches/system/watermark/run.py --stegcluster $(abspath $(STEGCLUSTER)) \
 	  --photos $(or $(PHOTOS),$(error PHOTOS=DIR names a directory of photos)) $(if $(BASELINE),--baseline $(BASELINE)) $(MARKS)
@@ -150,19 +150,20 @@ soak: $(STEGCLUSTER) ## Run 3 nodes with load and faults for SOAK_MINUTES (60), 
 cold-start: $(STEGCLUSTER) ## Measure how long a node takes to start after ten thousand embeds
 	benches/system/cold-start.py --stegcluster $(STEGCLUSTER)
 
-UPGRADE := $(TARGET_DIR)/upgrade
+# The previous release. OLD=BINARY names an existing static build of it.
+OLD_COMMIT := ef70c8d
+OLD_DIR := $(abspath $(TARGET_DIR))/$(OLD_COMMIT)
+OLD ?= $(OLD_DIR)/stegcluster
 
-# The second build simulates a future release with a newer data format. PROFILE=dev makes
-# development builds.
-upgrade-test: PROFILE ?= release
-upgrade-test: setup ## Upgrade three nodes under load, one by one, to the next version
-	mkdir -p $(UPGRADE)
-	for new in 0 1; do \
-	  $(CARGO) build --locked --profile $(PROFILE) --bin stegcluster \
-	    $$(test $(PROFILE) = dev || echo --features jemalloc) $$(test $$new = 0 || echo --features next-format) && \
-	  cp $(TARGET_DIR)/$(subst dev,debug,$(PROFILE))/stegcluster $(UPGRADE)/$$new || exit 1; \
-	done
-	benches/system/upgrade.py --old $(UPGRADE)/0 --new $(UPGRADE)/1
+$(OLD_DIR)/stegcluster:
+	mkdir -p $(OLD_DIR)/source
+	git archive --output $(OLD_DIR)/source.tar $(OLD_COMMIT)
+	tar -xf $(OLD_DIR)/source.tar -C $(OLD_DIR)/source
+	CARGO_TARGET_DIR=$(OLD_DIR)/target $(MAKE) -C $(OLD_DIR)/source static
+	cp $(OLD_DIR)/target/$(STATIC_TARGET)/release/stegcluster $@
+
+upgrade-test: $(STEGCLUSTER) $(OLD) ## Upgrade three nodes from version 0.1.0, one by one and under load
+	benches/system/upgrade.py --old $(OLD) --new $(STEGCLUSTER)
 
 # No request spends time in these crates. They are not in Cargo.toml, where `dist` would inherit them.
 COLD_CRATES := asn1-rs chrono chrono-tz clap_builder clap_complete clap_mangen console der-parser \
@@ -212,10 +213,27 @@ reproducible: static ## Build the static binary again in another directory, and 
 deb: release ## Build a release, with the Debian package target/packages/stegcluster_*.deb
 rpm: release ## Build a release, with the RPM package target/packages/stegcluster-*.rpm
 
-test-deb: release ## Install, upgrade, remove and purge the package on this machine (root; see the script)
-	CARGO_TARGET_DIR="$(abspath $(TARGET_DIR))" PATH="$(BUILD_PATH)" cargo deb --quiet --locked --no-build \
-	  --profile dist --fast --no-strip --target $(STATIC_TARGET) --deb-version "$(VERSION)+1" --output "$(BUILT)/newer.deb"
-	./packaging/test-deb.sh "$(DIST)/stegcluster_$(VERSION)-1_amd64.deb" "$(BUILT)/newer.deb"
+# These two tests need root. They build the static binary, unless STEGCLUSTER=BINARY names one.
+PACKAGED := $(if $(filter file,$(origin STEGCLUSTER)),$(STATIC),$(STEGCLUSTER))
+BUILD_PACKAGED := $(if $(filter file,$(origin STEGCLUSTER)),static)
+DEBIAN := $(TOOLS_DIR)/debian-12
+
+test-container: $(BUILD_PACKAGED) ## Test the image and compose.yaml in podman: health, sandbox, failover, restart (root)
+	@./packaging/setup.sh containers
+	./packaging/tests/container.sh $(PACKAGED)
+
+test-deb: $(BUILD_PACKAGED) $(OLD) $(DEBIAN) cargo-tools ## Install, crash, upgrade and purge the package under systemd, in podman (root)
+	@./packaging/setup.sh containers
+	PATH="$(BUILD_PATH)" ./packaging/tests/build-debs.sh $(OLD_COMMIT) $(OLD) $(PACKAGED) $(TARGET_DIR)/test-deb
+	./packaging/tests/deb.sh $(DEBIAN) $(TARGET_DIR)/test-deb/old.deb $(TARGET_DIR)/test-deb/new.deb
+
+# The mount namespace ends debootstrap's mounts, even after an interrupt.
+$(DEBIAN):
+	@./packaging/setup.sh containers
+	rm -rf $@.partial
+	mkdir -p $@.partial
+	unshare --mount debootstrap --variant=minbase --include=systemd-sysv,dbus,procps,curl,jq bookworm $@.partial >/dev/null
+	mv $@.partial $@
 
 check: setup cargo-deny ## Check formatting, Rust and Python lints, alert rules, and the licenses and sources of dependencies
 	$(CARGO) fmt --all -- --check

@@ -1,7 +1,6 @@
 """Starts nodes as real processes, for the other scripts in this directory and for tests/e2e/outside."""
 
 import contextlib
-import hashlib
 import http.client
 import json
 import os
@@ -312,17 +311,3 @@ def audit(cluster, acknowledged):
     if len({tuple(sorted(ids)) for ids in stored.values()}) != 1:
         problems.append("the nodes hold different records")
     return problems
-
-
-def hash_directory(directory):
-    """Returns a digest of all files in a directory, except the lock file."""
-    digest = hashlib.sha256()
-    for path, directories, files in os.walk(directory):
-        directories.sort()
-        for name in sorted(files):
-            if name != "LOCK":
-                full = os.path.join(path, name)
-                digest.update(os.path.relpath(full, directory).encode())
-                with open(full, "rb") as file:
-                    digest.update(file.read())
-    return digest.hexdigest()

@@ -1,121 +1,190 @@
 #!/usr/bin/env python3
-"""Upgrades three nodes under load from one build to another, one at a time, and rolls one node
-back.
+"""Upgrades three nodes under load from an earlier release, one at a time.
 
-Starts three nodes of the old build, and writers through all of them. First upgrades one node and
-rolls it back to the old build. Then upgrades all nodes, the leader last. Each is stopped with
-SIGTERM, as `systemctl restart` does. When all nodes run the new build, the format of their data
-directories must rise automatically. The old build must then reject such a directory and leave it unchanged.
-Fails if a request fails, or if a node loses or duplicates a record.
+    benches/system/upgrade.py --old BINARY --new BINARY
 
-    benches/system/upgrade.py --old target/upgrade/old --new target/upgrade/new
+Writers commit records through all nodes, and move on to the next node if theirs is down, as the commands do.
+Nodes stop with SIGTERM, as with `systemctl restart`. The leader comes last. Then one node is rolled back, and
+upgraded again. In every state, the commands of both versions mark, trace, embed and extract through each
+node. While the versions are mixed, each of them leads once, and sends a snapshot to a node of the other.
+
+Fails if a request or a command fails, if a node loses or duplicates a record, or if the hash chains differ.
 """
 
 import argparse
 import json
-import os
+import pathlib
+import re
 import subprocess
 import sys
 import tempfile
 import time
 
-from nodes import Cluster, Writers, audit, hash_directory
+from nodes import HEALTHY_TIMEOUT_S, Cluster, Writers, audit
 
-HOLD_S = 2.0
-
-
-def restart_with(cluster, node, binary, what, started):
-    code = node.stop()
-    if code != 0:
-        raise SystemExit(f"{node.name} exited with {code}; see {node.log}")
-    cluster.start(node, binary)
-    leader = cluster.wait_healthy()
-    print(f"{time.monotonic() - started:7.1f} s  {node.name} {what}; {leader.name} leads", flush=True)
-    time.sleep(HOLD_S)
+PHOTO = pathlib.Path(__file__).resolve().parents[2] / "tests/releases/0.1.0/original.jpg"
+SECRET = b"meet at noon\n"
+SNAPSHOT_EVERY_ENTRIES = 200
+SETTINGS = [f"--set=snapshots.every_entries={SNAPSHOT_EVERY_ENTRIES}", "--set=snapshots.keep_entries=50"]
+SNAPSHOT_INSTALLED = "snapshot received from the leader"
 
 
-def formats(cluster):
-    found = {}
-    for node in cluster.nodes:
-        with open(os.path.join(node.data_dir, "identity.json"), encoding="utf-8") as file:
-            found[node.name] = json.load(file)["format"]
-    return found
+class Upgrade:
+    def __init__(self, directory, old, new):
+        self.directory = pathlib.Path(directory)
+        self.cluster = Cluster(directory, 3)
+        self.binaries = {"old": old, "new": new}
+        # The key in `binaries` of what each node runs.
+        self.versions = {}
+        self.writers = None
+        # The files of each mark and embed so far: recipient, copy and stego image.
+        self.results = []
+        self.commands = 0
+        self.started_s = time.monotonic()
 
+    def say(self, text):
+        print(f"{time.monotonic() - self.started_s:6.1f} s  {text}", flush=True)
 
-def wait_for_new_format(cluster, started):
-    before = 0
-    deadline = time.monotonic() + 30
-    while time.monotonic() < deadline:
-        found = set(formats(cluster).values())
-        if len(found) == 1 and found != {2}:
-            before = found.pop()
-            break
-        time.sleep(0.1)
-    if not before:
-        raise SystemExit(f"the cluster's version did not rise: {formats(cluster)}")
-    print(f"{time.monotonic() - started:7.1f} s  every directory has format {before}", flush=True)
+    def command(self, version, node, *args):
+        """Runs a command of one version through one node. Returns its standard output."""
+        command = [self.binaries[version], *map(str, args), "--servers", node.url]
+        result = subprocess.run(command, cwd=self.directory, stdin=subprocess.DEVNULL, capture_output=True)
+        if result.returncode != 0:
+            raise SystemExit(f"FAILED with {result.returncode}: {' '.join(command)}\n{result.stderr.decode()}")
+        self.commands += 1
+        return result.stdout
 
+    def start(self, node, version):
+        self.cluster.start(node, self.binaries[version], SETTINGS)
+        self.versions[node] = version
 
-def check_downgrade_rejected(cluster, old, new, started):
-    """Checks that the old build rejects an upgraded directory, and does not change it."""
-    node = cluster.nodes[0]
-    node.stop()
-    before = hash_directory(node.data_dir)
-    command = [old, "serve", f"--id={node.name}", f"--data-dir={node.data_dir}",
-               f"--listen=127.0.0.1:{node.http_port}",
-               f"--raft-listen=127.0.0.1:{node.raft_port}", f"--peers={cluster.peers}"]
-    result = subprocess.run(command, capture_output=True, text=True, timeout=30)
-    last_line = (result.stderr + result.stdout).strip().splitlines()[-1]
-    if result.returncode == 0 or "supports up to" not in last_line:
-        raise SystemExit(f"the old build did not reject the newer format: {result.returncode} {last_line}")
-    if hash_directory(node.data_dir) != before:
-        raise SystemExit("the old build changed the directory that it rejected")
-    print(f"{time.monotonic() - started:7.1f} s  the old build rejects it (code {result.returncode}), "
-          f"and changes nothing:\n           {last_line}", flush=True)
-    cluster.start(node, new)
-    cluster.wait_healthy()
+    def stop(self, node):
+        if code := node.stop():
+            raise SystemExit(f"FAILED: {node.name} exited with {code}")
+
+    def restart(self, node, version):
+        self.stop(node)
+        self.start(node, version)
+        self.check(f"{node.name} restarted")
+
+    def wait_for_records(self, count):
+        goal, deadline = self.writers.count + count, time.monotonic() + HEALTHY_TIMEOUT_S
+        while self.writers.count < goal:
+            if time.monotonic() > deadline:
+                raise SystemExit(f"FAILED: the writers make no progress: {self.writers.failed[:3]}")
+            time.sleep(0.05)
+
+    def restart_after_snapshot(self, node):
+        """Keeps a follower down until the leader has purged the entries that it lacks."""
+        log = pathlib.Path(node.log)
+        self.stop(node)
+        installed = log.read_text().count(SNAPSHOT_INSTALLED)
+        self.wait_for_records(5 * SNAPSHOT_EVERY_ENTRIES)
+        self.start(node, self.versions[node])
+        self.check(f"{node.name} got a snapshot")
+        if log.read_text().count(SNAPSHOT_INSTALLED) == installed:
+            raise SystemExit(f"FAILED: {node.name} caught up without a snapshot")
+
+    def transfer_leadership(self, node):
+        self.command("new", node, "transfer-leader", "--to", node.name)
+        if self.check("leadership transfer") is not node:
+            raise SystemExit(f"FAILED: {node.name} does not lead")
+
+    def write(self, version, node):
+        recipient = f"person{len(self.results)}"
+        (self.directory / recipient).mkdir()
+        marked = self.command(version, node, "mark", PHOTO, "--for", recipient, "--out", recipient, "--json")
+        if json.loads(marked)["record"]["node"] != node.name:
+            raise SystemExit(f"FAILED: another node than {node.name} has marked: {marked}")
+        (copy,) = (self.directory / recipient).glob("*.jpg")
+        # Now only the watermark identifies the copy, and not its hash.
+        copy.write_bytes(copy.read_bytes() + b"changed")
+        stego = self.directory / f"{recipient}.jpg"
+        self.command(version, node, "embed", "secret", "--cover", PHOTO, "--out", stego)
+        self.results.append((recipient, copy, stego))
+
+    def read(self, version, node, result):
+        recipient, copy, stego = result
+        verdict = self.command(version, node, "trace", copy).decode()
+        if f"the copy made for {recipient} " not in verdict:
+            raise SystemExit(f"FAILED: {node.name} does not name {recipient}: {verdict}")
+        if self.command(version, node, "extract", stego, "--out", "-") != SECRET:
+            raise SystemExit(f"FAILED: {node.name} extracts another secret from {stego.name}")
+
+    def check(self, event):
+        """Writes through each node, and reads the result through the next one. Returns the leader."""
+        leader = self.cluster.wait_healthy()
+        nodes = self.cluster.nodes
+        for node, reader in zip(nodes, nodes[1:] + nodes[:1], strict=True):
+            for version in self.binaries:
+                self.write(version, node)
+                self.read(version, reader, self.results[-1])
+        versions = ", ".join(f"{node.name} {self.versions[node]}" for node in nodes)
+        self.say(f"{versions}; {leader.name} leads ({event})")
+        return leader
+
+    def heads(self):
+        """Returns the heads of the hash chains in backups of the nodes' own ledgers."""
+        heads = set()
+        for node in self.cluster.nodes:
+            summary = self.command("new", node, "backup", "--stale", "--out", f"{node.name}.jsonl")
+            heads.add(re.search(r"head (\S+)", summary.decode())[1])
+        return heads
+
+    def run(self, writer_count):
+        """Returns the problems that the final audit finds."""
+        (self.directory / "secret").write_bytes(SECRET)
+        for node in self.cluster.nodes:
+            self.start(node, "old")
+        self.cluster.wait_healthy()
+        self.writers = Writers(self.cluster, writer_count)
+        leader = self.check("start")
+        first, second = (node for node in self.cluster.nodes if node is not leader)
+        self.restart(first, "new")
+        self.restart_after_snapshot(first)
+        self.transfer_leadership(first)
+        self.restart_after_snapshot(second)
+        self.restart(second, "new")
+        self.transfer_leadership(leader)
+        self.restart(leader, "new")
+        self.restart(first, "old")
+        self.restart(first, "new")
+        for result in self.results:
+            self.read("new", leader, result)
+        self.writers.stop()
+        problems = self.writers.failed + audit(self.cluster, self.writers.acknowledged)
+        if len(heads := self.heads()) != 1:
+            problems.append(f"the hash chains differ: {heads}")
+        return problems
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--old", required=True)
-    parser.add_argument("--new", required=True)
+    parser.add_argument("--old", required=True, type=pathlib.Path)
+    parser.add_argument("--new", required=True, type=pathlib.Path)
     parser.add_argument("--writers", type=int, default=4)
     args = parser.parse_args()
+    old, new = str(args.old.resolve()), str(args.new.resolve())
+    for name, binary in (("old", old), ("new", new)):
+        print(f"{name}: {subprocess.check_output([binary, '--version'], text=True).strip()}")
     with tempfile.TemporaryDirectory(prefix="stegcluster-upgrade-") as directory:
-        cluster, started = Cluster(directory, 3), time.monotonic()
-        writers = None
+        upgrade = Upgrade(directory, old, new)
         try:
-            for node in cluster.nodes:
-                cluster.start(node, args.old)
-            leader = cluster.wait_healthy()
-            print(f"{0:7.1f} s  three nodes of the old build; {leader.name} leads", flush=True)
-            writers = Writers(cluster, args.writers)
-            time.sleep(HOLD_S)
-            first = next(node for node in cluster.nodes if node is not leader)
-            restart_with(cluster, first, args.new, "runs the new build", started)
-            restart_with(cluster, first, args.old, "is back at the old build", started)
-            for _ in cluster.nodes:
-                leader = cluster.wait_healthy()
-                left = [n for n in cluster.nodes if not getattr(n, "new", False)]
-                node = next((n for n in left if n is not leader), left[0])
-                restart_with(cluster, node, args.new, "runs the new build", started)
-                node.new = True
-            wait_for_new_format(cluster, started)
-            time.sleep(HOLD_S)
-            check_downgrade_rejected(cluster, args.old, args.new, started)
-            time.sleep(HOLD_S)
-            writers.stop()
-            problems = writers.failed + audit(cluster, writers.acknowledged)
-            print(f"{len(writers.acknowledged)} records acknowledged, {len(writers.failed)} requests "
-                  f"failed, {writers.retried} retries on another node, slowest "
-                  f"{writers.slowest_s * 1000:.0f} ms; "
-                  f"{'0 lost, 0 duplicated' if not problems else problems}")
+            problems = upgrade.run(args.writers)
+        except SystemExit:
+            for node in upgrade.cluster.nodes:
+                subprocess.run(["tail", "--verbose", "--lines=20", node.log])
+            raise
         finally:
-            if writers:
-                writers.stop()
-            cluster.stop()
-    sys.exit(1 if problems else 0)
+            if upgrade.writers:
+                upgrade.writers.stop()
+            upgrade.cluster.stop()
+    if problems:
+        sys.exit(f"FAILED: {problems}")
+    writers = upgrade.writers
+    print(f"{len(upgrade.results)} copies and stego images; {upgrade.commands} commands, 0 failed")
+    print(f"{writers.count} records acknowledged, 0 requests failed, {writers.retried} retries on another node, "
+          f"slowest {writers.slowest_s * 1000:.0f} ms; 0 lost, 0 duplicated; one hash chain")
 
 
 if __name__ == "__main__":

@@ -12,8 +12,8 @@ use uuid::Uuid;
 
 /// Version of the format in which nodes write messages, data directories and log entries. Increase
 /// it when an older release could misread something new. `replica::version` then upgrades a running
-/// cluster. The feature `next-format` simulates a future release, for `make upgrade-test`.
-pub const FORMAT: u32 = if cfg!(feature = "next-format") { 4 } else { 3 };
+/// cluster. Versions 0.1.0 and 0.2.0 have the same format.
+pub const FORMAT: u32 = 3;
 /// The oldest format that this release can read. Nodes write it until all members know a newer one.
 pub const FORMAT_OLDEST: u32 = 3;
 

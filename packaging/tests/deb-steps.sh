@@ -131,7 +131,14 @@ cmp plan.txt extracted.txt || fail "the extracted file differs from plan.txt"
 stegcluster failover-drill --yes --faults crash,term,freeze --rounds 1 || fail "the drill failed"
 
 step "7/8 Remove the package and install it again: data and configuration stay"
+# Between two restarts, a unit is not active. Its long delay keeps this one in that state.
+mkdir /run/systemd/system/stegcluster@n3.service.d
+printf '[Service]\nRestartSec=1h\n' >/run/systemd/system/stegcluster@n3.service.d/delay.conf
+systemctl daemon-reload
+kill -KILL "$(property n3 MainPID)"
+await "n3 waits for its restart" has_property n3 SubState auto-restart
 package --remove stegcluster
+expect "the state of n3" "$(property n3 SubState)" dead
 [ ! -e /usr/bin/stegcluster ] || fail "remove left the binary"
 expect "processes" "$(pgrep --count --uid stegcluster)" 0
 package --install new.deb

@@ -25,8 +25,9 @@ STATIC_TARGET := x86_64-unknown-linux-gnu
 BUILT := $(TARGET_DIR)/$(STATIC_TARGET)/dist
 STATIC := $(BUILT)/stegcluster
 FUZZ_TARGETS := $(patsubst fuzz/fuzz_targets/%.rs,%,$(wildcard fuzz/fuzz_targets/*.rs))
-FUZZ := PATH="$(BUILD_PATH)" LSAN_OPTIONS=suppressions="$(CURDIR)/fuzz/lsan.supp" RUSTFLAGS= cargo +nightly fuzz run \
-  --features libfuzzer --target-dir $(TARGET_DIR)/fuzz
+# RUSTC_BOOTSTRAP lets a stable compiler use AddressSanitizer.
+FUZZ := PATH="$(BUILD_PATH)" LSAN_OPTIONS=suppressions="$(CURDIR)/fuzz/lsan.supp" RUSTFLAGS= RUSTC_BOOTSTRAP=1 \
+  cargo fuzz run --features libfuzzer --target-dir $(TARGET_DIR)/fuzz
 # The directory in which tools for checks and releases are compiled, so that this happens only once.
 TOOLS_DIR := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/stegcluster/tools
 
@@ -34,7 +35,7 @@ VERSION := $(shell sed -n 's/^version *= *"\(.*\)"/\1/p' Cargo.toml | head -n 1)
 # The output directory of `make release`.
 DIST := $(TARGET_DIR)/packages
 
-.PHONY: install attacks bench-links bench-marks deb rpm test-container test-deb release reproducible cargo-tools help demo drill-all test test-slow browser-test api-test outside-test overload sim sim-soak soak upgrade-test cold-start build static check audit bench bench-codec fuzz screencast clean setup cargo-deny cargo-nextest
+.PHONY: install attacks bench-links bench-marks deb rpm test-container test-deb release reproducible cargo-tools help demo drill-all test test-slow browser-test api-test outside-test overload sim sim-soak soak upgrade-test cold-start build static check audit bench bench-codec fuzz screencast clean setup cargo-deny cargo-fuzz cargo-nextest
 
 help: ## Show this list (the default)
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/make \1\t\2/p' Makefile | expand -t 18
@@ -254,7 +255,7 @@ bench-codec: setup ## Measure the codec on a photo of 1920x1080
 
 # The image targets also limit their CPU time (fuzz/src/limits.rs). The sanitizer itself takes
 # about 500 MiB. FUZZ_TARGETS=tracer selects one target.
-fuzz: ## Fuzz all parsers of untrusted input, each for FUZZ_SECONDS (60); needs a nightly Rust
+fuzz: cargo-fuzz ## Fuzz all parsers of untrusted input, each for FUZZ_SECONDS (60)
 	@for target in $(FUZZ_TARGETS); do mkdir -p fuzz/corpus/$$target && \
 	  case $$target in host_image|tracer) timeout=120;; decode|suspect_image) timeout=20;; *) timeout=10;; esac && \
 	  $(FUZZ) $$target fuzz/corpus/$$target fuzz/seeds/$$target -- \
@@ -278,7 +279,7 @@ clean: ## Remove the build output
 setup:
 	@./packaging/setup.sh
 
-cargo-deny cargo-nextest: setup
+cargo-deny cargo-fuzz cargo-nextest: setup
 	@PATH="$(BUILD_PATH)" sh -c 'command -v $@' >/dev/null \
 	  || CARGO_TARGET_DIR="$(TOOLS_DIR)" RUSTFLAGS= $(CARGO) install --locked $@
 

@@ -12,7 +12,7 @@ work=$(mktemp -d)
 
 clean_up() {
   # This also removes the containers' cgroups, which no namespace does.
-  podman --log-level fatal rm --all --force --time 0 >/dev/null || true
+  podman rm --all --force --time 0 >/dev/null 2>&1 || true
   cd /
   umount --recursive --lazy "$work"
   rm -rf "$work"

@@ -5,20 +5,17 @@
 
 if [ $$ != 1 ]; then
   [ "$(id -u)" = 0 ] || { echo "$0 needs root" >&2; exit 2; }
-  exec unshare --net --mount --pid --fork --kill-child=TERM --mount-proc "$0" "$@"
+  work=$(mktemp -d)
+  # podman's exit hooks write to this directory until the namespaces have ended.
+  trap 'rm -rf "$work"' EXIT
+  trap 'exit 130' INT TERM
+  work=$work unshare --net --mount --pid --fork --kill-child=TERM --mount-proc "$0" "$@"
+  exit
 fi
 
-work=$(mktemp -d)
+# Removes the containers with their cgroups, which outlive the namespaces.
+clean_up() { podman rm --all --force --time 0 >/dev/null 2>&1 || true; }
 
-clean_up() {
-  # This also removes the containers' cgroups, which no namespace does.
-  podman rm --all --force --time 0 >/dev/null 2>&1 || true
-  cd /
-  umount --recursive --lazy "$work"
-  rm -rf "$work"
-}
-
-mount --bind "$work" "$work"
 for dir in /run /dev/shm /var/lib/containers; do
   mkdir -p $dir
   mount -t tmpfs -o mode=755 tmpfs $dir

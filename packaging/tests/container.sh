@@ -79,6 +79,7 @@ for node in "${nodes[@]}"; do
 done
 await "the cluster is healthy" is_healthy
 inside n1 status
+inside n1 doctor --id n1 --listen 0.0.0.0:8081 --data-dir /data/n1 || fail "doctor found a problem"
 
 step "3/7 Decode in the sandbox"
 for node in "${nodes[@]}"; do

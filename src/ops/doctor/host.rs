@@ -116,6 +116,11 @@ fn ports(config: &ServeConfig, owner: Option<&str>, findings: &mut Findings) {
                         format!("held by {name} (process {pid})"),
                         format!("stop that process, or give this node another port with {flag}"),
                     ),
+                    None if owner.is_some_and(hides_sockets) => {
+                        let id = &config.id;
+                        findings
+                            .ok(subject, format!("in use, probably by {id}; only root can tell"));
+                    }
                     None => findings.problem(
                         subject,
                         "held by a process of another user",
@@ -301,6 +306,12 @@ fn listener_inodes(table: &str, port: u16) -> Vec<String> {
         (matches && *columns.get(3)? == "0A").then(|| columns.get(9).map(ToString::to_string))?
     };
     table.lines().skip(1).filter_map(socket).collect()
+}
+
+/// Returns true if this user cannot list the sockets of process `pid`. A node hides them even from
+/// its own user, because it forbids core dumps.
+fn hides_sockets(pid: &str) -> bool {
+    fs::read_dir(format!("/proc/{pid}/fd")).is_err()
 }
 
 fn owns_socket(pid: u32, inodes: &BTreeSet<String>) -> bool {

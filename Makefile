@@ -31,7 +31,6 @@ FUZZ := PATH="$(BUILD_PATH)" LSAN_OPTIONS=suppressions="$(CURDIR)/fuzz/lsan.supp
 # The directory in which tools for checks and releases are compiled, so that this happens only once.
 TOOLS_DIR := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/stegcluster/tools
 
-VERSION := $(shell sed -n 's/^version *= *"\(.*\)"/\1/p' Cargo.toml | head -n 1)
 # The output directory of `make release`.
 DIST := $(TARGET_DIR)/packages
 

@@ -28,6 +28,8 @@ use crate::vision::resample::cell_centre;
 const PROPOSALS_MAX: usize = 128;
 /// The lowest score of a code word or of the pilots that can improve the alignment.
 const ALIGNMENT_SCORE_MIN: f32 = 4.0;
+/// A code word with this score comes from one clear copy, whose fingerprint needs no whitening.
+const CLEAR_WORD_SCORE: f32 = 18.0;
 /// With a fingerprint or pattern score this high, the copies of that copy are scored too.
 const DESCEND_SCORE_MIN: f32 = 3.5;
 /// The explained part of the suspect is tracked in this many by this many cells.
@@ -361,14 +363,20 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
         let mut residual = residual_of(seen);
         let patterns = self.score_patterns(seen.frame, &residual, copies);
         // An original has already aligned the suspect better than a pattern can.
-        if precision == Precision::Approximate
-            && seen.mode() == Mode::Blind
-            && let Some(StrongestPattern { key, id, score }) = patterns.strongest
-        {
+        let is_blind = seen.mode() == Mode::Blind;
+        let guide = patterns.strongest.filter(|_| is_blind && precision == Precision::Approximate);
+        if let Some(StrongestPattern { key, id, score }) = guide {
             let detector = self.index.detector(key);
             let word = id.map(|id| detector.code.encode(id));
             let tile = detector.pattern.tile(word.as_ref());
             seen.align_to_pattern(&residual, &tile, score);
+        }
+        let is_faint = patterns.by_key.values().flatten().all(|word| word.score < CLEAR_WORD_SCORE);
+        let needs_whitening = is_blind && is_faint;
+        if needs_whitening {
+            seen.whiten();
+        }
+        if guide.is_some() || needs_whitening {
             residual = residual_of(seen);
         }
         let evidence = Evidence::new(&residual, Band::Fine);

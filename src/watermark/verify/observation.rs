@@ -6,6 +6,7 @@ use std::cell::OnceCell;
 use crate::signal::fold::prefilter;
 use crate::signal::frame::Frame;
 use crate::signal::strokes::{Residuals, stroke_residual};
+use crate::signal::whiten::whitening_prefilter;
 use crate::suspect::SuspectImage;
 use crate::verify::colour::foreign_share;
 use crate::verify::displacement::Displacement;
@@ -164,6 +165,14 @@ impl Observation {
         let mut valid = rectified.inside.clone();
         self.comparison.restrict(self.frame, &mut valid);
         valid
+    }
+
+    /// Makes blind detection use the slower filter, which finds a fainter fingerprint.
+    pub fn whiten(&mut self) {
+        if let Rectification::Blind { resampler, plain, .. } = &mut self.rectification {
+            plain.take();
+            plain.get_or_init(|| resampler.filtered(whitening_prefilter).into());
+        }
     }
 
     /// Improves a blind alignment with one period of the pattern, `tile`, whose correlation with

@@ -1,6 +1,8 @@
 //! Informed detection: subtracts the original from a suspect image, so that little but the
 //! watermark remains. Begin with [`Original`].
 
+use std::cell::OnceCell;
+
 use nalgebra::{SMatrix, SVector};
 use stegcluster_imaging::ImageError;
 use stegcluster_imaging::decode::{Image, ImageFile, Shape};
@@ -9,13 +11,13 @@ use stegcluster_types::{Background, Digest};
 
 use crate::signal::fingerprint::LOW_CHIP_FACTOR;
 use crate::signal::frame::Frame;
-use crate::signal::mask::perceptual_mask;
+use crate::signal::mask::{PerceptualMask, perceptual_mask};
 use crate::signal::strokes::Residuals;
 use crate::suspect::decode_with_chroma;
 use crate::verify::similarity::{Comparison, despite_overlay};
 use crate::vision::chroma::Chroma;
 use crate::vision::homography::Homography;
-use crate::vision::plane::{ImageView, Plane, upsample};
+use crate::vision::plane::{ImageView, Plane};
 use crate::vision::resample::{DOWNSCALE_FACTOR_MIN, Rectified, Resampler};
 use crate::vision::sift::Features;
 
@@ -114,7 +116,7 @@ impl Layer {
         let image = ImageView::from_grey(&self.luma);
         let to_image = to_original.then(&self.to_pixels);
         let resampler = Resampler::new(&image, &to_image, frame.extent(), frame.samples())?;
-        Some(Reference { frame, luma: resampler.resample(None).luma })
+        Some(Reference { frame, luma: resampler.resample(None).luma, mask: OnceCell::new() })
     }
 }
 
@@ -122,6 +124,8 @@ impl Layer {
 pub(crate) struct Reference {
     frame: Frame,
     pub luma: Plane,
+    /// It is computed on first use.
+    mask: OnceCell<PerceptualMask>,
 }
 
 impl Reference {
@@ -148,7 +152,7 @@ impl Reference {
         let rest = over_noise(subtract(&toned, suspect, valid), NOISE_FLOOR);
         let rest = rest.zip(valid, |rest, valid| rest * valid);
         let strokes = has_strokes.then(|| self.stroke_strength().zip(&rest, |a, b| a * b));
-        Residuals { plain: self.mask(1.0, rest.size()).zip(&rest, |a, b| a * b), strokes }
+        Residuals { plain: self.masked(rest, 1.0), strokes }
     }
 
     /// Like [`Self::residuals`], for the low band. The result has two samples per chip of that band.
@@ -158,13 +162,13 @@ impl Reference {
         let valid = valid.downscale(LOW_CHIP_FACTOR).map(|share| f32::from(share > 0.99));
         let rest = over_noise(subtract(&toned, &reduce(suspect), &valid), LOW_NOISE_FLOOR);
         let rest = rest.zip(&valid, |rest, valid| rest * valid);
-        self.mask(LOW_CHIP_FACTOR, rest.size()).zip(&rest, |mask, rest| mask * rest)
+        self.masked(rest, LOW_CHIP_FACTOR)
     }
 
-    /// Returns the perceptual mask, downscaled by `factor` to `size`.
-    fn mask(&self, factor: f64, size: [usize; 2]) -> Plane {
-        let mask = perceptual_mask(&self.luma, self.units_per_sample());
-        upsample(&mask.values, size, mask.factor / factor).to_plane()
+    /// Weights `rest`, which was downscaled by `factor`, by the perceptual mask.
+    fn masked(&self, rest: Plane, factor: f64) -> Plane {
+        let mask = self.mask.get_or_init(|| perceptual_mask(&self.luma, self.units_per_sample()));
+        rest.zip_upsampled(&mask.values, mask.factor / factor, |rest, mask| mask * rest)
     }
 
     /// Returns the relative strength of the signal in the weight of strokes.
@@ -184,20 +188,20 @@ fn subtract(original: &Plane, suspect: &Plane, valid: &Plane) -> Plane {
     // The derivatives absorb small errors of position.
     let [along_x, along_y] = model.gradient();
     for part in [model, along_x, along_y] {
-        let local = |plane: Plane| plane.downscale(LOCAL_FACTOR).blurred(2.0);
-        let products = local(part.clone().zip(&rest, |a, b| a * b));
-        let squares = local(part.clone().map(|v| v * v));
+        let local = |other| part.downscaled_product(other, LOCAL_FACTOR).blurred(2.0);
+        let products = local(&rest);
+        let squares = local(&part);
         let gains = products.zip(&squares, |product, square| product / (square + GAIN_FLOOR));
-        let gains = upsample(&gains, rest.size(), LOCAL_FACTOR).to_plane();
-        rest = rest.zip(&gains.zip(&part, |gain, part| gain * part), |rest, part| rest - part);
+        let fitted = part.zip_upsampled(&gains, LOCAL_FACTOR, |part, gain| gain * part);
+        rest = rest.zip(&fitted, |rest, fitted| rest - fitted);
     }
     rest
 }
 
 /// Divides `rest` by its local power plus `floor`.
 fn over_noise(rest: Plane, floor: f32) -> Plane {
-    let noise = upsample(&rest.local_rms(NOISE_SIGMA, 2.0), rest.size(), 2.0).to_plane();
-    rest.zip(&noise, |rest, noise| rest / (noise * noise + floor))
+    let noise = rest.local_rms(NOISE_SIGMA, 2.0);
+    rest.zip_upsampled(&noise, 2.0, |rest, noise| rest / (noise * noise + floor))
 }
 
 /// Applies to `original` the tone curve that best explains `suspect` where `valid` is 1.

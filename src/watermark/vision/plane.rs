@@ -223,13 +223,39 @@ impl Plane {
         out
     }
 
+    /// Multiplies by `other`, which has the same size, and downscales by `factor`.
+    pub fn downscaled_product(&self, other: &Self, factor: f64) -> Self {
+        Self::downscale_rows(self.width, self.height, factor, |y, products| {
+            let terms = izip!(products, self.row(y), other.row(y));
+            vectorised(|| terms.for_each(|(product, a, b)| *product = a * b));
+        })
+    }
+
+    /// Combines each value with that of `coarse`, which was downscaled by `factor`.
+    #[inline(always)]
+    pub fn zip_upsampled(
+        mut self,
+        coarse: &Self,
+        factor: f64,
+        combine: impl Fn(f32, f32) -> f32,
+    ) -> Self {
+        let upsampled = upsample(coarse, self.size(), factor);
+        let mut row = vec![0.0; self.width];
+        for y in 0..self.height {
+            upsampled.write_row(y, 1.0, &mut row);
+            let pairs = self.row_mut(y).iter_mut().zip(&row);
+            vectorised(
+                #[inline(always)]
+                || pairs.for_each(|(a, &b)| *a = combine(*a, b)),
+            );
+        }
+        self
+    }
+
     /// Returns the local root mean square, downscaled by `factor`. `sigma` is the standard
     /// deviation of the Gaussian window, in pixels of this plane.
     pub fn local_rms(&self, sigma: f64, factor: f64) -> Self {
-        let squares = Self::downscale_rows(self.width, self.height, factor, |y, squares| {
-            vectorised(|| squares.iter_mut().zip(self.row(y)).for_each(|(out, v)| *out = v * v));
-        });
-        let mut rms = squares.blurred(sigma / factor);
+        let mut rms = self.downscaled_product(self, factor).blurred(sigma / factor);
         rms.values.iter_mut().for_each(|v| *v = v.sqrt());
         rms
     }
@@ -242,27 +268,42 @@ impl Plane {
             .collect();
         let total: f64 = kernel.iter().sum();
         let kernel: Vec<f32> = kernel.iter().map(|k| (k / total) as f32).collect();
-        let mut vertical = Self::new(self.width, self.height);
         let mut out = Self::new(self.width, self.height);
         let mut padded = vec![0.0; self.width + 2 * radius];
         for y in 0..self.height {
-            for (i, &k) in kernel.iter().enumerate() {
-                let src = self.row((y + i).saturating_sub(radius).min(self.height - 1));
-                vectorised(|| {
-                    vertical.row_mut(y).iter_mut().zip(src).for_each(|(d, v)| *d += k * v)
-                });
-            }
-            let row = vertical.row(y);
-            padded[..radius].fill(row[0]);
-            padded[radius..radius + self.width].copy_from_slice(row);
-            padded[radius + self.width..].fill(row[self.width - 1]);
-            for (i, &k) in kernel.iter().enumerate() {
-                vectorised(|| {
-                    out.row_mut(y).iter_mut().zip(&padded[i..]).for_each(|(o, v)| *o += k * v)
-                });
-            }
+            let neighbour =
+                |i: usize| self.row((y + i).saturating_sub(radius).min(self.height - 1));
+            let (left, rest) = padded.split_at_mut(radius);
+            let (row, right) = rest.split_at_mut(self.width);
+            write_weighted_sum(&kernel, neighbour, row);
+            left.fill(row[0]);
+            right.fill(row[self.width - 1]);
+            write_weighted_sum(&kernel, |i| &padded[i..], out.row_mut(y));
         }
         out
+    }
+}
+
+/// Writes the sum of `weights[i]` times `row(i)` to `out`. No row may be shorter than `out`.
+fn write_weighted_sum<'a>(weights: &[f32], row: impl Fn(usize) -> &'a [f32], out: &mut [f32]) {
+    out.fill(0.0);
+    // With four terms in each pass, `out` is loaded and stored less often.
+    let (groups, rest) = weights.as_chunks::<4>();
+    for (group, &k) in groups.iter().enumerate() {
+        let [a, b, c, d] = std::array::from_fn(|i| row(4 * group + i));
+        let terms = izip!(&mut *out, a, b, c, d);
+        vectorised(
+            #[inline(always)]
+            move || {
+                for (sum, a, b, c, d) in terms {
+                    *sum = *sum + k[0] * a + k[1] * b + k[2] * c + k[3] * d;
+                }
+            },
+        );
+    }
+    for (i, &weight) in (4 * groups.len()..).zip(rest) {
+        let terms = out.iter_mut().zip(row(i));
+        vectorised(move || terms.for_each(|(sum, value)| *sum += weight * value));
     }
 }
 

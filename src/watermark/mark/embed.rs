@@ -200,22 +200,25 @@ impl Embedder {
         strength: Strength,
         id: u64,
     ) -> WatermarkSignal<'a> {
+        let frame = plan.frame();
         let step = plan.units_per_pixel * OVERSAMPLING as f64;
         let tile = self.pattern.tile(Some(&self.code.encode(id)));
-        let tile = plan.lay_over(tile, |_, length| LerpTaps::repeated(TILE, length, step));
-        let chips = plan.frame().chips();
-        let fine_band = self.fingerprints.signal(id, Band::Fine, chips);
-        let stretch =
-            |chips, length| LerpTaps::stretched(chips, length, length as f64 / chips as f64);
-        let low_chips = chips.map(|length| Plane::scaled_len(length, LOW_CHIP_FACTOR));
-        let low_band = self.fingerprints.signal(id, Band::Low, low_chips);
-        let low_band = upsample(&low_band, chips, LOW_CHIP_FACTOR).to_plane();
+        let tile = plan.lay_over(tile, |axis| LerpTaps::repeated(TILE, frame.pixels[axis], step));
+        let fine_chips = frame.chips();
+        let band = |band, chip_factor: f64| {
+            let chips = fine_chips.map(|length| Plane::scaled_len(length, chip_factor));
+            plan.lay_over(self.fingerprints.signal(id, band, chips), |axis| {
+                let length = frame.pixels[axis];
+                let chip_pixels = chip_factor * length as f64 / fine_chips[axis] as f64;
+                LerpTaps::stretched(chips[axis], length, chip_pixels)
+            })
+        };
         WatermarkSignal {
             plan,
             strength,
             tile,
-            fine_band: plan.lay_over(fine_band, stretch),
-            low_band: plan.lay_over(low_band, stretch),
+            fine_band: band(Band::Fine, 1.0),
+            low_band: band(Band::Low, LOW_CHIP_FACTOR),
             mask_row: vec![0.0; plan.width],
             low_row: vec![0.0; plan.width],
         }
@@ -311,13 +314,14 @@ impl WatermarkPlan {
         }
     }
 
-    /// Interpolates an upright `layer` to the stored image. `taps` gets the length of one axis in
-    /// the layer and in the image.
-    fn lay_over(&self, layer: Plane, taps: impl Fn(usize, usize) -> LerpTaps) -> UpsampledPlane {
+    /// Interpolates an upright `layer` to the stored image. `taps` gets an axis of the upright
+    /// image: 0 for x, and 1 for y.
+    fn lay_over(&self, layer: Plane, taps: impl Fn(usize) -> LerpTaps) -> UpsampledPlane {
         let axes = self.stored_axes();
         let layer = if axes.is_transposed { layer.transposed() } else { layer };
-        let x_taps = taps(layer.width, self.width).reversed_if(axes.reverses_x);
-        let y_taps = taps(layer.height, self.height).reversed_if(axes.reverses_y);
+        let [x_axis, y_axis] = if axes.is_transposed { [1, 0] } else { [0, 1] };
+        let x_taps = taps(x_axis).reversed_if(axes.reverses_x);
+        let y_taps = taps(y_axis).reversed_if(axes.reverses_y);
         UpsampledPlane::new(&layer, &x_taps, y_taps)
     }
 

@@ -25,6 +25,9 @@ const PYRAMID: [PyramidLevel; 3] = [
     PyramidLevel { chips_per_sample: 2, iterations: 3 },
     PyramidLevel { chips_per_sample: 1, iterations: 3 },
 ];
+/// A level of the pyramid is done once a step is shorter than this many of its samples (root mean
+/// square).
+const CONVERGED_STEP_SAMPLES: f32 = 0.01;
 /// The iterations of the comparison with the pattern.
 const PATTERN_ITERATIONS: usize = 5;
 /// Neighbouring samples are correlated, so each counts as this share of an independent one.
@@ -89,6 +92,12 @@ fn sum_by_block(
         }
     }
     sums
+}
+
+/// Returns the root mean square of the distances between two displacements, in units.
+fn rms_distance(a: &Flow, b: &Flow) -> f32 {
+    let pairs = a.iter().zip(b).flat_map(|(a, b)| a.values.iter().zip(&b.values));
+    (pairs.map(|(a, b)| (a - b).powi(2)).sum::<f32>() / a[0].values.len() as f32).sqrt()
 }
 
 impl Displacement {
@@ -187,7 +196,8 @@ impl Displacement {
             let [slope_x, slope_y] =
                 target.gradient().map(|slope| slope.map(|v| v * samples_per_unit));
             for _ in 0..iterations {
-                let seen = resampler.resample(Some(&self.flow()));
+                let flow = self.flow();
+                let seen = resampler.resample(Some(&flow));
                 let error = normalised(&seen.luma).zip(&target, |seen, target| target - seen);
                 // Captions and stickers have a large error, and so count little.
                 let weight = error.clone().map(|v| v * v).blurred(2.5);
@@ -200,6 +210,9 @@ impl Displacement {
                         .map(|term| term * weight.values[i] * INDEPENDENT_SHARE)
                 });
                 self.update(Equations { sums }, &ORIGINAL_PRIOR);
+                if rms_distance(&flow, &self.flow()) * samples_per_unit < CONVERGED_STEP_SAMPLES {
+                    break;
+                }
             }
         }
         Some(())

@@ -1,4 +1,4 @@
-"""Measures what tracing costs a node: CPU time per trace, and memory and elections under load. Needs Linux."""
+"""Measures what marking and tracing cost a node: CPU time, and memory and elections under load. Needs Linux."""
 
 import base64
 import collections
@@ -10,11 +10,11 @@ import re
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import graphics
 import leaks
 from client import BUSY, RECIPIENTS, Client, nodes, running
-from graphics import ASSETS
 from images import cropped, decode, jpeg, load, resized, scaled
-from trials import Case, generator, judge, log
+from trials import Case, generator, is_informed, judge, log
 
 PHOTOS_MAX = 5
 # The easy case takes only a few clock ticks, so it needs more samples.
@@ -22,7 +22,8 @@ EASY_ROUNDS = len(RECIPIENTS)
 BATCH = 1000
 MEMORY_MIB = 512
 CLIENTS = 8
-EASY, NOTHING = "easy case", "nothing found: unrelated photo"
+EASY = "easy case"
+CROWD = f"{EASY}, many recipients"
 
 
 @dataclasses.dataclass
@@ -94,11 +95,25 @@ def cpu(options, running_nodes, photos, unmarked, others):
     originals = [options.directory / f"2mp-{photo.name}" for photo in photos[:PHOTOS_MAX]]
     for photo, original in zip(photos, originals, strict=False):
         original.write_bytes(jpeg(two_megapixels(load(photo)), 92))
-    copies = {node: [client.distribute(original) for original in originals] for node, client in clients.items()}
     strangers = [two_megapixels(load(path)) for path in itertools.islice(itertools.cycle(unmarked), len(originals))]
-    blind = [column for column in running_nodes if column != "original"]
-    informed = [column for column in running_nodes if column == "original"]
+    blind = [column for column in running_nodes if not is_informed(column)]
+    informed = [column for column in running_nodes if is_informed(column)]
     original_count = len(originals)
+
+    def measure_marks(kind, files):
+        """Marks each file for all recipients. Returns the copies by node and file."""
+        first_s, further_s = collections.Counter(), collections.Counter()
+        marked = collections.defaultdict(list)
+        for file, (node, client) in itertools.product(files, clients.items()):
+            before_s = nodes.cpu_s(node.process.pid)
+            first = client.distribute(file, RECIPIENTS[:1])
+            between_s = nodes.cpu_s(node.process.pid)
+            marked[node].append(first + client.distribute(file, RECIPIENTS[1:]))
+            first_s[node] += between_s - before_s
+            further_s[node] += (nodes.cpu_s(node.process.pid) - between_s) / len(RECIPIENTS[1:])
+        for column, (row, seconds) in itertools.product(blind, (("first", first_s), ("further", further_s))):
+            costs[f"mark {kind}, {row} copy", column] = Cost(1000 * seconds[running_nodes[column]] / len(files), [])
+        return marked
 
     def measure(row, columns, make, rounds=original_count):
         """`make` takes a node and the number of a round, and returns the leak and the guilty copies."""
@@ -108,7 +123,7 @@ def cpu(options, running_nodes, photos, unmarked, others):
                 node = running_nodes[column]
                 file, guilty = make(node, number)
                 before_s = nodes.cpu_s(node.process.pid)
-                response = clients[node].trace(file, [original] if column == "original" else ())
+                response = clients[node].trace(file, [original] if is_informed(column) else ())
                 seconds[column] += nodes.cpu_s(node.process.pid) - before_s
                 outcomes[column].append(judge("cpu", Case(row, None, guilty, []), original, column, *response))
         for column in columns:
@@ -129,20 +144,22 @@ def cpu(options, running_nodes, photos, unmarked, others):
             client.trace(recompressed(copies[node][0][2])[0])
 
     pages = [jpeg(decode(leaks.web(image, rng, others, 720)), 80) for image in strangers]
+    copies = measure_marks("a photo", originals)
+    drawn = [graphics.write(kind, options.directory, options.seed) for kind in graphics.KINDS]
+    measure_marks("a graphic", drawn)
     warm_up()
-    measure(EASY, blind, easy, EASY_ROUNDS)
-    measure(NOTHING, blind + informed, lambda _, number: (jpeg(strangers[number], 80), []))
+    measure(EASY, blind + informed, easy, EASY_ROUNDS)
+    measure("nothing found: unrelated photo", blind + informed, lambda _, number: (jpeg(strangers[number], 80), []))
     measure("nothing found: unrelated web page", blind + informed, lambda _, number: (pages[number], []))
     measure("hard leak: photo of a screen", blind + informed, hard)
 
     # The crowd gets its own image, so that the other rows keep their twelve recipients.
     crowd, records = {}, {}
     for node in {running_nodes[column] for column in blind}:
-        crowd[node] = clients[node].distribute(ASSETS / "dandelions.jpg")
+        crowd[node] = clients[node].distribute(graphics.ASSETS / "dandelions.jpg")
         records[node] = real_record(node, crowd[node][0])
         restore(node, recipients_of(records[node], options.recipients - len(RECIPIENTS), rng))
-    row = f"{EASY}, {options.recipients:,} recipients"
-    measure(row, blind, lambda node, number: recompressed(crowd[node][number]), EASY_ROUNDS)
+    measure(CROWD, blind, lambda node, number: recompressed(crowd[node][number]), EASY_ROUNDS)
     for node, record in records.items():
         log(f"cpu: adding {options.records:,} records")
         restore(node, unrelated_records(record, options.records, rng, others))
@@ -173,7 +190,7 @@ def under_load(options, columns, photos, others):
             for case, file, column in itertools.islice(itertools.cycle(work), 3 * number, None):
                 if time.monotonic() > deadline:
                     return results
-                status, response = client.trace(file, case.originals if column == "original" else (), attempts=1)
+                status, response = client.trace(file, case.originals if is_informed(column) else (), attempts=1)
                 results.append((status, judge("load", case, case.originals[0], column, status, response)))
                 if status in (0, *BUSY):
                     time.sleep(0.1)

@@ -7,9 +7,14 @@ import numpy as np
 
 import costs
 import leaks
-from trials import UNSOLVED
+from trials import BASELINE_OF, UNSOLVED, is_baseline
 
-TITLES = {"baseline": "baseline", "blind": "blind", "original": "with `--original`"}
+TITLES = {
+    "baseline": "baseline, blind",
+    "blind": "blind",
+    "baseline-original": "baseline with `--original`",
+    "original": "with `--original`",
+}
 SIMPLE_PAIRS = ("chain: copy marked again", "chain: saved, marked again", "collage: halves")
 
 
@@ -118,16 +123,13 @@ class Report:
         return [self.row(row, cell, section, row.__eq__) for row in rows]
 
     def cpu_rows(self):
-        """Compares each blind row with the baseline's, and each row with an original with its "nothing found"."""
-
         def cell(row, column):
             if not (cost := self.cpu.get((row, column))):
                 return ""
             if errors := sum(bool(outcome.error) for outcome in cost.outcomes):
                 return f"{errors} failed"
-            baseline_row = costs.NOTHING if column == "original" else row
-            baseline = column != "baseline" and self.cpu.get((baseline_row, "baseline"))
-            ratio = f" = {cost.mean_ms / baseline.mean_ms:.1f} ×" if baseline else ""
+            baseline = self.cpu.get((row, BASELINE_OF.get(column)))
+            ratio = f" = {cost.mean_ms / baseline.mean_ms:.2f} ×" if baseline else ""
             lost = sum(not outcome.is_complete for outcome in cost.outcomes)
             return f"{cost.mean_ms:.0f} ms{ratio}" + (f", {lost} of {len(cost.outcomes)} not traced" if lost else "")
 
@@ -173,10 +175,7 @@ class Report:
 
     def print(self):
         header = [TITLES[column] for column in self.columns]
-        note = (
-            "CPU is the node's mean time for a JPEG leak of 2 megapixels. A blind ratio compares with the baseline in "
-            f'the same row. A ratio with the original compares with the baseline\'s "{costs.NOTHING}".'
-        )
+        note = "CPU is the node's mean time for an image of 2 megapixels. A ratio compares with the baseline."
         print_table(f"Acceptance, {len(self.photos)} photos", header, self.acceptance(), note if self.cpu else "")
         note = (
             "A fraction counts the guilty recipients who were named. `wrong` counts leaks for which an uninvolved "
@@ -190,12 +189,16 @@ class Report:
         self.print_other_tools()
         print_table("Unmarked images", header, [self.row("responses by `match`", matches, "unmarked")])
         rows = [
+            self.row("the many recipients of one image", innocent_scores, "cpu", costs.CROWD.__eq__),
             self.row("unmarked images", innocent_scores, "unmarked"),
             self.row("uninvolved recipients in attacks", innocent_scores, "attribution"),
             self.row("the framed recipient, without the unsolved forgery", framed_scores, "attribution",
                      UNSOLVED.__ne__),
         ]
-        note = "The first two rows should be standard normal. Leaks of one photo are not independent samples."
+        note = (
+            "Scores of uninvolved recipients should be standard normal. A copy gets nearly the same blind score in all "
+            "leaks of its photo, so there are only about as many independent samples as recipients."
+        )
         print_table("Fingerprint scores of innocent recipients", header, rows, note)
         self.print_load()
         errors = collections.Counter((it.column, it.error[:120]) for it in self.outcomes if it.error)
@@ -222,7 +225,7 @@ class Report:
 
     def failures(self):
         """Returns why the run failed. The baseline cannot fail it."""
-        tested = [outcome for outcome in self.outcomes if outcome.column != "baseline"]
+        tested = [outcome for outcome in self.outcomes if not is_baseline(outcome.column)]
         wrong_count = sum(outcome.is_wrong and outcome.row != UNSOLVED for outcome in tested)
         errors = sum(bool(outcome.error) and outcome.section != "load" for outcome in tested)
         checks = [(wrong_count, f"{wrong_count} traces named an uninvolved recipient"),

@@ -6,7 +6,7 @@
     leaks        everyday leaks of photos and graphics (leaks.py)
     attribution  forgeries, chains, collages, removal and collusion (attacks.py)
     unmarked     names from edited crops of the originals, and of unrelated photos
-    cpu          the node's CPU time per trace (costs.py)
+    cpu          the node's CPU time per copy and per trace (costs.py)
     load         memory and elections while clients trace hard leaks on three nodes
 
 The sections from `edits` to `unmarked` share one ledger, in which each photo has twelve recipients. The photos
@@ -47,10 +47,10 @@ import leaks
 import trials
 from client import RECIPIENTS, Client, MarkError, named, running
 from report import Report
-from trials import Build, Case, generator, log
+from trials import Build, Case, generator, is_baseline, is_informed, log
 
 SECTIONS = ["psnr", "edits", "leaks", "attribution", "unmarked", "cpu", "load"]
-COLUMNS = ["baseline", "blind", "original"]
+COLUMNS = ["baseline", "blind", "baseline-original", "original"]
 UNMARKED_BATCH = 50
 
 
@@ -106,7 +106,7 @@ def try_unmarked(options, builds, source, original, numbers):
         return edits.edited_file(all_steps[rng.integers(len(all_steps))], part)
 
     cases = (Case(f"image {n}", partial(make, n), [], [] if n % 10 else [original]) for n in numbers)
-    if options.columns == ["original"]:
+    if all(map(is_informed, options.columns)):
         cases = (case for case in cases if case.originals)
     return trials.run(options, "unmarked", builds, source, cases)
 
@@ -143,7 +143,7 @@ class Benchmark:
         """Starts an empty node for each binary. Returns pairs of node and columns."""
         started = []
         for label, binary in (("baseline", self.options.baseline), ("tested", self.options.stegcluster)):
-            if columns := [it for it in self.options.columns if (it == "baseline") == (label == "baseline")]:
+            if columns := [it for it in self.options.columns if is_baseline(it) == (label == "baseline")]:
                 cluster = stack.enter_context(running(binary, self.options.directory / f"{name}-{label}"))
                 started.append((cluster.nodes[0], columns))
         return started
@@ -158,7 +158,7 @@ class Benchmark:
             started = self.start(self.stack, "ledger")
             self.builds = [Build(Client.of(node), columns) for node, columns in started]
             self.distribute(self.photos, RECIPIENTS)
-            if self.options.save and self.options.columns != ["baseline"]:
+            if self.options.save and not all(map(is_baseline, self.options.columns)):
                 log("To trace the saved leaks again: " + " ".join(map(str, started[-1][0].process.args)))
         return self.builds
 
@@ -215,7 +215,7 @@ class Benchmark:
         self.report.outcomes += [outcome for cost in self.report.cpu.values() for outcome in cost.outcomes]
 
     def load(self):
-        if columns := [column for column in self.options.columns if column != "baseline"]:
+        if columns := [column for column in self.options.columns if not is_baseline(column)]:
             self.report.load = costs.under_load(self.options, columns, self.photos, self.others)
             self.report.outcomes += self.report.load.outcomes
 
@@ -287,9 +287,9 @@ def parse_options():
     add("--baselines", type=int, default=0, metavar="N", help="edits: also test two other tools on N photos")
     add("--sheet", type=pathlib.Path, metavar="FILE", help="only draw a photo after some edits, with the results")
     options = parser.parse_args()
-    options.columns = options.columns or COLUMNS[0 if options.baseline else 1 :]
-    if "baseline" in options.columns and not options.baseline:
-        parser.error("the column baseline needs --baseline")
+    options.columns = options.columns or [it for it in COLUMNS if options.baseline or not is_baseline(it)]
+    if any(map(is_baseline, options.columns)) and not options.baseline:
+        parser.error("the baseline's columns need --baseline")
     if options.count < 2:
         parser.error("--count must be at least 2")
     if options.save and options.save.exists():
@@ -298,7 +298,7 @@ def parse_options():
 
 
 def check_tools(options):
-    binaries = {options.baseline if column == "baseline" else options.stegcluster for column in options.columns}
+    binaries = {options.baseline if is_baseline(column) else options.stegcluster for column in options.columns}
     if {"attribution", "cpu", "load"} & set(options.only):
         binaries.add(browser.BINARY)
     missing = {f"the program {binary}" for binary in binaries if not shutil.which(binary)}

@@ -15,6 +15,16 @@ from client import Client, MarkError, named
 
 # This image really is made from the framed recipient's copy, so no watermark can clear that recipient.
 UNSOLVED = "frame: post of same image, own fine detail"
+# The columns of the tested binary, each with the column of the older binary that it is compared with.
+BASELINE_OF = {"blind": "baseline", "original": "baseline-original"}
+
+
+def is_baseline(column):
+    return column not in BASELINE_OF
+
+
+def is_informed(column):
+    return column in ("original", "baseline-original")
 
 
 def log(line):
@@ -111,13 +121,13 @@ def run(options, section, builds, source, cases):
             file, failure = None, (0, {"error": str(error)})
         for build in builds:
             for column in build.columns:
-                if column == "original" and not case.originals:
+                if is_informed(column) and not case.originals:
                     continue
-                status, response = failure or build.client.trace(file, case.originals if column == "original" else ())
+                status, response = failure or build.client.trace(file, case.originals if is_informed(column) else ())
                 outcome = judge(section, case, source, column, status, response)
                 outcomes.append(outcome)
                 is_right = outcome.is_in_order if case.row.startswith("chain") else outcome.is_complete
-                if options.save and file and column != "baseline" and (outcome.is_wrong or not is_right):
+                if options.save and file and not is_baseline(column) and (outcome.is_wrong or not is_right):
                     save(options.save / section, case, outcome, file, response)
     return outcomes
 

@@ -32,8 +32,10 @@ const INFORMED_PATTERN_SHARE_MIN: f32 = 0.35;
 const BLIND_PATTERN_SHARE_MIN: f32 = 0.2;
 /// The same share for the low band, of which an estimated pattern holds even less.
 const LOW_PATTERN_SHARE_MIN: f32 = 0.5;
-/// If the low band names a copy, its fine band may be this much too faint, by chance.
-const FINE_BAND_SLACK: f32 = 3.0;
+/// With this [`Measurement::detail`], the fine detail of a leak comes from that copy.
+const DETAIL_MIN: f32 = 4.5;
+/// Beside such a copy, the low band of another one counts only if it has this share of that score.
+const DETAIL_SHARE_MIN: f32 = 0.5;
 /// A rectangle with less of the evidence's variance than this is not tested.
 const VARIANCE_MIN: f32 = 0.01;
 
@@ -59,6 +61,11 @@ impl Measurement {
     /// Returns the fine band's score in the whole image.
     fn fine(&self) -> f32 {
         self.tiles.iter().sum()
+    }
+
+    /// Returns one standard normal score for the fine band and the pattern.
+    fn detail(&self) -> f32 {
+        (self.fine() + self.pattern) / 2f32.sqrt()
     }
 }
 
@@ -147,6 +154,7 @@ struct Judge {
     /// The highest score of a fine band in the whole image, and of a low band.
     strongest_fine: f32,
     strongest_low: f32,
+    strongest_detail: f32,
     pattern_share_min: f32,
     /// The number of hypotheses about a fingerprint in the whole image.
     fingerprint_hypotheses: f64,
@@ -170,6 +178,7 @@ impl Judge {
             parts: rectangles.filter_map(|tiles| Part::new(tiles, variances, copies)).collect(),
             strongest_fine: copies.iter().map(Measurement::fine).fold(0.0, f32::max),
             strongest_low: copies.iter().filter_map(|copy| copy.low).fold(0.0, f32::max),
+            strongest_detail: copies.iter().map(Measurement::detail).fold(0.0, f32::max),
             pattern_share_min: match mode {
                 Mode::Blind => BLIND_PATTERN_SHARE_MIN,
                 Mode::Informed => INFORMED_PATTERN_SHARE_MIN,
@@ -181,7 +190,12 @@ impl Judge {
     }
 
     fn judge(&self, copy: &Measurement) -> CopyScore {
-        let whole = copy.fingerprint;
+        // The lower score keeps the bound on the probability of a coincidence.
+        let whole = if self.has_foreign_detail(copy) {
+            copy.fingerprint.min(copy.fine())
+        } else {
+            copy.fingerprint
+        };
         let pattern = copy.pattern;
         let result =
             |fingerprint, outcome| CopyScore { id: copy.id, fingerprint, pattern, outcome };
@@ -203,23 +217,27 @@ impl Judge {
         if chance <= CHANCE_MAX {
             result(local, Outcome::Named { chance, chance_if_forged: chance })
         } else if tail(pattern) * self.word_hypotheses <= CHANCE_MAX {
-            result(whole, Outcome::Unconfirmed)
-        } else if alone <= CHANCE_MAX {
-            result(whole, Outcome::Faint)
+            result(copy.fingerprint, Outcome::Unconfirmed)
+        } else if tail(copy.fingerprint) * self.fingerprint_hypotheses <= CHANCE_MAX {
+            result(copy.fingerprint, Outcome::Faint)
         } else {
-            result(whole, Outcome::Absent)
+            result(copy.fingerprint, Outcome::Absent)
         }
+    }
+
+    /// Returns true if the leak's fine detail comes from another copy. The low band of `copy` then
+    /// proves nothing, because a forger can take it from a thumbnail.
+    fn has_foreign_detail(&self, copy: &Measurement) -> bool {
+        self.strongest_detail >= DETAIL_MIN
+            && copy.detail() < DETAIL_SHARE_MIN * self.strongest_detail
     }
 
     /// Returns true if one band of `copy` is in proportion to its pattern and to the other copies.
     fn is_proportionate(&self, copy: &Measurement) -> bool {
         let low_min =
             (STRONGEST_SHARE_MIN * self.strongest_low).max(LOW_PATTERN_SHARE_MIN * copy.pattern);
-        // A forger can take the low frequencies of his own copy from somebody else's thumbnail.
-        let has_foreign_detail =
-            copy.fine() + FINE_BAND_SLACK < STRONGEST_SHARE_MIN * self.strongest_fine;
         copy.fine() >= self.proportionate_min(copy, self.strongest_fine)
-            || (copy.low.is_some_and(|low| low >= low_min) && !has_foreign_detail)
+            || (copy.low.is_some_and(|low| low >= low_min) && !self.has_foreign_detail(copy))
     }
 
     /// Returns the fine band's lowest score that is in proportion to the pattern of `copy`, and to
@@ -292,6 +310,21 @@ mod tests {
     #[test]
     fn faint_fingerprint_beside_a_strong_one_names_nobody() {
         assert_eq!(outcome(&[(9.0, 0.0), (80.0, 25.0)], FIRST), Outcome::Faint);
+    }
+
+    #[test]
+    fn low_band_names_nobody_if_the_detail_is_from_another_copy() {
+        let copy = |id, fine: f32, low, pattern| {
+            Measurement::new(id, [fine * SHARE; TILES * TILES], Some(low), pattern)
+        };
+        let is_named_beside = |other| {
+            let copies = [copy(0, 2.5, 14.0, 2.0), other];
+            let scores = accuse(&copies, &[SHARE; TILES * TILES], FIRST, Mode::Informed);
+            scores.copies.iter().any(|copy| copy.id == 0 && copy.is_named())
+        };
+        assert!(!is_named_beside(copy(1, 9.0, 10.0, 8.0)), "a forger");
+        assert!(is_named_beside(copy(1, 3.0, 14.0, 4.0)), "a colluder");
+        assert!(is_named_beside(copy(1, 1.0, 0.0, 1.0)), "an uninvolved copy");
     }
 
     #[test]

@@ -28,6 +28,8 @@ const PYRAMID: [PyramidLevel; 3] = [
 /// A level of the pyramid is done once a step is shorter than this many of its samples (root mean
 /// square).
 const CONVERGED_STEP_SAMPLES: f32 = 0.01;
+/// The subtraction of an original absorbs a displacement of this size (root mean square).
+const NEGLIGIBLE_UNITS: f32 = 0.1;
 /// The iterations of the comparison with the pattern.
 const PATTERN_ITERATIONS: usize = 5;
 /// Neighbouring samples are correlated, so each counts as this share of an independent one.
@@ -112,6 +114,12 @@ impl Displacement {
     pub fn flow(&self) -> Flow {
         let [x, y] = self.polynomial(&self.coefficients);
         [x.zip(&self.local[0], |a, b| a + b), y.zip(&self.local[1], |a, b| a + b)]
+    }
+
+    /// Returns true if the displacement is too small to be worth resampling the suspect.
+    pub fn is_negligible(&self) -> bool {
+        let none = self.local.each_ref().map(|plane| Plane::new(plane.width, plane.height));
+        rms_distance(&self.flow(), &none) < NEGLIGIBLE_UNITS
     }
 
     /// Returns the values of the monomials at each block.

@@ -88,12 +88,14 @@ impl Observation {
             original.layers.iter().filter_map(|layer| layer.reference(frame, to_original));
         let compared = references.map(|reference| (reference.compare(&rectified), reference));
         let (mut comparison, reference) = compared.max_by(|(a, _), (b, _)| a.order(b))?;
+        let mut displacement = Displacement::new(frame);
         // The comparison with the thumbnail tolerates as much misalignment as can be repaired.
         if comparison.verdict > Verdict::Different
             || thumbnail.compare(&rectified)?.verdict > Verdict::Different
         {
-            let mut displacement = Displacement::new(frame);
             displacement.fit_original(frame, &luma, to_suspect, &reference.luma);
+        }
+        if !displacement.is_negligible() {
             let aligned = resampler.resample(Some(&displacement.flow()));
             let refined = reference.compare(&aligned);
             let similarity_min = REFINED_SIMILARITY_SHARE_MIN * comparison.similarity;

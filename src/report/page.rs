@@ -19,7 +19,7 @@ use stegcluster_imaging::preview::Preview;
 use stegcluster_plot::{Axis, Figure, Panel, Series, SeriesStyle, colours};
 use stegcluster_types::Digest;
 
-use super::text::{changes, odds, percent, recipient};
+use super::text::{OTHER_IMAGE, changes, odds, percent, recipient};
 
 const LEAK_SIDE_PIXELS_MAX: u32 = 1600;
 /// An original has no watermark, so the page shows it no larger than necessary.
@@ -66,6 +66,9 @@ impl Report<'_> {
     /// Returns the page. An image that cannot be decoded is replaced by a note.
     pub fn html(&self) -> String {
         let response = self.response;
+        let entries = self.summary.chunk_by(|_, next| next.starts_with(' '));
+        let (other_images, entries): (Vec<_>, Vec<_>) =
+            entries.partition(|lines| lines[0].starts_with(OTHER_IMAGE));
         let page = html! {
             (DOCTYPE)
             html lang="en" {
@@ -77,32 +80,38 @@ impl Report<'_> {
                     style { (PreEscaped(include_str!("page.css"))) }
                 }
                 body {
-                    (self.header())
-                    h2 { "The traced file" }
-                    (self.figures())
-                    @for (number, image) in (1..).zip(&response.images) {
-                        (image_section(number, image))
+                    (self.header(&entries))
+                    main {
+                        h2 { "The traced file" }
+                        (self.figures())
+                        @if !other_images.is_empty() {
+                            h2 { "Other images in the file" }
+                            (paragraphs(&other_images))
+                        }
+                        @for (number, image) in (1..).zip(&response.images) {
+                            (image_section(number, image))
+                        }
+                        @if response.is_traced() {
+                            h2 { "Records" }
+                            @for view in &response.records { (record_table(view)) }
+                        }
+                        @if !response.warnings.is_empty() {
+                            h2 { "Warnings" }
+                            (list(&response.warnings))
+                        }
+                        h2 { "This trace" }
+                        (self.provenance())
+                        h2 { "Limits" }
+                        (list(&LIMITS))
                     }
-                    @if response.is_traced() {
-                        h2 { "Records" }
-                        @for view in &response.records { (record_table(view)) }
-                    }
-                    @if !response.warnings.is_empty() {
-                        h2 { "Warnings" }
-                        (list(&response.warnings))
-                    }
-                    h2 { "This trace" }
-                    (self.provenance())
-                    h2 { "Limits" }
-                    (list(&LIMITS))
                 }
             }
         };
         page.into_string() + "\n"
     }
 
-    /// Returns the verdict, with the summary of the names and leads.
-    fn header(&self) -> Markup {
+    /// Returns the verdict, with the `entries` of the summary that bear on it.
+    fn header(&self, entries: &[&[String]]) -> Markup {
         let response = self.response;
         let copies = response.records.iter().filter(|view| view.record.mark.is_some());
         let names = copies.map(recipient).collect_vec();
@@ -120,13 +129,7 @@ impl Report<'_> {
             header class=(if response.is_traced() { "traced" } else { "untraced" }) {
                 p class="quiet" { "Trace of " (escape_invisible(self.name)) }
                 h1 { (escape_invisible(&verdict)) }
-                @for line in self.summary {
-                    @if let Some(detail) = line.strip_prefix("  ") {
-                        p class="detail" { (escape_invisible(detail)) }
-                    } @else {
-                        p { (escape_invisible(line)) }
-                    }
-                }
+                (paragraphs(entries))
             }
         }
     }
@@ -365,7 +368,7 @@ fn score_table(scores: &[CopyScore]) -> Markup {
     ];
     let listed = (1..).zip(scores).filter(|(rank, score)| *rank <= TABLE_SCORES || score.named);
     html! {
-        div class="scores" role="region" aria-label="The best scores" tabindex="0" {
+        div class="scores" role="group" aria-label="The best scores" tabindex="0" {
             table {
                 caption { "The best scores" }
                 thead { tr { @for name in HEADER { th { (name) } } } }
@@ -423,6 +426,19 @@ fn facts(caption: Option<&str>, rows: &[(&str, String)]) -> Markup {
     }
 }
 
+/// Returns entries of the summary. Each is a line, followed by its details.
+fn paragraphs(entries: &[&[String]]) -> Markup {
+    html! {
+        @for line in entries.iter().copied().flatten() {
+            @if let Some(detail) = line.strip_prefix("  ") {
+                p class="detail" { (escape_invisible(detail)) }
+            } @else {
+                p { (escape_invisible(line)) }
+            }
+        }
+    }
+}
+
 fn list(items: &[impl AsRef<str>]) -> Markup {
     html! { ul { @for item in items { li { (escape_invisible(item.as_ref())) } } } }
 }
@@ -464,6 +480,18 @@ mod tests {
         let page = html("leak.png", b"corrupt", &lead(LeadKind::Forgery, &copy("anna", "a")));
         assert!(page.contains("<h1>Nobody is named: probable forgery</h1>"), "{page}");
         assert!(page.contains("cannot be shown") && !page.contains("<h2>Records"), "{page}");
+    }
+
+    #[test]
+    fn lead_for_another_image_is_not_part_of_the_verdict() {
+        let mut other = copy("bob", "other");
+        other.cover_sha256 = Digest::sha256(b"other");
+        let mut response = naming(&[&[&copy("anna", "a")]]);
+        response.leads = lead(LeadKind::Similar, &other).leads;
+        let page = html("leak.png", b"", &response);
+        let (verdict, rest) = page.split_once("</header>").unwrap();
+        assert!(!verdict.contains("not proof") && rest.contains("lead, not proof"), "{page}");
+        assert!(!page.contains(&format!("record {}", other.id)), "{page}");
     }
 
     #[test]

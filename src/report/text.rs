@@ -15,6 +15,8 @@ const SIMILARITY_SHOWN: f64 = 0.795;
 
 /// Each advice to use the original contains this. The command line then names its flag.
 pub const ADD_ORIGINAL: &str = "add the original";
+/// A line of the summary begins with this if it is about an image for which nobody is named.
+pub(crate) const OTHER_IMAGE: &str = "for another image, ";
 
 /// The named copies of one image in the file, and the copies that were made from them.
 struct Finding<'a> {
@@ -156,7 +158,7 @@ fn lead_lines(lead: &Lead, response: &TraceResponse) -> Vec<String> {
     };
     let is_other_image =
         response.is_traced() && lead.record.as_ref().is_some_and(|it| !has_name(it));
-    let scope = if is_other_image { "for another image, " } else { "" };
+    let scope = if is_other_image { OTHER_IMAGE } else { "" };
     let label = match lead.kind {
         LeadKind::Unconfirmed | LeadKind::Unrecorded | LeadKind::Similar => "lead, not proof",
         LeadKind::Forgery => "probable forgery",
@@ -171,12 +173,10 @@ fn lead_lines(lead: &Lead, response: &TraceResponse) -> Vec<String> {
             "no evidence against the recipient: the misused watermark is from {}",
             describe(view)
         )),
-        // The record stands only for its image. Its recipient has nothing to do with the file.
-        (_, Some(RecordView { record, .. })) => {
-            let title = record.mark.as_ref().and_then(|mark| mark.title.as_ref());
-            let title = title.map_or_else(String::new, |title| format!("{title}, "));
-            Some(format!("image: {title}as in record {}", record.id))
-        }
+        // The record stands only for its image. Its id would point at an uninvolved recipient.
+        (_, Some(view)) if view.record.mark.is_some() => image_fact(view)
+            .or_else(|| Some(format!("the original's SHA-256: {}", view.record.cover_sha256))),
+        (_, Some(view)) => Some(format!("image: as in record {}", view.record.id)),
         (_, None) => lead.mark.map(|id| format!("watermark {id}")),
     };
     let subject = subject.map(|subject| format!("  {subject}"));
@@ -330,7 +330,7 @@ the copy made for carl (record carl); image: carl.jpg; scaled to 50 %; by chance
         let text = |kind| text(&lead(kind, &record));
         assert!(text(LeadKind::Unconfirmed).starts_with("lead, not proof: MESSAGE\n  unconfirmed"));
         assert!(text(LeadKind::Forgery).starts_with("probable forgery: MESSAGE\n  no evidence"));
-        let similar = "lead, not proof: MESSAGE\n  image: r1.jpg, as in record r1";
+        let similar = "lead, not proof: MESSAGE\n  image: r1.jpg";
         assert_eq!(text(LeadKind::Similar), similar);
     }
 

@@ -228,6 +228,10 @@ describe("three nodes", () => {
       const report = await download(page, "#trace-report");
       assert.equal(report.name, "leaked.report.html");
       assert.match(report.bytes.toString(), /^<!doctype html>.*legal/is);
+      const reportPage = await page.context().browser().newPage();
+      await reportPage.setContent(report.bytes.toString());
+      await assertAccessible(reportPage, "the report");
+      await reportPage.close();
       await page.click("#trace-original-clear");
       await page.waitForSelector("#trace-original:not(.filled)");
 

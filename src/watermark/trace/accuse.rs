@@ -32,6 +32,8 @@ const INFORMED_PATTERN_SHARE_MIN: f32 = 0.35;
 const BLIND_PATTERN_SHARE_MIN: f32 = 0.2;
 /// The same share for the low band, of which an estimated pattern holds even less.
 const LOW_PATTERN_SHARE_MIN: f32 = 0.5;
+/// If the low band names a copy, its fine band may be this much too faint, by chance.
+const FINE_BAND_SLACK: f32 = 3.0;
 /// With this [`Measurement::detail`], the fine detail of a leak comes from that copy.
 const DETAIL_MIN: f32 = 4.5;
 /// Beside such a copy, the low band of another one counts only if it has this share of that score.
@@ -228,8 +230,12 @@ impl Judge {
     /// Returns true if the leak's fine detail comes from another copy. The low band of `copy` then
     /// proves nothing, because a forger can take it from a thumbnail.
     fn has_foreign_detail(&self, copy: &Measurement) -> bool {
-        self.strongest_detail >= DETAIL_MIN
-            && copy.detail() < DETAIL_SHARE_MIN * self.strongest_detail
+        let lacks_detail = self.strongest_detail >= DETAIL_MIN
+            && copy.detail() < DETAIL_SHARE_MIN * self.strongest_detail;
+        // A forged pattern raises that score, but not the fine band's.
+        let lacks_fine_band =
+            copy.fine() + FINE_BAND_SLACK < STRONGEST_SHARE_MIN * self.strongest_fine;
+        lacks_detail || lacks_fine_band
     }
 
     /// Returns true if one band of `copy` is in proportion to its pattern and to the other copies.
@@ -325,6 +331,15 @@ mod tests {
         assert!(!is_named_beside(copy(1, 9.0, 10.0, 8.0)), "a forger");
         assert!(is_named_beside(copy(1, 3.0, 14.0, 4.0)), "a colluder");
         assert!(is_named_beside(copy(1, 1.0, 0.0, 1.0)), "an uninvolved copy");
+    }
+
+    #[test]
+    fn forged_pattern_does_not_make_a_low_band_count() {
+        let victim = Measurement::new(0, [2.0 * SHARE; TILES * TILES], Some(20.0), 24.0);
+        let forger = Measurement::new(1, [40.0 * SHARE; TILES * TILES], Some(10.0), 0.0);
+        let scores = accuse(&[victim, forger], &[SHARE; TILES * TILES], FIRST, Mode::Informed);
+        let named = scores.copies.iter().filter(|copy| copy.is_named());
+        assert_eq!(named.map(|copy| copy.id).collect_vec(), [1]);
     }
 
     #[test]

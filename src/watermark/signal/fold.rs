@@ -8,7 +8,7 @@ use stegcluster_imaging::simd::vectorised;
 
 use crate::signal::demodulate::Symbols;
 use crate::signal::pattern::{Frequency, PERIOD, Pattern};
-use crate::vision::plane::{Plane, RowPair, upsample};
+use crate::vision::plane::Plane;
 
 /// The bilateral filter's Gaussian weights, with a standard deviation of 2 pixels, for the
 /// distances -4 to -1 and 1 to 4.
@@ -21,21 +21,32 @@ const EDGE_LEVELS: f32 = 40.0;
 /// Returns the image minus a separable bilateral filter of it (Pham and van Vliet, 2005). Unlike a
 /// linear high-pass filter, this leaves little of sharp edges, such as those of text.
 fn bilateral_residual(luma: &Plane) -> Plane {
+    const RADIUS: usize = TAPS.len() / 2;
+    const WINDOW: usize = 2 * RADIUS + 1;
     let width = luma.width;
     let height = luma.height;
-    let mut smooth = Plane::new(width, height);
-    let mut padded = vec![0.0; width + 8];
-    for (y, row) in luma.rows().enumerate() {
-        padded[..4].fill(row[0]);
-        padded[4..4 + width].copy_from_slice(row);
-        padded[4 + width..].fill(row[width - 1]);
-        bilateral_row(row, TAPS.map(|tap| &padded[tap..]), smooth.row_mut(y));
-    }
+    // The horizontal pass runs ahead of the vertical one, and keeps only the rows that it still needs.
+    let mut smooth = Plane::new(width, WINDOW);
+    let mut smoothed_rows = 0;
+    let mut padded = vec![0.0; width + 2 * RADIUS];
     let mut residual = Plane::new(width, height);
     for y in 0..height {
-        let neighbours = TAPS.map(|tap| smooth.row((y + tap).saturating_sub(4).min(height - 1)));
+        while smoothed_rows < height.min(y + RADIUS + 1) {
+            let row = luma.row(smoothed_rows);
+            padded[..RADIUS].fill(row[0]);
+            padded[RADIUS..RADIUS + width].copy_from_slice(row);
+            padded[RADIUS + width..].fill(row[width - 1]);
+            bilateral_row(
+                row,
+                TAPS.map(|tap| &padded[tap..]),
+                smooth.row_mut(smoothed_rows % WINDOW),
+            );
+            smoothed_rows += 1;
+        }
+        let neighbour =
+            |tap: usize| smooth.row((y + tap).saturating_sub(RADIUS).min(height - 1) % WINDOW);
         let out = residual.row_mut(y);
-        bilateral_row(smooth.row(y), neighbours, out);
+        bilateral_row(neighbour(RADIUS), TAPS.map(neighbour), out);
         vectorised(|| out.iter_mut().zip(luma.row(y)).for_each(|(out, v)| *out = v - *out));
     }
     residual
@@ -78,17 +89,11 @@ fn bilateral_row(centre: &[f32], neighbours: [&[f32]; 8], out: &mut [f32]) {
 
 /// Suppresses the image content with a bilateral filter and local contrast normalisation.
 pub(crate) fn prefilter(luma: &Plane) -> Plane {
-    let mut detail = bilateral_residual(luma);
-    let contrast = upsample(&detail.local_rms(2.0, 2.0), [luma.width, luma.height], 2.0);
-    for y in 0..luma.height {
-        let RowPair { above, below, weight } = contrast.rows_around(y);
-        vectorised(|| {
-            for (v, (a, b)) in detail.row_mut(y).iter_mut().zip(above.iter().zip(below)) {
-                *v = (*v / (a + weight * (b - a) + 1.5)).clamp(-3.0, 3.0);
-            }
-        });
-    }
-    detail
+    let detail = bilateral_residual(luma);
+    let contrast = detail.local_rms(2.0, 2.0);
+    detail.zip_upsampled(&contrast, 2.0, |detail, contrast| {
+        (detail / (contrast + 1.5)).clamp(-3.0, 3.0)
+    })
 }
 
 /// Returns the coordinate to which phases refer: the centre of the middle one of `length` pixels.

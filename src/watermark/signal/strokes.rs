@@ -99,7 +99,7 @@ fn dark_stroke_residual(luma: &Plane) -> Plane {
     let window = |plane: &Plane| plane.downscale(2.0).blurred(WINDOW_SIGMA / 2.0);
     let sums = window(&ridge.clone().zip(&peak, |ridge, peak| ridge * peak));
     let usual = sums.zip(&window(&ridge), |sum, weight| sum / (weight + 1e-4));
-    let difference = upsample(&usual, luma.size(), 2.0).to_plane().zip(&peak, |usual, peak| {
+    let difference = peak.zip_upsampled(&usual, 2.0, |peak, usual| {
         ((usual - peak) / (usual + FAINT_LEVELS)).clamp(-DIFFERENCE_MAX, DIFFERENCE_MAX)
     });
     difference.zip(&ridge, |difference, ridge| difference * ridge)

@@ -3,9 +3,10 @@
 
 use std::cell::OnceCell;
 
+use itertools::izip;
 use nalgebra::{SMatrix, SVector};
 use stegcluster_imaging::ImageError;
-use stegcluster_imaging::decode::{Image, ImageFile, Shape};
+use stegcluster_imaging::decode::{Image, ImageFile};
 use stegcluster_imaging::luma::{contrasting_background, luma};
 use stegcluster_types::{Background, Digest};
 
@@ -17,7 +18,7 @@ use crate::suspect::decode_with_chroma;
 use crate::verify::similarity::{Comparison, despite_overlay};
 use crate::vision::chroma::Chroma;
 use crate::vision::homography::Homography;
-use crate::vision::plane::{ImageView, Plane};
+use crate::vision::plane::{ImageView, Plane, downscale_grey};
 use crate::vision::resample::{DOWNSCALE_FACTOR_MIN, Rectified, Resampler};
 use crate::vision::sift::Features;
 
@@ -96,10 +97,8 @@ impl Layer {
         let frame = Frame { pixels: [luma.shape.width as usize, luma.shape.height as usize] };
         let factor = ((luma.shape.pixels() as f64).sqrt() / SIDE_MAX).max(1.0);
         let factor = if factor < DOWNSCALE_FACTOR_MIN { 1.0 } else { factor };
-        let small = Plane::from_image(&ImageView::from_grey(luma), factor);
-        let shape = Shape::grey(small.width as u32, small.height as u32);
         let to_pixels = frame.to_pixels().then(&Homography::scaling([1.0 / factor; 2]));
-        Self { luma: Image { shape, raster: small.to_samples() }, to_pixels }
+        Self { luma: downscale_grey(luma, factor), to_pixels }
     }
 
     /// Returns the heap memory in bytes.
@@ -230,11 +229,20 @@ fn match_tones(original: &Plane, suspect: &Plane, valid: &Plane) -> Plane {
     }
     let Some(decomposition) = matrix.cholesky() else { return original.clone() };
     let curve = decomposition.solve(&right);
-    original.clone().map(|level| {
-        let position = position(level);
-        let knot = position as usize;
-        curve[knot] + position.fract() * (curve[knot + 1] - curve[knot])
-    })
+    // A sum of ramps needs no table lookup, so it is vectorised.
+    let darkest = curve[0];
+    let rises: [f32; KNOTS - 1] = std::array::from_fn(|knot| curve[knot + 1] - curve[knot]);
+    original.clone().map(
+        #[inline(always)]
+        move |level| {
+            let position = position(level);
+            let mut toned = darkest;
+            for (knot, rise) in rises.iter().enumerate() {
+                toned += rise * (position - knot as f32).clamp(0.0, 1.0);
+            }
+            toned
+        },
+    )
 }
 
 /// Returns the weighted sum of `detail` and its [`BLURS`] that is nearest to `target`.
@@ -255,9 +263,12 @@ fn match_sharpness(detail: Plane, target: &Plane, valid: &Plane) -> Plane {
         }
         weights = matrix.cholesky().map_or(weights, |matrix| matrix.solve(&right));
     }
-    let add = |sum: Plane, (layer, &weight): (&Plane, &f64)| {
-        sum.zip(layer, |sum, value| sum + weight as f32 * value)
-    };
-    let model = layers.iter().zip(&weights).fold(Plane::new(target.width, target.height), add);
-    model.zip(valid, |model, valid| model * valid)
+    let weights = weights.cast::<f32>();
+    let [mut model, a, b, c] = layers;
+    for (out, a, b, c, valid) in
+        izip!(&mut model.values, &a.values, &b.values, &c.values, &valid.values)
+    {
+        *out = (weights[0] * *out + weights[1] * a + weights[2] * b + weights[3] * c) * valid;
+    }
+    model
 }

@@ -3,7 +3,7 @@
 //! Sums run in a fixed order, so that results are identical on all CPUs.
 
 use itertools::{iproduct, izip};
-use stegcluster_imaging::decode::Image;
+use stegcluster_imaging::decode::{Image, Shape};
 use stegcluster_imaging::simd::vectorised;
 
 /// A borrowed 8-bit grey image, in row-major order without padding.
@@ -240,13 +240,17 @@ impl Plane {
         combine: impl Fn(f32, f32) -> f32,
     ) -> Self {
         let upsampled = upsample(coarse, self.size(), factor);
-        let mut row = vec![0.0; self.width];
+        let combine = &combine;
         for y in 0..self.height {
-            upsampled.write_row(y, 1.0, &mut row);
-            let pairs = self.row_mut(y).iter_mut().zip(&row);
+            let RowPair { above, below, weight } = upsampled.rows_around(y);
+            let values = izip!(self.row_mut(y), above, below);
             vectorised(
                 #[inline(always)]
-                || pairs.for_each(|(a, &b)| *a = combine(*a, b)),
+                move || {
+                    for (value, a, b) in values {
+                        *value = combine(*value, a + weight * (b - a));
+                    }
+                },
             );
         }
         self
@@ -286,24 +290,29 @@ impl Plane {
 
 /// Writes the sum of `weights[i]` times `row(i)` to `out`. No row may be shorter than `out`.
 fn write_weighted_sum<'a>(weights: &[f32], row: impl Fn(usize) -> &'a [f32], out: &mut [f32]) {
-    out.fill(0.0);
-    // With four terms in each pass, `out` is loaded and stored less often.
-    let (groups, rest) = weights.as_chunks::<4>();
-    for (group, &k) in groups.iter().enumerate() {
-        let [a, b, c, d] = std::array::from_fn(|i| row(4 * group + i));
-        let terms = izip!(&mut *out, a, b, c, d);
-        vectorised(
-            #[inline(always)]
-            move || {
-                for (sum, a, b, c, d) in terms {
-                    *sum = *sum + k[0] * a + k[1] * b + k[2] * c + k[3] * d;
-                }
-            },
-        );
-    }
-    for (i, &weight) in (4 * groups.len()..).zip(rest) {
-        let terms = out.iter_mut().zip(row(i));
-        vectorised(move || terms.for_each(|(sum, value)| *sum += weight * value));
+    let rows: Vec<_> = (0..weights.len()).map(row).collect();
+    vectorised(
+        #[inline(always)]
+        || match out.len() {
+            64.. => write_weighted_chunks::<64>(weights, &rows, out),
+            8.. => write_weighted_chunks::<8>(weights, &rows, out),
+            _ => write_weighted_chunks::<1>(weights, &rows, out),
+        },
+    );
+}
+
+/// Computes `N` sums at a time, which stay in registers. The last chunk overlaps the one before it.
+#[inline(always)]
+fn write_weighted_chunks<const N: usize>(weights: &[f32], rows: &[&[f32]], out: &mut [f32]) {
+    for start in (0..out.len()).step_by(N) {
+        let start = start.min(out.len() - N);
+        let mut sums = [0.0; N];
+        for (weight, row) in weights.iter().zip(rows) {
+            for (sum, value) in sums.iter_mut().zip(&row[start..start + N]) {
+                *sum += weight * value;
+            }
+        }
+        out[start..start + N].copy_from_slice(&sums);
     }
 }
 
@@ -463,6 +472,18 @@ impl LerpTaps {
             self.0.reverse();
         }
         self
+    }
+}
+
+/// Downscales an 8-bit grey image by `factor` with a box filter.
+pub(crate) fn downscale_grey(image: &Image, factor: f64) -> Image {
+    if factor <= 1.0 {
+        return image.clone();
+    }
+    let small = Plane::from_image(&ImageView::from_grey(image), factor);
+    Image {
+        shape: Shape::grey(small.width as u32, small.height as u32),
+        raster: small.to_samples(),
     }
 }
 

@@ -65,6 +65,7 @@ fn extract(stego: &[u8]) -> Vec<u8> {
 /// Decodes the luma of arbitrary bytes as a JPEG. The result must be a complete 8-bit grey image
 /// within the limit, even if the file is corrupt.
 pub fn jpeg_luma(file: &[u8]) {
+    drop(jpeg::decode_planes(file, PIXELS_MAX.into()));
     let Ok((luma, _skipped_error)) = jpeg::decode_luma(file, PIXELS_MAX.into()) else { return };
     let pixels = u64::from(luma.shape.width) * u64::from(luma.shape.height);
     assert!(pixels <= PIXELS_MAX.into());

@@ -98,9 +98,15 @@ pub(crate) fn decode_with_chroma(
         let chroma = Chroma::new(&image);
         return Ok((image, Some(chroma), warnings));
     }
-    let chroma = ImageFile::open(file)?.decode_upright().ok().map(|image| Chroma::new(&image));
-    let (luma, warnings) = decode_for_detection(source)?;
-    Ok((luma, chroma, warnings))
+    let jpeg::Planes { luma, chroma, skipped_error } = jpeg::decode_planes(file, COVER_PIXELS_MAX)?;
+    let upright = |plane| apply_orientation(plane, source.orientation());
+    let luma = upright(luma);
+    let chroma = chroma.map(|planes| Chroma::from_planes(planes.map(upright), luma.shape));
+    Ok((luma, chroma, partly_searched(skipped_error)))
+}
+
+fn partly_searched(skipped_error: Option<jpeg::JpegError>) -> Vec<Warning> {
+    skipped_error.iter().map(|error| Warning::PartlySearched(error.to_string())).collect()
 }
 
 /// Like [`decode_for_detection`], for a copy that this process has just encoded.
@@ -116,8 +122,7 @@ fn decode_for_detection(source: ImageFile<'_>) -> Result<(Image, Vec<Warning>), 
     let file = source.bytes();
     if jpeg::coefficient_bytes(file).is_some() {
         let (luma, error) = jpeg::decode_luma(file, COVER_PIXELS_MAX)?;
-        let warnings = error.map(|error| Warning::PartlySearched(error.to_string()));
-        return Ok((apply_orientation(luma, source.orientation()), Vec::from_iter(warnings)));
+        return Ok((apply_orientation(luma, source.orientation()), partly_searched(error)));
     }
     let frames = source.losses().into_iter().filter(|loss| *loss == Loss::Frames);
     let warnings = frames.map(Warning::Loss).collect();

@@ -292,6 +292,24 @@ mod files {
     }
 
     #[test]
+    fn rotated_jpeg_has_the_chroma_of_its_upright_pixels() {
+        use crate::vision::homography::Homography;
+        use crate::vision::plane::Plane;
+
+        let rotate_90 = b"II*\0\x08\0\0\0\x01\0\x12\x01\x03\0\x01\0\0\0\x06\0\0\0\0\0\0\0";
+        let file = jpeg(&load(PHOTO).crop_imm(0, 0, 511, 391), 80, rotate_90);
+        let cells = |file: &[u8]| {
+            let chroma = SuspectImage::open(file).unwrap().chroma.unwrap();
+            let cells =
+                chroma.cells(Plane::new(24, 31), 16.0, &Homography::scaling([1.0; 2]), None);
+            cells.unwrap().into_iter().flat_map(|plane| plane.values).collect::<Vec<_>>()
+        };
+        let pairs = cells(&file).into_iter().zip(cells(&png(load(&file).rotate90())));
+        let error = pairs.map(|(stored, shown)| (stored - shown).abs()).fold(0.0, f32::max);
+        assert!(error < 5.0, "{error}");
+    }
+
+    #[test]
     fn unmarked_rendition_is_removed_in_every_output_format() {
         let preview = jpeg(&load(PHOTO).thumbnail(200, 200), 50, &[]);
         let file =

@@ -25,6 +25,8 @@ pub(super) enum ParseMode {
     Strict,
     /// Only the luma coefficients. Corrupt data is skipped. The result cannot be encoded again.
     Luma,
+    /// Like [`Self::Luma`], but for all components.
+    Tolerant,
     /// Only the segments up to the first scan header.
     Header,
 }
@@ -75,6 +77,8 @@ pub(super) struct ParsedFile {
     /// restart interval's file offset in bits, plus the bit offset in its unstuffed data.
     pub luma_codes: Vec<Range<usize>>,
     pub luma_steps: [u16; 64],
+    /// The steps of the second and the third component, unless they are missing.
+    pub chroma_steps: [Option<[u16; 64]>; 2],
     /// Whether a JFIF or Adobe marker declares the first component to be luma. `None` if the file
     /// has neither marker.
     pub declares_luma: Option<bool>,
@@ -82,7 +86,7 @@ pub(super) struct ParsedFile {
     pub missing_eoi: Option<usize>,
     /// True if a restart interval has unused data, which usually means that it is corrupt.
     pub has_stray_data: bool,
-    /// The first error that [`ParseMode::Luma`] skipped.
+    /// The first error that was skipped.
     pub skipped_error: Option<JpegError>,
 }
 
@@ -124,7 +128,8 @@ struct Parser<'a> {
     /// For each table, a bitmask of the scans that use it.
     table_uses: Vec<u64>,
     quant_tables: [Option<[u16; 64]>; 4],
-    luma_steps: Option<[u16; 64]>,
+    /// The quantisation table that each component had at its first scan.
+    steps: [Option<[u16; 64]>; 4],
     declares_luma: Option<bool>,
     restart_interval: usize,
     scans: usize,
@@ -155,9 +160,9 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Remembers `error` in [`ParseMode::Luma`], and returns it otherwise.
+    /// Remembers `error` if the mode skips corrupt data, and returns it otherwise.
     fn skip_or_fail(&mut self, error: JpegError) -> Result<(), JpegError> {
-        if self.mode != ParseMode::Luma {
+        if !matches!(self.mode, ParseMode::Luma | ParseMode::Tolerant) {
             return Err(error);
         }
         self.skipped_error.get_or_insert(error);
@@ -315,10 +320,10 @@ impl<'a> Parser<'a> {
                 }
                 *missing = Some(low_bit);
             }
-            if index == 0 && self.luma_steps.is_none() {
-                let steps = self.quant_tables[frame.components[0].quant_table];
-                self.luma_steps =
-                    Some(steps.ok_or(JpegError::Corrupt("a quantisation table is missing"))?);
+            let steps = &mut self.steps[index];
+            *steps = steps.or(self.quant_tables[frame.components[index].quant_table]);
+            if index == 0 && steps.is_none() {
+                return Err(JpegError::Corrupt("a quantisation table is missing"));
             }
             let mut table = |needed: bool, id: u8| {
                 if !needed {
@@ -347,11 +352,12 @@ impl<'a> Parser<'a> {
 
     fn decode_scan(&mut self, frame: &FrameHeader, mut scan: Scan) -> Result<(), JpegError> {
         let is_strict = self.mode == ParseMode::Strict;
-        if self.mode == ParseMode::Header || !is_strict && scan.luma().is_none() {
+        let keeps_chroma = self.mode != ParseMode::Luma;
+        if self.mode == ParseMode::Header || !keeps_chroma && scan.luma().is_none() {
             return Ok(());
         }
         if self.coefficients.is_empty() {
-            let blocks = |i| if is_strict || i == 0 { frame.blocks_with_padding(i) } else { 0 };
+            let blocks = |i| if keeps_chroma || i == 0 { frame.blocks_with_padding(i) } else { 0 };
             self.coefficients =
                 (0..frame.components.len()).map(|index| vec![0; blocks(index) * 64]).collect();
             if is_strict && !frame.progressive {
@@ -457,7 +463,8 @@ impl<'a> Parser<'a> {
             sections: self.sections,
             coefficients: self.coefficients,
             luma_codes: self.luma_codes,
-            luma_steps: self.luma_steps.ok_or(JpegError::Truncated)?,
+            luma_steps: self.steps[0].ok_or(JpegError::Truncated)?,
+            chroma_steps: [self.steps[1], self.steps[2]],
             declares_luma: self.declares_luma,
             missing_eoi: (!self.has_eoi).then_some(self.position),
             has_stray_data: self.has_stray_data,

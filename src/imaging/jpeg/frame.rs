@@ -71,6 +71,9 @@ pub(super) struct Component {
     /// The horizontal sampling factor: the width of an MCU in blocks of this component.
     h_factor: usize,
     v_factor: usize,
+    /// The width in samples.
+    pub width: usize,
+    pub height: usize,
     /// The width in blocks, without MCU padding.
     pub blocks_wide: usize,
     pub blocks_high: usize,
@@ -160,12 +163,16 @@ impl FrameHeader {
         let height_px = usize::from(height);
         let component = |entry: &[u8]| {
             let (h_factor, v_factor) = sampling(entry);
+            let width = (width_px * h_factor).div_ceil(h_max);
+            let height = (height_px * v_factor).div_ceil(v_max);
             Component {
                 id: entry[0],
                 h_factor,
                 v_factor,
-                blocks_wide: (width_px * h_factor).div_ceil(h_max * 8),
-                blocks_high: (height_px * v_factor).div_ceil(v_max * 8),
+                width,
+                height,
+                blocks_wide: width.div_ceil(8),
+                blocks_high: height.div_ceil(8),
                 quant_table: entry[2].into(),
             }
         };

@@ -26,7 +26,7 @@ use encode::{
 use file::{ParseMode, ParsedFile, Section, TableEntry, unstuff};
 use frame::Scan;
 use huffman::{CodeTable, HuffmanTable, SymbolCounts};
-pub use samples::{coefficient_bytes, decode_luma};
+pub use samples::{Planes, coefficient_bytes, decode_luma, decode_planes};
 pub use tables::luma_steps;
 
 /// An error from reading or writing DCT coefficients.

@@ -1,9 +1,9 @@
-//! Reads and modifies a JPEG's luma in the spatial domain.
+//! Reads a JPEG's samples, and modifies its luma in the spatial domain.
 //!
 //! All sums have a fixed order, so the results do not depend on the CPU.
 
 use super::file::{ParseMode, ParsedFile};
-use super::frame::FrameHeader;
+use super::frame::Component;
 use super::{COEFFICIENT_MAX, Jpeg, JpegError};
 use crate::dct::{decode_block, forward_dct};
 use crate::decode::{Image, Shape};
@@ -26,13 +26,46 @@ pub fn coefficient_bytes(file: &[u8]) -> Option<u64> {
 pub fn decode_luma(file: &[u8], pixels_max: u64) -> Result<(Image, Option<JpegError>), JpegError> {
     let file = ParsedFile::read(file, pixels_max, ParseMode::Luma)?;
     file.frame.check_luma(file.declares_luma)?;
-    Ok((luma_image(&file.frame, &file.coefficients[0], &file.luma_steps), file.skipped_error))
+    let luma = samples(&file.frame.components[0], &file.coefficients[0], &file.luma_steps);
+    Ok((luma, file.skipped_error))
 }
 
-fn luma_image(frame: &FrameHeader, coefficients: &[i16], steps: &[u16; 64]) -> Image {
-    let width = usize::from(frame.width);
-    let height = usize::from(frame.height);
-    let blocks_wide = frame.components[0].blocks_wide;
+/// The components of a JPEG as it stores them, each as an 8-bit grey image.
+#[derive(Debug)]
+pub struct Planes {
+    /// Corrupt data leaves grey blocks.
+    pub luma: Image,
+    /// Cb and Cr. Each covers the whole image, but may have fewer samples than the luma. They are
+    /// 128 for a grey image. `None` if the file is corrupt.
+    pub chroma: Option<[Image; 2]>,
+    /// The first error that was skipped.
+    pub skipped_error: Option<JpegError>,
+}
+
+/// Like [`decode_luma`], and also decodes the chroma. Needs [`coefficient_bytes`] of memory, and one
+/// more byte per pixel.
+///
+/// # Errors
+/// See [`decode_luma`].
+pub fn decode_planes(file: &[u8], pixels_max: u64) -> Result<Planes, JpegError> {
+    let mut file = ParsedFile::read(file, pixels_max, ParseMode::Tolerant)?;
+    file.frame.check_luma(file.declares_luma)?;
+    let components = &file.frame.components;
+    let mut plane = |index: usize, steps| {
+        samples(&components[index], &std::mem::take(&mut file.coefficients[index]), &steps)
+    };
+    let luma = plane(0, file.luma_steps);
+    let chroma = match file.chroma_steps {
+        _ if file.skipped_error.is_some() => None,
+        _ if components.len() == 1 => Some(crate::luma::chroma(&luma, 1)),
+        [Some(blue), Some(red)] => Some([plane(1, blue), plane(2, red)]),
+        _ => None,
+    };
+    Ok(Planes { luma, chroma, skipped_error: file.skipped_error })
+}
+
+fn samples(component: &Component, coefficients: &[i16], steps: &[u16; 64]) -> Image {
+    let Component { width, height, blocks_wide, .. } = *component;
     let steps = steps.map(f32::from);
     let mut raster = vec![0; width * height];
     // 8 rows of the image, padding included.
@@ -59,7 +92,7 @@ fn luma_image(frame: &FrameHeader, coefficients: &[i16], steps: &[u16; 64]) -> I
             row.copy_from_slice(&decoded.as_flattened()[..width]);
         }
     }
-    Image { shape: Shape::grey(frame.width.into(), frame.height.into()), raster }
+    Image { shape: Shape::grey(width as u32, height as u32), raster }
 }
 
 impl Jpeg {
@@ -69,7 +102,7 @@ impl Jpeg {
     /// [`JpegError::Unsupported`] unless the first component is full-resolution luma.
     pub fn luma_image(&self) -> Result<Image, JpegError> {
         self.file.frame.check_luma(self.file.declares_luma)?;
-        Ok(luma_image(&self.file.frame, &self.luma.values, &self.luma.steps))
+        Ok(samples(&self.file.frame.components[0], &self.luma.values, &self.luma.steps))
     }
 
     /// Adds a delta to each luma sample and returns the new file. `change` receives a row index and

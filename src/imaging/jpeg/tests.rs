@@ -320,6 +320,25 @@ fn luma_decoder_skips_a_corrupt_restart_interval() {
 }
 
 #[test]
+fn stored_chroma_agrees_with_the_colours_of_another_decoder() {
+    for bytes in [FILES[0], FILES[2]] {
+        let planes = decode_planes(bytes, 1000).unwrap();
+        assert_eq!(planes.luma, read(bytes).luma_image().unwrap());
+        let colours = crate::decode::ImageFile::open(bytes).unwrap().decode_upright().unwrap();
+        for (ours, theirs) in planes.chroma.unwrap().iter().zip(crate::luma::chroma(&colours, 2)) {
+            assert_eq!([ours.shape.width, ours.shape.height], [9, 17]);
+            // Only the stored chroma has the incomplete last column.
+            let ours = ours.raster.chunks(9).flat_map(|row| &row[..8]);
+            let error: u32 = ours.zip(&theirs.raster).map(|(a, b)| u32::from(a.abs_diff(*b))).sum();
+            let colour: u32 = theirs.raster.iter().map(|it| u32::from(it.abs_diff(128))).sum();
+            // The other decoder's interpolation blurs the chroma.
+            assert!(4 * error < colour, "{error} of {colour}");
+        }
+        assert_eq!(decode_planes(&bytes[..bytes.len() - 8], 1000).unwrap().chroma, None);
+    }
+}
+
+#[test]
 fn corrupt_files_never_panic() {
     let mut random = rng(1);
     let mut readable = 0;
@@ -335,6 +354,7 @@ fn corrupt_files_never_panic() {
             }
         }
         drop((coefficient_bytes(&bytes), decode_luma(&bytes, 1 << 16)));
+        drop(decode_planes(&bytes, 1 << 16));
         if let Ok(jpeg) = Jpeg::read(&bytes, 1 << 16) {
             readable += 1;
             let luma = perturb(&jpeg, 1);

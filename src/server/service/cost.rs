@@ -282,8 +282,10 @@ pub(super) fn trace(image: &ImageInfo, originals: &[ImageInfo], keys: u64) -> Jo
         let luma = 3 * image.pixels + 3 * image.file_bytes + 256 * u64::from(image.width);
         match image.coefficient_bytes {
             Some(_) if originals.is_empty() => luma,
-            // The colours are decoded first, and freed before the luma is decoded.
-            Some(_) => luma.max(image.decoding_bytes) + CHROMA_BYTES,
+            // `luma` already has the luma's own coefficients.
+            Some(coefficients) => {
+                luma + coefficients.saturating_sub(2 * image.pixels) + CHROMA_BYTES
+            }
             None => image.decoding_bytes.max(image.raster_bytes + image.pixels) + CHROMA_BYTES,
         }
     };

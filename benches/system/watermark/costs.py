@@ -19,6 +19,8 @@ from trials import Case, generator, is_informed, judge, log
 PHOTOS_MAX = 5
 # The easy case takes only a few clock ticks, so it needs more samples.
 EASY_ROUNDS = len(RECIPIENTS)
+# Each leak is traced this often. With one trace, ratios varied by 0.2 between runs.
+REPEATS = 3
 BATCH = 1000
 MEMORY_MIB = 512
 CLIENTS = 8
@@ -119,15 +121,16 @@ def cpu(options, running_nodes, photos, unmarked, others):
         """`make` takes a node and the number of a round, and returns the leak and the guilty copies."""
         seconds, outcomes = collections.Counter(), collections.defaultdict(list)
         for number, original in zip(range(rounds), itertools.cycle(originals)):
-            for column in columns:
+            made = {node: make(node, number) for node in {running_nodes[column] for column in columns}}
+            for column in columns * REPEATS:
                 node = running_nodes[column]
-                file, guilty = make(node, number)
+                file, guilty = made[node]
                 before_s = nodes.cpu_s(node.process.pid)
                 response = clients[node].trace(file, [original] if is_informed(column) else ())
                 seconds[column] += nodes.cpu_s(node.process.pid) - before_s
                 outcomes[column].append(judge("cpu", Case(row, None, guilty, []), original, column, *response))
         for column in columns:
-            costs[row, column] = Cost(1000 * seconds[column] / rounds, outcomes[column])
+            costs[row, column] = Cost(1000 * seconds[column] / (rounds * REPEATS), outcomes[column])
 
     def recompressed(copy):
         return jpeg(copy.image(), 80), [copy]

@@ -233,7 +233,7 @@ struct MarkPhases {
     /// Memory for the prepared image, which all phases after decoding hold.
     host_bytes: u64,
     decoding_bytes: u64,
-    /// Memory for encoding and decoding one copy.
+    /// Memory for encoding, decoding and checking one copy.
     copying_bytes: u64,
     work_per_pixel: u64,
 }
@@ -247,24 +247,24 @@ pub(super) fn mark(image: &ImageInfo, options: &CopyOptions, is_cached: bool) ->
     // The two layers and the mask are interpolated to the image's width, for either orientation.
     let rows = 4700 * u64::from(image.width.max(image.height));
     let planning = 2 * pixels + (2 * pixels).max(PLANNING_BYTES_MAX.min(17 * pixels));
+    let checking = CHECK_BYTES_MAX.min(CHECK_BYTES_PER_PIXEL * pixels);
     let phases = match image.coefficient_bytes {
-        // The check decodes the copy's luma coefficients and samples.
+        // The copy's luma coefficients are freed before its samples are checked.
         Some(coefficients) if options.keeps_jpeg() => MarkPhases {
             host_bytes: coefficients + file,
             decoding_bytes: coefficients + 4 * file,
-            copying_bytes: 2 * file + 3 * pixels,
+            copying_bytes: 2 * file + pixels + checking.max(2 * pixels),
             work_per_pixel: 1,
         },
         _ => MarkPhases {
             host_bytes: raster + file,
             decoding_bytes: image.decoding_bytes.max(2 * raster),
-            copying_bytes: raster + encoding_bytes(raster).max(10 * pixels),
+            copying_bytes: raster + encoding_bytes(raster).max(10 * pixels) + checking,
             work_per_pixel: 4,
         },
     };
-    let checking = CHECK_BYTES_MAX.min(CHECK_BYTES_PER_PIXEL * pixels);
     // The mask of a graphic has 2 bytes per pixel.
-    let copying = phases.copying_bytes + 2 * pixels + checking;
+    let copying = phases.copying_bytes + 2 * pixels;
     let bytes = if is_cached {
         copying
     } else {
@@ -403,6 +403,9 @@ mod tests {
             assert!(embed(&cover, 200_000, Method::Jpeg, 1, true, false).bytes < JOB_BYTES_MAX);
         }
         assert!(extract(&jpeg, true).bytes < JOB_BYTES_MAX);
+        let full_chroma = ImageInfo { coefficient_bytes: Some(png.pixels * 25 / 4), ..jpeg };
+        assert!(mark(&full_chroma, &CopyOptions::default(), false).bytes < JOB_BYTES_MAX);
+        assert!(trace(&full_chroma, &[full_chroma], 1).bytes < JOB_BYTES_MAX);
     }
 
     #[test]

@@ -112,7 +112,7 @@ pub(crate) struct WatermarkSignal<'a> {
     tile: UpsampledPlane,
     fine_band: UpsampledPlane,
     low_band: UpsampledPlane,
-    /// A buffer for one row of the fine band or of the mask.
+    /// Buffers for one row of a graphic's mask and low band.
     mask_row: Vec<f32>,
     low_row: Vec<f32>,
 }
@@ -347,18 +347,33 @@ impl WatermarkSignal<'_> {
     /// Writes row `y` of the signal to `delta`, in unrounded grey levels.
     pub fn row(&mut self, y: usize, delta: &mut [f32]) {
         let Self { plan, strength, tile, fine_band, low_band, mask_row, low_row } = self;
-        tile.write_row(y, (1.0 - POWER_SHARE).sqrt(), delta);
-        fine_band.write_row(y, POWER_SHARE.sqrt(), mask_row);
-        vectorised(|| delta.iter_mut().zip(&*mask_row).for_each(|(delta, chip)| *delta += chip));
-        low_band.write_row(y, strength.low_boost * LOW_POWER_SHARE.sqrt(), low_row);
-        plan.mask.write_row(y, plan.gain, mask_row);
-        if let Some(graphic) = &plan.graphic {
-            let textured = Textured { deviations: mask_row, low: low_row };
-            return graphic.shape_row(y, strength.graphic, textured, strength.boost, delta);
-        }
+        let pattern = tile.row(y, (1.0 - POWER_SHARE).sqrt());
+        let pixels = izip!(&mut *delta, pattern, fine_band.row(y, POWER_SHARE.sqrt()));
+        vectorised(
+            #[inline(always)]
+            move || {
+                for (delta, pattern, chip) in pixels {
+                    *delta = pattern + chip;
+                }
+            },
+        );
         let boost = strength.boost;
-        let pixels = izip!(delta, &*low_row, &*mask_row);
-        vectorised(|| pixels.for_each(|(delta, low, mask)| *delta = (boost * *delta + low) * mask));
+        let low_gain = strength.low_boost * LOW_POWER_SHARE.sqrt();
+        if let Some(graphic) = &plan.graphic {
+            low_band.write_row(y, low_gain, low_row);
+            plan.mask.write_row(y, plan.gain, mask_row);
+            let textured = Textured { deviations: mask_row, low: low_row };
+            return graphic.shape_row(y, strength.graphic, textured, boost, delta);
+        }
+        let pixels = izip!(delta, low_band.row(y, low_gain), plan.mask.row(y, plan.gain));
+        vectorised(
+            #[inline(always)]
+            move || {
+                for (delta, low, mask) in pixels {
+                    *delta = (boost * *delta + low) * mask;
+                }
+            },
+        );
     }
 
     /// Adds the signal to the colour channels of the image that the plan was prepared for. `white`

@@ -24,7 +24,7 @@ use crate::vision::plane::Plane;
 
 /// The fine band's share of the power that it has together with the periodic pattern.
 pub(crate) const POWER_SHARE: f32 = 0.25;
-/// The low band adds this share to that power, which costs 1 dB.
+/// The low band adds this share to that power, which costs up to 1 dB.
 pub(crate) const LOW_POWER_SHARE: f32 = 0.25;
 /// The side of a chip of the low band, in chips of the fine one.
 pub(crate) const LOW_CHIP_FACTOR: f64 = 3.0;

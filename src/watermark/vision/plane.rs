@@ -406,9 +406,15 @@ impl UpsampledPlane {
 
     /// Writes row `y`, multiplied by `gain`, to `out`.
     pub fn write_row(&self, y: usize, gain: f32, out: &mut [f32]) {
+        let pixels = out.iter_mut().zip(self.row(y, gain));
+        vectorised(|| pixels.for_each(|(out, value)| *out = value));
+    }
+
+    /// Returns row `y`, multiplied by `gain`.
+    #[inline(always)]
+    pub fn row(&self, y: usize, gain: f32) -> impl Iterator<Item = f32> {
         let RowPair { above, below, weight } = self.rows_around(y);
-        let pixels = out.iter_mut().zip(above.iter().zip(below));
-        vectorised(|| pixels.for_each(|(out, (a, b))| *out = gain * (a + weight * (b - a))));
+        above.iter().zip(below).map(move |(a, b)| gain * (a + weight * (b - a)))
     }
 
     /// Interpolates all rows.

@@ -153,7 +153,12 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
         };
         let bytes = if is_directory { directory::pack(secret) } else { read(secret) };
         if let Err(error) = bytes.and_then(embed) {
-            code = report_error(&secret.escaped(), &error);
+            // Either file may be the cause.
+            let subject = match &args.cover {
+                Some(cover) => format!("{} with the cover {}", secret.escaped(), cover.escaped()),
+                None => secret.escaped(),
+            };
+            code = report_error(&subject, &error);
             // A retry with another id could create a second record.
             if error.downcast_ref().is_some_and(|error: &RetryError| error.outcome_unknown) {
                 output::error(&format!("the record may exist already; repeat with --id {id}"));

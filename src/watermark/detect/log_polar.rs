@@ -4,6 +4,7 @@
 //! correlation tests all combinations.
 
 use std::f32::consts::PI;
+use std::ops::Range;
 use std::sync::Arc;
 
 use stegcluster_fft::{self as fft, Complex32, ComplexToReal, Fft, FftDirection, RealToComplex};
@@ -70,23 +71,45 @@ impl LogPolarCorrelator {
             correlator.frequencies.push(frequency.radius());
         }
         correlator.frequencies.sort_by(f32::total_cmp);
-        correlator.template = correlator.forward(&mut template);
-        correlator.template.iter_mut().for_each(|v| *v = v.conj());
-        correlator
+        let rows = correlator.transform_rows(ROWS, |y, row| {
+            row.copy_from_slice(&template[y * ANGLES..][..ANGLES]);
+        });
+        drop(template);
+        let mut conjugate = Vec::with_capacity(COLUMNS * ROWS);
+        correlator.transform_columns(&rows, |_, column| {
+            conjugate.extend(column.iter().map(|v| v.conj()))
+        });
+        Self { template: conjugate, ..correlator }
     }
 
-    /// Computes the 2D FFT of `rows`, zero-padded to [`ROWS`]. The output is column-major.
-    fn forward(&self, rows: &mut [f32]) -> Vec<Complex32> {
-        let mut columns = vec![Complex32::ZERO; COLUMNS * ROWS];
-        let mut out = self.row_fft.make_output_vec();
+    /// Returns the FFTs of `count` rows, each with [`COLUMNS`] values. `write_row` fills one row.
+    fn transform_rows(
+        &self,
+        count: usize,
+        write_row: impl Fn(usize, &mut [f32]),
+    ) -> Vec<Complex32> {
+        let mut rows = vec![Complex32::ZERO; count * COLUMNS];
+        let mut row = self.row_fft.make_input_vec();
         let mut scratch = self.row_fft.make_scratch_vec();
-        for (y, row) in rows.chunks_exact_mut(ANGLES).enumerate() {
-            if self.row_fft.process_with_scratch(row, &mut out, &mut scratch).is_ok() {
-                out.iter().enumerate().for_each(|(x, &v)| columns[x * ROWS + y] = v);
-            }
+        for (y, out) in rows.chunks_exact_mut(COLUMNS).enumerate() {
+            write_row(y, &mut row);
+            // Cannot fail: all lengths are those of the plan.
+            let _ = self.row_fft.process_with_scratch(&mut row, out, &mut scratch);
         }
-        self.column_fft.process(&mut columns);
-        columns
+        rows
+    }
+
+    /// Completes the 2D FFT of `rows`, zero-padded to [`ROWS`]. `visit` gets each column and its index.
+    fn transform_columns(&self, rows: &[Complex32], mut visit: impl FnMut(usize, &[Complex32])) {
+        let mut column = vec![Complex32::ZERO; ROWS];
+        let mut scratch = vec![Complex32::ZERO; self.column_fft.get_inplace_scratch_len()];
+        for x in 0..COLUMNS {
+            let (used, padding) = column.split_at_mut(rows.len() / COLUMNS);
+            used.iter_mut().zip(rows.chunks_exact(COLUMNS)).for_each(|(v, row)| *v = row[x]);
+            padding.fill(Complex32::ZERO);
+            self.column_fft.process_with_scratch(&mut column, &mut scratch);
+            visit(x, &column);
+        }
     }
 
     /// Returns `count` mirrored and `count` unmirrored warps, best first. `scales` is the search
@@ -95,58 +118,66 @@ impl LogPolarCorrelator {
         let used = ((FREQUENCY_MAX / IMAGE_FREQ_MIN).ln() / STEP) as usize;
         let directions: Vec<(f32, f32)> =
             (0..ANGLES).map(|a| (a as f32 * STEP).sin_cos()).map(|(sin, cos)| (cos, sin)).collect();
-        let mut rows = Vec::with_capacity(used * ANGLES);
-        for row in 0..used {
-            let f = IMAGE_FREQ_MIN * (row as f32 * STEP).exp();
-            let start = rows.len();
-            rows.extend(
-                directions.iter().map(|(x, y)| spectrum.level([f * x, f * y]).power as f32),
-            );
-            let mean = rows[start..].iter().sum::<f32>() / ANGLES as f32;
-            rows[start..].iter_mut().for_each(|v| *v -= mean);
-        }
-        let image = self.forward(&mut rows);
-        let mut peaks = self.peaks(&image, false, scales, count);
-        peaks.extend(self.peaks(&image, true, scales, count));
+        let rows = self.transform_rows(used, |y, row| {
+            let f = IMAGE_FREQ_MIN * (y as f32 * STEP).exp();
+            let mut sum = 0;
+            for (value, (x, y)) in row.iter_mut().zip(&directions) {
+                let power = spectrum.level([f * x, f * y]).power;
+                sum += power;
+                *value = power as f32;
+            }
+            let mean = sum as f32 / ANGLES as f32;
+            row.iter_mut().for_each(|v| *v -= mean);
+        });
+        // At larger scales, all carriers lie above `FREQUENCY_MAX`.
+        let scale_max = scales[1].min(FREQUENCY_MAX / PATTERN_FREQ_MIN);
+        let shifts = shift_of(scales[0])..shift_of(scale_max) + 1;
+        let [plain, mirrored] = self.correlate_columns(rows, shifts.clone());
+        let mut peaks = self.peaks(plain, false, shifts.start, count);
+        peaks.extend(self.peaks(mirrored, true, shifts.start, count));
         peaks.sort_by(|a, b| b.score.total_cmp(&a.score));
         peaks.into_iter().map(|peak| peak.warp).collect()
     }
 
+    /// Correlates the image's transformed `rows` with the template along the log frequency. Returns a
+    /// row for each of the `shifts`: for the image, and for the mirrored image.
+    fn correlate_columns(&self, rows: Vec<Complex32>, shifts: Range<i32>) -> [Vec<Complex32>; 2] {
+        let mut results = [(); 2].map(|()| vec![Complex32::ZERO; shifts.len() * COLUMNS]);
+        let mut product = vec![Complex32::ZERO; ROWS];
+        let mut scratch = vec![Complex32::ZERO; self.column_ifft.get_inplace_scratch_len()];
+        self.transform_columns(&rows, |x, image| {
+            let template = &self.template[x * ROWS..];
+            for (result, is_mirrored) in results.iter_mut().zip([false, true]) {
+                for (y, (out, sign)) in product.iter_mut().zip(template).enumerate() {
+                    // Mirroring negates the angle, which reverses and conjugates each column.
+                    let v = if is_mirrored { image[(ROWS - y) % ROWS].conj() } else { image[y] };
+                    *out = v * sign;
+                }
+                self.column_ifft.process_with_scratch(&mut product, &mut scratch);
+                for (row, shift) in result.chunks_exact_mut(COLUMNS).zip(shifts.clone()) {
+                    row[x] = product[shift.rem_euclid(ROWS as i32) as usize];
+                }
+            }
+        });
+        results
+    }
+
+    /// Completes the correlation of `rows`, whose first has the shift `low`, and returns its peaks.
     fn peaks(
         &self,
-        image: &[Complex32],
+        mut rows: Vec<Complex32>,
         is_mirrored: bool,
-        scales: [f32; 2],
+        low: i32,
         count: usize,
     ) -> Vec<ScoredWarp> {
-        let mut product = vec![Complex32::ZERO; image.len()];
-        let columns = image.chunks_exact(ROWS).zip(self.template.chunks_exact(ROWS));
-        for (out, (image, template)) in product.chunks_exact_mut(ROWS).zip(columns) {
-            for (y, (out, sign)) in out.iter_mut().zip(template).enumerate() {
-                // Mirroring negates the angle, which reverses and conjugates each column.
-                let v = if is_mirrored { image[(ROWS - y) % ROWS].conj() } else { image[y] };
-                *out = v * sign;
-            }
-        }
-        self.column_ifft.process(&mut product);
-
-        let zero = (PATTERN_FREQ_MIN / IMAGE_FREQ_MIN).ln();
-        let row_of = |scale: f32| ((scale.ln() + zero) / STEP).round() as i32;
-        // At larger scales, all carriers lie above `FREQUENCY_MAX`.
-        let scale_max = scales[1].min(FREQUENCY_MAX / PATTERN_FREQ_MIN);
-        let low = row_of(scales[0]);
-        let high = row_of(scale_max);
-        let mut scores = Vec::with_capacity((high - low + 1) as usize * ANGLES);
-        let mut row = self.row_ifft.make_input_vec();
+        let mut scores = Vec::with_capacity(rows.len() / COLUMNS * ANGLES);
         let mut out = self.row_ifft.make_output_vec();
         let mut scratch = self.row_ifft.make_scratch_vec();
-        for shift in low..=high {
-            let y = shift.rem_euclid(ROWS as i32) as usize;
-            row.iter_mut().enumerate().for_each(|(x, v)| *v = product[x * ROWS + y]);
+        for (shift, row) in (low..).zip(rows.chunks_exact_mut(COLUMNS)) {
             row[0].im = 0.0;
             row[COLUMNS - 1].im = 0.0;
             // Cannot fail: the DC and Nyquist bins were made real above.
-            let _ = self.row_ifft.process_with_scratch(&mut row, &mut out, &mut scratch);
+            let _ = self.row_ifft.process_with_scratch(row, &mut out, &mut scratch);
             let limit = FREQUENCY_MAX / scale_of(shift);
             let visible = self.frequencies.partition_point(|&f| f < limit);
             let scale = 1.0 / (visible as f32 + 40.0).sqrt();
@@ -172,6 +203,11 @@ fn angle_bin(frequency: Frequency) -> usize {
 /// Converts a shift along the log-frequency axis to a scale, in pattern units per pixel.
 fn scale_of(shift: i32) -> f32 {
     IMAGE_FREQ_MIN / PATTERN_FREQ_MIN * (shift as f32 * STEP).exp()
+}
+
+/// The inverse of [`scale_of`].
+fn shift_of(scale: f32) -> i32 {
+    ((scale.ln() + (PATTERN_FREQ_MIN / IMAGE_FREQ_MIN).ln()) / STEP).round() as i32
 }
 
 /// Returns the `count` highest peaks, with non-maximum suppression.

@@ -67,7 +67,7 @@ impl Spectrum {
 
         // Move the image's centre to the origin, so that phases vary slowly from one frequency to
         // the next.
-        let mut rows = vec![Complex32::ZERO; residual.height * columns];
+        let mut values = vec![Complex32::ZERO; columns * ny];
         let mut row = row_fft.make_input_vec();
         let mut out = row_fft.make_output_vec();
         let mut scratch = row_fft.make_scratch_vec();
@@ -78,19 +78,26 @@ impl Spectrum {
                 row[if x < half { nx + x - half } else { x - half }] = v * taper_x[x] * taper_y[y];
             }
             if row_fft.process_with_scratch(&mut row, &mut out, &mut scratch).is_ok() {
-                rows[y * columns..(y + 1) * columns].copy_from_slice(&out[..columns]);
+                // Each block of columns first holds its part of all rows, in row-major order.
+                for (block, part) in
+                    values.chunks_exact_mut(BLOCK * ny).zip(out.chunks_exact(BLOCK))
+                {
+                    block[y * BLOCK..][..BLOCK].copy_from_slice(part);
+                }
             }
         }
 
         let half = residual.height / 2;
-        let mut values = vec![Complex32::ZERO; columns * ny];
+        let mut rows = vec![Complex32::ZERO; residual.height * BLOCK];
         let mut scratch = vec![Complex32::ZERO; column_fft.get_inplace_scratch_len()];
         let mut noise = Plane::new(ny / BLOCK, columns / BLOCK);
         for (block, target) in values.chunks_exact_mut(BLOCK * ny).enumerate() {
-            for (y, row) in rows.chunks_exact(columns).enumerate() {
-                let y = if y < half { ny + y - half } else { y - half };
-                for (x, v) in row[block * BLOCK..(block + 1) * BLOCK].iter().enumerate() {
-                    target[x * ny + y] = *v;
+            let stored = &mut target[..rows.len()];
+            rows.copy_from_slice(stored);
+            stored.fill(Complex32::ZERO);
+            for (x, column) in target.chunks_exact_mut(ny).enumerate() {
+                for (y, row) in rows.chunks_exact(BLOCK).enumerate() {
+                    column[if y < half { ny + y - half } else { y - half }] = row[x];
                 }
             }
             column_fft.process_with_scratch(target, &mut scratch);
@@ -117,12 +124,14 @@ impl Spectrum {
         let (x, y) = if u < 0.0 { (-u, -v) } else { (u, v) };
         let x = x * self.nx as f32;
         let y = (if y < 0.0 { y + 1.0 } else { y }) * self.ny as f32;
-        let column = x as usize;
-        let row = (y as usize).min(self.ny - 1);
+        // Conversions between `f32` and `u32` take fewer instructions than those with `usize`.
+        let last_row = self.ny as u32 - 1;
+        let column = x as u32;
+        let row = (y as u32).min(last_row);
         let wx = x - column as f32;
         let wy = y - row as f32;
-        let next = (row + 1) % self.ny;
-        let get = |column: usize, row: usize| self.values[column * self.ny + row];
+        let next = if row == last_row { 0 } else { row + 1 };
+        let get = |column: u32, row: u32| self.values[column as usize * self.ny + row as usize];
         let left = get(column, row) * (1.0 - wy) + get(column, next) * wy;
         let right = get(column + 1, row) * (1.0 - wy) + get(column + 1, next) * wy;
         let value = left * (1.0 - wx) + right * wx;
@@ -143,8 +152,8 @@ impl Spectrum {
         }
         let (x, y) = if u < 0.0 { (-u, -v) } else { (u, v) };
         let y = if y < 0.0 { y + 1.0 } else { y };
-        let column = (x * self.nx as f32 * 0.5 + 0.25) as usize;
-        let row = (y * self.ny as f32 * 0.5 + 0.25) as usize;
+        let column = (x * self.nx as f32 * 0.5 + 0.25) as u32 as usize;
+        let row = (y * self.ny as f32 * 0.5 + 0.25) as u32 as usize;
         let rows = self.ny / 2;
         column * rows + if row < rows { row } else { 0 }
     }

@@ -159,11 +159,13 @@ impl WarpSearch {
 
 /// Returns the pilot symbols, with their keyed phases removed.
 fn pilots(pattern: &Pattern, spectrum: &Spectrum, warp: &Warp) -> Vec<Complex32> {
-    let value = |carrier: &Carrier| {
-        let frequency = project(warp, carrier.frequency.vector());
-        soft_limit(spectrum.at(frequency)) * carrier.phase.conj()
-    };
-    pattern.pilots.iter().map(value).collect()
+    // Without the arithmetic in the first loop, the CPU waits for several cache misses at once.
+    let value = |carrier: &Carrier| spectrum.at(project(warp, carrier.frequency.vector()));
+    let mut values: Vec<_> = pattern.pilots.iter().map(value).collect();
+    for (value, carrier) in values.iter_mut().zip(&pattern.pilots) {
+        *value = soft_limit(*value) * carrier.phase.conj();
+    }
+    values
 }
 
 /// Scores `warps` by pilot correlation. Returns up to `count` local maxima, best first.

@@ -130,7 +130,7 @@ def cpu(options, running_nodes, photos, unmarked, others):
                 seconds[column] += nodes.cpu_s(node.process.pid) - before_s
                 outcomes[column].append(judge("cpu", Case(row, None, guilty, []), original, column, *response))
         for column in columns:
-            costs[row, column] = Cost(1000 * seconds[column] / (rounds * REPEATS), outcomes[column])
+            costs[row, column] = Cost(1000 * seconds[column] / (rounds * REPEATS), outcomes[column][::REPEATS])
 
     def recompressed(copy):
         return jpeg(copy.image(), 80), [copy]

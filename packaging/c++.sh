@@ -61,6 +61,8 @@ if [ "${PROFILE:-}" != debug ]; then
   exit
 fi
 
+# Looking for warnings takes time, and cargo does not show them.
+set -- "$@" -w
 key=$({ $compiler --version; basename "$PWD"; echo "$@" "$group"; } | sha256sum | cut -c 1-40)
 dir=${XDG_CACHE_HOME:-${HOME:-/tmp}/.cache}/stegcluster/rocksdb
 cached=$dir/$key.o

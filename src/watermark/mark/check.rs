@@ -17,6 +17,9 @@ use crate::vision::resample::Resampler;
 /// The lowest score that counts as detected. A fingerprint needs 7.3 to name one of 1,000
 /// recipients; the rest is a margin for estimating the position.
 const DETECTED_SCORE: f32 = 10.0;
+/// A strength is enough if a trial copy reaches this score in all checks. The scores of other
+/// copies differ by about 1, so they need no check if the first one reaches it.
+pub(crate) const AMPLE_SCORE: f32 = 14.0;
 /// An image is invisible on a background if its mean deviation from that is less than this share
 /// of its deviation from the other background.
 const VISIBLE_SHARE: f64 = 0.25;
@@ -39,6 +42,9 @@ pub(crate) struct Checker<'a> {
 pub(crate) enum Subject<'a> {
     /// Any image but a page.
     Picture,
+    /// A picture whose strength is being chosen. If it reaches [`AMPLE_SCORE`] after an attack, it
+    /// needs no check without one.
+    TrialPicture,
     /// A page whose strength is being chosen. It gets only the hardest check without the original.
     TrialPage,
     /// A page, with its original.
@@ -50,13 +56,21 @@ impl Checker<'_> {
     /// a trial, the first is that of the unchanged image, on the background that shows it best.
     pub fn check(&self, image: &Image, id: u64) -> Vec<RobustnessCheck> {
         let attacks: &[Attack] = match self.subject {
-            Subject::Picture => &ATTACKS,
+            Subject::Picture | Subject::TrialPicture => &ATTACKS,
             Subject::TrialPage => &[Attack::BrightUpload],
             Subject::Page(_) => &PAGE_ATTACKS,
         };
         let run = |luma: &Image, background, attacks: &[Attack]| -> Vec<RobustnessCheck> {
             let check = |&attack| RobustnessCheck { background, ..self.run(luma, attack, id) };
-            attacks.iter().map(check).collect()
+            let (Subject::TrialPicture, [Attack::None, others @ ..]) = (self.subject, attacks)
+            else {
+                return attacks.iter().map(check).collect();
+            };
+            let mut checks: Vec<_> = others.iter().map(check).collect();
+            if checks.iter().all(|check| check.score < AMPLE_SCORE) {
+                checks.push(check(&Attack::None));
+            }
+            checks
         };
         if image.shape.pixel_bytes() == 1 {
             return run(image, None, attacks);

@@ -25,7 +25,7 @@ use stegcluster_types::{
     Attack, Background, CopyFormat, PdqHash, Robustness, RobustnessCheck, Signal,
 };
 
-use crate::mark::check::{Checker, Subject, lowest_score};
+use crate::mark::check::{AMPLE_SCORE, Checker, Subject, lowest_score};
 use crate::mark::embed::{Embedder, Strength, WatermarkPlan, WatermarkSignal};
 use crate::mark::error::WatermarkError;
 use crate::mark::graphic;
@@ -42,9 +42,6 @@ use crate::warning::{Remedy, Warning};
 const GAIN_MAX: f32 = 4.0;
 /// The gains to try for a photo that is encoded with loss.
 const LOSSY_BOOSTS: [f32; 3] = [1.0, 1.4, 2.0];
-/// A strength is enough if a trial copy reaches this score in all checks. The scores of other
-/// copies differ by about 1, so they need no check if the first one reaches it.
-const AMPLE_SCORE: f32 = 14.0;
 /// Lower scores are mostly noise, so their differences mean nothing.
 const NOISE_SCORE: f32 = 6.0;
 /// The watermark is weak if the image's long side has fewer pixels than this.
@@ -122,7 +119,7 @@ struct Trial {
     strength: Strength,
     /// The lossy encoder that suits this strength, if the copies need one.
     encoder: Option<LossyEncoder>,
-    /// The sum of the scores of all checks, each limited to the range in which it matters.
+    /// It is 0 if all checks reach [`AMPLE_SCORE`], and lower by what they lack.
     merit: f32,
     lowest_score: f32,
 }
@@ -130,7 +127,12 @@ struct Trial {
 impl Trial {
     fn new(strength: Strength, encoder: Option<LossyEncoder>, checks: &[RobustnessCheck]) -> Self {
         let scores = checks.iter().map(|check| check.score.clamp(NOISE_SCORE, AMPLE_SCORE));
-        Self { strength, encoder, merit: scores.sum(), lowest_score: lowest_score(checks) }
+        Self {
+            strength,
+            encoder,
+            merit: scores.map(|score| score - AMPLE_SCORE).sum(),
+            lowest_score: lowest_score(checks),
+        }
     }
 
     fn is_ample(&self) -> bool {
@@ -319,7 +321,7 @@ impl HostImage {
         strength: Strength,
         may_be_webp: bool,
     ) -> Result<Vec<RobustnessCheck>, ImageError> {
-        let subject = if self.page.is_some() { Subject::TrialPage } else { Subject::Picture };
+        let subject = if self.page.is_some() { Subject::TrialPage } else { Subject::TrialPicture };
         let checker = Checker { embedder, signal: signal_of(strength), subject };
         let mut signal = embedder.signal(&self.plan, strength, 0);
         let file = match &mut self.data {

@@ -114,7 +114,10 @@ fn ports(config: &ServeConfig, owner: Option<&str>, findings: &mut Findings) {
                     Some((pid, name)) => findings.problem(
                         subject,
                         format!("held by {name} (process {pid})"),
-                        format!("stop that process, or give this node another port with {flag}"),
+                        format!(
+                            "stop that process, or give this node another port with {flag}; if \
+                             it is this node's container, run doctor inside that"
+                        ),
                     ),
                     None if owner.is_some_and(hides_sockets) => {
                         let id = &config.id;

@@ -5,8 +5,10 @@ FROM scratch
 ARG BINARY=target/x86_64-unknown-linux-gnu/dist/stegcluster
 COPY ${BINARY} /stegcluster
 # The user needs to own /data, but must not be root. A new volume gets the owner of the directory that
-# it covers. Without a shell, only COPY can create that directory.
+# it covers. Without a shell, only COPY can create a directory.
 COPY --chown=65532:65532 packaging/docker/data /data
+COPY --chown=65532:65532 packaging/docker/data /tmp
+WORKDIR /data
 USER 65532:65532
 VOLUME /data
 EXPOSE 8081 5001

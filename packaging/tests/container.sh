@@ -63,8 +63,13 @@ node=$(node_pid alone)
 expect "the node's user" "$(status_field "$node" Uid)" 65532
 mark_copy alone --servers "$(address n1)"
 trace_copy alone --servers "$(address n1)"
+podman exec alone /stegcluster backup --out - >backup.jsonl || fail "backup failed"
+grep -q '"alone"' backup.jsonl || fail "the backup lacks the copy's record"
+podman exec --interactive alone /stegcluster restore - <backup.jsonl || fail "restore failed"
 kill -STOP "$node"
-! podman healthcheck run alone || fail "the health check passed while the node was frozen"
+code=0
+podman healthcheck run alone || code=$?
+expect "the health check's exit code for a frozen node" "$code" 1
 kill -CONT "$node"
 podman stop --time 30 alone >/dev/null
 expect "the exit code after podman stop" "$(inspect alone .State.ExitCode)" 0
@@ -100,14 +105,15 @@ inside "$follower" kill-leader --wait --timeout-ms $((AWAIT_S * 1000)) || fail "
 
 step "5/7 Run the drill"
 await "the cluster is healthy" is_healthy
-inside n1 failover-drill --yes --faults crash,term,freeze,isolate --rounds 1 --evidence /data \
+inside n1 failover-drill --yes --faults crash,term,freeze,isolate --rounds 1 \
   || fail "the drill failed"
 
 step "6/7 Remove the containers and create them again: the data stays"
 await "the cluster is healthy" is_healthy
 cluster=$(cluster_status .cluster_uuid)
 compose down
-expect "containers after down" "$(podman ps --all --quiet | wc -l)" 0
+containers=$(podman ps --all --quiet | wc -l)
+expect "containers after down" "$containers" 0
 compose up --detach
 await "the cluster is healthy" is_healthy
 expect "the cluster's id" "$(cluster_status .cluster_uuid)" "$cluster"

@@ -148,7 +148,7 @@ impl Drain {
     /// # Errors
     /// The ledger did not accept an entry.
     pub async fn copy_all(&self) -> Result<(), DrainError> {
-        let entries = stream::iter(self.journal.next_to_drain(usize::MAX));
+        let entries = stream::iter(self.journal.accepted());
         let submitted = entries.map(|record| self.submit(record)).buffer_unordered(CONCURRENCY);
         let records = submitted.try_collect::<Vec<_>>().await?.len();
         if records > 0 {
@@ -401,6 +401,28 @@ mod tests {
         node.crash();
         assert_eq!(node.journal.size(), before, "counted again from the disk");
         assert_eq!(node.journal.page(None, 10), [appended[0].record.clone()]);
+    }
+
+    #[tokio::test]
+    async fn removed_node_copies_a_record_that_is_still_being_written() {
+        let cluster = Arc::new(FakeCluster::default());
+        let mut node = TestNode::new("n1", &cluster);
+        let writer = LogWriter::start(node.store.clone(), Arc::default()).unwrap();
+        let rt = RaftRt::new(tokio::runtime::Handle::current());
+        node.journal =
+            Journal::open(node.store.clone(), writer.clone(), rt, Arc::default()).unwrap();
+        // Callbacks run in order, so this one delays all later acknowledgements.
+        let (resume, resumed) = std::sync::mpsc::channel();
+        writer.write(store::Batch::default(), Box::new(move |_| resumed.recv().unwrap())).await;
+
+        let leave = async {
+            node.journal.watch_size().wait_for(|size| size.records == 1).await.unwrap();
+            node.journal.close();
+            node.drain().copy_all().await.unwrap();
+            resume.send(()).unwrap();
+        };
+        let (receipt, ()) = tokio::join!(node.append("late", "x"), leave);
+        assert_eq!(cluster.records(), [receipt.record]);
     }
 
     #[tokio::test]

@@ -254,7 +254,7 @@ impl Journal {
         Ok(())
     }
 
-    /// Rejects new entries from now on.
+    /// Rejects new entries from now on. Entries that are being written are still acknowledged.
     pub fn close(&self) {
         self.inner.update(|entries| entries.closed = true);
     }
@@ -279,6 +279,12 @@ impl Journal {
         let entries = self.inner.entries();
         let synced = entries.by_id.values().filter(|entry| entry.synced);
         synced.take(limit).map(|entry| entry.record.clone()).collect()
+    }
+
+    /// Returns all entries, including those that are still being written. After
+    /// [`Journal::close`], no other record can be acknowledged.
+    pub(super) fn accepted(&self) -> Vec<Record> {
+        self.inner.entries().by_id.values().map(|entry| entry.record.clone()).collect()
     }
 
     /// Returns the real record with this id.

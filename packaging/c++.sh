@@ -40,6 +40,8 @@ group=$(grep -Ev "$UNUSED" rocksdb_lib_sources.txt | awk -v file="${source#rocks
 
 # clang takes half the time that gcc takes. Only the binary of a release (-Os) is worth that time.
 case " $* " in
+  # No fuzz target calls RocksDB. The sanitizer's flags are for $compiler, and clang may reject them.
+  *" -fsanitize=address "*) set -- "$@" -fno-sanitize=address -O0 -g0 ;;
   *" -O0 "* | *" -O1 "*) [ -n "${CXX:-}" ] || ! command -v clang++ >/dev/null || compiler=clang++ ;;
 esac
 

@@ -26,8 +26,8 @@ BUILT := $(TARGET_DIR)/$(STATIC_TARGET)/dist
 STATIC := $(BUILT)/stegcluster
 FUZZ_TARGETS := $(patsubst fuzz/fuzz_targets/%.rs,%,$(wildcard fuzz/fuzz_targets/*.rs))
 # RUSTC_BOOTSTRAP lets a stable compiler use AddressSanitizer.
-FUZZ := PATH="$(BUILD_PATH)" LSAN_OPTIONS=suppressions="$(CURDIR)/fuzz/lsan.supp" RUSTFLAGS= RUSTC_BOOTSTRAP=1 \
-  cargo fuzz run --features libfuzzer --target-dir $(TARGET_DIR)/fuzz
+FUZZ := PATH="$(BUILD_PATH)" LSAN_OPTIONS=suppressions="$(CURDIR)/fuzz/lsan.supp":allow_addr2line=1 \
+  RUSTFLAGS= RUSTC_BOOTSTRAP=1 cargo fuzz run --features libfuzzer --target-dir $(TARGET_DIR)/fuzz
 # The directory in which tools for checks and releases are compiled, so that this happens only once.
 TOOLS_DIR := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/stegcluster/tools
 

@@ -3,7 +3,7 @@
 use heifer_isobmff::BoxIter;
 use jxl_oxide::frame::{BlendMode, Encoding};
 use jxl_oxide::image::BitDepth;
-use jxl_oxide::{AuxBoxData, JxlImage};
+use jxl_oxide::{AllocTracker, AuxBoxData, JxlImage};
 
 use super::Header;
 use crate::ImageError;
@@ -13,6 +13,8 @@ use crate::loss::Loss;
 use crate::raster::Shape;
 
 const FORMAT: FileFormat = FileFormat::JpegXl;
+/// By how much the sections may exceed the file. A truncated animation still has its first frame.
+const MISSING_BYTES_MAX: usize = 16 << 20;
 
 pub(super) fn read_header(file: &[u8]) -> Result<Header, ImageError> {
     let (image, shape) = open(file)?;
@@ -104,7 +106,12 @@ pub(super) fn decode(file: &[u8]) -> Result<Vec<u8>, ImageError> {
 
 /// Indexes all frames, without decoding them.
 fn open(file: &[u8]) -> Result<(JxlImage, Shape), ImageError> {
-    let image = JxlImage::builder().read(file).map_err(corrupt)?;
+    // The library allocates the size that a section claims before it reads the section.
+    let section_bytes_max = file.len() + MISSING_BYTES_MAX;
+    let tracker = AllocTracker::with_limit(section_bytes_max);
+    let image = JxlImage::builder().alloc_tracker(tracker.clone()).read(file).map_err(corrupt)?;
+    // The caller limits the memory for the pixels.
+    tracker.expand_limit(usize::MAX - section_bytes_max);
     let format = image.pixel_format();
     let is_deep = image.image_header().metadata.bit_depth.bits_per_sample() > 8;
     let shape = Shape {

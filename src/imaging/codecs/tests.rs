@@ -126,6 +126,14 @@ fn lossless_jpeg_xl_keeps_its_own_profile() {
 }
 
 #[test]
+fn jpeg_xl_section_that_exceeds_the_file_is_not_allocated() {
+    // The fuzzer found this file of 74 bytes.
+    let error = decode(testdata!("huge_section.jxl")).unwrap_err();
+    assert!(matches!(error, ImageError::Corrupt { format: JpegXl, .. }));
+    assert!(error.to_string().contains("failed to allocate 902696466 byte"), "{error}");
+}
+
+#[test]
 fn only_colour_codes_other_than_srgb_become_a_profile() {
     assert!(chunk(testdata!("p3_alpha.avif"), b"iCCP").is_some());
     for file in [testdata!("grid.avif"), testdata!("alpha.heic"), testdata!("alpha.jxl")] {

@@ -259,7 +259,7 @@ fuzz: cargo-fuzz ## Fuzz all parsers of untrusted input, each for FUZZ_SECONDS (
 	  case $$target in host_image|tracer) timeout=120;; decode|suspect_image) timeout=20;; *) timeout=10;; esac && \
 	  $(FUZZ) $$target fuzz/corpus/$$target fuzz/seeds/$$target -- \
 	  -max_total_time=$(or $(FUZZ_SECONDS),60) -max_len=4096 -timeout=$$timeout \
-	  -rss_limit_mb=1024 -malloc_limit_mb=256 || exit 1; done
+	  -rss_limit_mb=1024 -malloc_limit_mb=256 -print_funcs=0 || exit 1; done
 
 bench: $(STEGCLUSTER) bench-codec ## Measure codec and cluster, and update docs/BENCHMARKS.md
 	benches/system/throughput.py --stegcluster $(STEGCLUSTER) --write docs/BENCHMARKS.md

@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
 """Writes the files in this directory. Run it here. Some are also seeds in fuzz/seeds/decode.
+Only huge_section.jxl comes from `make fuzz`.
 
 Needs Pillow, pillow-heif, ImageMagick, cjpeg, avifenc, cjxl, tiffcp and exiftool. Each file shows the
 same image when it is upright: four quadrants in the colours of `QUADRANTS` in ../tests.rs.

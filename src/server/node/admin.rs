@@ -34,6 +34,9 @@ const ADMIN_TIMEOUT: Duration = Duration::from_secs(2);
 const LEADER_ROUTE: &str = "/node/leader-admin";
 /// Timeout for a forwarded leadership transfer, which takes a few seconds at most.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(6);
+/// How long a requested transfer waits for a voter that can take over.
+const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(1);
+const SUCCESSOR_BACKOFF: Duration = Duration::from_millis(50);
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(65);
 /// How long a request waits for a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -178,7 +181,8 @@ async fn run_as_leader(replica: &Replica, consensus: &Consensus, op: &AdminOp) -
 }
 
 async fn transfer(replica: &Replica, consensus: &Consensus, to: Option<&NodeName>) -> AdminResult {
-    let transferred = consensus.transfer_leadership(to).await.inspect_err(|error| {
+    let result = retry_while_ineligible(|| consensus.transfer_leadership(to)).await;
+    let transferred = result.inspect_err(|error| {
         if *error != TransferError::NotLeader {
             tracing::warn!(cause = %error, "the requested leadership transfer failed");
         }
@@ -193,6 +197,25 @@ async fn transfer(replica: &Replica, consensus: &Consensus, to: Option<&NodeName
         format!("{from} transferred leadership to {to} in term {term}")
     };
     Ok(AdminOutcome { message, transfer: Some(transferred), by: None })
+}
+
+/// Repeats `transfer` while it cannot start, for up to [`SUCCESSOR_TIMEOUT`]. One slow fsync makes a
+/// voter ineligible for a moment.
+async fn retry_while_ineligible<T, F>(mut transfer: impl FnMut() -> F) -> Result<T, TransferError>
+where
+    F: Future<Output = Result<T, TransferError>>,
+{
+    let deadline = clock::now() + SUCCESSOR_TIMEOUT;
+    loop {
+        match transfer().await {
+            Err(TransferError::NoSuccessor { .. } | TransferError::Ineligible { .. })
+                if clock::now() < deadline =>
+            {
+                tokio::time::sleep(SUCCESSOR_BACKOFF).await;
+            }
+            result => return result,
+        }
+    }
 }
 
 /// Forms the cluster without some of the configured nodes.
@@ -462,6 +485,21 @@ mod tests {
 
     fn executor(replica: Replica) -> AdminExecutor {
         AdminExecutor::new(replica, PauseGate::default(), RestartRequest::default())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn transfer_outlasts_a_slow_fsync_but_not_a_stuck_disk() {
+        let stalled = TransferError::NoSuccessor { cause: "a slow disk".to_owned() };
+        let timed_out = TransferError::Timeout(Duration::ZERO);
+        for (error, lasts_ms, succeeds) in
+            [(&stalled, 400, true), (&stalled, 3000, false), (&timed_out, 400, false)]
+        {
+            let end = clock::now() + Duration::from_millis(lasts_ms);
+            let transfer =
+                || async { if clock::now() < end { Err(error.clone()) } else { Ok(()) } };
+            let result = retry_while_ineligible(transfer).await;
+            assert_eq!(result.is_ok(), succeeds, "{error} for {lasts_ms} ms");
+        }
     }
 
     #[tokio::test(start_paused = true)]

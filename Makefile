@@ -6,6 +6,8 @@ BUILD_PATH := $(PATH):$(CARGO_BIN)
 # Old versions of make run simple commands without a shell, and look for them in the old PATH. The
 # assignment makes them start a shell.
 CARGO := PATH="$(BUILD_PATH)" cargo
+# Huge pages spare rustc (jemalloc) and the C++ compiler (glibc) most of their page faults.
+HUGE_PAGES := $(if $(wildcard /sys/kernel/mm/transparent_hugepage),MALLOC_CONF=thp:always GLIBC_TUNABLES=glibc.malloc.hugetlb=1)
 
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
 # cargo-nextest adds timeouts, and runs tests side by side (.config/nextest.toml). Without it, the
@@ -42,7 +44,7 @@ help: ## Show this list (the default)
 demo: ## Build, start three nodes, hide a file, mark copies, kill the leader, recompress, extract and trace
 	@./packaging/setup.sh demo
 	@echo "Compiling. The first time this includes RocksDB, and takes about 5 minutes on two cores."
-	@$(CARGO) build --locked --workspace --bin stegcluster
+	@$(HUGE_PAGES) $(CARGO) build --locked --workspace --bin stegcluster
 	@./packaging/demo.sh $(TARGET_DIR)/debug/stegcluster $(TARGET_DIR)/demo
 
 PREFIX ?= /usr/local

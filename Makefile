@@ -21,7 +21,7 @@ SIM_TARGET := --features stegcluster-cluster/simulation --test sim
 # and 50 seeds. Longer runs are worth level 2.
 sim_profile = $(foreach it,host cluster,$(addprefix --config profile.dev.package.stegcluster-$(it).,$(1)))
 SIM_SHORT := $(call sim_profile,opt-level=1 incremental=false codegen-units=2)
-SIM_OPTIMISED := $(call sim_profile,opt-level=2)
+SIM_OPTIMISED := $(call sim_profile,opt-level=2 incremental=true codegen-units=256)
 SIM := $(CARGO) test --locked --workspace $(SIM_TARGET) $(SIM_OPTIMISED) -- --nocapture
 STATIC_TARGET := x86_64-unknown-linux-gnu
 BUILT := $(TARGET_DIR)/$(STATIC_TARGET)/dist

@@ -412,7 +412,7 @@ mod tests {
         node.journal =
             Journal::open(node.store.clone(), writer.clone(), rt, Arc::default()).unwrap();
         // Callbacks run in order, so this one delays all later acknowledgements.
-        let (resume, resumed) = std::sync::mpsc::channel();
+        let (resume, resumed) = std::sync::mpsc::sync_channel(1);
         writer.write(store::Batch::default(), Box::new(move |_| resumed.recv().unwrap())).await;
 
         let leave = async {

@@ -43,7 +43,7 @@ help: ## Show this list (the default)
 
 demo: ## Build, start three nodes, hide a file, mark copies, kill the leader, recompress, extract and trace
 	@./packaging/setup.sh demo
-	@echo "Compiling. The first time this includes RocksDB, and takes about 5 minutes on two cores."
+	@echo "Compiling. The first time this includes RocksDB, and takes 5 to 10 minutes on two cores."
 	@$(HUGE_PAGES) $(CARGO) build --locked --workspace --bin stegcluster
 	@./packaging/demo.sh $(TARGET_DIR)/debug/stegcluster $(TARGET_DIR)/demo
 

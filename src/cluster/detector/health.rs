@@ -123,14 +123,15 @@ pub struct HealthRules {
     checked: Option<Instant>,
     /// The pending write's start time and its observed duration.
     write: Option<(Instant, Duration)>,
-    leader_since: Option<Instant>,
+    /// When this leader last had a quorum: at its election, or at the newest acknowledgement.
+    quorum_at: Option<Instant>,
     last_transfer: Option<Instant>,
 }
 
 impl HealthRules {
     /// Creates the state machine for a healthy node.
     pub fn new(limits: HealthLimits) -> Self {
-        Self { limits, checked: None, write: None, leader_since: None, last_transfer: None }
+        Self { limits, checked: None, write: None, quorum_at: None, last_transfer: None }
     }
 
     /// Returns the node's condition and what to do. Call this every [`HealthLimits::tick`].
@@ -186,12 +187,16 @@ impl HealthRules {
     /// Returns how long this leader has been without a quorum.
     fn time_without_quorum(&mut self, now: Instant, sample: &HealthSample) -> Duration {
         if !sample.is_leader || sample.is_sole_voter {
-            self.leader_since = None;
+            self.quorum_at = None;
             return Duration::ZERO;
         }
         // A new leader has one full lease to get its first acknowledgement.
-        let since = *self.leader_since.get_or_insert(now);
-        now - sample.acked_at.map_or(since, |acked| acked.max(since))
+        let quorum_at = self.quorum_at.get_or_insert(now);
+        // A leader that steps down loses `acked_at` before its view shows the new role.
+        if let Some(acked_at) = sample.acked_at {
+            *quorum_at = acked_at.max(*quorum_at);
+        }
+        now - *quorum_at
     }
 }
 
@@ -313,6 +318,15 @@ mod tests {
         let (conditions, actions) = run(&mut rules, 0, 7000, |ms| leader(None, acked(ms)));
         assert_eq!(conditions, [(0, Healthy), (3050, NoQuorum), (6000, Healthy)]);
         assert_eq!(actions, []);
+    }
+
+    #[test]
+    fn leader_that_steps_down_keeps_its_lease() {
+        let mut rules = HealthRules::new(LIMITS);
+        run(&mut rules, 0, 5000, |ms| leader(None, ms));
+        let stepping_down = HealthSample { is_leader: true, ..HealthSample::default() };
+        let (conditions, _) = run(&mut rules, 5050, 8000, |_| stepping_down);
+        assert_eq!(conditions, [(5050, NodeCondition::Healthy), (7050, NodeCondition::NoQuorum)]);
     }
 
     #[test]

@@ -121,7 +121,12 @@ fn members_are_added_and_removed_safely() {
     check(
         &run(&cluster, &["members", "remove", &removed]),
         0,
-        &["leads: transferring leadership", &format!("{removed} was removed"), "is removed"],
+        &[
+            "leads: transferring leadership",
+            &format!("{removed} was removed"),
+            "is removed",
+            "keep its data directory until",
+        ],
     );
     assert_eq!(cluster.wait_exit(leader), Some(7));
     assert!(cluster.nodes[leader].log().contains("was removed from its cluster"));

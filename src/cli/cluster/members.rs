@@ -365,7 +365,11 @@ impl MemberChange {
         })?;
         self.log_result(&format!("{name} is removed"))?;
         if is_replicating {
-            self.log(&format!("{name} stops by itself; its data directory is no longer needed"));
+            // A partition can hide the removal from the node, which then enters solo mode.
+            self.log(&format!(
+                "{name} stops by itself; keep its data directory until you have read its exit \
+                 message"
+            ));
         }
         self.log(&format!(
             "if somebody else may have the disk of {name}, it still gives access. Replace the \

@@ -46,8 +46,8 @@ pub(super) async fn verify(
     let mut witnesses: BTreeSet<_> = members.chain(configured).collect();
     witnesses.retain(|(name, _)| **name != hello.name && **name != join.name);
     // A node that was running has the removal in its own ledger.
-    let is_retired = consensus.raft_ids().retired.contains(&consensus.me());
-    let is_in_own_log = is_retired && view.leader_member().is_some_and(|it| it.name == hello.name);
+    let is_in_own_log =
+        consensus.is_retired() && view.leader_member().is_some_and(|it| it.name == hello.name);
     if witnesses.is_empty() || is_in_own_log {
         return Some(Removal { leader, is_confirmed: true });
     }

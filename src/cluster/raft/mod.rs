@@ -307,6 +307,12 @@ impl Consensus {
         Arc::clone(&self.raft_ids.lock())
     }
 
+    /// Returns true if the local ledger shows that an operator is removing this node, or has
+    /// removed it. The node may still be a voter.
+    pub fn is_retired(&self) -> bool {
+        self.raft_ids().retired.contains(&self.me())
+    }
+
     /// Starts a new cluster with `founders` as its voters. Every founder may call this with the
     /// same list. A second call does nothing.
     ///

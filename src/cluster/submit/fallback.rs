@@ -108,6 +108,7 @@ impl FallbackLedger {
 
     async fn put_local(&self, record: Record, min: Durability) -> Result<Receipt, SubmitError> {
         self.submitter.check_files()?;
+        self.submitter.check_not_retired()?;
         if min == Durability::Quorum {
             return Err(SubmitError::Solo);
         }
@@ -261,7 +262,8 @@ mod tests {
     use super::*;
     use crate::peer::envelope::LocalPeer;
     use crate::peer::link::LinkPool;
-    use crate::solo::KnownRecords;
+    use crate::raft::testing::single_node;
+    use crate::solo::{JournalError, KnownRecords};
     use crate::store::{LogWriter, MemoryStore};
     use crate::view::LeaderView;
 
@@ -318,6 +320,28 @@ mod tests {
         assert!(matches!(pending.await, Err(SubmitError::Solo)));
         let rejected = access.put(record("a", "a"), Durability::Quorum).await;
         assert!(matches!(rejected, Err(SubmitError::Solo)));
+        assert_eq!(access.journal.size().records, 0);
+    }
+
+    #[tokio::test]
+    async fn removed_node_neither_waits_for_a_leader_nor_journals() {
+        let (access, _views) = unjoined();
+        let consensus = single_node().await;
+        assert!(access.submitter.cell.set(consensus.clone()).is_ok());
+        let mut pending = Box::pin(access.put(record("a", "a"), Durability::Local));
+        assert!(futures_util::poll!(&mut pending).is_pending());
+
+        consensus.propose(Command::Retire { raft_id: consensus.me() }).await.unwrap();
+        let in_flight = pending.await.map(drop);
+        let read = access.barrier().await;
+        access.solo.set(true);
+        let solo = access.put(record("b", "b"), Durability::Local).await.map(drop);
+        for result in [in_flight, read, solo] {
+            assert!(
+                matches!(result, Err(SubmitError::Journal(JournalError::Closed))),
+                "{result:?}"
+            );
+        }
         assert_eq!(access.journal.size().records, 0);
     }
 

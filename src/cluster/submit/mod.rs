@@ -186,7 +186,7 @@ impl Submitter {
     }
 
     /// Calls `attempt` until it succeeds or `timeout` expires. A leader change cancels the current
-    /// attempt. Fails fast if this node becomes unhealthy.
+    /// attempt. Fails fast if this node becomes unhealthy, or is removed.
     async fn retry<T, F>(
         &self,
         timeout: Duration,
@@ -219,6 +219,7 @@ impl Submitter {
                     () = tokio::time::sleep_until(deadline) => return Err(self.no_quorum(timeout)),
                 }
             }
+            self.check_not_retired()?;
             // Retry when the view changes or the backoff expires.
             tokio::select! {
                 changed = views.changed() => match changed {
@@ -237,6 +238,15 @@ impl Submitter {
     fn check_files(&self) -> Result<(), SubmitError> {
         if self.health.is_missing_files() {
             return Err(SubmitError::Unhealthy { condition: NodeCondition::MissingFiles });
+        }
+        Ok(())
+    }
+
+    /// Fails if an operator has removed this node. It runs for some seconds more, or until a
+    /// partition ends. No leader will serve it then, and its disk may soon be erased.
+    fn check_not_retired(&self) -> Result<(), SubmitError> {
+        if self.cell.get().is_some_and(Consensus::is_retired) {
+            return Err(JournalError::Closed.into());
         }
         Ok(())
     }

@@ -88,13 +88,12 @@ test: setup ## Run the everyday tests: units, commands, real clusters, 50 simula
 	STEGCLUSTER_SIM_RUNS=50 $(TEST) $(SIM_TARGET) $(SIM_SHORT) -- seeds::
 
 test-slow: setup ## Run all other tests: disk and network faults, end-to-end, 2000 simulated clusters
-	@./packaging/setup.sh demo jq
+	@./packaging/setup.sh demo jq namespaces python browser
 	@[ "$$(id -u)" = 0 ] && command -v ip >/dev/null \
 	  || echo "test-slow: without root and iproute2, tests that need a namespace or a mount pass without running"
 	@echo "test-slow 1/5: the other tests with real nodes"
 	$(TEST) --test cluster -- $(addprefix --skip ,$(MAIN_CLUSTER_TESTS))
 	@echo "test-slow 2/5: check the responses against the OpenAPI description, and generate clients from it"
-	@./packaging/setup.sh python browser
 	@./tests/e2e/api/run.sh $(TARGET_DIR)/debug/stegcluster $(TOOLS_DIR)
 	@./tests/e2e/clients/run.sh $(TARGET_DIR)/debug/stegcluster $(TOOLS_DIR)
 	@echo "test-slow 3/5: the dashboard in a browser"

@@ -1,13 +1,14 @@
 #!/bin/sh
 # Installs missing build tools: a C++ compiler, libclang, make, git and Rust.
 #
-#   packaging/setup.sh [demo] [static] [browser] [alerts] [python] [jq] [containers]
+#   packaging/setup.sh [demo] [static] [browser] [alerts] [python] [jq] [namespaces] [containers]
 #
 # `demo`: also jpegtran, which crops an image in `make demo` and in the README.
 # `static`: also the static C and C++ libraries for `make static`.
 # `alerts`: also promtool, which tests the alert rules.
 # `python`: also Python with venv, into which `make check` installs ruff.
 # `jq`: also jq, which the examples in the help and in the docs use.
+# `namespaces`: also iproute2, curl and openssl, for the tests with several hosts. Only as root on Linux.
 # `containers`: also podman, Compose and debootstrap, which test the image and the Debian package. Only with apt.
 # `browser`: also Chromium, Node, npm and nginx for the dashboard's tests. If that fails, the script still
 # succeeds, because the tests are then skipped.
@@ -23,6 +24,7 @@ want_browser=no
 want_alerts=no
 want_python=no
 want_jq=no
+want_namespaces=no
 want_containers=no
 for argument in "$@"; do
   case $argument in
@@ -31,9 +33,10 @@ for argument in "$@"; do
     alerts) want_alerts=yes ;;
     python) want_python=yes ;;
     jq) want_jq=yes ;;
+    namespaces) want_namespaces=yes ;;
     containers) want_containers=yes ;;
     browser) want_browser=yes ;;
-    *) echo "usage: packaging/setup.sh [demo] [static] [browser] [alerts] [python] [jq] [containers]" >&2; exit 2 ;;
+    *) echo "usage: packaging/setup.sh [demo] [static] [browser] [alerts] [python] [jq] [namespaces] [containers]" >&2; exit 2 ;;
   esac
 done
 
@@ -169,6 +172,8 @@ package() {
     apt-get.jpegtran) echo libjpeg-turbo-progs ;;
     dnf.jpegtran) echo libjpeg-turbo-utils ;;
     brew.jpegtran) echo jpeg-turbo ;;
+    apt-get.ip) echo iproute2 ;;
+    dnf.ip) echo iproute ;;
     apt-get.python3) echo python3 python3-venv ;;
     apt-get.containers)
       echo podman runc netavark aardvark-dns iptables iproute2 docker-compose debootstrap curl jq procps
@@ -249,6 +254,9 @@ for tool in make git; do have "$tool" || missing="$missing $tool"; done
 [ $want_static = no ] || have_static_libraries || missing="$missing static_libraries"
 [ $want_jq = no ] || have jq || missing="$missing jq"
 [ $want_python = no ] || have_python || missing="$missing python3"
+if [ $want_namespaces = yes ] && [ "$(id -u)" = 0 ] && [ "$(uname)" = Linux ]; then
+  for tool in ip curl openssl; do have "$tool" || missing="$missing $tool"; done
+fi
 [ $want_containers = no ] || have_containers || missing="$missing containers"
 have_rust || have rustup || have curl || missing="$missing curl ca-certificates"
 

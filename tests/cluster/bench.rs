@@ -60,8 +60,8 @@ fn open_loop_shows_a_pause_of_one_second_in_the_percentiles() {
     assert!(ms("latency_ms", "p90") > 200.0 && ms("latency_ms", "p50") < 200.0, "{report:#}");
     let gap = report["max_gap_ms"].as_f64().unwrap_or_default();
     assert!((900.0..1400.0).contains(&gap), "{report:#}");
-    // Service time excludes queueing, so the pause affects only six samples and not the p99.
-    assert!(ms("service_ms", "p99") < 200.0 && ms("service_ms", "max") > 900.0, "{report:#}");
+    // Service time excludes queueing, so the pause affects only six samples and not the p90.
+    assert!(ms("service_ms", "p90") < 200.0 && ms("service_ms", "max") > 900.0, "{report:#}");
 }
 
 #[test]

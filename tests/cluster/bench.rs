@@ -45,9 +45,9 @@ fn freeze_under_load(cluster: &Cluster, records: u64) {
 #[test]
 fn open_loop_shows_a_pause_of_one_second_in_the_percentiles() {
     let cluster = Cluster::formed(1, &[]);
-    // The pause stalls only six in-flight requests, but delays 200 scheduled ones. Fewer clients
+    // The pause stalls only four in-flight requests, but delays 200 scheduled ones. Fewer clients
     // would clear that backlog so late on a slow disk that it reaches the median.
-    let args = "--mode commit --rate 200 --duration 5s --clients 6 --json -";
+    let args = "--mode commit --rate 200 --duration 5s --clients 4 --json -";
     let child = bench(&cluster, args);
     freeze_under_load(&cluster, 100);
     let (report, _) = wait_for_report(child, 0);
@@ -60,8 +60,8 @@ fn open_loop_shows_a_pause_of_one_second_in_the_percentiles() {
     assert!(ms("latency_ms", "p90") > 200.0 && ms("latency_ms", "p50") < 200.0, "{report:#}");
     let gap = report["max_gap_ms"].as_f64().unwrap_or_default();
     assert!((900.0..1400.0).contains(&gap), "{report:#}");
-    // Service time excludes queueing, so the pause affects only six samples and not the p90.
-    assert!(ms("service_ms", "p90") < 200.0 && ms("service_ms", "max") > 900.0, "{report:#}");
+    // Service time excludes queueing, so the pause affects only four samples and not the p99.
+    assert!(ms("service_ms", "p99") < 200.0 && ms("service_ms", "max") > 900.0, "{report:#}");
 }
 
 #[test]

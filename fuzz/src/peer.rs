@@ -1,7 +1,7 @@
 //! Fuzzes peer messages, including unauthenticated ones.
 
 use http::header::{HeaderMap, HeaderName, HeaderValue};
-use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use stegcluster_api::admin::{MembersRequest, TransferRequest};
@@ -12,7 +12,7 @@ use stegcluster_cluster::bootstrap::message::{
 };
 use stegcluster_cluster::ledger::{Command, Outcome};
 use stegcluster_cluster::peer::envelope::LocalPeer;
-use stegcluster_cluster::raft::types::{SnapshotHeader, TypeConfig};
+use stegcluster_cluster::raft::types::{SnapshotHeader, TypeConfig, VoteMessage};
 use stegcluster_host::auth::CertNames;
 
 /// Reads a message. The first line contains the headers as `name:value`, separated by tabs, and the
@@ -46,7 +46,7 @@ pub fn message(input: &[u8]) {
         }
     }
     round_trip::<AppendEntriesRequest<TypeConfig>>(body);
-    round_trip::<VoteRequest<TypeConfig>>(body);
+    round_trip::<VoteMessage>(body);
     round_trip::<TransferLeaderRequest<TypeConfig>>(body);
     round_trip::<SnapshotHeader>(body);
     round_trip::<Record>(body);

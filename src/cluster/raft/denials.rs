@@ -29,7 +29,7 @@ impl VoteDenials {
             return;
         }
         let is_first = position(request.last_log_id.as_ref()).term == 0;
-        if is_first || request.leadership_transfer {
+        if is_first || request.leadership_transfer_from.is_some() {
             tracing::info!(term, "starting election for term {term}");
         } else {
             tracing::warn!(term, "detected leader timeout, starting election for term {term}");

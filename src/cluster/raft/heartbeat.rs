@@ -56,7 +56,7 @@ impl Heartbeats {
             // paused.
             let is_recent = sent - earlier.sent <= link.extended(lifetime);
             let applies = |response: &AppendResponse| {
-                !response.is_conflict() || earlier.prev_log_id == prev_log_id
+                *response != AppendResponse::Conflict || earlier.prev_log_id == prev_log_id
             };
             is_recent && earlier.result.as_ref().is_ok_and(applies)
         };

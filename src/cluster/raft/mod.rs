@@ -46,6 +46,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
+use openraft::raft::WriteOption;
 use openraft::{Instant as _, ServerState};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
@@ -368,7 +369,7 @@ impl Consensus {
         let commands: Vec<Command> = commands.into_iter().collect();
         let count = commands.len();
         let mut outcomes = Vec::with_capacity(count);
-        let fatal = match self.raft.client_write_many(commands).await {
+        let fatal = match self.raft.client_write_many(commands, WriteOption::default()).await {
             Err(fatal) => Some(fatal.to_string()),
             Ok(mut written) => loop {
                 match written.next().await {

@@ -11,8 +11,8 @@ use openraft::entry::RaftEntry;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use openraft::{AnyError, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use stegcluster_api::ident::{NodeName, RaftId};
@@ -29,6 +29,7 @@ use super::snapshot;
 use super::state_machine::SnapshotData;
 use super::types::{
     LogId, MemberNode, PRE_VOTE, Snapshot, SnapshotHeader, TRANSFER, TypeConfig, VOTE, Vote,
+    VoteMessage,
 };
 use crate::peer::PeerError;
 use crate::peer::link::{Lane, Link, LinkPool};
@@ -117,7 +118,7 @@ impl RaftClient {
         let link = self.vote.refreshed();
         let response = if self.rollback.is_verified(&self.name) {
             // TCP would resend a lost packet only after openraft's fixed timeout.
-            link.call_hedged(path, request, option.soft_ttl()).await
+            link.call_hedged(path, &VoteMessage::from(request.clone()), option.soft_ttl()).await
         } else {
             Err(link.unreachable("it has not responded since this node started"))
         };
@@ -135,8 +136,9 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.appends.refreshed().call(APPEND, &rpc, option.soft_ttl()).await.map_err(rpc_error)
+    ) -> AppendResult {
+        let response = self.appends.refreshed().call(APPEND, &rpc, option.soft_ttl()).await;
+        EntryRange::new(&rpc).to_result(response.map_err(rpc_error)?)
     }
 
     fn stream_append<'s, S>(

@@ -17,7 +17,7 @@ use openraft::AnyError;
 use openraft::base::BoxStream;
 use openraft::entry::RaftEntry;
 use openraft::errors::{NetworkError, RPCError, Unreachable};
-use openraft::raft::StreamAppendResult;
+use openraft::raft::AppendError;
 use stegcluster_host::clock;
 use tokio::sync::{mpsc, watch};
 
@@ -48,7 +48,8 @@ const BYTES_PER_S_MIN: f64 = 16_000.0;
 const COMPRESSION_DELAY_MIN: Duration = Duration::from_millis(20);
 const COMPRESSION_RATIO_MAX: usize = 8;
 
-pub(super) type AppendResult = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+pub(super) type AppendResult =
+    Result<openraft::raft::AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 type Requests = Pin<Box<dyn Stream<Item = AppendRequest> + Send>>;
 
 pub(super) fn rpc_error(error: PeerError) -> RPCError<TypeConfig> {
@@ -208,14 +209,19 @@ impl EntryRange {
 
     /// Converts a response for openraft.
     pub fn to_result(self, response: AppendResponse) -> AppendResult {
-        if self.prev.is_none() && response.is_conflict() {
+        match (response, self.prev) {
+            (AppendResponse::Success, _) => Ok(Ok(self.last)),
+            (AppendResponse::PartialSuccess(matched), _) => Ok(Ok(matched)),
+            (AppendResponse::HigherVote(vote), _) => Ok(Err(AppendError::HigherVote(vote))),
+            (AppendResponse::Conflict, Some(log_id)) => {
+                Ok(Err(AppendError::Conflict { log_id, hint: None }))
+            }
             // A request that starts at the first log entry cannot conflict.
-            return Err(rpc_error(PeerError::Malformed {
+            (AppendResponse::Conflict, None) => Err(rpc_error(PeerError::Malformed {
                 peer: "the follower".into(),
                 cause: "it reported a conflict at the start of the log".into(),
-            }));
+            })),
         }
-        Ok(response.into_stream_result(self.prev, self.last))
     }
 
     /// Converts a response. The session continues only if the follower stored the whole range.

@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 
 use futures_util::{StreamExt, stream};
 use hyper::body::Incoming;
-use openraft::raft::{AppendEntriesResponse, TransferLeaderRequest, VoteRequest};
+use openraft::raft::TransferLeaderRequest;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use stegcluster_api::ident::{NodeName, RaftId, Term};
@@ -25,7 +25,9 @@ use super::peer_check::CHECK;
 use super::pipeline::{APPEND, APPEND_ALL, IN_FLIGHT_MAX};
 use super::reads::FOLLOWS;
 use super::roster::Standing;
-use super::types::{AppendRequest, PRE_VOTE, TRANSFER, TypeConfig, VOTE, Vote};
+use super::types::{
+    AppendRequest, AppendResponse, PRE_VOTE, TRANSFER, TypeConfig, VOTE, Vote, VoteMessage,
+};
 use crate::detector::{LastContact, Suspicion};
 use crate::peer::envelope::Envelope;
 use crate::peer::frames::{FrameReader, encode_frame};
@@ -38,7 +40,6 @@ pub type ConsensusCell = Arc<OnceLock<Consensus>>;
 const DIVERGED: &str = "the ledgers of the two nodes have diverged";
 
 type TransferRpc = TransferLeaderRequest<TypeConfig>;
-type VoteRpc = VoteRequest<TypeConfig>;
 
 /// Adds a handler that needs this node's consensus.
 fn route<Q, A, F, Fut>(routes: &mut Routes, path: &'static str, cell: &ConsensusCell, handle: F)
@@ -67,7 +68,8 @@ pub fn mount(
     route(routes, APPEND, cell, move |consensus, envelope, rpc: AppendRequest| async move {
         check_append(&consensus, &envelope.from, &rpc)?;
         last_contact.record(leader_of(&rpc.vote), term_of(&rpc.vote));
-        consensus.raft.append_entries(rpc).await.map_err(Rejection::unavailable)
+        let result = consensus.raft.append_entries(rpc).await;
+        result.map(AppendResponse::from).map_err(Rejection::unavailable)
     });
     {
         let cell = Arc::clone(cell);
@@ -116,13 +118,19 @@ fn mount_votes(
 ) {
     let suspicion = suspicion.clone();
     let events = events.clone();
-    route(routes, VOTE, cell, move |consensus, envelope, mut rpc: VoteRpc| async move {
+    route(routes, VOTE, cell, move |consensus, envelope, message: VoteMessage| async move {
+        let mut rpc = message.request;
         check_sender(&consensus, &envelope.from, &rpc.vote)?;
         // Ignore the old leader's lease only if this node's own detector considers this leader
         // dead in this term.
         let view = consensus.view();
-        if let Some(leader) = view.leader {
-            rpc.leadership_transfer |= suspicion.is_dead(leader, view.term);
+        let is_leader_dead = view.leader.is_some_and(|leader| suspicion.is_dead(leader, view.term));
+        let is_unnamed_transfer =
+            message.leadership_transfer && rpc.leadership_transfer_from.is_none();
+        // openraft ignores the lease of a leader that has asked for the election.
+        let leader_vote = view.leader.map(|leader| Vote::new_committed(view.term.0, leader.0));
+        if is_leader_dead || is_unnamed_transfer {
+            rpc.leadership_transfer_from = leader_vote;
         }
         #[cfg(feature = "simulation")]
         let event = hooks::VoteEvent {
@@ -130,15 +138,15 @@ fn mount_votes(
             leader: view.leader,
             term: view.term,
             for_term: term_of(&rpc.vote),
-            lease_waived: rpc.leadership_transfer,
+            lease_waived: rpc.leadership_transfer_from.is_some(),
             requested_at: stegcluster_host::clock::now(),
             last_contact: view
                 .leader
                 .and_then(|leader| consensus.last_append.get(leader, view.term)),
         };
         #[cfg(feature = "simulation")]
-        {
-            rpc.leadership_transfer |= mutation::is_active(Bug::VoteWithoutEvidence);
+        if mutation::is_active(Bug::VoteWithoutEvidence) {
+            rpc.leadership_transfer_from = leader_vote;
         }
         let term = rpc.vote.leader_id.term;
         let response = consensus.raft.vote(rpc).await.map_err(Rejection::unavailable)?;
@@ -156,7 +164,8 @@ fn mount_votes(
         events.emit(Term(term), change);
         Ok(response)
     });
-    route(routes, PRE_VOTE, cell, |consensus, envelope, rpc: VoteRpc| async move {
+    route(routes, PRE_VOTE, cell, |consensus, envelope, message: VoteMessage| async move {
+        let rpc = message.request;
         check_sender(&consensus, &envelope.from, &rpc.vote)?;
         consensus.raft.pre_vote(rpc).await.map_err(Rejection::unavailable)
     });
@@ -263,7 +272,7 @@ fn handle_append_stream(
         let from = from.clone();
         async move {
             faults.wait_allowed(PeerRef::Name(&from), TrafficFlow::Out).await;
-            let response = AppendEntriesResponse::from(result.map_err(io::Error::other)?);
+            let response = AppendResponse::from(result.map_err(io::Error::other)?);
             encode_frame(&response).map_err(io::Error::other)
         }
     })))

@@ -1,6 +1,7 @@
 //! openraft's types, filled in with our commands, outcomes and members. Only `raft` uses them.
 
 use derive_more::Display;
+use openraft::raft::{AppendError, AppendResult, VoteRequest};
 use openraft::vote::RaftLeaderId;
 use serde::{Deserialize, Serialize};
 use stegcluster_api::ident::{LogPosition, NodeName};
@@ -58,14 +59,51 @@ type CommittedLeaderId = <LeaderId as RaftLeaderId>::Committed;
 
 pub type LogId = openraft::LogId<CommittedLeaderId>;
 pub type Vote = openraft::Vote<LeaderId>;
-pub type Entry =
-    openraft::Entry<CommittedLeaderId, openraft::EntryPayload<Command, u64, MemberNode>>;
+pub type Entry = openraft::Entry<CommittedLeaderId, openraft::EntryPayload<Command, Membership>>;
 pub type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
-pub type AppendResponse = openraft::raft::AppendEntriesResponse<TypeConfig>;
-pub type StoredMembership = openraft::StoredMembership<CommittedLeaderId, u64, MemberNode>;
+pub type StoredMembership = openraft::StoredMembership<CommittedLeaderId, Membership>;
 pub type Membership = openraft::Membership<u64, MemberNode>;
-pub type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, u64, MemberNode>;
-pub type Snapshot<D> = openraft::Snapshot<CommittedLeaderId, u64, MemberNode, D>;
+pub type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, Membership>;
+pub type Snapshot<D> = openraft::Snapshot<CommittedLeaderId, Membership, D>;
+
+/// A follower's response to an [`AppendRequest`]. openraft leaves its encoding to the transport.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AppendResponse {
+    /// The follower has stored all entries.
+    Success,
+    /// The follower's log matches only up to this entry.
+    PartialSuccess(Option<LogId>),
+    /// The follower lacks the entry that precedes the request.
+    Conflict,
+    HigherVote(Vote),
+}
+
+impl From<AppendResult<TypeConfig>> for AppendResponse {
+    fn from(result: AppendResult<TypeConfig>) -> Self {
+        match result {
+            Ok(_) => Self::Success,
+            // `log_match` finds the matching entry without the hint.
+            Err(AppendError::Conflict { log_id: _, hint: _ }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote),
+        }
+    }
+}
+
+/// A vote or pre-vote request, as it is sent.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct VoteMessage {
+    #[serde(flatten)]
+    pub request: VoteRequest<TypeConfig>,
+    /// True if the leader has asked for this election. Version 0.2.0 has only this field, and not
+    /// the request's `leadership_transfer_from`.
+    pub leadership_transfer: bool,
+}
+
+impl From<VoteRequest<TypeConfig>> for VoteMessage {
+    fn from(request: VoteRequest<TypeConfig>) -> Self {
+        Self { leadership_transfer: request.leadership_transfer_from.is_some(), request }
+    }
+}
 
 /// First line of a snapshot's stream; the ledger follows.
 #[derive(Serialize, Deserialize)]

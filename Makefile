@@ -73,7 +73,7 @@ $(TARGET_DIR)/release/stegcluster:
 DOC_PACKAGES := $(addprefix --package ,stegcluster stegcluster-imaging stegcluster-stego stegcluster-watermark)
 UNIT_TARGETS := --lib --examples --test it
 # The tests in tests/cluster that `make test` runs. `make test-slow` runs all others.
-MAIN_CLUSTER_TESTS := bootstrap:: failover:: image_files:: leader_transfer:: releases:: single_node:: solo::both_sides stego:: test_runs::records tokens:: watermarks::
+MAIN_CLUSTER_TESTS := bootstrap:: failover:: image_files:: leader_transfer:: members::replaced releases:: single_node:: solo::both_sides stego:: test_runs::records tokens:: watermarks::
 
 test: setup ## Run the everyday tests: units, commands, real clusters, 50 simulated clusters
 	@echo "test 1/4: compile the tests, and meanwhile install what docs/read_stego.py needs"

@@ -109,9 +109,6 @@ _stegcluster() {
             stegcluster__subcmd__members,list)
                 cmd="stegcluster__subcmd__members__subcmd__list"
                 ;;
-            stegcluster__subcmd__members,promote)
-                cmd="stegcluster__subcmd__members__subcmd__promote"
-                ;;
             stegcluster__subcmd__members,remove)
                 cmd="stegcluster__subcmd__members__subcmd__remove"
                 ;;
@@ -869,7 +866,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__members)
-            opts="-h --servers --token-file --ca --timeout-s --help list add remove promote replace form"
+            opts="-h --servers --token-file --ca --timeout-s --help list add remove replace form"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -992,38 +989,8 @@ _stegcluster() {
             COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
             return 0
             ;;
-        stegcluster__subcmd__members__subcmd__promote)
-            opts="-h --servers --token-file --ca --timeout-s --help"
-            if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
-                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
-                return 0
-            fi
-            case "${prev}" in
-                --servers)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --token-file)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --ca)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --timeout-s)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                *)
-                    COMPREPLY=()
-                    ;;
-            esac
-            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
-            return 0
-            ;;
         stegcluster__subcmd__members__subcmd__remove)
-            opts="-h --servers --token-file --ca --timeout-s --help"
+            opts="-h --force --servers --token-file --ca --timeout-s --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1053,7 +1020,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__members__subcmd__replace)
-            opts="-h --servers --token-file --ca --timeout-s --help"
+            opts="-h --force --servers --token-file --ca --timeout-s --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0

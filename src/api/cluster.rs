@@ -24,10 +24,13 @@ pub enum Role {
 display_as_json!(Role);
 
 /// The state of a node, apart from its Raft role.
-/// - `normal`: A voter in a cluster.
+/// - `normal`: A member of a cluster. It is a voter, unless the cluster has five others.
 /// - `forming`: Waiting for all configured nodes, to form a cluster with them.
 /// - `joining`: Being added to an existing cluster; not a voter yet.
 /// - `solo`: Serving without a quorum.
+/// - `leaving`: Being removed. It drains its journal, and rejects writes.
+/// - `rejected`: Its peers refuse it, so it rejects writes. Its `warnings` say why.
+/// - `failed`: Its disk has failed, or its files are missing; see `condition`.
 /// - `faulted`: Isolated or paused by `/admin/fail`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
@@ -37,6 +40,9 @@ pub enum NodeMode {
     Forming,
     Joining,
     Solo,
+    Leaving,
+    Rejected,
+    Failed,
     Faulted,
 }
 
@@ -60,8 +66,8 @@ pub struct ClusterStatus {
     /// When this node learned about the current leader, in milliseconds since the Unix epoch.
     #[schema(required)]
     pub leader_since_ms: Option<u64>,
-    /// True if writes commit, every member is a healthy voter, and the cluster tolerates as many
-    /// failures as its size allows.
+    /// True if writes commit, every member is healthy and has an empty journal, and the cluster
+    /// tolerates as many failures as its voters allow.
     pub healthy: bool,
     /// True while this node reaches a leader that commits writes.
     pub quorum: bool,
@@ -265,6 +271,13 @@ pub enum NodeCondition {
 }
 
 display_as_json!(NodeCondition);
+
+impl NodeCondition {
+    /// Returns true if the node never stores anything again before a restart.
+    pub fn is_fatal(self) -> bool {
+        matches!(self, Self::FailedDisk | Self::CorruptDisk | Self::MissingFiles)
+    }
+}
 
 /// The state of the leader according to a follower's failure detector.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -38,7 +38,8 @@ pub const DISK_STUCK: Code = 5;
 /// `serve`: a drill stopped the node with `/admin/fail`. The supervisor should restart it.
 pub const RESTART: Code = 6;
 
-/// `serve`: the node was removed from its cluster. The supervisor must not restart it.
+/// `serve`: the node was removed or replaced, or a running member has its name. The supervisor must
+/// not restart it.
 pub const REMOVED: Code = 7;
 
 /// `serve`: the node's data is corrupt or lost and cannot be repaired from peers, or corruption
@@ -73,7 +74,7 @@ pub fn from_error(error: &anyhow::Error) -> Code {
         Some(error) if error.is_usage() => USAGE,
         Some(NodeError::DiskStuck { .. }) => DISK_STUCK,
         Some(NodeError::Corrupt { .. } | NodeError::BadDisk { .. }) => CORRUPT,
-        Some(NodeError::Removed { .. }) => REMOVED,
+        Some(NodeError::Dismissed { .. }) => REMOVED,
         None if error.is::<ConfigError>() => USAGE,
         Some(_) | None => FAILED,
     }
@@ -112,7 +113,7 @@ fn own_codes(command: &str) -> &'static [CodeDoc] {
             (USAGE, "could not start"),
             (DISK_STUCK, "a write to the disk took longer than timings.fsync_exit_ms"),
             (RESTART, "stopped by a drill, and should be started again"),
-            (REMOVED, "an operator removed this node from its cluster"),
+            (REMOVED, "this node was removed or replaced, or a running member has its name"),
             (CORRUPT, "the node's data is corrupt, and a restart does not help"),
         ],
         "status" => &[

@@ -5,6 +5,8 @@
 //! - `submit` is the entry point for clients' records.
 //! - `detector` detects a dead leader before Raft's election timer does.
 //! - `bootstrap` forms or joins a cluster.
+//! - `membership` keeps Raft's configuration and each node in line with the membership table.
+//! - `state` decides what a node does with a write.
 //! - `solo` serves clients without a quorum.
 //! - `peer` is the transport between nodes.
 //! - `store` is the interface to the database.
@@ -15,10 +17,12 @@
 pub mod bootstrap;
 pub mod detector;
 pub mod ledger;
+pub mod membership;
 pub mod peer;
 pub mod raft;
 pub mod replica;
 pub mod solo;
+pub mod state;
 pub mod store;
 pub mod submit;
 pub mod view;

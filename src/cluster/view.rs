@@ -7,6 +7,10 @@ use serde::{Deserialize, Serialize};
 use stegcluster_api::ident::{LogPosition, NodeName, RaftId, Term};
 use tokio::sync::watch;
 
+/// The most voters that a cluster has. More would slow down every commit, and would let the failure
+/// of nodes that were only added for their CPUs stop all writes.
+pub const VOTERS_MAX: usize = 5;
+
 /// A member of the cluster, with the addresses for clients and for peers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
@@ -17,6 +21,27 @@ pub struct Member {
     /// `HOST:PORT` for peers.
     pub raft_addr: String,
     pub voter: bool,
+}
+
+/// Raft's configuration, with the addresses that its log entry has.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct RaftConfig {
+    /// One set of voters. During joint consensus, the old and the new set.
+    pub voter_sets: Vec<BTreeSet<RaftId>>,
+    /// The voters and learners, sorted by Raft id.
+    pub members: Vec<Member>,
+}
+
+impl RaftConfig {
+    /// Returns the member with this Raft id.
+    pub fn member(&self, id: RaftId) -> Option<&Member> {
+        self.members.iter().find(|member| member.raft_id == id)
+    }
+}
+
+/// Returns how many of this many voters must agree: more than half.
+pub fn majority(voters: usize) -> usize {
+    voters / 2 + 1
 }
 
 /// Replication health, as seen by the leader of `term`. Computed in `raft::progress`.
@@ -38,9 +63,9 @@ pub struct LeaderView {
     pub me: Option<RaftId>,
     pub leader: Option<RaftId>,
     pub term: Term,
-    /// True on a leader that a quorum acknowledged recently, and on a follower that knows its
-    /// leader.
-    pub quorum: bool,
+    /// True on a leader whose lease is valid, and on a follower that knows its leader. Whether this
+    /// node reaches a quorum is part of its `NodeState`.
+    pub has_leader: bool,
     pub last_log: LogPosition,
     /// The log index up to which entries are committed, as far as this node knows.
     pub committed: u64,
@@ -74,15 +99,9 @@ impl LeaderView {
         self.members.iter().find(|member| member.raft_id == id)
     }
 
-    /// Returns the highest member id plus one.
-    pub fn next_raft_id(&self) -> RaftId {
-        let highest = self.members.iter().map(|member| member.raft_id.0).max();
-        RaftId(highest.unwrap_or(0) + 1)
-    }
-
     /// Returns true if the two views differ only in log positions, or not at all.
     pub fn differs_in_positions_only(&self, other: &Self) -> bool {
-        let key = |view: &Self| (view.me, view.leader, view.term, view.quorum);
+        let key = |view: &Self| (view.me, view.leader, view.term, view.has_leader);
         key(self) == key(other)
             && self.members == other.members
             && self.replication == other.replication
@@ -105,11 +124,27 @@ impl LeaderView {
 
     /// Returns how many voters must agree: more than half.
     pub fn quorum_size(&self) -> usize {
-        self.voters().count() / 2 + 1
+        majority(self.voters().count())
     }
 }
 
 /// Stores `value`, and wakes the receivers only if it differs from the previous one.
 pub(crate) fn publish<T: PartialEq>(channel: &watch::Sender<T>, value: T) {
     channel.send_if_modified(|current| std::mem::replace(current, value) != *current);
+}
+
+#[cfg(any(test, feature = "simulation"))]
+pub mod testing {
+    use super::*;
+
+    /// Returns a voter at an address where nobody listens.
+    pub fn member(id: u64, name: &str) -> Member {
+        Member {
+            raft_id: RaftId(id),
+            name: name.parse().expect("a valid name"),
+            http_addr: "127.0.0.1:1".into(),
+            raft_addr: "127.0.0.1:1".into(),
+            voter: true,
+        }
+    }
 }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use itertools::Itertools as _;
-use stegcluster_api::cluster::{ClusterStatus, NodeStatus};
+use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus};
 use stegcluster_api::ident::NodeName;
 use stegcluster_host::auth::RootCerts;
 use stegcluster_host::clock;
@@ -381,7 +381,14 @@ impl Cluster {
     /// Returns the nodes that sent a status. If none did, returns the seeds, because a proxy may
     /// block the status route but forward other requests.
     pub fn servers(&self) -> Servers {
+        let is_seed = |server: &Server| self.seeds.iter().any(|seed| seed == server);
+        let is_rejected =
+            |status: &ClusterStatus| status.own().is_some_and(|own| own.mode == NodeMode::Rejected);
+        // The peers of a rejected node may be strangers, who must not get a secret or a passphrase.
+        let trusts_peers =
+            self.nodes.iter().any(|(server, status)| is_seed(server) && !is_rejected(status));
         let nodes = self.nodes.iter().map(|(server, _)| server.clone());
+        let nodes = nodes.filter(|server| trusts_peers || is_seed(server));
         self.seeds.with_list(nodes).unwrap_or_else(|| self.all_servers())
     }
 

@@ -125,7 +125,7 @@ fn members_are_added_and_removed_safely() {
             "leads: transferring leadership",
             &format!("{removed} was removed"),
             "is removed",
-            "keep its data directory until",
+            "has drained its journal",
         ],
     );
     assert_eq!(cluster.wait_exit(leader), Some(7));
@@ -149,7 +149,7 @@ fn members_are_added_and_removed_safely() {
     let new = format!("{removed}=127.0.0.1:{}", cluster.nodes[leader].http_port);
     check(&run(&cluster, &["members", "add", &new]), 0, &[&format!("{removed} is a voter")]);
     check(&run(&cluster, &["members", "remove", "n9"]), 1, &["n9 is not a member"]);
-    check(&run(&cluster, &["members", "promote", "n9"]), 1, &["is not a member of this cluster"]);
+    check(&run(&cluster, &["members", "remove", "n9", "--force"]), 1, &["n9 is not a member"]);
     let list = run(&cluster, &["members", "list", "--json"]);
     let list: Value = serde_json::from_slice(&list.stdout).unwrap();
     let voters = list.as_array().unwrap().iter().filter(|node| node["voter"] == true);

@@ -130,8 +130,15 @@ fn event_stream_reports_elections_live_and_from_history() {
 
     // On each stream, the new status must follow the event quickly.
     for index in [new, voter] {
-        let frames = streams[index].lock().split_off(before[index]);
         let leads = |frame: &&SseEvent, key: &str| frame.data[key] == names[new].as_str();
+        cluster.wait("a status with the new leader", |_| {
+            let frames = streams[index].lock();
+            frames[before[index]..]
+                .iter()
+                .find(|f| f.event == "status" && leads(f, "leader_id"))
+                .map(drop)
+        });
+        let frames = streams[index].lock().split_off(before[index]);
         let event = frames.iter().find(|f| f.event == "change" && leads(f, "leader"));
         let state = frames.iter().find(|f| f.event == "status" && leads(f, "leader_id"));
         let (event, state) = (event.expect("a change event"), state.expect("a status event"));

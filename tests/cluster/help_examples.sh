@@ -76,7 +76,6 @@ run() {
     *'members form'*) start_members n1 n2; await eval 'stegcluster status 2>&1 | grep "members form"' ;;
     *'members remove'*) start_cluster ;;
     *'members add'* | *'members replace'*) start_cluster; start_n4 ;;
-    *'members promote'*) start_cluster; start_n4; stegcluster members add n4=127.0.0.1:8084 ;;
     *'records get'*) example="${example% *} $(stegcluster records export | jq -rs '.[0].id')" ;;
     *'backup '* | *'embed '*) rm -r ledger.jsonl holiday.png images ;;
     *--head*) example=${example/5f0c.../$(grep -oE '[0-9a-f]{64}' backup.log | head -1)} ;;

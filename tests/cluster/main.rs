@@ -35,6 +35,7 @@ mod image_files;
 mod leader_stability;
 mod leader_transfer;
 mod life_cycle;
+mod members;
 mod missing_files;
 #[cfg(target_os = "linux")]
 mod netns;

@@ -115,6 +115,7 @@ fn node_whose_journal_is_only_in_memory_is_not_removed() {
     wait_missing(&cluster, 0);
     cluster.wait("a quorum", |it| it.nodes[1].client.status().filter(|status| status.quorum));
     expect_output(&cluster, &["members", "remove", "n1"], 1, "Stop no node before");
+    expect_output(&cluster, &["members", "remove", "n1", "--force"], 1, "Stop no node before");
 }
 
 #[test]

@@ -178,7 +178,7 @@ fn members(fleet: &Fleet, client: &Client) -> Vec<String> {
 }
 
 fn change_members(client: &Client, action: MembersAction, node: &str) {
-    client.members(&MembersRequest { action, node: name(node) }).unwrap();
+    client.members(&MembersRequest { action, node: name(node), force: false }).unwrap();
 }
 
 /// Embeds through each node, and extracts through the next one.
@@ -541,7 +541,7 @@ fn removed_node_is_rejected_on_every_route() {
             assert!(rejected.is_some(), "{path}");
         }
         assert!(is_forbidden(node, "/service/put-all", &record));
-        assert!(!is_forbidden(node, "/service/put-all", "[]"));
+        assert!(is_forbidden(node, "/service/put-all", "[]"));
     }
 }
 

@@ -1,5 +1,6 @@
 //! Tests nodes that restart with rolled-back data or new addresses, and their health reports.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -11,7 +12,8 @@ fn copy(from: &Path, to: &Path) {
 
 /// Stops a node, copies its data directory, and restarts it. Returns the copy's path.
 fn snapshot(cluster: &mut Cluster, index: usize) -> PathBuf {
-    let snapshot = cluster.dir().join("snapshot");
+    let raft_id = cluster.own_status(index).unwrap().raft_id.unwrap();
+    let snapshot = cluster.dir().join(format!("snapshot-{raft_id}"));
     cluster.terminate(index);
     copy(&cluster.nodes[index].data_dir, &snapshot);
     cluster.start(index);
@@ -29,9 +31,10 @@ fn restore(cluster: &mut Cluster, index: usize, snapshot: &Path) {
 #[test]
 fn rolled_back_node_rejoins_as_a_new_member_each_time() {
     let mut cluster = Cluster::formed(3, &["solo_after=never"]);
-    let snapshot = snapshot(&mut cluster, 1);
-    let mut acknowledged = commit_all(&[&cluster.nodes[0].client], "before", 5);
-    for _ in 0..2 {
+    let mut acknowledged = BTreeSet::new();
+    for round in 0..2 {
+        let snapshot = snapshot(&mut cluster, 1);
+        acknowledged.extend(commit_all(&[&cluster.nodes[0].client], &format!("before-{round}"), 5));
         let old_id = cluster.own_status(1).unwrap().raft_id;
         restore(&mut cluster, 1, &snapshot);
         cluster.wait("a new Raft id", |cluster| {

@@ -315,7 +315,7 @@ fn revoke(mode: Mode) {
 
     let stop = Arc::new(AtomicBool::new(false));
     let writer = site.spawn_writer(&stop);
-    assert!(site.run(&["members", "remove", "n3"]).contains("Revoke a node"));
+    assert!(site.run(&["members", "remove", "n3", "--force"]).contains("Revoke a node"));
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let rt = RaftRt::new(runtime.handle().clone());
     let addresses = KEPT.map(|index| format!("127.0.0.1:{}", site.cluster.nodes[index].raft_port));

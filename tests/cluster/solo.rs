@@ -235,30 +235,6 @@ fn solo_records_from_before_bootstrap_reach_the_ledger() {
 }
 
 #[test]
-fn node_removed_in_solo_mode_drains_its_journal_on_restart() {
-    let mut cluster = Cluster::formed(3, SHORT_TIMEOUTS);
-    let leader = cluster.wait_healthy();
-    let target = (leader + 1) % 3;
-    isolate(&cluster.nodes[target].client);
-    await_solo(&cluster, target);
-    let acknowledged = commit_all(&[&cluster.nodes[target].client], "solo", 20);
-    cluster.kill(target);
-    let (name, server) = (cluster.nodes[target].name.clone(), cluster.nodes[leader].http_port);
-    let remove = ["members", "remove", &name, &format!("--servers=127.0.0.1:{server}")];
-    let removed = command(&remove.map(str::to_owned)).output().unwrap();
-    let stdout = String::from_utf8_lossy(&removed.stdout);
-    assert!(removed.status.success(), "{stdout}");
-    assert!(stdout.contains("does not respond, and may hold records that only it has"), "{stdout}");
-
-    cluster.start(target);
-    assert_eq!(cluster.wait_exit(target), Some(7));
-    let log = cluster.nodes[target].log();
-    assert!(log.contains("copied the journal to the ledger"), "{log}");
-    assert!(log.contains("to add it again, start it with an empty data directory"), "{log}");
-    cluster.assert_replicated(&acknowledged);
-}
-
-#[test]
 fn solo_after_never_disables_solo_mode() {
     let mut cluster = Cluster::configured(3, &["solo_after=never"]);
     cluster.start(0);

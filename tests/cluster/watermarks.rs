@@ -238,7 +238,7 @@ fn transplanted_watermark_is_reported_as_a_forgery_and_fails_the_command() {
 }
 
 #[test]
-fn removed_node_says_how_to_save_its_solo_mode_key() {
+fn removed_node_says_how_to_save_its_records_and_its_solo_mode_key() {
     let mut cluster = Cluster::formed(3, &["solo_after=2500ms"]);
     (0..2).for_each(|index| cluster.kill(index));
     cluster
@@ -247,24 +247,17 @@ fn removed_node_says_how_to_save_its_solo_mode_key() {
     cluster.kill(2);
     (0..2).for_each(|index| cluster.start(index));
     cluster.wait_healthy();
-    expect(&cluster, 0, &["members", "remove", "n3"]);
-    // The journal survives the leader's acknowledgement, and a second drain adds nothing.
-    for starts in 1..=2 {
-        cluster.start(2);
-        assert_eq!(cluster.wait_exit(2), Some(7));
-        assert_eq!(cluster.nodes[2].log().matches("copied the journal").count(), starts);
-    }
-    assert_eq!(cluster.nodes[0].client.record_ids().unwrap().len(), 1);
-    assert!(cluster.nodes[2].log().contains("start this node without --peers"));
+    expect_output(&cluster, &["members", "remove", "n3"], 1, "--force");
+    expect_output(&cluster, &["members", "remove", "n3", "--force"], 0, "stegcluster drain");
+    cluster.start(2);
+    assert_eq!(cluster.wait_exit(2), Some(7));
+    let dir = cluster.nodes[2].data_dir.display().to_string();
+    let advice = format!(
+        "(1 in all): keep that directory, and add them to the cluster with `stegcluster drain --data-dir {dir}`"
+    );
+    assert!(cluster.nodes[2].log().contains(&advice), "{}", cluster.nodes[2].log());
+    assert_eq!(cluster.nodes[0].client.record_ids().unwrap().len(), 0);
 
-    let mut args = cluster.args(2);
-    args.retain(|arg| !arg.starts_with("--peers"));
-    let _alone = Process::start(&args, &cluster.dir().join("alone.log"), None, &[]);
-    cluster.wait("n3 responds", |cluster| cluster.nodes[2].client.status());
-    let backup = cluster.dir().join("n3.jsonl").display().to_string();
-    let servers = format!("--servers=127.0.0.1:{}", cluster.nodes[2].http_port);
-    let args = ["backup", "--stale", "--out", &backup, &servers].map(str::to_owned);
-    assert_eq!(command(&args).output().unwrap().status.code(), Some(1));
-    expect(&cluster, 0, &["restore", &format!("{backup}.incomplete")]);
+    expect(&cluster, 0, &["drain", "--data-dir", &dir]);
     assert_eq!(trace(&cluster.nodes[0].client, &leak, "").records.len(), 1);
 }

@@ -39,9 +39,11 @@ const LAYERS: &[(&str, Layers)] = &[
         &[
             &["store", "view"],
             &["ledger", "peer"],
+            &["state"],
             &["detector", "solo"],
             &["raft"],
             &["bootstrap", "submit"],
+            &["membership"],
             &["replica"],
         ],
     ),

@@ -8,6 +8,7 @@ use stegcluster_api::admin::{FormClusterRequest, MembersAction, MembersRequest, 
 use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus, Role};
 use stegcluster_api::ident::{NodeName, counted};
 use stegcluster_host::clock::{self, Instant};
+use stegcluster_host::config::resolve::CLUSTER_DEFAULT;
 use stegcluster_ops::client::{Client, ClientError, Server, StopSignal, missing_files_advice};
 use stegcluster_ops::health;
 
@@ -15,11 +16,11 @@ use super::status_table;
 use crate::servers::{ServersArgs, require_quorum};
 use crate::{exit, output};
 
-/// List, add, remove, promote or replace members of the cluster
+/// List, add, remove or replace members of the cluster
 ///
 /// A node joins automatically if a member's --peers list it, and rejoins automatically after losing
-/// its disk. Any other node, and a removed one, needs `members add`. Run these commands on the host
-/// of a member.
+/// its disk. Any other node, and a removed one, needs `members add`. At most five members vote; further
+/// ones are non-voting. Run these commands on the host of a member.
 #[derive(Debug, clap::Args)]
 #[command(
     mut_args(|arg| arg.global(true)),
@@ -54,7 +55,7 @@ enum MembersCommand {
     /// Show how to start a new node, and wait until it has joined
     ///
     /// This allows the name to join, prints the `serve` command to run on the node's host, and then
-    /// shows the progress until the node is a voter.
+    /// shows the progress until the node is a member.
     #[command(after_help = "Examples:
   stegcluster members add n4=10.0.0.4:8081")]
     Add {
@@ -63,20 +64,20 @@ enum MembersCommand {
         node: NewNode,
     },
     /// Remove a node permanently, or withdraw its invitation; a leader transfers leadership first
+    ///
+    /// The node stops accepting writes, drains its journal, and exits. If the leader fails
+    /// meanwhile, the next one finishes the removal.
     #[command(after_help = "Examples:
-  stegcluster members remove n2")]
+  stegcluster members remove n2
+  stegcluster members remove n2 --force")]
     Remove {
         /// The node's name
         #[arg(value_name = "NODE")]
         node: NodeName,
-    },
-    /// Promote a learner to voter, if that did not happen automatically
-    #[command(after_help = "Examples:
-  stegcluster members promote n4")]
-    Promote {
-        /// The node's name
-        #[arg(value_name = "NODE")]
-        node: NodeName,
+        /// Remove a node that cannot drain its journal, for example because it is down. Its
+        /// solo-mode records then return only by `stegcluster drain`
+        #[arg(long)]
+        force: bool,
     },
     /// Add a new node, then remove an old one, without reducing the number of running voters
     #[command(after_help = "Examples:
@@ -88,6 +89,9 @@ enum MembersCommand {
         /// The new node and its client address
         #[arg(value_name = "NAME=HOST:PORT")]
         new: NewNode,
+        /// Remove the old node even if it cannot drain its journal, as in `members remove`
+        #[arg(long)]
+        force: bool,
     },
     /// Bootstrap a new cluster without some of its configured nodes
     ///
@@ -154,10 +158,9 @@ pub fn run(args: MembersArgs) -> Result<exit::Code> {
                 ));
             }
         }
-        MembersCommand::Add { node } => change.add(node, TargetRole::Voter)?,
-        MembersCommand::Remove { node } => change.remove(node)?,
-        MembersCommand::Promote { node } => change.submit(MembersAction::Promote, node)?,
-        MembersCommand::Replace { old, new } => change.replace(old, new)?,
+        MembersCommand::Add { node } => change.add(node, TargetRole::Member)?,
+        MembersCommand::Remove { node, force } => change.remove(node, *force)?,
+        MembersCommand::Replace { old, new, force } => change.replace(old, new, *force)?,
         MembersCommand::Form { without } => change.form(without)?,
     }
     Ok(exit::OK)
@@ -168,6 +171,7 @@ fn table(status: &ClusterStatus) -> String {
         let role = match (node.voter, node.mode) {
             _ if status.leader_id.as_ref() == Some(&node.id) => "leader",
             (true, _) => "voter",
+            (false, NodeMode::Normal) if node.raft_id.is_some() => "non-voting",
             _ if status.invited.contains(&node.id) => "invited",
             (false, mode) if mode == NodeMode::Joining || node.raft_id.is_some() => "learner",
             (false, _) => "configured only",
@@ -193,7 +197,8 @@ fn table(status: &ClusterStatus) -> String {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum TargetRole {
     Learner,
-    Voter,
+    /// A voter, or a non-voting member.
+    Member,
 }
 
 /// A membership change in progress.
@@ -245,33 +250,36 @@ impl MemberChange {
         Ok(())
     }
 
-    fn replace(&self, old: &NodeName, new: &NewNode) -> Result<()> {
+    fn replace(&self, old: &NodeName, new: &NewNode, force: bool) -> Result<()> {
         ensure!(
             *old != new.name,
-            "a node with the same name replaces {old} by itself: start it with an empty data \
-             directory, and watch it with members add"
+            "a node with the same name replaces {old} by itself: stop {old}, run `stegcluster \
+             drain` on its data directory if that still exists, and start the new node with an \
+             empty data directory"
         );
+        let status = self.status()?;
+        let is_down = !find_member(&status, old)?.healthy;
+        if !force {
+            check_drain(find_member(&status, old)?)?;
+        }
         // If the old node is down, it may block the new node's promotion to voter. In that case,
         // remove the old node while the new one is still a learner.
-        if find_node(&self.status()?, old).is_some_and(|node| !node.healthy) {
+        if is_down {
             self.add(new, TargetRole::Learner)?;
-            self.remove(old)?;
-            return self.add(new, TargetRole::Voter);
+            self.remove(old, force)?;
+            return self.add(new, TargetRole::Member);
         }
-        self.add(new, TargetRole::Voter)?;
-        self.remove(old)
+        self.add(new, TargetRole::Member)?;
+        self.remove(old, force)
     }
 
     fn add(&self, new: &NewNode, role: TargetRole) -> Result<()> {
         let name = &new.name;
         let server = &self.client.servers().default_to_https(new.server.clone());
-        if find_node(&self.status()?, name).is_some_and(|node| node.voter && node.healthy) {
-            return self.log_result(&format!("{name} is a voter"));
+        if let Some(node) = find_node(&self.status()?, name).filter(|node| has_joined(node)) {
+            return self.log_result(&describe_member(node));
         }
-        // Version 0.1.0 rejects this request, but as a leader it admits any name.
-        if let Err(error) = self.submit(MembersAction::Add, name) {
-            self.log(&format!("{name} may be unable to join: {error}"));
-        }
+        self.submit(MembersAction::Add, name, false)?;
         let mut last_line = String::new();
         let mut log = |text: String| {
             if text != last_line {
@@ -279,7 +287,7 @@ impl MemberChange {
                 last_line = text;
             }
         };
-        self.wait(&format!("waiting for {name} to become a voter"), |status| {
+        self.wait(&format!("waiting for {name} to become a member"), |status| {
             let own = match self.client.status(server, STATUS_TIMEOUT) {
                 Ok(own) => own,
                 Err(ClientError::NotSent { .. }) => {
@@ -301,15 +309,20 @@ impl MemberChange {
             }
             ensure!(
                 own.cluster_uuid.is_none() || own.cluster_uuid == status.cluster_uuid,
-                "{name} belongs to another cluster; start it with an empty data directory and with \
-                 this cluster in its --peers"
+                "{name} belongs to another cluster; stop it, keep its solo-mode records with \
+                 `stegcluster drain`, and start it with an empty data directory and with this \
+                 cluster in its --peers"
             );
+            if own.own().is_some_and(|own| own.mode == NodeMode::Rejected) {
+                log(format!("waiting for {name}: {}", own.warnings.join("; ")));
+                return Ok(false);
+            }
             match find_node(status, name) {
-                Some(node) if node.voter && node.healthy => {
-                    self.log_result(&format!("{name} is a voter"))?;
+                Some(node) if has_joined(node) => {
+                    self.log_result(&describe_member(node))?;
                     return Ok(true);
                 }
-                Some(node) if node.voter => log(format!("{name} is a voter")),
+                Some(node) if node.voter => log(format!("{name} is becoming a voter")),
                 Some(node) if node.role == Role::Learner || node.raft_id.is_some() => {
                     let mut text = format!("{name} is a learner, {} entries behind", node.lag);
                     let down = status.nodes.iter().find(|node| node.voter && !node.healthy);
@@ -325,51 +338,43 @@ impl MemberChange {
         })
     }
 
-    fn remove(&self, name: &NodeName) -> Result<()> {
+    fn remove(&self, name: &NodeName, force: bool) -> Result<()> {
         let status = self.status()?;
         if status.invited.contains(name) {
-            return self.withdraw(name);
+            return self.withdraw(name, force);
         }
-        let Some(node) = find_node(&status, name).filter(|node| node.raft_id.is_some()) else {
-            bail!("{name} is not a member, and is not invited; see members list");
-        };
-        ensure!(
-            !node.healthy || node.journal == 0,
-            "{name} holds {} from solo mode; wait until its journal is drained",
-            counted(node.journal, "record")
-        );
-        // Such a node may have the only copy of its records in memory.
-        let files_advice = missing_files_advice([node].into_iter().filter(|node| node.responds));
-        if let Some(advice) = files_advice.as_ref().filter(|_| node.journal > 0) {
-            bail!("{name} holds {} from solo mode: {advice}", counted(node.journal, "record"));
+        if let Some(node) = find_node(&status, name)
+            && let Some(advice) = missing_files_advice([node].into_iter())
+        {
+            // Such a node may have the only copy of its records in memory.
+            ensure!(
+                node.journal == 0,
+                "{name} holds {} from solo mode: {advice}",
+                counted(node.journal, "record")
+            );
+            self.log(&advice);
+        }
+        // With --force, the leader decides: it also knows a node that died while it was joining.
+        if !force {
+            check_drain(find_member(&status, name)?)?;
         }
         if status.leader_id.as_ref() == Some(name) {
             self.log(&format!("{name} leads: transferring leadership first"));
             let request = TransferRequest { to: None };
             self.log(&self.client.transfer(&request)?.done);
         }
-        // A node with a diverged ledger responds, but in solo mode.
-        let is_replicating = node.healthy && node.mode != NodeMode::Solo;
-        if let Some(advice) = files_advice {
-            self.log(&advice);
-        } else if !is_replicating {
-            let state = if node.healthy { "is in solo mode" } else { "does not respond" };
-            self.log(&format!(
-                "{name} {state}, and may hold records that only it has: keep its data \
-                 directory, and start it once more; it then drains its journal and exits"
-            ));
-        }
-        self.submit(MembersAction::Remove, name)?;
+        self.submit(MembersAction::Remove, name, force)?;
         self.wait(&format!("waiting for {name} to be removed"), |status| {
-            Ok(find_node(status, name).is_none_or(|node| !node.voter))
+            Ok(find_node(status, name).is_none_or(|node| node.raft_id.is_none()))
         })?;
         self.log_result(&format!("{name} is removed"))?;
-        if is_replicating {
-            // A partition can hide the removal from the node, which then enters solo mode.
+        if force {
             self.log(&format!(
-                "{name} stops by itself; keep its data directory until you have read its exit \
-                 message"
+                "{name} may hold records that only it has. If its data directory still exists, \
+                 stop the node, and add them: stegcluster drain --data-dir DIR"
             ));
+        } else {
+            self.log(&format!("{name} has drained its journal, and stops by itself"));
         }
         self.log(&format!(
             "if somebody else may have the disk of {name}, it still gives access. Replace the \
@@ -379,8 +384,8 @@ impl MemberChange {
         Ok(())
     }
 
-    fn withdraw(&self, name: &NodeName) -> Result<()> {
-        self.submit(MembersAction::Remove, name)?;
+    fn withdraw(&self, name: &NodeName, force: bool) -> Result<()> {
+        self.submit(MembersAction::Remove, name, force)?;
         let goal = format!("waiting for the invitation of {name} to end");
         self.wait(&goal, |status| Ok(!status.invited.contains(name)))?;
         self.log(&format!("{name} may no longer join"));
@@ -399,8 +404,8 @@ impl MemberChange {
         })
     }
 
-    fn submit(&self, action: MembersAction, name: &NodeName) -> Result<()> {
-        let request = MembersRequest { action, node: name.clone() };
+    fn submit(&self, action: MembersAction, name: &NodeName, force: bool) -> Result<()> {
+        let request = MembersRequest { action, node: name.clone(), force };
         self.log(&self.client.members(&request)?.done);
         Ok(())
     }
@@ -418,6 +423,39 @@ fn find_node<'a>(status: &'a ClusterStatus, name: &NodeName) -> Option<&'a NodeS
     status.nodes.iter().find(|node| node.id == *name)
 }
 
+fn find_member<'a>(status: &'a ClusterStatus, name: &NodeName) -> Result<&'a NodeStatus> {
+    match find_node(status, name) {
+        Some(node) if node.raft_id.is_some() => Ok(node),
+        _ => bail!("{name} is not a member, and is not invited; see members list"),
+    }
+}
+
+/// Returns true if `node` is a voter or a non-voting member, and works.
+fn has_joined(node: &NodeStatus) -> bool {
+    node.raft_id.is_some() && node.healthy && node.mode == NodeMode::Normal
+}
+
+fn describe_member(node: &NodeStatus) -> String {
+    let role = if node.voter { "a voter" } else { "a non-voting member: five others vote" };
+    format!("{} is {role}", node.id)
+}
+
+/// Fails if `node` could not drain its journal now, so that its removal would not end.
+fn check_drain(node: &NodeStatus) -> Result<()> {
+    let name = &node.id;
+    let problem = match node.mode {
+        _ if !node.responds => "does not respond",
+        NodeMode::Solo => "is in solo mode",
+        _ if !node.healthy => "is unhealthy",
+        _ => return Ok(()),
+    };
+    bail!(
+        "{name} {problem}, and may hold records that only it has. Bring it back, so that it can \
+         drain its journal. Or repeat this command with --force, and add its records later with \
+         `stegcluster drain`"
+    )
+}
+
 /// Returns the command that starts the new node on its machine.
 fn serve_command(new: &NewNode, status: &ClusterStatus) -> String {
     let is_other_member = |node: &&NodeStatus| node.raft_id.is_some() && node.id != new.name;
@@ -427,7 +465,13 @@ fn serve_command(new: &NewNode, status: &ClusterStatus) -> String {
     };
     let mut peers = members.map(entry).collect_vec();
     peers.push(format!("{}={}", new.name, new.server.address()));
-    format!("stegcluster serve --id {} --peers {}", new.name, peers.join(","))
+    let mut command = format!("stegcluster serve --id {} --peers {}", new.name, peers.join(","));
+    if status.cluster_name != CLUSTER_DEFAULT {
+        // A cluster's name may have any printable character.
+        let name = status.cluster_name.replace('\'', r"'\''");
+        command += &format!(" --set 'cluster={name}'");
+    }
+    command
 }
 
 #[cfg(test)]
@@ -450,14 +494,14 @@ mod tests {
     }
 
     #[test]
-    fn start_command_keeps_the_brackets_of_ipv6_addresses() {
+    fn start_command_has_the_cluster_name_and_the_brackets_of_ipv6_addresses() {
         let n1 = NodeStatus::unknown("n1".parse().unwrap(), "[::1]:8081", "[::1]:5001");
         let nodes = vec![NodeStatus { raft_id: Some(1), ..n1 }];
         let command = serve_command(
             &"n4=[::1]:8084".parse().unwrap(),
-            &ClusterStatus { nodes, ..ClusterStatus::default() },
+            &ClusterStatus { nodes, cluster_name: "lab 2".into(), ..ClusterStatus::default() },
         );
-        let expected = "stegcluster serve --id n4 --peers n1=[::1]:8081/5001,n4=[::1]:8084";
+        let expected = "stegcluster serve --id n4 --peers n1=[::1]:8081/5001,n4=[::1]:8084 --set 'cluster=lab 2'";
         assert_eq!(command, expected);
     }
 }

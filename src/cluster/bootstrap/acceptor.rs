@@ -2,19 +2,19 @@
 //! [`PaxosAcceptor`] persists the state before it responds.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
-use stegcluster_api::ident::{InstanceUuid, NodeName, RaftId};
+use stegcluster_api::ident::{InstanceUuid, NodeName};
 use stegcluster_host::config::ServeConfig;
 use stegcluster_host::datadir::{DataDir, DataDirError, Identity};
 use stegcluster_host::rt::RaftRt;
 
-use super::message::{AcceptRequest, HelloResponse, JoinRequest, PaxosVote, instance_digest};
+use super::message::{AcceptRequest, HelloResponse, PaxosVote, instance_digest};
 use super::verify::{HELLO, PeerVerifier};
 use super::{Ballot, BootstrapConfig, PaxosState, STATE_FILE};
 use crate::peer::PeerError;
 use crate::peer::routes::{Access, Rejection, Routes};
+use crate::state::Dismissal;
 
 pub(super) const PREPARE: &str = "/bootstrap/prepare";
 pub(super) const ACCEPT: &str = "/bootstrap/accept";
@@ -28,6 +28,8 @@ pub enum BootstrapError {
     Peer(#[from] PeerError),
     #[error("{0}")]
     Rejected(String),
+    #[error(transparent)]
+    Dismissed(Dismissal),
 }
 
 impl PaxosState {
@@ -63,10 +65,9 @@ impl PaxosState {
 #[derive(Clone)]
 pub struct PaxosAcceptor {
     pub(super) rt: RaftRt,
-    pub(super) datadir: Arc<DataDir>,
-    pub(super) config: Arc<ServeConfig>,
+    pub(crate) datadir: Arc<DataDir>,
+    pub(crate) config: Arc<ServeConfig>,
     state: Arc<Mutex<PaxosState>>,
-    rejected: Arc<AtomicBool>,
 }
 
 impl PaxosAcceptor {
@@ -80,29 +81,14 @@ impl PaxosAcceptor {
         config: Arc<ServeConfig>,
     ) -> Result<Self, BootstrapError> {
         let state = datadir.load(STATE_FILE)?.unwrap_or_default();
-        Ok(Self {
-            rt,
-            datadir,
-            config,
-            state: Arc::new(Mutex::new(state)),
-            rejected: Arc::default(),
-        })
+        Ok(Self { rt, datadir, config, state: Arc::new(Mutex::new(state)) })
     }
 
-    /// Returns true if the cluster does not admit this node, for example for lack of the secret.
-    pub fn is_rejected(&self) -> bool {
-        self.rejected.load(Ordering::Relaxed)
-    }
-
-    pub(super) fn set_rejected(&self, rejected: bool) {
-        self.rejected.store(rejected, Ordering::Relaxed);
-    }
-
-    pub(super) fn identity(&self) -> Identity {
+    pub(crate) fn identity(&self) -> Identity {
         self.datadir.identity()
     }
 
-    pub(super) fn chosen(&self) -> Option<BootstrapConfig> {
+    pub(crate) fn chosen(&self) -> Option<BootstrapConfig> {
         self.lock().chosen.clone()
     }
 
@@ -167,18 +153,6 @@ impl PaxosAcceptor {
         self.update(vote).await
     }
 
-    /// Returns this node's request to join a cluster.
-    pub(super) fn join_request(&self, raft_id: Option<RaftId>) -> JoinRequest {
-        let Identity { node, instance, .. } = self.identity();
-        JoinRequest {
-            name: node,
-            instance,
-            http_addr: self.config.advertise.clone(),
-            raft_addr: self.config.raft_advertise.clone(),
-            raft_id,
-        }
-    }
-
     pub(super) fn hello(&self) -> HelloResponse {
         let identity = self.identity();
         let peers = self.config.peers.iter().map(|peer| peer.name.clone());
@@ -188,6 +162,7 @@ impl PaxosAcceptor {
             instance_digest: instance_digest(identity.instance),
             http_addr: self.config.advertise.clone(),
             raft_addr: self.config.raft_advertise.clone(),
+            cluster_name: Some(self.config.cluster_name.clone()),
             cluster: identity.cluster_uuid,
             chosen: self.chosen(),
         }

@@ -1,18 +1,18 @@
 //! The messages of the bootstrap and join protocols.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use stegcluster_api::ident::{ClusterUuid, InstanceUuid, NodeName, RaftId};
 use stegcluster_host::auth::SecretText;
+use stegcluster_host::config::ServeConfig;
 use stegcluster_types::Digest;
 
+use crate::state::Dismissal;
 use crate::view::Member;
 
 /// The route for a [`JoinRequest`].
-pub(super) const JOIN: &str = "/bootstrap/join";
-pub(super) const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const JOIN: &str = "/bootstrap/join";
 
 /// Returns the SHA-256 of an instance id. Only this digest is published during bootstrap, so the id
 /// itself can later serve as a founder's password.
@@ -75,6 +75,8 @@ pub struct HelloResponse {
     pub instance_digest: Digest,
     pub http_addr: String,
     pub raft_addr: String,
+    /// The `cluster` setting. Version 0.2.0 does not send it.
+    pub cluster_name: Option<String>,
     /// All nodes in the node's configuration, itself included.
     pub configured: BTreeSet<NodeName>,
     /// Set once the node belongs to a cluster.
@@ -108,8 +110,8 @@ pub enum PaxosVote {
     No,
 }
 
-/// A request to join a cluster. Without `raft_id`, it asks for a Raft id. With `raft_id`, it asks
-/// the leader to make the node a voter.
+/// A request to join a cluster. Without `raft_id`, it asks for a Raft id. With `raft_id`, it reports
+/// the node's addresses to the leader, and asks whether the node is still a member.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct JoinRequest {
     pub name: NodeName,
@@ -118,6 +120,26 @@ pub struct JoinRequest {
     pub raft_addr: String,
     /// The node's Raft id. Set once the node is ready to receive log entries.
     pub raft_id: Option<RaftId>,
+    /// The `cluster` setting. Version 0.2.0 does not send it.
+    pub cluster_name: Option<String>,
+    /// True if the node is leaving, and its journal is closed and empty.
+    #[serde(default)]
+    pub is_drained: bool,
+}
+
+impl JoinRequest {
+    /// Returns the request for a Raft id, from the data directory `instance`.
+    pub fn new(config: &ServeConfig, instance: InstanceUuid) -> Self {
+        Self {
+            name: config.id.clone(),
+            instance,
+            http_addr: config.advertise.clone(),
+            raft_addr: config.raft_advertise.clone(),
+            raft_id: None,
+            cluster_name: Some(config.cluster_name.clone()),
+            is_drained: false,
+        }
+    }
 }
 
 /// The identity that the leader assigns to a joining node.
@@ -135,11 +157,28 @@ pub struct JoinGrant {
 pub enum JoinResponse {
     /// The node must start Raft with this identity.
     Granted(JoinGrant),
-    /// The node is a voter or is being promoted. It must retry until it is a voter.
+    /// The membership table has the node, and the leader has noted its report.
     Admitted,
-    /// An operator removed the node, so it must not rejoin with this data directory. It can still
-    /// drain its journal to the Raft address `leader`.
-    Removed { leader: String },
+    /// An operator removed the node.
+    Removed,
+    /// Another data directory has joined under the node's name.
+    Replaced,
+    /// The member with the node's name is another process, which runs at `raft_addr`.
+    NameInUse { raft_addr: String },
     /// The receiver is not the leader. `leader` is the leader's Raft address, if known.
     Redirect { leader: Option<String> },
+}
+
+impl JoinResponse {
+    /// Returns why the node must stop, if the response says so.
+    pub fn dismissal(&self) -> Option<Dismissal> {
+        match self {
+            Self::Removed => Some(Dismissal::Removed),
+            Self::Replaced => Some(Dismissal::Replaced),
+            Self::NameInUse { raft_addr } => {
+                Some(Dismissal::NameInUse { raft_addr: raft_addr.clone() })
+            }
+            Self::Granted(_) | Self::Admitted | Self::Redirect { .. } => None,
+        }
+    }
 }

@@ -9,16 +9,14 @@
 //! nodes. Acceptor state is fsynced. So no crash or partition can produce two clusters, and an
 //! interrupted bootstrap resumes after a restart.
 //!
-//! Begin with [`Bootstrap::run`]. `proposer` and `acceptor` are the Paxos roles, and `join` adds a
-//! node to an existing cluster. `verify` admits only the nodes at the configured addresses.
+//! Begin with [`Bootstrap::run`]. `proposer` and `acceptor` are the Paxos roles, and `join` asks an
+//! existing cluster for a Raft id. `verify` admits only the nodes at the configured addresses.
 
 mod acceptor;
-mod admission;
 mod join;
 pub mod message;
 mod proposer;
-mod removal;
-mod verify;
+pub(crate) mod verify;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -26,13 +24,12 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 pub use acceptor::{BootstrapError, PaxosAcceptor};
-pub use admission::Admission;
-pub use join::{maintain_membership, request_raft_id};
+pub use join::request_raft_id;
+pub(crate) use join::send_join;
 pub use message::{Ballot, BootstrapConfig, Founder, JoinGrant, JoinRequest};
 pub use proposer::Bootstrap;
-pub use removal::Removal;
 
-use stegcluster_api::ident::{ClusterUuid, RaftId};
+use stegcluster_api::ident::{ClusterUuid, FORMAT, RaftId};
 use stegcluster_host::auth::SecretText;
 use stegcluster_host::clock;
 use stegcluster_host::datadir::{DataDir, DataDirError, SECRET_FILE, load_json};
@@ -41,7 +38,6 @@ use self::message::instance_digest;
 use self::verify::PeerVerifier;
 use crate::peer::link::LinkPool;
 use crate::peer::routes::Routes;
-use crate::raft::ConsensusCell;
 use crate::view::Member;
 
 /// The file in the data directory that contains the [`PaxosState`].
@@ -56,16 +52,9 @@ pub struct PaxosState {
     pub chosen: Option<BootstrapConfig>,
 }
 
-/// Mounts the bootstrap and join handlers.
-pub fn mount(
-    routes: &mut Routes,
-    acceptor: &PaxosAcceptor,
-    links: &LinkPool,
-    cell: &ConsensusCell,
-) {
-    let verifier = PeerVerifier::new(Arc::clone(&acceptor.config), links);
-    acceptor::mount(routes, acceptor, &verifier);
-    join::mount(routes, acceptor, verifier, cell);
+/// Mounts the handlers that form a new cluster.
+pub fn mount(routes: &mut Routes, acceptor: &PaxosAcceptor, links: &LinkPool) {
+    acceptor::mount(routes, acceptor, &PeerVerifier::new(Arc::clone(&acceptor.config), links));
 }
 
 /// Returns the bootstrap config in a founder's data directory, if it is readable. It contains a
@@ -100,6 +89,8 @@ pub fn force_new_cluster(datadir: &DataDir, member: &Member) -> Result<ClusterUu
     let chosen = Some(BootstrapConfig { cluster, founders: vec![founder], secret });
     datadir.save(STATE_FILE, &PaxosState { chosen, ..PaxosState::default() })?;
     identity.cluster_uuid = Some(cluster);
+    // The recovered ledger has a membership table.
+    identity.format = FORMAT;
     datadir.save_identity(&identity)?;
     Ok(cluster)
 }

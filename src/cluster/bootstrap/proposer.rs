@@ -16,16 +16,21 @@ use stegcluster_host::observe::events::{EventBus, EventKind};
 use stegcluster_host::observe::warnings::Warnings;
 #[cfg(feature = "simulation")]
 use stegcluster_host::sim::mutation::{self, Bug};
+use tokio::sync::watch;
 
 use super::acceptor::{ACCEPT, BootstrapError, PREPARE, PaxosAcceptor};
-use super::message::{AcceptRequest, HelloResponse, JoinGrant, PaxosVote};
+use super::message::{AcceptRequest, HelloResponse, JoinGrant, JoinRequest, PaxosVote};
 use super::verify::{HELLO, HELLO_TIMEOUT};
 use super::{BootstrapConfig, Founder, MemberIdentity, join};
 use crate::peer::PeerError;
 use crate::peer::link::{Lane, LinkPool};
+use crate::state::{Refusal, RefusalTally};
+use crate::view::{majority, publish};
 
 /// The interval between discovery rounds.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The interval between join requests while the cluster refuses them.
+const REFUSED_INTERVAL: Duration = Duration::from_millis(250);
 /// Includes the hello request with which the acceptor verifies the proposer.
 const VOTE_TIMEOUT: Duration = HELLO_TIMEOUT.saturating_mul(2);
 /// A node warns of missing nodes only after this time. Nodes that are started together find each
@@ -46,6 +51,8 @@ pub struct Bootstrap {
     pub links: LinkPool,
     pub events: EventBus,
     pub warnings: Warnings,
+    /// Set while this node's peers refuse it.
+    pub refusal: watch::Sender<Option<Refusal>>,
 }
 
 /// The result of one discovery round.
@@ -56,6 +63,7 @@ struct PeerDiscovery {
     /// The configured nodes that are not in `present`. The value describes a problem that an
     /// operator must fix, such as a wrong setting.
     missing: BTreeMap<NodeName, Option<String>>,
+    tally: RefusalTally,
 }
 
 /// Logs the discovered peers, and the first failed attempts to gather all nodes.
@@ -91,7 +99,7 @@ impl Bootstrap {
     /// node's Raft id.
     ///
     /// # Errors
-    /// The data directory failed. All other errors lead to a retry.
+    /// The data directory failed, or a running member has this node's name. All other errors lead to a retry.
     pub async fn run(&self) -> Result<MemberIdentity, BootstrapError> {
         if let Some(membership) = self.stored_membership() {
             return Ok(membership);
@@ -105,7 +113,7 @@ impl Bootstrap {
         let started = clock::now();
         let mut progress = ProgressLog::default();
         let membership = loop {
-            let PeerDiscovery { present, missing } = self.discover().await;
+            let PeerDiscovery { present, missing, tally } = self.discover().await;
             progress.update(&me.node, &present, peers.len() + 1, started.elapsed());
             #[cfg(feature = "simulation")]
             if mutation::is_active(Bug::FormByMajority)
@@ -123,14 +131,18 @@ impl Bootstrap {
             let warning = if !members.is_empty() {
                 match self.join(&members).await {
                     Ok(membership) => break membership,
-                    Err(error @ BootstrapError::DataDir(_)) => return Err(error),
-                    // Show the reason: usually, an operator must fix something.
-                    Err(BootstrapError::Peer(PeerError::Rejected { reason, status, .. })) => {
-                        if status == http::StatusCode::FORBIDDEN {
-                            self.acceptor.set_rejected(true);
-                        }
-                        reason
+                    Err(error @ (BootstrapError::DataDir(_) | BootstrapError::Dismissed(_))) => {
+                        return Err(error);
                     }
+                    Err(BootstrapError::Peer(error)) if error.is_refusal() => {
+                        // The cluster has decided, whatever the other peers say. The state has the warning.
+                        publish(&self.refusal, Some(Refusal::Peers { cause: error.to_string() }));
+                        self.warnings.clear(WARNING);
+                        tokio::time::sleep(REFUSED_INTERVAL).await;
+                        continue;
+                    }
+                    // Show the reason: usually, an operator must fix something.
+                    Err(BootstrapError::Peer(PeerError::Rejected { reason, .. })) => reason,
                     Err(cause) => {
                         tracing::debug!(%cause, "could not join yet");
                         let names = join_names(members.iter().map(|member| &member.name));
@@ -150,13 +162,14 @@ impl Bootstrap {
                 }
                 "all configured nodes have responded, and are forming a cluster".to_owned()
             };
+            tally.publish(&self.refusal);
             if started.elapsed() >= WARN_AFTER {
                 self.warnings.set(WARNING, warning);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         };
         self.warnings.clear(WARNING);
-        self.acceptor.set_rejected(false);
+        publish(&self.refusal, None);
         self.warnings.clear(VOTE_WARNING);
         Ok(membership)
     }
@@ -170,7 +183,7 @@ impl Bootstrap {
     /// is missing, the participants are not a majority, or no Paxos round succeeds.
     pub async fn form_without(&self, without: &BTreeSet<NodeName>) -> Result<(), BootstrapError> {
         for _ in 0..ATTEMPTS {
-            let PeerDiscovery { present, mut missing } = self.discover().await;
+            let PeerDiscovery { present, mut missing, .. } = self.discover().await;
             missing.retain(|name, _| !without.contains(name));
             let reason = if let Some(member) = present.iter().find(|hello| hello.has_cluster()) {
                 format!("{} belongs to a cluster, which the others join by themselves", member.name)
@@ -179,7 +192,7 @@ impl Bootstrap {
                 format!("{} is running, so the cluster cannot be formed without it", running.name)
             } else if !missing.is_empty() {
                 format!("{} must take part, and cannot now", join_names(missing.keys()))
-            } else if present.len() * 2 <= self.acceptor.config.peers.len() + 1 {
+            } else if present.len() < majority(self.acceptor.config.peers.len() + 1) {
                 // Without a majority, two such requests could form two clusters.
                 "a majority of the configured nodes must take part".to_owned()
             } else if self.propose(present, without).await? {
@@ -214,6 +227,7 @@ impl Bootstrap {
     /// Sends a hello request to every configured peer.
     async fn discover(&self) -> PeerDiscovery {
         let me = self.acceptor.hello();
+        let ours = &self.acceptor.config.cluster_name;
         let instance = self.acceptor.identity().instance;
         let requests = self.acceptor.config.peers.iter().map(|peer| async {
             (
@@ -223,8 +237,15 @@ impl Bootstrap {
         });
         let mut present = Vec::new();
         let mut missing = BTreeMap::new();
+        let mut tally = RefusalTally::default();
         for (name, response) in join_all(requests).await {
             let cause = match response {
+                Ok(HelloResponse { cluster_name: Some(theirs), .. }) if theirs != *ours => {
+                    let cause =
+                        format!("its cluster is called {theirs}, and this node's is called {ours}");
+                    tally.refuse(format!("{name}: {cause}"));
+                    Some(cause)
+                }
                 Ok(hello) if hello.name != name => {
                     Some(format!("the node there has --id {}", hello.name))
                 }
@@ -232,18 +253,21 @@ impl Bootstrap {
                     Some(format!("its --peers are {}", join_names(&hello.configured)))
                 }
                 Ok(hello) => {
+                    tally.accept();
                     present.push(hello);
                     continue;
                 }
-                Err(error @ (PeerError::Rejected { .. } | PeerError::Untrusted { .. })) => {
+                Err(error) if error.is_refusal() => {
+                    tally.refuse(&error);
                     Some(error.to_string())
                 }
+                Err(error @ PeerError::Rejected { .. }) => Some(error.to_string()),
                 Err(_) => None,
             };
             missing.insert(name, cause);
         }
         present.push(me);
-        PeerDiscovery { present, missing }
+        PeerDiscovery { present, missing, tally }
     }
 
     async fn call<Q: Serialize, A: DeserializeOwned>(
@@ -314,15 +338,15 @@ impl Bootstrap {
         let grant = JoinGrant {
             cluster: config.cluster,
             raft_id,
-            secret: self.links.generates_secret().then_some(config.secret),
+            secret: if self.links.generates_secret() { Some(config.secret) } else { None },
         };
         self.become_member(grant, config.founders.into()).await
     }
 
     async fn join(&self, members: &[&HelloResponse]) -> Result<MemberIdentity, BootstrapError> {
         let addrs: Vec<String> = members.iter().map(|member| member.raft_addr.clone()).collect();
-        let grant =
-            join::request_raft_id(&self.links, &self.acceptor.join_request(None), &addrs).await?;
+        let request = JoinRequest::new(&self.acceptor.config, self.acceptor.identity().instance);
+        let grant = join::request_raft_id(&self.links, &request, &addrs).await?;
         tracing::info!(
             cluster = %grant.cluster, raft_id = grant.raft_id.0, "joining the cluster"
         );

@@ -18,12 +18,12 @@ use crate::peer::PeerError;
 use crate::peer::envelope::{Envelope, LocalPeer};
 use crate::peer::link::{Lane, LinkPool};
 
-pub(super) const HELLO: &str = "/bootstrap/hello";
-pub(super) const HELLO_TIMEOUT: Duration = Duration::from_millis(500);
+pub(crate) const HELLO: &str = "/bootstrap/hello";
+pub(crate) const HELLO_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Why the sender of a request does not count as a configured node.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum VerifyError {
+pub(crate) enum VerifyError {
     #[error("{name} is not in its --peers")]
     NotConfigured { name: NodeName },
     #[error("its --peers have {name} at {addr}, where another node runs")]
@@ -34,7 +34,7 @@ pub(super) enum VerifyError {
 
 /// Verifies senders against the configured peers. Cheap to clone.
 #[derive(Clone)]
-pub(super) struct PeerVerifier {
+pub(crate) struct PeerVerifier {
     config: Arc<ServeConfig>,
     links: LinkPool,
     /// For senders that lack the cluster secret, and so cannot accept a connection that uses it.

@@ -32,11 +32,6 @@ impl Health {
         *self.condition.borrow()
     }
 
-    /// Returns true once the node's files were deleted or replaced.
-    pub fn is_missing_files(&self) -> bool {
-        self.condition() == NodeCondition::MissingFiles
-    }
-
     /// Subscribes to condition changes.
     pub fn subscribe(&self) -> watch::Receiver<NodeCondition> {
         self.condition.subscribe()
@@ -47,13 +42,7 @@ impl Health {
     pub fn set(&self, condition: NodeCondition) -> Option<NodeCondition> {
         let mut before = None;
         self.condition.send_if_modified(|current| {
-            let is_fatal = matches!(
-                current,
-                NodeCondition::FailedDisk
-                    | NodeCondition::CorruptDisk
-                    | NodeCondition::MissingFiles
-            );
-            if *current != condition && !is_fatal {
+            if *current != condition && !current.is_fatal() {
                 before = Some(std::mem::replace(current, condition));
             }
             before.is_some()
@@ -95,7 +84,7 @@ impl HealthLimits {
 #[derive(Debug, Clone, Copy, Default)]
 pub struct HealthSample {
     pub is_leader: bool,
-    /// This node is the only voter, so no other node can acknowledge it or take over.
+    /// This node is the only voter, so no other node can take over.
     pub is_sole_voter: bool,
     /// The disk is full or nearly full.
     pub disk_full: bool,

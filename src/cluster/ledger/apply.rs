@@ -3,13 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use stegcluster_api::ident::{InstanceUuid, NodeName, RaftId, RecordId};
+use stegcluster_api::ident::RecordId;
 use stegcluster_api::record::{Durability, Record, Watermark, WatermarkId};
 use stegcluster_host::auth::WatermarkKey;
 
 use super::chain::{ChainHead, encode_link};
 use super::query;
-use super::state::{LedgerState, RaftIdAssignment};
+use super::state::LedgerState;
 use super::test_runs::TestRunChanges;
 use super::{Command, Outcome, keys};
 use crate::store::{Batch, Column, Reader, StoreError, encode};
@@ -56,18 +56,26 @@ impl<'a> Applier<'a> {
             Command::EndTestRun { run } => {
                 self.test_runs.end(self.reader, self.state.generation, run)
             }
-            Command::Assign { name, instance, min_id, exclusive } => {
-                let mut others = self.state.assigned.iter().filter(|(id, _)| **id != instance);
-                let taken = exclusive && others.any(|(_, other)| other.name == name);
-                Ok(if taken { Outcome::NameTaken } else { self.assign(name, instance, min_id) })
+            Command::ChangeMembership { name, expected, change } => {
+                if let Some(table) = &mut self.state.members {
+                    table.apply(name, expected, change);
+                }
+                Ok(Outcome::Membership)
+            }
+            Command::RaiseFormat { version, members } => {
+                // A second proposal may be based on an older table.
+                if version > self.state.format() {
+                    self.state.raise_format(version, members);
+                }
+                Ok(Outcome::Membership)
+            }
+            Command::Assign(assignment) => {
+                assignment.apply(&mut self.state.next_raft_id, &mut self.state.assigned);
+                Ok(Outcome::Membership)
             }
             Command::Retire { raft_id } => {
                 self.state.retired.insert(raft_id);
-                Ok(Outcome::Retired)
-            }
-            Command::Upgrade { version } => {
-                self.state.version = self.state.version.max(version);
-                Ok(Outcome::Empty)
+                Ok(Outcome::Membership)
             }
             Command::AddWatermarkKey { key } => {
                 if !self.state.watermark_keys.contains(&key) {
@@ -157,16 +165,6 @@ impl<'a> Applier<'a> {
         }
         Ok(())
     }
-
-    fn assign(&mut self, name: NodeName, instance: InstanceUuid, min_id: RaftId) -> Outcome {
-        if let Some(assignment) = self.state.assigned.get(&instance) {
-            return Outcome::Assigned { raft_id: assignment.raft_id };
-        }
-        let raft_id = self.state.next_raft_id.max(min_id);
-        self.state.next_raft_id = RaftId(raft_id.0 + 1);
-        self.state.assigned.insert(instance, RaftIdAssignment { raft_id, name });
-        Outcome::Assigned { raft_id }
-    }
 }
 
 /// Adds a record, its hash chain link and its index entries to `batch`. `json` is the encoded
@@ -196,7 +194,6 @@ pub(super) fn put_record(
 pub(crate) mod tests {
     use stegcluster_api::record::Parent;
     use stegcluster_fixtures::records::{child_record, mark_record, record};
-    use uuid::Uuid;
 
     use super::*;
     use crate::store::{MemoryStore, Store, WriteDurability};
@@ -261,25 +258,5 @@ pub(crate) mod tests {
         assert_eq!(ledger.get(&first.id).unwrap(), Some(first.clone()));
         assert_eq!(ledger.by_stego_digest(&first.stego_sha256).unwrap(), Some(first));
         assert_eq!(ledger.by_stego_digest(&other.stego_sha256).unwrap(), None);
-    }
-
-    #[test]
-    fn raft_ids_are_never_reused() {
-        let store = MemoryStore::default();
-        let assign = |instance: u128, min_id: u64| Command::Assign {
-            name: "n4".parse().unwrap(),
-            instance: InstanceUuid(Uuid::from_u128(instance)),
-            min_id: RaftId(min_id),
-            exclusive: instance == 3,
-        };
-        let outcomes = apply_all(&store, vec![assign(1, 4), assign(2, 4), assign(1, 9)]);
-        let ids: Vec<_> = outcomes
-            .iter()
-            .map(|outcome| match outcome {
-                Outcome::Assigned { raft_id } => raft_id.0,
-                other => panic!("{other:?}"),
-            })
-            .collect();
-        assert_eq!(ids, [4, 5, 4]);
     }
 }

@@ -2,9 +2,12 @@
 
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
-use stegcluster_api::ident::{InstanceUuid, NodeName, RaftId, RecordId};
+use stegcluster_api::ident::{NodeName, RaftId, RecordId};
 use stegcluster_api::record::{KeyId, Record};
 use stegcluster_host::auth::WatermarkKey;
+
+use super::legacy::Assignment;
+use super::membership::{Change, Membership, MembershipTable};
 
 /// One entry of the replicated log. New variants may be added. Never change the meaning of an old
 /// one, because old logs contain it.
@@ -21,25 +24,19 @@ pub enum Command {
     /// Delete all test records of a run.
     #[display("end the test run {run}")]
     EndTestRun { run: RecordId },
-    /// Assign a Raft id to a node instance (a data directory), unless it has one.
-    #[display("assign a Raft id to {name}")]
-    Assign {
-        name: NodeName,
-        instance: InstanceUuid,
-        /// The lowest id to assign. The ledger does not store the founders' ids, so the proposer
-        /// must pass a value above them.
-        min_id: RaftId,
-        /// If true, fail if another instance was already assigned an id under this name.
-        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-        exclusive: bool,
-    },
-    /// Bar this Raft id from rejoining, because an operator removed the member.
+    /// Change the entry of `name` in the membership table, if it is still `expected`.
+    #[display("change the membership of {name}")]
+    ChangeMembership { name: NodeName, expected: Option<Membership>, change: Change },
+    /// Raise the cluster's data format to `version`, and begin the membership table. An older build
+    /// cannot read this entry.
+    #[display("raise the format to {version}")]
+    RaiseFormat { version: u32, members: MembershipTable },
+    /// Only in format 3: assign a Raft id.
+    #[display("assign a Raft id to {}", _0.name)]
+    Assign(Assignment),
+    /// Only in format 3: bar this Raft id from rejoining.
     #[display("retire member {raft_id}")]
     Retire { raft_id: RaftId },
-    /// Raise the cluster's data format version. Propose this only after every member has reported
-    /// support for the version: an older build may be unable to apply the entry.
-    #[display("upgrade the cluster to version {version}")]
-    Upgrade { version: u32 },
     /// Add a watermark key for tracing. It becomes the active key only if the ledger has no other.
     #[display("add a watermark key")]
     AddWatermarkKey { key: WatermarkKey },
@@ -52,7 +49,13 @@ pub enum Command {
 impl Command {
     /// Returns true if the command needs checks by the leader, so that no peer may forward it.
     pub fn is_leader_only(&self) -> bool {
-        matches!(self, Self::Assign { .. } | Self::Retire { .. } | Self::Upgrade { .. })
+        matches!(
+            self,
+            Self::ChangeMembership { .. }
+                | Self::RaiseFormat { .. }
+                | Self::Assign(_)
+                | Self::Retire { .. }
+        )
     }
 }
 
@@ -61,7 +64,7 @@ impl Command {
 #[serde(tag = "outcome", rename_all = "snake_case")]
 #[allow(clippy::large_enum_variant, reason = "nearly all of them are records")]
 pub enum Outcome {
-    /// The entry has no result: a blank entry, a membership change, an upgrade or a key.
+    /// The entry has no result: a blank entry, a change of Raft's configuration, or a key.
     #[default]
     Empty,
     /// The stored record with the submitted id.
@@ -79,12 +82,8 @@ pub enum Outcome {
         /// The number of deleted records.
         records: u64,
     },
-    Assigned {
-        raft_id: RaftId,
-    },
-    /// The name belongs to another instance.
-    NameTaken,
-    Retired,
+    /// The membership table or the format may have changed.
+    Membership,
 }
 
 /// What [`Command::Restore`] does with a record.

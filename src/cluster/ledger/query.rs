@@ -5,61 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use stegcluster_api::ident::{NodeName, RaftId, RecordId};
+use stegcluster_api::ident::RecordId;
 use stegcluster_api::record::{KeyId, Record, RecordKey, WatermarkId};
 use stegcluster_host::auth::WatermarkKey;
 use stegcluster_types::{Digest, PdqHash};
 
 use super::chain::{self, ChainHead};
 use super::keys::range_end;
-use super::state::{LedgerState, is_invitation};
+use super::state::LedgerState;
 use super::{keys, test_runs};
 use crate::store::{Column, Reader, Store, StoreError, decode, load, try_scan};
 
 /// One page of records, and the total record count.
 pub type Page = (Vec<Record>, u64);
-
-/// The Raft ids that the ledger knows.
-#[derive(Debug, Default)]
-pub struct RaftIds {
-    /// The ids of the nodes that joined after bootstrap.
-    pub assigned: BTreeMap<RaftId, NodeName>,
-    /// The members that an operator removed.
-    pub retired: BTreeSet<RaftId>,
-    /// The ids in `assigned` that no node uses, because they stand for invitations.
-    pub invitations: BTreeSet<RaftId>,
-}
-
-impl From<&LedgerState> for RaftIds {
-    fn from(LedgerState { assigned, retired, .. }: &LedgerState) -> Self {
-        let invitations = assigned.iter().filter(|(instance, _)| is_invitation(**instance));
-        let invitations = invitations.map(|(_, it)| it.raft_id).collect();
-        let assigned = assigned.values().map(|it| (it.raft_id, it.name.clone())).collect();
-        Self { assigned, retired: retired.clone(), invitations }
-    }
-}
-
-impl RaftIds {
-    /// Returns the ids that were assigned to `name`.
-    pub fn of<'a>(&'a self, name: &'a NodeName) -> impl Iterator<Item = RaftId> + 'a {
-        self.assigned.iter().filter(move |(_, owner)| *owner == name).map(|(id, _)| *id)
-    }
-
-    /// Returns true if `name` is one of [`Self::invited`].
-    pub fn is_invited(&self, name: &NodeName) -> bool {
-        self.invited().contains(name)
-    }
-
-    /// Returns the names that an operator has added, and has not removed since.
-    pub fn invited(&self) -> BTreeSet<&NodeName> {
-        self.invitations.difference(&self.retired).filter_map(|id| self.assigned.get(id)).collect()
-    }
-
-    /// Returns true if `name` has joined after bootstrap, or was removed.
-    pub fn has_joined(&self, name: &NodeName) -> bool {
-        self.of(name).any(|id| !self.invitations.contains(&id))
-    }
-}
 
 /// A read-only handle to this node's replica of the ledger. Cheap to clone.
 #[derive(Clone)]
@@ -164,7 +122,7 @@ impl Ledger {
     /// # Errors
     /// The store failed.
     pub fn version(&self) -> Result<u32, StoreError> {
-        self.read(|_, state| Ok(state.version.max(stegcluster_api::ident::FORMAT_OLDEST)))
+        self.read(|_, state| Ok(state.format()))
     }
 
     /// Returns the watermark keys. New watermarks use the first one.

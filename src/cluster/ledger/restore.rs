@@ -59,23 +59,6 @@ impl Ledger {
             Ok(())
         })
     }
-
-    /// Returns the first of `records` that has a new id, but the watermark or the watermarked file
-    /// of another record. Adding it could change whom that copy traces to.
-    ///
-    /// # Errors
-    /// The store failed, or a record is corrupt.
-    pub fn find_takeover(&self, records: &[Record]) -> Result<Option<RecordId>, StoreError> {
-        self.read(|reader, &LedgerState { generation, .. }| {
-            let target = RestoreTarget { reader, generation, pending: &BTreeMap::new() };
-            for record in records.iter().filter(|record| record.test_run.is_none()) {
-                if target.get(&record.id)?.is_none() && target.owner_of_copy(record)?.is_some() {
-                    return Ok(Some(record.id.clone()));
-                }
-            }
-            Ok(None)
-        })
-    }
 }
 
 /// The ledger that records are restored into.

@@ -1,15 +1,18 @@
-//! The ledger's metadata: the head of the hash chain, the Raft ids and the watermark keys. Begin
+//! The ledger's metadata: the head of the hash chain, the members and the watermark keys. Begin
 //! with [`LedgerState`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use stegcluster_api::ident::{InstanceUuid, NodeName, RaftId};
+use stegcluster_api::ident::{FORMAT_OLDEST, InstanceUuid, RaftId};
 use stegcluster_host::auth::WatermarkKey;
 
 use super::chain::{ChainHead, head_at};
 use super::keys;
+use super::legacy::{self, RaftIdAssignment};
+use super::membership::MembershipTable;
 use crate::store::{Batch, Column, Reader, StoreError, load};
+use crate::view::Member;
 
 /// The ledger's metadata, stored under one key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,13 +30,16 @@ pub struct LedgerState {
     /// The latest `time_ms` of a restored record with an image. Later records were made here.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_until_ms: Option<u64>,
-    /// The next Raft id to assign.
-    pub next_raft_id: RaftId,
-    /// The Raft ids of nodes that joined after bootstrap.
-    pub assigned: BTreeMap<InstanceUuid, RaftIdAssignment>,
-    /// Members that an operator removed.
+    /// `None` until the format has risen to 4. Read it through [`Self::table`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) members: Option<MembershipTable>,
+    /// Only in format 3: the next Raft id to assign.
+    pub(super) next_raft_id: RaftId,
+    /// Only in format 3: the Raft ids of nodes that joined after bootstrap.
+    pub(super) assigned: BTreeMap<InstanceUuid, RaftIdAssignment>,
+    /// Only in format 3: the members that an operator removed.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub retired: BTreeSet<RaftId>,
+    pub(super) retired: BTreeSet<RaftId>,
     /// The cluster's data format version, which every member supports. 0 until the first
     /// upgrade.
     #[serde(default, skip_serializing_if = "is_zero")]
@@ -48,28 +54,6 @@ fn is_zero(version: &u32) -> bool {
     *version == 0
 }
 
-/// The Raft id and name assigned to one node instance.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RaftIdAssignment {
-    pub raft_id: RaftId,
-    pub name: NodeName,
-}
-
-/// The first half of an instance id that stands for an invitation by `members add`. It is not that
-/// of a random UUID. Version 0.1.0 can replicate such an assignment, but not a new command.
-const INVITATION_PREFIX: u64 = u64::MAX;
-
-/// Returns a new instance id for an invitation.
-pub fn new_invitation() -> InstanceUuid {
-    let (_, random) = stegcluster_host::clock::uuid_v4().as_u64_pair();
-    InstanceUuid(uuid::Uuid::from_u64_pair(INVITATION_PREFIX, random))
-}
-
-/// Returns true if `instance` stands for an invitation, and not for a data directory.
-pub fn is_invitation(instance: InstanceUuid) -> bool {
-    instance.0.as_u64_pair().0 == INVITATION_PREFIX
-}
-
 pub(super) const STATE_KEY: &[u8] = b"ledger/state";
 
 impl LedgerState {
@@ -79,6 +63,29 @@ impl LedgerState {
     /// The store failed, or its data is corrupt.
     pub fn load(reader: &dyn Reader) -> Result<Self, StoreError> {
         Ok(load(reader, Column::Meta, STATE_KEY, "the ledger's state")?.unwrap_or_default())
+    }
+
+    /// Returns the membership table. Format 3 has none, so it is then derived from `raft_members`,
+    /// which is Raft's configuration at the ledger's log position.
+    pub fn table(&self, raft_members: &[Member]) -> MembershipTable {
+        match &self.members {
+            Some(table) => table.clone(),
+            None => legacy::table(self.next_raft_id, &self.assigned, &self.retired, raft_members),
+        }
+    }
+
+    /// Returns the cluster's data format.
+    pub fn format(&self) -> u32 {
+        self.version.max(FORMAT_OLDEST)
+    }
+
+    /// Raises the format to `version`, and replaces the lists of format 3 with `members`.
+    pub fn raise_format(&mut self, version: u32, members: MembershipTable) {
+        self.version = self.version.max(version);
+        self.members = Some(members);
+        self.next_raft_id = RaftId::default();
+        self.assigned.clear();
+        self.retired.clear();
     }
 
     /// Returns true if this ledger begins with the records of a ledger that has this `head`.

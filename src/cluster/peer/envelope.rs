@@ -19,6 +19,7 @@ use stegcluster_host::auth::CertNames;
 
 const FROM: &str = "x-stegcluster-from";
 const CLUSTER: &str = "x-stegcluster-cluster";
+const MEMBER: &str = "x-stegcluster-member";
 const TO: &str = "x-stegcluster-to";
 const WIRE: &str = "x-stegcluster-wire";
 
@@ -95,7 +96,8 @@ impl LocalPeer {
         if let Some(to) = to {
             headers.insert(TO, HeaderValue::from(to.0));
         }
-        if let Some(cluster) = self.cluster() {
+        if let Some((cluster, me)) = self.member.get() {
+            headers.insert(MEMBER, HeaderValue::from(me.0));
             let value = HeaderValue::from_str(&cluster.to_string());
             headers.insert(CLUSTER, value.expect("a UUID is plain ASCII"));
         }
@@ -132,6 +134,10 @@ impl LocalPeer {
             None => None,
             Some(uuid) => Some(ClusterUuid(uuid.parse().map_err(|_| EnvelopeError::NotAPeer)?)),
         };
+        let raft_id = match text(MEMBER) {
+            None => None,
+            Some(id) => Some(RaftId(id.parse().map_err(|_| EnvelopeError::NotAPeer)?)),
+        };
         // A node whose disk was wiped becomes a new member at the same address. It must reject
         // messages to the old member, because it has lost that member's votes and entries.
         if let Some(to) = text(TO) {
@@ -145,7 +151,7 @@ impl LocalPeer {
             (Some(ours), Some(theirs)) if ours != theirs => {
                 Err(EnvelopeError::WrongCluster { from, ours, theirs })
             }
-            _ => Ok(Envelope { from, cluster: theirs, unauthenticated: false, crc }),
+            _ => Ok(Envelope { from, cluster: theirs, raft_id, unauthenticated: false, crc }),
         }
     }
 }
@@ -172,6 +178,8 @@ pub struct Envelope {
     pub from: NodeName,
     /// `None` from a node that belongs to no cluster yet.
     pub cluster: Option<ClusterUuid>,
+    /// `None` from a node that belongs to no cluster yet, or that runs version 0.2.0.
+    pub raft_id: Option<RaftId>,
     /// True if the sender did not authenticate with the cluster secret.
     pub unauthenticated: bool,
     crc: Option<u32>,

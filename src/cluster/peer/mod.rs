@@ -50,3 +50,17 @@ pub enum PeerError {
     #[error("a message to or from {peer} cannot be read: {cause}")]
     Malformed { peer: String, cause: String },
 }
+
+impl PeerError {
+    /// Returns true if a node runs at the address, and does not accept this one as its peer.
+    pub fn is_refusal(&self) -> bool {
+        match self {
+            Self::Untrusted { .. } => true,
+            Self::Rejected { status, .. } => *status == http::StatusCode::FORBIDDEN.as_u16(),
+            Self::Refused { .. }
+            | Self::Unreachable { .. }
+            | Self::Timeout { .. }
+            | Self::Malformed { .. } => false,
+        }
+    }
+}

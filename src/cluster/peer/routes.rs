@@ -17,7 +17,6 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use stegcluster_api::ident::NodeName;
 use stegcluster_api::limits::{
     JOIN_BODY_BYTES_MAX, MEMBER_BODIES_BYTES_MAX, NON_MEMBER_BODIES_BYTES_MAX, PEER_BODY_BYTES_MAX,
     PEER_BODY_TIMEOUT, UNAUTHENTICATED_READ_TIMEOUT,
@@ -29,7 +28,7 @@ use stegcluster_host::net::serve::{ConnInfo, PeerConn};
 use tokio::time::Interval;
 
 use super::body::{BodyBudget, BodyError, BudgetShare, read_body};
-use super::envelope::{self, Envelope, LocalPeer};
+use super::envelope::{self, Envelope, EnvelopeError, LocalPeer};
 
 /// A response to a peer.
 pub type PeerResponse = Response<Body>;
@@ -85,8 +84,6 @@ pub enum Privilege {
     Member,
     /// Take part in Raft. A member that this node does not know yet needs this too.
     Consensus,
-    /// Submit records. A removed node needs this too.
-    Drain,
     /// Read the status, and bootstrap. A configured node needs this before it joins.
     Observe,
 }
@@ -99,7 +96,7 @@ pub enum SenderKind {
     NonMember,
 }
 
-type Authorizer = Box<dyn Fn(&NodeName, Privilege) -> Result<SenderKind, Rejection> + Send + Sync>;
+type Authorizer = Box<dyn Fn(&Envelope, Privilege) -> Result<SenderKind, Rejection> + Send + Sync>;
 
 struct Route {
     access: Access,
@@ -200,7 +197,7 @@ impl Routes {
     /// Has `authorize` check the sender of each request, before the body is read.
     pub fn authorize_with<F>(&mut self, authorize: F)
     where
-        F: Fn(&NodeName, Privilege) -> Result<SenderKind, Rejection> + Send + Sync + 'static,
+        F: Fn(&Envelope, Privilege) -> Result<SenderKind, Rejection> + Send + Sync + 'static,
     {
         self.authorizer = Some(Box::new(authorize));
     }
@@ -251,7 +248,11 @@ impl PeerService {
                 envelope
             }
             Err(error) => {
-                routes.rejections.log(caller.addr, &error);
+                // A new node begins with its oldest format, and repeats the request in this one.
+                let is_negotiating = matches!(error, EnvelopeError::WireFormat { theirs, oldest, .. } if theirs < oldest && envelope::newest_format(&parts.headers) >= oldest);
+                if !is_negotiating {
+                    routes.rejections.log(caller.addr, &error);
+                }
                 return reject(Rejection::forbidden(error));
             }
         };
@@ -272,7 +273,7 @@ impl PeerService {
             return reject(Rejection::unavailable(reason));
         }
         let kind = match (&routes.authorizer, route.privilege) {
-            (Some(authorize), Some(privilege)) => authorize(&from, privilege),
+            (Some(authorize), Some(privilege)) => authorize(&envelope, privilege),
             _ => Ok(SenderKind::NonMember),
         };
         let share = match kind {

@@ -44,19 +44,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::raft::WriteOption;
-use openraft::{Instant as _, ServerState};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 pub use campaign::run_campaigns;
 pub use leader_transfer::TransferError;
-pub use members::MembersError;
+pub use members::ConfigChange;
 pub use roster::Standing;
 pub use rpc::{ConsensusCell, mount};
 pub use snapshot::mount as mount_snapshots;
-use state_machine::{SharedHead, SharedRaftIds, StateMachine};
+use state_machine::{MembershipCache, SharedHead, StateMachine};
 use stegcluster_api::cluster::{Role, VoteDenial};
 use stegcluster_api::ident::{ClusterUuid, RaftId};
 use stegcluster_api::limits::READS_PER_ROUND_MAX;
@@ -70,7 +70,8 @@ use types::{MemberNode, TypeConfig};
 
 use crate::ledger::chain::ChainHead;
 use crate::ledger::export::discard_unfinished;
-use crate::ledger::query::{Ledger, RaftIds};
+use crate::ledger::membership::{IdStatus, MembershipTable};
+use crate::ledger::query::Ledger;
 use crate::ledger::{Command, Outcome};
 use crate::peer::link::LinkPool;
 use crate::store::{Disk, LogWriter, Store, StoreError};
@@ -133,15 +134,13 @@ pub struct Consensus {
     view: watch::Receiver<Arc<LeaderView>>,
     /// Held while this node receives and installs a snapshot.
     snapshot_lock: Arc<tokio::sync::Mutex<()>>,
-    /// Serializes membership changes. Holds the last promotion warning, to avoid repeating it.
-    members_lock: Arc<tokio::sync::Mutex<String>>,
     /// A single permit, held during a leadership transfer.
     transferring: Arc<Semaphore>,
     /// The queue of linearizable reads that need a read index.
     reads: mpsc::Sender<reads::PendingRead>,
     denials: denials::VoteDenials,
     head: SharedHead,
-    raft_ids: SharedRaftIds,
+    membership: MembershipCache,
     log: log_store::LogStore,
     rollback: Arc<rollback::RollbackGuard>,
     comparisons: divergence::Comparisons,
@@ -199,8 +198,8 @@ impl Consensus {
             Arc::clone(metrics),
             Arc::clone(&head),
         );
-        machine.load_raft_ids().await?;
-        let raft_ids = Arc::clone(&machine.raft_ids);
+        machine.load_membership().await?;
+        let membership = machine.membership.clone();
         let denials = denials::VoteDenials::default();
         let network = network::Network {
             links: links.clone(),
@@ -225,12 +224,11 @@ impl Consensus {
             raft,
             view,
             snapshot_lock: Arc::default(),
-            members_lock: Arc::default(),
             transferring,
             reads,
             denials,
             head,
-            raft_ids,
+            membership,
             log,
             rollback,
             comparisons: divergence::Comparisons::default(),
@@ -240,7 +238,6 @@ impl Consensus {
         };
         let rt = consensus.rt();
         let this = || consensus.clone();
-        rt.spawn_until_stop("membership changes", this().finish_joint_configs());
         // A node without configured peers has no Raft port to announce. It may also be running on a
         // copy of a live member's data, and contacting that cluster would make the live member
         // appear rolled back.
@@ -303,15 +300,24 @@ impl Consensus {
         *self.head.lock()
     }
 
-    /// Returns the Raft ids in the local ledger, without disk I/O.
-    pub fn raft_ids(&self) -> Arc<RaftIds> {
-        Arc::clone(&self.raft_ids.lock())
+    /// Returns the membership table of the local ledger, without disk I/O.
+    pub fn table(&self) -> Arc<MembershipTable> {
+        Arc::clone(&self.membership.table.borrow())
     }
 
-    /// Returns true if the local ledger shows that an operator is removing this node, or has
-    /// removed it. The node may still be a voter.
-    pub fn is_retired(&self) -> bool {
-        self.raft_ids().retired.contains(&self.me())
+    /// Subscribes to the membership table of the local ledger.
+    pub fn tables(&self) -> watch::Receiver<Arc<MembershipTable>> {
+        self.membership.table.subscribe()
+    }
+
+    /// Subscribes to the data format of the local ledger.
+    pub fn formats(&self) -> watch::Receiver<u32> {
+        self.membership.format.subscribe()
+    }
+
+    /// Returns what the local membership table says about this node.
+    pub fn own_status(&self) -> IdStatus {
+        self.table().status(self.links().sender().name(), self.me())
     }
 
     /// Starts a new cluster with `founders` as its voters. Every founder may call this with the
@@ -410,23 +416,6 @@ impl Consensus {
         index.await.unwrap_or_else(|_| Err(stopping()))
     }
 
-    /// Returns the voter sets: two during joint consensus, otherwise one.
-    #[cfg(feature = "simulation")]
-    pub fn voter_sets(&self) -> Vec<std::collections::BTreeSet<u64>> {
-        let metrics = self.raft.server_metrics();
-        let metrics = metrics.borrow_watched();
-        metrics.membership_config.membership().get_joint_config().clone()
-    }
-
-    /// Returns true if this node is in every voter set. During joint consensus, a new voter is in
-    /// only one, and cannot yet take the place of the voter that it replaces.
-    pub fn is_full_voter(&self) -> bool {
-        let metrics = self.raft.server_metrics();
-        let metrics = metrics.borrow_watched();
-        let sets = metrics.membership_config.membership().get_joint_config();
-        !sets.is_empty() && sets.iter().all(|voters| voters.contains(&self.ctx.me.0))
-    }
-
     /// Waits until this node has applied `index`.
     ///
     /// # Errors
@@ -458,10 +447,9 @@ impl Consensus {
         self.ctx.writer.probe_disk(interval);
     }
 
-    /// Returns the send time of the last message that a quorum acknowledged.
+    /// Returns the send time of the last message that a quorum acknowledged to this leader.
     pub fn quorum_acked_at(&self) -> Option<clock::Instant> {
-        let acked = self.raft.metrics().borrow_watched().last_quorum_acked?;
-        clock::now().checked_sub(acked.into_inner().elapsed())
+        view::quorum_acked_at(&self.raft.metrics().borrow_watched())
     }
 
     /// Returns this node's role in Raft and, on a leader, the milliseconds since a quorum
@@ -476,7 +464,7 @@ impl Consensus {
             ServerState::Learner => Role::Learner,
             ServerState::Shutdown => Role::Unknown,
         };
-        (role, view::quorum_ack_ms(&metrics))
+        (role, view::quorum_acked_at(&metrics).map(|at| clock::millis(at.elapsed())))
     }
 
     /// Returns the voters that denied this node their vote, with their reasons. A denial is listed

@@ -83,7 +83,7 @@ impl Consensus {
 
     /// Samples the replication progress. Returns `None` if this node is not the leader.
     fn sample(&self, reports: &BTreeMap<RaftId, HealthReport>) -> Option<(Term, LeaderSample)> {
-        let has_lease = self.view().quorum;
+        let has_lease = self.view().has_leader;
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         if metrics.state != ServerState::Leader {

@@ -45,13 +45,13 @@ pub struct Handshake {
     mine: Option<Checkpoint>,
     /// The receiver's last checkpoint, as stored by the sender.
     yours: Option<Checkpoint>,
-    /// Only in an unpadded check and its response. Version 0.1.0 never sends it.
+    /// Only in an unpadded check and its response.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     ledger: Option<LedgerPosition>,
     /// The receiver's Raft id, if the sender knows that their ledgers have diverged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     diverged: Option<RaftId>,
-    /// The sender's membership. Version 0.1.0 never sends it.
+    /// The sender's membership.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     roster: Option<Roster>,
 }
@@ -186,7 +186,7 @@ impl Consensus {
     /// Responds to a check from `peer`.
     ///
     /// # Errors
-    /// The peer uses another member's Raft id, or a running node has replaced it.
+    /// The peer uses another member's Raft id, was dismissed, or is a copy of a running member.
     pub(super) async fn handle_check(
         &self,
         peer: &NodeName,
@@ -197,23 +197,22 @@ impl Consensus {
         if view.member(from.raft_id).is_some_and(|member| member.name != *peer) {
             return Err(Rejection::forbidden(format!("{peer} is not member {}", from.raft_id)));
         }
-        let mut ledger = None;
-        let replaces = |member: &&Member| member.name == *peer && member.raft_id > from.raft_id;
-        if let Some(successor) = view.members.iter().rfind(replaces) {
-            // Prevent two running nodes with the same name from replacing each other repeatedly.
-            let is_running = self.checks.own.borrow().reaches.contains(&successor.raft_id);
-            if is_running && successor.raft_addr != from.raft_addr {
-                let reason = format!("{peer} runs at {}", successor.raft_addr);
-                return Err(Rejection::forbidden(reason));
-            }
-        } else {
-            ledger = self.compare(peer, &handshake).await;
-            // Only the peer may be able to detect a divergence. Its next check has the result.
-            let is_compared = handshake.ledger.is_none_or(|theirs| theirs.applied.is_none());
-            self.accept_handshake(peer, &handshake, is_compared).await;
-            if view.member(from.raft_id).is_some() || view.leader == Some(from.raft_id) {
-                self.checks.update(from.raft_id, |peer| peer.report = Some((clock::now(), report)));
-            }
+        if self.is_expelled(peer, from.raft_id) {
+            return Err(Rejection::forbidden(format!("{peer} was removed or replaced")));
+        }
+        // A copy of a running member must not change its address or its checkpoint.
+        if let Some(original) = view.member(from.raft_id)
+            && original.raft_addr != from.raft_addr
+            && self.checks.own.borrow().reaches.contains(&original.raft_id)
+        {
+            return Err(Rejection::unavailable(format!("{peer} runs at {}", original.raft_addr)));
+        }
+        let ledger = self.compare(peer, &handshake).await;
+        // Only the peer may be able to detect a divergence. Its next check has the result.
+        let is_compared = handshake.ledger.is_none_or(|theirs| theirs.applied.is_none());
+        self.accept_handshake(peer, &handshake, is_compared).await;
+        if view.member(from.raft_id).is_some() || view.leader == Some(from.raft_id) {
+            self.checks.update(from.raft_id, |peer| peer.report = Some((clock::now(), report)));
         }
         Ok(self.handshake(peer, ledger))
     }
@@ -252,8 +251,8 @@ impl Consensus {
                 http_addr: self.ctx.http_addr.clone(),
                 raft_addr: self.ctx.raft_addr.clone(),
             },
-            mine: guard.is_verified(peer).then(|| guard.sign(term, index)),
-            yours: guard.peer_checkpoint(peer).filter(|_| is_member),
+            mine: if guard.is_verified(peer) { Some(guard.sign(term, index)) } else { None },
+            yours: if is_member { guard.peer_checkpoint(peer) } else { None },
             ledger,
             diverged: self.comparisons.diverged(peer),
             roster: Some(self.roster()),

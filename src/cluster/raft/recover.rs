@@ -12,7 +12,7 @@ use crate::store::CarvedEntry;
 use openraft::entry::RaftEntry;
 use openraft::vote::RaftLeaderId as _;
 use openraft::{EntryPayload, Membership};
-use stegcluster_api::ident::{LogPosition, RaftId, Term};
+use stegcluster_api::ident::{FORMAT, LogPosition, Term};
 
 use super::log_store::{COMMITTED_KEY, PURGED_KEY, VOTE_KEY, key, read_range};
 use super::members::to_node;
@@ -125,15 +125,11 @@ fn sole_member(
     me: &Member,
     last: LogId,
 ) -> Result<Batch, StoreError> {
-    for lost in members.iter().filter(|member| member.name != me.name) {
-        // Free the name, so that an empty node can claim it. Removed members stay barred.
-        if !state.retired.contains(&lost.raft_id) {
-            state.assigned.retain(|_, assigned| assigned.name != lost.name);
-        }
-    }
+    let mut table = state.table(members);
     // A new node must never get the Raft id of a lost member.
-    let highest = members.iter().map(|member| member.raft_id).fold(me.raft_id, RaftId::max);
-    state.next_raft_id = state.next_raft_id.max(RaftId(highest.0 + 1));
+    members.iter().for_each(|member| table.reserve(member.raft_id));
+    table.keep_only(me.name.clone(), me.raft_id);
+    state.raise_format(FORMAT, table);
     let mut batch = Batch::default();
     state.save(&mut batch)?;
     let voters = vec![BTreeSet::from([me.raft_id.0])];
@@ -220,7 +216,10 @@ impl RaftSalvage {
 mod tests {
     use stegcluster_fixtures::records::record;
 
+    use stegcluster_api::ident::RaftId;
+
     use super::*;
+    use crate::ledger::membership::tests::{join, name};
     use crate::ledger::query::Ledger;
     use crate::store::{MemoryStore, Store, WriteDurability};
 
@@ -269,7 +268,8 @@ mod tests {
         assert_eq!((after.records, after.unapplied), (2, 0));
         assert_eq!((after.last_log, after.applied), (before.last_log, before.last_log));
         assert_eq!(after.members, [member(1)]);
-        assert_eq!(LedgerState::load(&store).unwrap().next_raft_id, RaftId(4));
+        let table = LedgerState::load(&store).unwrap().table(&[]);
+        assert_eq!(table.after(&name(2), join(7)).unwrap().raft_id(), Some(RaftId(4)));
         // A second rewrite changes nothing.
         let batch = rewrite(&store, &member(1)).unwrap();
         store.write(batch, WriteDurability::Synced).unwrap();

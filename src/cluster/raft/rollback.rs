@@ -8,8 +8,8 @@
 //!
 //! A peer may lie. So a node signs its checkpoints with a key that only it has, and gives up its
 //! data only for its own signature, or after reports from two peers. One unsigned report only keeps
-//! it out of Raft. Such a report can be true: version 0.1.0 drops the signature, a leader knows of
-//! later entries, and a copy may be older than the key.
+//! it out of Raft. Such a report can be true: a leader knows of later entries, and a copy may be
+//! older than the key.
 
 use std::collections::BTreeMap;
 
@@ -198,6 +198,11 @@ impl RollbackGuard {
     /// Verifies this node's `current` state against `seen`, the checkpoint that `peer` stored. Read
     /// `current` after `seen` arrives, or a delayed message could be mistaken for a rollback.
     pub fn verify(&self, peer: &NodeName, seen: Option<Checkpoint>, current: Checkpoint) {
+        if seen.is_some_and(|seen| seen.raft_id > self.me) {
+            // A successor has this node's name. That is no rollback: the node must stop, and not take
+            // the name back (`membership::follower`).
+            return;
+        }
         let lost_state = seen.and_then(|seen| self.lost_state(seen, current));
         let is_proved = lost_state.is_some() && seen.is_some_and(|it| self.is_proof(it, current));
         self.verdicts.send_if_modified(|verdicts| {
@@ -228,7 +233,7 @@ impl RollbackGuard {
 
     fn lost_state(&self, seen: Checkpoint, current: Checkpoint) -> Option<String> {
         if seen.raft_id != self.me {
-            return (seen.raft_id > self.me).then(|| format!("rejoin as member {}", seen.raft_id));
+            return None;
         }
         let (number, id) = seen.start;
         let known_id = self.history.borrow().starts.get(&number).copied();
@@ -331,13 +336,23 @@ mod tests {
     }
 
     #[test]
-    fn lost_entry_term_or_raft_id_is_a_rollback() {
+    fn lost_entry_or_term_is_a_rollback() {
         let store = MemoryStore::default();
         let seen = start(&store).checkpoint(3, 10);
         assert!(!verifies(&store, Checkpoint { index: 11, ..seen }));
         assert!(!verifies(&store, Checkpoint { term: 4, ..seen }));
-        assert!(!verifies(&store, Checkpoint { raft_id: RaftId(4), ..seen }));
         assert!(verifies(&store, Checkpoint { raft_id: RaftId(1), index: 11, ..seen }));
+    }
+
+    #[test]
+    fn replaced_node_neither_votes_nor_rejoins() {
+        let guard = start(&MemoryStore::default());
+        let current = guard.checkpoint(3, 10);
+        for peer in ["n1", "n3"].map(|peer| peer.parse().unwrap()) {
+            guard.verify(&peer, Some(Checkpoint { raft_id: RaftId(4), ..current }), current);
+            assert!(!guard.is_verified(&peer));
+        }
+        assert_eq!(guard.verdicts.borrow().confirmed, None);
     }
 
     #[test]

@@ -57,7 +57,7 @@ impl Consensus {
         let leads = unlisted_leader.is_some_and(|leader| addresses.has_announced(name, leader));
         if is_replaying || leads || self.is_in_newer_roster(name) {
             Standing::Presumed
-        } else if view.quorum && view.is_committing() && view.leader_member().is_some() {
+        } else if view.has_leader && view.is_committing() && view.leader_member().is_some() {
             Standing::Outsider
         } else {
             Standing::Unknown

@@ -182,7 +182,9 @@ pub(super) fn check_sender(
     from: &NodeName,
     vote: &Vote,
 ) -> Result<(), Rejection> {
-    if consensus.standing(from) == Standing::Outsider {
+    if consensus.standing(from) == Standing::Outsider
+        || consensus.is_expelled(from, leader_of(vote))
+    {
         return Err(Rejection::forbidden(format!("{from} is not a member of this cluster")));
     }
     let view = consensus.view();

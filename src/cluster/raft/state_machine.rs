@@ -15,16 +15,19 @@ use serde::{Deserialize, Serialize};
 use stegcluster_host::clock::{self, Instant};
 use stegcluster_host::observe::metrics::Metrics;
 use stegcluster_host::rt::RaftRt;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use super::types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
+use super::view::members_of;
 use crate::ledger::apply::Applier;
 use crate::ledger::chain::ChainHead;
 use crate::ledger::export::{Importer, StagedLedger, discard, export};
-use crate::ledger::query::{Ledger, RaftIds};
+use crate::ledger::membership::MembershipTable;
+use crate::ledger::query::Ledger;
 use crate::ledger::state::LedgerState;
 use crate::ledger::{Outcome, RestoreStatus};
 use crate::store::{Batch, Column, Reader, Store, StoreError, WriteDurability, load};
+use crate::view::publish;
 
 pub(super) const POSITION_KEY: &[u8] = b"raft/applied";
 
@@ -97,7 +100,7 @@ pub struct StateMachine {
     metrics: Arc<Metrics>,
     activity: SnapshotActivity,
     head: SharedHead,
-    pub(super) raft_ids: SharedRaftIds,
+    pub(super) membership: MembershipCache,
     /// What the last batch wrote to the store, so that the next one need not parse it again.
     position: Option<AppliedState>,
 }
@@ -105,8 +108,20 @@ pub struct StateMachine {
 /// The cached head of the hash chain, for callers that must not block on the disk.
 pub type SharedHead = Arc<Mutex<ChainHead>>;
 
-/// The cached Raft ids of the ledger. Each request of a non-member needs them.
-pub(super) type SharedRaftIds = Arc<Mutex<Arc<RaftIds>>>;
+/// The ledger's membership table and format, for callers that must not block on the disk.
+#[derive(Clone, Default)]
+pub(super) struct MembershipCache {
+    pub table: watch::Sender<Arc<MembershipTable>>,
+    pub format: watch::Sender<u32>,
+}
+
+impl MembershipCache {
+    fn update(&self, state: &LedgerState, position: &AppliedState) {
+        let raft_members = members_of(position.membership.membership());
+        publish(&self.table, Arc::new(state.table(&raft_members)));
+        publish(&self.format, state.format());
+    }
+}
 
 type ApplyItem = (Entry, Option<ApplyResponder<TypeConfig>>);
 
@@ -114,15 +129,26 @@ impl StateMachine {
     /// Creates the state machine for `store`. It updates `head` after every change.
     pub fn new(rt: RaftRt, store: Arc<dyn Store>, metrics: Arc<Metrics>, head: SharedHead) -> Self {
         let activity = SnapshotActivity::default();
-        Self { rt, store, metrics, activity, head, raft_ids: Arc::default(), position: None }
+        Self {
+            rt,
+            store,
+            metrics,
+            activity,
+            head,
+            membership: MembershipCache::default(),
+            position: None,
+        }
     }
 
-    /// Fills the cache of Raft ids from the store.
-    pub(super) async fn load_raft_ids(&self) -> Result<(), StoreError> {
+    /// Fills the cache of the membership from the store.
+    pub(super) async fn load_membership(&self) -> Result<(), StoreError> {
         let store = Arc::clone(&self.store);
-        let state = self.rt.blocking(move || LedgerState::load(&*store)).await?;
-        *self.raft_ids.lock() = Arc::new(RaftIds::from(&state));
-        Ok(())
+        let membership = self.membership.clone();
+        let load = move || {
+            membership.update(&LedgerState::load(&*store)?, &AppliedState::load(&*store)?);
+            Ok(())
+        };
+        self.rt.blocking(load).await
     }
 
     fn set_head(&self, head: ChainHead) {
@@ -132,11 +158,11 @@ impl StateMachine {
     async fn apply_batch(&mut self, entries: Vec<ApplyItem>) -> Result<(), StoreError> {
         let store = Arc::clone(&self.store);
         let metrics = Arc::clone(&self.metrics);
-        let raft_ids = Arc::clone(&self.raft_ids);
+        let membership = self.membership.clone();
         let cached = self.position.take();
         let apply = move || -> Result<_, StoreError> {
             let mut position = cached.map_or_else(|| AppliedState::load(&*store), Ok)?;
-            let head = apply_entries(&*store, &metrics, &raft_ids, &mut position, entries)?;
+            let head = apply_entries(&*store, &metrics, &membership, &mut position, entries)?;
             Ok((position, head))
         };
         let (position, head) = self.rt.blocking(apply).await?;
@@ -192,18 +218,19 @@ fn read_snapshot(
 fn apply_entries(
     store: &dyn Store,
     metrics: &Metrics,
-    raft_ids: &SharedRaftIds,
+    cache: &MembershipCache,
     position: &mut AppliedState,
     entries: Vec<ApplyItem>,
 ) -> Result<ChainHead, StoreError> {
     let mut applier = Applier::new(store, LedgerState::load(store)?);
     let mut responses = Vec::with_capacity(entries.len());
     let mut records = 0;
-    let mut has_changed_ids = false;
+    let mut has_changed_members = false;
     for (entry, responder) in entries {
         let log_id = entry.log_id();
         if let Some(membership) = entry.get_membership() {
             position.membership = StoredMembership::new(Some(log_id), membership);
+            has_changed_members = true;
         }
         let outcome = match entry.payload {
             EntryPayload::Normal(command) => applier.apply(command)?,
@@ -216,7 +243,7 @@ fn apply_entries(
             Outcome::Put { replayed: false, .. }
             | Outcome::Restored { status: RestoreStatus::Added, .. } => records += 1,
             Outcome::TestRunEnded { records } => metrics.test_records.sub(*records as i64),
-            Outcome::Assigned { .. } | Outcome::Retired => has_changed_ids = true,
+            Outcome::Membership => has_changed_members = true,
             _ => {}
         }
         position.applied = Some(log_id);
@@ -236,8 +263,8 @@ fn apply_entries(
     }
     let (mut batch, state) = applier.finish()?;
     position.save(&mut batch)?;
-    if has_changed_ids {
-        *raft_ids.lock() = Arc::new(RaftIds::from(&state));
+    if has_changed_members {
+        cache.update(&state, position);
     }
     // Respond first: the write below may queue behind the log's fsync. This is safe, because the
     // entries are durable on a quorum and are applied again after a crash. Linearizable reads wait
@@ -345,7 +372,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             count_test_records(store, &metrics)
         };
         self.rt.blocking(install).await?;
-        self.load_raft_ids().await?;
+        self.load_membership().await?;
         self.set_head(head);
         Ok(())
     }

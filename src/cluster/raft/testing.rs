@@ -18,6 +18,7 @@ use crate::peer::envelope::LocalPeer;
 use crate::peer::link::LinkPool;
 use crate::store::{Disk, LogWriter, Store};
 use crate::view::Member;
+pub use crate::view::testing::member;
 
 /// Starts the first of `founders`, and returns it once it leads.
 pub async fn start_leader(store: Arc<dyn Store>, founders: &[Member]) -> Consensus {
@@ -49,19 +50,8 @@ pub async fn start_leader(store: Arc<dyn Store>, founders: &[Member]) -> Consens
         consensus.rollback.verify(&founder.name, None, consensus.rollback.checkpoint(0, 0));
     }
     consensus.initialize(founders).await.unwrap();
-    seen.wait_for(|view| view.is_leader() && view.quorum).await.unwrap();
+    seen.wait_for(|view| view.is_leader() && view.has_leader).await.unwrap();
     consensus
-}
-
-/// Returns a member at an address where nobody listens.
-pub fn member(id: u64, name: &str) -> Member {
-    Member {
-        raft_id: stegcluster_api::ident::RaftId(id),
-        name: name.parse().unwrap(),
-        http_addr: "127.0.0.1:1".into(),
-        raft_addr: "127.0.0.1:1".into(),
-        voter: true,
-    }
 }
 
 /// Starts `n1` as the only member of a cluster, and returns it once it leads.

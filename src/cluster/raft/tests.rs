@@ -15,10 +15,9 @@ use stegcluster_host::observe::events::EventBus;
 use stegcluster_host::observe::metrics::Metrics;
 use stegcluster_host::rt::RaftRt;
 
-use super::MembersError;
 use super::log_store::LogStore;
 use super::state_machine::StateMachine;
-use super::testing::{member, single_node};
+use super::testing::single_node;
 use super::types::{TRANSFER, TypeConfig, Vote};
 use crate::detector::{ElectionRequest, LastContact, Suspicion};
 use crate::peer::PeerError;
@@ -50,27 +49,6 @@ fn vote_survives_a_crash() {
             assert_eq!(after_crash().await, Some(vote));
         }
     });
-}
-
-#[tokio::test]
-async fn the_new_node_of_a_replaced_member_is_promoted() {
-    let consensus = single_node().await;
-    let (new, is_behind) =
-        (member(2, "n1"), |done| matches!(done, Err(MembersError::Lagging { .. })));
-    assert!(is_behind(consensus.admit(&new).await));
-    consensus.views().wait_for(|view| view.members.len() == 2).await.unwrap();
-    assert!(is_behind(consensus.promote(&new.name).await));
-}
-
-#[tokio::test]
-async fn removal_waits_for_another_membership_change() {
-    let consensus = single_node().await;
-    let name = "n9".parse().unwrap();
-    let other_change = consensus.members_lock.lock().await;
-    let mut removing = Box::pin(consensus.remove(&name));
-    assert!(futures_util::poll!(&mut removing).is_pending());
-    drop(other_change);
-    assert!(matches!(removing.await, Err(MembersError::NoSuchMember { .. })));
 }
 
 #[tokio::test]

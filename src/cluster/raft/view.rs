@@ -28,13 +28,13 @@ pub async fn publish(
 ) {
     let mut addresses = ctx.links.addresses().subscribe();
     let metrics = &ctx.metrics;
-    let lease_ms = ctx.timings.election_timeout_max_ms;
+    let lease = Duration::from_millis(ctx.timings.election_timeout_max_ms);
     let mut raft_metrics = raft.metrics();
     let mut notified_at = clock::now();
     let mut dirty = false;
     loop {
         let last_log = position(raft.data_metrics().borrow_watched().last_log.as_ref());
-        let mut view = build_view(ctx.me, &raft_metrics.borrow_watched(), last_log, lease_ms);
+        let mut view = build_view(ctx.me, &raft_metrics.borrow_watched(), last_log, lease);
         let is_current =
             |state: &ReplicationHealth| view.leader.is_some() && state.term == view.term;
         view.replication = replication.borrow_and_update().clone().filter(is_current);
@@ -70,9 +70,12 @@ pub async fn publish(
     }
 }
 
-/// Returns the milliseconds since a quorum last acknowledged this leader.
-pub(super) fn quorum_ack_ms(metrics: &RaftMetrics<TypeConfig>) -> Option<f64> {
-    metrics.last_quorum_acked.map(|at| clock::millis(at.into_inner().elapsed()))
+/// Returns when a quorum last acknowledged this leader. A sole voter is its own quorum.
+pub(super) fn quorum_acked_at(metrics: &RaftMetrics<TypeConfig>) -> Option<clock::Instant> {
+    if metrics.state == ServerState::Leader && metrics.membership_config.voter_ids().count() <= 1 {
+        return Some(clock::now());
+    }
+    clock::now().checked_sub(metrics.last_quorum_acked?.into_inner().elapsed())
 }
 
 pub(super) fn members_of(membership: &Membership) -> Vec<Member> {
@@ -91,14 +94,11 @@ fn build_view(
     me: RaftId,
     metrics: &RaftMetrics<TypeConfig>,
     last_log: LogPosition,
-    lease_ms: u64,
+    lease: Duration,
 ) -> LeaderView {
     let leader = metrics.current_leader.map(RaftId);
-    let quorum = match metrics.state {
-        ServerState::Leader => {
-            let voters = metrics.membership_config.voter_ids().count();
-            voters <= 1 || quorum_ack_ms(metrics).is_some_and(|ms| ms < lease_ms as f64)
-        }
+    let has_leader = match metrics.state {
+        ServerState::Leader => quorum_acked_at(metrics).is_some_and(|at| at.elapsed() < lease),
         _ => leader.is_some(),
     };
     let membership = metrics.membership_config.membership();
@@ -106,7 +106,7 @@ fn build_view(
         me: Some(me),
         leader,
         term: Term(metrics.current_term),
-        quorum,
+        has_leader,
         last_log,
         committed: metrics.local_committed.map_or(0, |log_id| log_id.index()),
         applied: metrics.last_applied.map_or(0, |log_id| log_id.index()),

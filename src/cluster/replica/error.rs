@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use stegcluster_api::record::KeyId;
 use stegcluster_host::auth::CredentialError;
 use stegcluster_host::auth::access::AccessError;
 use stegcluster_host::datadir::DataDirError;
@@ -11,6 +10,7 @@ use stegcluster_host::net::ListenError;
 
 use crate::bootstrap::BootstrapError;
 use crate::raft;
+use crate::state::Dismissal;
 use crate::store::StoreError;
 
 /// Why a node failed to start or had to exit.
@@ -74,14 +74,13 @@ pub enum NodeError {
          faulty: replace it, and start the node with an empty data directory", dir.display()
     )]
     BadDisk { dir: PathBuf, times: usize, cause: String },
-    /// An operator removed the node from its cluster.
-    #[error("this node was removed from its cluster (stegcluster members remove); {}", removal_hint(dir, *records, *key))]
-    Removed {
+    /// The node was removed or replaced, or is a second machine with a member's name.
+    #[error("{cause}; {}", dismissal_hint(dir, *records))]
+    Dismissed {
         dir: PathBuf,
-        /// Number of records that exist only in this node's journal.
+        cause: Dismissal,
+        /// The number of records in the node's journal. The ledger may lack them.
         records: u64,
-        /// The watermark key that this node created in solo mode, if its ledger lacks it.
-        key: Option<KeyId>,
     },
     /// Raft failed while the node was running. The node must not vote with a state that it cannot
     /// trust.
@@ -89,25 +88,20 @@ pub enum NodeError {
     Failed(String),
 }
 
-/// Returns advice on what to do with a removed node's data directory.
-fn removal_hint(dir: &Path, records: u64, key: Option<KeyId>) -> String {
+/// Returns advice on what to do with a dismissed node's data directory.
+fn dismissal_hint(dir: &Path, records: u64) -> String {
     let dir = dir.display();
-    match key {
-        _ if records > 0 => format!(
-            "records from solo mode are only in {dir} ({records} in all): keep that directory, and \
-             restart this node while the cluster has a leader; it then drains its journal and exits"
-        ),
-        Some(key) => format!(
-            "keep {dir}: it has the watermark key {key} from solo mode, which a removed node \
-             cannot add. Until `stegcluster keys list` shows that key, its copies do not trace. To \
-             add it, start this node without --peers, run `stegcluster backup --stale` on it, and \
-             restore that file into the cluster, even if it is called incomplete"
-        ),
-        None => format!(
-            "to add it again, start it with an empty data directory instead of {dir}, and run \
+    if records == 0 {
+        return format!(
+            "its journal is empty, so `stegcluster drain` has nothing to add. To use this machine \
+             again, start it with an empty data directory instead of {dir}, and run \
              stegcluster members add"
-        ),
+        );
     }
+    format!(
+        "records from solo mode are only in {dir} ({records} in all): keep that directory, and add \
+         them to the cluster with `stegcluster drain --data-dir {dir}`"
+    )
 }
 
 impl NodeError {
@@ -142,7 +136,7 @@ impl NodeError {
             | Self::Corrupt { .. }
             | Self::MissingFiles { .. }
             | Self::BadDisk { .. }
-            | Self::Removed { .. }
+            | Self::Dismissed { .. }
             | Self::Failed(_) => false,
         }
     }

@@ -3,7 +3,7 @@
 
 mod error;
 mod leadership;
-mod solo;
+mod state;
 mod test_runs;
 mod version;
 mod watchdog;
@@ -14,10 +14,9 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use stegcluster_api::admin::TransferReport;
 use stegcluster_api::cluster::NodeCondition;
-use stegcluster_api::ident::{NodeName, Term};
+use stegcluster_api::ident::Term;
 use stegcluster_api::limits;
-use stegcluster_host::auth::{PeerAuth, WatermarkKey};
-use stegcluster_host::clock;
+use stegcluster_host::auth::PeerAuth;
 use stegcluster_host::config::ServeConfig;
 use stegcluster_host::datadir::DataDir;
 use stegcluster_host::net::faults::FaultGate;
@@ -28,21 +27,21 @@ use stegcluster_host::observe::events::{EventBus, EventKind};
 use stegcluster_host::observe::metrics::Metrics;
 use stegcluster_host::observe::warnings::Warnings;
 use stegcluster_host::rt::RaftRt;
-#[cfg(feature = "simulation")]
-use stegcluster_host::sim::mutation::{self, Bug};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::bootstrap::{self, Admission, Bootstrap, MemberIdentity, Removal};
+use crate::bootstrap::{self, Bootstrap, BootstrapError, MemberIdentity};
 use crate::detector::health::Health;
 use crate::detector::{self, LastContact, Suspicion};
+use crate::membership::{self, Follower, Members};
 use crate::peer::envelope::LocalPeer;
 use crate::peer::link::LinkPool;
 use crate::peer::routes::{Privilege, Routes};
-use crate::raft::{self, Consensus, ConsensusCell, MembersError, TransferError};
-use crate::solo::{Drain, Journal, LedgerSink, SoloMode};
+use crate::raft::{self, Consensus, ConsensusCell, TransferError};
+use crate::solo::{Drain, Journal};
+use crate::state::{Dismissal, Refusal, StateChannel};
 use crate::store::{Disk, LogWriter, Store, StoreError};
-use crate::submit::{FallbackLedger, FormerClusterSink, Submitter};
+use crate::submit::{FallbackLedger, Submitter};
 use crate::view::LeaderView;
 
 pub use self::error::NodeError;
@@ -51,9 +50,6 @@ pub use self::error::NodeError;
 const FOUNDER_STAGGER: Duration = Duration::from_millis(700);
 /// How long to wait for the other founding members to be ready to vote.
 const READY_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long a removed node tries to drain its journal.
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
-const LEAVE_BACKOFF: Duration = Duration::from_millis(200);
 /// How long Raft may take to flush its last entries and stop.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -69,7 +65,10 @@ pub struct Replica {
     pub contact: LastContact,
     pub verdict: Suspicion,
     pub health: Health,
-    pub solo: SoloMode,
+    pub state: StateChannel,
+    /// What the node's peers have last told it, if they refuse it. Read `state` instead.
+    refusal: watch::Sender<Option<Refusal>>,
+    pub members: Members,
     pub journal: Journal,
     /// The state of the store's disk. The default value always reports a healthy disk.
     pub disk: Disk,
@@ -104,20 +103,21 @@ impl Replica {
         let own_metrics = Arc::clone(&metrics);
         let journal = Journal::open(Arc::clone(&store), own_writer, rt.clone(), own_metrics)
             .map_err(|cause| NodeError::Store { dir: datadir.store(), cause })?;
+        let sender = LocalPeer::new(config.id.clone());
+        sender.require_format(datadir.identity().format);
+        let consensus = ConsensusCell::default();
         Ok(Self {
-            links: LinkPool::new(
-                rt.clone(),
-                LocalPeer::new(config.id.clone()),
-                FaultGate::default(),
-            ),
-            consensus: ConsensusCell::default(),
+            links: LinkPool::new(rt.clone(), sender, FaultGate::default()),
+            members: Members::new(&bootstrap_state, &consensus),
+            consensus,
             views: watch::Sender::default(),
             metrics,
             events: EventBus::new(config.id.clone()),
             contact: LastContact::default(),
             verdict: Suspicion::default(),
             health: Health::default(),
-            solo: SoloMode::default(),
+            state: StateChannel::default(),
+            refusal: watch::Sender::default(),
             journal,
             disk: Disk::default(),
             warnings: Warnings::default(),
@@ -154,7 +154,7 @@ impl Replica {
     pub fn ledger(&self) -> FallbackLedger {
         FallbackLedger {
             submitter: self.submitter(),
-            solo: self.solo.clone(),
+            state: self.state.clone(),
             journal: self.journal.clone(),
             store: Arc::clone(&self.store),
         }
@@ -167,6 +167,7 @@ impl Replica {
             links: self.links.clone(),
             events: self.events.clone(),
             warnings: self.warnings.clone(),
+            refusal: self.refusal.clone(),
         }
     }
 
@@ -178,27 +179,16 @@ impl Replica {
         let views = self.views.subscribe();
         let timings = &self.config.timings;
         detector::mount(routes, &self.links, &self.verdict, &views, timings);
-        bootstrap::mount(routes, &self.bootstrap_state, &self.links, &self.consensus);
+        bootstrap::mount(routes, &self.bootstrap_state, &self.links);
+        membership::mount(routes, &self.members, &self.links);
         self.submitter().mount(routes);
         routes.set_privilege("/raft/", Privilege::Consensus);
         routes.set_privilege("/detector/", Privilege::Consensus);
-        let admission = Admission::new(&self.bootstrap_state, &self.consensus);
-        routes.authorize_with(move |name, privilege| admission.authorize(name, privilege));
-    }
-
-    /// Lets a node called `name` join. Only the leader can do this.
-    ///
-    /// # Errors
-    /// See [`MembersError`].
-    pub async fn invite(&self, name: &NodeName) -> Result<(), MembersError> {
-        let leading = self.consensus.get().filter(|consensus| consensus.view().is_leader());
-        let consensus = leading.ok_or(MembersError::NotLeader)?;
-        // A configured node can get the secret only under a name that the ledger does not know.
-        let admission = Admission::new(&self.bootstrap_state, &self.consensus);
-        if admission.needs_invitation(consensus, name) {
-            consensus.invite(name).await?;
-        }
-        Ok(())
+        let config = Arc::clone(&self.config);
+        let cell = Arc::clone(&self.consensus);
+        routes.authorize_with(move |sender, privilege| {
+            membership::authorize(&config, &cell, sender, privilege)
+        });
     }
 
     /// Starts the background tasks, such as the failure detector. They run until the runtime stops.
@@ -208,8 +198,8 @@ impl Replica {
             self.links.expect_name(&peer.raft_addr, &peer.name);
         }
         self.start_detector();
-        self.rt.spawn_until_stop("solo", solo::watch(self.clone()));
-        self.rt.spawn_until_stop("drain", self.drain(Arc::new(self.submitter())).run());
+        self.rt.spawn_until_stop("state", state::publish(self.clone()));
+        self.rt.spawn_until_stop("drain", self.drain().run());
         self.rt.spawn_until_stop("test runs", test_runs::expire(self.clone()));
         self.rt.spawn_until_stop("leadership", leadership::report(self.clone()));
         let Some(listener) = listener else { return };
@@ -240,11 +230,11 @@ impl Replica {
         });
     }
 
-    fn drain(&self, sink: Arc<dyn LedgerSink>) -> Drain {
+    fn drain(&self) -> Drain {
         Drain {
             journal: self.journal.clone(),
-            sink,
-            solo: self.solo.clone(),
+            sink: Arc::new(self.submitter()),
+            state: self.state.clone(),
             rt: self.rt.clone(),
             events: self.events.clone(),
             metrics: Arc::clone(&self.metrics),
@@ -295,9 +285,13 @@ impl Replica {
             stop.clone().run_until_cancelled_owned(async move { bootstrap.run().await });
         let formed = self.rt.spawn("bootstrap", bootstrap).await;
         let formed = formed.map_err(|error| NodeError::Failed(error.to_string()))?;
-        let Some(membership) = formed.transpose()? else { return Ok(()) };
+        let membership = match formed {
+            None => return Ok(()),
+            Some(Err(BootstrapError::Dismissed(cause))) => return Err(self.leave(cause).await),
+            Some(formed) => formed?,
+        };
         let started = self.start_consensus(membership).await;
-        let (consensus, stuck, removed) = started.map_err(|error| match error {
+        let (consensus, stuck, dismissed) = started.map_err(|error| match error {
             // Treat a disk error at startup like one at run time.
             NodeError::Raft(raft::StartError::Store(cause)) => self.on_disk_error(&cause),
             error => self.disk.failure().map_or(error, |cause| self.on_disk_error(&cause)),
@@ -318,7 +312,7 @@ impl Replica {
                 Err(NodeError::Corrupt { dir: self.config.data_dir.clone(), cause })
             }
             Ok(stalled) = stuck => Err(self.disk_stuck(stalled)),
-            Ok(error) = removed => Err(error),
+            Ok(error) = dismissed => Err(error),
         };
         // Prefer the disk's error: Raft may fail first, but does not report the cause.
         match self.disk.failure() {
@@ -347,7 +341,7 @@ impl Replica {
     }
 
     /// Starts Raft and the tasks that depend on it. The first receiver fires if the disk hangs for
-    /// too long, the second if an operator removed this node from the cluster.
+    /// too long, the second if this node must leave the cluster.
     async fn start_consensus(
         &self,
         membership: MemberIdentity,
@@ -377,71 +371,50 @@ impl Replica {
         let stuck = watchdog::start(self.clone(), consensus.clone()).map_err(NodeError::Runtime)?;
         // This cannot fail: only this line sets the value.
         let _ = self.consensus.set(consensus.clone());
+        // The state depends on both, and the first views came before Raft was in the cell.
+        self.views.send_modify(|_| {});
         let initializing = initialize_cluster(consensus.clone(), membership);
         self.rt.spawn_until_stop("initialize", initializing);
         self.rt.spawn_until_stop("version", version::run(self.clone(), consensus.clone()));
-        let (removed_tx, removed) = oneshot::channel();
-        if !self.config.peers.is_empty() {
-            let replica = self.clone();
-            let consensus = consensus.clone();
-            self.rt.spawn_until_stop("membership", async move {
-                let staying = replica.stay_until_removed(&consensus);
-                if let Some(Some(records)) = replica.disk.clone().run_until_failure(staying).await {
-                    // Sending fails if the node is already stopping.
-                    let _ = removed_tx.send(replica.removal_error(&consensus, records).await);
-                }
-            });
-        }
-        Ok((consensus, stuck, removed))
-    }
-
-    /// Maintains this node's membership. If an operator removes the node, submits the journal,
-    /// and returns how many of its records may not be in the ledger. The journal keeps all records,
-    /// because the leader may lie about the removal and about its commits.
-    async fn stay_until_removed(&self, consensus: &Consensus) -> Option<u64> {
-        let removed = || {
-            bootstrap::maintain_membership(
-                self.links.clone(),
-                self.bootstrap_state.clone(),
-                consensus.clone(),
-                self.events.clone(),
-                self.contact.clone(),
-            )
-        };
-        let mut removal = removed().await?;
-        #[cfg(feature = "simulation")]
-        if mutation::is_active(Bug::LeaveWithJournal) {
-            return Some(self.journal.size().records);
-        }
-        let deadline = clock::now() + LEAVE_TIMEOUT;
-        // Close the journal, because new records might never reach the cluster.
-        self.journal.close();
-        loop {
-            let Removal { leader, is_confirmed } = removal;
-            let sink = Arc::new(FormerClusterSink { submitter: self.submitter(), leader });
-            let copied = self.drain(sink).copy_all().await;
-            let records = self.journal.size().records;
-            let Err(error) = copied else { return Some(if is_confirmed { 0 } else { records }) };
-            tracing::warn!(
-                records, cause = %error,
-                "this node was removed, and cannot drain its journal"
-            );
-            tokio::time::sleep(LEAVE_BACKOFF).await;
-            // The leader may have changed.
-            match tokio::time::timeout_at(deadline, removed()).await {
-                Ok(Some(successor)) => removal = successor,
-                Ok(None) | Err(_) => return Some(records),
+        let converging = membership::converge(self.members.clone(), consensus.clone());
+        self.rt.spawn_until_stop("converge", converging);
+        let (dismissed_tx, dismissed) = oneshot::channel();
+        let following = self.clone().follow_membership(consensus.clone());
+        let disk = self.disk.clone();
+        self.rt.spawn_until_stop("membership", async move {
+            if let Some(error) = disk.run_until_failure(following).await {
+                // Sending fails if the node is already stopping.
+                let _ = dismissed_tx.send(error);
             }
+        });
+        Ok((consensus, stuck, dismissed))
+    }
+
+    /// Runs until this node must leave its cluster, and returns the error with which it exits.
+    async fn follow_membership(self, consensus: Consensus) -> NodeError {
+        let follower = Follower {
+            acceptor: self.bootstrap_state.clone(),
+            consensus,
+            submitter: self.submitter(),
+            journal: self.journal.clone(),
+            state: self.state.clone(),
+            refusal: self.refusal.clone(),
+            events: self.events.clone(),
+        };
+        match follower.run().await {
+            Ok(cause) => self.leave(cause).await,
+            Err(cause) => self.on_disk_error(&cause),
         }
     }
 
-    /// Returns the error with which a removed node exits.
-    async fn removal_error(&self, consensus: &Consensus, records: u64) -> NodeError {
-        let ledger = consensus.ledger();
-        let committed = self.rt.blocking(move || ledger.watermark_keys()).await.unwrap_or_default();
-        let key = self.journal.watermark_key().filter(|own| !committed.contains(own));
-        let key = key.map(WatermarkKey::id);
-        NodeError::Removed { dir: self.config.data_dir.clone(), records, key }
+    /// Closes the journal, and returns the error that reports its records.
+    async fn leave(&self, cause: Dismissal) -> NodeError {
+        self.refusal.send_replace(Some(Refusal::Dismissed(cause.clone())));
+        if let Err(error) = self.journal.close().await {
+            return self.on_disk_error(&error);
+        }
+        let records = self.journal.real_records();
+        NodeError::Dismissed { dir: self.config.data_dir.clone(), cause, records }
     }
 
     /// Transfers leadership if this node leads other voters. Logs `cause` and any failure.

@@ -1,5 +1,5 @@
-//! Moves journal entries to the ledger under the same ids. Begin with [`Drain::run`]. A cluster
-//! member deletes an entry only after its own replica of the ledger contains the record.
+//! Moves journal entries to the ledger under the same ids. Begin with [`Drain::run`]. The node
+//! deletes an entry only after its own replica of the ledger contains the record.
 //!
 //! Every step is idempotent. After a crash or a lost quorum, the drain resumes with the remaining
 //! entries, and the ledger ignores duplicates.
@@ -21,10 +21,10 @@ use stegcluster_host::observe::events::{EventBus, EventKind};
 use stegcluster_host::observe::metrics::Metrics;
 use stegcluster_host::rt::RaftRt;
 
-use super::SoloMode;
 use super::journal::{Journal, JournalError};
 use crate::ledger::query::Ledger;
 use crate::ledger::restore::{CONFLICT_IDS_MAX, conflict_id};
+use crate::state::{NodeState, StateChannel};
 use crate::store::StoreError;
 
 /// How many entries are moved before they are deleted from the journal together.
@@ -54,7 +54,7 @@ pub trait LedgerSink: Send + Sync + 'static {
     /// call.
     fn barrier(&self) -> SinkFuture<'_, ()>;
 
-    /// Returns this node's copy of the ledger; `None` if the copy is not kept up to date.
+    /// Returns this node's copy of the ledger; `None` until the node belongs to a cluster.
     fn ledger(&self) -> Option<Ledger>;
 }
 
@@ -75,7 +75,7 @@ pub enum DrainError {
 pub struct Drain {
     pub journal: Journal,
     pub sink: Arc<dyn LedgerSink>,
-    pub solo: SoloMode,
+    pub state: StateChannel,
     pub rt: RaftRt,
     pub events: EventBus,
     pub metrics: Arc<Metrics>,
@@ -89,7 +89,7 @@ struct DrainedEntry {
 }
 
 impl Drain {
-    /// Drains the journal whenever it has entries and solo mode is off. Runs until the node stops.
+    /// Drains the journal whenever it has entries and the node has a quorum. Runs until the node stops.
     ///
     /// # Cancel safety
     /// Safe: every step is idempotent.
@@ -98,14 +98,14 @@ impl Drain {
         let mut drained = 0_u64;
         let mut warned = false;
         loop {
-            self.solo.wait_for(false).await;
             if sizes.wait_for(|size| size.records > 0).await.is_err() {
                 return;
             }
+            self.state.wait_for(NodeState::has_quorum).await;
             let result = tokio::select! {
                 // Entries in flight may still be committed. They also stay in the journal, and are
                 // sent again later.
-                () = self.solo.wait_for(true) => continue,
+                _ = self.state.wait_for(|state| !state.has_quorum()) => continue,
                 result = self.drain_all(&mut drained) => result,
             };
             match result {
@@ -142,21 +142,6 @@ impl Drain {
         Ok(())
     }
 
-    /// Submits all entries, but keeps them in the journal, because only the leader's word says
-    /// that the ledger has them.
-    ///
-    /// # Errors
-    /// The ledger did not accept an entry.
-    pub async fn copy_all(&self) -> Result<(), DrainError> {
-        let entries = stream::iter(self.journal.accepted());
-        let submitted = entries.map(|record| self.submit(record)).buffer_unordered(CONCURRENCY);
-        let records = submitted.try_collect::<Vec<_>>().await?.len();
-        if records > 0 {
-            tracing::info!(records, "copied the journal to the ledger");
-        }
-        Ok(())
-    }
-
     /// Moves up to [`BATCH_SIZE`] entries and returns how many it moved.
     async fn drain_batch(&self) -> Result<u64, DrainError> {
         // Check for a quorum first. Without one, every entry would wait for its own timeout.
@@ -171,10 +156,8 @@ impl Drain {
         // Wait until the commits are applied locally, so that readers find each record in the
         // ledger before it leaves the journal.
         self.sink.barrier().await?;
-        let entries = match self.sink.ledger() {
-            Some(ledger) => self.rt.blocking(move || verify(&ledger, entries)).await?,
-            None => entries,
-        };
+        let ledger = self.sink.ledger().expect("a barrier succeeds only on a member");
+        let entries = self.rt.blocking(move || verify(&ledger, entries)).await?;
         let count = entries.len() as u64;
         let key = |entry: DrainedEntry| RecordKey { test_run: entry.record.test_run, id: entry.id };
         self.journal.remove(entries.into_iter().map(key).collect()).await?;
@@ -331,7 +314,7 @@ mod tests {
         store: Arc<MemoryStore>,
         journal: Journal,
         cluster: Arc<FakeCluster>,
-        solo: SoloMode,
+        state: StateChannel,
         events: EventBus,
         metrics: Arc<Metrics>,
     }
@@ -352,12 +335,11 @@ mod tests {
             let store = Arc::new(MemoryStore::default());
             let metrics = Arc::new(Metrics::new());
             let journal = open(&store, None);
-            let (cluster, solo) = (Arc::clone(cluster), SoloMode::default());
             Self {
                 store,
                 journal,
-                cluster,
-                solo,
+                cluster: Arc::clone(cluster),
+                state: StateChannel::default(),
                 events: EventBus::new(name.parse().unwrap()),
                 metrics,
             }
@@ -373,7 +355,7 @@ mod tests {
             Drain {
                 journal: self.journal.clone(),
                 sink: self.cluster.clone(),
-                solo: self.solo.clone(),
+                state: self.state.clone(),
                 rt: RaftRt::new(tokio::runtime::Handle::current()),
                 events: self.events.clone(),
                 metrics: Arc::clone(&self.metrics),
@@ -404,7 +386,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn removed_node_copies_a_record_that_is_still_being_written() {
+    async fn closed_journal_counts_a_record_that_is_still_being_written_and_stays_closed() {
         let cluster = Arc::new(FakeCluster::default());
         let mut node = TestNode::new("n1", &cluster);
         let writer = LogWriter::start(node.store.clone(), Arc::default()).unwrap();
@@ -417,12 +399,21 @@ mod tests {
 
         let leave = async {
             node.journal.watch_size().wait_for(|size| size.records == 1).await.unwrap();
-            node.journal.close();
-            node.drain().copy_all().await.unwrap();
+            let mut closing = Box::pin(node.journal.close());
+            assert!(futures_util::poll!(&mut closing).is_pending());
+            assert_eq!(node.journal.real_records(), 1);
             resume.send(()).unwrap();
+            closing.await.unwrap();
         };
-        let (receipt, ()) = tokio::join!(node.append("late", "x"), leave);
-        assert_eq!(cluster.records(), [receipt.record]);
+        tokio::join!(node.append("late", "x"), leave);
+
+        node.crash();
+        let rejected = node.journal.append(record("later", "x")).await;
+        assert!(matches!(rejected, Err(JournalError::Closed)), "{rejected:?}");
+        node.journal.reopen().await.unwrap();
+        node.crash();
+        node.append("later", "x").await;
+        assert_eq!(node.journal.real_records(), 2);
     }
 
     #[tokio::test]
@@ -522,7 +513,7 @@ mod tests {
     async fn the_drain_waits_for_the_end_of_solo_and_keeps_ids_and_contents() {
         let cluster = Arc::new(FakeCluster::default());
         let node = TestNode::new("n1", &cluster);
-        node.solo.set(true);
+        node.state.set(NodeState::Solo);
         let mut events = node.events.subscribe(0).1;
         let draining = tokio::task::JoinSet::from_iter([node.drain().run()]);
         let mut appended = Vec::new();
@@ -532,7 +523,7 @@ mod tests {
         assert_eq!(cluster.records(), []);
         // The drain repeats a failed put.
         *cluster.faults.lock().unwrap() = vec![PutFault::RequestLost, PutFault::ResponseLost];
-        node.solo.set(false);
+        node.state.set(NodeState::Member { has_quorum: true });
         let mut sizes = node.journal.watch_size();
         sizes.wait_for(|size| size.records == 0).await.unwrap();
         assert_eq!(cluster.records(), appended);

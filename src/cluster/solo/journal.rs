@@ -36,7 +36,7 @@ pub enum JournalError {
          records, {bytes} bytes); reconnect it to the others, or try another node"
     )]
     Full { records: u64, bytes: u64 },
-    #[error("this node was removed from its cluster and takes no more records; try another node")]
+    #[error("this node is leaving its cluster, and accepts no more records; try another node")]
     Closed,
     #[error("the journal of this node: {0}")]
     Store(#[from] StoreError),
@@ -111,6 +111,8 @@ const RECORDS_END: &[u8] = b"s";
 /// The entry of [`Column::Journal`] with this node's watermark key. [`Column::Meta`] has a copy
 /// under the same key, for a salvage.
 pub const WATERMARK_KEY: &[u8] = b"k";
+/// This entry of [`Column::Journal`] exists while the journal is closed.
+const CLOSED_KEY: &[u8] = b"c";
 const KEY_DESCRIPTION: &str = "the journal's watermark key";
 
 fn put_watermark_key(batch: &mut Batch, key: &WatermarkKey) -> Result<(), StoreError> {
@@ -149,7 +151,8 @@ impl Journal {
         metrics: Arc<Metrics>,
         capacity: JournalSize,
     ) -> Result<Self, StoreError> {
-        let mut entries = JournalIndex::default();
+        let closed = store.get(Column::Journal, CLOSED_KEY)?.is_some();
+        let mut entries = JournalIndex { closed, ..JournalIndex::default() };
         try_scan(&*store, Column::Journal, RECORDS, RECORDS_END, &mut |key, json| {
             let record: Record = decode("a journal entry", json)?;
             entries.insert(record, (key.len() + json.len()) as u64, true);
@@ -232,7 +235,9 @@ impl Journal {
         F: Future<Output = Result<(), E>>,
     {
         let is_committed = &self.inner.is_key_committed;
-        if let Some(key) = self.watermark_key().filter(|_| !is_committed.load(Ordering::Acquire)) {
+        if let Some(key) = self.watermark_key()
+            && !is_committed.load(Ordering::Acquire)
+        {
             commit(key.clone()).await?;
             is_committed.store(true, Ordering::Release);
         }
@@ -254,9 +259,35 @@ impl Journal {
         Ok(())
     }
 
-    /// Rejects new entries from now on. Entries that are being written are still acknowledged.
-    pub fn close(&self) {
-        self.inner.update(|entries| entries.closed = true);
+    /// Rejects new entries from now on, also after a restart. Entries that are being written are
+    /// still acknowledged, and [`Self::size`] counts them.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn close(&self) -> Result<(), StoreError> {
+        if self.inner.update(|entries| std::mem::replace(&mut entries.closed, true)) {
+            return Ok(());
+        }
+        let mut batch = Batch::default();
+        batch.put(Column::Journal, CLOSED_KEY, "true");
+        self.writer.write_and_wait(batch).await
+    }
+
+    /// Accepts new entries again.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn reopen(&self) -> Result<(), StoreError> {
+        let mut batch = Batch::default();
+        batch.delete(Column::Journal, CLOSED_KEY);
+        self.writer.write_and_wait(batch).await?;
+        self.inner.update(|entries| entries.closed = false);
+        Ok(())
+    }
+
+    /// Returns true between [`Self::close`] and [`Self::reopen`].
+    pub fn is_closed(&self) -> bool {
+        self.inner.entries().closed
     }
 
     /// Returns the current size, including entries that are still being written.
@@ -264,9 +295,10 @@ impl Journal {
         *self.inner.size.borrow()
     }
 
-    /// Returns the number of acknowledged entries, without test records.
+    /// Returns the number of entries without test records, including those that are still being
+    /// written.
     pub fn real_records(&self) -> u64 {
-        self.inner.entries().synced_after(None).count() as u64
+        self.inner.entries().by_id.keys().filter(|key| key.test_run.is_none()).count() as u64
     }
 
     /// Returns a channel that reports every change of [`Journal::size`].
@@ -279,12 +311,6 @@ impl Journal {
         let entries = self.inner.entries();
         let synced = entries.by_id.values().filter(|entry| entry.synced);
         synced.take(limit).map(|entry| entry.record.clone()).collect()
-    }
-
-    /// Returns all entries, including those that are still being written. After
-    /// [`Journal::close`], no other record can be acknowledged.
-    pub(super) fn accepted(&self) -> Vec<Record> {
-        self.inner.entries().by_id.values().map(|entry| entry.record.clone()).collect()
     }
 
     /// Returns the real record with this id.

@@ -127,7 +127,7 @@ impl SoloRules {
         self.failing_since = None;
         self.paused = Duration::ZERO;
         self.quorum_at = self.quorum_at.max(Some(sent));
-        std::mem::take(&mut self.solo).then_some(SoloTransition::End)
+        if std::mem::take(&mut self.solo) { Some(SoloTransition::End) } else { None }
     }
 
     /// Returns the deadline for the next tick.

@@ -16,11 +16,11 @@ use stegcluster_api::limits::{READ_TIMEOUT, SUBMIT_TIMEOUT};
 use stegcluster_api::record::{Durability, Record};
 use stegcluster_host::auth::WatermarkKey;
 
-use super::{LeaderHandle, Receipt, SubmitError, Submitter};
+use super::{Receipt, SubmitError, Submitter};
 use crate::ledger::query::Ledger;
 use crate::ledger::{Command, Outcome};
-use crate::peer::link::Lane;
-use crate::solo::{Journal, LedgerSink, SinkError, SinkFuture, SoloMode};
+use crate::solo::{Journal, JournalError, LedgerSink, SinkError, SinkFuture};
+use crate::state::{NodeState, StateChannel};
 use crate::store::Store;
 
 /// The future returned by [`LedgerAccess`] methods.
@@ -68,15 +68,29 @@ pub trait LedgerAccess: Send + Sync + 'static {
 #[derive(Clone)]
 pub struct FallbackLedger {
     pub submitter: Submitter,
-    pub solo: SoloMode,
+    pub state: StateChannel,
     pub journal: Journal,
     pub store: Arc<dyn Store>,
 }
 
+/// Returns why a node in `state` sends no request to a leader, or `None` if it does.
+fn obstacle(state: &NodeState) -> Option<SubmitError> {
+    match state {
+        NodeState::Forming
+        | NodeState::Joining { .. }
+        | NodeState::Member { .. }
+        | NodeState::Leaving { .. } => None,
+        NodeState::Solo => Some(SubmitError::Solo),
+        NodeState::Rejected(refusal) => Some(SubmitError::Rejected(refusal.clone())),
+        NodeState::Failed(condition) => Some(SubmitError::Unhealthy { condition: *condition }),
+    }
+}
+
 impl FallbackLedger {
     async fn put(&self, record: Record, min: Durability) -> Result<Receipt, SubmitError> {
-        if self.solo.is_on() {
-            return self.put_local(record, min).await;
+        // A record that is already on its way to the leader may still be committed.
+        if matches!(self.state.get(), NodeState::Leaving { .. }) {
+            return Err(JournalError::Closed.into());
         }
         let pending = self.journal.by_key(&record.key());
         let was_pending = pending.is_some();
@@ -90,15 +104,8 @@ impl FallbackLedger {
             }
             self.submitter.put(record.clone()).await
         };
-        let result = tokio::select! {
-            result = submit => result,
-            () = self.solo.wait_for(true) => return self.put_local(record, min).await,
-        };
-        match result {
-            // Solo mode began while the record was being submitted.
-            Err(SubmitError::NoQuorum { .. } | SubmitError::NotReady) if self.solo.is_on() => {
-                self.put_local(record, min).await
-            }
+        match self.through_leader(submit).await {
+            Err(SubmitError::Solo) if min == Durability::Local => self.put_local(record).await,
             // If the journal already had the record, this request is a repeat, even if the record
             // is new to the ledger.
             result => result
@@ -106,32 +113,43 @@ impl FallbackLedger {
         }
     }
 
-    async fn put_local(&self, record: Record, min: Durability) -> Result<Receipt, SubmitError> {
-        self.submitter.check_files()?;
-        self.submitter.check_not_retired()?;
-        if min == Durability::Quorum {
-            return Err(SubmitError::Solo);
-        }
+    async fn put_local(&self, record: Record) -> Result<Receipt, SubmitError> {
         let appended = tokio::time::timeout(SUBMIT_TIMEOUT, self.journal.append(record)).await;
         let stuck = SubmitError::Unhealthy { condition: NodeCondition::StuckDisk };
         Ok(appended.map_err(|_| stuck)??)
     }
 
     async fn barrier(&self) -> Result<(), SubmitError> {
-        self.submitter.check_files()?;
-        let reading = async {
+        self.through_leader(async {
             let mut sizes = self.journal.watch_size();
             let drained = sizes.wait_for(|size| size.records == 0);
-            let drained = tokio::time::timeout(READ_TIMEOUT, drained).await.map(|_| ());
-            if drained.is_err() {
+            if tokio::time::timeout(READ_TIMEOUT, drained).await.is_err() {
                 return Err(SubmitError::Draining { records: self.journal.size().records });
             }
             self.submitter.barrier().await
-        };
-        tokio::select! {
+        })
+        .await
+    }
+
+    /// Runs `request`, which needs a leader. Fails as soon as the node's state rules that out, and
+    /// does not begin `request` if it already does.
+    async fn through_leader<T>(
+        &self,
+        request: impl Future<Output = Result<T, SubmitError>>,
+    ) -> Result<T, SubmitError> {
+        let result = tokio::select! {
             biased;
-            () = self.solo.wait_for(true) => Err(SubmitError::Solo),
-            read = reading => read,
+            state = self.state.wait_for(|state| obstacle(state).is_some()) => {
+                return Err(obstacle(&state).expect("the wait ends only for an obstacle"));
+            }
+            result = request => result,
+        };
+        match result {
+            // The state may have changed while the request timed out.
+            Err(error @ (SubmitError::NoQuorum { .. } | SubmitError::NotReady)) => {
+                Err(obstacle(&self.state.get()).unwrap_or(error))
+            }
+            result => result,
         }
     }
 }
@@ -142,21 +160,14 @@ impl LedgerAccess for FallbackLedger {
     }
 
     fn propose(&self, commands: Vec<Command>) -> LedgerFuture<'_, Vec<Outcome>> {
-        Box::pin(async move {
-            tokio::select! {
-                biased;
-                () = self.solo.wait_for(true) => Err(SubmitError::Solo),
-                outcomes = self.submitter.propose(commands) => outcomes,
-            }
-        })
+        Box::pin(self.through_leader(self.submitter.propose(commands)))
     }
 
     fn catch_up(&self) -> LedgerFuture<'_, ()> {
         Box::pin(async move {
-            tokio::select! {
-                biased;
-                () = self.solo.wait_for(true) => Ok(()),
-                caught_up = self.submitter.barrier_within(SUBMIT_TIMEOUT) => caught_up,
+            match self.through_leader(self.submitter.barrier_within(SUBMIT_TIMEOUT)).await {
+                Err(SubmitError::Solo) => Ok(()),
+                caught_up => caught_up,
             }
         })
     }
@@ -174,9 +185,10 @@ impl LedgerAccess for FallbackLedger {
     }
 
     fn ledger(&self) -> Option<Ledger> {
-        let is_solo = self.solo.is_on() || self.journal.size().records > 0;
-        let own = || is_solo.then(|| Ledger::new(Arc::clone(&self.store)));
-        self.submitter.ledger().or_else(own)
+        if self.state.get() == NodeState::Solo || self.journal.size().records > 0 {
+            return Some(Ledger::new(Arc::clone(&self.store)));
+        }
+        self.submitter.ledger()
     }
 
     fn journal(&self) -> Option<Journal> {
@@ -215,37 +227,6 @@ impl LedgerSink for Submitter {
     }
 }
 
-/// Sends records to a cluster that has removed this node. The node no longer learns who leads that
-/// cluster, so the caller passes the leader's address.
-pub struct FormerClusterSink {
-    pub submitter: Submitter,
-    /// The leader's Raft address.
-    pub leader: String,
-}
-
-impl LedgerSink for FormerClusterSink {
-    fn add_watermark_key(&self, _key: WatermarkKey) -> SinkFuture<'_, ()> {
-        Box::pin(async { Err(SinkError("a removed node cannot add a watermark key".into())) })
-    }
-
-    fn put(&self, record: Record) -> SinkFuture<'_, Record> {
-        let Self { submitter, leader: address } = self;
-        let leader = LeaderHandle::Remote(submitter.links.to(address, Lane::Service));
-        let rejected = move |_| SinkError(format!("{address} did not accept a record"));
-        Box::pin(async move {
-            Ok(submitter.batcher.put(&leader, record).await.map_err(rejected)?.record)
-        })
-    }
-
-    fn barrier(&self) -> SinkFuture<'_, ()> {
-        Box::pin(async { Ok(()) })
-    }
-
-    fn ledger(&self) -> Option<Ledger> {
-        None
-    }
-}
-
 #[cfg(test)]
 #[cfg(not(feature = "simulation"))]
 mod tests {
@@ -262,8 +243,8 @@ mod tests {
     use super::*;
     use crate::peer::envelope::LocalPeer;
     use crate::peer::link::LinkPool;
-    use crate::raft::testing::single_node;
-    use crate::solo::{JournalError, KnownRecords};
+    use crate::solo::KnownRecords;
+    use crate::state::{Dismissal, Refusal};
     use crate::store::{LogWriter, MemoryStore};
     use crate::view::LeaderView;
 
@@ -289,7 +270,7 @@ mod tests {
                 Default::default(),
                 Arc::default(),
             ),
-            solo: SoloMode::default(),
+            state: StateChannel::default(),
             journal,
             store,
         };
@@ -302,7 +283,7 @@ mod tests {
         let mut pending = Box::pin(access.put(record("a", "a"), Durability::Local));
         assert!(futures_util::poll!(&mut pending).is_pending());
         assert_eq!(access.journal.size().records, 0);
-        access.solo.set(true);
+        access.state.set(NodeState::Solo);
         let receipt = pending.await.unwrap();
         assert_eq!((receipt.replayed, receipt.durability), (false, Durability::Local));
         assert_eq!(receipt.record, Record { durability: Durability::Local, ..record("a", "a") });
@@ -316,7 +297,7 @@ mod tests {
         let (access, _views) = unjoined();
         let mut pending = Box::pin(access.put(record("a", "a"), Durability::Quorum));
         assert!(futures_util::poll!(&mut pending).is_pending());
-        access.solo.set(true);
+        access.state.set(NodeState::Solo);
         assert!(matches!(pending.await, Err(SubmitError::Solo)));
         let rejected = access.put(record("a", "a"), Durability::Quorum).await;
         assert!(matches!(rejected, Err(SubmitError::Solo)));
@@ -324,24 +305,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn removed_node_neither_waits_for_a_leader_nor_journals() {
+    async fn refused_or_leaving_node_neither_waits_for_a_leader_nor_journals() {
         let (access, _views) = unjoined();
-        let consensus = single_node().await;
-        assert!(access.submitter.cell.set(consensus.clone()).is_ok());
         let mut pending = Box::pin(access.put(record("a", "a"), Durability::Local));
         assert!(futures_util::poll!(&mut pending).is_pending());
-
-        consensus.propose(Command::Retire { raft_id: consensus.me() }).await.unwrap();
+        access.state.set(NodeState::Rejected(Refusal::Dismissed(Dismissal::Replaced)));
         let in_flight = pending.await.map(drop);
         let read = access.barrier().await;
-        access.solo.set(true);
-        let solo = access.put(record("b", "b"), Durability::Local).await.map(drop);
-        for result in [in_flight, read, solo] {
-            assert!(
-                matches!(result, Err(SubmitError::Journal(JournalError::Closed))),
-                "{result:?}"
-            );
+        let write = access.put(record("b", "b"), Durability::Local).await.map(drop);
+        for result in [in_flight, read, write] {
+            assert!(matches!(result, Err(SubmitError::Rejected(_))), "{result:?}");
         }
+
+        access.state.set(NodeState::Leaving { has_quorum: false });
+        let write = access.put(record("c", "c"), Durability::Local).await;
+        assert!(matches!(write, Err(SubmitError::Journal(JournalError::Closed))), "{write:?}");
         assert_eq!(access.journal.size().records, 0);
     }
 
@@ -349,7 +327,7 @@ mod tests {
     async fn solo_node_serves_only_stale_reads() {
         let (access, _views) = unjoined();
         assert!(access.ledger().is_none(), "nothing to read, and not in solo mode");
-        access.solo.set(true);
+        access.state.set(NodeState::Solo);
         assert!(matches!(access.barrier().await, Err(SubmitError::Solo)));
         access.put(record("a", "a"), Durability::Local).await.unwrap();
         let known = KnownRecords::new(access.ledger().unwrap(), LedgerAccess::journal(&access));
@@ -373,7 +351,7 @@ mod tests {
         assert_eq!(found.map(|found| found.stego_sha256), Some(record("a", "first").stego_sha256));
         let mut pending = Box::pin(access.put(record("a", "second"), Durability::Local));
         assert!(futures_util::poll!(&mut pending).is_pending());
-        access.solo.set(true);
+        access.state.set(NodeState::Solo);
         assert_eq!(pending.await.unwrap().record.stego_sha256, record("a", "first").stego_sha256);
     }
 }

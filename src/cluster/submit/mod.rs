@@ -9,7 +9,6 @@
 
 mod batch;
 mod fallback;
-mod former;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +16,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use self::batch::{AttemptError, Batcher, LeaderHandle, NO_QUORUM, PUT_ALL, PutResponse};
-pub use self::fallback::{FallbackLedger, FormerClusterSink, LedgerAccess, LedgerFuture};
+pub use self::fallback::{FallbackLedger, LedgerAccess, LedgerFuture};
 use stegcluster_api::cluster::NodeCondition;
 use stegcluster_host::clock;
 
@@ -25,10 +24,11 @@ use crate::detector::health::Health;
 use crate::ledger::query::Ledger;
 use crate::ledger::{Command, Outcome};
 use crate::peer::link::{Lane, LinkPool};
-use crate::peer::routes::{Access, Privilege, Rejection, Routes};
-use crate::raft::{Consensus, ConsensusCell, Standing};
+use crate::peer::routes::{Access, Rejection, Routes};
+use crate::raft::{Consensus, ConsensusCell};
 use crate::solo::JournalError;
 pub use crate::solo::Receipt;
+use crate::state::Refusal;
 use stegcluster_api::ident::{NodeName, RecordId, Term, counted};
 use stegcluster_api::limits::{READ_TIMEOUT, SUBMIT_TIMEOUT};
 use stegcluster_api::record::Record;
@@ -69,6 +69,8 @@ pub enum SubmitError {
         counted(records, "record")
     )]
     Draining { records: u64 },
+    #[error("{0}; try another node")]
+    Rejected(Refusal),
     #[error(transparent)]
     Journal(#[from] JournalError),
     #[error("this node is stopping")]
@@ -186,7 +188,7 @@ impl Submitter {
     }
 
     /// Calls `attempt` until it succeeds or `timeout` expires. A leader change cancels the current
-    /// attempt. Fails fast if this node becomes unhealthy, or is removed.
+    /// attempt. Fails fast if this node becomes unhealthy.
     async fn retry<T, F>(
         &self,
         timeout: Duration,
@@ -200,7 +202,6 @@ impl Submitter {
         let mut views = self.views.clone();
         let mut backoff = BACKOFF_MIN;
         loop {
-            self.check_files()?;
             let view = Arc::clone(&views.borrow_and_update());
             if let Some(leader) = self.leader(&view) {
                 let unhealthy = wait_until_unhealthy(&self.health, view.is_leader(), needs_disk);
@@ -219,7 +220,6 @@ impl Submitter {
                     () = tokio::time::sleep_until(deadline) => return Err(self.no_quorum(timeout)),
                 }
             }
-            self.check_not_retired()?;
             // Retry when the view changes or the backoff expires.
             tokio::select! {
                 changed = views.changed() => match changed {
@@ -234,23 +234,6 @@ impl Submitter {
         }
     }
 
-    /// Fails if this node's files are missing. It then knows no leader, and must not wait for one.
-    fn check_files(&self) -> Result<(), SubmitError> {
-        if self.health.is_missing_files() {
-            return Err(SubmitError::Unhealthy { condition: NodeCondition::MissingFiles });
-        }
-        Ok(())
-    }
-
-    /// Fails if an operator has removed this node. It runs for some seconds more, or until a
-    /// partition ends. No leader will serve it then, and its disk may soon be erased.
-    fn check_not_retired(&self) -> Result<(), SubmitError> {
-        if self.cell.get().is_some_and(Consensus::is_retired) {
-            return Err(JournalError::Closed.into());
-        }
-        Ok(())
-    }
-
     fn no_quorum(&self, waited: Duration) -> SubmitError {
         if self.cell.get().is_none() {
             return SubmitError::NotReady;
@@ -262,31 +245,14 @@ impl Submitter {
     /// Adds the routes through which other nodes' submitters reach the leader.
     pub fn mount(&self, routes: &mut Routes) {
         let this = self.clone();
-        routes.json(
-            PUT_ALL,
-            Access::Members,
-            move |envelope, mut records: Vec<Record>| async move {
-                let leader = local_leader(&this.cell)?;
-                let mut drained = Vec::new();
-                if let Some(consensus) = this.cell.get()
-                    && consensus.standing(&envelope.from) != Standing::Member
-                {
-                    records = former::check_drain(consensus, &envelope.from, records).await?;
-                    drained.clone_from(&records);
-                }
-                let mut results =
-                    while_healthy(&this.health, this.batcher.put_all(&leader, records)).await?;
-                for (result, sent) in results.iter_mut().zip(drained) {
-                    if let Ok(receipt) = result {
-                        receipt.record = former::conceal(&receipt.record, sent);
-                    }
-                }
-                let to_response =
-                    |result: Result<_, _>| result.map_err(|error| to_rejection(error).reason);
-                Ok(results.into_iter().map(to_response).collect::<Vec<PutResponse>>())
-            },
-        );
-        routes.set_privilege(PUT_ALL, Privilege::Drain);
+        routes.json(PUT_ALL, Access::Members, move |_, records: Vec<Record>| async move {
+            let leader = local_leader(&this.cell)?;
+            let results =
+                while_healthy(&this.health, this.batcher.put_all(&leader, records)).await?;
+            let to_response =
+                |result: Result<_, _>| result.map_err(|error| to_rejection(error).reason);
+            Ok(results.into_iter().map(to_response).collect::<Vec<PutResponse>>())
+        });
         let this = self.clone();
         routes.json(PROPOSE, Access::Members, move |_, commands: Vec<Command>| async move {
             if commands.iter().any(Command::is_leader_only) {

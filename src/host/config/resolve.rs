@@ -17,7 +17,8 @@ use super::{ServeConfig, SnapshotConfig, TimingPreset};
 use crate::observe::log::check_filter;
 
 const ID_DEFAULT: &str = "n1";
-const CLUSTER_DEFAULT: &str = "stegcluster";
+/// The cluster's name, unless the setting `cluster` gives one.
+pub const CLUSTER_DEFAULT: &str = "stegcluster";
 /// `{id}` stands for the node's name, so that nodes on one machine have different directories.
 const DATA_DIR_DEFAULT: &str = "./data/{id}";
 /// Bounds on the default `memory_mib`. The lower bound fits a 12 MP photo with any method. The

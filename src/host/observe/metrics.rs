@@ -94,6 +94,7 @@ metrics! {
     raft_group_commit_writes: Histogram::with_opts(), "Log writes that shared one fsync.";
     ledger_records_total: IntCounter::with_opts(), "Records that this process applied to the ledger.";
     test_records: IntGauge::with_opts(), "Records of benchmarks and drills that are not deleted yet.";
+    node_mode: IntGaugeVec::new(["mode"]), "1 for the mode that this node is in: forming, joining, normal, solo, leaving, rejected or failed.";
     solo: IntGauge::with_opts(), "1 while this node is in solo mode.";
     journal_records: IntGauge::with_opts(), "Records in the journal, which wait for a quorum.";
     journal_bytes: IntGauge::with_opts(), "Size of the records in the journal.";

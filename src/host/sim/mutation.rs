@@ -19,8 +19,10 @@ pub enum Bug {
     ReuseGeneration,
     /// A learner becomes a voter before it has caught up.
     AdmitEarly,
-    /// A removed node exits without draining its journal.
+    /// The leader drops a leaving node before it has drained its journal.
     LeaveWithJournal,
+    /// A node that its peers refuse still enters solo mode.
+    SoloDespiteRefusal,
     /// A linearizable read counts responses to messages sent before the read started.
     TrustOldResponses,
     /// A majority of the configured nodes is enough to form the first cluster.

@@ -280,6 +280,11 @@ fn node_health(probe: &NodeProbe, moved: &[&NodeStatus], findings: &mut Findings
         let advice = format!("POST /admin/restore on {name} clears injected faults");
         findings.problem(format!("health of {name}"), "a fault is injected", advice);
     }
+    if own.mode == NodeMode::Rejected {
+        let advice = "its warning says why. Correct its settings; or stop it, and add its records to \
+                      the cluster with `stegcluster drain`";
+        findings.problem(format!("membership of {name}"), "its peers refuse it", advice);
+    }
     if own.journal > 0 {
         let text =
             format!("this node's disk has the only copy of {}", counted(own.journal, "record"));

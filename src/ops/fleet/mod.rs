@@ -13,7 +13,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
-use stegcluster_api::cluster::ClusterStatus;
+use stegcluster_api::cluster::{ClusterStatus, NodeStatus};
 use stegcluster_api::ident::NodeName;
 use stegcluster_host::auth::issue::{self, CertAuthority};
 use stegcluster_host::auth::{CredentialError, RootCerts};
@@ -466,7 +466,7 @@ fn issue_certs(dir: &Path, nodes: &[FleetNode]) -> Result<RootCerts, FleetError>
     Ok(RootCerts::read(&cert)?)
 }
 
-/// Returns true if every node responds, is a voter and follows the same leader in the same term.
+/// Returns true if every node responds, is a healthy member and follows the same leader in the same term.
 pub fn is_stable(statuses: &[Option<ClusterStatus>]) -> bool {
     let mut responses = statuses.iter().flatten();
     let Some(first) = responses.next() else { return false };
@@ -478,8 +478,9 @@ pub fn is_stable(statuses: &[Option<ClusterStatus>]) -> bool {
             && status.quorum
             && (status.healthy || status.nodes.len() > statuses.len())
     };
-    let voters = first.nodes.iter().filter(|node| node.voter && node.healthy).count();
-    statuses.iter().all(|status| status.as_ref().is_some_and(same)) && voters >= statuses.len()
+    let has_joined = |node: &&NodeStatus| node.voter || (node.raft_id.is_some() && first.healthy);
+    let members = first.nodes.iter().filter(has_joined).filter(|node| node.healthy).count();
+    statuses.iter().all(|status| status.as_ref().is_some_and(same)) && members >= statuses.len()
 }
 
 /// Summarises a status for a timeout error.

@@ -179,6 +179,7 @@ fn classify_service(error: &ServiceError) -> (StatusCode, Code) {
             SubmitError::NotReady
             | SubmitError::Stopped
             | SubmitError::Draining { .. }
+            | SubmitError::Rejected(_)
             | SubmitError::Journal(JournalError::Closed),
         )
         | ServiceError::Admin(

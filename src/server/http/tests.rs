@@ -1053,8 +1053,8 @@ async fn health_readiness_and_leadership_are_distinct() {
 }
 
 #[tokio::test]
-async fn only_a_caught_up_voter_is_ready_unless_solo_mode_is_accepted() {
-    use stegcluster_api::cluster::NodeMode::{Forming, Joining, Normal, Solo};
+async fn only_a_caught_up_member_is_ready_unless_solo_mode_is_accepted() {
+    use stegcluster_api::cluster::NodeMode::{Forming, Joining, Leaving, Normal, Rejected, Solo};
     let fixture = Fixture::new();
     let cluster = Some(stegcluster_api::ident::ClusterUuid(clock::uuid_v4()));
     for (mode, cluster_uuid, voter, is_caught_up, expected) in [
@@ -1064,9 +1064,11 @@ async fn only_a_caught_up_voter_is_ready_unless_solo_mode_is_accepted() {
         (Forming, None, false, false, [503, 503]),
         (Solo, cluster, true, false, [503, 200]),
         (Solo, None, false, false, [503, 200]),
-        (Solo, cluster, false, false, [503, 503]),
+        (Normal, cluster, false, true, [200, 200]),
+        (Leaving, cluster, true, true, [503, 503]),
+        (Rejected, cluster, true, true, [503, 503]),
     ] {
-        fixture.node.set_leader(matches!(mode, Normal | Joining).then_some("n2"));
+        fixture.node.set_leader(matches!(mode, Normal | Joining | Leaving).then_some("n2"));
         fixture.node.status.send_modify(|status| {
             let status = std::sync::Arc::make_mut(status);
             status.cluster_uuid = cluster_uuid;

@@ -11,9 +11,10 @@ use stegcluster_api::admin::{
 };
 use stegcluster_api::ident::{NodeName, TokenName};
 use stegcluster_cluster::bootstrap::BootstrapError;
+use stegcluster_cluster::membership::MembersError;
 use stegcluster_cluster::peer::link::{Lane, Link};
 use stegcluster_cluster::peer::routes::{Access, Rejection, Routes};
-use stegcluster_cluster::raft::{Consensus, MembersError, TransferError};
+use stegcluster_cluster::raft::{Consensus, TransferError};
 use stegcluster_cluster::replica::Replica;
 use stegcluster_host::net::faults::IsolatedPeer;
 use stegcluster_host::observe::events::EventKind;
@@ -162,17 +163,16 @@ async fn run_on_leader(replica: &Replica, op: &AdminOp, timeout: Duration) -> Ad
 async fn run_as_leader(replica: &Replica, consensus: &Consensus, op: &AdminOp) -> AdminResult {
     match op {
         AdminOp::TransferLeader(request) => transfer(replica, consensus, request.to.as_ref()).await,
-        AdminOp::Members(MembersRequest { action: MembersAction::Add, node }) => {
-            replica.invite(node).await?;
+        AdminOp::Members(MembersRequest { action: MembersAction::Add, force: true, .. }) => {
+            Err(AdminError::Rejected("force can be given for remove only".to_owned()))
+        }
+        AdminOp::Members(MembersRequest { action: MembersAction::Add, node, force: false }) => {
+            replica.members.invite(node).await?;
             Ok(format!("{node} may join").into())
         }
-        AdminOp::Members(MembersRequest { action: MembersAction::Remove, node }) => {
-            consensus.remove(node).await?;
+        AdminOp::Members(MembersRequest { action: MembersAction::Remove, node, force }) => {
+            replica.members.remove(node, *force).await?;
             Ok(format!("{node} was removed").into())
-        }
-        AdminOp::Members(MembersRequest { action: MembersAction::Promote, node }) => {
-            consensus.promote(node).await?;
-            Ok(format!("{node} is a voter").into())
         }
         AdminOp::Fail(_) | AdminOp::Restore(_) | AdminOp::Form(_) | AdminOp::ConfirmErasure(_) => {
             Err(AdminError::Rejected("this request is not for the leader".to_owned()))
@@ -247,9 +247,9 @@ impl From<MembersError> for AdminError {
     fn from(error: MembersError) -> Self {
         match error {
             MembersError::NotLeader => Self::NotLeader,
-            MembersError::Busy | MembersError::Lagging { .. } | MembersError::Failed(_) => {
-                Self::Unavailable(error.to_string())
-            }
+            MembersError::Conflict { .. }
+            | MembersError::StillLeaving { .. }
+            | MembersError::Failed(_) => Self::Unavailable(error.to_string()),
             other => Self::Rejected(other.to_string()),
         }
     }

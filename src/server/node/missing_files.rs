@@ -77,7 +77,7 @@ async fn leave_raft(replica: &Replica) {
         replica.views.send_modify(|view| {
             let view = Arc::make_mut(view);
             view.leader = None;
-            view.quorum = false;
+            view.has_leader = false;
             view.replication = None;
         });
         // Raft's last view may still be on its way. This cannot fail: `replica` has the sender.

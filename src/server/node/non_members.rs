@@ -1,58 +1,59 @@
-//! Tracks the nodes that this node's configuration lists, but that are not members. The ledger shows
-//! which of them an operator has removed. Begin with [`RemovedNodes::track`].
-
-use std::collections::BTreeSet;
-use std::sync::Arc;
+//! Compares the membership table with this node's configuration and with Raft's, and warns of what
+//! an operator must finish. Begin with [`update_warnings`].
 
 use itertools::Itertools as _;
-use parking_lot::Mutex;
 use stegcluster_api::ident::NodeName;
+use stegcluster_cluster::ledger::membership::Membership;
 use stegcluster_cluster::replica::Replica;
+use stegcluster_cluster::state::NodeState;
 
-const WARNING: &str = "not joined";
+const NOT_JOINED_WARNING: &str = "not joined";
+const LEAVING_WARNING: &str = "leaving";
 
-/// The configured nodes that an operator has removed from the cluster. Clones share their state.
-#[derive(Debug, Clone, Default)]
-pub struct RemovedNodes(Arc<Mutex<BTreeSet<NodeName>>>);
+/// Returns the entry of `name` in this node's membership table.
+pub fn membership(replica: &Replica, name: &NodeName) -> Option<Membership> {
+    replica.consensus.get()?.table().get(name)
+}
 
-impl RemovedNodes {
-    /// Returns true if `name` was removed, and has not joined again.
-    pub fn contains(&self, name: &NodeName) -> bool {
-        self.0.lock().contains(name)
+/// Returns the names whose membership `is_wanted` accepts, sorted.
+pub fn names(replica: &Replica, is_wanted: impl Fn(Membership) -> bool) -> Vec<NodeName> {
+    let Some(consensus) = replica.consensus.get() else { return Vec::new() };
+    let table = consensus.table();
+    let entries = table.entries().filter(|(_, membership)| is_wanted(*membership));
+    entries.map(|(name, _)| name.clone()).collect()
+}
+
+/// Warns of configured nodes that have not joined, and of nodes that are still leaving.
+pub fn update_warnings(replica: &Replica) {
+    // Any other node may not know the current members.
+    if !matches!(replica.state.get(), NodeState::Member { .. }) {
+        return;
     }
-
-    /// Keeps the set current, and warns of configured nodes that never joined. Cancel-safe.
-    pub async fn track(&self, replica: &Replica) {
-        let mut views = replica.views.subscribe();
-        loop {
-            let view = Arc::clone(&views.borrow_and_update());
-            // A node that is still joining does not know the current members.
-            if view.voters().any(|voter| Some(voter.raft_id) == view.me) {
-                let is_member = |name: &NodeName| view.members.iter().any(|it| it.name == *name);
-                let configured = replica.config.peers.iter().map(|peer| peer.name.clone());
-                self.update(replica, configured.filter(|name| !is_member(name)).collect());
-            }
-            if views.changed().await.is_err() {
-                return;
-            }
-        }
-    }
-
-    fn update(&self, replica: &Replica, non_members: BTreeSet<NodeName>) {
-        let Some(consensus) = replica.consensus.get() else { return };
-        let ids = consensus.raft_ids();
-        // A removal assigns an unused Raft id to the name.
-        let mut removed = non_members.clone();
-        removed.retain(|name| ids.assigned.values().contains(name));
-        let missing = non_members.difference(&removed).join(", ");
-        *self.0.lock() = removed;
-        if missing.is_empty() {
-            return replica.warnings.clear(WARNING);
-        }
+    let view = std::sync::Arc::clone(&replica.views.borrow());
+    let is_missing = |name: &&NodeName| {
+        view.members.iter().all(|member| member.name != **name)
+            && matches!(membership(replica, name), None | Some(Membership::Invited { .. }))
+    };
+    let missing = replica.config.peers.iter().map(|peer| &peer.name).filter(is_missing).join(", ");
+    if missing.is_empty() {
+        replica.warnings.clear(NOT_JOINED_WARNING);
+    } else {
         let warning = format!(
-            "configured, but not a member: {missing}. Start each with an empty data directory, or \
-             delete it from --peers or cluster.yaml"
+            "configured, but not a member: {missing}. Delete each from --peers or cluster.yaml. Or \
+             run `stegcluster drain` on its old data directory, if it has one, and start it with an \
+             empty data directory"
         );
-        replica.warnings.set(WARNING, warning);
+        replica.warnings.set(NOT_JOINED_WARNING, warning);
+    }
+
+    let leaving = names(replica, |it| matches!(it, Membership::Leaving { .. })).iter().join(", ");
+    if leaving.is_empty() {
+        replica.warnings.clear(LEAVING_WARNING);
+    } else {
+        let warning = format!(
+            "leaving: {leaving}. A node is removed once it has drained its journal. If it never \
+             runs again, use `stegcluster members remove --force`"
+        );
+        replica.warnings.set(LEAVING_WARNING, warning);
     }
 }

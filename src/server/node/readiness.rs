@@ -1,4 +1,4 @@
-//! Decides whether this node is a voter that has caught up, and which role it shows before it
+//! Decides whether this node is a member that has caught up, and which role it shows before it
 //! belongs to a cluster. Begin with [`CatchUp`].
 
 use std::sync::Arc;
@@ -25,8 +25,9 @@ impl CatchUp {
     /// Waits until this node has applied the entries that it missed. Waits forever if it has done
     /// so before. Changes of the log position are otherwise published with a delay. Cancel-safe.
     pub async fn wait_for_target(&self, views: &watch::Sender<Arc<LeaderView>>) {
-        let Some(target) = self.target.filter(|_| !self.is_reached) else {
-            return std::future::pending().await;
+        let target = match self.target {
+            Some(target) if !self.is_reached => target,
+            _ => return std::future::pending().await,
         };
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -36,10 +37,10 @@ impl CatchUp {
         }
     }
 
-    /// Returns true if the node of `status` is a voter that has caught up. Call this for every
-    /// status. `votes` must be false until the node's promotion is complete.
-    pub fn update(&mut self, status: &ClusterStatus, votes: bool) -> bool {
-        let works = |own: &&NodeStatus| votes && own.healthy && own.mode == NodeMode::Normal;
+    /// Returns true if the node of `status` is a member that has caught up. Call this for every
+    /// status.
+    pub fn update(&mut self, status: &ClusterStatus) -> bool {
+        let works = |own: &&NodeStatus| own.healthy && own.mode == NodeMode::Normal;
         let Some(own) = status.own().filter(works) else {
             self.target = None;
             return false;
@@ -90,18 +91,17 @@ mod tests {
     #[test]
     fn voter_must_apply_what_it_missed_and_then_keep_up() {
         let mut catch_up = CatchUp::default();
-        for (mode, votes, applied, lag, expected) in [
-            (NodeMode::Joining, false, 10, 0, false),
-            (NodeMode::Normal, false, 10, 0, false),
-            (NodeMode::Normal, true, 10, 5, false),
-            (NodeMode::Normal, true, 15, 5, true),
-            (NodeMode::Normal, true, 20, LAG_MAX + 1, false),
-            (NodeMode::Normal, true, 2000, 0, true),
-            (NodeMode::Solo, true, 2000, 0, false),
-            (NodeMode::Normal, true, 2000, 1, false),
-            (NodeMode::Normal, true, 2001, 0, true),
+        for (mode, applied, lag, expected) in [
+            (NodeMode::Joining, 10, 0, false),
+            (NodeMode::Normal, 10, 5, false),
+            (NodeMode::Normal, 15, 5, true),
+            (NodeMode::Normal, 20, LAG_MAX + 1, false),
+            (NodeMode::Normal, 2000, 0, true),
+            (NodeMode::Solo, 2000, 0, false),
+            (NodeMode::Normal, 2000, 1, false),
+            (NodeMode::Normal, 2001, 0, true),
         ] {
-            let is_caught_up = catch_up.update(&status(mode, applied, lag), votes);
+            let is_caught_up = catch_up.update(&status(mode, applied, lag));
             assert_eq!(is_caught_up, expected, "{mode} at {applied}, {lag} behind");
         }
     }

@@ -19,7 +19,7 @@ use stegcluster_cluster::peer::envelope::LocalPeer;
 use stegcluster_cluster::peer::link::LinkPool;
 use stegcluster_cluster::replica::NodeError;
 use stegcluster_cluster::solo;
-use stegcluster_cluster::store::{Store, StoreError};
+use stegcluster_cluster::store::{MemoryStore, Store, StoreError};
 use stegcluster_host::clock;
 use stegcluster_host::config::ServeConfig;
 use stegcluster_host::datadir::{Identity, QuarantinedDir, STORE_DIR};
@@ -47,8 +47,8 @@ pub enum RejoinOutcome {
 /// Quarantines corrupt data and installs a new identity. Blocks until the peers have a quorum.
 ///
 /// # Errors
-/// No peers are configured, the credentials are unreadable, or the disk failed or had too many
-/// incidents.
+/// No peers are configured, the credentials are unreadable, a running member has this node's name,
+/// or the disk failed or had too many incidents.
 pub fn rejoin(
     config: &ServeConfig,
     cause: &str,
@@ -85,13 +85,7 @@ fn request_identity(
 ) -> Result<Option<Identity>, NodeError> {
     let runtimes = Runtimes::start().map_err(NodeError::Runtime)?;
     let instance = InstanceUuid(clock::uuid_v4());
-    let join = JoinRequest {
-        name: config.id.clone(),
-        instance,
-        http_addr: config.advertise.clone(),
-        raft_addr: config.raft_advertise.clone(),
-        raft_id: None,
-    };
+    let join = JoinRequest::new(config, instance);
     let links = LinkPool::new(
         runtimes.raft.clone(),
         LocalPeer::new(config.id.clone()),
@@ -106,18 +100,19 @@ fn request_identity(
                 Ok(JoinGrant { cluster, raft_id, .. })
                     if quarantine.cluster().is_none_or(|ours| ours == cluster) =>
                 {
-                    return Identity {
+                    return Ok(Identity {
                         format: FORMAT_OLDEST,
                         node: config.id.clone(),
                         instance,
                         cluster_uuid: Some(cluster),
                         raft_id: Some(raft_id),
-                    };
+                    });
                 }
                 Ok(JoinGrant { cluster, .. }) => {
                     let reason = format!("the other nodes belong to another cluster, {cluster}");
                     BootstrapError::Rejected(reason)
                 }
+                Err(BootstrapError::Dismissed(cause)) => return Err(cause),
                 Err(error) => error,
             };
             if logged_at.is_none_or(|at: clock::Instant| at.elapsed() >= LOG_INTERVAL) {
@@ -133,7 +128,19 @@ fn request_identity(
     };
     let identity = runtimes.block_on(stop.run_until_cancelled(requesting));
     runtimes.stop();
-    Ok(identity)
+    identity.transpose().map_err(|cause| {
+        let dir = config.data_dir.clone();
+        match count_journal(&dir) {
+            Ok(records) => NodeError::Dismissed { dir, cause, records },
+            Err(error) => NodeError::from_store(&dir, &error),
+        }
+    })
+}
+
+/// Returns the number of readable entries in the journal of the corrupt data directory `dir`.
+fn count_journal(dir: &Path) -> Result<u64, StoreError> {
+    let journal = carve_journal(&dir.join(STORE_DIR))?;
+    Ok(solo::salvage(&journal, &MemoryStore::default())?.0)
 }
 
 /// Copies the journal from the quarantined `salvage_dir` to `store`. Read errors are only logged,

@@ -101,7 +101,7 @@ pub struct ServiceDeps {
     pub status_reads: ActivityFlag,
     /// Active while the Raft runtime refreshes `status`.
     pub status_refreshes: ActivityFlag,
-    /// True while this node is a voter that has caught up.
+    /// True while this node is a member that has caught up.
     pub is_caught_up: Arc<AtomicBool>,
     pub admin: AdminHandle,
     pub events: EventBus,

@@ -27,8 +27,12 @@ pub enum NotReady {
     Unhealthy(NodeCondition),
     #[error("it is in solo mode, so a write reaches only its own disk (?solo=true accepts that)")]
     Solo,
-    #[error("it is not a voter yet")]
-    NotVoter,
+    #[error("it is still joining its cluster")]
+    Joining,
+    #[error("it is leaving its cluster")]
+    Leaving,
+    #[error("its peers refuse it; `stegcluster status` shows why")]
+    Rejected,
     #[error("it reaches no quorum")]
     NoQuorum,
     #[error("it has not caught up with the leader")]
@@ -61,8 +65,8 @@ impl Service {
         status.quorum && status.leader_id.as_ref() == Some(&self.deps().node)
     }
 
-    /// Returns the status if this node is a voter that has caught up, and a write to it reaches a
-    /// quorum. With `accept_solo`, solo mode is enough, except on a node that is joining a cluster.
+    /// Returns the status if this node is a member that has caught up, and a write to it reaches a
+    /// quorum. With `accept_solo`, solo mode is enough.
     ///
     /// # Errors
     /// See [`NotReady`].
@@ -70,17 +74,20 @@ impl Service {
         let status = self.status();
         let own = status.own().ok_or(NotReady::NoQuorum)?;
         let condition = own.condition.unwrap_or_default();
-        let is_joining = status.cluster_uuid.is_some() && !own.voter;
         let is_caught_up = self.deps().is_caught_up.load(Ordering::Relaxed);
         match own.mode {
             NodeMode::Faulted => Err(NotReady::NoQuorum),
+            NodeMode::Rejected => Err(NotReady::Rejected),
+            NodeMode::Failed => Err(NotReady::Unhealthy(condition)),
             _ if !own.healthy => Err(NotReady::Unhealthy(condition)),
-            _ if is_joining => Err(NotReady::NotVoter),
+            NodeMode::Forming => Err(NotReady::NoQuorum),
+            NodeMode::Joining => Err(NotReady::Joining),
+            NodeMode::Leaving => Err(NotReady::Leaving),
             NodeMode::Solo if accept_solo => Ok(status),
             NodeMode::Solo => Err(NotReady::Solo),
-            _ if !status.quorum => Err(NotReady::NoQuorum),
-            _ if !is_caught_up => Err(NotReady::Behind),
-            _ => Ok(status),
+            NodeMode::Normal if !status.quorum => Err(NotReady::NoQuorum),
+            NodeMode::Normal if !is_caught_up => Err(NotReady::Behind),
+            NodeMode::Normal => Ok(status),
         }
     }
 

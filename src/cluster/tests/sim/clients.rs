@@ -8,6 +8,7 @@ use std::time::Duration;
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::record::{Durability, Record};
 use stegcluster_cluster::solo::KnownRecords;
+use stegcluster_cluster::state::NodeState;
 use stegcluster_cluster::submit::{FallbackLedger, LedgerAccess, SubmitError};
 use stegcluster_host::clock;
 use stegcluster_host::sim::random::Rng;
@@ -151,13 +152,13 @@ async fn read_with_timeout(timeout: Duration, cluster: &Cluster, host: &Arc<Host
     let Some(running) = host.running() else { return false };
     let expected = cluster.checks.lock().reads.begin(host.name.as_str());
     let ledger = running.ledger;
-    let solo = running.replica.solo;
+    let state = running.replica.state;
     let task = process::spawn_on(host.ip, async move {
         let missing = read_stale(&ledger, &expected.own);
         if let Err(error) = LedgerAccess::barrier(&ledger).await {
             return (missing, Err(matches!(error, SubmitError::Solo)));
         }
-        let is_solo = solo.is_on();
+        let is_solo = state.get() == NodeState::Solo;
         (missing, Ok(read_ledger(&ledger, &expected).map(|read| (is_solo, read))))
     });
     let Ok(Ok((stale, read))) = tokio::time::timeout(timeout, task).await else {

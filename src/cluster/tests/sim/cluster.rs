@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use stegcluster_api::ident::NodeName;
+use stegcluster_cluster::view::VOTERS_MAX;
 use stegcluster_host::config::SnapshotConfig;
 use stegcluster_host::sim::{hooks, net, process};
 use tokio::task::JoinHandle;
@@ -20,8 +21,8 @@ pub struct Cluster {
     pub checks: Arc<Checks>,
     /// How often each kind of fault happened.
     pub faults: Mutex<BTreeMap<String, u32>>,
-    /// Reference-counts the member removals in progress, including those that timed out.
-    pub removals: Arc<()>,
+    /// Reference-counts the removals in progress, including those that timed out.
+    pub changes: Arc<()>,
     /// Background writes started by the harness.
     pub write_tasks: Mutex<Vec<JoinHandle<()>>>,
 }
@@ -29,13 +30,15 @@ pub struct Cluster {
 impl Cluster {
     /// Creates one host for each element of `solo_after`.
     pub fn new(solo_after: &[Option<Duration>], snapshots: SnapshotConfig) -> Self {
-        Self::with_spares(solo_after, 0, snapshots)
+        Self::with_spares(solo_after, 0, None, snapshots)
     }
 
-    /// Like [`Self::new`]. The last `spares` hosts join only when an operator adds them.
+    /// Like [`Self::new`]. The last `spares` hosts join only when an operator adds them. If
+    /// `twin_of` is set, the very last one is the twin of that host instead.
     pub fn with_spares(
         solo_after: &[Option<Duration>],
         spares: usize,
+        twin_of: Option<usize>,
         snapshots: SnapshotConfig,
     ) -> Self {
         let checks: Arc<Checks> = Arc::default();
@@ -44,7 +47,11 @@ impl Cluster {
         let host = |(index, solo_after): (usize, &Option<Duration>)| {
             let settings =
                 HostSettings { snapshots, solo_after: *solo_after, spare: index >= count.0 };
-            Arc::new(Host::new(index, count, settings, Arc::clone(&ports), Arc::clone(&checks)))
+            let host = Host::new(index, count, settings, Arc::clone(&ports), Arc::clone(&checks));
+            match twin_of {
+                Some(original) if index + 1 == count.1 => Arc::new(host.into_twin(original)),
+                _ => Arc::new(host),
+            }
         };
         let hosts: Vec<_> = solo_after.iter().enumerate().map(host).collect();
         watch_acknowledgements(&hosts, Arc::clone(&checks));
@@ -53,7 +60,7 @@ impl Cluster {
             founders: count.0,
             checks,
             faults: Mutex::default(),
-            removals: Arc::default(),
+            changes: Arc::default(),
             write_tasks: Mutex::default(),
         }
     }
@@ -63,14 +70,36 @@ impl Cluster {
         self.hosts.iter().filter(|host| host.is_wanted())
     }
 
+    /// Returns how many of the members should vote.
+    pub fn voters(&self) -> usize {
+        self.members().count().min(VOTERS_MAX)
+    }
+
+    /// Returns the twin, and the host whose node it can run.
+    pub fn twins(&self) -> Option<(&Arc<Host>, &Arc<Host>)> {
+        let twin = self.hosts.last()?;
+        Some((twin, &self.hosts[twin.twin_of?]))
+    }
+
     /// Returns the index of the leader, according to the newest view of any node.
     pub fn leader(&self) -> Option<usize> {
-        let views = self.hosts.iter().filter_map(|host| host.running());
+        let lost = self.checks.lock().lost_cluster;
+        let current =
+            self.hosts.iter().filter(|host| host.member().is_some_and(|it| Some(it.0) != lost));
+        let views = current.filter_map(|host| host.running());
         let newest = views
             .map(|running| running.replica.views.borrow().clone())
             .filter(|view| view.leader.is_some())
             .max_by_key(|view| view.term)?;
         let name: NodeName = newest.leader_member()?.name.clone();
+        let runs_it =
+            |host: &Arc<Host>| host.member().is_some_and(|(_, id)| Some(id) == newest.leader);
+        if let Some((twin, original)) = self.twins()
+            && runs_it(twin)
+            && !runs_it(original)
+        {
+            return Some(self.hosts.len() - 1);
+        }
         self.hosts.iter().position(|host| host.name == name)
     }
 
@@ -80,12 +109,30 @@ impl Cluster {
         running.map(|running| running.replica.metrics.journal_drained_total.get()).sum()
     }
 
-    /// Restarts exited processes, as a supervisor would.
+    /// Restarts exited processes, as a supervisor and an operator would.
     pub fn restart_exited(&self) {
+        self.retire_dismissed();
         for host in self.hosts.iter().filter(|host| !host.is_started()) {
             host.start();
         }
         self.invite_missing();
+    }
+
+    /// Drains and wipes each node that has stopped because it was removed or replaced. If that node
+    /// has lost its name to the twin, the twin goes too, so that the host can return.
+    fn retire_dismissed(&self) {
+        if let Some((twin, original)) = self.twins()
+            && !twin.is_outside()
+            && (twin.is_dismissed() || original.is_dismissed())
+        {
+            twin.kill();
+            let stranded = twin.retire();
+            // The original host has acknowledged the records that came with its disk.
+            self.checks.lock().records.wiped(original.name.as_str(), &stranded);
+        }
+        for host in self.hosts.iter().filter(|host| host.is_dismissed()) {
+            host.retire();
+        }
     }
 
     /// Runs `members add` for each wanted host that runs, but that the leader does not list.
@@ -99,7 +146,10 @@ impl Cluster {
                 let replica = running.replica.clone();
                 let name = host.name.clone();
                 // The next call retries after an error.
-                drop(process::spawn_on(leader.ip, async move { replica.invite(&name).await }));
+                drop(process::spawn_on(
+                    leader.ip,
+                    async move { replica.members.invite(&name).await },
+                ));
             }
         }
     }
@@ -132,7 +182,9 @@ fn watch_acknowledgements(hosts: &[Arc<Host>], checks: Arc<Checks>) {
         let Some(consensus) = running.replica.consensus.get() else { return };
         let cluster = consensus.cluster();
         let me = consensus.me();
-        let sets = consensus.voter_sets();
+        let sets = consensus.raft_config().voter_sets.into_iter();
+        let sets: Vec<_> =
+            sets.map(|voters| voters.iter().map(|voter| voter.0).collect()).collect();
         let mut checks = checks.lock();
         let violation = checks.durability.acknowledged(cluster, me, &sets, entry);
         checks.report(violation);

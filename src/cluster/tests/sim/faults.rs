@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stegcluster_api::record::Durability;
+use stegcluster_cluster::membership::MembersError;
 use stegcluster_host::sim::net::LinkQuality;
-use stegcluster_host::sim::{self, disk, net, process};
+use stegcluster_host::sim::{self, disk, net, process, random};
 
 use crate::cluster::Cluster;
 use crate::{clients, trace};
@@ -65,6 +66,10 @@ pub enum Fault {
     /// The operator removes a member. If the cluster would become too small, the member returns as
     /// a new node.
     Remove(usize),
+    /// The host gets an empty disk. Its old disk returns in the twin after this many milliseconds.
+    Replace(u64),
+    /// The twin starts with an older copy of its host's disk, while that host runs.
+    Clone,
     /// All other disks are lost, and the operator runs `recover` on this host.
     Recover(usize),
 }
@@ -102,8 +107,24 @@ impl Fault {
             | Self::Resets(_)
             | Self::Add(_)
             | Self::Remove(_)
+            | Self::Replace(_)
+            | Self::Clone
             | Self::Recover(_) => false,
         }
+    }
+
+    /// Returns true if the fault only blocks traffic between some hosts.
+    pub fn is_partition(&self) -> bool {
+        matches!(
+            self,
+            Self::BlockOneWay(..)
+                | Self::BlockBoth(..)
+                | Self::BlockInbound(_)
+                | Self::BlockOutbound(_)
+                | Self::Isolate(_)
+                | Self::Split(..)
+                | Self::Bridge(_)
+        )
     }
 
     /// Returns the host that the others consider dead, if there is one.
@@ -120,7 +141,15 @@ impl Fault {
 
     /// Returns true if the cluster must recover fully before a second fault of this kind.
     pub fn loses_disk(&self) -> bool {
-        matches!(self, Self::Wipe(_) | Self::Rollback(_) | Self::Remove(_) | Self::Recover(_))
+        matches!(
+            self,
+            Self::Wipe(_)
+                | Self::Rollback(_)
+                | Self::Remove(_)
+                | Self::Replace(_)
+                | Self::Clone
+                | Self::Recover(_)
+        )
     }
 
     /// Returns the name of the fault without its parameters.
@@ -182,6 +211,8 @@ impl Fault {
                 cluster.invite_missing();
             }
             Self::Remove(host) => remove(cluster, host).await,
+            Self::Replace(return_ms) => replace(cluster, Duration::from_millis(return_ms)).await,
+            Self::Clone => clone(cluster).await,
             Self::Recover(host) => {
                 hosts.iter().for_each(|host| host.kill());
                 sim::advance(Duration::from_millis(20)).await;
@@ -261,7 +292,7 @@ impl Fault {
             Self::ClockJump(host, _) => process::set_clock(hosts[host].ip, 0),
             Self::Resets(_) => net::set_reset_rate(0),
             // Changes by an operator are permanent.
-            Self::Add(_) | Self::Remove(_) => {}
+            Self::Add(_) | Self::Remove(_) | Self::Replace(_) | Self::Clone => {}
             Self::BlockOneWay(_, _)
             | Self::BlockBoth(_, _)
             | Self::BlockInbound(_)
@@ -280,8 +311,9 @@ impl Fault {
 /// Timeout for a membership change.
 const ADMIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Removes a member like `stegcluster members remove`, transferring leadership first if needed.
-async fn remove(cluster: &Cluster, host: usize) {
+/// Removes a member like `stegcluster members remove`, transferring leadership first if needed. Uses
+/// `--force` only for a node that does not respond.
+pub async fn remove(cluster: &Cluster, host: usize) {
     let leaving = &cluster.hosts[host];
     for _ in 0..2 {
         let Some(leader) = cluster.leader() else { return };
@@ -299,11 +331,18 @@ async fn remove(cluster: &Cluster, host: usize) {
             let _ = tokio::time::timeout(ADMIN_TIMEOUT, transfer).await;
             continue;
         }
-        let Some(consensus) = replica.consensus.get().cloned() else { return };
-        let pending = Arc::clone(&cluster.removals);
+        let pending = Arc::clone(&cluster.changes);
+        let checks = Arc::clone(&cluster.checks);
         let removing = process::spawn_on(ip, async move {
             let _pending = pending;
-            consensus.remove(&name).await
+            checks.lock().forced_removals.remove(&name);
+            match replica.members.remove(&name, false).await {
+                Err(MembersError::Unreachable { .. }) => {
+                    checks.lock().forced_removals.insert(name.clone());
+                    replica.members.remove(&name, true).await
+                }
+                result => result,
+            }
         });
         // After a timeout the removal may still take effect. The removed node then exits by itself.
         let result = tokio::time::timeout(ADMIN_TIMEOUT, removing).await;
@@ -312,6 +351,38 @@ async fn remove(cluster: &Cluster, host: usize) {
             leaving.set_wanted(false);
         }
         return;
+    }
+}
+
+async fn replace(cluster: &Cluster, return_after: Duration) {
+    let (twin, host) = cluster.twins().unwrap();
+    host.kill();
+    sim::advance(Duration::from_millis(20)).await;
+    host.move_disk_to(twin);
+    host.start();
+    let twin = Arc::clone(twin);
+    crate::run::spawn(async move {
+        sim::advance(return_after).await;
+        twin.power_on();
+        twin.start();
+    });
+}
+
+/// As in [`roll_back`], the other nodes must have a newer checkpoint than the copy.
+async fn clone(cluster: &Cluster) {
+    let (twin, host) = cluster.twins().unwrap();
+    let copy = host.copy_disk();
+    if clients::put_new(cluster, host, Durability::Quorum).await.is_some() {
+        sim::advance(Duration::from_secs(4)).await;
+        twin.install_copy(copy);
+        let twin = Arc::clone(twin);
+        // Let the other faults of the episode begin first.
+        let delay = Duration::from_millis(random::draw(|rng| rng.range(0..=2000)));
+        crate::run::spawn(async move {
+            sim::advance(delay).await;
+            twin.power_on();
+            twin.start();
+        });
     }
 }
 

@@ -13,11 +13,13 @@ use stegcluster_api::ident::{ClusterUuid, NodeName, RaftId, RecordId};
 use stegcluster_api::record::Record;
 use stegcluster_cluster::bootstrap;
 use stegcluster_cluster::ledger::Command;
+use stegcluster_cluster::ledger::export::export;
 use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_cluster::ledger::state::LedgerState;
 use stegcluster_cluster::peer::routes::Routes;
 use stegcluster_cluster::raft::recover;
 use stegcluster_cluster::replica::{NodeError, Replica};
+use stegcluster_cluster::state::NodeState;
 use stegcluster_cluster::store::{Column, MemoryStore, Reader as _, Store, WriteDurability};
 use stegcluster_cluster::submit::FallbackLedger;
 use stegcluster_cluster::view::Member;
@@ -30,7 +32,7 @@ use stegcluster_host::sim::{self, disk, process};
 use tokio_util::sync::CancellationToken;
 
 use crate::disk::SimStore;
-use crate::properties::Checks;
+use crate::properties::{Checks, membership};
 use crate::trace;
 
 const RAFT_PORT: u16 = 5001;
@@ -59,6 +61,8 @@ struct ProcessState {
     rolled_back: bool,
     /// The node detected a rollback, and must restart as a new member.
     needs_repair: bool,
+    /// The node has stopped because it was removed or replaced, and has reported its journal.
+    dismissed: bool,
 }
 
 /// Settings that can differ between hosts.
@@ -79,7 +83,10 @@ pub struct DiskCopy(SimStore, BTreeMap<PathBuf, Vec<u8>>);
 
 /// A simulated host.
 pub struct Host {
+    /// The name of the machine. Its node has the same name, unless the host is a twin.
     pub name: NodeName,
+    /// Only on a twin, which is a second machine for the node of another host: that host's index.
+    pub twin_of: Option<usize>,
     pub ip: IpAddr,
     config: Mutex<ServeConfig>,
     ports: Ports,
@@ -148,6 +155,7 @@ impl Host {
         };
         Self {
             name: me.name,
+            twin_of: None,
             ip,
             config: Mutex::new(config),
             ports,
@@ -160,6 +168,17 @@ impl Host {
             wanted: AtomicBool::new(!settings.spare),
             checks,
         }
+    }
+
+    /// Makes this spare host the twin of host number `original`.
+    pub fn into_twin(mut self, original: usize) -> Self {
+        let config = self.config.get_mut().unwrap();
+        config.id = name_of(original);
+        config.data_dir = format!("/data/{}", config.id).into();
+        config.peers.retain(|peer| peer.name != config.id);
+        self.name = format!("{}-twin", config.id).parse().unwrap();
+        self.twin_of = Some(original);
+        self
     }
 
     /// Returns whether the host should be a member of the cluster.
@@ -189,7 +208,7 @@ impl Host {
     }
 
     /// Returns the cluster and the member id of this process, once it belongs to a cluster.
-    fn member(&self) -> Option<(ClusterUuid, RaftId)> {
+    pub fn member(&self) -> Option<(ClusterUuid, RaftId)> {
         let running = self.running()?;
         let consensus = running.replica.consensus.get()?;
         Some((consensus.cluster(), consensus.me()))
@@ -213,8 +232,20 @@ impl Host {
         self.process.lock().unwrap().outside
     }
 
-    /// Starts the process, unless it is running or powered off. A removed host starts only if
-    /// [`Self::is_wanted`], and then with an empty disk.
+    /// Returns true if the node has stopped because it was removed or replaced.
+    pub fn is_dismissed(&self) -> bool {
+        self.process.lock().unwrap().dismissed
+    }
+
+    /// Describes the corruption of this host's ledger, if it has any.
+    pub fn corruption(&self) -> Option<String> {
+        let store = Arc::clone(self.store.lock().unwrap().contents());
+        let cause = export(&*store, &mut |_| true).err()?;
+        Some(format!("the ledger of {} is corrupt: {cause}", self.name))
+    }
+
+    /// Starts the process, unless it is running or powered off, or was dismissed. A host outside
+    /// the cluster starts only if [`Self::is_wanted`].
     pub fn start(&self) {
         if self.is_outside() {
             if !self.is_wanted() {
@@ -227,7 +258,7 @@ impl Host {
         }
         let generation = {
             let mut process = self.process.lock().unwrap();
-            if process.started || process.off {
+            if process.started || process.off || process.dismissed {
                 return;
             }
             process.started = true;
@@ -237,6 +268,7 @@ impl Host {
         trace::line(format_args!("{} starts", self.name));
         let store = Arc::clone(&self.store.lock().unwrap());
         let main = NodeTask {
+            name: self.name.clone(),
             others: self.others.clone(),
             config: self.config.lock().unwrap().clone(),
             store: Arc::clone(&store),
@@ -253,11 +285,18 @@ impl Host {
         #[allow(clippy::disallowed_methods, reason = "a harness task")]
         tokio::spawn(async move {
             let result = main.await;
-            let is_drained = matches!(result, Ok(Err(NodeError::Removed { records: 0, .. })));
             let mut process = shared.lock().unwrap();
             if process.generation == generation && process.started {
-                // A removed node must restart with the same directory until its journal is drained.
-                process.outside = is_drained;
+                if let Ok(Err(NodeError::Dismissed { cause, records, .. })) = &result {
+                    process.dismissed = true;
+                    let stored = journal_records(store.contents()).len() as u64;
+                    let mut checks = checks.lock();
+                    let was_forced = checks.forced_removals.contains(&name);
+                    checks.stranded += records;
+                    checks.report(membership::check_dismissal(
+                        &name, cause, *records, stored, was_forced,
+                    ));
+                }
                 if let Ok(Err(NodeError::Corrupt { cause, .. })) = &result {
                     process.needs_repair = true;
                     if !process.rolled_back {
@@ -275,6 +314,12 @@ impl Host {
                 process::kill(ip);
             }
         });
+    }
+
+    /// Starts a dismissed node again, with the same disk.
+    pub fn restart_dismissed(&self) {
+        self.process.lock().unwrap().dismissed = false;
+        self.start();
     }
 
     /// Sends SIGTERM: the node transfers leadership and exits.
@@ -313,6 +358,37 @@ impl Host {
     pub fn wipe(&self) {
         let lost = journal_records(self.store.lock().unwrap().contents());
         self.erase(&lost);
+    }
+
+    /// Does what an operator does with a stopped node: runs `drain` on its directory, and wipes it.
+    /// Returns the records that `drain` would add. The ledger need not have them in the simulation.
+    pub fn retire(&self) -> Vec<Record> {
+        let stranded = journal_records(self.store.lock().unwrap().contents());
+        self.erase(&stranded);
+        self.process.lock().unwrap().outside = !self.is_wanted();
+        stranded
+    }
+
+    /// Moves this host's disk into `twin`, and leaves an empty one. The process must be stopped.
+    pub fn move_disk_to(&self, twin: &Self) {
+        let store = Arc::clone(&self.store.lock().unwrap());
+        twin.install_disk(store, disk::files(self.ip));
+        self.erase(&[]);
+    }
+
+    /// Puts an older copy of another host's disk into this twin.
+    pub fn install_copy(&self, DiskCopy(store, files): DiskCopy) {
+        self.install_disk(Arc::new(store), files);
+        self.process.lock().unwrap().rolled_back = true;
+    }
+
+    /// The machine stays off until [`Self::power_on`].
+    fn install_disk(&self, store: Arc<SimStore>, files: BTreeMap<PathBuf, Vec<u8>>) {
+        self.power_off();
+        *self.store.lock().unwrap() = store;
+        disk::restore_files(self.ip, files);
+        self.process.lock().unwrap().outside = false;
+        self.update_addresses();
     }
 
     pub fn copy_disk(&self) -> DiskCopy {
@@ -356,7 +432,10 @@ impl Host {
         *self.store.lock().unwrap() = Arc::default();
         {
             let mut process = self.process.lock().unwrap();
-            process.outside = !self.is_wanted();
+            if self.twin_of.is_none() {
+                process.outside = !self.is_wanted();
+            }
+            process.dismissed = false;
             process.rolled_back = false;
             process.needs_repair = false;
         }
@@ -427,6 +506,7 @@ fn all_records(store: &Arc<MemoryStore>) -> Vec<Record> {
 
 /// The main task of a simulated node.
 struct NodeTask {
+    name: NodeName,
     others: Vec<IpAddr>,
     config: ServeConfig,
     store: Arc<SimStore>,
@@ -458,7 +538,14 @@ impl NodeTask {
             }
         }
         #[allow(clippy::disallowed_methods, reason = "a task of the harness, not of the node")]
-        tokio::spawn(observe(self.config, self.others, disk, replica.clone(), self.checks));
+        tokio::spawn(observe(
+            self.name,
+            self.config,
+            self.others,
+            disk,
+            replica.clone(),
+            self.checks,
+        ));
         replica.start(Some(listener), routes);
         let result = replica.run(&stop).await;
         replica.transfer_leadership("shutdown").await;
@@ -468,17 +555,19 @@ impl NodeTask {
 
 /// Reports the node's view changes and solo mode transitions to the checkers.
 async fn observe(
+    name: NodeName,
     config: ServeConfig,
     others: Vec<IpAddr>,
     disk: Arc<SimStore>,
     replica: Replica,
     checks: Arc<Checks>,
 ) {
-    let node = &config.id;
+    let node = &name;
     let ip = config.raft_listen.ip();
     let is_unreachable = || !others.iter().any(|other| sim::net::is_reachable(*other, ip));
     let mut views = replica.views.subscribe();
-    let mut solo = replica.solo.subscribe();
+    let mut states = replica.state.subscribe();
+    let mut was_solo = false;
     // Drop `replica` below: it holds a sender that would keep the channel open.
     let links = replica.links.clone();
     let metrics = Arc::clone(&replica.metrics);
@@ -498,16 +587,18 @@ async fn observe(
                 }
                 checks.observe(node, cluster, &view);
             }
-            Ok(()) = solo.changed() => {
-                let on = *solo.borrow_and_update();
-                let state = if on { "is in solo mode" } else { "has a quorum" };
-                trace::line(format_args!("{node} {state}"));
-                let checker = &mut checks.lock().solo;
-                if on {
-                    checker.on_enter(node, &views, is_unreachable());
-                } else {
-                    checker.on_leave(node);
+            Ok(()) = states.changed() => {
+                let state = states.borrow_and_update().clone();
+                trace::line(format_args!("{node} is {state:?}"));
+                let is_solo = state == NodeState::Solo;
+                let mut checks = checks.lock();
+                if is_solo && !was_solo {
+                    checks.solo.on_enter(node, &views, is_unreachable());
+                    checks.report(membership::check_solo(node, &views.borrow()));
+                } else if !is_solo {
+                    checks.solo.on_leave(node);
                 }
+                was_solo = is_solo;
             }
         }
     }

@@ -44,7 +44,8 @@ pub async fn cluster_with_joiner(snapshots: SnapshotConfig) -> Arc<Cluster> {
     let leader = &cluster.hosts[cluster.leader().unwrap()];
     let replica = leader.running().unwrap().replica;
     let name = cluster.hosts[JOINER].name.clone();
-    let inviting = sim::process::spawn_on(leader.ip, async move { replica.invite(&name).await });
+    let inviting =
+        sim::process::spawn_on(leader.ip, async move { replica.members.invite(&name).await });
     inviting.await.unwrap().unwrap();
     Arc::new(cluster)
 }

@@ -1,114 +1,325 @@
-//! Tests member removal: records acknowledged in solo mode must still reach the ledger.
+//! Tests membership changes: each one survives the loss of the leader, and no record that was
+//! acknowledged in solo mode is stranded in silence.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use stegcluster_api::record::Durability;
-use stegcluster_host::sim::{self, process};
+use stegcluster_cluster::ledger::membership::MembershipTable;
+use stegcluster_cluster::state::NodeState;
+use stegcluster_host::clock;
+use stegcluster_host::config::SnapshotConfig;
+use stegcluster_host::sim::net::LinkQuality;
+use stegcluster_host::sim::{self, disk, process};
 
 use crate::clients;
 use crate::cluster::Cluster;
-use crate::faults::Fault;
+use crate::faults::{self, Fault};
 use crate::host::Host;
+use crate::joining::{view, wait_until};
 use crate::properties::liveness;
-use crate::run::scenario;
+use crate::run::{check_final_state, scenario, spawn};
+use crate::schedule::SPARES;
 
-/// Records that the member acknowledges while it is isolated.
-const SOLO_RECORDS: usize = 50;
+const SOLO_AFTER: Duration = Duration::from_secs(5);
+/// Records that a member acknowledges while it is isolated.
+const SOLO_RECORDS: u64 = 20;
+/// The host that has a twin. It does not lead a new cluster.
+const TWINNED: usize = 2;
 
-/// An isolated member with records in its journal. It has been removed, but does not know yet.
-struct RemovedMember {
-    cluster: Arc<Cluster>,
-    /// The index of the removed member.
-    index: usize,
-    leader: Arc<Host>,
-}
+type Outcome = (Arc<Cluster>, Duration);
 
-impl RemovedMember {
-    async fn new() -> Self {
-        let solo_after = Some(Duration::from_secs(5));
-        let cluster = Arc::new(Cluster::new(&[solo_after; 3], Default::default()));
-        cluster.hosts.iter().for_each(|host| host.start());
-        liveness::await_healthy(&cluster).await;
-        let leader = cluster.leader().unwrap();
-        let index = (leader + 1) % 3;
-        let host = &cluster.hosts[index];
-        let leader = Arc::clone(&cluster.hosts[leader]);
-        Fault::Isolate(index).begin(&cluster).await;
-        while !host.running().unwrap().replica.solo.is_on() {
-            sim::advance(Duration::from_millis(50)).await;
-        }
-        for _ in 0..SOLO_RECORDS {
-            let durability = clients::put_new(&cluster, host, Durability::Local).await;
-            assert_eq!(durability, Some(Durability::Local));
-        }
-        let name = host.name.clone();
-        let replica = leader.running().unwrap().replica;
-        let removing = process::spawn_on(leader.ip, async move {
-            replica.consensus.get().unwrap().remove(&name).await
-        });
-        removing.await.unwrap().unwrap();
-        Self { cluster, index, leader }
-    }
-
-    fn host(&self) -> &Host {
-        &self.cluster.hosts[self.index]
-    }
-
-    /// Counts the removed member's records in the leader's ledger.
-    fn drained(&self) -> usize {
-        let (_, records) = clients::ledger_of(&self.leader).unwrap();
-        records.iter().filter(|record| record.node == self.host().name).count()
-    }
-
-    async fn await_exit(&self) {
-        while self.host().is_started() {
-            sim::advance(Duration::from_millis(10)).await;
-        }
-    }
-
-    fn check(&self) {
-        let drained = self.drained();
-        if drained != SOLO_RECORDS {
-            let message = format!("{drained} of {SOLO_RECORDS} solo records are in the ledger");
-            self.cluster.checks.violation(message);
-        }
-    }
-}
-
-#[test]
-fn member_removed_while_isolated_drains_its_journal() {
-    for seed in 1..=10 {
-        let outcome = scenario(seed, None, |_| async {
-            let removed = RemovedMember::new().await;
-            Fault::Isolate(removed.index).end(&removed.cluster).await;
-            removed.await_exit().await;
-            removed.check();
-            (removed.cluster, Duration::ZERO)
-        });
+fn for_seeds<Fut>(seeds: u64, body: impl Fn(u64) -> Fut + Send + Copy + 'static)
+where
+    Fut: Future<Output = Outcome>,
+{
+    for seed in 1..=seeds {
+        let outcome = scenario(seed, None, body);
         assert!(outcome.violations.is_empty(), "{}", crate::seeds::report(seed, &outcome));
     }
 }
 
-#[test]
-fn removed_member_resumes_an_interrupted_drain_on_restart() {
-    for seed in 1..=10 {
-        let outcome = scenario(seed, None, |_| async {
-            let removed = RemovedMember::new().await;
-            Fault::Isolate(removed.index).end(&removed.cluster).await;
-            while removed.drained() == 0 {
-                sim::advance(Duration::from_millis(1)).await;
+/// Starts a healthy cluster of `founders`, with a spare host and a twin.
+async fn start(founders: usize) -> Arc<Cluster> {
+    let solo_after = vec![Some(SOLO_AFTER); founders + SPARES];
+    let cluster =
+        Cluster::with_spares(&solo_after, SPARES, Some(TWINNED), SnapshotConfig::default());
+    cluster.hosts.iter().for_each(|host| host.start());
+    liveness::await_healthy(&cluster).await;
+    Arc::new(cluster)
+}
+
+fn state(host: &Host) -> Option<NodeState> {
+    host.running().map(|running| running.replica.state.get())
+}
+
+fn ensure(cluster: &Cluster, condition: bool, message: &str) {
+    if !condition {
+        cluster.checks.violation(message.to_owned());
+    }
+}
+
+/// Isolates `host`, and lets it acknowledge [`SOLO_RECORDS`].
+async fn fill_journal(cluster: &Cluster, host: usize) {
+    Fault::Isolate(host).begin(cluster).await;
+    let host = &cluster.hosts[host];
+    wait_until(|| state(host) == Some(NodeState::Solo)).await;
+    for _ in 0..SOLO_RECORDS {
+        assert_eq!(
+            clients::put_new(cluster, host, Durability::Local).await,
+            Some(Durability::Local)
+        );
+    }
+}
+
+/// A membership change, from its first log entry to its last.
+#[derive(Debug, Clone, Copy)]
+enum MembershipChange {
+    Add,
+    Remove,
+    RemoveByForce,
+    Replace,
+}
+
+impl MembershipChange {
+    async fn begin(self, cluster: Arc<Cluster>) {
+        match self {
+            Self::Add => Fault::Add(cluster.founders).begin(&cluster).await,
+            Self::Remove => faults::remove(&cluster, TWINNED).await,
+            Self::RemoveByForce => {
+                cluster.hosts[TWINNED].kill();
+                faults::remove(&cluster, TWINNED).await;
             }
-            Fault::Isolate(removed.index).begin(&removed.cluster).await;
-            removed.await_exit().await;
-            Fault::Isolate(removed.index).end(&removed.cluster).await;
-            removed.host().start();
-            removed.await_exit().await;
-            removed.check();
-            (removed.cluster, Duration::ZERO)
-        });
-        let expected = "records from solo mode are only in /data/";
-        assert!(outcome.trace.iter().any(|line| line.contains(expected)), "seed {seed}");
-        assert!(outcome.violations.is_empty(), "{}", crate::seeds::report(seed, &outcome));
+            Self::Replace => Fault::Replace(2000).begin(&cluster).await,
+        }
     }
+}
+
+fn table(host: &Host) -> Option<Arc<MembershipTable>> {
+    Some(host.running()?.replica.consensus.get()?.table())
+}
+
+/// Kills the leader once `witness` has the entry number `entry` of `change`. No operator repeats
+/// the change. Returns false if the change has fewer entries.
+async fn kill_leader_during(
+    cluster: &Arc<Cluster>,
+    change: MembershipChange,
+    entry: u64,
+    witness: usize,
+) -> bool {
+    /// After this time without a new entry, the change is complete.
+    const QUIET: Duration = Duration::from_secs(4);
+    let leader = cluster.leader().unwrap();
+    assert_ne!(leader, TWINNED);
+    // No two entries then fall into one millisecond.
+    faults::quality(cluster, LinkQuality { delay_ms: (2, 3), ..LinkQuality::default() });
+    sim::advance(Duration::from_secs(1)).await;
+    let last_index = || view(cluster, witness).unwrap().last_log.index;
+    let wanted = last_index() + entry;
+    let before = table(&cluster.hosts[leader]);
+    spawn(change.begin(Arc::clone(cluster)));
+    let deadline = clock::now() + QUIET;
+    wait_until(|| last_index() >= wanted || clock::now() > deadline).await;
+    let has_entry = last_index() >= wanted;
+    if has_entry {
+        cluster.hosts[leader].kill();
+        sim::advance(Duration::from_secs(3)).await;
+    }
+
+    // A node whose removal has begun exits, and the operator then adds it again.
+    liveness::await_healthy(cluster).await;
+    check_final_state(cluster).await;
+    // An entry that only the leader had may be lost with it.
+    if witness != leader {
+        let has_changed = table(&cluster.hosts[leader]) != before;
+        ensure(cluster, has_changed, "the change was dropped");
+    }
+    has_entry
+}
+
+#[test]
+fn each_change_survives_the_loss_of_the_leader_after_each_of_its_entries() {
+    use MembershipChange::{Add, Remove, RemoveByForce, Replace};
+    // With six founders, a non-voter takes the place of the voter that goes.
+    for (founders, change, entries_min) in [
+        (3, Add, 4),
+        (5, Add, 3),
+        (3, Remove, 4),
+        (6, Remove, 5),
+        (3, RemoveByForce, 3),
+        (6, RemoveByForce, 4),
+        (3, Replace, 5),
+        (6, Replace, 5),
+    ] {
+        // The first host leads.
+        for witness in [0, 1] {
+            for entry in 1.. {
+                let (sender, has_entry) = std::sync::mpsc::sync_channel(1);
+                let outcome = scenario(entry, None, move |_| async move {
+                    let cluster = start(founders).await;
+                    sender
+                        .send(kill_leader_during(&cluster, change, entry, witness).await)
+                        .unwrap();
+                    (cluster, Duration::ZERO)
+                });
+                let case = format!("{change:?} among {founders}, entry {entry} on host {witness}");
+                assert!(
+                    outcome.violations.is_empty(),
+                    "{case}: {}",
+                    crate::seeds::report(entry, &outcome)
+                );
+                if !has_entry.recv().unwrap() {
+                    assert!(entry > entries_min, "{case} does not exist");
+                    break;
+                }
+            }
+        }
+    }
+}
+
+/// Removes a node that has just returned from solo mode, and whose disk slows its drain down.
+pub async fn remove_a_node_with_a_journal(_seed: u64) -> Outcome {
+    let cluster = start(3).await;
+    let host = &cluster.hosts[TWINNED];
+    fill_journal(&cluster, TWINNED).await;
+    disk::slow_down(host.ip, 100, 100);
+    Fault::Isolate(TWINNED).end(&cluster).await;
+    wait_until(|| state(host) != Some(NodeState::Solo)).await;
+    faults::remove(&cluster, TWINNED).await;
+    wait_until(|| host.is_dismissed()).await;
+    let was_forced = !cluster.checks.lock().forced_removals.is_empty();
+    ensure(&cluster, !was_forced, "the removal needed force");
+    disk::repair(host.ip);
+    check_final_state(&cluster).await;
+    (cluster, Duration::ZERO)
+}
+
+#[test]
+fn leaving_node_drains_its_journal_as_a_member() {
+    for_seeds(10, remove_a_node_with_a_journal);
+}
+
+#[test]
+fn node_that_was_removed_in_its_absence_reports_its_journal_and_never_journals_again() {
+    for_seeds(10, |_| async {
+        let cluster = start(3).await;
+        let host = &cluster.hosts[TWINNED];
+        fill_journal(&cluster, TWINNED).await;
+        faults::remove(&cluster, TWINNED).await;
+        Fault::Isolate(TWINNED).end(&cluster).await;
+        wait_until(|| host.is_dismissed()).await;
+        let stranded = cluster.checks.lock().stranded;
+        ensure(&cluster, stranded == SOLO_RECORDS, "the node did not report its journal");
+
+        Fault::Isolate(TWINNED).begin(&cluster).await;
+        host.restart_dismissed();
+        sim::advance(SOLO_AFTER * 2).await;
+        let put = clients::put_new(&cluster, host, Durability::Local).await;
+        ensure(&cluster, put.is_none(), "a removed node acknowledged a record after a restart");
+        (cluster, Duration::ZERO)
+    });
+}
+
+#[test]
+fn replaced_machine_stops_even_while_its_successor_is_unreachable() {
+    for_seeds(10, |_| async {
+        let cluster = start(3).await;
+        let (twin, successor) = cluster.twins().unwrap();
+        fill_journal(&cluster, TWINNED).await;
+        Fault::Replace(10_000).begin(&cluster).await;
+        Fault::Isolate(TWINNED).end(&cluster).await;
+        wait_until(|| state(successor) == Some(NodeState::Member { has_quorum: true })).await;
+        let member = successor.member();
+        Fault::Isolate(TWINNED).begin(&cluster).await;
+        wait_until(|| twin.is_dismissed()).await;
+        let stranded = cluster.checks.lock().stranded;
+        ensure(&cluster, stranded == SOLO_RECORDS, "the old machine did not report its journal");
+        Fault::Isolate(TWINNED).end(&cluster).await;
+        check_final_state(&cluster).await;
+        ensure(&cluster, successor.member() == member, "the successor lost its place");
+        (cluster, Duration::ZERO)
+    });
+}
+
+#[test]
+fn clone_of_a_running_member_stops() {
+    for_seeds(10, |seed| async move {
+        let cluster = start(3).await;
+        let (twin, original) = cluster.twins().unwrap();
+        if seed % 2 == 0 {
+            let leader = cluster.hosts[0].running().unwrap().replica.consensus;
+            let name = original.name.clone();
+            let transfer =
+                async move { leader.get().unwrap().transfer_leadership(Some(&name)).await };
+            process::spawn_on(cluster.hosts[0].ip, transfer).await.unwrap().unwrap();
+        }
+        let member = original.member();
+        Fault::Clone.begin(&cluster).await;
+        wait_until(|| twin.is_dismissed() || original.member() != member).await;
+        check_final_state(&cluster).await;
+        ensure(&cluster, original.member() == member, "the original lost its place");
+        (cluster, Duration::ZERO)
+    });
+}
+
+/// Loses three of five disks, and recovers one survivor while the other is in solo mode.
+pub async fn recover_beside_a_second_survivor(_seed: u64) -> Outcome {
+    /// Covers a round of reports that had begun during the partition, and the next one.
+    const REFUSAL_DELAY: Duration = Duration::from_secs(4);
+    let cluster = start(5).await;
+    let survivor = &cluster.hosts[1];
+    for lost in &cluster.hosts[2..5] {
+        lost.kill();
+    }
+    fill_journal(&cluster, 1).await;
+    cluster.checks.lock().lost_cluster = survivor.member().map(|(lost, _)| lost);
+    cluster.hosts[0].kill();
+    sim::advance(Duration::from_millis(20)).await;
+    cluster.hosts[0].recover();
+    cluster.hosts[0].start();
+    Fault::Isolate(1).end(&cluster).await;
+    // The refusal must also outlast the next partition.
+    for _ in 0..2 {
+        sim::advance(REFUSAL_DELAY).await;
+        let put = clients::put_new(&cluster, survivor, Durability::Local).await;
+        ensure(&cluster, put.is_none(), "the survivor journals although its peers refuse it");
+        Fault::Isolate(1).begin(&cluster).await;
+    }
+    Fault::Isolate(1).end(&cluster).await;
+
+    survivor.kill();
+    let stranded = survivor.retire().len() as u64;
+    ensure(&cluster, stranded >= SOLO_RECORDS, "the survivor lost its journal");
+    cluster.hosts[2..5].iter().for_each(|lost| lost.wipe());
+    check_final_state(&cluster).await;
+    (cluster, Duration::ZERO)
+}
+
+#[test]
+fn second_survivor_of_a_recovery_accepts_no_solo_writes() {
+    for_seeds(10, recover_beside_a_second_survivor);
+}
+
+#[test]
+fn non_voters_serve_requests_have_no_solo_mode_and_may_all_stop() {
+    for_seeds(5, |_| async {
+        let cluster = start(7).await;
+        for host in &cluster.hosts[5..7] {
+            let put = clients::put_new(&cluster, host, Durability::Quorum).await;
+            let has_read = clients::read_once(&cluster, host).await;
+            ensure(&cluster, put.is_some() && has_read, "a non-voter does not serve");
+        }
+        Fault::Isolate(6).begin(&cluster).await;
+        sim::advance(SOLO_AFTER * 2).await;
+        let put = clients::put_new(&cluster, &cluster.hosts[6], Durability::Local).await;
+        ensure(&cluster, put.is_none(), "a non-voter acknowledged a record alone");
+        Fault::Isolate(6).end(&cluster).await;
+
+        cluster.hosts[3..7].iter().for_each(|host| host.kill());
+        sim::advance(SOLO_AFTER).await;
+        let put = clients::put_new(&cluster, &cluster.hosts[0], Durability::Quorum).await;
+        ensure(&cluster, put.is_some(), "four extra nodes took the first three with them");
+        check_final_state(&cluster).await;
+        (cluster, Duration::ZERO)
+    });
 }

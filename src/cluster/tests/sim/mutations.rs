@@ -9,6 +9,7 @@ use stegcluster_host::sim::mutation::Bug;
 
 use crate::cluster::Cluster;
 use crate::faults::Fault;
+use crate::members;
 use crate::properties::liveness;
 use crate::run::{RunOptions, RunResult, run, scenario};
 use crate::schedule::FaultMix;
@@ -29,11 +30,14 @@ fn assert_caught(bug: Bug, mix: FaultMix, expected: &[&str]) {
     });
 }
 
-/// Calls `run_seed` with one seed after another, until a run fails in the expected way.
+/// Calls `run_seed` with one seed after another, until a run fails in the expected way. A cluster
+/// that merely stays unhealthy does not count: that violation would not point to the bug.
 fn assert_caught_by(bug: Bug, expected: &[&str], run_seed: impl Fn(u64) -> RunResult) {
     for seed in 1..=SEEDS_MAX {
         let outcome = run_seed(seed);
-        if let Some(first) = outcome.violations.first() {
+        if let Some(first) = outcome.violations.first()
+            && !first.starts_with(liveness::NOT_HEALTHY)
+        {
             assert!(
                 expected.iter().any(|part| first.contains(part)),
                 "{bug:?} caused an unexpected violation: {}",
@@ -102,8 +106,7 @@ fn entries_that_count_before_they_are_synced_are_caught() {
 
 #[test]
 fn two_snapshots_in_one_generation_are_caught() {
-    // A node whose ledger was deleted may also stop following.
-    let expected = ["lost", "missed", "not the same", "counts", "not healthy"];
+    let expected = ["lost", "missed", "not the same", "counts", "is corrupt"];
     assert_caught(Bug::ReuseGeneration, FaultMix::Snapshots, &expected);
 }
 
@@ -114,12 +117,23 @@ fn a_voter_that_has_not_caught_up_is_caught() {
 
 #[test]
 fn a_removed_node_that_keeps_its_journal_is_caught() {
-    assert_caught(Bug::LeaveWithJournal, FaultMix::Members, &["not healthy"]);
+    let bug = Bug::LeaveWithJournal;
+    assert_caught_by(bug, &["removed without force"], |seed| {
+        scenario(seed, Some(bug), members::remove_a_node_with_a_journal)
+    });
+}
+
+#[test]
+fn solo_mode_on_a_refused_node_is_caught() {
+    let bug = Bug::SoloDespiteRefusal;
+    assert_caught_by(bug, &["although its peers refuse it"], |seed| {
+        scenario(seed, Some(bug), members::recover_beside_a_second_survivor)
+    });
 }
 
 #[test]
 fn a_second_cluster_is_caught() {
-    assert_caught(Bug::FormByMajority, FaultMix::Members, &["two clusters", "not healthy"]);
+    assert_caught(Bug::FormByMajority, FaultMix::Members, &["two clusters"]);
 }
 
 #[test]

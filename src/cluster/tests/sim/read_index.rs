@@ -155,7 +155,7 @@ fn violations(bug: Option<Bug>) -> Vec<String> {
         let propose = || {
             let consensus = consensus.clone();
             process::spawn_on(ips[0], async move {
-                consensus.propose(Command::Upgrade { version: 1 }).await
+                consensus.propose(Command::EndTestRun { run: "none".parse().unwrap() }).await
             })
         };
         let read = || {

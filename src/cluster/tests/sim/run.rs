@@ -53,6 +53,8 @@ pub struct RunStats {
     pub acked_solo: usize,
     /// Journal entries that reached the ledger.
     pub drained: u64,
+    /// Records that stopped nodes reported as stranded.
+    pub stranded: u64,
     /// Ids under which two embeds were acknowledged.
     pub conflicts: u32,
     /// Linearizable reads rejected in solo mode.
@@ -166,6 +168,7 @@ fn collect_result(cluster: &Cluster, simulated: Duration, recovery_max: Duration
         solos: checks.solo.activations,
         acked_solo: checks.records.acked_solo(),
         drained: checks.solo.drained + cluster.drained(),
+        stranded: checks.stranded,
         conflicts: checks.records.conflicts,
         rejected_reads: checks.solo.rejected_reads,
         solo_checks: checks.solo.compared,
@@ -185,7 +188,12 @@ fn collect_result(cluster: &Cluster, simulated: Duration, recovery_max: Duration
 /// Alternates between faults and stable periods, while clients write and read.
 async fn random_run(seed: u64, mix: FaultMix) -> (Arc<Cluster>, Duration) {
     let mut schedule = Schedule::new(seed, mix);
-    let cluster = Cluster::with_spares(&schedule.solo_after, SPARES, schedule.snapshots);
+    let cluster = Cluster::with_spares(
+        &schedule.solo_after,
+        SPARES,
+        Some(schedule.twin_of),
+        schedule.snapshots,
+    );
     let cluster = Arc::new(cluster);
     trace::line(format_args!(
         "{} hosts, {:?}, solo after {:?}, {} writers, burst of {}",
@@ -262,11 +270,15 @@ async fn run_schedule(schedule: &mut Schedule, cluster: &Arc<Cluster>) -> Durati
             cluster.write_tasks.lock().unwrap().push(writing);
         }
         let leader = cluster.leader();
-        state.leader = leader.unwrap_or(0);
+        state.leader = leader.map_or(0, |index| cluster.hosts[index].twin_of.unwrap_or(index));
         // A host can be added only to an existing cluster.
-        state.spare = leader.and_then(|_| cluster.hosts.iter().position(|host| host.is_outside()));
-        state.members =
-            (0..cluster.hosts.len()).filter(|host| !cluster.hosts[*host].is_outside()).collect();
+        state.spare = leader.and_then(|_| {
+            cluster.hosts.iter().position(|host| host.is_outside() && host.twin_of.is_none())
+        });
+        let is_member = |index: &usize| {
+            !cluster.hosts[*index].is_outside() && cluster.hosts[*index].twin_of.is_none()
+        };
+        state.members = (0..cluster.hosts.len()).filter(is_member).collect();
         let episode = schedule.episode(state.clone());
         if state.healthy && schedule.chance(60) {
             run_stable_period(schedule, cluster, &episode).await;
@@ -277,7 +289,7 @@ async fn run_schedule(schedule: &mut Schedule, cluster: &Arc<Cluster>) -> Durati
         state.disk_lost |= episode.faults.iter().chain(&episode.reaction).any(Fault::loses_disk);
         // Often the next fault comes before the cluster has recovered. After `recover`, always
         // wait: all other hosts are new and must copy the remaining data.
-        let recovered = episode.faults.iter().any(|fault| matches!(fault, Fault::Recover(_)));
+        let recovered = matches!(episode.reaction, Some(Fault::Recover(_)));
         if recovered || schedule.chance(60) {
             state.healthy = await_recovery(cluster, &mut longest).await;
         } else {

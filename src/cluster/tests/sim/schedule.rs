@@ -41,7 +41,7 @@ pub enum FaultMix {
     Solo,
     /// Only brief leader outages.
     BriefOutages,
-    /// Members are added and removed while nodes fail.
+    /// Members are added, removed, replaced and cloned while nodes fail.
     Members,
     /// Lagging nodes receive snapshots, with slow disks and connection resets.
     Snapshots,
@@ -62,8 +62,8 @@ impl FaultMix {
     }
 }
 
-/// Number of hosts that are not members at first.
-pub const SPARES: usize = 1;
+/// Number of hosts that are not members at first: one that an operator can add, and the twin.
+pub const SPARES: usize = 2;
 /// Percentage of episodes in which a disk is lost or the members change, if the mix allows it.
 const MEMBERSHIP_PERCENT: u64 = 28;
 /// Percentage of episodes long enough to trigger solo mode.
@@ -78,6 +78,8 @@ pub struct Schedule {
     /// The current members, initially the founders.
     members: Vec<usize>,
     pub hosts: usize,
+    /// The founder that has a twin.
+    pub twin_of: usize,
     /// Each host's delay before solo mode. `None` disables solo mode.
     pub solo_after: Vec<Option<Duration>>,
     pub snapshots: SnapshotConfig,
@@ -103,7 +105,13 @@ pub struct Schedule {
 impl Schedule {
     pub fn new(seed: u64, mix: FaultMix) -> Self {
         let mut rng = Rng::new(seed ^ 0x5eed_5eed_5eed_5eed);
-        let hosts = if rng.chance(65) { 3 } else { 5 };
+        let has_non_voters = matches!(mix, FaultMix::Members | FaultMix::Solo) && rng.chance(20);
+        let hosts = match rng.chance(65) {
+            _ if has_non_voters => 7,
+            true => 3,
+            false => 5,
+        };
+        let twin_of = rng.range(0..=hosts as u64 - 1) as usize;
         // Half of the runs compact the log often, so that nodes need snapshots.
         let snapshots = if mix == FaultMix::Snapshots || rng.chance(50) {
             SnapshotConfig { every_entries: 20, keep_entries: 10 }
@@ -127,6 +135,7 @@ impl Schedule {
             mix,
             members: (0..hosts).collect(),
             hosts,
+            twin_of,
             solo_after,
             snapshots,
             episodes,
@@ -186,10 +195,26 @@ impl Schedule {
         };
         if members > 0 && self.rng.chance(members) {
             let host = self.victim(leader);
-            match (self.rng.range(0..=14), state.spare) {
+            match (self.rng.range(0..=19), state.spare) {
                 // Only founders can be recovered, because the others must find the host in their
                 // configuration.
-                (0, _) if state.healthy && host < self.hosts => faults = vec![Fault::Recover(host)],
+                (0, _) if state.healthy && host < self.hosts => {
+                    faults.retain(Fault::is_partition);
+                    reaction = Some(Fault::Recover(host));
+                }
+                (15..=17, _) if state.healthy && self.members.contains(&self.twin_of) => {
+                    // Often the old machine has records from solo mode.
+                    if self.rng.chance(60) {
+                        faults.insert(0, Fault::Isolate(self.twin_of));
+                    }
+                    reaction = Some(Fault::Replace(self.rng.range(0..=3000)));
+                }
+                (18..=19, _) if state.healthy && self.members.contains(&self.twin_of) => {
+                    if self.rng.chance(40) {
+                        faults.insert(0, Fault::Isolate(self.twin_of));
+                    }
+                    faults.insert(0, Fault::Clone);
+                }
                 (1..=3, Some(spare)) => faults.insert(0, Fault::Add(spare)),
                 (1..=5, _) if !state.disk_lost => {
                     // Prefer to remove a host that appears dead.
@@ -242,7 +267,7 @@ impl Schedule {
             FaultMix::Power => *self.rng.pick(&[2, 3, 3, 15, 15]),
             FaultMix::Solo => *self.rng.pick(&[6, 7, 8, 9, 9, 10, 10, 11]),
             FaultMix::Partitions => *self.rng.pick(&[4, 4, 5, 6, 7, 8, 9, 10, 11, 22, 23]),
-            FaultMix::Members => *self.rng.pick(&[0, 1, 1, 2, 4, 9, 9, 14]),
+            FaultMix::Members => *self.rng.pick(&[0, 1, 1, 2, 4, 9, 9, 10, 14]),
             FaultMix::Snapshots => *self.rng.pick(&[1, 2, 9]),
         };
         match kind {

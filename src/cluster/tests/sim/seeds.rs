@@ -22,7 +22,7 @@ const PROGRESS_INTERVAL: u64 = 250;
 /// With this many runs, every kind of fault must occur.
 const COVERAGE_RUNS: u64 = 150;
 /// Number of `Fault` variants that `schedule` generates.
-const FAULT_KINDS: usize = 30;
+const FAULT_KINDS: usize = 32;
 /// Number of trace lines to show for a failed run.
 const TRACE_TAIL_LINES: usize = 60;
 
@@ -65,6 +65,7 @@ impl Totals {
         total.solos += stats.solos;
         total.acked_solo += stats.acked_solo;
         total.drained += stats.drained;
+        total.stranded += stats.stranded;
         total.conflicts += stats.conflicts;
         total.rejected_reads += stats.rejected_reads;
         total.solo_checks += stats.solo_checks;
@@ -89,6 +90,7 @@ impl Totals {
              by a quorum, {} unknown, {} durability checks, {} snapshots, {} linearizable reads, \
              {} elections, {} votes, {} stable periods, {} \"can lose\" checks, recovered within \
              {:.1} s, faults {:?}; solo mode: {} activations, {} records acknowledged, {} drained, \
+             {} reported as stranded, \
              {} id conflicts, {} linearizable reads rejected, {} Raft state checks",
             elapsed.as_secs_f64(),
             *runs as f64 * 60.0 / elapsed.as_secs_f64(),
@@ -107,6 +109,7 @@ impl Totals {
             stats.solos,
             stats.acked_solo,
             stats.drained,
+            stats.stranded,
             stats.conflicts,
             stats.rejected_reads,
             stats.solo_checks,
@@ -172,6 +175,7 @@ fn every_property_holds_for_all_seeds() {
             "solo mode was never exercised"
         );
         assert!(stats.conflicts > 0 && stats.rejected_reads > 0 && stats.solo_checks > 0);
+        assert!(stats.stranded > 0, "no node stopped with a journal");
         assert!(stats.losses > 0, "\"can lose\" was never tested");
         assert_eq!(stats.faults.len(), FAULT_KINDS, "not every kind of fault: {:?}", stats.faults);
     }

@@ -13,10 +13,10 @@ use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use stegcluster_api::cluster::{ClusterStatus, NodeCondition, NodeStatus};
 use stegcluster_api::ident::{NodeName, RaftId, Term};
+use stegcluster_cluster::ledger::membership::Membership;
 use stegcluster_cluster::peer::PeerError;
 use stegcluster_cluster::peer::link::Lane;
 use stegcluster_cluster::peer::routes::{Access, Routes};
-use stegcluster_cluster::raft::Consensus;
 use stegcluster_cluster::replica::Replica;
 use stegcluster_host::clock;
 use stegcluster_host::observe::activity::ActivityFlag;
@@ -27,7 +27,7 @@ use super::links;
 use super::liveness::{STATUS_AGE_MAX, refresh_status};
 use super::machine::{self, MachineWatch};
 use super::missing_files::StatusMessage;
-use super::non_members::RemovedNodes;
+use super::non_members;
 use super::readiness::CatchUp;
 use super::security::NodeCredentials;
 use super::usage::update_usage;
@@ -93,12 +93,11 @@ pub struct StatusPublisher {
     readers: ActivityFlag,
     /// Active while the published status is current.
     pub refreshes: ActivityFlag,
-    /// True while this node is a voter that has caught up.
+    /// True while this node is a member that has caught up.
     pub is_caught_up: Arc<AtomicBool>,
     started: clock::Instant,
     tenure: Arc<Mutex<Option<LeaderTenure>>>,
     peers: Arc<Mutex<PeerMap>>,
-    removed: RemovedNodes,
     published: watch::Sender<Arc<ClusterStatus>>,
     machine: Arc<Mutex<MachineWatch>>,
 }
@@ -123,7 +122,6 @@ impl StatusPublisher {
             started: clock::now(),
             tenure: Arc::default(),
             peers: Arc::default(),
-            removed: RemovedNodes::default(),
             published: watch::Sender::default(),
         };
         let own = publisher.own_status();
@@ -166,8 +164,8 @@ impl StatusPublisher {
         futures_util::future::join_all(requests).await;
     }
 
-    /// Publishes a status after each poll, and whenever the leader, the detector's verdict, solo
-    /// mode or this node's condition changes. Runs until the node stops.
+    /// Publishes a status after each poll, and whenever the leader, the detector's verdict, or
+    /// this node's state or condition changes. Runs until the node stops.
     pub async fn publish(self) {
         let (responded, responses) = watch::channel(());
         // Run concurrently, so that an unresponsive peer does not delay a leader update.
@@ -176,7 +174,6 @@ impl StatusPublisher {
             () = self.sample_usage() => {}
             () = self.watch_machine(&responded) => {}
             () = refresh_status(&self.replica, &responded, &self.refreshes) => {}
-            () = self.removed.track(&self.replica) => {}
             () = self.publish_changes(responses) => {}
         }
     }
@@ -264,7 +261,7 @@ impl StatusPublisher {
     async fn publish_changes(&self, mut responses: watch::Receiver<()>) {
         let mut views = self.replica.views.subscribe();
         let mut verdicts = self.replica.verdict.subscribe();
-        let mut solo = self.replica.solo.subscribe();
+        let mut states = self.replica.state.subscribe();
         let mut conditions = self.replica.health.subscribe();
         let mut healthy: BTreeMap<NodeName, bool> = BTreeMap::new();
         let mut catch_up = CatchUp::default();
@@ -273,7 +270,7 @@ impl StatusPublisher {
                 responded = responses.changed() => responded,
                 changed = views.changed() => changed,
                 changed = verdicts.changed() => changed,
-                changed = solo.changed() => changed,
+                changed = states.changed() => changed,
                 changed = conditions.changed() => changed,
                 () = catch_up.wait_for_target(&self.replica.views) => Ok(()),
             };
@@ -305,14 +302,14 @@ impl StatusPublisher {
                     self.report_health(node);
                 }
             }
-            let votes = self.replica.consensus.get().is_some_and(Consensus::is_full_voter);
-            self.is_caught_up.store(catch_up.update(&status, votes), Ordering::Relaxed);
+            self.is_caught_up.store(catch_up.update(&status), Ordering::Relaxed);
             self.published.send_replace(Arc::new(status));
         }
     }
 
     fn update_warnings(&self) {
         self.replica.warnings.check_log();
+        non_members::update_warnings(&self.replica);
         let Some(consensus) = self.replica.consensus.get() else { return };
         let peers = itertools::join(consensus.diverged_peers(), ", ");
         if peers.is_empty() {
@@ -368,7 +365,9 @@ impl StatusPublisher {
         let config = &self.replica.config;
         let view = self.replica.views.borrow();
         let members = view.members.iter().map(|it| (&it.name, &it.http_addr, &it.raft_addr));
-        let configured = config.nodes().filter(|(name, ..)| !self.removed.contains(name));
+        let is_removed =
+            |name| non_members::membership(&self.replica, name) == Some(Membership::Removed);
+        let configured = config.nodes().filter(|(name, ..)| !is_removed(name));
         // A member's addresses replace the configured ones.
         let others = configured.chain(members).filter(|(name, ..)| **name != config.id);
         others.map(|(name, http, raft)| (name.clone(), (http.clone(), raft.clone()))).collect()

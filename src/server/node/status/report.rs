@@ -8,35 +8,23 @@ use stegcluster_api::cluster::{
 };
 use stegcluster_api::ident::{NodeName, RaftId, Term};
 use stegcluster_api::machine::address_changes;
-use stegcluster_cluster::detector::Liveness;
-use stegcluster_cluster::raft::Consensus;
-use stegcluster_cluster::view::LeaderView;
+use stegcluster_cluster::ledger::membership::Membership;
+use stegcluster_cluster::state::NodeState;
+use stegcluster_cluster::view::{LeaderView, VOTERS_MAX};
 use stegcluster_host::auth::ClusterSecret;
 use stegcluster_host::clock;
 
 use super::{LeaderTenure, PeerMap, PeerStatus, StatusPublisher, UNHEALTHY_AFTER};
-use crate::node::links;
 use crate::node::readiness::role_without_cluster;
+use crate::node::{links, non_members};
 
 impl StatusPublisher {
-    fn mode(&self, consensus: Option<&Consensus>, view: &LeaderView) -> NodeMode {
-        if self.pause.is_paused() {
-            return NodeMode::Faulted;
-        }
+    /// Returns the mode of a node in `state`, or `Faulted` if an injected fault hides it.
+    fn mode(&self, state: &NodeState) -> NodeMode {
         // Report solo mode even if an injected network fault caused it, because clients need to
         // know.
-        if self.replica.solo.is_on() {
-            return NodeMode::Solo;
-        }
-        if self.replica.links.faults().is_isolated() {
-            return NodeMode::Faulted;
-        }
-        let voter = is_voter(view);
-        match consensus {
-            None => NodeMode::Forming,
-            Some(_) if voter => NodeMode::Normal,
-            Some(_) => NodeMode::Joining,
-        }
+        let is_isolated = self.replica.links.faults().is_isolated() && *state != NodeState::Solo;
+        if self.pause.is_paused() || is_isolated { NodeMode::Faulted } else { state.mode() }
     }
 
     pub(super) fn own_status(&self) -> NodeStatus {
@@ -45,10 +33,11 @@ impl StatusPublisher {
         let config = &self.replica.config;
         let mut own =
             NodeStatus::unknown(config.id.clone(), &config.advertise, &config.raft_advertise);
-        own.mode = self.mode(consensus, &view);
+        let state = self.replica.state.get();
+        own.mode = self.mode(&state);
         let condition = self.replica.health.condition();
         let disk_healthy = matches!(condition, NodeCondition::Healthy | NodeCondition::NoQuorum);
-        own.healthy = own.mode != NodeMode::Faulted && disk_healthy;
+        own.healthy = disk_healthy && !matches!(own.mode, NodeMode::Faulted | NodeMode::Rejected);
         own.responds = true;
         self.machine.lock().describe(&mut own);
         own.condition = Some(condition);
@@ -57,7 +46,7 @@ impl StatusPublisher {
             own.write_age_ms =
                 consensus.writing_since().map(|since| clock::millis(since.elapsed()));
             own.transferring = consensus.is_transferring();
-            if !self.has_quorum(&view) {
+            if !state.has_quorum() {
                 own.denied = consensus.denials();
             }
             let head = consensus.head();
@@ -65,7 +54,7 @@ impl StatusPublisher {
         }
         own.last_log = view.last_log;
         own.raft_id = view.me.map(|me| me.0);
-        own.voter = own.mode == NodeMode::Normal || (own.mode == NodeMode::Solo && is_voter(&view));
+        own.voter = own.mode != NodeMode::Faulted && is_voter(&view);
         own.term = view.term.0;
         own.leader = view.leader_member().map(|leader| leader.name.clone());
         if own.mode == NodeMode::Solo {
@@ -103,7 +92,7 @@ impl StatusPublisher {
     pub(super) fn cluster_status(&self, own: NodeStatus, peers: &PeerMap) -> ClusterStatus {
         let view = Arc::clone(&self.replica.views.borrow());
         // A solo node reports no leader, even if it still receives heartbeats.
-        let leader = view.leader_member().filter(|_| own.mode != NodeMode::Solo);
+        let leader = if own.mode == NodeMode::Solo { None } else { view.leader_member() };
         let mut nodes = vec![own];
         for (name, (http_addr, raft_addr)) in self.peer_addrs() {
             let peer = peers.get(&name).cloned().unwrap_or_default();
@@ -127,19 +116,26 @@ impl StatusPublisher {
             }
         }
         let voters_up = nodes.iter().filter(|node| node.voter && node.healthy).count();
-        let quorum = self.has_quorum(&view);
+        let quorum = self.replica.state.get().has_quorum();
         let spare = |voters: usize| voters.saturating_sub(view.quorum_size()) as u32;
         // Also count the healthy voters, because the leader's figure may not reflect a recent
         // failure.
         let can_lose = if quorum { view.can_lose().min(spare(voters_up)) } else { 0 };
         let is_healthy = |node: &NodeStatus| {
             let is_member = view.members.iter().any(|member| member.name == node.id);
-            !is_member || (node.healthy && node.voter && node.mode != NodeMode::Solo)
+            let has_place = node.voter || view.voters().count() >= VOTERS_MAX;
+            !is_member
+                || (node.healthy && has_place && node.mode == NodeMode::Normal && node.journal == 0)
         };
-        let healthy =
-            quorum && can_lose == spare(view.voters().count()) && nodes.iter().all(is_healthy);
+        let is_changing =
+            !non_members::names(&self.replica, |it| matches!(it, Membership::Leaving { .. }))
+                .is_empty();
+        let healthy = quorum
+            && !is_changing
+            && can_lose == spare(view.voters().count())
+            && nodes.iter().all(is_healthy);
         let config = &self.replica.config;
-        let advertised = view.is_leader().then_some(&config.advertise);
+        let advertised = if view.is_leader() { Some(&config.advertise) } else { None };
         ClusterStatus {
             cluster_name: config.cluster_name.clone(),
             cluster_uuid: self.replica.links.sender().cluster(),
@@ -154,7 +150,9 @@ impl StatusPublisher {
             warnings: [self.credentials.warnings(), self.replica.warnings.list()].concat(),
             access: if config.tokens.is_some() { AuthMode::Tokens } else { AuthMode::Open },
             nodes,
-            invited: self.replica.consensus.get().map_or_else(Vec::new, |it| it.open_invitations()),
+            invited: non_members::names(&self.replica, |it| {
+                matches!(it, Membership::Invited { .. })
+            }),
         }
     }
 
@@ -166,23 +164,6 @@ impl StatusPublisher {
             known.unwrap_or_else(|| LeaderTenure { leader, term, since_ms: clock::unix_ms() });
         *tenure = Some(now);
         Some(now.since_ms)
-    }
-
-    fn has_quorum(&self, view: &LeaderView) -> bool {
-        let replica = &self.replica;
-        if replica.links.faults().is_isolated() || replica.solo.is_on() || !view.is_committing() {
-            return false;
-        }
-        let Some(consensus) = replica.consensus.get() else { return false };
-        let lease_ms = replica.config.timings.election_timeout_max_ms as f64;
-        if view.is_leader() {
-            let stuck = replica.health.condition() == NodeCondition::StuckDisk;
-            let acked = consensus.role().1.is_some_and(|ms| ms < lease_ms);
-            return !stuck && (view.voters().count() <= 1 || acked);
-        }
-        let dead = matches!(replica.verdict.liveness(), Liveness::Dead(_));
-        let recent = replica.contact.age().is_some_and(|age| clock::millis(age) < lease_ms);
-        view.leader.is_some() && !dead && recent
     }
 }
 
@@ -214,7 +195,7 @@ fn peer_status(
     let member = view.members.iter().find(|member| member.name == name);
     node.voter = member.is_some_and(|member| member.voter);
     // Use the peer's self-reported Raft id only while the membership is unknown.
-    let known = view.members.is_empty().then_some(node.raft_id).flatten();
+    let known = if view.members.is_empty() { node.raft_id } else { None };
     node.raft_id = member.map(|member| member.raft_id.0).or(known);
     let leads = member.is_some_and(|member| view.leader == Some(member.raft_id));
     if leads {

@@ -1,10 +1,14 @@
 //! Checks liveness: within a bounded time after the last fault, the cluster has one leader, and
-//! every member is a voter and can write.
+//! every member has its place and can write.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use stegcluster_api::ident::{RaftId, Term};
+use stegcluster_api::ident::{NodeName, RaftId, Term};
+use stegcluster_cluster::ledger::membership::IdStatus;
+use stegcluster_cluster::raft::Consensus;
+use stegcluster_cluster::state::NodeState;
+use stegcluster_cluster::view::LeaderView;
 use stegcluster_host::{clock, sim};
 
 use crate::cluster::Cluster;
@@ -13,25 +17,36 @@ use crate::host::NodeHandle;
 /// Maximum time from the last fault to a healthy cluster. It allows for a wiped node's rejoin and
 /// for TCP retransmission backoff.
 pub const RECOVERY_TIMEOUT: Duration = Duration::from_secs(15);
+/// The beginning of the violation of liveness.
+pub const NOT_HEALTHY: &str = "not healthy";
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Returns the agreed leader and term, if the cluster is healthy and all journals are drained.
 pub fn healthy_leader(cluster: &Cluster) -> Option<(RaftId, Term)> {
-    let is_solo = |running: NodeHandle| {
-        running.replica.solo.is_on() || running.replica.journal.size().records > 0
-    };
-    let mut running = cluster.members().filter_map(|host| host.running());
-    let leaving = Arc::strong_count(&cluster.removals) > 1
+    let is_changing = Arc::strong_count(&cluster.changes) > 1
         || cluster.hosts.iter().any(|host| !host.is_wanted() && !host.is_outside());
-    let spare = (cluster.members().count() as u32 - 1) / 2;
-    let healthy = cluster.members().filter_map(|host| host.running()).all(|running| {
-        let view = running.replica.views.borrow();
-        view.is_committing() && view.can_lose() == spare
-    });
-    agreed_leader(cluster).filter(|_| healthy && !leaving && !running.any(is_solo))
+    let spare = (cluster.voters() as u32 - 1) / 2;
+    let is_healthy = |running: NodeHandle| {
+        let replica = running.replica;
+        let view = replica.views.borrow();
+        replica.state.get() == NodeState::Member { has_quorum: true }
+            && replica.journal.size().records == 0
+            && view.is_committing()
+            && view.can_lose() == spare
+            && replica.consensus.get().is_some_and(|it| has_only_active_members(it, &view))
+    };
+    if is_changing || !cluster.members().filter_map(|host| host.running()).all(is_healthy) {
+        return None;
+    }
+    agreed_leader(cluster)
 }
 
-/// Returns the agreed leader and term, if all expected members are running and are the only voters.
+fn has_only_active_members(consensus: &Consensus, view: &LeaderView) -> bool {
+    let table = consensus.table();
+    view.members.iter().all(|member| table.status(&member.name, member.raft_id) == IdStatus::Active)
+}
+
+/// Returns the agreed leader and term, if all expected members are running and are the only ones.
 pub fn agreed_leader(cluster: &Cluster) -> Option<(RaftId, Term)> {
     let mut agreed = None;
     for host in cluster.members() {
@@ -42,12 +57,12 @@ pub fn agreed_leader(cluster: &Cluster) -> Option<(RaftId, Term)> {
         let view = running.replica.views.borrow().clone();
         let leader = view.leader?;
         let me = view.me?;
-        let voters: Vec<_> = view.voters().map(|voter| voter.name.clone()).collect();
-        let all = cluster.members().all(|host| voters.contains(&host.name));
-        let complete = view.quorum
-            && all
-            && voters.len() == cluster.members().count()
-            && view.member(me).is_some_and(|member| member.name == host.name && member.voter);
+        let is_listed = |name: &NodeName| view.members.iter().any(|member| member.name == *name);
+        let complete = view.has_leader
+            && cluster.members().all(|host| is_listed(&host.name))
+            && view.members.len() == cluster.members().count()
+            && view.voters().count() == cluster.voters()
+            && view.member(me).is_some_and(|member| member.name == host.name);
         if !complete || *agreed.get_or_insert((leader, view.term)) != (leader, view.term) {
             return None;
         }
@@ -63,9 +78,13 @@ pub async fn await_healthy(cluster: &Cluster) -> Option<(RaftId, Term)> {
             return Some(agreed);
         }
         if started.elapsed() > RECOVERY_TIMEOUT {
-            let views: Vec<_> = cluster.members().map(describe).collect();
+            let corruptions: Vec<_> =
+                cluster.hosts.iter().filter_map(|host| host.corruption()).collect();
+            cluster.checks.lock().report(corruptions);
+            let inside = cluster.hosts.iter().filter(|host| host.is_wanted() || !host.is_outside());
+            let views: Vec<_> = inside.map(describe).collect();
             let s = RECOVERY_TIMEOUT.as_secs();
-            let message = format!("not healthy {s} s after the last fault: {}", views.join("; "));
+            let message = format!("{NOT_HEALTHY} {s} s after the last fault: {}", views.join("; "));
             cluster.checks.violation(message);
             return None;
         }
@@ -85,15 +104,14 @@ fn describe(host: &Arc<crate::host::Host>) -> String {
         .map(|m| format!("{}{}{}", m.name, m.raft_id, if m.voter { "" } else { " learner" }))
         .collect();
     format!(
-        "{} (member {:?}) sees leader {:?} of term {}, quorum {}, members {}, solo {}, {} in the \
+        "{} (member {:?}) sees leader {:?} of term {}, members {}, {:?}, {} in the \
          journal",
         host.name,
         view.me.map(|me| me.0),
         view.leader.map(|leader| leader.0),
         view.term,
-        view.quorum,
         members.join(" "),
-        running.replica.solo.is_on(),
+        running.replica.state.get(),
         running.replica.journal.size().records
     )
 }

@@ -6,6 +6,7 @@ mod durability;
 mod leaders;
 mod lease;
 pub mod liveness;
+pub mod membership;
 mod reads;
 mod records;
 mod solo;
@@ -13,6 +14,7 @@ mod terms;
 pub mod tolerance;
 mod voters;
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use stegcluster_api::ident::{ClusterUuid, NodeName};
@@ -49,6 +51,12 @@ pub struct Checkers {
     pub voters: VoterChecker,
     /// How often `tolerance` killed nodes.
     pub losses: u32,
+    /// The cluster that `recover` has replaced. A survivor may still run in it.
+    pub lost_cluster: Option<ClusterUuid>,
+    /// The nodes whose latest removal was forced, so that they may leave with a journal.
+    pub forced_removals: BTreeSet<NodeName>,
+    /// The number of records that stopped nodes have reported as stranded.
+    pub stranded: u64,
     violations: Vec<String>,
 }
 
@@ -61,12 +69,15 @@ impl Checks {
     pub fn observe(&self, node: &NodeName, cluster: Option<ClusterUuid>, view: &Arc<LeaderView>) {
         let leader = view.leader.map_or(0, |leader| leader.0);
         trace::line(format_args!(
-            "{node} sees leader {leader} of term {}, quorum {}, log {}, committed {}, applied {}",
-            view.term, view.quorum, view.last_log, view.committed, view.applied
+            "{node} sees leader {leader} of term {}, has leader {}, log {}, committed {}, applied {}",
+            view.term, view.has_leader, view.last_log, view.committed, view.applied
         ));
         let mut inner = self.lock();
         let inner = &mut *inner;
-        let led = cluster.filter(|_| view.is_leader());
+        if cluster.is_some() && cluster == inner.lost_cluster {
+            return;
+        }
+        let led = if view.is_leader() { cluster } else { None };
         let violations = [
             led.and_then(|cluster| inner.voters.observe(cluster, view, &inner.durability)),
             inner.solo.observe(node, view),

@@ -1,10 +1,10 @@
 //! Checks that a learner is promoted only after it has caught up. Otherwise, commits that need the
-//! new voter would block until its snapshot arrives.
+//! new voter would block until its snapshot arrives. Also checks the number of voters.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use stegcluster_api::ident::{ClusterUuid, RaftId};
-use stegcluster_cluster::view::LeaderView;
+use stegcluster_cluster::view::{LeaderView, VOTERS_MAX};
 
 use super::DurabilityChecker;
 
@@ -33,6 +33,9 @@ impl VoterChecker {
             return None;
         }
         self.joined += added.len() as u32;
+        if !added.is_empty() && voters.len() > VOTERS_MAX {
+            return Some(format!("{added:?} joined the voters, which are now {voters:?}"));
+        }
         added.into_iter().find(|voter| !disks.has_any(cluster, *voter)).map(|voter| {
             let entries = view.committed;
             format!("member {voter} became a voter before it had any of {entries} entries")

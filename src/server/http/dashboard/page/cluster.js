@@ -132,7 +132,7 @@ function fillRow(row, node) {
   setClass(row.role, `pill ${isLeader ? "leader" : node.role === "Candidate" ? "warn" : ""}`);
   row.mode.hidden = node.mode === "normal" || node.role === "Unknown";
   setText(row.mode, node.mode);
-  setClass(row.mode, `pill ${node.mode === "faulted" ? "bad" : "warn"}`);
+  setClass(row.mode, `pill ${["faulted", "rejected", "failed"].includes(node.mode) ? "bad" : "warn"}`);
   setText(row.health, node.responds && node.condition && node.condition !== "healthy" ? node.condition : node.healthy ? "healthy" : "down");
   setClass(row.health, `pill ${!node.healthy ? "bad" : node.condition && node.condition !== "healthy" ? "warn" : "good"}`);
   setText(row.detail, detailOf(node));
@@ -177,7 +177,7 @@ function summary(all) {
   const me = status.nodes.find((node) => node.id === status.node);
   const warnings = (status.warnings ?? []).map(reword).map(sentence).join(" ");
   if (silent) return ["bad", `No node responds. This page shows the state at ${silentSince}; retrying.`];
-  if (["stuck runtime", "missing files"].includes(me?.condition)) return ["bad", warnings];
+  if (["stuck runtime", "missing files"].includes(me?.condition) || me?.mode === "rejected") return ["bad", warnings];
   if (!status.cluster_uuid && warnings) return ["warn", warnings];
   if (me?.mode === "solo") return ["warn", `${me.id} reaches no quorum and is in solo mode. It drains its journal when the others are back.`];
   if (!status.quorum) return ["bad", "No quorum: writes wait until a majority of the voters reach each other."];
@@ -192,6 +192,10 @@ function summary(all) {
   const spare = status.can_lose > 0 ? `${status.can_lose} more may fail` : "the next loss costs the quorum";
   if (faulted.length) return ["warn", `Fault injected: ${list(faulted)}. Restore it under Load and drill.${also}`];
   if (down.length) return ["warn", `${also.trim()} ${sentence(spare)}`];
+  const draining = all.filter((node) => node.journal > 0).map((node) => node.id);
+  if (draining.length) return ["warn", `Records are still in the journal of ${list(draining)}, and not yet in the ledger.`];
+  const leaving = all.filter((node) => node.mode === "leaving").map((node) => node.id);
+  if (leaving.length) return ["warn", `Leaving the cluster: ${list(leaving)}.`];
   if (!status.healthy) return ["warn", `Degraded: not all nodes vote and reach each other. ${sentence(spare)}`];
   if (warnings) return ["quiet", warnings];
   const voters = all.filter((node) => node.voter).length;

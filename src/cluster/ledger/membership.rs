@@ -1,0 +1,322 @@
+//! The membership table: which node names belong to the cluster, and with which Raft id. Begin
+//! with [`MembershipTable::after`], which has all transitions.
+//!
+//! ```text
+//!              Invite                    Join                  Leave
+//!  (no entry) ───────▶ Invited ───────────────────▶ Active ──────────▶ Leaving
+//!      │                ▲  │                        ▲ │ ▲ │               │
+//!      └────────────────│──│────────── Join ────────┘ │ └─┘ Join          │
+//!                Invite │  │ Remove                   │ Remove            │ Remove
+//!                       │  ▼                          │                   │
+//!                      Removed ◀──────────────────────┴───────────────────┘
+//! ```
+//!
+//! The table is the only source of these facts. Raft's configuration follows it
+//! (`membership::converge`). A Raft id is never used twice, so a dismissed id stays dismissed, and
+//! even a stale replica may tell a node that it was removed or replaced.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use stegcluster_api::ident::{InstanceUuid, NodeName, RaftId};
+
+/// The state of one node name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "state", rename_all = "snake_case")]
+pub enum Membership {
+    /// An operator lets a node with this name join.
+    Invited {
+        /// True if the table had no entry for the name. Only such a node may get the cluster
+        /// secret from the leader.
+        is_new: bool,
+    },
+    Active {
+        raft_id: RaftId,
+        /// The data directory that asked for the id. `None` for a founder.
+        instance: Option<InstanceUuid>,
+    },
+    /// The node accepts no records, and drains its journal as a member.
+    Leaving {
+        raft_id: RaftId,
+    },
+    Removed,
+}
+
+impl Membership {
+    /// Returns the Raft id of the node that has the name.
+    pub fn raft_id(self) -> Option<RaftId> {
+        match self {
+            Self::Active { raft_id, .. } | Self::Leaving { raft_id } => Some(raft_id),
+            Self::Invited { .. } | Self::Removed => None,
+        }
+    }
+}
+
+/// A change of one name's [`Membership`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "change", rename_all = "snake_case")]
+pub enum Change {
+    Invite,
+    /// Gives the name and a new Raft id to a data directory. This replaces an active node.
+    Join {
+        instance: InstanceUuid,
+    },
+    Leave,
+    Remove,
+}
+
+/// Why the table does not allow a [`Change`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ChangeError {
+    #[error(
+        "{0} is not a member of this cluster, and is not invited; see stegcluster members list"
+    )]
+    Unknown(NodeName),
+    #[error(
+        "{0} was removed from this cluster. To admit it, run on a member: stegcluster members add \
+         {0}=HOST:PORT"
+    )]
+    Removed(NodeName),
+    #[error(
+        "{0} is still leaving this cluster. Start it with its old data directory, so that it can \
+         drain its journal, or run: stegcluster members remove {0} --force"
+    )]
+    Leaving(NodeName),
+    #[error("{0} is the last member of this cluster")]
+    LastMember(NodeName),
+}
+
+/// What the table says about one Raft id.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum IdStatus {
+    /// This replica of the table is older than the id.
+    #[default]
+    Unknown,
+    Active,
+    Leaving,
+    Removed,
+    /// Another data directory has taken the name.
+    Replaced,
+}
+
+impl IdStatus {
+    /// Returns true if the id has lost its rights for good.
+    pub fn is_dismissed(self) -> bool {
+        matches!(self, Self::Removed | Self::Replaced)
+    }
+}
+
+/// The membership of every name that the cluster has ever admitted or invited.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct MembershipTable {
+    pub(super) names: BTreeMap<NodeName, Membership>,
+    /// All ids that the cluster has used are below this one.
+    pub(super) next_raft_id: RaftId,
+}
+
+impl MembershipTable {
+    /// Returns the entry of `name`.
+    pub fn get(&self, name: &NodeName) -> Option<Membership> {
+        self.names.get(name).copied()
+    }
+
+    /// Returns all entries, sorted by name.
+    pub fn entries(&self) -> impl Iterator<Item = (&NodeName, Membership)> {
+        self.names.iter().map(|(name, membership)| (name, *membership))
+    }
+
+    /// Returns the status of the node that calls itself `name`, and has this Raft id.
+    pub fn status(&self, name: &NodeName, raft_id: RaftId) -> IdStatus {
+        if raft_id >= self.next_raft_id {
+            return IdStatus::Unknown;
+        }
+        let membership = self.get(name);
+        match membership.and_then(Membership::raft_id) {
+            None => IdStatus::Removed,
+            Some(holder) if holder > raft_id => IdStatus::Replaced,
+            // Version 0.2.0 assigns an id some time before the table lists it: see `legacy`.
+            Some(holder) if holder < raft_id => IdStatus::Unknown,
+            Some(_) if matches!(membership, Some(Membership::Leaving { .. })) => IdStatus::Leaving,
+            Some(_) => IdStatus::Active,
+        }
+    }
+
+    /// Returns the membership of `name` after `change`. A repeated change has no further effect.
+    ///
+    /// # Errors
+    /// See [`ChangeError`].
+    pub fn after(&self, name: &NodeName, change: Change) -> Result<Membership, ChangeError> {
+        use Membership::{Active, Invited, Leaving, Removed};
+        match (change, self.get(name)) {
+            (Change::Invite | Change::Join { .. }, Some(Leaving { .. })) => {
+                Err(ChangeError::Leaving(name.clone()))
+            }
+
+            (Change::Invite, None) => Ok(Invited { is_new: true }),
+            (Change::Invite, Some(Removed)) => Ok(Invited { is_new: false }),
+            (Change::Invite, Some(unchanged @ (Invited { .. } | Active { .. }))) => Ok(unchanged),
+
+            (Change::Join { .. }, Some(Removed)) => Err(ChangeError::Removed(name.clone())),
+            (Change::Join { instance }, Some(unchanged @ Active { instance: holder, .. }))
+                if holder == Some(instance) =>
+            {
+                Ok(unchanged)
+            }
+            (Change::Join { instance }, None | Some(Invited { .. } | Active { .. })) => {
+                Ok(Active { raft_id: self.next_raft_id, instance: Some(instance) })
+            }
+
+            (Change::Leave | Change::Remove, None) => Err(ChangeError::Unknown(name.clone())),
+            (Change::Leave | Change::Remove, Some(Active { .. })) if self.active_count() == 1 => {
+                Err(ChangeError::LastMember(name.clone()))
+            }
+            (Change::Leave, Some(Active { raft_id, .. } | Leaving { raft_id })) => {
+                Ok(Leaving { raft_id })
+            }
+            (Change::Leave, Some(Invited { .. } | Removed)) | (Change::Remove, Some(_)) => {
+                Ok(Removed)
+            }
+        }
+    }
+
+    /// Applies `change`, if the table allows it and the entry of `name` is still `expected`. The
+    /// comparison keeps a decision from taking effect after its reasons have changed.
+    pub fn apply(&mut self, name: NodeName, expected: Option<Membership>, change: Change) {
+        if self.get(&name) != expected {
+            return;
+        }
+        if let Ok(membership) = self.after(&name, change) {
+            self.insert(name, membership);
+        }
+    }
+
+    /// Enters each of `founders` that the table lacks as removed. Version 0.1.0 did not record the
+    /// name of a founder that it removed.
+    pub fn add_removed_founders(&mut self, founders: impl IntoIterator<Item = NodeName>) {
+        for name in founders {
+            self.names.entry(name).or_insert(Membership::Removed);
+        }
+    }
+
+    /// Makes `name` the only active node, after `recover`. The names of the other active nodes
+    /// become free, so that empty nodes can take them. Removed names stay barred.
+    pub fn keep_only(&mut self, name: NodeName, raft_id: RaftId) {
+        self.names.retain(|_, membership| !matches!(membership, Membership::Active { .. }));
+        for membership in self.names.values_mut() {
+            if matches!(membership, Membership::Leaving { .. }) {
+                *membership = Membership::Removed;
+            }
+        }
+        self.insert(name, Membership::Active { raft_id, instance: None });
+        assert_eq!(self.active_count(), 1, "a recovered cluster has one member");
+    }
+
+    pub(super) fn insert(&mut self, name: NodeName, membership: Membership) {
+        if let Some(raft_id) = membership.raft_id() {
+            self.reserve(raft_id);
+        }
+        self.names.insert(name, membership);
+    }
+
+    /// Makes sure that no new node gets `raft_id`.
+    pub fn reserve(&mut self, raft_id: RaftId) {
+        self.next_raft_id = self.next_raft_id.max(RaftId(raft_id.0.saturating_add(1)));
+    }
+
+    fn active_count(&self) -> usize {
+        self.names.values().filter(|it| matches!(it, Membership::Active { .. })).count()
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+
+    pub(crate) fn name(number: u64) -> NodeName {
+        format!("n{number}").parse().unwrap()
+    }
+
+    pub(crate) fn join(instance: u128) -> Change {
+        Change::Join { instance: InstanceUuid(Uuid::from_u128(instance)) }
+    }
+
+    /// Returns a table in which `n1` has the Raft id 1, and so on.
+    pub(crate) fn founded(founders: u64) -> MembershipTable {
+        let mut table = MembershipTable::default();
+        for id in 1..=founders {
+            table.insert(name(id), Membership::Active { raft_id: RaftId(id), instance: None });
+        }
+        table
+    }
+
+    pub(crate) fn change(table: &mut MembershipTable, node: u64, change: Change) {
+        table.after(&name(node), change).unwrap();
+        table.apply(name(node), table.get(&name(node)), change);
+    }
+
+    #[test]
+    fn replaced_node_is_dismissed_and_its_id_is_not_reused() {
+        let mut table = founded(3);
+        assert_eq!(table.status(&name(3), RaftId(4)), IdStatus::Unknown);
+        for instance in [7, 7, 8] {
+            change(&mut table, 3, join(instance));
+        }
+        let statuses = [3, 4, 5, 6].map(|id| table.status(&name(3), RaftId(id)));
+        let expected =
+            [IdStatus::Replaced, IdStatus::Replaced, IdStatus::Active, IdStatus::Unknown];
+        assert_eq!(statuses, expected);
+    }
+
+    #[test]
+    fn removed_name_needs_an_invitation_and_its_old_id_stays_dismissed() {
+        let mut table = founded(3);
+        change(&mut table, 3, Change::Leave);
+        assert_eq!(table.status(&name(3), RaftId(3)), IdStatus::Leaving);
+        for refused in [Change::Invite, join(7)] {
+            assert_eq!(table.after(&name(3), refused), Err(ChangeError::Leaving(name(3))));
+        }
+        change(&mut table, 3, Change::Remove);
+        assert_eq!(table.after(&name(3), join(7)), Err(ChangeError::Removed(name(3))));
+        change(&mut table, 3, Change::Invite);
+        assert_eq!(table.get(&name(3)), Some(Membership::Invited { is_new: false }));
+        assert_eq!(table.status(&name(3), RaftId(3)), IdStatus::Removed);
+        change(&mut table, 3, join(7));
+        assert!(table.status(&name(3), RaftId(3)).is_dismissed());
+        assert_eq!(table.status(&name(3), RaftId(4)), IdStatus::Active);
+    }
+
+    #[test]
+    fn last_member_stays() {
+        let mut table = founded(2);
+        change(&mut table, 1, Change::Leave);
+        for last in [Change::Leave, Change::Remove] {
+            assert_eq!(table.after(&name(2), last), Err(ChangeError::LastMember(name(2))));
+        }
+    }
+
+    #[test]
+    fn change_that_was_decided_on_an_older_entry_has_no_effect() {
+        let mut table = founded(3);
+        let seen = table.get(&name(3));
+        change(&mut table, 3, join(7));
+        let before = table.clone();
+        table.apply(name(3), seen, join(8));
+        table.apply(name(3), seen, Change::Remove);
+        assert_eq!(table, before);
+    }
+
+    #[test]
+    fn recovery_frees_the_names_of_lost_members_only() {
+        let mut table = founded(4);
+        change(&mut table, 3, Change::Leave);
+        change(&mut table, 4, Change::Remove);
+        table.keep_only(name(1), RaftId(1));
+        assert_eq!(table.after(&name(2), join(7)).unwrap().raft_id(), Some(RaftId(5)));
+        for barred in [3, 4] {
+            assert_eq!(table.get(&name(barred)), Some(Membership::Removed));
+        }
+    }
+}

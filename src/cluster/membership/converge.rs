@@ -1,0 +1,417 @@
+//! Moves Raft's configuration towards the membership table, one step at a time. Every leader does
+//! this, and keeps no state of its own between two steps. Begin with [`next_step`].
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use stegcluster_api::ident::{FORMAT, NodeName, RaftId};
+#[cfg(feature = "simulation")]
+use stegcluster_host::sim::mutation::{self, Bug};
+
+use super::table_changes::{FormatVeto, Members, MembersError, NodeReports, format_blocker};
+use crate::ledger::membership::{Change, IdStatus, Membership, MembershipTable};
+use crate::raft::{ConfigChange, Consensus};
+use crate::view::{Member, RaftConfig, VOTERS_MAX, majority};
+
+/// The interval between attempts while a step has to wait, for example for a learner to catch up.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// What the leader knows about the nodes, apart from the table and the configuration.
+#[derive(Debug, Clone)]
+struct Observations {
+    leader: RaftId,
+    responding: BTreeSet<RaftId>,
+    caught_up: BTreeSet<RaftId>,
+    reports: NodeReports,
+}
+
+/// The leader's next action.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Step {
+    Configure(ConfigChange),
+    /// The leader itself must go.
+    TransferLeadership,
+    /// The leaving node has drained its journal, and Raft has dropped it.
+    FinishRemoval(NodeName),
+}
+
+/// Returns the next step towards the table, or `None` if there is none or it has to wait.
+fn next_step(table: &MembershipTable, config: &RaftConfig, seen: &Observations) -> Option<Step> {
+    // If a leader fails in joint consensus, commits keep needing the old voters, which may be gone.
+    let voters = config.voter_sets.last()?;
+    if config.voter_sets.len() > 1 {
+        return Some(Step::Configure(ConfigChange::SetVoters(voters.clone())));
+    }
+    // A node that may have moved comes first: the other steps need its responses.
+    update_node(table, config, seen)
+        .or_else(|| drop_node(table, config, voters, seen))
+        .or_else(|| finish_removal(table, config))
+        .or_else(|| add_learner(table, config, seen))
+        .or_else(|| demote(voters, seen))
+        .or_else(|| promote(table, config, voters, seen))
+}
+
+fn update_node(table: &MembershipTable, config: &RaftConfig, seen: &Observations) -> Option<Step> {
+    for listed in &config.members {
+        let Some(report) = seen.reports.get(&listed.raft_id) else { continue };
+        let reported = Member { voter: listed.voter, ..report.member.clone() };
+        if reported != *listed && !table.status(&listed.name, listed.raft_id).is_dismissed() {
+            return Some(Step::Configure(ConfigChange::SetNode(reported)));
+        }
+    }
+    None
+}
+
+/// Returns true if `member` is dismissed, or is leaving and has drained its journal.
+fn must_go(table: &MembershipTable, member: &Member, seen: &Observations) -> bool {
+    match table.status(&member.name, member.raft_id) {
+        IdStatus::Removed | IdStatus::Replaced => true,
+        #[cfg(feature = "simulation")]
+        IdStatus::Leaving if mutation::is_active(Bug::LeaveWithJournal) => true,
+        IdStatus::Leaving => seen.reports.get(&member.raft_id).is_some_and(|it| it.is_drained),
+        IdStatus::Active | IdStatus::Unknown => false,
+    }
+}
+
+/// A voter that must go first becomes a learner. A replaced voter goes before its successor comes:
+/// it does not respond, so the cluster tolerates no fewer failures without it.
+fn drop_node(
+    table: &MembershipTable,
+    config: &RaftConfig,
+    voters: &BTreeSet<RaftId>,
+    seen: &Observations,
+) -> Option<Step> {
+    for member in config.members.iter().filter(|member| must_go(table, member, seen)) {
+        if !member.voter {
+            return Some(Step::Configure(ConfigChange::RemoveLearner(member.raft_id)));
+        }
+        if let Some(step) = without_voter(voters, member.raft_id, seen) {
+            return Some(step);
+        }
+    }
+    None
+}
+
+/// Returns the step that takes the vote from `voter`, if a majority of the others responds.
+fn without_voter(voters: &BTreeSet<RaftId>, voter: RaftId, seen: &Observations) -> Option<Step> {
+    let mut remaining = voters.clone();
+    remaining.remove(&voter);
+    if remaining.intersection(&seen.responding).count() < majority(remaining.len()) {
+        return None;
+    }
+    assert!(!remaining.is_empty(), "a cluster keeps a voter");
+    if voter == seen.leader {
+        return Some(Step::TransferLeadership);
+    }
+    Some(Step::Configure(ConfigChange::SetVoters(remaining)))
+}
+
+fn finish_removal(table: &MembershipTable, config: &RaftConfig) -> Option<Step> {
+    table.entries().find_map(|(name, membership)| match membership {
+        Membership::Leaving { raft_id } if config.member(raft_id).is_none() => {
+            Some(Step::FinishRemoval(name.clone()))
+        }
+        _ => None,
+    })
+}
+
+/// A node's report shows that it has started Raft, and where it runs.
+fn add_learner(table: &MembershipTable, config: &RaftConfig, seen: &Observations) -> Option<Step> {
+    let is_missing = |member: &&Member| {
+        table.status(&member.name, member.raft_id) == IdStatus::Active
+            && config.members.iter().all(|listed| listed.name != member.name)
+    };
+    let missing = seen.reports.values().map(|report| &report.member).find(is_missing)?;
+    Some(Step::Configure(ConfigChange::SetNode(missing.clone())))
+}
+
+/// A cluster has too many voters if it was formed with them, or comes from version 0.2.0. The
+/// earliest members keep their votes.
+fn demote(voters: &BTreeSet<RaftId>, seen: &Observations) -> Option<Step> {
+    if voters.len() <= VOTERS_MAX {
+        return None;
+    }
+    without_voter(voters, *voters.last()?, seen)
+}
+
+fn promote(
+    table: &MembershipTable,
+    config: &RaftConfig,
+    voters: &BTreeSet<RaftId>,
+    seen: &Observations,
+) -> Option<Step> {
+    if voters.len() >= VOTERS_MAX {
+        return None;
+    }
+    let is_ready = |member: &&Member| {
+        !member.voter
+            && table.status(&member.name, member.raft_id) == IdStatus::Active
+            && seen.responding.contains(&member.raft_id)
+            && seen.caught_up.contains(&member.raft_id)
+    };
+    let mut enlarged = voters.clone();
+    enlarged.insert(config.members.iter().find(is_ready)?.raft_id);
+    assert!(enlarged.len() == voters.len() + 1, "only a learner is promoted");
+
+    // Writes must survive the next failure. Two voters cannot meet this rule, and are exempt.
+    let spare = usize::from(enlarged.len() > 2);
+    if enlarged.intersection(&seen.responding).count() < majority(enlarged.len()) + spare {
+        return None;
+    }
+    Some(Step::Configure(ConfigChange::SetVoters(enlarged)))
+}
+
+/// Takes the next step whenever this node leads, and raises the format once all members can read
+/// the new one. Runs until Raft stops.
+///
+/// # Cancel safety
+/// Safe: the next leader continues from the table and the configuration.
+pub async fn converge(members: Members, consensus: Consensus) {
+    let mut views = consensus.views();
+    let mut tables = consensus.tables();
+    let mut reports = members.reports.subscribe();
+    loop {
+        if !views.borrow_and_update().is_leader() {
+            // These nodes may tell another leader something newer.
+            members.reports.send_replace(NodeReports::new());
+            if views.wait_for(|view| view.is_leader()).await.is_err() {
+                return;
+            }
+        }
+        let table = std::sync::Arc::clone(&tables.borrow_and_update());
+        members.reports.send_if_modified(|reports| {
+            reports.retain(|id, report| !table.status(&report.member.name, *id).is_dismissed());
+            false
+        });
+        let config = consensus.raft_config();
+        let all: BTreeSet<RaftId> = config.members.iter().map(|member| member.raft_id).collect();
+        let best_case = Observations {
+            leader: consensus.me(),
+            responding: all.clone(),
+            caught_up: all,
+            reports: reports.borrow_and_update().clone(),
+        };
+        let has_old_format = *consensus.formats().borrow() < FORMAT;
+        let can_raise_format =
+            has_old_format && format_blocker(&consensus, FormatVeto::All).is_none();
+
+        if can_raise_format || next_step(&table, &config, &best_case).is_some() {
+            match take_step(&members).await {
+                Ok(Progress::Stepped) => continue,
+                Ok(Progress::Waiting) => {}
+                Err(cause) => tracing::debug!(%cause, "cannot change the members yet"),
+            }
+        } else if !has_old_format {
+            tokio::select! {
+                changed = views.changed() => if changed.is_err() { return },
+                Ok(()) = tables.changed() => {}
+                Ok(()) = reports.changed() => {}
+            }
+            continue;
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+}
+
+enum Progress {
+    Stepped,
+    Waiting,
+}
+
+async fn take_step(members: &Members) -> Result<Progress, MembersError> {
+    let consensus = members.leader().await?;
+    match members.raise_format(consensus, FormatVeto::All).await {
+        Ok(()) | Err(MembersError::MixedVersions { .. }) => {}
+        Err(error) => return Err(error),
+    }
+    let view = consensus.view();
+    let responding = consensus.responding(view.members.iter()).await;
+    let caught_up = responding.iter().copied().filter(|id| consensus.is_caught_up(*id)).collect();
+    let reports = members.reports.borrow().clone();
+    let seen = Observations { leader: consensus.me(), responding, caught_up, reports };
+    // Another leader may have changed the configuration during the poll.
+    if consensus.view().term != view.term {
+        return Err(MembersError::NotLeader);
+    }
+    let table = consensus.table();
+    let config = consensus.raft_config();
+    match next_step(&table, &config, &seen) {
+        None => return Ok(Progress::Waiting),
+        Some(Step::Configure(change)) => {
+            log_change(&config, &change);
+            consensus.change_config(change).await?;
+        }
+        Some(Step::TransferLeadership) => {
+            let transferred = consensus.transfer_leadership(None).await;
+            transferred.map_err(|error| MembersError::Failed(error.to_string()))?;
+        }
+        Some(Step::FinishRemoval(name)) => {
+            members
+                .change(consensus, &table, &name, Change::Remove, FormatVeto::AllBut(&name))
+                .await?;
+        }
+    }
+    Ok(Progress::Stepped)
+}
+
+fn log_change(config: &RaftConfig, change: &ConfigChange) {
+    match change {
+        ConfigChange::SetNode(member) if config.member(member.raft_id).is_some() => {
+            tracing::info!(peer = %member.name, addr = member.raft_addr, "the node has moved");
+        }
+        ConfigChange::SetNode(member) => {
+            tracing::info!(peer = %member.name, "adding the node as a learner");
+        }
+        ConfigChange::SetVoters(voters) => {
+            let voters = config.members.iter().filter(|member| voters.contains(&member.raft_id));
+            let voters = itertools::join(voters.map(|voter| &voter.name), ", ");
+            tracing::info!(voters, "changing the voters");
+        }
+        ConfigChange::RemoveLearner(raft_id) => {
+            let peer = config.member(*raft_id).map(|member| member.name.as_str());
+            tracing::info!(peer, "dropping the node from Raft's configuration");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::table_changes::NodeReport;
+    use super::*;
+    use crate::ledger::membership::tests::{change, founded, join, name};
+    use crate::view::testing::member;
+
+    /// A table, and a configuration that follows it. `n1` leads.
+    struct Model {
+        table: MembershipTable,
+        config: RaftConfig,
+        seen: Observations,
+    }
+
+    impl Model {
+        fn founded(founders: u64) -> Self {
+            let ids: BTreeSet<RaftId> = (1..=founders).map(RaftId).collect();
+            let members = (1..=founders).map(|id| member(id, name(id).as_str())).collect();
+            let seen = Observations {
+                leader: RaftId(1),
+                responding: ids.clone(),
+                caught_up: ids.clone(),
+                reports: NodeReports::new(),
+            };
+            Self {
+                table: founded(founders),
+                config: RaftConfig { voter_sets: vec![ids], members },
+                seen,
+            }
+        }
+
+        fn report(&mut self, node: u64, is_drained: bool) {
+            let id = self.table.get(&name(node)).and_then(Membership::raft_id).unwrap();
+            let member = Member { voter: false, ..member(id.0, name(node).as_str()) };
+            self.seen.reports.insert(id, NodeReport { member, is_drained });
+            self.seen.responding.insert(id);
+            self.seen.caught_up.insert(id);
+        }
+
+        fn join(&mut self, node: u64) {
+            change(&mut self.table, node, join(u128::from(node)));
+            self.report(node, false);
+        }
+
+        /// Takes all possible steps. Returns the Raft ids of the voters, and those of the learners.
+        fn converge(&mut self) -> [Vec<u64>; 2] {
+            while let Some(step) = next_step(&self.table, &self.config, &self.seen) {
+                let members = &mut self.config.members;
+                match step {
+                    Step::Configure(ConfigChange::SetNode(node)) => {
+                        members.retain(|member| member.raft_id != node.raft_id);
+                        members.push(node);
+                    }
+                    Step::Configure(ConfigChange::SetVoters(voters)) => {
+                        members.iter_mut().for_each(|it| it.voter = voters.contains(&it.raft_id));
+                        self.config.voter_sets = vec![voters];
+                    }
+                    Step::Configure(ConfigChange::RemoveLearner(id)) => {
+                        members.retain(|member| member.raft_id != id);
+                    }
+                    Step::TransferLeadership => {
+                        self.seen.leader = RaftId(self.seen.leader.0 % 2 + 1)
+                    }
+                    Step::FinishRemoval(name) => {
+                        self.table.apply(name.clone(), self.table.get(&name), Change::Remove);
+                    }
+                }
+            }
+            [true, false].map(|voter| {
+                let members = self.config.members.iter().filter(|member| member.voter == voter);
+                members.map(|member| member.raft_id.0).collect()
+            })
+        }
+    }
+
+    #[test]
+    fn leaving_node_stays_a_voter_until_it_has_drained_its_journal() {
+        for node in [1, 3] {
+            let mut model = Model::founded(3);
+            change(&mut model.table, node, Change::Leave);
+            model.report(node, false);
+            assert_eq!(model.converge()[0], [1, 2, 3]);
+            model.report(node, true);
+            let others: Vec<u64> = (1..=3).filter(|id| *id != node).collect();
+            assert_eq!(model.converge(), [others, vec![]]);
+            assert_eq!(model.table.get(&name(node)), Some(Membership::Removed));
+        }
+    }
+
+    #[test]
+    fn voter_stays_while_the_quorum_needs_it() {
+        let mut model = Model::founded(3);
+        change(&mut model.table, 3, Change::Remove);
+        model.seen.responding.remove(&RaftId(2));
+        assert_eq!(model.converge()[0], [1, 2, 3]);
+        model.seen.responding.insert(RaftId(2));
+        assert_eq!(model.converge()[0], [1, 2]);
+    }
+
+    #[test]
+    fn successor_takes_the_place_of_a_replaced_voter() {
+        let mut model = Model::founded(3);
+        model.seen.responding.remove(&RaftId(3));
+        model.join(3);
+        model.seen.caught_up.remove(&RaftId(4));
+        assert_eq!(model.converge(), [vec![1, 2], vec![4]]);
+        model.seen.caught_up.insert(RaftId(4));
+        assert_eq!(model.converge(), [vec![1, 2, 4], vec![]]);
+    }
+
+    #[test]
+    fn learner_waits_if_the_next_failure_would_stop_writes() {
+        let mut model = Model::founded(3);
+        model.seen.responding.remove(&RaftId(3));
+        model.join(4);
+        assert_eq!(model.converge(), [vec![1, 2, 3], vec![4]]);
+    }
+
+    #[test]
+    fn five_nodes_vote_and_a_non_voter_fills_a_vacancy() {
+        let mut grown = Model::founded(3);
+        (4..=7).for_each(|node| grown.join(node));
+        let mut founded_large = Model::founded(7);
+        founded_large.seen.leader = RaftId(7);
+        for mut model in [grown, founded_large] {
+            assert_eq!(model.converge(), [vec![1, 2, 3, 4, 5], vec![6, 7]]);
+            change(&mut model.table, 4, Change::Remove);
+            model.seen.responding.remove(&RaftId(6));
+            assert_eq!(model.converge(), [vec![1, 2, 3, 5, 7], vec![6]]);
+        }
+    }
+
+    #[test]
+    fn joint_configuration_is_finished_first() {
+        let mut model = Model::founded(3);
+        let newer = BTreeSet::from([RaftId(1), RaftId(2)]);
+        model.config.voter_sets.push(newer.clone());
+        let step = next_step(&model.table, &model.config, &model.seen);
+        assert_eq!(step, Some(Step::Configure(ConfigChange::SetVoters(newer))));
+    }
+}

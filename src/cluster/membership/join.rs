@@ -1,0 +1,266 @@
+//! Handles join requests. A node without a Raft id applies for one: see [`JoinHandler::grant_id`]. A
+//! node with one reports to the leader: see [`JoinHandler::take_report`].
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use stegcluster_api::ident::{InstanceUuid, NodeName, RaftId};
+use stegcluster_host::auth::SecretText;
+use stegcluster_host::datadir::SECRET_FILE;
+
+use super::table_changes::{FormatVeto, Members, MembersError, NodeReport};
+use crate::bootstrap::message::{HelloResponse, JOIN, JoinGrant, JoinRequest, JoinResponse};
+use crate::bootstrap::verify::{HELLO, HELLO_TIMEOUT, PeerVerifier};
+use crate::ledger::membership::{Change, IdStatus, Membership};
+use crate::peer::envelope::Envelope;
+use crate::peer::link::{Lane, Link, LinkPool};
+use crate::peer::routes::{Access, Rejection, Routes};
+use crate::raft::Consensus;
+use crate::view::Member;
+
+type JoinResult = Result<JoinResponse, Rejection>;
+
+/// Mounts the handler of join requests.
+pub fn mount(routes: &mut Routes, members: &Members, links: &LinkPool) {
+    let members = members.clone();
+    let verifier = PeerVerifier::new(Arc::clone(&members.acceptor.config), links);
+    routes.json(JOIN, Access::Anyone, move |envelope, join: JoinRequest| async move {
+        if envelope.from != join.name {
+            let reason = format!("{} tried to join as {}", envelope.from, join.name);
+            return Err(Rejection::forbidden(reason));
+        }
+        let Some(consensus) = members.cell.get() else {
+            return Err(Rejection::unavailable("this node belongs to no cluster yet"));
+        };
+        let handler = JoinHandler { members: &members, consensus, join: &join };
+        match join.raft_id {
+            Some(_) if envelope.unauthenticated => Err(needs_secret(&join.name)),
+            Some(raft_id) => handler.take_report(raft_id).await,
+            None => handler.grant_id(&envelope, &verifier).await,
+        }
+    });
+}
+
+fn needs_secret(name: &NodeName) -> Rejection {
+    Rejection::forbidden(format!(
+        "this cluster does not know {name}. To admit it, copy the file cluster.secret from the \
+         data directory of a member to that of {name}, and start {name} again"
+    ))
+}
+
+async fn hello(link: Link) -> Option<HelloResponse> {
+    link.call(HELLO, &None::<InstanceUuid>, HELLO_TIMEOUT).await.ok()
+}
+
+/// One join request, on the node that has received it.
+struct JoinHandler<'a> {
+    members: &'a Members,
+    consensus: &'a Consensus,
+    join: &'a JoinRequest,
+}
+
+impl JoinHandler<'_> {
+    /// Commits a Raft id for the node. It replaces a member with its name, unless that one runs. A
+    /// node without the cluster secret gets it, but only under a name that the cluster has never had.
+    async fn grant_id(&self, envelope: &Envelope, verifier: &PeerVerifier) -> JoinResult {
+        let Self { members, consensus, join } = self;
+        let name = &join.name;
+        let config = &members.acceptor.config;
+        if let Some(theirs) = &join.cluster_name
+            && *theirs != config.cluster_name
+        {
+            let ours = &config.cluster_name;
+            return Err(Rejection::forbidden(format!(
+                "this cluster is called {ours}, and that of {name} is called {theirs}"
+            )));
+        }
+        if envelope.unauthenticated
+            && let Err(cause) = verifier.verify(envelope, join.instance).await
+        {
+            let advice = needs_secret(name).reason;
+            return Err(Rejection::forbidden(format!(
+                "{advice}. {} reports that {cause}",
+                config.id
+            )));
+        }
+        if let Err(error) = members.leader().await {
+            return self.respond_to(error);
+        }
+
+        let table = consensus.table();
+        let change = Change::Join { instance: join.instance };
+        let before = table.get(name);
+        let after = table.after(name, change).map_err(Rejection::forbidden)?;
+        let is_new_name = match before {
+            None | Some(Membership::Invited { is_new: true }) => true,
+            // The node repeats a request whose response was lost.
+            Some(Membership::Active { raft_id, .. }) => {
+                before == Some(after) && !consensus.is_listed(raft_id)
+            }
+            Some(_) => false,
+        };
+        if envelope.unauthenticated && !is_new_name {
+            return Err(needs_secret(name));
+        }
+        if before.is_none() && !self.is_configured().await {
+            return Err(Rejection::forbidden(format!(
+                "no member of this cluster has {name} in its --peers. To admit it, run on a \
+                 member: stegcluster members add {name}=HOST:PORT"
+            )));
+        }
+        self.check_address()?;
+        let replaced =
+            if before == Some(after) { None } else { before.and_then(Membership::raft_id) };
+        if let Some(holder) = replaced
+            && let Some(raft_addr) = self.find_running(holder).await
+        {
+            return Ok(JoinResponse::NameInUse { raft_addr });
+        }
+
+        let raft_id = match members
+            .change(consensus, &table, name, change, FormatVeto::AllBut(name))
+            .await
+        {
+            Ok(membership) => membership.raft_id().expect("a node that has joined has a Raft id"),
+            Err(error) => return self.respond_to(error),
+        };
+        if replaced.is_some() {
+            tracing::warn!(
+                peer = %name,
+                "a node has replaced the member with its name. If the old data directory still \
+                 exists elsewhere, add its solo-mode records with `stegcluster drain`"
+            );
+        }
+        let secret =
+            if envelope.unauthenticated { Some(self.reveal_secret().await?) } else { None };
+        Ok(JoinResponse::Granted(JoinGrant { cluster: consensus.cluster(), raft_id, secret }))
+    }
+
+    /// Notes the node's addresses and journal for `converge`, or tells the node to stop.
+    async fn take_report(&self, raft_id: RaftId) -> JoinResult {
+        let Self { members, consensus, join } = self;
+        // This needs no leader. But the node must keep running while the quorum may depend on it.
+        let status = consensus.table().status(&join.name, raft_id);
+        if consensus.is_expelled(&join.name, raft_id) {
+            return Ok(if status == IdStatus::Replaced {
+                JoinResponse::Replaced
+            } else {
+                JoinResponse::Removed
+            });
+        }
+        let view = consensus.view();
+        if !view.is_leader() || !view.has_leader {
+            return Ok(self.redirect());
+        }
+        if status.is_dismissed() {
+            return Ok(JoinResponse::Admitted);
+        }
+        if status == IdStatus::Unknown {
+            // A new leader may not have applied the node's entry yet.
+            if let Err(error) = members.leader().await {
+                return self.respond_to(error);
+            }
+            if consensus.table().status(&join.name, raft_id) != IdStatus::Unknown {
+                return Ok(self.redirect());
+            }
+            return Err(Rejection::forbidden(format!(
+                "Raft id {raft_id} was not assigned to {}",
+                join.name
+            )));
+        }
+
+        self.check_address()?;
+        let config = consensus.raft_config();
+        let has_moved = config.member(raft_id).is_some_and(|it| it.raft_addr != join.raft_addr);
+        if has_moved && let Some(raft_addr) = self.find_running(raft_id).await {
+            return Ok(JoinResponse::NameInUse { raft_addr });
+        }
+        let member = Member {
+            raft_id,
+            name: join.name.clone(),
+            http_addr: join.http_addr.clone(),
+            raft_addr: join.raft_addr.clone(),
+            voter: false,
+        };
+        let report = NodeReport { member, is_drained: join.is_drained };
+        members
+            .reports
+            .send_if_modified(|reports| reports.insert(raft_id, report.clone()) != Some(report));
+        Ok(JoinResponse::Admitted)
+    }
+
+    fn redirect(&self) -> JoinResponse {
+        let view = self.consensus.view();
+        match view.leader_member() {
+            Some(leader) if !view.is_leader() => {
+                JoinResponse::Redirect { leader: Some(leader.raft_addr.clone()) }
+            }
+            _ => JoinResponse::Redirect { leader: None },
+        }
+    }
+
+    fn respond_to(&self, error: MembersError) -> JoinResult {
+        match error {
+            MembersError::NotLeader => Ok(self.redirect()),
+            MembersError::Table(_) => Err(Rejection::forbidden(error)),
+            _ => Err(Rejection::unavailable(error)),
+        }
+    }
+
+    /// Rejects a node that claims the address of another member.
+    fn check_address(&self) -> Result<(), Rejection> {
+        let JoinRequest { name, raft_addr, .. } = self.join;
+        match self.consensus.address_holder(name, raft_addr) {
+            Some(holder) => Err(Rejection::unavailable(format!("{holder} runs at {raft_addr}"))),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns true if the configuration of this node, or of another member, has the node's name.
+    async fn is_configured(&self) -> bool {
+        let name = &self.join.name;
+        if self.members.acceptor.config.peers.iter().any(|peer| peer.name == *name) {
+            return true;
+        }
+        let view = self.consensus.view();
+        let links = self.consensus.links();
+        let others = view.members.iter().filter(|member| member.raft_id != self.consensus.me());
+        let hellos =
+            others.map(|it| hello(links.to_member(it.raft_id, &it.raft_addr, Lane::Service)));
+        join_all(hellos).await.into_iter().flatten().any(|hello| hello.configured.contains(name))
+    }
+
+    /// Returns the Raft address of the member `holder`, if it runs, and is not the sender.
+    async fn find_running(&self, holder: RaftId) -> Option<String> {
+        let Self { members, consensus, join } = self;
+        let config = &members.acceptor.config;
+        if holder == consensus.me() {
+            let is_sender = join.raft_id == Some(holder) && join.raft_addr == config.raft_advertise;
+            return if is_sender { None } else { Some(config.raft_advertise.clone()) };
+        }
+        let mut addrs = BTreeSet::new();
+        addrs.extend(consensus.raft_config().member(holder).map(|it| it.raft_addr.clone()));
+        addrs.extend(consensus.view().member(holder).map(|it| it.raft_addr.clone()));
+        addrs.extend(members.reports.borrow().get(&holder).map(|it| it.member.raft_addr.clone()));
+        let link = consensus.links().to_member(holder, &join.raft_addr, Lane::Service);
+        let hellos = addrs.iter().map(|addr| hello(link.redirected(addr, &join.name)));
+        let is_other_process = |hello: &HelloResponse| {
+            // A sender with a Raft id also responds at its old address, if only its name has changed.
+            let is_sender = join.raft_id.is_some() && hello.raft_addr == join.raft_addr;
+            hello.name == join.name && hello.cluster == Some(consensus.cluster()) && !is_sender
+        };
+        join_all(hellos).await.into_iter().flatten().find(is_other_process).map(|it| it.raft_addr)
+    }
+
+    async fn reveal_secret(&self) -> Result<SecretText, Rejection> {
+        let file = self.members.acceptor.datadir.path().join(SECRET_FILE);
+        let secret = self.consensus.rt().blocking(move || SecretText::read(&file)).await;
+        let secret = secret.map_err(Rejection::unavailable)?;
+        tracing::warn!(
+            peer = %self.join.name,
+            "a new node joined under a configured name, and received the cluster's secret"
+        );
+        Ok(secret)
+    }
+}

@@ -1,0 +1,282 @@
+//! Changes the membership table. Only the leader can do this. Begin with [`Members::remove`].
+//!
+//! The table exists only in format 4. So a change first raises the format, and is refused while a
+//! member may still run version 0.2.0.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use stegcluster_api::ident::{FORMAT, NodeName, RaftId};
+use tokio::sync::watch;
+
+use crate::bootstrap::PaxosAcceptor;
+use crate::ledger::Command;
+use crate::ledger::membership::{Change, ChangeError, IdStatus, Membership, MembershipTable};
+use crate::raft::{Consensus, ConsensusCell, ProposeError};
+use crate::view::{Member, majority};
+
+/// How long a removal waits for the node to drain its journal and leave. The removal then
+/// continues without the request.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
+const REMOVAL_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// How long a member's advertised format is trusted. After that, the member may have restarted with
+/// an older binary.
+const FORMAT_AGE_MAX: Duration = Duration::from_secs(3);
+
+/// Why a membership change failed.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum MembersError {
+    #[error("this node is not the leader")]
+    NotLeader,
+    #[error("the membership of {name} has changed meanwhile; try again")]
+    Conflict { name: NodeName },
+    #[error(transparent)]
+    Table(#[from] ChangeError),
+    #[error(
+        "the members cannot change during an upgrade: {member} runs an older version, or does not \
+         respond. Start it with this version, or remove it with --force"
+    )]
+    MixedVersions { member: NodeName },
+    #[error(
+        "{leader} was started without --peers, so no other node can reach it. Restart it with the \
+         same data directory and with --peers {leader}=ITS_HOST:PORT,{name}=HOST:PORT, and start \
+         {name} with the same --peers"
+    )]
+    NoRaftPort { leader: NodeName, name: NodeName },
+    #[error("{name} is the leader; transfer leadership first")]
+    IsLeader { name: NodeName },
+    /// The remaining voters could commit neither this change nor any later entry.
+    #[error(
+        "without {name} there would be {voters} voters, and only {alive} of them respond; \
+         bring the others back, or remove those first"
+    )]
+    QuorumLoss { name: NodeName, voters: usize, alive: usize },
+    #[error(
+        "{name} does not respond, and may have records that only it has. Start it, or remove it \
+         with --force, and then add its records with `stegcluster drain`"
+    )]
+    Unreachable { name: NodeName },
+    #[error(
+        "{name} is leaving, and has not drained its journal yet. The removal continues; see \
+         stegcluster status"
+    )]
+    StillLeaving { name: NodeName },
+    #[error("the membership change failed: {0}")]
+    Failed(String),
+}
+
+impl From<ProposeError> for MembersError {
+    fn from(error: ProposeError) -> Self {
+        match error {
+            ProposeError::NotLeader => Self::NotLeader,
+            ProposeError::Stopped(cause) => Self::Failed(cause),
+        }
+    }
+}
+
+/// What a node has last told this leader about itself.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct NodeReport {
+    /// The node with its current addresses.
+    pub member: Member,
+    /// Its journal is closed and empty.
+    pub is_drained: bool,
+}
+
+pub(super) type NodeReports = BTreeMap<RaftId, NodeReport>;
+
+/// Which members may keep the format from rising.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum FormatVeto<'a> {
+    /// Each member that has not recently advertised the new format.
+    All,
+    /// The same, except for the node that is about to be replaced or removed.
+    AllBut(&'a NodeName),
+    /// Only another member that has recently advertised an old format. Otherwise two lost nodes
+    /// would block each other's removal.
+    RunningBut(&'a NodeName),
+}
+
+/// Changes the membership whenever this node leads. Cheap to clone.
+#[derive(Clone)]
+pub struct Members {
+    pub(super) acceptor: PaxosAcceptor,
+    pub(super) cell: ConsensusCell,
+    /// Only of nodes that the table has, and only while this node leads.
+    pub(super) reports: watch::Sender<NodeReports>,
+}
+
+impl Members {
+    /// Creates the handle for the node whose Raft instance will be in `cell`.
+    pub fn new(acceptor: &PaxosAcceptor, cell: &ConsensusCell) -> Self {
+        Self {
+            acceptor: acceptor.clone(),
+            cell: Arc::clone(cell),
+            reports: watch::Sender::default(),
+        }
+    }
+
+    /// Lets a node called `name` join, even if no member lists it or it was removed. The invitation
+    /// lasts until the node joins or is removed.
+    ///
+    /// # Errors
+    /// See [`MembersError`].
+    pub async fn invite(&self, name: &NodeName) -> Result<(), MembersError> {
+        let consensus = self.leader().await?;
+        let config = &self.acceptor.config;
+        if config.peers.is_empty() {
+            return Err(MembersError::NoRaftPort { leader: config.id.clone(), name: name.clone() });
+        }
+        self.change(consensus, &consensus.table(), name, Change::Invite, FormatVeto::All).await?;
+        Ok(())
+    }
+
+    /// Removes the node `name`, or withdraws its invitation, and waits until Raft has dropped it.
+    /// The node first drains its journal, unless `force` is set.
+    ///
+    /// # Errors
+    /// See [`MembersError`].
+    ///
+    /// # Cancel safety
+    /// Safe: a removal that has begun is finished by this leader or by a later one.
+    pub async fn remove(&self, name: &NodeName, force: bool) -> Result<(), MembersError> {
+        let consensus = self.leader().await?;
+        let table = consensus.table();
+        let raft_id = table.get(name).and_then(Membership::raft_id);
+        let (change, veto) = if force {
+            (Change::Remove, FormatVeto::RunningBut(name))
+        } else {
+            (Change::Leave, FormatVeto::All)
+        };
+        table.after(name, change)?;
+        if let Some(raft_id) = raft_id {
+            check_removal(consensus, &table, name, raft_id, force).await?;
+        }
+        self.change(consensus, &table, name, change, veto).await?;
+
+        let Some(raft_id) = raft_id else { return Ok(()) };
+        let expelled = async {
+            while !consensus.is_expelled(name, raft_id) {
+                tokio::time::sleep(REMOVAL_POLL_INTERVAL).await;
+            }
+        };
+        let waited = tokio::time::timeout(REMOVAL_TIMEOUT, expelled).await;
+        waited.map_err(|_| MembersError::StillLeaving { name: name.clone() })
+    }
+
+    /// Returns this node's Raft instance once a quorum has confirmed that it leads, and its table
+    /// has all committed changes.
+    pub(super) async fn leader(&self) -> Result<&Consensus, MembersError> {
+        let consensus = self.cell.get().ok_or(MembersError::NotLeader)?;
+        consensus.wait_applied(consensus.read_index().await?).await?;
+        Ok(consensus)
+    }
+
+    /// Commits `change`, which the caller has decided on from `table`. Returns the new membership.
+    /// A change that is refused, or that has no effect, writes nothing.
+    pub(super) async fn change(
+        &self,
+        consensus: &Consensus,
+        table: &MembershipTable,
+        name: &NodeName,
+        change: Change,
+        veto: FormatVeto<'_>,
+    ) -> Result<Membership, MembersError> {
+        let expected = table.get(name);
+        let wanted = table.after(name, change)?;
+        if expected == Some(wanted) {
+            return Ok(wanted);
+        }
+        self.raise_format(consensus, veto).await?;
+        consensus
+            .propose(Command::ChangeMembership { name: name.clone(), expected, change })
+            .await?;
+
+        // The change has taken effect if it would have no further one.
+        let table = consensus.table();
+        let membership = table.after(name, change)?;
+        if table.get(name) != Some(membership) {
+            return Err(MembersError::Conflict { name: name.clone() });
+        }
+        tracing::info!(peer = %name, "the node {}", describe(membership));
+        Ok(membership)
+    }
+
+    /// Raises the cluster's format to [`FORMAT`], unless it has that. The caller has used
+    /// [`Self::leader`].
+    pub(super) async fn raise_format(
+        &self,
+        consensus: &Consensus,
+        veto: FormatVeto<'_>,
+    ) -> Result<(), MembersError> {
+        if *consensus.formats().borrow() >= FORMAT {
+            return Ok(());
+        }
+        if let Some(member) = format_blocker(consensus, veto) {
+            return Err(MembersError::MixedVersions { member });
+        }
+        let mut members = MembershipTable::clone(&consensus.table());
+        let founders = self.acceptor.chosen().into_iter().flat_map(|config| config.founders);
+        members.add_removed_founders(founders.map(|founder| founder.name));
+        consensus.propose(Command::RaiseFormat { version: FORMAT, members }).await?;
+        Ok(())
+    }
+}
+
+/// Returns a member that keeps the format from rising, if there is one.
+pub(super) fn format_blocker(consensus: &Consensus, veto: FormatVeto<'_>) -> Option<NodeName> {
+    let view = consensus.view();
+    let blocks = |member: &&Member| {
+        let version = consensus.links().peer_version(&member.raft_addr);
+        let recent = version.filter(|version| version.at.elapsed() < FORMAT_AGE_MAX);
+        match (veto, recent) {
+            (FormatVeto::AllBut(name) | FormatVeto::RunningBut(name), _)
+                if member.name == *name =>
+            {
+                false
+            }
+            (_, Some(version)) => version.newest < FORMAT,
+            (FormatVeto::RunningBut(_), None) => false,
+            (FormatVeto::All | FormatVeto::AllBut(_), None) => true,
+        }
+    };
+    let mut others = view.members.iter().filter(|member| member.raft_id != consensus.me());
+    others.find(blocks).map(|member| member.name.clone())
+}
+
+/// Succeeds if the member `name` can leave now.
+async fn check_removal(
+    consensus: &Consensus,
+    table: &MembershipTable,
+    name: &NodeName,
+    raft_id: RaftId,
+    force: bool,
+) -> Result<(), MembersError> {
+    if raft_id == consensus.me() {
+        return Err(MembersError::IsLeader { name: name.clone() });
+    }
+    let view = consensus.view();
+    let responding = consensus.responding(view.members.iter()).await;
+    let stays = |voter: &&Member| {
+        voter.raft_id != raft_id && table.status(&voter.name, voter.raft_id) == IdStatus::Active
+    };
+    let voters = view.voters().filter(stays).count();
+    let alive = view.voters().filter(stays).filter(|it| responding.contains(&it.raft_id)).count();
+    if alive < majority(voters) {
+        return Err(MembersError::QuorumLoss { name: name.clone(), voters, alive });
+    }
+    if !force && !responding.contains(&raft_id) {
+        return Err(MembersError::Unreachable { name: name.clone() });
+    }
+    Ok(())
+}
+
+fn describe(membership: Membership) -> String {
+    match membership {
+        Membership::Invited { .. } => "may join, at an operator's request".to_owned(),
+        Membership::Active { raft_id, .. } => format!("joins as member {raft_id}"),
+        Membership::Leaving { .. } => "is leaving, at an operator's request".to_owned(),
+        Membership::Removed => "is removed".to_owned(),
+    }
+}

@@ -1,0 +1,179 @@
+//! Tests who is in the cluster: replaced and copied machines, nodes that their peers refuse, and
+//! non-voting nodes. The simulation has these faults together with partitions and lost leaders.
+
+use std::fs;
+
+use stegcluster_api::cluster::{NodeMode, NodeStatus};
+
+use crate::support::{Client, Cluster, Process, TIMEOUT, commit_all, find_node, free_port};
+use crate::watermarks::{expect, expect_output};
+
+const SHORT_SOLO: &[&str] = &["solo_after=2100ms"];
+/// The exit code of a node that was removed or replaced.
+const DISMISSED: Option<i32> = Some(7);
+
+fn wait_for_mode(cluster: &Cluster, index: usize, mode: NodeMode) -> NodeStatus {
+    cluster.wait(&format!("the node is in mode {mode}"), |cluster| {
+        cluster.own_status(index).filter(|own| own.mode == mode)
+    })
+}
+
+/// Asserts that writes, `/readyz`, the status and the metrics agree that the node is rejected.
+#[track_caller]
+fn assert_rejected(cluster: &Cluster, index: usize, cause: &str) {
+    wait_for_mode(cluster, index, NodeMode::Rejected);
+    let client: &Client = &cluster.nodes[index].client;
+    let write = client.commit("refused").unwrap();
+    assert_eq!(write.status, 503);
+    assert!(write.text().contains(cause), "{}", write.text());
+    assert_eq!(client.get("/readyz?solo=true").unwrap().status, 503);
+    let metrics = String::from_utf8(client.get("/metrics").unwrap().body).unwrap();
+    assert!(metrics.contains("stegcluster_node_mode{mode=\"rejected\"} 1"), "{metrics}");
+    assert!(client.status().unwrap().warnings.concat().contains(cause));
+}
+
+/// Returns the command line of a second machine for the node `index`, with other ports and the data
+/// directory `dir`.
+fn second_machine(cluster: &mut Cluster, index: usize, dir: &str) -> Vec<String> {
+    let dir = cluster.dir().join(dir);
+    let node = &mut cluster.nodes[index];
+    let http_port = std::mem::replace(&mut node.http_port, free_port());
+    let raft_port = std::mem::replace(&mut node.raft_port, free_port());
+    let data_dir = std::mem::replace(&mut node.data_dir, dir);
+    let args = cluster.args(index);
+    let node = &mut cluster.nodes[index];
+    node.http_port = http_port;
+    node.raft_port = raft_port;
+    node.data_dir = data_dir;
+    args
+}
+
+/// Starts an empty second machine for n3 that knows the cluster's secret.
+fn start_empty_n3(cluster: &mut Cluster) -> Process {
+    let dir = cluster.dir().join("second");
+    fs::create_dir(&dir).unwrap();
+    fs::copy(cluster.nodes[0].data_dir.join("cluster.secret"), dir.join("cluster.secret")).unwrap();
+    let args = second_machine(cluster, 2, "second");
+    Process::start(&args, &cluster.dir().join("second.log"), None, &[])
+}
+
+#[test]
+fn replaced_machine_stops_and_its_records_return_by_drain() {
+    let mut cluster = Cluster::formed(3, SHORT_SOLO);
+    cluster.nodes[2].client.fail(r#"{"action":"isolate"}"#);
+    let old_id = wait_for_mode(&cluster, 2, NodeMode::Solo).raft_id;
+    let acknowledged = commit_all(&[&cluster.nodes[2].client], "solo", 5);
+    cluster.kill(2);
+    let _successor = start_empty_n3(&mut cluster);
+    let successor_id = |cluster: &Cluster| {
+        let status = cluster.nodes[0].client.status().filter(|status| status.healthy)?;
+        find_node(&status, "n3")?.raft_id.filter(|id| Some(*id) != old_id)
+    };
+    let new_id = cluster.wait("the successor is a voter", successor_id);
+
+    cluster.start(2);
+    assert_eq!(cluster.wait_exit(2), DISMISSED);
+    let log = cluster.nodes[2].log();
+    assert!(log.contains("this node was replaced") && log.contains("(5 in all)"), "{log}");
+    let dir = cluster.nodes[2].data_dir.display().to_string();
+    expect(&cluster, 0, &["drain", "--data-dir", &dir]);
+    assert_eq!(cluster.caught_up(0), acknowledged);
+    assert_eq!(cluster.wait("the successor stays", successor_id), new_id);
+}
+
+#[test]
+fn second_machine_with_the_name_of_a_running_member_stops() {
+    let mut cluster = Cluster::formed(3, &[]);
+    let raft_id = cluster.own_status(2).unwrap().raft_id;
+    let mut second = start_empty_n3(&mut cluster);
+    assert_eq!(second.wait_exit(TIMEOUT).and_then(|status| status.code()), DISMISSED);
+    let log = fs::read_to_string(cluster.dir().join("second.log")).unwrap();
+    assert!(log.contains("another machine runs as the member with this node's name"), "{log}");
+    cluster.wait_healthy();
+    assert_eq!(cluster.own_status(2).unwrap().raft_id, raft_id);
+}
+
+#[test]
+fn node_with_another_secret_accepts_no_solo_writes() {
+    let mut cluster = Cluster::formed(3, SHORT_SOLO);
+    cluster.kill(2);
+    let file = cluster.nodes[2].data_dir.join("cluster.secret");
+    let secret = fs::read(&file).unwrap();
+    fs::write(&file, "0123456789abcdef".repeat(4)).unwrap();
+    cluster.start(2);
+    assert_rejected(&cluster, 2, "secret");
+
+    cluster.kill(2);
+    fs::write(&file, secret).unwrap();
+    cluster.start(2);
+    cluster.wait_healthy();
+}
+
+#[test]
+fn nodes_with_different_cluster_names_never_merge() {
+    let mut cluster = Cluster::configured(3, SHORT_SOLO);
+    cluster.nodes[2].env.push(("STEGCLUSTER_CLUSTER", "other".into()));
+    (0..3).for_each(|index| cluster.start(index));
+    assert_rejected(&cluster, 2, "its cluster is called stegcluster");
+
+    // The node does not join the formed cluster either.
+    let servers = format!("--servers=127.0.0.1:{}", cluster.nodes[0].http_port);
+    let form = ["members", "form", "--without=n3", &servers].map(str::to_owned);
+    cluster.wait("n2 responds", |cluster| cluster.own_status(1));
+    assert!(crate::support::command(&form).output().unwrap().status.success());
+    commit_all(&[&cluster.nodes[0].client], "formed", 1);
+    assert_rejected(&cluster, 2, "its cluster is called stegcluster");
+    assert_eq!(cluster.nodes[2].client.status().unwrap().cluster_uuid, None);
+    assert!(!cluster.nodes[2].data_dir.join("cluster.secret").exists());
+}
+
+#[test]
+fn single_node_grows_once_it_has_peers() {
+    let mut cluster = Cluster::configured(3, &[]);
+    let mut args = cluster.args(0);
+    args.retain(|arg| !arg.starts_with("--peers"));
+    let mut alone = Process::start(&args, &cluster.dir().join("alone.log"), None, &[]);
+    let client = cluster.nodes[0].client.clone();
+    cluster.wait("n1 leads", |_| client.status().filter(|status| status.healthy));
+    let acknowledged = commit_all(&[&client], "alone", 3);
+    let add = format!("n2=127.0.0.1:{}", cluster.nodes[1].http_port);
+    let servers = format!("--servers=127.0.0.1:{}", cluster.nodes[0].http_port);
+    let args = ["members", "add", &add, &servers].map(str::to_owned);
+    let refused = crate::support::command(&args).output().unwrap();
+    let message = String::from_utf8_lossy(&refused.stderr);
+    assert!(!refused.status.success() && message.contains("without --peers"), "{message}");
+    alone.kill();
+
+    // An invitation does not keep a configured node from getting the secret.
+    cluster.start(0);
+    cluster.wait("n1 leads", |_| client.status().filter(|status| status.quorum));
+    let invitation = br#"{"action":"add","node":"n2"}"#;
+    let json = [("content-type", "application/json")];
+    assert_eq!(client.post("/admin/members", &json, invitation).unwrap().status, 200);
+    (1..3).for_each(|index| cluster.start(index));
+    cluster.wait_healthy();
+    cluster.assert_replicated(&acknowledged);
+}
+
+#[test]
+fn five_of_seven_nodes_vote_and_the_first_three_survive_the_others() {
+    let mut cluster = Cluster::configured(7, SHORT_SOLO);
+    (0..7).for_each(|index| cluster.start(index));
+    let voters = |cluster: &Cluster| {
+        let status = cluster.nodes[0].client.status().filter(|status| status.healthy)?;
+        let voters: Vec<bool> = status.nodes.iter().map(|node| node.voter).collect();
+        voters.contains(&false).then_some(voters)
+    };
+    let expected = [true, true, true, true, true, false, false];
+    cluster.wait("five nodes vote", |cluster| voters(cluster).filter(|voters| *voters == expected));
+    let non_voter = cluster.nodes[6].client.clone();
+    cluster.wait("a non-voter is ready", |_| {
+        non_voter.get("/readyz").ok().filter(|it| it.status == 200)
+    });
+    let mut acknowledged = commit_all(&[&non_voter], "non-voter", 3);
+    expect_output(&cluster, &["members", "list"], 0, "non-voting");
+
+    (3..7).for_each(|index| cluster.kill(index));
+    acknowledged.extend(commit_all(&[&cluster.nodes[0].client], "first-three", 3));
+    assert_eq!(cluster.caught_up(1), acknowledged);
+}

@@ -360,6 +360,10 @@ impl Bootstrap {
     ) -> Result<MemberIdentity, BootstrapError> {
         let JoinGrant { cluster, raft_id, secret } = grant;
         let mut identity = self.acceptor.identity();
+        assert!(
+            identity.cluster_uuid.is_none() || identity.raft_id.is_none(),
+            "a data directory joins one cluster, once"
+        );
         identity.cluster_uuid = Some(cluster);
         identity.raft_id = Some(raft_id);
         let datadir = Arc::clone(&self.acceptor.datadir);

@@ -73,7 +73,7 @@ pub async fn run(ctx: DetectorContext) {
     loop {
         let (target, key) = {
             let view = views.borrow_and_update();
-            let leader = view.leader_member().filter(|_| !view.is_leader()).cloned();
+            let leader = if view.is_leader() { None } else { view.leader_member().cloned() };
             (leader.map(|leader| (leader, view.term)), watch_key(&view))
         };
         let follow = async {

@@ -241,7 +241,7 @@ mod tests {
         use NodeCondition::*;
         let mut rules = HealthRules::new(LIMITS);
         let (conditions, actions) =
-            run(&mut rules, 0, 5100, |ms| leader((ms >= 100).then_some(100), ms));
+            run(&mut rules, 0, 5100, |ms| leader(if ms >= 100 { Some(100) } else { None }, ms));
         assert_eq!(conditions, [(0, Healthy), (600, SlowDisk), (1100, StuckDisk)]);
         let when: Vec<u64> = actions.iter().map(|(ms, _)| *ms).collect();
         assert_eq!(when, [600, 2600, 4600, 5100], "{actions:?}");

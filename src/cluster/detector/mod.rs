@@ -141,7 +141,10 @@ impl Suspicion {
     /// Returns the leader that this node considers dead now.
     pub fn dead_leader(&self) -> Option<RaftId> {
         let state = *self.state.borrow();
-        matches!(state.liveness, Liveness::Dead(_)).then_some(state.leader)
+        match state.liveness {
+            Liveness::Dead(_) => Some(state.leader),
+            _ => None,
+        }
     }
 
     /// Subscribes to changes of the leader's liveness.

@@ -181,7 +181,9 @@ pub(super) fn put_record(
     batch.put(Column::Ledger, keys::record(generation, &record.id), json);
     // A restore cannot see other nodes' journals, so a forged record may have this watermark. The
     // drained record comes later, and wins.
-    if let Some(mark) = record.mark.as_ref().filter(|_| record.durability == Durability::Local) {
+    if let Some(mark) = &record.mark
+        && record.durability == Durability::Local
+    {
         batch.put(Column::Ledger, keys::solo_watermark(generation, mark.id), record.id.as_str());
     }
     for index in keys::indexes(generation, record) {

@@ -78,14 +78,18 @@ pub(crate) mod keys {
     pub fn indexes(generation: u32, record: &Record) -> Vec<Vec<u8>> {
         let id = &record.id;
         let mut keys = Vec::new();
-        keys.extend(record.has_image().then(|| digest(generation, &record.stego_sha256, id)));
+        if record.has_image() {
+            keys.push(digest(generation, &record.stego_sha256, id));
+        }
         keys.extend(record.pdq.map(|hash| pdq(generation, &hash, id)));
         keys.extend(record.mark.as_ref().map(|mark| watermark(generation, mark.id, id)));
         let recipient = record.mark.as_ref().and_then(|mark| mark.recipient.as_ref());
         for image in std::iter::once(None).chain(record.images().map(Some)) {
             let entry = |recipient| listing_entry(&listing(generation, recipient, image), record);
             keys.push(entry(None));
-            keys.extend(recipient.is_some().then(|| entry(recipient)));
+            if recipient.is_some() {
+                keys.push(entry(recipient));
+            }
         }
         let used = record.mark.iter().map(|mark| key_uses(generation, mark.key));
         let erased = record.erasure.iter().flat_map(|it| it.recipients.iter().chain(&it.titles));

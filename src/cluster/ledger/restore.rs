@@ -31,8 +31,10 @@ impl Applier<'_> {
         let status = target.place(&mut record)?;
         let id = record.id.clone();
         if status == RestoreStatus::Added {
-            let time_ms = record.has_image().then_some(record.time_ms);
-            self.state.restored_until_ms = self.state.restored_until_ms.max(time_ms);
+            if record.has_image() {
+                let until_ms = &mut self.state.restored_until_ms;
+                *until_ms = Some(record.time_ms).max(*until_ms);
+            }
             self.put(record)?;
         }
         Ok(Outcome::Restored { id, status })

@@ -206,9 +206,12 @@ impl LedgerSalvage {
         let mut state = apply(store, empty, std::mem::take(&mut self.commands).into_values())?;
         let mut records = Vec::new();
         for (position, id) in (1..).zip(self.order(&links, old_records)) {
-            let heads = old_head(position - 1).zip(old_head(position));
             // Only a link proves which record had this position.
-            let heads = heads.filter(|_| links.contains_key(&position));
+            let heads = if links.contains_key(&position) {
+                old_head(position - 1).zip(old_head(position))
+            } else {
+                None
+            };
             let Some(record) = id.map_or(Ok(None), |id| self.read(id, heads))? else {
                 report.lost.push(id.cloned());
                 continue;
@@ -340,12 +343,17 @@ impl LedgerSalvage {
 
 /// Returns the record in `entry`, if the entry is a record of a ledger.
 pub fn ledger_record(entry: CarvedEntry<'_>) -> Option<Record> {
-    let is_record = entry.key.starts_with(&keys::records(generation_of(entry)?));
-    is_record.then(|| serde_json::from_slice(entry.value).ok())?
+    if !entry.key.starts_with(&keys::records(generation_of(entry)?)) {
+        return None;
+    }
+    serde_json::from_slice(entry.value).ok()
 }
 
 fn generation_of(entry: CarvedEntry<'_>) -> Option<u32> {
-    let prefix = entry.key.first_chunk().filter(|_| entry.column == Column::Ledger)?;
+    if entry.column != Column::Ledger {
+        return None;
+    }
+    let prefix = entry.key.first_chunk()?;
     Some(u32::from_be_bytes(*prefix))
 }
 

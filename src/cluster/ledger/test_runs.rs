@@ -48,7 +48,8 @@ impl RunChanges {
     /// Returns the number of records that the run has after these changes.
     fn count(&self, reader: &dyn Reader, run_key: &[u8]) -> Result<u64, StoreError> {
         let stored: Option<u64> = load(reader, Column::Ledger, run_key, COUNT)?;
-        Ok(stored.filter(|_| !self.has_ended).unwrap_or(0) + self.added.len() as u64)
+        let kept = if self.has_ended { 0 } else { stored.unwrap_or(0) };
+        Ok(kept + self.added.len() as u64)
     }
 }
 
@@ -63,7 +64,7 @@ impl TestRunChanges {
     ) -> Result<Outcome, StoreError> {
         let stored = get(reader, generation, &run, &record.id)?;
         let changes = self.0.entry(run).or_default();
-        let stored = stored.filter(|_| !changes.has_ended);
+        let stored = if changes.has_ended { None } else { stored };
         if let Some(record) = stored.or_else(|| changes.added.get(&record.id).cloned()) {
             return Ok(Outcome::Put { record, replayed: true });
         }

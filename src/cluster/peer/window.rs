@@ -93,7 +93,10 @@ impl SendWindow {
         let delay = now.saturating_duration_since(message.sent);
         // If the link gets slower, the window shrinks until this measures the new base delay.
         let is_unloaded = message.in_flight_bytes <= BYTES_MIN;
-        let base = self.base_delay.filter(|_| !is_unloaded).map_or(delay, |base| base.min(delay));
+        let base = match self.base_delay {
+            Some(base) if !is_unloaded => base.min(delay),
+            _ => delay,
+        };
         self.base_delay = Some(base);
         self.last_delay = Some(delay);
         let target = base.mul_f64(DELAY_FACTOR) + QUEUE_DELAY;

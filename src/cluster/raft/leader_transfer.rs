@@ -236,9 +236,10 @@ fn ineligibility(response: &Result<VoterStatus, PeerError>, ours: LogPosition) -
         Ok(status) if status.disk_full => Some("its disk is full".to_owned()),
         Ok(status) => {
             let behind = ours.index.saturating_sub(status.last_log.index);
-            (behind > LAG_MAX).then(|| {
-                format!("its log is {behind} entries behind; try again when it has caught up")
-            })
+            if behind <= LAG_MAX {
+                return None;
+            }
+            Some(format!("its log is {behind} entries behind; try again when it has caught up"))
         }
     }
 }

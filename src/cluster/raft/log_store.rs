@@ -117,7 +117,10 @@ impl LogStore {
         let mut entries = cache.recent.range(prev.index()..).map(|(_, entry)| entry);
         let has_prev = entries.next()?.log_id() == prev;
         let is_leaders_log = cache.last?.committed_leader_id().term == term;
-        (has_prev && is_leaders_log).then(|| entries.take(count_max).cloned().collect())
+        if !has_prev || !is_leaders_log {
+            return None;
+        }
+        Some(entries.take(count_max).cloned().collect())
     }
 
     fn cache(&self) -> MutexGuard<'_, LogCache> {

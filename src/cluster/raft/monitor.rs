@@ -50,7 +50,9 @@ impl Consensus {
                 // A new leader withholds its report until its first commit, which the extra
                 // messages would delay.
                 let state = progress.evaluate(now, &sample);
-                own.replication = (state.commits || !is_new).then_some(state);
+                if state.commits || !is_new {
+                    own.replication = Some(state);
+                }
             }
             let from_leader = view.leader.and_then(|leader| reports.remove(&leader)?.replication);
             publish(&replication, own.replication.clone().or(from_leader));
@@ -74,9 +76,9 @@ impl Consensus {
         let is_recent = |at: Instant| at.elapsed() < self.lease() * 3 / 2;
         let peers = self.checks.peers.borrow();
         let reached = peers.iter().filter(|(_, peer)| peer.reached.is_some_and(is_recent));
-        let reports = peers.iter().filter_map(|(id, peer)| {
-            let (at, report) = peer.report.as_ref()?;
-            is_recent(*at).then(|| (*id, report.clone()))
+        let reports = peers.iter().filter_map(|(id, peer)| match &peer.report {
+            Some((at, report)) if is_recent(*at) => Some((*id, report.clone())),
+            _ => None,
         });
         (reached.map(|(id, _)| *id).collect(), reports.collect())
     }
@@ -191,7 +193,10 @@ impl Consensus {
             logs.iter().filter(|(b, log)| follows(**b) && **log <= logs[&a]).count()
         };
         let (count, best) = logs.keys().map(|&id| (followers(id), id)).max()?;
-        view.member(best).filter(|_| count >= view.quorum_size()).cloned()
+        if count < view.quorum_size() {
+            return None;
+        }
+        view.member(best).cloned()
     }
 }
 

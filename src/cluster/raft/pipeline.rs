@@ -141,7 +141,9 @@ impl Replicator {
         timeout: Duration,
     ) -> AppendResult {
         let range = EntryRange::new(&probe);
-        if let Some(finder) = self.finder.as_ref().filter(|_| !probe.entries.is_empty()) {
+        if let Some(finder) = &self.finder
+            && !probe.entries.is_empty()
+        {
             // Keep the finder after an error. A node that has just started rejects entries briefly.
             matched = find_match(finder, link, &probe, timeout).await.map_err(rpc_error)?;
             self.finder = None;
@@ -227,8 +229,7 @@ impl EntryRange {
     /// Converts a response. The session continues only if the follower stored the whole range.
     fn to_step(self, response: AppendResponse, session: Session) -> Step {
         let result = self.to_result(response);
-        let is_complete = self.is_stored(&result);
-        (result, is_complete.then_some(session))
+        if self.is_stored(&result) { (result, Some(session)) } else { (result, None) }
     }
 
     fn is_stored(self, result: &AppendResult) -> bool {

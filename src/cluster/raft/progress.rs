@@ -11,7 +11,7 @@ use std::time::Duration;
 use stegcluster_api::ident::{RaftId, Term};
 use stegcluster_host::clock::Instant;
 
-use crate::view::ReplicationHealth;
+use crate::view::{ReplicationHealth, majority};
 
 /// The replication progress of one voter, which may be the leader itself.
 #[derive(Debug, Clone, Default)]
@@ -107,8 +107,9 @@ impl ProgressTracker {
                 stalled.insert(id);
             }
         }
-        let spare = clique(replicating, linked).len().saturating_sub(voters.len() / 2 + 1);
+        let spare = clique(replicating, linked).len().saturating_sub(majority(voters.len()));
         let can_lose = if commits && !is_joint { spare as u32 } else { 0 };
+        assert!(2 * spare < voters.len().max(1), "a cluster survives the loss of a minority only");
         ReplicationHealth { term: self.term, commits, can_lose, stalled }
     }
 }

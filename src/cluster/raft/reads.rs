@@ -18,6 +18,7 @@ use tokio::sync::{Mutex, mpsc, oneshot};
 use super::types::{LogId, StoredMembership, TypeConfig, Vote};
 use super::{ProposeError, Raft, RaftContext};
 use crate::peer::link::Lane;
+use crate::view::majority;
 
 /// The route that checks whether a voter's latest vote is for the given leader and term.
 pub const FOLLOWS: &str = "/raft/follows";
@@ -92,17 +93,20 @@ impl ReadIndexWorker {
 
 /// Returns `None` if this node is not the leader.
 fn leadership(state: &RaftState<TypeConfig>) -> Option<Leadership> {
+    if state.server_state != ServerState::Leader {
+        return None;
+    }
     let vote = *state.vote_ref();
     // A new leader's commit index may be stale until it commits an entry of its own term. Until
     // then, use the last log index.
     let own_term = |last: &&LogId| last.committed_leader_id().term == vote.leader_id.term;
     let index = state.local_committed().filter(own_term).or(state.log_ids.last())?.index();
     let membership = Arc::clone(state.membership_state.effective());
-    (state.server_state == ServerState::Leader).then_some(Leadership { vote, index, membership })
+    Some(Leadership { vote, index, membership })
 }
 
 /// Returns true if `nodes` is a majority of every voter set (two during joint consensus).
 fn is_quorum(membership: &StoredMembership, nodes: &BTreeSet<u64>) -> bool {
     let mut configs = membership.get_joint_config().iter();
-    configs.all(|voters| voters.intersection(nodes).count() * 2 > voters.len())
+    configs.all(|voters| voters.intersection(nodes).count() >= majority(voters.len()))
 }

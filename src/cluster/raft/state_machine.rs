@@ -228,6 +228,10 @@ fn apply_entries(
     let mut has_changed_members = false;
     for (entry, responder) in entries {
         let log_id = entry.log_id();
+        assert!(
+            position.applied.is_none_or(|applied| applied.index() < log_id.index()),
+            "entries are applied once, and in order"
+        );
         if let Some(membership) = entry.get_membership() {
             position.membership = StoredMembership::new(Some(log_id), membership);
             has_changed_members = true;
@@ -340,7 +344,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     /// Defers building a snapshot while one is being sent, unless `force` is set. After a new
     /// snapshot, openraft purges log entries that the receiving follower may still need.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Self> {
-        (force || !self.activity.is_active()).then(|| self.clone())
+        if self.activity.is_active() && !force {
+            return None;
+        }
+        Some(self.clone())
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {
@@ -380,7 +387,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<SnapshotData>>, io::Error> {
         // No snapshot has to be built first: the ledger on disk can be sent at any time.
         let snapshot = self.snapshot().await?;
-        Ok(snapshot.meta.last_log_id.is_some().then_some(snapshot))
+        if snapshot.meta.last_log_id.is_none() {
+            return Ok(None);
+        }
+        Ok(Some(snapshot))
     }
 }
 

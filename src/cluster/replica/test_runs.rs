@@ -74,7 +74,7 @@ mod tests {
         let mut idle = IdleTimes::default();
         for tick in 0..3 * ticks_max {
             let expired = idle.tick([(dead.clone(), 7), (slow.clone(), tick / ticks_max)].into());
-            assert_eq!(expired, Vec::from_iter((tick >= ticks_max).then(|| dead.clone())));
+            assert_eq!(expired, if tick >= ticks_max { vec![dead.clone()] } else { vec![] });
         }
     }
 }

@@ -382,7 +382,8 @@ impl JournalIndex {
 
     fn insert(&mut self, record: Record, bytes: u64, synced: bool) {
         self.size = JournalSize { records: self.size.records + 1, bytes: self.size.bytes + bytes };
-        self.by_id.insert(record.key(), JournalEntry { record, bytes, synced });
+        let replaced = self.by_id.insert(record.key(), JournalEntry { record, bytes, synced });
+        assert!(synced || replaced.is_none(), "an append never overwrites an entry");
     }
 
     fn remove(&mut self, id: &RecordKey) {

@@ -215,8 +215,9 @@ mod tests {
         }
 
         fn begins(&self) -> Vec<u128> {
-            let begin = |(at, step): &(Duration, SoloTransition)| {
-                matches!(step, SoloTransition::Begin { .. }).then(|| at.as_millis())
+            let begin = |(at, step): &(Duration, SoloTransition)| match step {
+                SoloTransition::Begin { .. } => Some(at.as_millis()),
+                SoloTransition::End => None,
             };
             self.steps.iter().filter_map(begin).collect()
         }
@@ -279,7 +280,7 @@ mod tests {
     #[test]
     fn contact_without_a_probe_does_not_end_solo() {
         let mut run = Harness::new();
-        let contact = |at: Duration| (at > ms(8000)).then(|| last_heartbeat(at));
+        let contact = |at: Duration| if at > ms(8000) { Some(last_heartbeat(at)) } else { None };
         run.until(ms(12_000), contact, |_| false);
         assert_eq!(run.begins(), [5000]);
         run.until(ms(13_000), contact, |_| true);
@@ -292,7 +293,8 @@ mod tests {
         run.until(ms(10_000), |at| Some(last_heartbeat(at)), |_| true);
         run.now += ms(60_000);
         // After the pause, the first tick precedes the first heartbeat.
-        run.until(ms(90_000), |at| (at > ms(70_200)).then(|| last_heartbeat(at)), |_| true);
+        let contact = |at| if at > ms(70_200) { Some(last_heartbeat(at)) } else { None };
+        run.until(ms(90_000), contact, |_| true);
         assert_eq!(run.steps, []);
     }
 
@@ -322,7 +324,7 @@ mod tests {
                 let from = end;
                 end += length;
                 let before = run.steps.len();
-                let contact = |at: Duration| in_contact.then(|| last_heartbeat(at).max(ms(from)));
+                let contact = |at: Duration| if in_contact { Some(last_heartbeat(at).max(ms(from))) } else { None };
                 run.until(ms(end), contact, |_| probe_ok);
                 for (_, step) in &run.steps[before..] {
                     if *step == SoloTransition::End {

@@ -43,7 +43,10 @@ pub fn verify<'a>(column: Column, key: &[u8], stored: &'a [u8]) -> Result<&'a [u
 /// Like [`verify`], but without the cost of an error message.
 pub fn intact_value<'a>(column: Column, key: &[u8], stored: &'a [u8]) -> Option<&'a [u8]> {
     let (crc, value) = stored.strip_prefix(&[MAGIC])?.split_first_chunk()?;
-    (*crc == checksum(column, key, value)).then_some(value)
+    if *crc != checksum(column, key, value) {
+        return None;
+    }
+    Some(value)
 }
 
 #[cfg(test)]

@@ -142,7 +142,10 @@ impl CommitLatency {
 
     /// Returns how many batches may be in flight.
     fn in_flight_max(&self) -> usize {
-        let min = self.0.iter().min().filter(|_| self.0.len() == LATENCY_SAMPLES);
+        if self.0.len() < LATENCY_SAMPLES {
+            return 1;
+        }
+        let min = self.0.iter().min();
         let in_flight = min.map_or(1, |min| min.as_nanos() / LATENCY_PER_BATCH.as_nanos());
         usize::try_from(in_flight).unwrap_or(usize::MAX).clamp(1, LOCAL_IN_FLIGHT_MAX)
     }
@@ -258,6 +261,7 @@ impl Batcher {
         if !batch.is_empty() {
             return Some(batch);
         }
+        assert!(queue.in_flight > 0, "only a running sender takes a batch");
         queue.in_flight -= 1;
         if queue.in_flight == 0 {
             queues.remove(key);
@@ -295,7 +299,6 @@ impl Batcher {
         self.latency.lock()
     }
 
-    /// Nothing panics while this lock is held, so poisoning can be ignored.
     fn queues(&self) -> MutexGuard<'_, BTreeMap<String, LeaderQueue>> {
         self.queues.lock()
     }

@@ -67,8 +67,12 @@ impl UnlistedErasures {
     /// Processes the next record of the chain.
     fn visit(&mut self, record: &Record) {
         if let Some(mark) = &record.mark {
-            self.recipients.extend(mark.recipient.is_none().then(|| (mark.id, record.id.clone())));
-            self.titles.extend(mark.is_title_erased().then(|| (mark.id, record.id.clone())));
+            if mark.recipient.is_none() {
+                self.recipients.insert(mark.id, record.id.clone());
+            }
+            if mark.is_title_erased() {
+                self.titles.insert(mark.id, record.id.clone());
+            }
         }
         if let Some(erasure) = &record.erasure {
             erasure.recipients.iter().for_each(|id| _ = self.recipients.remove(id));

@@ -51,7 +51,9 @@ impl Ledger {
                 watermark_keys: Vec::new(),
                 sha256: Digest::default(),
             };
-            if let Some(secret) = input.secret.as_ref().filter(|_| !keys.is_empty()) {
+            if let Some(secret) = &input.secret
+                && !keys.is_empty()
+            {
                 header.secret_fingerprint = Some(secret.fingerprint());
                 header.key_ids = keys.iter().map(WatermarkKey::id).collect();
                 header.watermark_keys = WatermarkKey::seal_all(&keys, secret);

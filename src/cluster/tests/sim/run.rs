@@ -303,7 +303,9 @@ async fn run_schedule(schedule: &mut Schedule, cluster: &Arc<Cluster>) -> Durati
 
 async fn run_episode(cluster: &Arc<Cluster>, episode: &Episode) {
     // Start half of the episodes during a write.
-    if let Some(leader) = cluster.leader().filter(|_| random::draw(|r| r.chance(50))) {
+    if let Some(leader) = cluster.leader()
+        && random::draw(|r| r.chance(50))
+    {
         let shared = Arc::clone(cluster);
         let host = Arc::clone(&cluster.hosts[leader]);
         let writing = spawn(async move {

@@ -122,7 +122,7 @@ impl Schedule {
         let yield_rate = *rng.pick(&[0, 20, 100]);
         let delay_ms = *rng.pick(&[0, 1, 1, 4]);
         let solo_after = solo_after(&mut rng, hosts + SPARES, mix);
-        let late_ms = rng.chance(15).then(|| rng.range(1000..=6000));
+        let late_ms = if rng.chance(15) { Some(rng.range(1000..=6000)) } else { None };
         let writers = *rng.pick(&[1, 2, 2, 2, 8]);
         let bulk = *rng.pick(&[0, 0, 60, 250]);
         let readers = *rng.pick(&[1, 1, 4]);
@@ -218,9 +218,11 @@ impl Schedule {
                 (1..=3, Some(spare)) => faults.insert(0, Fault::Add(spare)),
                 (1..=5, _) if !state.disk_lost => {
                     // Prefer to remove a host that appears dead.
-                    let dead = faults.iter().find_map(Fault::dead_host);
-                    let dead = dead.filter(|_| self.rng.chance(80));
-                    reaction = Some(Fault::Remove(dead.unwrap_or(host)));
+                    let removed = match faults.iter().find_map(Fault::dead_host) {
+                        Some(dead) if self.rng.chance(80) => dead,
+                        _ => host,
+                    };
+                    reaction = Some(Fault::Remove(removed));
                 }
                 (10..=12, _) if state.healthy => faults.insert(0, Fault::Rollback(host)),
                 (13..=14, _) if state.healthy => {
@@ -242,8 +244,11 @@ impl Schedule {
     /// Makes the leader briefly unreachable, usually while all disks are slow.
     fn brief_outage(&mut self, leader: usize) -> Episode {
         let outage = if self.rng.chance(50) { Fault::Freeze } else { Fault::Isolate };
-        let slow = self.rng.chance(80).then(|| Fault::SlowDisks(self.rng.range(200..=800)));
-        let faults = slow.into_iter().chain([outage(leader)]).collect();
+        let mut faults = Vec::new();
+        if self.rng.chance(80) {
+            faults.push(Fault::SlowDisks(self.rng.range(200..=800)));
+        }
+        faults.push(outage(leader));
         Episode { faults, duration: self.millis(150, 500), reaction: None }
     }
 

@@ -16,8 +16,10 @@ impl BootstrapChecker {
 
     pub fn observe(&mut self, node: &NodeName, cluster: ClusterUuid) -> Option<String> {
         let (first, by) = self.cluster.get_or_insert_with(|| (cluster, node.to_string()));
-        (*first != cluster).then(|| {
-            format!("two clusters were formed: {by} belongs to {first}, {node} to {cluster}")
-        })
+        if *first == cluster {
+            return None;
+        }
+
+        Some(format!("two clusters were formed: {by} belongs to {first}, {node} to {cluster}"))
     }
 }

@@ -18,12 +18,14 @@ impl ElectionChecker {
     pub fn observe(&mut self, node: &NodeName, view: &LeaderView) -> Option<String> {
         let leader = view.leader?;
         let (first, by) = self.by_term.entry(view.term).or_insert_with(|| (leader, node.clone()));
-        (*first != leader).then(|| {
-            format!(
-                "two leaders of term {}: {first} as {by} saw it, {leader} as {node} sees it",
-                view.term
-            )
-        })
+        if *first == leader {
+            return None;
+        }
+
+        Some(format!(
+            "two leaders of term {}: {first} as {by} saw it, {leader} as {node} sees it",
+            view.term
+        ))
     }
 
     /// Clears the history when `recover` starts a new cluster.

@@ -43,7 +43,7 @@ impl LeaseChecker {
             // A vote in a newer term ends the lease. `vote.term` can lag behind while that vote is
             // being persisted.
             let voted = self.voted.entry(vote.voter.unwrap_or_default()).or_default();
-            let leader = leader.filter(|_| *voted <= vote.term);
+            let leader = if *voted <= vote.term { leader } else { None };
             *voted = vote.for_term.max(*voted);
             if let (false, Some(leader), Some(silence)) = (vote.lease_waived, leader, silence)
                 && silence < lease

@@ -83,6 +83,8 @@ fn compare(node: &NodeName, before: &LeaderView, now: &LeaderView) -> Option<Str
         let LeaderView { me, term, last_log, committed, members, .. } = view.clone();
         (me, term, last_log, committed, members)
     };
-    (raft(before) != raft(now))
-        .then(|| format!("{node} changed its Raft state in solo mode: {before:?} became {now:?}"))
+    if raft(before) == raft(now) {
+        return None;
+    }
+    Some(format!("{node} changed its Raft state in solo mode: {before:?} became {now:?}"))
 }

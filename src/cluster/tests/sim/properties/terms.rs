@@ -31,12 +31,13 @@ impl StabilityChecker {
         // A node that was unreachable may still report an earlier term.
         let changed =
             view.term > term || (view.term == term && view.leader.is_some_and(|l| l != leader));
-        changed.then(|| {
-            let now = view.leader.map_or("nobody".into(), |leader| leader.to_string());
-            format!(
-                "healthy leader {leader} of term {term} was deposed: {node} sees {now} in term {}",
-                view.term
-            )
-        })
+        if !changed {
+            return None;
+        }
+        let now = view.leader.map_or("nobody".into(), |leader| leader.to_string());
+        Some(format!(
+            "healthy leader {leader} of term {term} was deposed: {node} sees {now} in term {}",
+            view.term
+        ))
     }
 }

@@ -30,7 +30,7 @@ pub async fn claim(cluster: &Cluster) -> Option<u32> {
         let views = host.running()?.replica.views;
         let task = sim::process::spawn_on(host.ip, async move { views.borrow().clone() });
         let view = tokio::time::timeout(Duration::from_millis(20), task).await.ok()?.ok()?;
-        view.is_committing().then(|| view.can_lose())
+        if view.is_committing() { Some(view.can_lose()) } else { None }
     });
     join_all(claims).await.into_iter().flatten().max()
 }

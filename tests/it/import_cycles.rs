@@ -41,7 +41,7 @@ fn module_of(file: &str) -> String {
 fn imports(texts: &BTreeMap<String, String>) -> ImportGraph {
     let modules: BTreeSet<&str> = texts.keys().map(String::as_str).collect();
     let imports_of = |(module, text): (&String, &String)| {
-        let (tokens, _) = without_tests(text);
+        let tokens = without_tests(text);
         let uses = tokens.iter().enumerate().filter(|(_, token)| token.word() == Some("use"));
         let mut paths = paths_in_code(&tokens);
         for (at, _) in uses {

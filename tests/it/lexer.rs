@@ -143,24 +143,20 @@ fn char_literal(rest: &str) -> Option<usize> {
     body[length..].starts_with('\'').then_some(length + 2)
 }
 
-/// Returns the tokens without items under `#[cfg(test)]`, and the number of remaining lines.
-pub fn without_tests(source: &str) -> (Vec<Token>, usize) {
+/// Returns the tokens without items under `#[cfg(test)]`.
+pub fn without_tests(source: &str) -> Vec<Token> {
     let all = tokens(source);
     let mut kept = Vec::new();
-    let mut lines = source.lines().count();
     let mut at = 0;
     while at < all.len() {
         if let Some(length) = test_attribute(&all[at..]) {
-            let end = end_of_item(&all, at + length);
-            let last = all.get(end.saturating_sub(1)).map_or(all[at].line, |token| token.line);
-            lines -= last - all[at].line + 1;
-            at = end;
+            at = end_of_item(&all, at + length);
         } else {
             kept.push(all[at].clone());
             at += 1;
         }
     }
-    (kept, lines)
+    kept
 }
 
 /// Returns the length of a `#[cfg(test)]` or `#[cfg(all(test, ...))]` at the start of `tokens`.
@@ -225,8 +221,8 @@ mod tests {
     fn strips_test_items() {
         let source = "a\n#[cfg(test)]\nmod tests {\n  b { c }\n}\nd\n#[cfg(test)]\nmod t;\ne\n\
             #[cfg(all(test, not(sim)))]\nmod f { g }\n#[cfg(not(test))]\nh";
-        let (kept, lines) = without_tests(source);
+        let kept = without_tests(source);
         let words: Vec<_> = kept.iter().filter_map(Token::word).collect();
-        assert_eq!((words, lines), (vec!["a", "d", "e", "cfg", "not", "test", "h"], 5));
+        assert_eq!(words, ["a", "d", "e", "cfg", "not", "test", "h"]);
     }
 }

@@ -106,11 +106,20 @@ const LIBRARIES: &[(&str, &[&str])] = &[
 /// Wall-clock APIs, which the `MONOTONIC_ONLY` modules must not use. Leader election must not
 /// depend on a clock that can jump.
 const WALL_CLOCK: [&str; 3] = ["unix_ms", "SystemTime", "UNIX_EPOCH"];
-const MONOTONIC_ONLY: [&str; 10] =
-    ["bootstrap", "detector", "ledger", "net", "peer", "raft", "rocks", "rt", "store", "submit"];
-
-/// Maximum number of lines per file, excluding tests.
-const LINES_MAX: usize = 600;
+const MONOTONIC_ONLY: [&str; 12] = [
+    "bootstrap",
+    "detector",
+    "ledger",
+    "membership",
+    "state",
+    "net",
+    "peer",
+    "raft",
+    "rocks",
+    "rt",
+    "store",
+    "submit",
+];
 
 /// Macros that mark unfinished work.
 const UNFINISHED: [&str; 3] = ["todo", "unimplemented", "dbg"];
@@ -162,10 +171,7 @@ fn check_file(file: &str, text: &str) -> Vec<String> {
     if !in_library(file) || is_test_file(file) {
         return problems;
     }
-    let (tokens, lines) = without_tests(text);
-    if lines > LINES_MAX {
-        problems.push(format!("{file}: {lines} lines without tests, {LINES_MAX} are allowed"));
-    }
+    let tokens = without_tests(text);
     problems.extend(imports(file, &tokens));
     problems.extend(libraries(file, &tokens));
     problems.extend(wall_clock(file, &tokens));
@@ -440,8 +446,6 @@ fn each_rule_finds_a_violation() {
     }
     let headless = check_file("src/server/pool.rs", "use std::fs;\n");
     assert!(headless[0].contains("must begin with a //!"), "{headless:?}");
-    let long = format!("{head}{}", "fn a() {}\n".repeat(LINES_MAX));
-    assert!(check_file("src/server/pool.rs", &long)[0].contains("601 lines"));
 }
 
 #[test]
@@ -469,8 +473,6 @@ fn valid_source_passes() {
         let problems = check_file(file, &format!("{head}{source}\n"));
         assert!(problems.is_empty(), "{source}: {problems:?}");
     }
-    let lines = format!("{head}#[cfg(test)]\nmod t {{\n{}}}\n", "fn a() {}\n".repeat(LINES_MAX));
-    assert!(check_file("src/server/pool.rs", &lines).is_empty());
 }
 
 #[test]

@@ -4,6 +4,7 @@
 //! waits behind entries or a snapshot. `timeouts` adapts each timeout to the link.
 
 use std::collections::BTreeMap;
+use std::error::Error as StdError;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ use stegcluster_api::limits::{
     JOIN_BODY_BYTES_MAX, PEER_BODY_BYTES_MAX, PEER_DIAL_TIMEOUT, PEER_IDLE_MAX,
 };
 use stegcluster_api::traffic::RpcKind;
-use stegcluster_host::auth::{PeerAuth, SecretText};
+use stegcluster_host::auth::{PeerAuth, SecretText, tls_errors};
 use stegcluster_host::clock::{self, Instant};
 use stegcluster_host::net::dial::{self, Body, Connection, DialError};
 use stegcluster_host::net::faults::{FaultGate, PeerRef, TrafficFlow};
@@ -569,6 +570,40 @@ impl Link {
             return Err(self.malformed("the response checksum is wrong"));
         }
         serde_json::from_slice(&body).map_err(|error| self.malformed(error))
+    }
+
+    /// Returns [`PeerError::Timeout`] for this peer.
+    pub fn timeout_error(&self, after: Duration) -> PeerError {
+        PeerError::Timeout { peer: self.addr().to_owned(), ms: after.as_millis() }
+    }
+
+    pub(super) fn rejected(&self, status: StatusCode, reason: String) -> PeerError {
+        PeerError::Rejected { peer: self.addr().to_owned(), status: status.as_u16(), reason }
+    }
+
+    /// Returns the error for a connection that ended during a message. With TLS 1.3, a client
+    /// learns only at that point that the server rejected its certificate (RFC 8446 section
+    /// 4.4.2.4).
+    pub(super) fn connection_error(&self, error: &(dyn StdError + 'static)) -> PeerError {
+        match tls_errors::explain(error) {
+            Some(cause) => PeerError::Untrusted { peer: self.addr().to_owned(), cause },
+            None => self.unreachable(error),
+        }
+    }
+
+    /// Returns [`PeerError::Unreachable`] for this peer.
+    pub fn unreachable(&self, cause: impl std::fmt::Display) -> PeerError {
+        PeerError::Unreachable { peer: self.addr().to_owned(), cause: cause.to_string() }
+    }
+
+    /// Returns the error of a request that ended because this node stops.
+    pub fn stopping_error(&self) -> PeerError {
+        self.unreachable("this node is stopping")
+    }
+
+    /// Returns [`PeerError::Malformed`] for this peer.
+    pub fn malformed(&self, cause: impl std::fmt::Display) -> PeerError {
+        PeerError::Malformed { peer: self.addr().to_owned(), cause: cause.to_string() }
     }
 }
 

@@ -10,7 +10,6 @@ pub mod body;
 pub mod envelope;
 pub mod frames;
 pub mod link;
-mod link_errors;
 pub mod round_trip;
 pub mod routes;
 pub mod stream;

@@ -121,6 +121,14 @@ pub struct EmbedParams<'a> {
     pub is_common: bool,
 }
 
+impl EmbedParams<'_> {
+    /// Returns true if grey covers should stay grey, and blank areas blank. That cannot hide an open
+    /// payload, nor the changes to a public cover.
+    fn keeps_structure(&self) -> bool {
+        self.passphrase.is_some() && !self.is_common
+    }
+}
+
 /// The result of [`Codec::embed`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StegoImage {
@@ -148,21 +156,6 @@ impl StegoImage {
     }
 }
 
-/// What distinguishes the `embed*` methods of [`Codec`].
-struct EmbedMode {
-    padding: Option<Padding>,
-    /// True to keep grey covers grey and blank areas blank, if there is a passphrase.
-    keeps_structure: bool,
-}
-
-impl EmbedMode {
-    /// Returns true if the cover's structure is worth keeping. It cannot hide an open payload, nor
-    /// the changes to a public cover.
-    fn keeps_structure_for(&self, params: &EmbedParams<'_>) -> bool {
-        self.keeps_structure && params.passphrase.is_some() && !params.is_common
-    }
-}
-
 /// Embeds and extracts secrets. Caches covers between requests.
 #[derive(Debug)]
 pub struct Codec {
@@ -182,15 +175,7 @@ impl Codec {
     /// If the cover is unreadable or too small, the secret is too large, or method, bits and format
     /// conflict. Except for `jpeg`, the capacity is checked before the cover is decoded.
     pub fn embed(&self, params: &EmbedParams<'_>) -> Result<StegoImage> {
-        self.embed_in_mode(params, &EmbedMode { padding: None, keeps_structure: true })
-    }
-
-    /// Like [`Self::embed`], but makes the same changes as version 0.1.0, to repeat one of its embeds.
-    ///
-    /// # Errors
-    /// See [`Self::embed`].
-    pub fn embed_like_0_1_0(&self, params: &EmbedParams<'_>) -> Result<StegoImage> {
-        self.embed_in_mode(params, &EmbedMode { padding: None, keeps_structure: false })
+        self.embed_with_padding(params, None)
     }
 
     /// Like [`Self::embed`], but the result depends on `params.seed` with every method: `lsb`
@@ -200,11 +185,14 @@ impl Codec {
     /// # Errors
     /// See [`Self::embed`].
     pub fn embed_unpredictably(&self, params: &EmbedParams<'_>) -> Result<StegoImage> {
-        let padding = Some(embed::padding(params.seed));
-        self.embed_in_mode(params, &EmbedMode { padding, keeps_structure: true })
+        self.embed_with_padding(params, Some(&embed::padding(params.seed)))
     }
 
-    fn embed_in_mode(&self, params: &EmbedParams<'_>, mode: &EmbedMode) -> Result<StegoImage> {
+    fn embed_with_padding(
+        &self,
+        params: &EmbedParams<'_>,
+        padding: Option<&Padding>,
+    ) -> Result<StegoImage> {
         let bytes = params.secret.len() as u64;
         if bytes > limits::SECRET_BYTES_MAX {
             return Err(StegoError::SecretTooLarge { bytes, max_bytes: limits::SECRET_BYTES_MAX });
@@ -215,13 +203,13 @@ impl Codec {
             method_for(prefers_jpeg, params.method, params.bits, params.format, encrypted)?;
         let plan = EmbedPlan::new(Some(method), params.bits, encrypted)?;
         if method != Method::Jpeg {
-            return self.embed_in_pixels(params, &plan, mode);
+            return self.embed_in_pixels(params, &plan, padding);
         }
         // Never fall back to PNG with a passphrase: a PNG made from a JPEG is easy to detect.
         if encrypted || params.method.is_some() || params.format != OutputFormat::Auto {
-            return self.embed_in_jpeg(params, &plan, mode);
+            return self.embed_in_jpeg(params, &plan);
         }
-        let warning = match self.embed_in_jpeg(params, &plan, mode) {
+        let warning = match self.embed_in_jpeg(params, &plan) {
             Err(StegoError::CoverTooSmall { available_bytes, .. }) => {
                 EmbedWarning::JpegTooSmall { available_bytes }
             }
@@ -229,7 +217,7 @@ impl Codec {
             result => return result,
         };
         let plan = EmbedPlan::new(None, None, encrypted)?;
-        let mut stego = self.embed_in_pixels(params, &plan, mode)?;
+        let mut stego = self.embed_in_pixels(params, &plan, padding)?;
         stego.warnings.insert(0, warning);
         Ok(stego)
     }
@@ -250,25 +238,12 @@ impl Codec {
         Ok(defaults_to_jpeg(&info))
     }
 
-    fn embed_in_jpeg(
-        &self,
-        params: &EmbedParams<'_>,
-        plan: &EmbedPlan,
-        mode: &EmbedMode,
-    ) -> Result<StegoImage> {
+    fn embed_in_jpeg(&self, params: &EmbedParams<'_>, plan: &EmbedPlan) -> Result<StegoImage> {
         let EmbedParams { secret, name, passphrase, seed, is_common, .. } = *params;
         let bytes = params.cover.bytes;
         let source = JpegSource::load(&params.cover, &self.cache)?;
         let cover = source.jpeg();
-        let spares_blanks = mode.keeps_structure_for(params);
-        let stego = cover.embed(&JpegParams {
-            secret,
-            name,
-            passphrase,
-            seed,
-            is_common,
-            spares_blanks,
-        })?;
+        let stego = cover.embed(&JpegParams { secret, name, passphrase, seed, is_common })?;
         let (file, mut losses) = match source.precover() {
             Some(precover) => precover.conversion.add_metadata(&stego.file, params.metadata),
             None => precover::keep_metadata(bytes, stego.file, params.metadata),

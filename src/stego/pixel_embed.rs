@@ -13,7 +13,7 @@ use super::payload::header::HEADER_CARRIERS;
 use super::payload::keys::MasterKey;
 use super::safety::{self, Risk};
 use super::warning::warnings;
-use super::{Codec, EmbedMode, EmbedParams, StegoImage, cover_info, embed};
+use super::{Codec, EmbedParams, StegoImage, cover_info, embed};
 
 impl Codec {
     /// Embeds with `plan`, whose method must not be `jpeg`.
@@ -21,7 +21,7 @@ impl Codec {
         &self,
         params: &EmbedParams<'_>,
         plan: &EmbedPlan,
-        mode: &EmbedMode,
+        padding: Option<&embed::Padding>,
     ) -> Result<StegoImage> {
         let mut source = None;
         let shape = match self.cache.peek::<PixelCover>(params.cover.sha256) {
@@ -36,7 +36,7 @@ impl Codec {
             let source = source.map_or_else(|| params.cover.open(), Ok)?;
             PixelCover::open(source, params.cover.sha256)
         })?;
-        let keeps_structure = mode.keeps_structure_for(params);
+        let keeps_structure = params.keeps_structure();
         let grey_capacity = Capacity::from_pixels(shape.pixels(), 1, plan);
         let may_be_grey = keeps_structure && grey_capacity.holds(packed.bytes.len() as u64);
         let cover = may_be_grey.then(|| cover.as_grey(&self.cache)).flatten().unwrap_or(cover);
@@ -44,7 +44,7 @@ impl Codec {
         let mut overwrites = cover.has_open_payload();
         let file = if plan.is_plain() {
             let mut rows = embed::write_plain(&cover.image, plan.bits, &packed);
-            if let Some(padding) = &mode.padding {
+            if let Some(padding) = padding {
                 let end = HEADER_CARRIERS + plan.bits.carriers(packed.bytes.len());
                 embed::write_padding(&cover.image, &mut rows, end, padding);
             }

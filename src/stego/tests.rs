@@ -854,7 +854,7 @@ fn keyed_test_vectors_match() {
             seed: seed.as_bytes(),
             ..params(&encoded, secret, bits)
         };
-        let stego = CODEC.embed_like_0_1_0(&request).unwrap().file;
+        let stego = CODEC.embed(&request).unwrap().file;
         let path = dir.join(format!("{name}.png"));
         if std::env::var_os("STEGCLUSTER_REGENERATE").is_some() {
             std::fs::create_dir_all(&dir).unwrap();

@@ -264,7 +264,7 @@ impl Service {
         let encrypted = request.passphrase.is_some();
         let as_json = request.as_json;
         let CoverChoice { method, bits, .. } = *choice;
-        let format = seed.output_format(request.format, &choice.cover);
+        let format = request.format;
         let method_for = |info: &ImageInfo| {
             let prefers_jpeg = stegcluster_stego::defaults_to_jpeg(info);
             stegcluster_stego::method_for(prefers_jpeg, method, bits, format, encrypted)
@@ -332,13 +332,17 @@ fn embed_blocking(
         name: request.name.as_deref(),
         passphrase: request.passphrase.as_ref(),
         method: choice.method,
-        format: seed.output_format(request.format, &choice.cover),
+        format: request.format,
         bits: choice.bits,
-        seed: &[],
+        seed: seed.as_bytes(),
         metadata: request.metadata,
         is_common: choice.is_common,
     };
-    let stego = if request.robust { seed.embed_robust(params) } else { seed.embed(codec, params) }?;
+    let stego = if request.robust {
+        stegcluster_stego::embed_robust(&params)
+    } else {
+        codec.embed_unpredictably(&params)
+    }?;
     let stego_sha256 = Digest::sha256(&stego.file);
     let payload_bits = request.secret.len() as u64 * 8;
     // Measure the encoded file, so that the report describes exactly what the client receives.

@@ -9,9 +9,7 @@ use std::cmp::Reverse;
 use stegcluster_api::ident::{RecordId, TokenName};
 use stegcluster_api::record::{Durability, Record};
 use stegcluster_host::auth::{ClusterSecret, WatermarkKey};
-use stegcluster_imaging::decode::is_jpeg;
-use stegcluster_stego::{Codec, EmbedParams, StegoError, StegoImage};
-use stegcluster_types::{Digest, OutputFormat};
+use stegcluster_types::Digest;
 
 use super::{Result, Service};
 
@@ -29,11 +27,7 @@ pub(super) struct EmbedIdentity {
 
 /// The seed of one embed. It has no `Debug`, so that it cannot be logged.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) enum Seed {
-    Secret(Digest),
-    /// The id, as in version 0.1.0. Only for a retry of a record that this version made.
-    Public(RecordId),
-}
+pub(super) struct Seed(Digest);
 
 impl Seed {
     fn derive(key: &[u8; 32], embed: &EmbedIdentity) -> Self {
@@ -41,40 +35,15 @@ impl Seed {
         let test_run = embed.test_run.as_ref().map_or("", RecordId::as_str);
         // None of the three can contain a line break.
         let identity = [embed.id.as_str(), by, test_run].join("\n");
-        Self::Secret(Digest::sha256_parts([SEED_LABEL, key.as_slice(), identity.as_bytes()]))
+        Self(Digest::sha256_parts([SEED_LABEL, key.as_slice(), identity.as_bytes()]))
     }
 
     fn from_secret(secret: &ClusterSecret, embed: &EmbedIdentity) -> Self {
         Self::derive(&secret.derive(SEED_LABEL), embed)
     }
 
-    /// Returns the format to embed in. Version 0.1.0 made a JPEG only from a JPEG `cover`.
-    pub fn output_format(&self, requested: OutputFormat, cover: &[u8]) -> OutputFormat {
-        match (self, requested) {
-            (Self::Public(_), OutputFormat::Auto) if !is_jpeg(cover) => OutputFormat::Png,
-            _ => requested,
-        }
-    }
-
-    /// Embeds with this seed instead of `params.seed`.
-    pub fn embed(&self, codec: &Codec, params: EmbedParams<'_>) -> Result<StegoImage, StegoError> {
-        match self {
-            Self::Secret(seed) => {
-                codec.embed_unpredictably(&EmbedParams { seed: &seed.0, ..params })
-            }
-            Self::Public(id) => {
-                codec.embed_like_0_1_0(&EmbedParams { seed: id.as_str().as_bytes(), ..params })
-            }
-        }
-    }
-
-    /// Like [`Self::embed`], for a robust secret.
-    pub fn embed_robust(&self, params: EmbedParams<'_>) -> Result<StegoImage, StegoError> {
-        let seed: &[u8] = match self {
-            Self::Secret(seed) => &seed.0,
-            Self::Public(id) => id.as_str().as_bytes(),
-        };
-        stegcluster_stego::embed_robust(&EmbedParams { seed, ..params })
+    pub fn as_bytes(&self) -> &[u8] {
+        &self.0.0
     }
 }
 
@@ -103,9 +72,6 @@ impl Service {
         embed: &EmbedIdentity,
         record: &Record,
     ) -> Result<Vec<Seed>> {
-        if !record.hides_sizes() {
-            return Ok(vec![Seed::Public(embed.id.clone())]);
-        }
         self.deps().ledger.catch_up().await?;
         let mut keys = self.watermark_keys().await?;
         keys.sort_by_key(|key| Reverse(key.created_ms()));

@@ -75,8 +75,6 @@ pub(crate) struct JpegParams<'a> {
     pub seed: &'a [u8],
     /// True for a widely shared cover, which needs a new salt for each embed.
     pub is_common: bool,
-    /// True to leave blank blocks unchanged if the secret fits without them.
-    pub spares_blanks: bool,
 }
 
 /// A stego JPEG.
@@ -170,7 +168,7 @@ impl JpegCover {
         let ciphertext = envelope::seal(&master, params.seed, &descriptor, &packed.bytes);
         let effort = match plan.encrypted {
             true if self.side_info.is_some() => SearchEffort::Exact,
-            true if params.spares_blanks => SearchEffort::SparingBlanks,
+            true if !params.is_common => SearchEffort::SparingBlanks,
             true => SearchEffort::Thorough,
             false => SearchEffort::Fast,
         };
@@ -359,14 +357,7 @@ mod tests {
     }
 
     fn params(secret: &[u8]) -> JpegParams<'_> {
-        JpegParams {
-            secret,
-            name: None,
-            passphrase: None,
-            seed: b"seed",
-            is_common: false,
-            spares_blanks: true,
-        }
+        JpegParams { secret, name: None, passphrase: None, seed: b"seed", is_common: false }
     }
 
     fn extract_bytes(file: &[u8], passphrase: Option<&Passphrase>) -> Result<Vec<u8>> {

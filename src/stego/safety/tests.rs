@@ -249,8 +249,10 @@ fn blank_areas_stay_blank() {
         image.enumerate_pixels().filter(|&(x, _, &pixel)| x >= SIDE + 16 && pixel != WHITE).count()
     };
     for cover in [png(image.clone()), jpeg(&image, 75)] {
-        let old = codec().embed_like_0_1_0(&params(&cover, b"", Some(&passphrase()))).unwrap();
-        assert!(specks(old) > 0);
+        // In a public cover, the encoder does not spare blank areas.
+        let passphrase = passphrase();
+        let public = EmbedParams { is_common: true, ..params(&cover, b"", Some(&passphrase)) };
+        assert!(specks(codec().embed(&public).unwrap()) > 0);
         assert_eq!(specks(embed(&cover, 0)), 0);
     }
 }

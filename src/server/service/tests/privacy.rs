@@ -56,7 +56,7 @@ async fn embed(service: &Service, request: EmbedRequest) -> Result<EmbedResult> 
     service.embed(request, service.admit(WorkKind::Codec, 0).await.unwrap()).await
 }
 
-/// Returns the image that anybody can compute, and that version 0.1.0 returned.
+/// Returns the image that anybody can compute.
 fn public_image(request: &EmbedRequest) -> Bytes {
     let params = EmbedParams {
         cover: CoverFile::new(request.cover.as_ref().unwrap()),
@@ -70,7 +70,7 @@ fn public_image(request: &EmbedRequest) -> Bytes {
         metadata: request.metadata,
         is_common: false,
     };
-    Codec::new(CoverCache::new(0)).embed_like_0_1_0(&params).unwrap().file
+    Codec::new(CoverCache::new(0)).embed(&params).unwrap().file
 }
 
 #[tokio::test]
@@ -155,34 +155,21 @@ async fn retry_gives_the_same_image_while_the_secret_is_replaced() {
 }
 
 #[tokio::test]
-async fn retry_gives_the_image_that_version_0_1_0_recorded() {
-    let grey = image::GrayImage::from_raw(128, 128, noise(1, 128 * 128)).unwrap();
-    let grey = encode(DynamicImage::from(grey).into_rgb8(), ImageFormat::Png);
-    let heic = Bytes::from_static(include_bytes!("../../../imaging/codecs/testdata/turned.heic"));
-    let passphrase = Some(Passphrase::new("open".into()).unwrap());
-    for (method, mut request) in [
-        (Method::Lsb, request(Method::Lsb)),
-        (Method::Jpeg, request(Method::Jpeg)),
-        // Today, these two give a grey PNG and a JPEG.
-        (
-            Method::Adaptive,
-            EmbedRequest { cover: Some(grey), passphrase, ..request(Method::Adaptive) },
-        ),
-        (Method::Lsb, EmbedRequest { cover: Some(heic), ..request(Method::Lsb) }),
-    ] {
-        let fixture = TestService::new();
-        let image = public_image(&request);
-        request.method = None;
-        let old = Record {
-            method,
-            stego_bytes: image.len() as u64,
-            cover_sha256: Digest::sha256(request.cover.as_ref().unwrap()),
-            stego_sha256: Digest::sha256(&image),
-            ..Record::blank("key-1".parse().unwrap(), "n2".parse().unwrap(), 1)
-        };
-        fixture.ledger.insert(old).await;
-        assert!(embed(&fixture.service, request).await.unwrap().stego.file == image);
-    }
+async fn retry_of_a_record_with_a_public_seed_is_a_conflict() {
+    let fixture = TestService::new();
+    let request = request(Method::Lsb);
+    let image = public_image(&request);
+    let old = Record {
+        method: Method::Lsb,
+        stego_bytes: image.len() as u64,
+        cover_sha256: Digest::sha256(request.cover.as_ref().unwrap()),
+        stego_sha256: Digest::sha256(&image),
+        ..Record::blank("key-1".parse().unwrap(), "n2".parse().unwrap(), 1)
+    };
+    fixture.ledger.insert(old.clone()).await;
+    let rejected = embed(&fixture.service, request).await;
+    assert!(matches!(rejected, Err(ServiceError::IdempotencyConflict { .. })));
+    assert_eq!(fixture.ledger.records(), [old]);
 }
 
 #[tokio::test]

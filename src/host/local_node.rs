@@ -82,12 +82,8 @@ pub fn announce(config: &ServeConfig) {
         data_dir: std::path::absolute(&config.data_dir).unwrap_or_default(),
         ..LocalNode::default()
     };
-    // Version 0.1.0 saved only its last directory, which `save` overwrites.
-    let last = last_saved().filter(|last| last.advertise == node.advertise);
-    for dir in last.iter().chain([&node]).map(|node| &node.data_dir) {
-        if let Err(cause) = used_dirs::remember(config, dir) {
-            tracing::debug!(%cause, "cannot remember the data directory");
-        }
+    if let Err(cause) = used_dirs::remember(config, &node.data_dir) {
+        tracing::debug!(%cause, "cannot remember the data directory");
     }
     if !is_local_only(config)
         && let Err(cause) = save(&node)

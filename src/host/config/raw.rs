@@ -70,7 +70,7 @@ settings! {
     CONNECTIONS_MAX = "connections_max": "Maximum number of client connections.";
     CONNECTIONS_PER_CLIENT_MAX = "connections_per_client_max": "Maximum number of client connections from one address. Behind a load balancer, set it to the number that the balancer opens.";
     LOG_FORMAT = "log.format": "text or json.";
-    LOG_FILTER = "log.filter": "A level such as info, or per-module levels: info,stegcluster::consensus::raft=debug.";
+    LOG_FILTER = "log.filter": "A level such as info, or per-module levels: info,stegcluster_cluster::raft=debug.";
     PRESET = "timings.preset": "Lower bounds for all timeouts, which grow with the measured round trips: lan, or wan for round trips over 700 ms.";
     HEARTBEAT_INTERVAL_MS = "timings.heartbeat_interval_ms": "Time between two heartbeats from the leader, in milliseconds.";
     ELECTION_TIMEOUT_MIN_MS = "timings.election_timeout_min_ms": "Lower bound of Raft's randomized election timeout, in milliseconds.";

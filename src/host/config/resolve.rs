@@ -302,7 +302,7 @@ nodes:
   n3: 127.0.0.1:8083
 data_dir: /var/lib/steg/{id}
 solo_after: never
-log: {format: json, filter: 'info,stegcluster::consensus::raft=debug'}
+log: {format: json, filter: 'info,stegcluster_cluster::raft=debug'}
 timings:
   probe_misses: 4
 snapshots: {every_entries: 500, keep_entries: 0}

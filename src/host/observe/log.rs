@@ -14,7 +14,7 @@ use std::sync::{Arc, OnceLock};
 
 use tracing::Subscriber;
 use tracing_subscriber::Layer;
-use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
@@ -36,30 +36,6 @@ pub enum LogFormat {
 /// Silences noisy dependencies: openraft logs every internal step, and rustls would let any client
 /// flood the log with failed handshakes.
 const BASE_FILTER: &str = "openraft=error,hyper=warn,rustls=off";
-
-/// Where the modules that logged in version 0.1.0 are now: the old parent, the new parent, and the
-/// modules. Users have the old paths in their filters.
-const MOVED_MODULES: &[(&str, &str, &[&str])] = &[
-    ("stegcluster", "stegcluster_host", &["auth", "observe"]),
-    ("stegcluster", "stegcluster_server", &["http", "node", "pool", "service"]),
-    ("stegcluster::cli", "stegcluster", &["process"]),
-    ("stegcluster::cli", "stegcluster::cluster", &["serve"]),
-    ("stegcluster::cli", "stegcluster_host", &["local_node"]),
-    (
-        "stegcluster::consensus",
-        "stegcluster_cluster",
-        &["bootstrap", "detector", "raft", "solo", "submit"],
-    ),
-    ("stegcluster::host", "stegcluster_host", &["net", "rt"]),
-    ("stegcluster::host::store", "stegcluster_cluster::store", &["log_writer"]),
-    ("stegcluster::host::store", "stegcluster_server::rocks", &["durable_seq", "wal"]),
-    ("stegcluster::node", "stegcluster_cluster", &["replica"]),
-    (
-        "stegcluster::node",
-        "stegcluster_cluster::replica",
-        &["leadership", "solo", "test_runs", "version", "watchdog"],
-    ),
-];
 
 /// Checks that [`init`] would accept `filter`.
 ///
@@ -85,11 +61,8 @@ pub fn check_filter(filter: &str) -> Result<(), String> {
 /// Starts logging for the whole process.
 ///
 /// `filter` is a level (`info`), or a list with levels for modules
-/// (`info,stegcluster::consensus::raft=debug`). Filters on span fields are not supported: they need
+/// (`info,stegcluster_cluster::raft=debug`). Filters on span fields are not supported: they need
 /// a regular expression engine, which would add 0.9 MB to the binary.
-///
-/// A module may have its path of version 0.1.0, as above, or its current one
-/// (`stegcluster_cluster::raft`).
 ///
 /// # Errors
 /// The filter does not parse, or logging was started before.
@@ -142,7 +115,6 @@ pub fn subscriber(
     let writer = move || QueueWriter(Arc::clone(&queue));
     let filter = Targets::from_str(&format!("{BASE_FILTER},{filter}"))
         .map_err(|error| format!("log filter {filter:?}: {error}"))?;
-    let filter = translate_old_paths(&filter);
     let layer = fmt::layer().with_target(false);
     let layer = match format {
         LogFormat::Text => {
@@ -168,38 +140,6 @@ impl Write for QueueWriter {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
-    }
-}
-
-/// Returns `filter` with a level for each of the [`MOVED_MODULES`] under its current path.
-fn translate_old_paths(filter: &Targets) -> Targets {
-    // Plain `stegcluster` needs no translation: it is a prefix of every crate's name.
-    let old_targets = || filter.iter().filter(|(target, _)| target.starts_with("stegcluster::"));
-    let mut translated = filter.clone();
-    for (old_parent, new_parent, modules) in MOVED_MODULES {
-        for module in *modules {
-            let old_path = format!("{old_parent}::{module}");
-            let new_path = format!("{new_parent}::{module}");
-            // Other modules get a level too. Else they could inherit that of a new parent.
-            let has_old_target = old_targets().any(|(target, _)| old_path.starts_with(target));
-            let level = level_of(filter, if has_old_target { &old_path } else { &new_path });
-            translated = translated.with_target(&new_path, level);
-            for (target, level) in old_targets() {
-                if let Some(submodule) = target.strip_prefix(&old_path) {
-                    translated = translated.with_target(format!("{new_path}{submodule}"), level);
-                }
-            }
-        }
-    }
-    translated
-}
-
-/// Returns the level that `filter` sets for `module`. The longest matching prefix decides.
-fn level_of(filter: &Targets, module: &str) -> LevelFilter {
-    let matching = filter.iter().filter(|(target, _)| module.starts_with(target));
-    match matching.max_by_key(|(target, _)| target.len()) {
-        Some((_, level)) => level,
-        None => filter.default_level().unwrap_or(LevelFilter::OFF),
     }
 }
 
@@ -258,64 +198,7 @@ fn starts_with_sgr(text: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use tracing::Level;
-
     use super::*;
-
-    fn translate(filter: &str) -> Targets {
-        translate_old_paths(&filter.parse().unwrap())
-    }
-
-    #[test]
-    fn a_filter_with_old_paths_selects_the_same_events() {
-        let modules = [
-            ("auth::access", "stegcluster_host::auth::access"),
-            ("cli::local_node", "stegcluster_host::local_node"),
-            ("cli::process", "stegcluster::process"),
-            ("cli::serve", "stegcluster::cluster::serve"),
-            ("consensus::raft::rpc", "stegcluster_cluster::raft::rpc"),
-            ("consensus::raft::snapshot", "stegcluster_cluster::raft::snapshot"),
-            ("consensus::solo::drain", "stegcluster_cluster::solo::drain"),
-            ("host::net::dns", "stegcluster_host::net::dns"),
-            ("host::store::log_writer", "stegcluster_cluster::store::log_writer"),
-            ("host::store::wal", "stegcluster_server::rocks::wal"),
-            ("http::error", "stegcluster_server::http::error"),
-            ("node", "stegcluster_server::node"),
-            ("node::replica", "stegcluster_cluster::replica"),
-            ("node::watchdog", "stegcluster_cluster::replica::watchdog"),
-            ("service::backup", "stegcluster_server::service::backup"),
-        ];
-        for filter in [
-            "info",
-            "stegcluster=debug",
-            "info,stegcluster::consensus::raft=debug",
-            "stegcluster::consensus=debug,stegcluster::consensus::raft::rpc=off",
-            "warn,stegcluster::host::store=error,stegcluster::host=trace",
-            "info,stegcluster::node=debug",
-            "info,stegcluster::node::replica=off",
-            "stegcluster=warn,stegcluster::cli=debug",
-            "stegcluster::auth=info,stegcluster::http=warn,stegcluster::service",
-            "error,stegcluster::h=debug,stegcluster::node::w=info",
-        ] {
-            let before: Targets = filter.parse().unwrap();
-            let after = translate(filter);
-            for (old_path, new_path) in modules {
-                for level in [Level::ERROR, Level::WARN, Level::INFO, Level::DEBUG, Level::TRACE] {
-                    let expected = before.would_enable(&format!("stegcluster::{old_path}"), &level);
-                    let found = after.would_enable(new_path, &level);
-                    assert_eq!(found, expected, "{filter}: {new_path} at {level}");
-                }
-            }
-        }
-    }
-
-    #[test]
-    fn a_filter_may_use_current_paths() {
-        let filter = translate("stegcluster=info,stegcluster_cluster=debug,stegcluster::http=off");
-        assert!(filter.would_enable("stegcluster_cluster::raft::rpc", &Level::DEBUG));
-        assert!(!filter.would_enable("stegcluster_host::net", &Level::DEBUG));
-        assert!(!filter.would_enable("stegcluster_server::http", &Level::ERROR));
-    }
 
     fn escape(event: &str, colour: bool) -> String {
         let mut line = EscapingWriter { inner: Vec::new(), colour };

@@ -119,8 +119,8 @@ pub const PEER_BODY_BYTES_MAX: usize = 32 * 1024 * 1024;
 pub const PEER_BODY_FREE_BYTES: usize = 16 * 1024;
 /// Maximum total size of the messages that a node holds for members (HTTP 503).
 pub const MEMBER_BODIES_BYTES_MAX: usize = PEER_BODY_BYTES_MAX;
-/// Maximum total size of the messages that a node holds for other peers (HTTP 503). A leader that
-/// this node does not know yet sends 1,024 entries at once if it runs version 0.1.0.
+/// Maximum total size of the messages that a node holds for other peers (HTTP 503). One of them may
+/// be a leader that this node does not know yet.
 pub const NON_MEMBER_BODIES_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Maximum size of a bootstrap or join message, and of any message from a node without a cluster.
 pub const JOIN_BODY_BYTES_MAX: usize = 64 * 1024;

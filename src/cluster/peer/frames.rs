@@ -55,8 +55,7 @@ pub fn encode_frame(message: &impl Serialize) -> Result<Bytes, serde_json::Error
     Ok(line.into())
 }
 
-/// Compresses a frame from [`encode_frame`], if that is worth it. Version 0.1.0 cannot read the
-/// result.
+/// Compresses a frame from [`encode_frame`], if that is worth it.
 pub fn compress_frame(frame: Bytes) -> Bytes {
     if !(COMPRESSED_BYTES_MIN..=COMPRESSED_BYTES_MAX).contains(&frame.len()) {
         return frame;

@@ -32,8 +32,6 @@ pub struct StreamSender {
     link: Link,
     kind: RpcKind,
     frames: mpsc::Sender<Result<Bytes, io::Error>>,
-    /// True if the peer reads compressed frames.
-    pub accepts_compression: bool,
 }
 
 /// The receiving half of a stream.
@@ -45,7 +43,8 @@ pub struct StreamReceiver {
     delayed: Option<Bytes>,
 }
 
-/// Announces in the response to a stream that this node reads compressed frames.
+/// Announces in the response to a stream that this node reads compressed frames. A leader of version
+/// 0.2.0 compresses only then.
 pub fn accept_compression(mut response: PeerResponse) -> PeerResponse {
     response.headers_mut().insert(ACCEPT_FRAMES, HeaderValue::from_static(DEFLATE));
     response
@@ -77,11 +76,9 @@ impl Link {
         };
         let opened = self.with_timeout(timeout, opening).await;
         let response = opened.inspect_err(|_| self.counts.completed(kind, RpcOutcome::Lost))?;
-        let accepts_compression =
-            response.headers().get(ACCEPT_FRAMES).is_some_and(|value| value == DEFLATE);
         let link = self.clone();
         let responses = FrameReader::new(response.into_body());
-        let sender = StreamSender { link: link.clone(), kind, frames, accepts_compression };
+        let sender = StreamSender { link: link.clone(), kind, frames };
         Ok((sender, StreamReceiver { link, kind, responses, delayed: None }))
     }
 }

@@ -147,7 +147,7 @@ impl Consensus {
         let checked = self.rt().blocking(check).await.map_err(|error| error.to_string())?;
         checked.map_err(|own| {
             // This node may have overtaken the snapshot meanwhile. And if the peer's own ledger is
-            // known to match, the snapshot is forged. Version 0.1.0 does not compare ledgers.
+            // known to match, the snapshot is forged.
             let raft_id = RaftId(header.vote.leader_id.voted_for);
             if own.applied < header.meta.last_log_id && !self.comparisons.contains(peer, raft_id) {
                 self.comparisons.record(peer, raft_id, true);

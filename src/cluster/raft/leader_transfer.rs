@@ -50,9 +50,8 @@ pub struct VoterStatus {
     pub term: Term,
     pub leader: Option<NodeName>,
     pub last_log: LogPosition,
-    /// The commit index. Version 0.1.0 does not send it.
-    #[serde(default)]
-    pub committed: Option<u64>,
+    /// The commit index.
+    pub committed: u64,
     /// Age of the oldest pending write, in milliseconds; 0 if there is none.
     pub stalled_ms: f64,
     /// True if the disk is full or nearly full.
@@ -101,7 +100,7 @@ impl Consensus {
             term: view.term,
             leader: view.leader_member().map(|leader| leader.name.clone()),
             last_log,
-            committed: Some(view.committed),
+            committed: view.committed,
             stalled_ms: age.map_or(0.0, clock::millis),
             disk_full: self.ctx.disk.free_space() != FreeSpace::Enough,
         }
@@ -307,7 +306,7 @@ mod tests {
                 term: Term(3),
                 leader,
                 last_log,
-                committed: None,
+                committed: 0,
                 stalled_ms,
                 disk_full: false,
             }),

@@ -70,7 +70,7 @@ impl MatchFinder {
         if prev.is_none() {
             let status: VoterStatus = link.call(VOTER_STATUS, &(), timeout).await?;
             // The log of a former leader often ends with entries that were never committed.
-            prev = self.find(status.last_log).or_else(|| self.log.cached_id(status.committed?));
+            prev = self.find(status.last_log).or_else(|| self.log.cached_id(status.committed));
         }
         Ok(prev.and_then(|prev| self.request_after(prev, probe)))
     }

@@ -347,7 +347,7 @@ async fn send_all(
         let (range, json) = backlog.next_frame(json_bytes_max).await?;
         let json_bytes = json.len();
         let delay = window.borrow().last_delay().unwrap_or(opening);
-        let compresses = delay >= COMPRESSION_DELAY_MIN && sender.accepts_compression;
+        let compresses = delay >= COMPRESSION_DELAY_MIN;
         let frame = if compresses { compress_frame(json) } else { json };
         compression_ratio = (json_bytes / frame.len()).clamp(1, COMPRESSION_RATIO_MAX);
         window.send_modify(|window| window.on_sent(frame.len(), clock::now()));

@@ -45,7 +45,7 @@ const RETRY_INTERVAL: Duration =
     Duration::from_millis(if cfg!(feature = "simulation") { 10 } else { 200 });
 const HEADER_BYTES_MAX: usize = 64 * 1024;
 
-/// The first byte of the response, if the follower acknowledges. Version 0.1.0 does not.
+/// The first byte of the response. Without it, a leader of version 0.2.0 would not pace the transfer.
 const ACKNOWLEDGING: u8 = b'\n';
 /// The follower sends this byte for every [`BYTES_PER_ACK`] bytes of the ledger that it has read.
 const ACK: u8 = b'\t';
@@ -107,8 +107,6 @@ pub async fn send(
 #[derive(Default)]
 struct Pacing {
     window: SendWindow,
-    /// Whether the follower acknowledges. `None` until its response begins.
-    acknowledges: Option<bool>,
     /// The follower has read this much, and less than [`BYTES_PER_ACK`] more.
     acknowledged_bytes: usize,
     /// The size of all messages that have left the window.
@@ -117,17 +115,14 @@ struct Pacing {
 
 impl Pacing {
     fn is_open(&self) -> bool {
-        self.acknowledges == Some(false) || self.window.is_open()
+        self.window.is_open()
     }
 
     fn on_sent(&mut self, bytes: usize) {
-        if self.acknowledges != Some(false) {
-            self.window.on_sent(bytes, clock::now());
-        }
+        self.window.on_sent(bytes, clock::now());
     }
 
     fn on_received(&mut self, response: &[u8]) {
-        self.acknowledges = self.acknowledges.or(response.first().map(|it| *it == ACKNOWLEDGING));
         self.acknowledged_bytes += response.iter().filter(|it| **it == ACK).count() * BYTES_PER_ACK;
         while let Some(bytes) = self.window.oldest_bytes()
             && self.retired_bytes + bytes < self.acknowledged_bytes + BYTES_PER_ACK
@@ -339,15 +334,6 @@ mod tests {
         pacing.on_received(&[ACK; 39]);
         assert!(!pacing.is_open());
         pacing.on_received(&[ACK]);
-        assert!(pacing.is_open());
-    }
-
-    #[test]
-    fn follower_that_does_not_acknowledge_is_not_paced() {
-        let mut pacing = Pacing::default();
-        pacing.on_sent(1 << 20);
-        assert!(!pacing.is_open());
-        pacing.on_received(&[KEEPALIVE]);
         assert!(pacing.is_open());
     }
 }

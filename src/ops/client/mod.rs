@@ -277,13 +277,11 @@ impl Client {
         encrypted: bool,
         robust: bool,
     ) -> RetryResult<CapacityResponse> {
-        // A node of version 0.1.0 rejects the parameter `robust`, even if it is false.
-        let robust_query = if robust { "&robust=true" } else { "" };
         let request = match cover {
-            None => RawRequest::get(format!("/api/capacity?encrypted={encrypted}{robust_query}")),
+            None => RawRequest::get(format!("/api/capacity?encrypted={encrypted}&robust={robust}")),
             Some(cover) => MultipartForm::new()
                 .text("encrypted", Some(encrypted))
-                .text("robust", robust.then_some(true))
+                .text("robust", Some(robust))
                 .file("cover", cover)
                 .post("/api/capacity"),
         };

@@ -6,8 +6,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-use stegcluster_api::cluster::{NodeCondition, NodeStatus};
 use stegcluster_cluster::replica::{NodeError, Replica};
 use stegcluster_cluster::store::StoreError;
 use stegcluster_host::datadir::IDENTITY_FILE;
@@ -82,52 +80,5 @@ async fn leave_raft(replica: &Replica) {
         });
         // Raft's last view may still be on its way. This cannot fail: `replica` has the sender.
         let _ = views.wait_for(|view| view.leader.is_some()).await;
-    }
-}
-
-/// A node's status as it is sent to peers. Version 0.1.0 cannot parse the condition `MissingFiles`,
-/// so it reads `FailedDisk`.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct StatusMessage {
-    #[serde(flatten)]
-    status: NodeStatus,
-    #[serde(default)]
-    missing_files: bool,
-}
-
-impl From<NodeStatus> for StatusMessage {
-    fn from(mut status: NodeStatus) -> Self {
-        let missing_files = status.is_missing_files();
-        if missing_files {
-            status.condition = Some(NodeCondition::FailedDisk);
-        }
-        Self { status, missing_files }
-    }
-}
-
-impl From<StatusMessage> for NodeStatus {
-    fn from(StatusMessage { mut status, missing_files }: StatusMessage) -> Self {
-        if missing_files {
-            status.condition = Some(NodeCondition::MissingFiles);
-        }
-        status
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn old_and_new_nodes_read_each_others_status() {
-        let unknown = NodeStatus::unknown("n1".parse().unwrap(), "a:1", "a:2");
-        let condition = Some(NodeCondition::MissingFiles);
-        let status = NodeStatus { responds: true, condition, ..unknown.clone() };
-        let sent = serde_json::to_string(&StatusMessage::from(status.clone())).unwrap();
-        let as_old: NodeStatus = serde_json::from_str(&sent).unwrap();
-        assert_eq!(as_old.condition, Some(NodeCondition::FailedDisk));
-        let read = |json| NodeStatus::from(serde_json::from_str::<StatusMessage>(json).unwrap());
-        assert_eq!(read(&sent), status);
-        assert_eq!(read(&serde_json::to_string(&unknown).unwrap()), unknown);
     }
 }

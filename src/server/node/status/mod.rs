@@ -26,7 +26,6 @@ use tokio::sync::watch;
 use super::links;
 use super::liveness::{STATUS_AGE_MAX, refresh_status};
 use super::machine::{self, MachineWatch};
-use super::missing_files::StatusMessage;
 use super::non_members;
 use super::readiness::CatchUp;
 use super::security::NodeCredentials;
@@ -139,7 +138,7 @@ impl StatusPublisher {
         let publisher = self.clone();
         routes.json(STATUS, Access::Joiners, move |_, (): ()| {
             let own = publisher.own_status();
-            async move { Ok(StatusMessage::from(own)) }
+            async move { Ok(own) }
         });
         let publisher = self.clone();
         routes.json(LAST_STATUS, Access::Members, move |envelope, last: NodeStatus| {
@@ -378,12 +377,12 @@ impl StatusPublisher {
         let link = self.replica.links.to(addr, Lane::Service);
         let sent_at = clock::now();
         self.peers.lock().entry(name.clone()).or_default().pending_since.get_or_insert(sent_at);
-        let response = link.call::<_, StatusMessage>(STATUS, &(), POLL_TIMEOUT).await;
+        let response = link.call::<_, NodeStatus>(STATUS, &(), POLL_TIMEOUT).await;
         let rtt = Some(sent_at.elapsed());
         let mut peers = self.peers.lock();
         let entry = peers.entry(name.clone()).or_default();
         entry.refused = matches!(response, Err(PeerError::Refused { .. }));
-        match response.map(NodeStatus::from) {
+        match response {
             Ok(status) if status.id != name => {
                 entry.refused = true;
                 entry.last_error = Some(format!("{} now belongs to {}", link.addr(), status.id));

@@ -458,6 +458,10 @@ pub struct NodeReport {
     #[schema(required)]
     pub node: Option<NodeName>,
     pub version: String,
+    /// The cluster's data format, as far as this node knows. It rises once all members can read the
+    /// new one. Null if the node cannot read its ledger yet.
+    #[schema(required)]
+    pub format: Option<u32>,
     /// The node's wall clock, in milliseconds since the Unix epoch.
     pub time_ms: u64,
     /// Settings that must be equal on all nodes, by their keys in `cluster.yaml`. The value of

@@ -99,11 +99,13 @@ pub struct RecordView {
 }
 
 impl From<Record> for RecordView {
-    /// Removes the thumbnail and the commitments, which only backups contain.
+    /// Removes the thumbnail and the commitments, which only backups contain. Puts the signal of
+    /// every format into one field.
     fn from(mut record: Record) -> Self {
         let signal = record.signal();
         if let Some(mark) = &mut record.mark {
             record.secret_bytes = 0;
+            mark.signal = None;
             mark.thumbnail = String::new();
             mark.commitments = None;
         }

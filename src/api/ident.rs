@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 /// Version of the format in which nodes write messages, data directories and log entries. Increase
 /// it when an older release could misread something new. `replica::version` then upgrades a running
-/// cluster. Versions 0.1.0 and 0.2.0 have the same format.
+/// cluster. Versions 0.1.0 and 0.2.0 have format 3.
 pub const FORMAT: u32 = 4;
 /// The oldest format that this release can read. Nodes write it until all members know a newer one.
 pub const FORMAT_OLDEST: u32 = 3;

@@ -10,7 +10,7 @@ use anyhow::Context as _;
 use indicatif::{ProgressBar, ProgressStyle};
 use itertools::Itertools as _;
 use serde::Serialize;
-use stegcluster_api::record::is_invisible;
+use stegcluster_api::record::{MarkOptions, is_invisible};
 use stegcluster_host::observe::log::{self, escape_controls};
 use stegcluster_ops::client::{ClientError, RetryError};
 use stegcluster_ops::discovery::DiscoveryError;
@@ -222,6 +222,14 @@ pub fn progress(text: &str) {
 /// Prints a line to stderr.
 pub fn eprint(text: &str) {
     above_progress_bar(|| writeln!(std::io::stderr().lock(), "{}", sanitize(text)));
+}
+
+/// Returns the flags of `mark` that give these options.
+pub fn mark_flags(options: MarkOptions) -> String {
+    let mut flags = vec![format!("--format {}", options.format)];
+    flags.extend(options.background.map(|colour| format!("--background {colour}")));
+    flags.extend(options.keep_metadata.map(|keep| format!("--keep-metadata={keep}")));
+    flags.join(" ")
 }
 
 #[cfg(test)]

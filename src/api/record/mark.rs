@@ -5,7 +5,7 @@
 //! the chain stays the same, and nobody can test a guess against it.
 
 use serde::{Deserialize, Serialize};
-use stegcluster_types::{Digest, display_as_json};
+use stegcluster_types::{Background, CopyFormat, Digest, Signal, display_as_json};
 use utoipa::ToSchema;
 use uuid::Uuid;
 
@@ -83,6 +83,14 @@ pub struct Watermark {
     /// Height of the watermarked image, in pixels.
     #[schema(minimum = 1)]
     pub height: u32,
+    /// `None` in format 3 and in responses. Read it with [`Record::signal`](super::Record::signal).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(ignore)]
+    pub signal: Option<Signal>,
+    /// The options that the copy was made with. Absent if the cluster still had format 3, as with
+    /// version 0.2.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub options: Option<MarkOptions>,
     /// The earlier copies that the image already contained when it was marked. Absent if there are
     /// none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -96,6 +104,20 @@ pub struct Watermark {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(ignore, value_type = Option<Object>)]
     pub commitments: Option<Commitments>,
+}
+
+/// The options of a `mark` request that determine the copy. They hold no name, so an erasure does
+/// not change them.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct MarkOptions {
+    pub format: CopyFormat,
+    /// Absent if transparent areas were kept.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub background: Option<Background>,
+    /// True if the copy may have a GPS position. False if it has only a colour profile and an
+    /// orientation. Absent if it has the default metadata.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keep_metadata: Option<bool>,
 }
 
 /// An earlier copy from which a copy was made. It holds no name, so an erasure does not change it.

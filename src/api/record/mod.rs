@@ -9,17 +9,19 @@ use serde::{Deserialize, Serialize};
 use stegcluster_types::{Digest, Method, PdqHash, Signal};
 use utoipa::ToSchema;
 
-pub use self::mark::{Commitments, Erasure, KeyId, Parent, Watermark, WatermarkId};
+pub use self::mark::{Commitments, Erasure, KeyId, MarkOptions, Parent, Watermark, WatermarkId};
 pub use self::name::{
     NameError, Recipient, Title, escape_invisible, is_invisible, strip_invisible,
 };
 pub use self::search::{NameSearch, Occurrence};
 use stegcluster_types::display_as_json;
 
-use crate::ident::{NodeName, RecordId, TokenName};
+use crate::ident::{FORMAT_OLDEST, NodeName, RecordId, TokenName};
 
 /// The last millisecond of the year 9999, where RFC 3339 ends.
 pub const TIME_MS_MAX: u64 = 253_402_300_799_999;
+/// The first format in which a watermark has the fields `signal` and `options`.
+const FORMAT_WITH_OPTIONS: u32 = 4;
 /// Longest thumbnail, in characters of base64.
 const THUMBNAIL_BYTES_MAX: usize = 16 * 1024;
 /// Records do not tell smaller secrets apart by their size.
@@ -48,8 +50,8 @@ pub struct Record {
     pub node: NodeName,
     pub method: Method,
     /// An upper bound on the size of the secret: a power of two, at least 1,024. Version 0.1.0
-    /// recorded the exact size. A watermarked copy has no secret; in a backup, this field encodes its
-    /// signal.
+    /// recorded the exact size. A watermarked copy has no secret; in a backup, a copy of format 3 has
+    /// the code of its signal here.
     pub secret_bytes: u64,
     /// Size of the cover file as uploaded (or of the node's default cover).
     pub cover_bytes: u64,
@@ -136,25 +138,42 @@ impl Record {
         secret_bytes.max(SIZE_CLASS_BYTES_MIN).checked_next_power_of_two().unwrap_or(u64::MAX)
     }
 
-    /// Returns what the watermark consists of, if the image has one.
-    ///
-    /// The signal is stored in `secret_bytes`, which version 0.1.0 left at 0. That version would
-    /// drop a new field during an upgrade, and compute another hash chain.
+    /// Returns what the watermark consists of, if the image has one. Format 3 has no field for
+    /// that, and stores a code in `secret_bytes`.
     pub fn signal(&self) -> Option<Signal> {
-        self.mark.as_ref().map(|_| match self.secret_bytes {
-            0 => Signal::OneBand,
-            1 => Signal::TwoBands,
-            _ => Signal::Strokes,
+        Some(match (self.mark.as_ref()?.signal, self.secret_bytes) {
+            (Some(signal), _) => signal,
+            (None, 0) => Signal::OneBand,
+            (None, 1) => Signal::TwoBands,
+            (None, _) => Signal::Strokes,
         })
     }
 
-    /// Returns the value of `secret_bytes` for a copy with this `signal`.
-    pub fn signal_code(signal: Signal) -> u64 {
-        match signal {
-            Signal::OneBand => 0,
-            Signal::TwoBands => 1,
-            Signal::Strokes => 2,
+    /// Returns the oldest format that has all fields of this record. A node that reads only older
+    /// formats would drop fields, and compute another hash chain.
+    pub fn format(&self) -> u32 {
+        match &self.mark {
+            Some(mark) if mark.signal.is_some() || mark.options.is_some() => FORMAT_WITH_OPTIONS,
+            _ => FORMAT_OLDEST,
         }
+    }
+
+    /// Returns a new record as a cluster with this `format` writes it. Never convert a record that
+    /// was acknowledged: its hash would change.
+    #[must_use]
+    pub fn in_format(mut self, format: u32) -> Self {
+        if format < FORMAT_WITH_OPTIONS
+            && let Some(mark) = &mut self.mark
+            && let Some(signal) = mark.signal.take()
+        {
+            mark.options = None;
+            self.secret_bytes = match signal {
+                Signal::OneBand => 0,
+                Signal::TwoBands => 1,
+                Signal::Strokes => 2,
+            };
+        }
+        self
     }
 
     /// Returns true if the record lacks the exact sizes of its secret and its stego image. Only the
@@ -192,7 +211,7 @@ impl Record {
     /// No node could have made this record.
     pub fn validate(&self) -> Result<(), InvalidRecord> {
         let require = |holds: bool, cause| {
-            holds.then_some(()).ok_or_else(|| InvalidRecord { id: self.id.clone(), cause })
+            if holds { Ok(()) } else { Err(InvalidRecord { id: self.id.clone(), cause }) }
         };
         require(self.time_ms <= TIME_MS_MAX, "time_ms is after the year 9999")?;
         require(self.test_run.is_none(), "it is a test record")?;
@@ -205,6 +224,11 @@ impl Record {
             require(mark.thumbnail.len() <= THUMBNAIL_BYTES_MAX, "its thumbnail is too large")?;
             require(mark.parents.len() <= Parent::COUNT_MAX, "it has too many parents")?;
             require(mark.parents.iter().all(|it| it.id != mark.id), "it is its own parent")?;
+            if self.format() >= FORMAT_WITH_OPTIONS {
+                let is_complete = mark.signal.is_some() && mark.options.is_some();
+                require(is_complete, "it lacks its signal or its options")?;
+                require(self.secret_bytes == 0, "it has both a signal and the code of one")?;
+            }
             let cause = "its commitments are missing or wrong; only a backup has them";
             require(mark.has_valid_commitments(), cause)?;
         }
@@ -262,5 +286,63 @@ impl ChainHead {
     pub fn next(&self, record: &Record) -> Self {
         let json = serde_json::to_vec(&record.redacted()).expect("a record is plain data");
         Self { records: self.records + 1, hash: Digest::sha256_parts([&self.hash.0[..], &json]) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use stegcluster_types::{Background, CopyFormat};
+
+    use super::*;
+
+    const OPTIONS: MarkOptions = MarkOptions {
+        format: CopyFormat::Png,
+        background: Some(Background::White),
+        keep_metadata: Some(false),
+    };
+
+    /// Returns the JSON of the first copy in a backup that a release wrote.
+    fn released_json() -> &'static str {
+        let backup = include_str!("../../../tests/releases/0.1.0/backup.jsonl");
+        backup.lines().find(|line| line.contains(r#""method":"mark""#)).unwrap()
+    }
+
+    fn copy(signal: Option<Signal>, options: Option<MarkOptions>) -> Record {
+        let record: Record = serde_json::from_str(released_json()).unwrap();
+        Record { mark: Some(Watermark { signal, options, ..record.mark.unwrap() }), ..record }
+    }
+
+    #[test]
+    fn format_3_has_the_bytes_of_earlier_releases() {
+        for (signal, code) in [(Signal::OneBand, 0), (Signal::TwoBands, 1), (Signal::Strokes, 2)] {
+            let old = copy(Some(signal), Some(OPTIONS)).in_format(3);
+            let expected = released_json()
+                .replace(r#""secret_bytes":0"#, &format!(r#""secret_bytes":{code}"#));
+            assert_eq!(serde_json::to_string(&old).unwrap(), expected);
+            assert_eq!((old.signal(), old.format(), old.validate()), (Some(signal), 3, Ok(())));
+            assert_eq!(old.clone().in_format(4), old);
+        }
+    }
+
+    #[test]
+    fn format_4_has_fields_that_the_chain_covers_and_an_erasure_keeps() {
+        let new = copy(Some(Signal::Strokes), Some(OPTIONS)).in_format(4);
+        let json = serde_json::to_string(&new.redacted()).unwrap();
+        let fields = r#""signal":"strokes","options":{"format":"png","background":"white","keep_metadata":false}"#;
+        assert!(json.contains(fields) && json.contains(r#""secret_bytes":0"#), "{json}");
+        assert_eq!((new.signal(), new.format()), (Some(Signal::Strokes), 4));
+        assert_eq!(new.validate(), Ok(()));
+        let other = copy(Some(Signal::Strokes), Some(MarkOptions::default()));
+        assert_ne!(ChainHead::default().next(&new), ChainHead::default().next(&other));
+        assert!(!new.is_same_embed(&other));
+    }
+
+    #[test]
+    fn record_that_mixes_the_formats_is_invalid() {
+        let signal = Some(Signal::TwoBands);
+        let with_code = Record { secret_bytes: 2, ..copy(signal, Some(OPTIONS)) };
+        for record in [copy(signal, None), copy(None, Some(OPTIONS)), with_code] {
+            assert!(record.validate().unwrap_err().cause.contains("signal"), "{record:?}");
+        }
     }
 }

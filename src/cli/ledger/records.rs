@@ -289,6 +289,7 @@ fn details(RecordView { record, time, signal }: &RecordView) -> String {
         fields.extend([("for", recipient(mark).into()), ("title", title(mark).into())]);
         fields.push(("watermark", mark.id.to_string()));
         fields.extend(signal.map(|signal| ("signal", signal.to_string())));
+        fields.extend(mark.options.map(|options| ("options", output::mark_flags(options))));
         fields.push(("key", mark.key.to_string()));
         fields.extend(mark.parents.iter().map(|Parent { id, image, .. }| {
             ("parent", format!("the copy with watermark {id}, of the original {image}"))
@@ -330,12 +331,12 @@ mod tests {
 
     #[test]
     fn signal_is_shown_instead_of_its_code() {
-        let old = Record { secret_bytes: 0, ..mark_record("a", "anna") };
-        assert!(details(&old.clone().into()).contains("signal    one_band\n"));
-        for signal in [Signal::OneBand, Signal::TwoBands, Signal::Strokes] {
-            let secret_bytes = Record::signal_code(signal);
-            let view = RecordView::from(Record { secret_bytes, ..old.clone() });
-            assert_eq!((view.signal, view.record.secret_bytes), (Some(signal), 0));
+        for format in [3, 4] {
+            let view = RecordView::from(mark_record("a", "anna").in_format(format));
+            assert_eq!((view.signal, view.record.secret_bytes), (Some(Signal::TwoBands), 0));
+            let text = details(&view);
+            assert!(text.contains("signal    two_bands\n"), "{text}");
+            assert_eq!(text.contains("options   --format auto\n"), format == 4, "{text}");
         }
         assert_eq!(RecordView::from(record("a", "a")).signal, None);
     }

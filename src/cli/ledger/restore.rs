@@ -8,11 +8,13 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use indicatif::ProgressBar;
 use stegcluster_api::admin::{RestoreResponse, WatermarkKeysRequest};
-use stegcluster_api::ident::counted;
+use stegcluster_api::ident::{FORMAT_OLDEST, counted};
 use stegcluster_api::limits::{RECORDS_PAGE_MAX, RESTORE_BYTES_MAX};
 use stegcluster_api::record::Record;
 use stegcluster_cluster::ledger::backup::{self, BackupHeader, BackupSummary};
-use stegcluster_ops::client::Client;
+use stegcluster_host::clock;
+use stegcluster_ops::client::{Client, StopSignal};
+use stegcluster_ops::discovery::STATUS_TIMEOUT;
 
 use super::verify;
 use crate::files::{EscapedPath as _, is_stdin};
@@ -21,6 +23,9 @@ use crate::{exit, interrupt, output};
 
 /// Timeout for restoring one page of records.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long to wait for the cluster's format to rise. A new cluster raises it just after its start.
+const FORMAT_TIMEOUT: Duration = Duration::from_secs(5);
+const FORMAT_POLL: Duration = Duration::from_millis(100);
 
 /// Restore keys and records from a backup into a running cluster
 ///
@@ -74,6 +79,7 @@ pub fn run(args: &RestoreArgs) -> Result<exit::Code> {
     require(defect.map_or(Ok(()), Err).context(file.clone()))?;
     let (client, stop) = args.servers.admin_client(ATTEMPT_TIMEOUT)?;
     require_quorum(client.servers(), &stop)?;
+    require_format(&client, &stop, header.format)?;
     let client = client.with_attempt_timeout(ATTEMPT_TIMEOUT);
     require(restore_keys(&client, &header, args))?;
 
@@ -103,6 +109,24 @@ pub fn run(args: &RestoreArgs) -> Result<exit::Code> {
         code = output::fail(exit::FAILED, &message);
     }
     Ok(code)
+}
+
+/// Waits until a node confirms that the cluster has at least the format `needed`. A node of an older
+/// version would accept the records, but drop the fields that it does not know.
+fn require_format(client: &Client, stop: &StopSignal, needed: u32) -> Result<()> {
+    let confirms = |server| {
+        client.report(server, STATUS_TIMEOUT).is_ok_and(|report| report.format >= Some(needed))
+    };
+    let deadline = clock::now() + FORMAT_TIMEOUT;
+    while needed > FORMAT_OLDEST && !client.servers().iter().any(confirms) {
+        ensure!(
+            clock::now() < deadline,
+            "nothing was restored: the backup has format {needed}, and no node confirms that the \
+             cluster has it; upgrade all nodes first"
+        );
+        ensure!(!stop.wait(FORMAT_POLL), interrupt::error());
+    }
+    Ok(())
 }
 
 /// Opens a backup, which is read twice. Copies standard input to a temporary file.

@@ -27,8 +27,9 @@ use crate::store::{
 /// small ledgers still span several chunks.
 const CHUNK_BYTES: usize = if cfg!(feature = "simulation") { 8 * 1024 } else { 256 * 1024 };
 
-/// The only format version that this build reads and writes.
-pub(super) const FORMAT: u32 = 3;
+/// The version of a snapshot's framing. It need not follow the cluster's format: the ledger has
+/// newer contents only once every member can read them.
+const FORMAT: u32 = 3;
 
 /// Stores the highest generation (storage key prefix) that any import has used, even a failed one.
 const NEWEST_KEY: &[u8] = b"ledger/newest-generation";

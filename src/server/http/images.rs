@@ -10,7 +10,7 @@ use stegcluster_api::codec::{EmbedResponse, ExtractResponse, MarkResponse, Recor
 use stegcluster_api::ident::{NodeName, RecordId};
 use stegcluster_api::limits::BODY_BYTES_MAX;
 use stegcluster_api::percent_encode;
-use stegcluster_api::record::{Durability, Title};
+use stegcluster_api::record::{Durability, MarkOptions, Title};
 use stegcluster_api::trace::TraceResponse;
 use stegcluster_cluster::submit::Receipt;
 use stegcluster_host::clock;
@@ -19,7 +19,6 @@ use stegcluster_stego::{Passphrase, PassphraseKind, StegoImage, sniff_mime};
 use stegcluster_types::{
     CapacityResponse, CopyFormat, Digest, Format, Method, OutputFormat, Robustness,
 };
-use stegcluster_watermark::CopyOptions;
 use utoipa::{IntoParams, ToSchema};
 
 use super::body::Upload;
@@ -322,10 +321,10 @@ pub async fn mark(
     let image = fields.required("file")?;
     let recipient = fields.parsed("for")?.ok_or_else(missing)?;
     let title = fields.parsed("title")?.or_else(|| Title::from_file_name(file_name.as_ref()?));
-    let options = CopyOptions {
+    let options = MarkOptions {
         format: representation.format(fields.parsed("format")?),
         background: fields.parsed("background")?,
-        metadata: MetadataPolicy::from_keep(fields.flag("keep_metadata")?),
+        keep_metadata: fields.flag("keep_metadata")?,
     };
     let request = MarkRequest { id, image, recipient, title, options, min_durability, as_json, by };
     let MarkResult { receipt, file, robustness, checks, warnings, memory } =

@@ -9,14 +9,15 @@ use stegcluster_api::codec::Consistency;
 use stegcluster_api::ident::{RecordId, TokenName};
 use stegcluster_api::machine::clock_warning;
 use stegcluster_api::record::{
-    Commitments, Durability, Parent, Recipient, Record, Title, Watermark, WatermarkId,
+    Commitments, Durability, MarkOptions, Parent, Recipient, Record, Title, Watermark, WatermarkId,
 };
 use stegcluster_cluster::store::StoreError;
 use stegcluster_cluster::submit::{Receipt, SubmitError};
 use stegcluster_host::auth::WatermarkKey;
 use stegcluster_host::clock;
 use stegcluster_imaging::cache::CoverCache;
-use stegcluster_types::{Digest, Method, PdqHash, Robustness, RobustnessCheck, Signal};
+use stegcluster_imaging::metadata::MetadataPolicy;
+use stegcluster_types::{Digest, Method, PdqHash, Robustness, RobustnessCheck};
 use stegcluster_watermark::{
     CopyIndex as _, CopyOptions, Embedder, HostImage, MarkedCopy, SuspectImage, WatermarkError,
 };
@@ -34,7 +35,7 @@ pub struct MarkRequest {
     pub image: Bytes,
     pub recipient: Recipient,
     pub title: Option<Title>,
-    pub options: CopyOptions,
+    pub options: MarkOptions,
     /// The weakest durability that the client accepts.
     pub min_durability: Durability,
     /// True if the response is JSON, which needs extra memory for base64.
@@ -64,7 +65,7 @@ struct WatermarkInput {
     mark_id: WatermarkId,
     recipient: Recipient,
     title: Option<Title>,
-    options: CopyOptions,
+    options: MarkOptions,
     as_json: bool,
 }
 
@@ -73,7 +74,6 @@ struct WatermarkOutput {
     copy: MarkedCopy,
     sha256: Digest,
     mark: Watermark,
-    signal: Signal,
     pdq: Option<PdqHash>,
     memory: Reservation,
 }
@@ -124,7 +124,6 @@ impl Service {
         let (parents, parent_warnings) = self.describe_ancestry(ancestry, index).await?;
         let record = Record {
             method: Method::Mark,
-            secret_bytes: Record::signal_code(output.signal),
             cover_bytes: input.upload.file.bytes().len() as u64,
             stego_bytes: output.copy.file.len() as u64,
             cover_sha256: input.upload.sha256,
@@ -134,6 +133,7 @@ impl Service {
             mark: Some(Watermark { parents, ..output.mark }),
             ..Record::blank(id, self.deps().node.clone(), clock::unix_ms())
         };
+        let record = record.in_format(self.format().await?);
         self.reject_erased(&record).await?;
         let receipt = self.put(record, min_durability).await?;
         let WatermarkOutput { mut copy, mut memory, .. } = output;
@@ -189,7 +189,7 @@ impl Service {
         let copy_cost = input.cost(false);
         let cost = cost::search_and_copy(info, search_cost, copy_cost);
         let upload = Arc::clone(&input.upload);
-        let options = input.options;
+        let options = input.copy_options();
         let index = Arc::clone(index);
         let copy_job = self.copy_job(input, key);
         let job = move |mut memory: Reservation| {
@@ -284,6 +284,7 @@ impl Service {
         let is_retry = |mark: &&Watermark| {
             record.cover_sha256 == input.upload.sha256
                 && mark.recipient.as_ref() == Some(&input.recipient)
+                && mark.options.is_none_or(|options| options == input.options)
         };
         let mark = record.mark.as_ref().filter(is_retry).ok_or_else(conflict)?;
         let key = self.watermark_keys().await?.into_iter().find(|key| key.id() == mark.key);
@@ -304,7 +305,7 @@ impl Service {
         let mut is_cached = self.is_host_cached(input, key);
         loop {
             let upload = Arc::clone(&input.upload);
-            let options = input.options;
+            let options = input.copy_options();
             let load = move |embedder: &Embedder| {
                 if is_cached {
                     return Err(CopyError::Evicted);
@@ -354,10 +355,15 @@ impl CopyJob {
 }
 
 impl WatermarkInput {
+    fn copy_options(&self) -> CopyOptions {
+        let MarkOptions { format, background, keep_metadata } = self.options;
+        CopyOptions { format, background, metadata: MetadataPolicy::from_keep(keep_metadata) }
+    }
+
     /// Returns the key of the prepared image in the cover cache.
     fn cache_key(&self, key: &WatermarkKey) -> Digest {
         // The watermark's strength depends on the key and on the output format.
-        let CopyOptions { format, background, metadata } = self.options;
+        let CopyOptions { format, background, metadata } = self.copy_options();
         let variant = [format as u8, background.map_or(0, |it| 1 + it as u8), metadata as u8];
         Digest::sha256_parts([&self.upload.sha256.0[..], key.as_bytes(), &variant])
     }
@@ -365,7 +371,7 @@ impl WatermarkInput {
     /// Estimates the copy and its response. `is_cached` is true if the prepared image is cached.
     fn cost(&self, is_cached: bool) -> JobCost {
         let info = self.upload.file.info();
-        cost::with_response(cost::mark(info, &self.options, is_cached), info, self.as_json)
+        cost::with_response(cost::mark(info, &self.copy_options(), is_cached), info, self.as_json)
     }
 
     /// Describes `copy` for its record, and releases the memory that the response does not need.
@@ -384,18 +390,22 @@ impl WatermarkInput {
             key: key.id(),
             width: host.width,
             height: host.height,
+            signal: Some(host.signal()),
+            options: Some(self.options),
             parents: Vec::new(),
             thumbnail: STANDARD.encode(host.thumbnail.to_bytes()),
             commitments: Some(Commitments::generate(clock::uuid_v4)),
         };
         let sha256 = Digest::sha256(&copy.file);
-        WatermarkOutput { sha256, copy, mark, signal: host.signal(), pdq: host.pdq, memory }
+        WatermarkOutput { sha256, copy, mark, pdq: host.pdq, memory }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use stegcluster_api::trace::MatchKind;
+    use stegcluster_cluster::ledger::Command;
+    use stegcluster_types::CopyFormat;
 
     use super::super::testing::TestService;
     use super::super::{TraceRequest, WorkKind};
@@ -433,18 +443,47 @@ mod tests {
         image: &Bytes,
         recipient: &str,
     ) -> Result<MarkResult> {
-        let request = MarkRequest {
+        let by = token.map(|name| name.parse().unwrap());
+        send(fixture, MarkRequest { by, ..request(id, image, recipient) }).await
+    }
+
+    fn request(id: &str, image: &Bytes, recipient: &str) -> MarkRequest {
+        MarkRequest {
             id: Some(id.parse().unwrap()),
             image: image.clone(),
             recipient: recipient.parse().unwrap(),
             title: None,
-            options: CopyOptions::default(),
+            options: MarkOptions::default(),
             min_durability: Durability::Local,
             as_json: false,
-            by: token.map(|name| name.parse().unwrap()),
-        };
+            by: None,
+        }
+    }
+
+    async fn send(fixture: &TestService, request: MarkRequest) -> Result<MarkResult> {
         let permit = fixture.service.admit(WorkKind::Codec, 0).await.unwrap();
         fixture.service.mark(request, permit).await
+    }
+
+    #[tokio::test]
+    async fn copy_has_its_options_once_the_format_has_risen() {
+        let fixture = TestService::new();
+        let image = Bytes::from_static(stegcluster_stego::default_cover());
+        let old = mark(&fixture, "old", &image, "anna").await.unwrap();
+        assert_eq!((old.receipt.record.format(), old.receipt.record.secret_bytes), (3, 1));
+
+        fixture.service.propose(vec![Command::RaiseFormat { version: 4, members: Default::default() }]).await.unwrap();
+        let retry = mark(&fixture, "old", &image, "anna").await.unwrap();
+        assert!(retry.receipt.record == old.receipt.record && retry.file == old.file);
+        let new = mark(&fixture, "new", &image, "anna").await.unwrap().receipt.record;
+        assert_eq!((new.signal(), new.secret_bytes), (old.receipt.record.signal(), 0));
+        assert_eq!(new.mark.unwrap().options, Some(MarkOptions::default()));
+
+        // These options give the same file, but the record would not describe the request.
+        let options = MarkOptions { format: CopyFormat::Png, ..MarkOptions::default() };
+        let other = send(&fixture, MarkRequest { options, ..request("new", &image, "anna") }).await;
+        assert!(matches!(other, Err(ServiceError::IdempotencyConflict { .. })));
+        assert_eq!(fixture.ledger.records().len(), 2);
     }
 
     #[tokio::test]

@@ -125,6 +125,7 @@ impl Service {
         NodeReport {
             node: Some(self.deps().node.clone()),
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            format: self.format().await.ok(),
             settings,
             data_dir: data_dir.display().to_string(),
             secret_file: secret_file.display().to_string(),

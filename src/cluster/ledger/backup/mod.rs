@@ -25,7 +25,9 @@ use super::chain::ChainHead;
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BackupHeader {
-    format: u32,
+    /// The oldest format that has all fields of the records. So an older release reads the file if
+    /// it can, and otherwise says why not.
+    pub format: u32,
     pub state: BackupState,
     /// The head of the committed records. The ledger's later backups contain this head.
     pub committed: ChainHead,

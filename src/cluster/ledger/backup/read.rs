@@ -5,14 +5,14 @@ use std::io::{self, BufRead, Read as _};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use stegcluster_api::ident::RecordId;
+use stegcluster_api::ident::{FORMAT, FORMAT_OLDEST, RecordId};
 use stegcluster_api::limits::RESTORE_BYTES_MAX;
 use stegcluster_api::record::{KeyId, Record};
 use stegcluster_types::Digest;
 
 use super::{BackupHeader, UnlistedErasures};
 use crate::ledger::chain::ChainHead;
-use crate::ledger::export::{ExportTrailer, FORMAT};
+use crate::ledger::export::ExportTrailer;
 
 /// Why a file is not a complete backup.
 #[derive(Debug, thiserror::Error)]
@@ -21,7 +21,10 @@ pub enum BackupError {
     Io(#[from] io::Error),
     #[error("this is not a backup; for an image, use trace")]
     NotABackup,
-    #[error("it has format {found}, not {FORMAT}; use the version of stegcluster that wrote it")]
+    #[error(
+        "it has format {found}, not {FORMAT_OLDEST} to {FORMAT}; use the version of stegcluster that \
+         wrote it"
+    )]
     UnsupportedFormat { found: u64 },
     #[error("line {line}: {cause}")]
     InvalidLine { line: u64, cause: String },
@@ -69,11 +72,13 @@ pub fn read<E: From<BackupError>>(
     let mut claims = Claims::default();
     let mut unlisted = UnlistedErasures::default();
     let mut head = ChainHead::default();
+    let mut format = FORMAT_OLDEST;
     let mut defect = None;
     let mut has_committed = head == header.committed;
     while let Some(record) = lines.record()? {
         head = head.next(&record);
         has_committed |= head == header.committed;
+        format = format.max(record.format());
         claims.add(&record, lines.number);
         unlisted.visit(&record);
         if let Some(mark) = record.mark.as_ref().filter(|mark| !keys.contains(&mark.key)) {
@@ -85,6 +90,10 @@ pub fn read<E: From<BackupError>>(
     if head != header.state.head || !has_committed {
         let expected = if has_committed { header.state.head } else { header.committed };
         return Err(BackupError::ChainMismatch { found: head.hash, expected: expected.hash }.into());
+    }
+    if format != header.format {
+        let cause = format!("it names format {}, but the records have {format}", header.format);
+        return Err(BackupError::InvalidLine { line: 1, cause }.into());
     }
     if let Some(id) = unlisted.first() {
         return Err(BackupError::Stripped { id: id.clone() }.into());
@@ -135,7 +144,7 @@ impl Lines<'_> {
         // Check the format first: the header of another format may have other fields.
         let rest = self.line.strip_prefix(br#"{"format":"#).ok_or(BackupError::NotABackup)?;
         match serde_json::Deserializer::from_slice(rest).into_iter::<u64>().next() {
-            Some(Ok(found)) if found == u64::from(FORMAT) => {}
+            Some(Ok(found)) if (u64::from(FORMAT_OLDEST)..=u64::from(FORMAT)).contains(&found) => {}
             Some(Ok(found)) => return Err(BackupError::UnsupportedFormat { found }),
             _ => return Err(BackupError::NotABackup),
         }

@@ -92,6 +92,24 @@ fn every_byte_is_covered_despite_a_recomputed_checksum() {
 }
 
 #[test]
+fn header_names_the_newest_format_of_the_records() {
+    let old = || copy("a").in_format(3);
+    for (file, format, other) in [
+        (backup(&[old()], &[record("b", "b")]), 3, 4),
+        (backup(&[copy("b"), old()], &[]), 4, 3),
+        (backup(&[old()], &[copy("b")]), 4, 3),
+    ] {
+        let start = |format| format!("{{\"format\":{format},");
+        assert!(file.starts_with(&start(format)), "{file}");
+        assert_eq!(verify(&file).unwrap().0.len(), 2);
+        let forged = with_trailer(body(&file).replace(&start(format), &start(other)));
+        assert!(matches!(verify(forged), Err(BackupError::InvalidLine { line: 1, .. })));
+    }
+    let newer = verify("{\"format\":5}\n");
+    assert!(matches!(newer, Err(BackupError::UnsupportedFormat { found: 5 })));
+}
+
+#[test]
 fn removed_or_moved_records_are_detected() {
     let file = backup(&[copy("a"), copy("b")], &[copy("c")]);
     let lines: Vec<_> = file.split_inclusive('\n').collect();

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
+use stegcluster_api::ident::FORMAT_OLDEST;
 use stegcluster_api::record::{Erasure, Record};
 use stegcluster_host::auth::{ClusterSecret, WatermarkKey};
 use stegcluster_types::{Digest, Method};
 
 use super::{BackupHeader, BackupState, UnlistedErasures};
 use crate::ledger::chain::parse_link;
-use crate::ledger::export::{FORMAT, Sink, write_stream};
+use crate::ledger::export::{Sink, write_stream};
 use crate::ledger::keys::range_end;
 use crate::ledger::query::{Ledger, get};
 use crate::ledger::restore::RestoreTarget;
@@ -38,12 +39,20 @@ impl Ledger {
         self.store.view(&mut |view| {
             let state = LedgerState::load(view)?;
             let mut tail = undrained(view, state.generation, std::mem::take(&mut input.journal))?;
-            tail.extend(missing_erasures(view, &state, &tail, &input.template)?);
+            let mut format = FORMAT_OLDEST;
+            let mut unlisted = UnlistedErasures::default();
+            let mut visit = |record: &Record| {
+                format = format.max(record.format());
+                unlisted.visit(record);
+            };
+            visit_committed(view, state.generation, &mut visit)?;
+            tail.iter().for_each(visit);
+            tail.extend(missing_erasures(unlisted, &input.template));
             let mut keys = state.watermark_keys.clone();
             keys.extend(input.journal_key.take().filter(|key| !keys.contains(key)));
             let head = tail.iter().fold(state.head, |head, record| head.next(record));
             let mut header = BackupHeader {
-                format: FORMAT,
+                format,
                 state: BackupState { head },
                 committed: state.head,
                 secret_fingerprint: None,
@@ -82,22 +91,25 @@ fn undrained(
     Ok(records)
 }
 
-/// Returns erasure records for the erased fields that have none. An interrupted restore or a
-/// salvage can leave such fields.
-fn missing_erasures(
+/// Calls `visit` with each committed record, in the order of the chain.
+fn visit_committed(
     view: &dyn Reader,
-    state: &LedgerState,
-    tail: &[Record],
-    template: &Record,
-) -> Result<Vec<Record>, StoreError> {
-    let mut unlisted = UnlistedErasures::default();
-    let links = keys::links(state.generation);
+    generation: u32,
+    visit: &mut dyn FnMut(&Record),
+) -> Result<(), StoreError> {
+    let links = keys::links(generation);
     try_scan(view, Column::Ledger, &links, &range_end(&links), &mut |_, link| {
         // `write_stream` reports a missing record.
-        get(view, state.generation, &parse_link(link)?.1)?.inspect(|it| unlisted.visit(it));
+        if let Some(record) = get(view, generation, &parse_link(link)?.1)? {
+            visit(&record);
+        }
         Ok(ControlFlow::Continue(()))
-    })?;
-    tail.iter().for_each(|record| unlisted.visit(record));
+    })
+}
+
+/// Returns erasure records for the erased fields that have none. An interrupted restore or a
+/// salvage can leave such fields.
+fn missing_erasures(mut unlisted: UnlistedErasures, template: &Record) -> Vec<Record> {
     let take = |ids: &mut BTreeMap<_, _>| {
         std::iter::from_fn(|| ids.pop_first()).map(|(id, _)| id).take(Erasure::IDS_MAX).collect()
     };
@@ -112,5 +124,5 @@ fn missing_erasures(
             ..template.clone()
         });
     }
-    Ok(records)
+    records
 }

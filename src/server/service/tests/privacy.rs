@@ -4,7 +4,7 @@ use std::io::Cursor;
 
 use bytes::Bytes;
 use image::{DynamicImage, ImageFormat};
-use stegcluster_api::record::{Durability, Record};
+use stegcluster_api::record::{Durability, MarkOptions, Record};
 use stegcluster_cluster::ledger::Command;
 use stegcluster_fixtures::images::noise;
 use stegcluster_imaging::cache::CoverCache;
@@ -12,7 +12,6 @@ use stegcluster_imaging::decode::CoverFile;
 use stegcluster_imaging::metadata::MetadataPolicy;
 use stegcluster_stego::{Codec, EmbedParams, Passphrase};
 use stegcluster_types::{CopyFormat, Digest, Method, OutputFormat};
-use stegcluster_watermark::CopyOptions;
 
 use crate::service::testing::TestService;
 use crate::service::{
@@ -185,7 +184,7 @@ fn photo() -> DynamicImage {
     image::load_from_memory(stegcluster_stego::default_cover()).unwrap()
 }
 
-async fn mark(image: Bytes, options: CopyOptions) -> (Bytes, Vec<String>) {
+async fn mark(image: Bytes, options: MarkOptions) -> (Bytes, Vec<String>) {
     let service = TestService::new().service;
     let request = MarkRequest {
         id: None,
@@ -205,8 +204,8 @@ async fn mark(image: Bytes, options: CopyOptions) -> (Bytes, Vec<String>) {
 #[tokio::test]
 async fn copy_has_no_image_under_transparent_pixels() {
     let photo = photo();
-    let png = CopyOptions::default();
-    let webp = CopyOptions { format: CopyFormat::WebP, ..png };
+    let png = MarkOptions::default();
+    let webp = MarkOptions { format: CopyFormat::WebP, ..png };
     for (alpha, is_deep, options) in
         [(0, false, png), (15 * 257, false, png), (257, false, webp), (200, true, png)]
     {
@@ -243,11 +242,11 @@ async fn copy_loses_keywords_with_a_position_and_keeps_the_others() {
         [segment(0xe1, xmp), segment(0xed, iptc), segment(0xfe, b"at geo:52.5163,13.3777")]
             .concat();
     let image = Bytes::from([&jpeg[..2], &metadata, &jpeg[2..]].concat());
-    for policy in [MetadataPolicy::Auto, MetadataPolicy::Keep] {
-        let options = CopyOptions { metadata: policy, ..CopyOptions::default() };
+    for keep_metadata in [None, Some(true)] {
+        let options = MarkOptions { keep_metadata, ..MarkOptions::default() };
         let (copy, warnings) = mark(image.clone(), options).await;
         let copy = String::from_utf8_lossy(&copy);
-        let is_kept = policy == MetadataPolicy::Keep;
+        let is_kept = keep_metadata == Some(true);
         assert_eq!(["52.5163", "13.3777"].map(|text| copy.contains(text)), [is_kept; 2]);
         assert!(copy.contains("geo:latin") && copy.contains("tower"));
         assert_eq!(warnings.iter().any(|text| text.contains("GPS position")), !is_kept);

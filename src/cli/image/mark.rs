@@ -12,7 +12,7 @@ use stegcluster_api::ident::RecordId;
 use stegcluster_api::limits::RECORDS_PAGE;
 use stegcluster_api::problem::Code;
 use stegcluster_api::recipients::{ListedRecipient, RecipientList};
-use stegcluster_api::record::{Durability, Recipient, Record, Title};
+use stegcluster_api::record::{Durability, MarkOptions, Recipient, Record, Title};
 use stegcluster_host::clock;
 use stegcluster_imaging::decode::ImageFile;
 use stegcluster_imaging::format::FileFormat;
@@ -134,8 +134,6 @@ struct Source<'a> {
 struct Outcome {
     written: Vec<PathBuf>,
     is_weak: bool,
-    /// True once an existing copy was compared with the options of this run.
-    are_options_checked: bool,
     warnings: HashSet<String>,
     /// The errors of the copies whose files cannot be written.
     blocked: Vec<String>,
@@ -158,6 +156,8 @@ struct Marker<'a> {
     copies: Vec<Robustness>,
     /// The number of copies that an earlier run made.
     existing: usize,
+    /// How many of those have a record without options.
+    unchecked: usize,
 }
 
 /// Writes a watermarked copy of each image for each recipient, unless that copy exists. A failure
@@ -181,6 +181,7 @@ pub fn run(args: &MarkArgs) -> anyhow::Result<exit::Code> {
         marked: 0,
         copies: Vec::new(),
         existing: 0,
+        unchecked: 0,
     };
     batch.run(|batch, image| marker.mark(batch, image));
     marker.print_notes();
@@ -278,6 +279,13 @@ impl Marker<'_> {
                 output::count(self.existing, "copy", "copies")
             ));
         }
+        if self.unchecked > 0 {
+            output::eprint(&format!(
+                "warning: the ledger lacks the options of {}, which may differ from those of this \
+                 run; --force makes all copies again",
+                output::count(self.unchecked, "older copy", "older copies")
+            ));
+        }
         for manifest in self.manifests.values() {
             print(format!("the copies are listed in {}", manifest.path().escaped()));
             let others = manifest.other_names(self.recipients).join("; ");
@@ -355,9 +363,7 @@ impl Marker<'_> {
             let path = self.free_path(&wanted)?;
             if let Some(record) = self.existing_copy(source, &to.name, &path)? {
                 self.names.allocate(&wanted);
-                if !std::mem::replace(&mut outcome.are_options_checked, true) {
-                    self.check_options(source, &to.name, &record.record.id, &path)?;
-                }
+                self.check_options(&record.record, &path)?;
                 self.existing += 1;
                 self.add_to_manifest(source, to, &path, &record.record.id);
                 let file = path.display().to_string();
@@ -412,22 +418,25 @@ impl Marker<'_> {
         Ok(None)
     }
 
-    /// Fails if this run would not have made the copy at `path`, which may have a GPS position, for
-    /// example. No record has the options, so this repeats the request of the record `id`.
-    fn check_options(
-        &self,
-        source: &Source<'_>,
-        recipient: &Recipient,
-        id: &RecordId,
-        path: &Path,
-    ) -> anyhow::Result<()> {
-        match self.send(source, recipient, id) {
-            Err(error) if is_conflict(&error) => anyhow::bail!(
-                "{} exists already, from other options or another version; --force overwrites it",
-                path.escaped()
+    /// Fails if the copy at `path` was made with other options. It may have a GPS position, for
+    /// example. If its `record` has no options, fails only if this run must remove all metadata.
+    fn check_options(&mut self, record: &Record, path: &Path) -> anyhow::Result<()> {
+        let MarkArgs { format, background, keep_metadata, .. } = *self.args;
+        let wanted = MarkOptions { format, background, keep_metadata };
+        let path = path.escaped();
+        match record.mark.as_ref().and_then(|mark| mark.options) {
+            Some(options) => anyhow::ensure!(
+                options == wanted,
+                "{path} exists already, from other options ({}); --force overwrites it",
+                output::mark_flags(options)
             ),
-            result => Ok(result.map(drop)?),
+            None if keep_metadata == Some(false) => anyhow::bail!(
+                "{path} exists already, and its record is too old to show that it has no metadata; \
+                 --force overwrites it"
+            ),
+            None => self.unchecked += 1,
         }
+        Ok(())
     }
 
     fn send(

@@ -1,5 +1,5 @@
-//! Tests that what version 0.1.0 wrote stays readable. `tests/releases/make.py` describes the
-//! files, and `make upgrade-test` runs that version itself.
+//! Tests that what earlier releases wrote stays readable. `tests/releases/make.py` describes the
+//! files, and `make upgrade-test` runs the previous release itself.
 
 use std::fs;
 use std::process::Command;
@@ -10,34 +10,55 @@ use stegcluster_api::codec::RecordsResponse;
 use crate::support::{Cluster, command};
 use crate::watermarks::{expect, expect_output};
 
-const RELEASE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/releases/0.1.0");
-/// The head of the hash chain, as 0.1.0 printed it for `backup.jsonl`.
-const BACKUP_HEAD: &str = "099391f8ab1bea2bca8e4cc86fef4b626c2b0fb5efc50cf7a10a9e0150312ff9";
+/// The files that one release wrote.
+struct Release {
+    version: &'static str,
+    /// The head of the hash chain, as the release printed it for `backup.jsonl`.
+    backup_head: &'static str,
+}
+
+const V0_1_0: Release = Release {
+    version: "0.1.0",
+    backup_head: "099391f8ab1bea2bca8e4cc86fef4b626c2b0fb5efc50cf7a10a9e0150312ff9",
+};
+const RELEASES: [Release; 1] = [V0_1_0];
 const BACKUP_RECORDS: usize = 54;
 
-fn fixture(name: &str) -> String {
-    format!("{RELEASE}/{name}")
+impl Release {
+    fn file(&self, name: &str) -> String {
+        format!("{}/tests/releases/{}/{name}", env!("CARGO_MANIFEST_DIR"), self.version)
+    }
 }
 
 /// Saves a cropped, scaled and recompressed version of a recipient's copy. Returns its path.
-fn leak(cluster: &Cluster, recipient: &str) -> String {
-    let copy = image::open(fixture(&format!("copies/{recipient}.jpg"))).unwrap();
+fn leak(cluster: &Cluster, release: &Release, recipient: &str) -> String {
+    let copy = image::open(release.file(&format!("copies/{recipient}.jpg"))).unwrap();
     let path = cluster.dir().join("leak.jpg");
     copy.crop_imm(20, 30, 480, 460).resize(440, 440, FilterType::CatmullRom).save(&path).unwrap();
     path.display().to_string()
 }
 
 /// Asserts that the records and both watermark keys of `backup.jsonl` are in the ledger.
-fn assert_copies_trace(cluster: &Cluster) {
-    let original = fixture("original.jpg");
+fn assert_copies_trace(cluster: &Cluster, release: &Release) {
+    let original = release.file("original.jpg");
     // The key of the first copy is retired.
-    expect_output(cluster, &["trace", &leak(cluster, "anna")], 0, "the copy made for anna");
-    let with_original = ["trace", &leak(cluster, "bob"), "--original", &original];
+    expect_output(
+        cluster,
+        &["trace", &leak(cluster, release, "anna")],
+        0,
+        "the copy made for anna",
+    );
+    let with_original = ["trace", &leak(cluster, release, "bob"), "--original", &original];
     expect_output(cluster, &with_original, 0, "the copy made for bob");
-    expect_output(cluster, &["trace", &leak(cluster, "carol")], 0, "marked again for carol");
-    let erased = expect(cluster, 0, &["trace", &fixture("copies/erased.jpg")]);
+    expect_output(
+        cluster,
+        &["trace", &leak(cluster, release, "carol")],
+        0,
+        "marked again for carol",
+    );
+    let erased = expect(cluster, 0, &["trace", &release.file("copies/erased.jpg")]);
     assert!(!erased.contains("made for erased"), "{erased}");
-    expect_output(cluster, &["trace", &fixture("stego/lsb.png")], 0, "lsb");
+    expect_output(cluster, &["trace", &release.file("stego/lsb.png")], 0, "lsb");
 }
 
 fn record_count(cluster: &Cluster, index: usize) -> Option<usize> {
@@ -47,8 +68,12 @@ fn record_count(cluster: &Cluster, index: usize) -> Option<usize> {
 
 #[test]
 fn old_data_directories_keep_their_records_keys_and_journal() {
+    RELEASES.iter().for_each(check_data_directories);
+}
+
+fn check_data_directories(release: &Release) {
     let mut cluster = Cluster::configured(3, &[]);
-    let unpack = ["--no-same-owner", "-xzf", &fixture("data.tar.gz")];
+    let unpack = ["--no-same-owner", "-xzf", &release.file("data.tar.gz")];
     let unpacked = Command::new("tar").args(unpack).current_dir(cluster.dir()).status();
     assert!(unpacked.unwrap().success());
     for index in 0..cluster.nodes.len() {
@@ -62,38 +87,64 @@ fn old_data_directories_keep_their_records_keys_and_journal() {
         let log = cluster.nodes[index].log();
         assert!(!log.contains("quarantine"), "{log}");
     }
-    assert_copies_trace(&cluster);
-    expect_output(&cluster, &["trace", &leak(&cluster, "solo")], 0, "the copy made for solo");
+    assert_copies_trace(&cluster, release);
+    expect_output(
+        &cluster,
+        &["trace", &leak(&cluster, release, "solo")],
+        0,
+        "the copy made for solo",
+    );
 
+    // A record of the new format continues the old chain.
+    cluster.wait_for_format();
+    let out = cluster.dir().join("copies").display().to_string();
+    let mark = ["mark", &release.file("original.jpg"), "--for", "dora", "--out", &out, "--json"];
+    expect_output(&cluster, &mark, 0, r#""options":{"format":"auto"}"#);
     let backup = cluster.dir().join("new.jsonl").display().to_string();
     expect(&cluster, 0, &["backup", "--out", &backup]);
-    verify(&backup);
+    verify(release, &backup);
 }
 
-/// Asserts that the hash chain of a backup contains the head that 0.1.0 printed.
-fn verify(backup: &str) {
-    let args = ["verify", backup, "--head", BACKUP_HEAD].map(String::from);
+/// Asserts that the hash chain of a backup contains the head that the release printed.
+fn verify(release: &Release, backup: &str) {
+    let args = ["verify", backup, "--head", release.backup_head].map(String::from);
     let output = command(&args).output().unwrap();
     assert!(output.status.success(), "{output:?}");
 }
 
 #[test]
 fn old_backup_verifies_and_restores() {
-    let backup = fixture("backup.jsonl");
-    verify(&backup);
+    RELEASES.iter().for_each(check_backup);
+}
+
+fn check_backup(release: &Release) {
+    let backup = release.file("backup.jsonl");
+    verify(release, &backup);
     let cluster = Cluster::formed(1, &[]);
-    let restore = ["restore", &backup, "--secret-file", &fixture("cluster.secret")];
+    let restore = ["restore", &backup, "--secret-file", &release.file("cluster.secret")];
     expect_output(&cluster, &restore, 0, "as in the backup");
+    assert_copies_trace(&cluster, release);
+
+    // The record of an old copy has no options to compare with, and a repeated run adds no record.
+    fs::copy(release.file("copies/anna.jpg"), cluster.dir().join("original.anna.jpg")).unwrap();
+    let out = cluster.dir().display().to_string();
+    let mark = ["mark", &release.file("original.jpg"), "--for", "anna", "--out", &out];
+    expect_output(&cluster, &mark, 0, "the ledger lacks the options of 1 older copy");
+    let without_metadata = [&mark[..], &["--keep-metadata=false"]].concat();
+    expect_output(&cluster, &without_metadata, 1, "its record is too old");
     assert_eq!(record_count(&cluster, 0), Some(BACKUP_RECORDS));
-    assert_copies_trace(&cluster);
 }
 
 #[test]
 fn old_stego_images_give_their_secret() {
+    RELEASES.iter().for_each(check_stego_images);
+}
+
+fn check_stego_images(release: &Release) {
     let cluster = Cluster::formed(1, &[]);
-    let secret = fs::read_to_string(fixture("secret.txt")).unwrap();
-    let passphrase = fixture("passphrase.txt");
-    let images: Vec<_> = fs::read_dir(fixture("stego")).unwrap().map(Result::unwrap).collect();
+    let secret = fs::read_to_string(release.file("secret.txt")).unwrap();
+    let passphrase = release.file("passphrase.txt");
+    let images: Vec<_> = fs::read_dir(release.file("stego")).unwrap().map(Result::unwrap).collect();
     assert!(!images.is_empty());
     for image in images {
         let path = image.path().display().to_string();

@@ -152,7 +152,7 @@ cold-start: $(STEGCLUSTER) ## Measure how long a node takes to start after ten t
 	benches/system/cold-start.py --stegcluster $(STEGCLUSTER)
 
 # The previous release. OLD=BINARY names an existing static build of it.
-OLD_COMMIT := ef70c8d
+OLD_COMMIT := fb8cf86a
 OLD_DIR := $(abspath $(TARGET_DIR))/$(OLD_COMMIT)
 OLD ?= $(OLD_DIR)/stegcluster
 
@@ -161,9 +161,9 @@ $(OLD_DIR)/stegcluster:
 	git archive --output $(OLD_DIR)/source.tar $(OLD_COMMIT)
 	tar -xf $(OLD_DIR)/source.tar -C $(OLD_DIR)/source
 	CARGO_TARGET_DIR=$(OLD_DIR)/target $(MAKE) -C $(OLD_DIR)/source static
-	cp $(OLD_DIR)/target/$(STATIC_TARGET)/release/stegcluster $@
+	cp $(OLD_DIR)/target/$(STATIC_TARGET)/dist/stegcluster $@
 
-upgrade-test: $(STEGCLUSTER) $(OLD) ## Upgrade three nodes from version 0.1.0, one by one and under load
+upgrade-test: $(STEGCLUSTER) $(OLD) ## Upgrade three nodes from version 0.2.0, one by one and under load
 	benches/system/upgrade.py --old $(OLD) --new $(STEGCLUSTER)
 
 # No request spends time in these crates. They are not in Cargo.toml, where `dist` would inherit them.

@@ -209,12 +209,13 @@ def single_node(binary, flags=()):
             cluster.stop()
 
 
-def post_form(node, route, fields, accept="*/*"):
+def post_form(node, route, fields, accept="*/*", headers=None):
     """Sends `fields`, a dict of bytes, to /api/ROUTE as a multipart form. Returns the status and the body."""
     boundary = os.urandom(16).hex().encode()
     part = b'--%s\r\nContent-Disposition: form-data; name="%s"; filename="a"\r\n\r\n%s\r\n'
     body = b"".join(part % (boundary, name.encode(), value) for name, value in fields.items())
-    headers = {"Content-Type": f"multipart/form-data; boundary={boundary.decode()}", "Accept": accept}
+    content_type = f"multipart/form-data; boundary={boundary.decode()}"
+    headers = {"Content-Type": content_type, "Accept": accept, **(headers or {})}
     return fetch(f"{node.url}/api/{route}", body + b"--%s--\r\n" % boundary, headers, timeout=300)
 
 
@@ -246,6 +247,8 @@ class Writers:
     `acknowledged` collects the acknowledged ids. `failed` collects requests that no node
     accepted within ten seconds."""
 
+    ID_PREFIX = "w"
+
     def __init__(self, cluster, threads, pause_s=0.01, keep=True):
         self.cluster, self.pause_s, self.keep = cluster, pause_s, keep
         self.acknowledged, self.failed, self.retried, self.count = [], [], 0, 0
@@ -258,18 +261,20 @@ class Writers:
     def run(self, writer):
         nodes, number = self.cluster.nodes, 0
         while not self.done.is_set():
-            self.write(f"w{writer}-{os.getpid()}-{number:07}", nodes, writer + number)
+            self.write(f"{self.ID_PREFIX}{writer}-{os.getpid()}-{number:07}", nodes, writer + number)
             number += 1
             self.done.wait(self.pause_s)
+
+    def send(self, node, record):
+        """Sends one request for the record with this id. Returns the status and the body."""
+        return fetch(f"{node.url}/api/commit", data=b"", headers={"Idempotency-Key": record})
 
     def write(self, record, nodes, turn):
         started, attempt, last = time.monotonic(), 0, ""
         while time.monotonic() - started < REQUEST_TIMEOUT_S:
             node = nodes[(turn + attempt) % len(nodes)]
             try:
-                code, body = fetch(
-                    f"{node.url}/api/commit", data=b"", headers={"Idempotency-Key": record}
-                )
+                code, body = self.send(node, record)
                 last = f"{code} {body[:200]}"
             except OSError as error:
                 code, last = 0, str(error)

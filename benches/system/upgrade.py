@@ -3,12 +3,13 @@
 
     benches/system/upgrade.py --old BINARY --new BINARY
 
-Writers commit records through all nodes, and move on to the next node if theirs is down, as the commands do.
-Nodes stop with SIGTERM, as with `systemctl restart`. The leader comes last. Then one node is rolled back, and
-upgraded again. In every state, the commands of both versions mark, trace, embed and extract through each
-node. While the versions are mixed, each of them leads once, and sends a snapshot to a node of the other.
+Writers commit records and mark copies through all nodes, and move on to the next node if theirs is down, as the
+commands do. Nodes stop with SIGTERM, as with `systemctl restart`. The leader comes last. Before that, one node is
+rolled back, and upgraded again. In every state, the commands of both versions mark, trace, embed and extract through
+each node. While the versions are mixed, each of them leads once, and sends a snapshot to a node of the other.
 
-Fails if a request or a command fails, if a node loses or duplicates a record, or if the hash chains differ.
+Fails if a request or a command fails, if a node loses or duplicates a record, or if the hash chains differ. Also fails
+unless the data format rises on every node after the last upgrade, and not before.
 """
 
 import argparse
@@ -20,13 +21,51 @@ import sys
 import tempfile
 import time
 
-from nodes import HEALTHY_TIMEOUT_S, Cluster, Writers, audit
+from nodes import HEALTHY_TIMEOUT_S, Cluster, Writers, audit, fetch, post_form, single_node
 
 PHOTO = pathlib.Path(__file__).resolve().parents[2] / "tests/releases/0.1.0/original.jpg"
 SECRET = b"meet at noon\n"
 SNAPSHOT_EVERY_ENTRIES = 200
 SETTINGS = [f"--set=snapshots.every_entries={SNAPSHOT_EVERY_ENTRIES}", "--set=snapshots.keep_entries=50"]
 SNAPSHOT_INSTALLED = "snapshot received from the leader"
+OLD_FORMAT = 3
+NEW_FORMAT = 4
+MARK_PAUSE_S = 0.2
+
+
+class Markers(Writers):
+    """A writer that marks copies. Each recipient is named after the record. `copies` has their files by that name."""
+
+    ID_PREFIX = "m"
+
+    def __init__(self, cluster):
+        self.photo = PHOTO.read_bytes()
+        self.copies = {}
+        super().__init__(cluster, threads=1, pause_s=MARK_PAUSE_S)
+
+    def send(self, node, record):
+        fields = {"file": self.photo, "for": record.encode()}
+        code, body = post_form(node, "mark", fields, "image/jpeg", {"Idempotency-Key": record})
+        if code == 200:
+            self.copies[record] = body
+        return code, body
+
+
+def stored_format(node):
+    return json.loads(pathlib.Path(node.data_dir, "identity.json").read_text())["format"]
+
+
+def reported_format(node):
+    """Returns the cluster's format according to the node. A node of the old version reports none."""
+    return json.loads(fetch(f"{node.url}/cluster/node")[1]).get("format", OLD_FORMAT)
+
+
+def wait_for_new_format(nodes):
+    deadline = time.monotonic() + HEALTHY_TIMEOUT_S
+    while any(stored_format(node) != NEW_FORMAT or reported_format(node) != NEW_FORMAT for node in nodes):
+        if time.monotonic() > deadline:
+            raise SystemExit(f"FAILED: the format does not rise: {[stored_format(node) for node in nodes]}")
+        time.sleep(0.05)
 
 
 class Upgrade:
@@ -37,6 +76,7 @@ class Upgrade:
         # The key in `binaries` of what each node runs.
         self.versions = {}
         self.writers = None
+        self.markers = None
         # The files of each mark and embed so far: recipient, copy and stego image.
         self.results = []
         self.commands = 0
@@ -53,6 +93,17 @@ class Upgrade:
             raise SystemExit(f"FAILED with {result.returncode}: {' '.join(command)}\n{result.stderr.decode()}")
         self.commands += 1
         return result.stdout
+
+    def expect_rejection(self, version, args, message):
+        """Runs a command that must fail with this message."""
+        command = [self.binaries[version], *args]
+        result = subprocess.run(command, cwd=self.directory, stdin=subprocess.DEVNULL, capture_output=True, text=True)
+        if result.returncode == 0 or message not in result.stderr:
+            raise SystemExit(f"FAILED: {' '.join(command)} does not say {message!r}: {result.stderr}")
+
+    def format(self):
+        """Returns the data format that the cluster must have."""
+        return OLD_FORMAT if "old" in self.versions.values() else NEW_FORMAT
 
     def start(self, node, version):
         self.cluster.start(node, self.binaries[version], SETTINGS)
@@ -96,6 +147,8 @@ class Upgrade:
         marked = self.command(version, node, "mark", PHOTO, "--for", recipient, "--out", recipient, "--json")
         if json.loads(marked)["record"]["node"] != node.name:
             raise SystemExit(f"FAILED: another node than {node.name} has marked: {marked}")
+        if version == "new" and ("options" in json.loads(marked)["record"]["mark"]) != (self.format() == NEW_FORMAT):
+            raise SystemExit(f"FAILED: this record does not have format {self.format()}: {marked}")
         (copy,) = (self.directory / recipient).glob("*.jpg")
         # Now only the watermark identifies the copy, and not its hash.
         copy.write_bytes(copy.read_bytes() + b"changed")
@@ -103,11 +156,14 @@ class Upgrade:
         self.command(version, node, "embed", "secret", "--cover", PHOTO, "--out", stego)
         self.results.append((recipient, copy, stego))
 
-    def read(self, version, node, result):
-        recipient, copy, stego = result
+    def trace(self, version, node, recipient, copy):
         verdict = self.command(version, node, "trace", copy).decode()
         if f"the copy made for {recipient} " not in verdict:
             raise SystemExit(f"FAILED: {node.name} does not name {recipient}: {verdict}")
+
+    def read(self, version, node, result):
+        recipient, copy, stego = result
+        self.trace(version, node, recipient, copy)
         if self.command(version, node, "extract", stego, "--out", "-") != SECRET:
             raise SystemExit(f"FAILED: {node.name} extracts another secret from {stego.name}")
 
@@ -115,13 +171,42 @@ class Upgrade:
         """Writes through each node, and reads the result through the next one. Returns the leader."""
         leader = self.cluster.wait_healthy()
         nodes = self.cluster.nodes
+        if self.format() == NEW_FORMAT:
+            wait_for_new_format(nodes)
         for node, reader in zip(nodes, nodes[1:] + nodes[:1], strict=True):
             for version in self.binaries:
                 self.write(version, node)
                 self.read(version, reader, self.results[-1])
+        formats = [read(node) for node in nodes for read in (stored_format, reported_format)]
+        if set(formats) != {self.format()}:
+            raise SystemExit(f"FAILED: the nodes have the formats {formats}, not {self.format()}")
         versions = ", ".join(f"{node.name} {self.versions[node]}" for node in nodes)
-        self.say(f"{versions}; {leader.name} leads ({event})")
+        self.say(f"{versions}; {leader.name} leads; format {self.format()} ({event})")
         return leader
+
+    def check_new_backup(self):
+        """Checks that a mixed cluster and the old version reject a backup of the new format."""
+        with single_node(self.binaries["new"]) as node:
+            wait_for_new_format([node])
+            self.command("new", node, "mark", PHOTO, "--for", "other", "--out", "other")
+            self.command("new", node, "backup", "--out", "new.jsonl")
+        for node in self.cluster.nodes:
+            self.expect_rejection("new", ["restore", "new.jsonl", "--servers", node.url], "upgrade all nodes first")
+        self.expect_rejection("old", ["verify", "new.jsonl"], f"it has format {NEW_FORMAT}")
+
+    def check_late_rollback(self, node):
+        """Checks that the old version rejects a data directory after the format has risen."""
+        self.stop(node)
+        self.cluster.start(node, self.binaries["old"], SETTINGS)
+        if node.wait() != 2 or f"has format {NEW_FORMAT}" not in pathlib.Path(node.log).read_text():
+            raise SystemExit(f"FAILED: the old version does not reject the data directory of {node.name}")
+        self.start(node, "new")
+        self.check(f"{node.name} cannot be rolled back")
+
+    def stop_load(self):
+        for load in (self.writers, self.markers):
+            if load:
+                load.stop()
 
     def heads(self):
         """Returns the heads of the hash chains in backups of the nodes' own ledgers."""
@@ -138,6 +223,7 @@ class Upgrade:
             self.start(node, "old")
         self.cluster.wait_healthy()
         self.writers = Writers(self.cluster, writer_count)
+        self.markers = Markers(self.cluster)
         leader = self.check("start")
         first, second = (node for node in self.cluster.nodes if node is not leader)
         self.restart(first, "new")
@@ -146,13 +232,19 @@ class Upgrade:
         self.restart_after_snapshot(second)
         self.restart(second, "new")
         self.transfer_leadership(leader)
-        self.restart(leader, "new")
         self.restart(first, "old")
         self.restart(first, "new")
+        self.check_new_backup()
+        self.restart(leader, "new")
+        self.check_late_rollback(first)
+        self.stop_load()
         for result in self.results:
             self.read("new", leader, result)
-        self.writers.stop()
-        problems = self.writers.failed + audit(self.cluster, self.writers.acknowledged)
+        for recipient, file in self.markers.copies.items():
+            (self.directory / "leak.jpg").write_bytes(file + b"changed")
+            self.trace("new", leader, recipient, "leak.jpg")
+        acknowledged = self.writers.acknowledged + self.markers.acknowledged
+        problems = self.writers.failed + self.markers.failed + audit(self.cluster, acknowledged)
         if len(heads := self.heads()) != 1:
             problems.append(f"the hash chains differ: {heads}")
         return problems
@@ -176,13 +268,13 @@ def main():
                 subprocess.run(["tail", "--verbose", "--lines=20", node.log])
             raise
         finally:
-            if upgrade.writers:
-                upgrade.writers.stop()
+            upgrade.stop_load()
             upgrade.cluster.stop()
     if problems:
         sys.exit(f"FAILED: {problems}")
     writers = upgrade.writers
     print(f"{len(upgrade.results)} copies and stego images; {upgrade.commands} commands, 0 failed")
+    print(f"{upgrade.markers.count} more copies marked under load, 0 requests failed; each traces to its recipient")
     print(f"{writers.count} records acknowledged, 0 requests failed, {writers.retried} retries on another node, "
           f"slowest {writers.slowest_s * 1000:.0f} ms; 0 lost, 0 duplicated; one hash chain")
 

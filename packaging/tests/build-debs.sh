@@ -14,17 +14,17 @@ out=$(cd "$4" && pwd)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
-# Packages a binary as release.sh does, with faster compression: build SOURCE PROFILE BINARY NAME.
+# Packages a binary as release.sh does, with faster compression: build SOURCE BINARY NAME.
 build() (
-  export CARGO_TARGET_DIR="$work/target-$4"
-  built=$CARGO_TARGET_DIR/$target/$2
-  install -D "$3" "$built/stegcluster"
+  export CARGO_TARGET_DIR="$work/target-$3"
+  built=$CARGO_TARGET_DIR/$target/dist
+  install -D "$2" "$built/stegcluster"
   cd "$1"
   packaging/notices.py $target >"$built/THIRD-PARTY"
-  cargo deb --quiet --locked --no-build --no-strip --fast --profile "$2" --target $target --output "$out/$4.deb"
+  cargo deb --quiet --locked --no-build --no-strip --fast --profile dist --target $target --output "$out/$3.deb"
 )
 
 git -C "$root" archive --prefix old/ --output "$work/old.tar" "$1"
 tar -xf "$work/old.tar" -C "$work"
-build "$work/old" release "$2" old
-build "$root" dist "$3" new
+build "$work/old" "$2" old
+build "$root" "$3" new

@@ -123,7 +123,6 @@ await "the cluster is healthy" is_healthy
 for node in "${nodes[@]}"; do
   cmp -s "/proc/$(node_pid "$node")/exe" /usr/bin/stegcluster || fail "$node still runs the old binary"
 done
-# The old unit denies the system calls that enter the sandbox, so this needs the new one.
 check_hardening n2
 trace_copy legal
 stegcluster extract stego.png --out extracted.txt

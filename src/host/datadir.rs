@@ -125,12 +125,17 @@ fn user_name(uid: u32) -> String {
     if uid == 0 { "root".to_owned() } else { format!("user {uid}") }
 }
 
+/// Returns true if a write failed because the disk or the user's quota is full.
+pub fn is_disk_full(cause: &io::Error) -> bool {
+    matches!(cause.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
 fn hint(cause: &io::Error) -> &'static str {
     match cause.kind() {
         io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
             "; make the directory writable for this user, or choose another with --data-dir"
         }
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
+        _ if is_disk_full(cause) => {
             "; free some space, or choose a directory on another disk with --data-dir"
         }
         io::ErrorKind::NotADirectory | io::ErrorKind::AlreadyExists => {
@@ -329,7 +334,8 @@ pub fn space(path: &Path) -> Option<DiskSpace> {
     let existing = path.ancestors().find(|dir| dir.exists()).unwrap_or(Path::new("."));
     let existing = if existing.as_os_str().is_empty() { Path::new(".") } else { existing };
     let stat = rustix::fs::statvfs(existing).ok()?;
-    Some(DiskSpace { free: stat.f_bavail * stat.f_frsize, total: stat.f_blocks * stat.f_frsize })
+    let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
+    Some(DiskSpace { free: bytes(stat.f_bavail), total: bytes(stat.f_blocks) })
 }
 
 /// Removes the permissions of group and others from `path` and its contents. Does not follow

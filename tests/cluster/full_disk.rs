@@ -106,6 +106,42 @@ impl Drop for Tmpfs {
     }
 }
 
+#[test]
+#[allow(clippy::print_stderr, reason = "reports a skipped test")]
+fn node_that_starts_on_a_full_disk_waits_for_space() {
+    let mut cluster = Cluster::configured(1, &[]);
+    let Some(tmpfs) = Tmpfs::mount(&cluster.dir().join("disk"), 192) else {
+        eprintln!("skipped: mounting a file system needs root");
+        return;
+    };
+    cluster.nodes[0].data_dir = tmpfs.0.join("n1");
+    let mut acknowledged = BTreeSet::new();
+    // The first start fails at the lock file, at the identity, and in the new store. Later starts
+    // fail in the store's recovery.
+    for (round, (is_first_start, free_pages)) in
+        [(true, 0), (true, 1), (true, 4), (false, 0), (false, 3)].into_iter().enumerate()
+    {
+        if is_first_start && round > 0 {
+            fs::remove_dir_all(&cluster.nodes[0].data_dir).unwrap();
+            acknowledged.clear();
+        }
+        tmpfs.fill(0);
+        let filler = File::options().write(true).open(tmpfs.filler()).unwrap();
+        filler.set_len(filler.metadata().unwrap().len() - free_pages * 4096).unwrap();
+        drop(filler);
+        let logged = cluster.nodes[0].log().len();
+        cluster.start(0);
+        cluster.wait("the node waits for space", |cluster| {
+            cluster.nodes[0].log()[logged..].find("free some space")
+        });
+        fs::remove_file(tmpfs.filler()).unwrap();
+        cluster.wait_healthy();
+        acknowledged.extend(commit_all(&[&cluster.nodes[0].client], &format!("r{round}"), 1));
+        cluster.assert_replicated(&acknowledged);
+        cluster.kill(0);
+    }
+}
+
 /// Writes small records through the other nodes until `done` returns true.
 fn write_until(cluster: &Cluster, except: usize, done: impl Fn() -> bool) {
     let servers: Vec<String> = (0..cluster.nodes.len())

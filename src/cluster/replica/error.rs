@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use stegcluster_host::auth::CredentialError;
 use stegcluster_host::auth::access::AccessError;
-use stegcluster_host::datadir::DataDirError;
+use stegcluster_host::datadir::{DataDirError, is_disk_full};
 use stegcluster_host::net::ListenError;
 
 use crate::bootstrap::BootstrapError;
@@ -151,6 +151,17 @@ impl NodeError {
                 | Self::DiskFailed { .. }
                 | Self::Corrupt { .. }
         )
+    }
+
+    /// Returns true if a write failed for lack of space, while the node started or while it ran.
+    pub fn is_disk_full(&self) -> bool {
+        match self {
+            Self::DiskFull { .. } | Self::Store { cause: StoreError::Full(_), .. } => true,
+            Self::DataDir(DataDirError::Io { cause, .. })
+            | Self::Bootstrap(BootstrapError::DataDir(DataDirError::Io { cause, .. }))
+            | Self::Access(AccessError::LocalToken { cause, .. }) => is_disk_full(cause),
+            _ => false,
+        }
     }
 
     /// Returns the cause if this is a corruption error.

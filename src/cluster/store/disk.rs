@@ -14,6 +14,7 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use stegcluster_api::limits::{DISK_LOW_BYTES, DISK_RESUME_BYTES};
 use stegcluster_host::clock::{self, Instant};
+use stegcluster_host::datadir;
 use tokio::sync::watch;
 
 use super::checksum::{add_checksum, verify};
@@ -176,8 +177,7 @@ impl Disk {
         if self.is_filled() {
             return 0;
         }
-        let stat = rustix::fs::statvfs(dir).ok();
-        stat.map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize))
+        datadir::space(dir).map_or(u64::MAX, |space| space.free)
     }
 
     /// Applies the injected faults before a write: blocks, delays or fails it.

@@ -10,10 +10,11 @@ mod log_writer;
 mod memory;
 
 use std::ops::ControlFlow;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use stegcluster_host::datadir::is_disk_full;
 
 pub use disk::{Disk, FreeSpace, WatchedStore};
 pub use log_writer::{LogWriter, WritePermit};
@@ -50,6 +51,12 @@ impl StoreError {
     /// Returns true if data is corrupt or lost, so that a retry cannot help.
     pub fn is_corruption(&self) -> bool {
         matches!(self, Self::Corrupt { .. } | Self::Lost { .. })
+    }
+
+    /// Creates the error for a failed operation on the file or directory `path`.
+    pub fn from_io(path: &Path, cause: &std::io::Error) -> Self {
+        let text = format!("{}: {cause}", path.display());
+        if is_disk_full(cause) { Self::Full(text) } else { Self::Io(text) }
     }
 
     /// Creates the error for a value that cannot be decoded.

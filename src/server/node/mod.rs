@@ -77,9 +77,9 @@ pub enum ExitReason {
     Restart,
 }
 
-/// Runs a node until it is stopped (SIGINT, SIGTERM) or fails. If the disk is full, the node stops
-/// serving, waits for free space, and then restarts itself. If its data is corrupt, it restarts
-/// itself and rejoins the cluster as a new member.
+/// Runs a node until it is stopped (SIGINT, SIGTERM) or fails. If the disk is full, at the start or
+/// later, the node waits for free space, and then restarts itself. If its data is corrupt, it
+/// restarts itself and rejoins the cluster as a new member.
 ///
 /// # Errors
 /// See [`NodeError`].
@@ -93,28 +93,40 @@ pub fn serve(config: ServeConfig) -> Result<ExitReason, NodeError> {
     signals::on_stop(on_stop, signals::log_sighup)
         .map_err(|error| NodeError::Signals(error.to_string()))?;
     let disk = Disk::default();
+    let dir = config.data_dir.clone();
+    match start_and_run(config, &stop, &disk) {
+        Err(error) if error.is_disk_full() => {
+            if !restart::wait_for_space(&dir, &disk, &error, &stop) {
+                return Ok(ExitReason::Stopped);
+            }
+            tracing::error!(cause = %restart::reexec(), "this node cannot restart");
+            Err(NodeError::DiskFull { dir })
+        }
+        result => result,
+    }
+}
+
+/// Like [`serve`], but returns the error if the disk is full.
+fn start_and_run(
+    config: ServeConfig,
+    stop: &CancellationToken,
+    disk: &Disk,
+) -> Result<ExitReason, NodeError> {
     let restart = RestartRequest::default();
     if let Some(cause) = check_corruption(&config)?
-        && rejoin::rejoin(&config, &cause, &stop)? == rejoin::RejoinOutcome::Stopped
+        && rejoin::rejoin(&config, &cause, stop)? == rejoin::RejoinOutcome::Stopped
     {
         return Ok(ExitReason::Stopped);
     }
     let dir = config.data_dir.clone();
     let single_node = config.peers.is_empty();
-    match run_until(config, &stop, &disk, &restart) {
+    match run_until(config, stop, disk, &restart) {
         Ok(()) => {
             let Some(downtime) = restart.get() else { return Ok(ExitReason::Stopped) };
             if let Some(cause) = downtime.map(restart::reexec_after) {
                 tracing::error!(%cause, "this node cannot restart");
             }
             Ok(ExitReason::Restart)
-        }
-        Err(NodeError::DiskFull { dir }) => {
-            if restart::wait_for_space(&dir, &disk, &stop) {
-                tracing::error!(cause = %restart::reexec(), "this node cannot restart");
-                return Err(NodeError::DiskFull { dir });
-            }
-            Ok(ExitReason::Stopped)
         }
         Err(error) => {
             if matches!(error, NodeError::DiskFailed { .. } | NodeError::Store { .. }) {

@@ -11,12 +11,15 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use stegcluster_cluster::replica::NodeError;
 use stegcluster_cluster::store::Disk;
 use stegcluster_host::{clock, executable, rt};
 use tokio_util::sync::CancellationToken;
 
 /// How often to check the free space.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The delay before a restart, if a write failed although the disk reports free space.
+const RETRY_BACKOFF: Duration = Duration::from_secs(2);
 /// Interval between log messages while waiting.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -25,18 +28,26 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) type RestartRequest = Arc<OnceLock<Option<Duration>>>;
 
 /// Blocks until the disk of `dir` has enough free space. Returns false if `stop` is cancelled.
-pub(super) fn wait_for_space(dir: &Path, disk: &Disk, stop: &CancellationToken) -> bool {
+pub(super) fn wait_for_space(
+    dir: &Path,
+    disk: &Disk,
+    cause: &NodeError,
+    stop: &CancellationToken,
+) -> bool {
+    // A disk with free blocks may be out of inodes or quota. Only another attempt shows a change.
+    let backoff = if disk.has_enough_space(dir) { RETRY_BACKOFF } else { Duration::ZERO };
+    let started = clock::now();
     let limit_bytes = stegcluster_api::limits::DISK_RESUME_BYTES;
     let mut logged_at = None;
     while !stop.is_cancelled() {
-        if disk.has_enough_space(dir) {
+        if started.elapsed() >= backoff && disk.has_enough_space(dir) {
             tracing::info!("the disk has free space again; restarting");
             return true;
         }
         if logged_at.is_none_or(|at: clock::Instant| at.elapsed() >= LOG_INTERVAL) {
             logged_at = Some(clock::now());
             tracing::error!(
-                dir = %dir.display(), limit_bytes,
+                dir = %dir.display(), limit_bytes, %cause,
                 "the disk is full: this node has stopped serving; free some space"
             );
         }

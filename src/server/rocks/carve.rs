@@ -34,7 +34,7 @@ type EntryVisitor<'a> = dyn FnMut(CarvedEntry<'_>) -> Result<()> + 'a;
 /// # Errors
 /// A file cannot be read, or `visit` failed.
 pub fn carve(dir: &Path, visit: &mut EntryVisitor<'_>) -> Result<bool> {
-    let failed = |path: &Path, error| StoreError::Io(format!("{}: {error}", path.display()));
+    let failed = |path: &Path, error| StoreError::from_io(path, &error);
     let files = |extension| wal::numbered_files(dir, extension).map_err(|error| failed(dir, error));
     let read = |path: &Path| fs::read(path).map_err(|error| failed(path, error));
     let mut last_sequence = 0;

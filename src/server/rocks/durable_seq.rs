@@ -90,7 +90,7 @@ pub fn read(path: &Path) -> Result<Option<DurableSeq>> {
     let bytes = match std::fs::read(path) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(io_error(path, &error)),
+        Err(error) => return Err(StoreError::from_io(path, &error)),
     };
     let valid = bytes.chunks(SLOT_BYTES).filter_map(decode);
     valid.max_by_key(|durable| durable.generation).map(Some).ok_or_else(|| StoreError::Corrupt {
@@ -125,13 +125,6 @@ fn decode(slot: &[u8]) -> Option<DurableSeq> {
     (word(4)? == crc32fast::hash(json)).then(|| serde_json::from_slice(json).ok())?
 }
 
-fn io_error(path: &Path, error: &io::Error) -> StoreError {
-    match error.kind() {
-        io::ErrorKind::StorageFull => StoreError::Full(format!("{}: {error}", path.display())),
-        _ => StoreError::Io(format!("{}: {error}", path.display())),
-    }
-}
-
 struct SeqFileState {
     path: PathBuf,
     file: File,
@@ -153,7 +146,7 @@ impl SeqFile {
     /// # Errors
     /// The disk failed.
     pub fn open(path: &Path, writes: u64) -> Result<Self> {
-        let failed = |error: io::Error| io_error(path, &error);
+        let failed = |error: io::Error| StoreError::from_io(path, &error);
         let manifest = durable_manifest(path, None);
         let durable = DurableSeq { writes, boot: boot_id(), manifest, generation: 0 };
         let slot = encode(&durable).map_err(failed)?;
@@ -195,7 +188,7 @@ impl SeqFile {
         durable.generation += 1;
         let offset = (durable.generation % SLOTS) * SLOT_BYTES as u64;
         let write = encode(&durable).and_then(|slot| file.write_all_at(&slot, offset));
-        write.map_err(|error| io_error(path, &error))?;
+        write.map_err(|error| StoreError::from_io(path, &error))?;
         dirty.store(true, Ordering::Release);
         Ok(())
     }

@@ -57,10 +57,17 @@ const READ_ATTEMPTS: u32 = 3;
 /// Limit for the total size of the write-ahead log files, so that opening is quick.
 const WAL_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
+/// The texts of `ENOSPC` and `EDQUOT`. The Rust binding does not pass on RocksDB's status code for a
+/// full disk.
+const DISK_FULL_MESSAGES: [&str; 2] = ["No space left on device", "Disk quota exceeded"];
+
 /// Classifies an error of RocksDB.
 fn store_error(error: rocksdb::Error) -> StoreError {
     match error.kind() {
         rocksdb::ErrorKind::Corruption => StoreError::corrupt("the database", error),
+        _ if DISK_FULL_MESSAGES.iter().any(|message| error.as_ref().contains(message)) => {
+            StoreError::Full(error.into_string())
+        }
         // The manifest or a file that it lists is missing.
         _ if error.as_ref().contains("No such file") => StoreError::corrupt("the database", error),
         // Our options are constant, so the files have a wrong version or lack a column.
@@ -69,11 +76,6 @@ fn store_error(error: rocksdb::Error) -> StoreError {
         }
         _ if error.as_ref().contains("lock") && error.as_ref().contains("LOCK") => {
             StoreError::Locked(error.into_string())
-        }
-        // The Rust binding does not pass on the status code for a full disk, so compare
-        // RocksDB's message.
-        _ if error.as_ref().contains("No space left on device") => {
-            StoreError::Full(error.into_string())
         }
         _ => StoreError::Io(error.into_string()),
     }

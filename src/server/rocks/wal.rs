@@ -62,7 +62,7 @@ pub fn recover(
     durable: Option<&DurableSeq>,
     first_live: impl FnOnce() -> Result<u64>,
 ) -> Result<()> {
-    let failed = |error| StoreError::Io(format!("{}: {error}", dir.display()));
+    let failed = |error| StoreError::from_io(dir, &error);
     let after_power_cut = durable.is_none_or(DurableSeq::may_be_stale);
     check_manifest(dir, durable)?;
     let mut logs = numbered_files(dir, "log").map_err(failed)?;
@@ -121,7 +121,7 @@ pub fn recover(
 /// # Errors
 /// Such a fragment exists.
 pub fn check_types(dir: &Path) -> Result<()> {
-    let failed = |error| StoreError::Io(format!("{}: {error}", dir.display()));
+    let failed = |error| StoreError::from_io(dir, &error);
     let logs = numbered_files(dir, "log").map_err(failed)?.into_iter().map(|(_, log)| log);
     for path in logs.chain(manifest(dir).map(|(name, _)| dir.join(name))) {
         // A running node may have deleted the file.
@@ -193,7 +193,7 @@ fn truncate(dir: &Path, logs: &[(u64, PathBuf)], mut at: usize) -> io::Result<()
 fn check_manifest(dir: &Path, durable: Option<&DurableSeq>) -> Result<()> {
     let Some((name, _)) = manifest(dir) else { return Ok(()) };
     let path = dir.join(&name);
-    let failed = |error| StoreError::Io(format!("{}: {error}", path.display()));
+    let failed = |error| StoreError::from_io(&path, &error);
     let bytes = fs::read(&path).map_err(failed)?;
     let (end, is_valid) = match scan(&bytes, |_, _| true) {
         ScanEnd::Clean => (bytes.len(), true),

@@ -8,6 +8,7 @@
 //! | `admin.token` | the token for admin requests from the dashboard (`auth::access`) |
 //! | `bootstrap.json` | the Paxos acceptor state of the cluster bootstrap |
 //! | `cluster.secret` | the generated secret that authenticates peers, or the operator's replacement (`auth::keyring`) |
+//! | `requires-*` | empty files that record the node's certificates, secret and tokens: see `protection` |
 //! | `store/` | the database |
 //! | `store.seq` | the sequence number of the last durable write |
 //! | `corrupt.json` | the corruption marker: see `quarantine` |
@@ -23,6 +24,7 @@ mod copies;
 #[cfg_attr(feature = "simulation", path = "datadir/files_sim.rs")]
 mod files;
 mod owners;
+mod protection;
 mod quarantine;
 mod salvage;
 
@@ -58,6 +60,7 @@ const LOST_AND_FOUND: &str = "lost+found";
 
 pub use copies::{copy, default_copy_path, old_copies};
 pub use owners::{check_access, check_owners};
+pub use protection::{Protection, check_protection, record_protection};
 pub use quarantine::QuarantinedDir;
 pub use salvage::CorruptDir;
 
@@ -115,6 +118,20 @@ pub enum DataDirError {
         file.display(), dir.display()
     )]
     WrongMode { dir: PathBuf, file: PathBuf },
+    #[error(
+        "the node in {} last ran with {flags}, and would now have less protection, so it does not \
+         start. Add {flags} again, as before or in cluster.yaml. To give that protection up, start \
+         once with --allow-less-protection", path.display(), flags = Protection::flags(missing)
+    )]
+    LessProtection { path: PathBuf, missing: Vec<Protection> },
+    #[error(
+        "the node in {path} is a member of a cluster, but has neither certificates nor a secret. \
+         It would trust any stranger, so it does not start. Add the --tls-dir or --secret-file \
+         that it had, or copy {SECRET_FILE} from another member into {path}. If no member has \
+         that file, make one for all of them: openssl rand -hex 32 > {path}/{SECRET_FILE}",
+        path = path.display()
+    )]
+    NoSecret { path: PathBuf },
     #[error("{} is corrupt: {cause}", path.display())]
     Corrupt { path: PathBuf, cause: String },
     #[error("cannot {action} {}: {cause}{}", path.display(), hint(cause))]

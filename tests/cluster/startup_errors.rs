@@ -8,7 +8,7 @@ use std::process::Stdio;
 
 use tempfile::TempDir;
 
-use crate::support::{Cluster, TIMEOUT, command, free_port, poll};
+use crate::support::{Cluster, EnvVar, TIMEOUT, command, free_port, poll};
 
 /// Runs the command until it exits. Returns its exit code and its standard error.
 fn run(args: &[String]) -> (Option<i32>, String) {
@@ -91,6 +91,47 @@ fn data_dir_of_another_node_is_rejected() {
     let mut args = serve(&cluster.nodes[0].data_dir, free_port(), free_port());
     args.push("--id=other".to_owned());
     assert_fails(&args, &["belongs to n1", "other"]);
+}
+
+#[test]
+fn forgotten_protection_stops_the_node_until_a_flag_allows_it() {
+    let mut cluster = Cluster::configured(1, &[]);
+    let data_dir = cluster.nodes[0].data_dir.clone();
+    // The node first generates a secret, which stays in its directory.
+    cluster.start(0);
+    cluster.wait_healthy();
+    cluster.kill(0);
+    let token = "admin-token-0123456789";
+    let tokens = cluster.dir().join("tokens");
+    let secret = cluster.dir().join("secret");
+    fs::write(&tokens, format!("admin a {token}\n")).unwrap();
+    fs::write(&secret, "the secret of this cluster").unwrap();
+    let tokens = ("STEGCLUSTER_TOKENS", tokens);
+    let secret = ("STEGCLUSTER_SECRET_FILE", secret);
+    let allow = ("STEGCLUSTER_ALLOW_LESS_PROTECTION", "true".into());
+    cluster.nodes[0].client = cluster.nodes[0].client.with_token(token);
+    let plain = cluster.args(0);
+    let mut run_with = |env: &[&EnvVar]| {
+        cluster.nodes[0].env = env.iter().copied().cloned().collect();
+        cluster.start(0);
+        cluster.wait_healthy();
+        cluster.kill(0);
+    };
+    run_with(&[&tokens, &secret]);
+    assert_fails(&plain, &["with --secret-file and --tokens,", "--allow-less-protection"]);
+    run_with(&[&secret, &allow]);
+    run_with(&[&secret]);
+    assert_fails(&plain, &["with --secret-file,"]);
+
+    // No flag lets a member run without any secret.
+    for file in ["cluster.secret", "bootstrap.json"] {
+        fs::remove_file(data_dir.join(file)).unwrap();
+    }
+    let allowed = [plain.clone(), vec!["--allow-less-protection".to_owned()]].concat();
+    assert_fails(&allowed, &["neither certificates nor a secret"]);
+    // Version 0.2.0 did not record the protection.
+    fs::remove_file(data_dir.join("requires-secret-file")).unwrap();
+    assert_fails(&plain, &["neither certificates nor a secret", "--secret-file"]);
 }
 
 #[test]

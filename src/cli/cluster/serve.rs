@@ -127,6 +127,10 @@ pub struct ServeArgs {
     /// File with a shared secret of at least 16 bytes, for peer authentication without certificates
     #[arg(long, value_name = "FILE")]
     secret_file: Option<String>,
+    /// Start although the node last ran with certificates, a secret file or tokens that it now
+    /// lacks. Later starts no longer require them, so use this flag only once
+    #[arg(long)]
+    allow_less_protection: bool,
     /// Number of image processing threads [default: one per core]
     #[arg(long, value_name = "NUMBER")]
     codec_threads: Option<String>,
@@ -161,7 +165,7 @@ pub struct ServeArgs {
 impl ServeArgs {
     fn layer(&self) -> Result<Layer, ConfigError> {
         let mut layer = self.node.layer()?;
-        let switch = |is_on: bool| is_on.then(|| "true".to_owned());
+        let switch = |is_on: bool| if is_on { Some("true".to_owned()) } else { None };
         let flags = [
             ("--cover", key::COVER, &self.cover),
             ("--solo-after", key::SOLO_AFTER, &self.solo_after),
@@ -179,6 +183,11 @@ impl ServeArgs {
             ("--log", key::LOG_FILTER, &self.log),
             ("--supervise", key::SUPERVISE, &switch(self.supervise)),
             ("--remote-admin", key::REMOTE_ADMIN, &switch(self.remote_admin)),
+            (
+                "--allow-less-protection",
+                key::ALLOW_LESS_PROTECTION,
+                &switch(self.allow_less_protection),
+            ),
         ];
         set_flags(&mut layer, &flags)?;
         for assignment in &self.set {

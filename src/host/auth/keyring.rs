@@ -19,7 +19,8 @@ use super::secret::{ClusterSecret, SecretText};
 /// The secrets by which a node authenticates its peers. Clones share their state.
 ///
 /// Without a configured secret, the nodes agree on one during bootstrap. Until then they use a
-/// well-known key, which protects only against passive eavesdroppers.
+/// well-known key, which protects only against passive eavesdroppers. A member never connects with
+/// that key: it does not start without a secret (`NodeCredentials::read` in the server crate).
 #[derive(Debug, Clone, Default)]
 pub struct Keyring {
     state: Arc<RwLock<KeyringState>>,
@@ -123,8 +124,11 @@ impl Keyring {
     /// Returns the key for an outgoing connection.
     pub fn outgoing_key(&self) -> HandshakeKey {
         let state = self.state.read();
-        let new = state.new.as_ref().filter(|_| !self.is_fallback);
-        new.or(state.current.as_ref()).cloned().unwrap_or_else(|| state.well_known_key())
+        match (&state.new, &state.current) {
+            (Some(new), _) if !self.is_fallback => new.clone(),
+            (_, Some(current)) => current.clone(),
+            (_, None) => state.well_known_key(),
+        }
     }
 
     /// Returns the keyring for a second attempt, after a peer has rejected the new secret. Returns
@@ -139,8 +143,10 @@ impl Keyring {
         let state = self.state.read();
         if has_secret {
             state.new.iter().chain(&state.current).cloned().collect()
+        } else if state.configured {
+            Vec::new()
         } else {
-            Vec::from_iter((!state.configured).then(|| state.well_known_key()))
+            vec![state.well_known_key()]
         }
     }
 

@@ -62,6 +62,7 @@ settings! {
     TLS_CLIENT_CERT = "tls.client_cert": "Certificate for clients, if it differs from tls.cert.";
     TLS_CLIENT_KEY = "tls.client_key": "The private key of tls.client_cert.";
     SECRET_FILE = "secret_file": "File with a secret of at least 16 bytes, the same on all nodes. Without TLS, nodes authenticate each other by it.";
+    ALLOW_LESS_PROTECTION = "allow_less_protection": "Start although TLS, secret_file or tokens were set before and are missing now: true or false. Set it for one start only.";
     CORE_DUMPS = "core_dumps": "Allow debuggers and core dumps, which can reveal secrets in memory: true or false.";
     CODEC_THREADS = "codec_threads": "Number of threads that embed and extract.";
     MEMORY_MIB = "memory_mib": "Memory that the node may use, in MiB. Requests that need more are rejected.";
@@ -485,7 +486,7 @@ log: {format: json, filter: debug}
             (
                 "cluster: x\nlisten_on: y\n",
                 "c.yaml line 2: unknown key `listen_on`; known here: cluster, id, listen, raft_listen, \
-                 nodes, data_dir, cover, solo_after, supervise, remote_admin, public_url, tokens, tls, secret_file, core_dumps, codec_threads, memory_mib, cover_cache_mib, queue_timeout_s, connections_max, connections_per_client_max, log, timings, snapshots",
+                 nodes, data_dir, cover, solo_after, supervise, remote_admin, public_url, tokens, tls, secret_file, allow_less_protection, core_dumps, codec_threads, memory_mib, cover_cache_mib, queue_timeout_s, connections_max, connections_per_client_max, log, timings, snapshots",
             ),
             (
                 "log:\n  colour: red\n",

@@ -20,6 +20,8 @@ pub struct SecurityConfig {
     pub secret_file: Option<PathBuf>,
     /// Let debuggers and core dumps read this process's memory.
     pub core_dumps: bool,
+    /// Start without certificates, a secret file or tokens that the data directory has had.
+    pub allow_less_protection: bool,
 }
 
 impl SecurityConfig {
@@ -39,6 +41,7 @@ impl LayerMerger<'_> {
             tls: self.tls()?,
             secret_file: self.path(key::SECRET_FILE)?,
             core_dumps: self.get(key::CORE_DUMPS, "false", parse_bool)?,
+            allow_less_protection: self.get(key::ALLOW_LESS_PROTECTION, "false", parse_bool)?,
         })
     }
 

@@ -39,7 +39,9 @@ use stegcluster_cluster::store::{Disk, Store, WatchedStore};
 use stegcluster_host::auth::access::AccessControl;
 use stegcluster_host::clock;
 use stegcluster_host::config::ServeConfig;
-use stegcluster_host::datadir::{DataDir, DataDirError, make_private, old_copies};
+use stegcluster_host::datadir::{
+    DataDir, DataDirError, make_private, old_copies, record_protection,
+};
 use stegcluster_host::local_node;
 use stegcluster_host::net::faults::FaultGate;
 use stegcluster_host::net::handshake::PortSecurity;
@@ -297,8 +299,12 @@ impl Node {
             if let Some(warning) = stegcluster_host::used_dirs::warning(&settings) {
                 warnings.set("data_dir", warning);
             }
-            AccessControl::open(settings.tokens.as_deref(), &settings.data_dir, warnings)
-                .inspect(|access| local_node::keep_admin_token(access.local_token_path()))
+            let access =
+                AccessControl::open(settings.tokens.as_deref(), &settings.data_dir, warnings)?;
+            local_node::keep_admin_token(access.local_token_path());
+            // All credentials have proved usable, and the node has not used the network yet.
+            record_protection(&settings.data_dir, &security::protection(&settings))?;
+            Ok::<_, NodeError>(access)
         };
         let access = runtimes.client.blocking(opening).await?;
         replica.links = replica.links.clone().with_trust(credentials.peers.clone());

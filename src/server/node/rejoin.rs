@@ -22,7 +22,7 @@ use stegcluster_cluster::solo;
 use stegcluster_cluster::store::{MemoryStore, Store, StoreError};
 use stegcluster_host::clock;
 use stegcluster_host::config::ServeConfig;
-use stegcluster_host::datadir::{Identity, QuarantinedDir, STORE_DIR};
+use stegcluster_host::datadir::{DataDirError, Identity, QuarantinedDir, SECRET_FILE, STORE_DIR};
 use stegcluster_host::net::faults::FaultGate;
 use tokio_util::sync::CancellationToken;
 
@@ -97,16 +97,8 @@ fn request_identity(
         let mut logged_at = None;
         loop {
             let rejection = match bootstrap::request_raft_id(&links, &join, &addrs).await {
-                Ok(JoinGrant { cluster, raft_id, .. })
-                    if quarantine.cluster().is_none_or(|ours| ours == cluster) =>
-                {
-                    return Ok(Identity {
-                        format: FORMAT_OLDEST,
-                        node: config.id.clone(),
-                        instance,
-                        cluster_uuid: Some(cluster),
-                        raft_id: Some(raft_id),
-                    });
+                Ok(grant) if quarantine.cluster().is_none_or(|ours| ours == grant.cluster) => {
+                    return Ok(grant);
                 }
                 Ok(JoinGrant { cluster, .. }) => {
                     let reason = format!("the other nodes belong to another cluster, {cluster}");
@@ -126,15 +118,30 @@ fn request_identity(
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
     };
-    let identity = runtimes.block_on(stop.run_until_cancelled(requesting));
+    let grant = runtimes.block_on(stop.run_until_cancelled(requesting));
     runtimes.stop();
-    identity.transpose().map_err(|cause| {
-        let dir = config.data_dir.clone();
-        match count_journal(&dir) {
-            Ok(records) => NodeError::Dismissed { dir, cause, records },
-            Err(error) => NodeError::from_store(&dir, &error),
+    let grant = match grant {
+        Some(Ok(grant)) => grant,
+        Some(Err(cause)) => {
+            let dir = config.data_dir.clone();
+            let records =
+                count_journal(&dir).map_err(|error| NodeError::from_store(&dir, &error))?;
+            return Err(NodeError::Dismissed { dir, cause, records });
         }
-    })
+        None => return Ok(None),
+    };
+    // A node that never had a cluster learns the secret here. It needs it to start as a member.
+    if let Some(secret) = grant.secret {
+        let path = config.data_dir.join(SECRET_FILE);
+        secret.repair(&path).map_err(|cause| DataDirError::Io { action: "write", path, cause })?;
+    }
+    Ok(Some(Identity {
+        format: FORMAT_OLDEST,
+        node: config.id.clone(),
+        instance,
+        cluster_uuid: Some(grant.cluster),
+        raft_id: Some(grant.raft_id),
+    }))
 }
 
 /// Returns the number of readable entries in the journal of the corrupt data directory `dir`.

@@ -1,7 +1,7 @@
 //! The node's certificates and cluster secret: reads them at the start, reloads them when
 //! they change, and warns the operator about problems with them. Begin with [`NodeCredentials`].
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -11,7 +11,7 @@ use stegcluster_cluster::replica::{NodeError, Replica};
 use stegcluster_host::auth::tls::ReloadOutcome;
 use stegcluster_host::auth::{ClusterSecret, CredentialError, Keyring, PeerAuth, SecretText, Tls};
 use stegcluster_host::config::ServeConfig;
-use stegcluster_host::datadir::SECRET_FILE;
+use stegcluster_host::datadir::{self, DataDir, DataDirError, Protection, SECRET_FILE};
 use stegcluster_host::observe::metrics::Metrics;
 use stegcluster_host::rt::RaftRt;
 
@@ -30,6 +30,31 @@ pub fn secret_file(config: &ServeConfig) -> PathBuf {
     std::path::absolute(&file).unwrap_or(file)
 }
 
+/// Returns the protections that `config` turns on.
+pub fn protection(config: &ServeConfig) -> Vec<Protection> {
+    let mut configured = Vec::new();
+    if config.security.tls.is_some() {
+        configured.push(Protection::Certificates);
+    }
+    if config.security.secret_file.is_some() {
+        configured.push(Protection::ConfiguredSecret);
+    }
+    if config.tokens.is_some() {
+        configured.push(Protection::Tokens);
+    }
+    configured
+}
+
+/// Returns true unless the node in `dir` is known to have no cluster yet.
+fn may_be_member(dir: &Path) -> bool {
+    match DataDir::peek(dir) {
+        Ok(identity) => identity.is_some_and(|identity| identity.cluster_uuid.is_some()),
+        Err(DataDirError::Corrupt { .. }) => true,
+        // The node cannot open this directory, and reports that itself.
+        Err(_) => false,
+    }
+}
+
 /// Reads the secret that the cluster generated, if there is one yet, or the operator's replacement.
 fn generated_secret(config: &ServeConfig) -> Result<Keyring, CredentialError> {
     let file = config.data_dir.join(SECRET_FILE);
@@ -39,7 +64,8 @@ fn generated_secret(config: &ServeConfig) -> Result<Keyring, CredentialError> {
     let keyring = Keyring::default();
     let secret = match stored_secret(&config.data_dir) {
         None if file.exists() => Some(SecretText::read(&file)?),
-        secret => secret.filter(|_| file.exists() || config.security.tls.is_none()),
+        Some(secret) if file.exists() || config.security.tls.is_none() => Some(secret),
+        _ => None,
     };
     if let Some(secret) = secret {
         if let Err(cause) = secret.repair(&file) {
@@ -80,10 +106,18 @@ impl NodeCredentials {
     /// Reads the certificates or the secret that `config` names.
     ///
     /// # Errors
-    /// A file cannot be read or is invalid.
+    /// A file cannot be read or is invalid. Or the node would have less protection than before, or
+    /// is a member without certificates and without a secret.
     pub fn read(config: &ServeConfig) -> Result<Self, NodeError> {
         let security = &config.security;
         let mut fixed = Vec::new();
+        if security.allow_less_protection {
+            let warning = "allow_less_protection is on: turn it off before the next start, so \
+                           that a forgotten flag stops this node again";
+            fixed.push(warning.to_owned());
+        } else {
+            datadir::check_protection(&config.data_dir, &protection(config))?;
+        }
         let tls = match &security.tls {
             Some(files) => Some(Tls::read(config.id.clone(), files.clone())?),
             None => None,
@@ -109,6 +143,10 @@ impl NodeCredentials {
         let _ = secret.reload(&secret_file(config));
         let peers = match &tls {
             Some(tls) => PeerAuth::Tls(tls.clone()),
+            // A keyring without a secret uses the public bootstrap key.
+            None if secret.secret().is_none() && may_be_member(&config.data_dir) => {
+                return Err(DataDirError::NoSecret { path: config.data_dir.clone() }.into());
+            }
             None => PeerAuth::Secret(secret.clone()),
         };
         if security.core_dumps {
@@ -189,5 +227,38 @@ impl NodeCredentials {
                 tracing::warn!("{warning}");
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use stegcluster_api::ident::ClusterUuid;
+    use stegcluster_host::clock;
+    use stegcluster_host::config::resolve::{Layers, resolve};
+    use stegcluster_host::datadir::{IDENTITY_FILE, Identity};
+
+    use super::*;
+
+    #[test]
+    fn only_a_node_without_a_cluster_gets_the_public_key() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut config = resolve(&Layers::default()).unwrap().config;
+        config.data_dir = dir.path().to_owned();
+        config.security.allow_less_protection = true;
+        let uses_public_key = || match NodeCredentials::read(&config) {
+            Ok(credentials) => Some(!credentials.secret.outgoing_key().is_cluster_secret),
+            Err(NodeError::DataDir(DataDirError::NoSecret { .. })) => None,
+            Err(error) => panic!("{error}"),
+        };
+        let datadir = DataDir::open(dir.path(), &config.id).unwrap();
+        assert_eq!(uses_public_key(), Some(true));
+        let cluster_uuid = Some(ClusterUuid(clock::uuid_v4()));
+        datadir.save_identity(&Identity { cluster_uuid, ..datadir.identity() }).unwrap();
+        assert_eq!(uses_public_key(), None);
+        std::fs::write(dir.path().join(IDENTITY_FILE), "corrupt").unwrap();
+        assert_eq!(uses_public_key(), None);
+        // The operator follows the advice.
+        std::fs::write(dir.path().join(SECRET_FILE), "0123456789abcdef".repeat(4)).unwrap();
+        assert_eq!(uses_public_key(), Some(false));
     }
 }

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use stegcluster_api::ident::RecordId;
-use stegcluster_api::record::Record;
+use stegcluster_api::record::{Durability, Record};
 
 use super::apply::Applier;
 use super::query::{Ledger, get, indexed};
@@ -42,6 +42,24 @@ impl Applier<'_> {
 }
 
 impl Ledger {
+    /// Replaces each record from solo mode by its retry, if this ledger has one. A restore then
+    /// finds it present, as a drain would. Call this before proposing `records`.
+    ///
+    /// # Errors
+    /// The store failed, or a record is corrupt.
+    pub fn replace_retried(&self, records: &mut [Record]) -> Result<(), StoreError> {
+        self.store.view(&mut |reader| {
+            let generation = LedgerState::load(reader)?.generation;
+            let target = RestoreTarget { reader, generation, pending: &BTreeMap::new() };
+            for record in records.iter_mut().filter(|it| it.durability == Durability::Local) {
+                if let Some(retry) = target.find_retry(record)? {
+                    *record = retry;
+                }
+            }
+            Ok(())
+        })
+    }
+
     /// Erases the fields of `records` that this ledger has erased. Call this before proposing
     /// them, because the log would otherwise put the names back on every disk.
     ///
@@ -95,16 +113,35 @@ impl RestoreTarget<'_> {
         pending.map_or_else(|| get(self.reader, self.generation, id), |record| Ok(Some(record)))
     }
 
-    /// Finds an id that is free or has this record. Tries the same ids as the drain, so a record
-    /// that is both restored and drained is stored once.
-    fn assign_id(&self, record: &mut Record) -> Result<RestoreStatus, StoreError> {
+    /// Returns the ids that `record` may have in this ledger. They are the ids that the drain
+    /// tries, so a record that is both restored and drained is stored once.
+    fn candidate_ids(
+        &self,
+        record: &Record,
+    ) -> Result<impl Iterator<Item = RecordId> + use<>, StoreError> {
         let base = match self.get(&record.id)? {
-            None => return Ok(RestoreStatus::Added),
             Some(stored) if stored.by != record.by => record.clone().scoped_to_token(),
-            Some(_) => record.clone(),
+            _ => record.clone(),
         };
-        let derived = (0..CONFLICT_IDS_MAX).map(|attempt| conflict_id(&base, attempt));
-        for id in std::iter::once(base.id.clone()).chain(derived) {
+        let own = std::iter::once(base.id.clone());
+        Ok(own.chain((0..CONFLICT_IDS_MAX).map(move |attempt| conflict_id(&base, attempt))))
+    }
+
+    /// Returns the stored record of the same request as `record`. If the client repeated that
+    /// request on another node, its time and its node differ.
+    pub fn find_retry(&self, record: &Record) -> Result<Option<Record>, StoreError> {
+        for id in self.candidate_ids(record)? {
+            let Some(stored) = self.get(&id)? else { break };
+            if stored.is_same_embed(&Record { id, ..record.clone() }) {
+                return Ok(Some(stored));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Finds an id that is free or has this record.
+    fn assign_id(&self, record: &mut Record) -> Result<RestoreStatus, StoreError> {
+        for id in self.candidate_ids(record)? {
             record.id = id;
             match self.get(&record.id)? {
                 None => return Ok(RestoreStatus::Added),
@@ -164,7 +201,7 @@ fn is_same(a: &Record, b: &Record) -> bool {
 pub(crate) mod tests {
     use std::sync::Arc;
 
-    use stegcluster_api::record::{Durability, Erasure};
+    use stegcluster_api::record::Erasure;
     use stegcluster_fixtures::records::{mark_record, record};
     use stegcluster_types::Method;
 
@@ -227,6 +264,22 @@ pub(crate) mod tests {
         let bob = Record { id: anna.id.clone(), ..mark_record("b", "bob") };
         for ledger in restored(&[(&anna, Added), (&bob, Added), (&bob, Present)]) {
             assert_eq!([&anna, &bob].map(|it| traced(&ledger, it).unwrap()), ["anna", "bob"]);
+        }
+    }
+
+    #[test]
+    fn solo_record_that_was_retried_on_another_node_is_present() {
+        let solo = |record| Record { durability: Durability::Local, time_ms: 9, ..record };
+        let retries = [record("a", "first"), record("a", "renamed"), mark_record("m", "anna")];
+        let [ledger, _] = restored(&retries.each_ref().map(|record| (record, Added)));
+        let mut journal = retries.map(solo).to_vec();
+        journal.push(solo(record("a", "another embed")));
+        ledger.replace_retried(&mut journal).unwrap();
+        let commands = journal.into_iter().map(|record| Command::Restore { record }).collect();
+        let outcomes = apply_all(&*ledger.store, commands);
+        for (outcome, expected) in outcomes.iter().zip([Present, Present, Present, Added]) {
+            let Outcome::Restored { status, .. } = outcome else { panic!("{outcome:?}") };
+            assert_eq!(*status, expected);
         }
     }
 

@@ -22,7 +22,8 @@ use crate::service::{ServiceError, WorkKind};
 ///
 /// Adds the records that the ledger lacks, in order. Skips a record that would change whom a copy
 /// traces to. Adds nothing if a record is invalid. Safe to repeat. The body has at most 1000
-/// records, as JSON lines in the format of `GET /api/ledger`.
+/// records, as JSON lines in the format of `GET /api/ledger`. A record from solo mode counts as
+/// present if the ledger has a retry of its request.
 #[utoipa::path(
     post, path = "/admin/records", operation_id = "restore_records", tag = "Admin",
     request_body(content((Binary = "application/octet-stream"))),

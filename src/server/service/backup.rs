@@ -111,9 +111,12 @@ impl Service {
             let id = record.id.clone();
             return Err(ServiceError::NewerFormat { id, needed: record.format(), format });
         }
-        let erase = move || ledger.committed().repeat_erasures(&mut records).map(|()| records);
-        let records = self.blocking(erase).await?;
         let ids: Vec<_> = records.iter().map(|record| record.id.clone()).collect();
+        let prepare = move || {
+            ledger.committed().replace_retried(&mut records)?;
+            ledger.committed().repeat_erasures(&mut records).map(|()| records)
+        };
+        let records = self.blocking(prepare).await?;
         let commands = records.into_iter().map(|record| Command::Restore { record });
         let outcomes = self.propose(commands.collect()).await?;
         let head = self.read(Consistency::Stale, |known| known.committed().head()).await?.hash;

@@ -82,8 +82,7 @@ fn undrained(
     let target = RestoreTarget { reader, generation, pending: &BTreeMap::new() };
     let mut records = Vec::new();
     for mut record in journal.into_iter().filter(|record| record.test_run.is_none()) {
-        let stored = get(reader, generation, &record.id)?;
-        let is_retry = stored.is_some_and(|stored| stored.is_same_embed(&record));
+        let is_retry = target.find_retry(&record)?.is_some();
         if !is_retry && target.place(&mut record)? != RestoreStatus::Present {
             records.push(record);
         }

@@ -34,6 +34,9 @@ _stegcluster() {
             stegcluster,doctor)
                 cmd="stegcluster__subcmd__doctor"
                 ;;
+            stegcluster,drain)
+                cmd="stegcluster__subcmd__drain"
+                ;;
             stegcluster,embed)
                 cmd="stegcluster__subcmd__embed"
                 ;;
@@ -134,7 +137,7 @@ _stegcluster() {
 
     case "${cmd}" in
         stegcluster)
-            opts="-h -V --help --version serve status doctor healthcheck kill-leader members recover transfer-leader bench failover-drill embed extract capacity mark trace verify records keys backup restore certs analyze"
+            opts="-h -V --help --version serve status doctor healthcheck kill-leader members recover transfer-leader bench failover-drill embed extract capacity mark trace verify records keys backup restore drain certs analyze"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 1 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -485,6 +488,36 @@ _stegcluster() {
                     return 0
                     ;;
                 --timeout-ms)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        stegcluster__subcmd__drain)
+            opts="-h --data-dir --json --servers --token-file --ca --help"
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                --data-dir)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --servers)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --token-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --ca)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -1292,7 +1325,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__serve)
-            opts="-h --id --peers --listen --raft-listen --data-dir --config --cover --solo-after --timings --supervise --remote-admin --tokens --tls-dir --tls-ca --tls-cert --tls-key --secret-file --codec-threads --memory-mib --cover-cache-mib --log-format --log --set --print-config --supervised --temporary --help"
+            opts="-h --id --peers --listen --raft-listen --data-dir --config --cover --solo-after --timings --supervise --remote-admin --tokens --tls-dir --tls-ca --tls-cert --tls-key --secret-file --allow-less-protection --codec-threads --memory-mib --cover-cache-mib --log-format --log --set --print-config --supervised --temporary --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0

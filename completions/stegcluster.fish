@@ -46,6 +46,7 @@ complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "records" -d
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "keys" -d 'List or rotate the watermark keys'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "backup" -d 'Back up the ledger and the watermark keys to a file'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "restore" -d 'Restore keys and records from a backup into a running cluster'
+complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "drain" -d 'Add a stopped node\'s journal and watermark key to a running cluster'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "certs" -d 'Create a CA and issue TLS certificates'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "analyze" -d 'Run steganalysis on images, and estimate their LSB payload'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l id -d 'This node\'s name [default: n1]' -r
@@ -71,6 +72,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l log -d
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l set -d 'Set any cluster.yaml key, such as timings.probe_misses=4' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l supervise -d 'Restart the node after a crash'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l remote-admin -d 'Accept admin requests (kill-leader, failover-drill, members) from anyone who can reach the client port. Use this only for drills in a trusted network'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l allow-less-protection -d 'Start although the node last ran with certificates, a secret file or tokens that it now lacks. Later starts no longer require them, so use this flag only once'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l print-config -d 'Print the effective configuration as YAML, with each value\'s source, and exit'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l supervised -d 'Set by `--supervise` for the node that it starts'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l temporary -d 'Set by `--local` to exclude its nodes from local discovery'
@@ -351,6 +353,12 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand restore" -l secr
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand restore" -l partial -d 'Restore the rest even if the secret or a key is lost, or if two records claim one copy. The exit code is still 1'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand restore" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand restore" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand drain" -l data-dir -d 'The data directory of a stopped node, or a copy of it' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand drain" -l servers -d 'Comma-separated seed nodes, as HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand drain" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand drain" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand drain" -l json -d 'Print JSON instead of text'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand drain" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not __fish_seen_subcommand_from init node host show" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not __fish_seen_subcommand_from init node host show" -f -a "init" -d 'Create the cluster\'s CA'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not __fish_seen_subcommand_from init node host show" -f -a "node" -d 'Issue a node certificate'

@@ -184,6 +184,12 @@ fn own_codes(command: &str) -> &'static [CodeDoc] {
             USAGE_ERROR,
             NO_SERVER,
         ],
+        "drain" => &[
+            (OK, "the cluster needs nothing more from the directory"),
+            (FAILED, "keep the directory: the cluster may lack some of its records or keys"),
+            USAGE_ERROR,
+            NO_SERVER,
+        ],
         "certs" => &[
             (OK, "done"),
             (FAILED, "a file exists already, or could not be read or written"),

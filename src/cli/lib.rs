@@ -30,7 +30,7 @@ use self::cluster::{
     status, transfer_leader,
 };
 use self::image::{analyze, capacity, embed, extract, mark, trace};
-use self::ledger::{backup, keys, records, restore, verify};
+use self::ledger::{backup, drain, keys, records, restore, verify};
 
 /// A fault-tolerant steganography and watermarking service on Raft
 ///
@@ -74,6 +74,7 @@ enum Command {
     Keys(keys::KeysArgs),
     Backup(backup::BackupArgs),
     Restore(restore::RestoreArgs),
+    Drain(drain::DrainArgs),
     Certs(certs::CertsArgs),
     Analyze(analyze::AnalyzeArgs),
 }
@@ -170,6 +171,7 @@ impl Command {
             Self::Keys(args) => keys::run(&args),
             Self::Backup(args) => backup::run(&args),
             Self::Restore(args) => restore::run(&args),
+            Self::Drain(args) => drain::run(&args),
             Self::Certs(args) => certs::run(&args),
             Self::Analyze(args) => analyze::run(&args),
         }

@@ -27,6 +27,7 @@ mod owners;
 mod protection;
 mod quarantine;
 mod salvage;
+mod stopped;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -63,6 +64,7 @@ pub use owners::{check_access, check_owners};
 pub use protection::{Protection, check_protection, record_protection};
 pub use quarantine::QuarantinedDir;
 pub use salvage::CorruptDir;
+pub use stopped::StoppedDir;
 
 /// The JSON field that contains the checksum.
 const CRC: &str = "crc32";
@@ -83,6 +85,8 @@ pub enum DataDirError {
         path.display()
     )]
     Foreign { path: PathBuf },
+    #[error("{} is not a data directory: it has no {IDENTITY_FILE}", path.display())]
+    NotDataDir { path: PathBuf },
     #[error(
         "data directory {path} has lost its {IDENTITY_FILE}; if other nodes have a quorum, start \
          with an empty directory, or else run stegcluster recover --data-dir {path} \

@@ -23,6 +23,7 @@ mod deployment;
 mod disks;
 #[cfg(target_os = "linux")]
 mod dns;
+mod drain;
 mod drills;
 mod erasure;
 mod events;

@@ -2,9 +2,11 @@
 //! subcommand of `records`.
 
 pub mod backup;
+pub mod drain;
 mod forget;
 pub mod keys;
 pub mod records;
 pub mod restore;
 mod saved_head;
+mod upload;
 pub mod verify;

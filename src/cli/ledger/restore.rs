@@ -9,20 +9,17 @@ use anyhow::{Context as _, Result, ensure};
 use indicatif::ProgressBar;
 use stegcluster_api::admin::{RestoreResponse, WatermarkKeysRequest};
 use stegcluster_api::ident::{FORMAT_OLDEST, counted};
-use stegcluster_api::limits::{RECORDS_PAGE_MAX, RESTORE_BYTES_MAX};
-use stegcluster_api::record::Record;
 use stegcluster_cluster::ledger::backup::{self, BackupHeader, BackupSummary};
 use stegcluster_host::clock;
 use stegcluster_ops::client::{Client, StopSignal};
 use stegcluster_ops::discovery::STATUS_TIMEOUT;
 
+use super::upload::{ATTEMPT_TIMEOUT, RecordUpload};
 use super::verify;
 use crate::files::{EscapedPath as _, is_stdin};
 use crate::servers::{ServersArgs, require_quorum};
 use crate::{exit, interrupt, output};
 
-/// Timeout for restoring one page of records.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to wait for the cluster's format to rise. A new cluster raises it just after its start.
 const FORMAT_TIMEOUT: Duration = Duration::from_secs(5);
 const FORMAT_POLL: Duration = Duration::from_millis(100);
@@ -101,14 +98,8 @@ pub fn run(args: &RestoreArgs) -> Result<exit::Code> {
         let names = counted(upload.erased_names, "name");
         output::eprint(&format!("the backup records the erasure of {names}"));
     }
-    for (id, new) in &upload.total.renamed {
-        output::eprint(&format!("record {id} has the id {new} in this ledger"));
-    }
-    for id in &upload.total.conflicts {
-        let message = format!("skipped record {id}: the ledger has another record of its copy");
-        code = output::fail(exit::FAILED, &message);
-    }
-    Ok(code)
+    upload.print_exceptions();
+    Ok(if upload.total.conflicts.is_empty() { code } else { exit::FAILED })
 }
 
 /// Waits until a node confirms that the cluster has at least the format `needed`. A node of an older
@@ -166,42 +157,4 @@ fn summary(header: &BackupHeader, total: &RestoreResponse) -> String {
         counted(header.state.head.records, "record"),
         conflicts.len()
     )
-}
-
-/// Sends records in pages, one page at a time.
-#[derive(Default)]
-struct RecordUpload {
-    /// The unsent records, as JSON lines.
-    page: Vec<u8>,
-    page_records: usize,
-    /// The number of recipients that the erasure records list.
-    erased_names: usize,
-    total: RestoreResponse,
-}
-
-impl RecordUpload {
-    fn push(&mut self, client: &Client, record: Record) -> Result<()> {
-        if let Some(erasure) = &record.erasure {
-            self.erased_names += erasure.recipients.len();
-        }
-        serde_json::to_writer(&mut self.page, &record)?;
-        self.page.push(b'\n');
-        self.page_records += 1;
-        // A valid record is far smaller than the other half.
-        if self.page_records == RECORDS_PAGE_MAX || self.page.len() > RESTORE_BYTES_MAX / 2 {
-            self.flush(client)?;
-        }
-        Ok(())
-    }
-
-    fn flush(&mut self, client: &Client) -> Result<()> {
-        let response = client.restore_records(std::mem::take(&mut self.page))?;
-        self.page_records = 0;
-        self.total.added += response.added;
-        self.total.present += response.present;
-        self.total.conflicts.extend(response.conflicts);
-        self.total.renamed.extend(response.renamed);
-        self.total.head = response.head;
-        Ok(())
-    }
 }

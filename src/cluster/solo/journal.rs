@@ -144,6 +144,21 @@ impl Journal {
         Self::with_capacity(store, writer, rt, metrics, capacity)
     }
 
+    /// Returns the records in the journal of a stopped node, without test records, and the node's
+    /// watermark key. Blocks on the disk.
+    ///
+    /// # Errors
+    /// The store failed, or an entry is corrupt.
+    pub fn read(store: &dyn Reader) -> Result<(Vec<Record>, Option<WatermarkKey>), StoreError> {
+        let mut records: Vec<Record> = Vec::new();
+        try_scan(store, Column::Journal, RECORDS, RECORDS_END, &mut |_, json| {
+            records.push(decode("a journal entry", json)?);
+            Ok(ControlFlow::Continue(()))
+        })?;
+        records.retain(|record| record.test_run.is_none());
+        Ok((records, read_watermark_key(store)?))
+    }
+
     pub(super) fn with_capacity(
         store: Arc<dyn Store>,
         writer: LogWriter,

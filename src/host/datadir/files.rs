@@ -64,23 +64,7 @@ pub fn lock(dir: &Path) -> Result<Lock, DataDirError> {
         .truncate(false)
         .open(&path)
         .map_err(io_error("write", &path))?;
-    let deadline = clock::now() + LOCK_TIMEOUT;
-    let result = loop {
-        match file.try_lock() {
-            Err(TryLockError::WouldBlock) if clock::now() < deadline => sleep_blocking(LOCK_POLL),
-            result => break result,
-        }
-    };
-    match result {
-        Ok(()) => {}
-        Err(TryLockError::WouldBlock) => {
-            // The holder may not have written its process id yet.
-            let pid = read_pid(&file).filter(|pid| !pid.is_empty());
-            let pid = pid.unwrap_or_else(|| "(unknown)".to_owned());
-            return Err(DataDirError::Locked { path: dir.to_owned(), pid });
-        }
-        Err(TryLockError::Error(cause)) => return Err(io_error("lock", &path)(cause)),
-    }
+    acquire(dir, &file, File::try_lock)?;
     let write = |file: &mut File| {
         file.set_len(0)?;
         file.rewind()?;
@@ -90,6 +74,41 @@ pub fn lock(dir: &Path) -> Result<Lock, DataDirError> {
     };
     write(&mut file).map_err(io_error("write", &path))?;
     Ok(file)
+}
+
+/// Keeps nodes out of `dir`, and writes nothing. Returns `None` if it has no lock file.
+pub fn lock_for_reading(dir: &Path) -> Result<Option<Lock>, DataDirError> {
+    let path = dir.join(LOCK_FILE);
+    let file = match File::open(&path) {
+        Err(cause) if cause.kind() == io::ErrorKind::NotFound => return Ok(None),
+        opened => opened.map_err(io_error("read", &path))?,
+    };
+    acquire(dir, &file, File::try_lock_shared)?;
+    Ok(Some(file))
+}
+
+/// Calls `try_lock` on the lock `file` of `dir`, until it succeeds or [`LOCK_TIMEOUT`] has passed.
+fn acquire(
+    dir: &Path,
+    file: &File,
+    try_lock: fn(&File) -> Result<(), TryLockError>,
+) -> Result<(), DataDirError> {
+    let deadline = clock::now() + LOCK_TIMEOUT;
+    loop {
+        match try_lock(file) {
+            Ok(()) => return Ok(()),
+            Err(TryLockError::WouldBlock) if clock::now() < deadline => sleep_blocking(LOCK_POLL),
+            Err(TryLockError::WouldBlock) => {
+                // The holder may not have written its process id yet.
+                let pid = read_pid(file).filter(|pid| !pid.is_empty());
+                let pid = pid.unwrap_or_else(|| "(unknown)".to_owned());
+                return Err(DataDirError::Locked { path: dir.to_owned(), pid });
+            }
+            Err(TryLockError::Error(cause)) => {
+                return Err(io_error("lock", &dir.join(LOCK_FILE))(cause));
+            }
+        }
+    }
 }
 
 /// Returns the id of the process that has locked the directory, or `None` if it is not locked.

@@ -19,6 +19,7 @@ mod scrub;
 mod security;
 pub mod signals;
 mod status;
+pub mod stranded;
 #[cfg(test)]
 mod testing;
 mod usage;
@@ -181,7 +182,10 @@ fn run_until(
     let result = runtimes.block_on(async {
         let node =
             Node::open(&config, &runtimes, datadir, (cover, credentials), disk, &mut store).await?;
-        node.run(&config, stop, restart).await
+        let journal = node.replica.journal.clone();
+        let result = node.run(&config, stop, restart).await;
+        warn_about_journal(&config.data_dir, journal.real_records());
+        result
     });
     let disk_failed = result.as_ref().is_err_and(NodeError::is_disk);
     if disk_failed && let Some(store) = &store {
@@ -205,6 +209,17 @@ fn run_until(
     }
     drop(locked);
     result
+}
+
+/// Warns if a node stops with `records` in its journal.
+fn warn_about_journal(dir: &Path, records: u64) {
+    if records > 0 {
+        tracing::warn!(
+            records, dir = %dir.display(),
+            "this node stops with records from solo mode in its journal; keep its data directory \
+             until it runs in its cluster again, or until `stegcluster drain` has added them"
+        );
+    }
 }
 
 /// Logs the data directory's full path, and makes the directory private.

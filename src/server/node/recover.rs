@@ -20,7 +20,7 @@ use stegcluster_cluster::raft::recover::{RaftSummary, inspect, rewrite};
 use stegcluster_cluster::replica::NodeError;
 use stegcluster_cluster::store::{Column, Store, StoreError, WriteDurability};
 use stegcluster_cluster::view::Member;
-use stegcluster_host::datadir::{self, DataDir, Identity, copy};
+use stegcluster_host::datadir::{self, DataDir, DataDirError, Identity, copy};
 
 /// The locked data directory of a stopped node, and its contents.
 pub struct SurvivingNode {
@@ -41,8 +41,6 @@ pub struct RecoveryReport {
 /// Why a directory cannot be recovered.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
-    #[error("{} is not a data directory: it has no {}", .0.display(), datadir::IDENTITY_FILE)]
-    NotDataDir(PathBuf),
     #[error("{node} belongs to no cluster yet; if its data is corrupt, use --accept-corruption")]
     NoCluster { node: String },
     #[error("the log of {node} does not list it as a member: it was removed, or never joined")]
@@ -81,7 +79,8 @@ impl SurvivingNode {
     pub fn open(path: &Path) -> Result<Self, RecoverError> {
         check_owner(path)?;
         let identity = DataDir::peek(path)?;
-        let identity = identity.ok_or_else(|| RecoverError::NotDataDir(path.to_owned()))?;
+        let identity =
+            identity.ok_or_else(|| DataDirError::NotDataDir { path: path.to_owned() })?;
         let datadir = DataDir::open(path, &identity.node)?;
         if identity.cluster_uuid.is_none() {
             return Err(RecoverError::NoCluster { node: identity.node.to_string() });

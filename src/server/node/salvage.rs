@@ -21,7 +21,8 @@ use stegcluster_cluster::view::Member;
 use stegcluster_host::auth::{ClusterSecret, SecretText};
 use stegcluster_host::clock;
 use stegcluster_host::datadir::{
-    self, CorruptDir, DURABLE_SEQ_FILE, DataDir, IDENTITY_FILE, Identity, SECRET_FILE, STORE_DIR,
+    self, CorruptDir, DURABLE_SEQ_FILE, DataDir, DataDirError, IDENTITY_FILE, Identity,
+    SECRET_FILE, STORE_DIR,
 };
 
 use super::recover::{OpenMode, RecoverError, check_owner, open, verify};
@@ -61,7 +62,7 @@ pub fn salvage(
     name: Option<&NodeName>,
 ) -> Result<SalvageOutcome, RecoverError> {
     if ![IDENTITY_FILE, DURABLE_SEQ_FILE].iter().any(|file| path.join(file).exists()) {
-        return Err(RecoverError::NotDataDir(path.to_owned()));
+        return Err(DataDirError::NotDataDir { path: path.to_owned() }.into());
     }
     check_owner(path)?;
     let dir = CorruptDir::open(path)?;

@@ -81,6 +81,10 @@ fn store_error(error: rocksdb::Error) -> StoreError {
     }
 }
 
+fn missing_seq_file(path: &Path) -> StoreError {
+    StoreError::corrupt("the sequence file", format!("{} is missing", path.display()))
+}
+
 /// The files that must already exist when the store is opened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct RequiredFiles {
@@ -119,8 +123,7 @@ impl RocksStore {
         let seq_path = durable_seq::path_for(dir);
         let durable = durable_seq::read(&seq_path)?;
         if required.seq_file && durable.is_none() {
-            let cause = format!("{} is missing", seq_path.display());
-            return Err(StoreError::corrupt("the sequence file", cause));
+            return Err(missing_seq_file(&seq_path));
         }
         wal::recover(dir, durable.as_ref(), || Self::first_live_log(dir))?;
         let create = !required.store && durable.is_none();
@@ -151,6 +154,24 @@ impl RocksStore {
     /// The store does not exist, is unreadable, or is corrupt.
     pub fn open_read_only(dir: &Path) -> Result<Self> {
         Self::read_only(dir, DBRecoveryMode::TolerateCorruptedTailRecords)
+    }
+
+    /// Like [`Self::open_read_only`], but also checks that no synced write is missing. No node may
+    /// be using the store.
+    ///
+    /// # Errors
+    /// The store does not exist, is unreadable, corrupt or incomplete.
+    pub fn open_verified(dir: &Path) -> Result<Self> {
+        let seq_path = durable_seq::path_for(dir);
+        let durable = durable_seq::read(&seq_path)?.ok_or_else(|| missing_seq_file(&seq_path))?;
+        // A torn tail was never acknowledged, so it does not matter whether RocksDB reads it.
+        wal::check(dir, Some(&durable), || Self::first_live_log(dir))?;
+        let store = Self::open_read_only(dir)?;
+        let found = store.db.latest_sequence_number();
+        if durable.writes > found {
+            return Err(StoreError::Lost { expected: durable.writes, found });
+        }
+        Ok(store)
     }
 
     fn read_only(dir: &Path, mode: DBRecoveryMode) -> Result<Self> {

@@ -62,6 +62,26 @@ pub fn recover(
     durable: Option<&DurableSeq>,
     first_live: impl FnOnce() -> Result<u64>,
 ) -> Result<()> {
+    let Some(TornTail { logs, at }) = check(dir, durable, first_live)? else { return Ok(()) };
+    tracing::warn!(
+        file = %logs[0].1.display(), byte = at,
+        "a crash left the end of the log incomplete; this part was never synced and is removed"
+    );
+    truncate(dir, &logs, at).map_err(|error| StoreError::from_io(dir, &error))
+}
+
+/// The unsynced end of the log: from byte `at` of the first file to the end of the last file.
+pub struct TornTail {
+    logs: Vec<(u64, PathBuf)>,
+    at: usize,
+}
+
+/// Like [`recover`], but changes nothing, and returns the torn tail.
+pub fn check(
+    dir: &Path,
+    durable: Option<&DurableSeq>,
+    first_live: impl FnOnce() -> Result<u64>,
+) -> Result<Option<TornTail>> {
     let failed = |error| StoreError::from_io(dir, &error);
     let after_power_cut = durable.is_none_or(DurableSeq::may_be_stale);
     check_manifest(dir, durable)?;
@@ -106,13 +126,9 @@ pub fn recover(
         if let Some(found) = next.map(|next| next - 1).filter(|found| *found < expected) {
             return Err(StoreError::Lost { expected, found });
         }
-        tracing::warn!(
-            file = %log.display(), byte = at,
-            "a crash left the end of the log incomplete; this part was never synced and is removed"
-        );
-        return truncate(dir, &logs[index..], at).map_err(failed);
+        return Ok(Some(TornTail { logs: logs[index..].to_vec(), at }));
     }
-    Ok(())
+    Ok(None)
 }
 
 /// Checks that no fragment in `dir` has a recycled-log type. RocksDB hangs if such a fragment

@@ -88,9 +88,9 @@ pub enum DataDirError {
     #[error("{} is not a data directory: it has no {IDENTITY_FILE}", path.display())]
     NotDataDir { path: PathBuf },
     #[error(
-        "data directory {path} has lost its {IDENTITY_FILE}; if other nodes have a quorum, start \
-         with an empty directory, or else run stegcluster recover --data-dir {path} \
-         --accept-corruption", path = path.display()
+        "data directory {path} has lost its {IDENTITY_FILE}; if other nodes have a quorum, run \
+         stegcluster drain --data-dir {path}, and start with an empty directory. Otherwise run \
+         stegcluster recover --data-dir {path} --accept-corruption", path = path.display()
     )]
     NoIdentity { path: PathBuf },
     #[error(

@@ -98,3 +98,28 @@ fn directory_of_an_old_release_is_complete_only_once_the_cluster_has_its_ledger(
     expect(&cluster, 0, &["restore", &backup, "--secret-file", &secret]);
     expect_output(&cluster, &drain, 0, DONE);
 }
+
+#[test]
+fn recover_names_the_journal_of_a_second_survivor() {
+    let mut cluster = Cluster::formed(4, &["solo_after=2500ms"]);
+    for index in [2, 3, 0] {
+        cluster.kill(index);
+    }
+    let survivor = &cluster.nodes[1].client;
+    cluster.wait("solo mode", |_| survivor.commit("only-on-n2").ok().filter(|it| it.status == 200));
+    cluster.wait("its status", |cluster| cluster.own_status(1).filter(|own| own.journal == 1));
+    let dirs =
+        [0, 1].map(|index| format!("--data-dir={}", cluster.nodes[index].data_dir.display()));
+    let recover = |flag: &str| command(&["recover", flag, &dirs[0]].map(String::from)).output();
+    let plan = String::from_utf8(recover("--dry-run").unwrap().stdout).unwrap();
+    assert!(plan.contains("n2 has 1 record in its journal"), "{plan}");
+
+    cluster.kill(1);
+    let output = recover("--majority-is-lost").unwrap();
+    let text = String::from_utf8_lossy(&output.stdout).replace('\n', " ");
+    assert!(output.status.success() && text.contains("stegcluster drain"), "{output:?}");
+    cluster.start(0);
+    cluster.wait_healthy();
+    expect_output(&cluster, &["drain", &dirs[1]], 0, DONE);
+    assert!(cluster.caught_up(0).contains("only-on-n2"));
+}

@@ -24,8 +24,9 @@ use crate::{exit, output, process, term};
 /// merely stopped, start them. Stop the surviving node first. Without --majority-is-lost, this
 /// command only prints its plan. With it, the command backs up the data directory, then makes the
 /// node the only member of a new cluster, with all its log entries. Records stored only on the lost
-/// nodes are gone. Those nodes can rejoin with empty data directories. Never start them with their
-/// old data directories, which belong to the old cluster.
+/// nodes are gone. Any other surviving data directory may have records from solo mode: add them to
+/// the new cluster with `stegcluster drain`. The other nodes can then rejoin with empty data
+/// directories. Never start them with their old ones, which belong to the old cluster.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster recover --data-dir data/n1 --dry-run
@@ -59,6 +60,12 @@ pub struct RecoverArgs {
 /// Timeout for checking whether another member is still running.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// What to do with the other nodes after a recovery.
+const DRAIN_ADVICE: &str = "Any other surviving data directory may have records from solo mode. Once \
+                            the new cluster runs, stop each other node, and run `stegcluster drain \
+                            --data-dir DIR` on its directory. Only then give it an empty data \
+                            directory, with which it can join. Never start it with the old one.";
+
 /// Prints the recovery plan, and executes it if `--majority-is-lost` is set.
 ///
 /// # Errors
@@ -68,16 +75,21 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<exit::Code> {
     let dir = &args.data_dir;
     let backup = args.backup.clone().unwrap_or_else(|| default_copy_path(dir));
     if args.accept_corruption {
-        let report = match salvage(dir, &backup, args.id.as_ref())? {
-            SalvageOutcome::Ledger(report) => describe_salvage(&report),
+        let outcome = salvage(dir, &backup, args.id.as_ref())?;
+        let report = match &outcome {
+            SalvageOutcome::Ledger(report) => describe_salvage(report),
             SalvageOutcome::Journal { records, has_key } => format!(
                 "solo-mode records: {records} kept; lost ones cannot be counted\n\
                  watermark keys: {} kept\n\
                  this node belongs to no cluster yet; start it as before\n",
-                u8::from(has_key)
+                u8::from(*has_key)
             ),
         };
         output::print(&format!("{}{report}", describe_copy(&backup)));
+        // Only a node with peers counts its journal.
+        if let SalvageOutcome::Ledger(SalvageReport { journal_records: Some(_), .. }) = outcome {
+            print_drain_advice();
+        }
         return Ok(exit::OK);
     }
     let survivor = SurvivingNode::open(dir)?;
@@ -89,6 +101,7 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<exit::Code> {
     check_safety(&survivor, &peers)?;
     output::print(&plan(&backup, &survivor));
     if args.dry_run {
+        print_drain_advice();
         output::print("dry run: nothing was changed\n");
         return Ok(exit::OK);
     }
@@ -104,7 +117,13 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<exit::Code> {
         recovered.cluster,
         counted(recovered.summary.records, "record")
     ));
+    print_drain_advice();
     Ok(exit::OK)
+}
+
+fn print_drain_advice() {
+    let lines = term::wrapped(DRAIN_ADVICE, term::columns().unwrap_or(WIDTH), 0);
+    output::print(&(lines.join("\n") + "\n"));
 }
 
 fn describe_copy(backup: &Path) -> String {
@@ -209,14 +228,16 @@ fn is_listening(server: &Server) -> bool {
 fn describe_peer(member: &Member, status: Option<&ClusterStatus>) -> String {
     let name = &member.name;
     let address = &member.http_addr;
-    let log = status.and_then(ClusterStatus::own).map(|own| own.last_log);
-    match log {
-        Some(log) => format!(
-            "{name} at {address}: responds; its log ends with entry {} of term {}\n",
-            log.index, log.term
-        ),
-        None => format!("{name} at {address}: no response\n"),
-    }
+    let Some(own) = status.and_then(ClusterStatus::own) else {
+        return format!("{name} at {address}: no response\n");
+    };
+    format!(
+        "{name} at {address}: responds; its log ends with entry {} of term {}\n\
+         {name} has {} in its journal, and may accept more; they need `stegcluster drain`\n",
+        own.last_log.index,
+        own.last_log.term,
+        counted(own.journal, "record")
+    )
 }
 
 /// Fails if a quorum is still possible, or if another voter has a newer log.
@@ -251,9 +272,7 @@ fn plan(backup: &Path, survivor: &SurvivingNode) -> String {
         ));
     }
     steps.push(format!("- make {node} the only member of a new cluster"));
-    let warning = "Acknowledged records that only the lost nodes have are lost. Never start \
-                   the lost nodes with their old data directories again; with empty ones, they can \
-                   join.";
+    let warning = "Acknowledged records that only the lost nodes have are lost.";
     let width = term::columns().unwrap_or(WIDTH);
     let mut lines = vec![String::new(), "this recovery will".to_owned()];
     steps.iter().for_each(|step| lines.extend(term::wrapped(step, width, 2)));

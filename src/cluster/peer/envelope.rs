@@ -211,7 +211,9 @@ pub enum EnvelopeError {
     )]
     WrongMember { from: NodeName, to: RaftId },
     #[error(
-        "{from} belongs to cluster {theirs}, this node to {ours}; correct the peer addresses or wipe the data directory of the node that should change"
+        "{from} belongs to cluster {theirs}, this node to {ours}; correct the peer addresses. To \
+         move a node to the other cluster, stop it, run `stegcluster drain` on its data directory, \
+         and start it with an empty one"
     )]
     WrongCluster { from: NodeName, ours: ClusterUuid, theirs: ClusterUuid },
 }

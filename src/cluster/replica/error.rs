@@ -49,7 +49,8 @@ pub enum NodeError {
     /// A write or fsync failed. The state on disk is unknown, so a retry is unsafe.
     #[error(
         "{}: {cause}; this node can no longer store records safely, and stops. Check the kernel \
-         log, repair the disk, and restart the node. If the disk is lost, start the node with an \
+         log, repair the disk, and restart the node. If the disk cannot be repaired, run \
+         `stegcluster drain` on what is readable of the directory, and then start the node with an \
          empty data directory to rejoin its cluster", dir.display()
     )]
     DiskFailed { dir: PathBuf, cause: String },
@@ -63,15 +64,17 @@ pub enum NodeError {
     /// Data that this node must keep is corrupt or lost, and there is no other node with a copy.
     #[error(
         "{dir}: this node's data is corrupt or lost: {cause}. There are no peers to restore it \
-         from, so the node does not start, and leaves the directory unchanged. Restore a backup \
-         into an empty directory (stegcluster restore), or keep the readable data: \
-         stegcluster recover --data-dir {dir} --accept-corruption", dir = dir.display()
+         from, so the node does not start, and leaves the directory unchanged. Keep the readable \
+         data: stegcluster recover --data-dir {dir} --accept-corruption. Or keep this directory \
+         for `stegcluster drain`, and restore a backup into an empty directory (stegcluster \
+         restore)", dir = dir.display()
     )]
     Corrupt { dir: PathBuf, cause: String },
     /// The disk had too many corruption incidents.
     #[error(
         "{}: corrupt for the {times}th time ({cause}); this machine's disk or memory is probably \
-         faulty: replace it, and start the node with an empty data directory", dir.display()
+         faulty. Run `stegcluster drain` on the directory, replace the faulty part, and start the \
+         node with an empty data directory", dir.display()
     )]
     BadDisk { dir: PathBuf, times: usize, cause: String },
     /// The node was removed or replaced, or is a second machine with a member's name.

@@ -21,7 +21,8 @@ pub fn check(probes: &[NodeProbe], findings: &mut Findings) {
         Health::Conflict => findings.problem(
             "leader",
             "two leaders of one term, nodes of different clusters, or different ledgers",
-            "see stegcluster status; back up a node before you give it a new data directory",
+            "see stegcluster status; back up a node, and run `stegcluster drain` on its data \
+             directory, before you give it an empty one",
         ),
         Health::Healthy | Health::Degraded => report_leader(best, findings),
         Health::NoQuorum | Health::Unreachable => report_no_leader(best, &statuses, findings),

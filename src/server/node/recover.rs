@@ -48,7 +48,8 @@ pub enum RecoverError {
     #[error("{node} is already a single-node cluster; start it, or use --accept-corruption")]
     SingleNode { node: String },
     #[error(
-        "{}: the data is beyond repair ({cause}); restore a backup into an empty directory",
+        "{}: the data is beyond repair ({cause}); keep it for `stegcluster drain`, and restore a \
+         backup into an empty directory",
         dir.display()
     )]
     Unrecoverable { dir: PathBuf, cause: StoreError },

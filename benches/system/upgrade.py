@@ -30,7 +30,7 @@ SETTINGS = [f"--set=snapshots.every_entries={SNAPSHOT_EVERY_ENTRIES}", "--set=sn
 SNAPSHOT_INSTALLED = "snapshot received from the leader"
 OLD_FORMAT = 3
 NEW_FORMAT = 4
-MARK_PAUSE_S = 0.2
+MARK_PAUSE_S = 0.5
 
 
 class Markers(Writers):

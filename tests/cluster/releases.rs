@@ -21,7 +21,11 @@ const V0_1_0: Release = Release {
     version: "0.1.0",
     backup_head: "099391f8ab1bea2bca8e4cc86fef4b626c2b0fb5efc50cf7a10a9e0150312ff9",
 };
-const RELEASES: [Release; 1] = [V0_1_0];
+const V0_2_0: Release = Release {
+    version: "0.2.0",
+    backup_head: "3db0051c66b6108b6edaa03a4cbdd9daddf6cc6db218818afa8c1f5395da73b1",
+};
+const RELEASES: [Release; 2] = [V0_1_0, V0_2_0];
 const BACKUP_RECORDS: usize = 54;
 
 impl Release {

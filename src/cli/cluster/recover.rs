@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{bail, ensure};
 use stegcluster_api::cluster::ClusterStatus;
 use stegcluster_api::ident::{NodeName, counted};
-use stegcluster_cluster::view::Member;
+use stegcluster_cluster::view::{Member, majority};
 use stegcluster_host::datadir::default_copy_path;
 use stegcluster_ops::client::{Client, RetryPolicy, Server, StopSignal};
 use stegcluster_server::node::recover::SurvivingNode;
@@ -240,17 +240,18 @@ fn describe_peer(member: &Member, status: Option<&ClusterStatus>) -> String {
     )
 }
 
-/// Fails if a quorum is still possible, or if another voter has a newer log.
+/// Fails if a quorum is still possible, or if another member has a newer log.
 fn check_safety(survivor: &SurvivingNode, peers: &PeerStatuses) -> anyhow::Result<()> {
-    let voters = survivor.summary.members.iter().filter(|member| member.voter).count();
-    let alive = peers.iter().filter(|(member, _)| member.voter);
+    let voters = || survivor.summary.members.iter().filter(|member| member.voter);
     let alive: Vec<_> =
-        alive.filter_map(|(member, status)| Some((member, status.as_ref()?))).collect();
+        peers.iter().filter_map(|(member, status)| Some((member, status.as_ref()?))).collect();
+    let alive_voters = alive.iter().filter(|(member, _)| member.voter).count();
+    let is_voter = voters().any(|voter| Some(voter.raft_id) == survivor.identity.raft_id);
+    let voters = voters().count();
     ensure!(
-        alive.len() < voters / 2,
-        "{} of {voters} voters respond, and with this node they are a majority: start this node, and \
-         the cluster works again",
-        alive.len()
+        alive_voters + usize::from(is_voter) < majority(voters),
+        "{alive_voters} of {voters} voters respond, and with this node they are a majority: start \
+         this node, and the cluster works again"
     );
     let is_newer = |status: &ClusterStatus| {
         status.own().is_some_and(|own| own.last_log > survivor.summary.last_log)

@@ -7,16 +7,21 @@ use anyhow::{Context as _, Result, bail, ensure};
 use serde::Serialize;
 use stegcluster_api::admin::{RestoreResponse, WatermarkKeysRequest};
 use stegcluster_api::codec::Consistency;
-use stegcluster_api::ident::{RecordId, counted};
+use stegcluster_api::filter::RecordFilter;
+use stegcluster_api::ident::{FORMAT_OLDEST, RecordId, counted};
+use stegcluster_api::limits::RECORDS_PAGE_MAX;
 use stegcluster_api::record::{KeyId, Record};
+use stegcluster_cluster::ledger::query::Ledger;
+use stegcluster_cluster::ledger::restore::{CONFLICT_IDS_MAX, conflict_id};
 use stegcluster_host::local_node;
-use stegcluster_ops::client::{Client, ClientError, RetryError};
+use stegcluster_ops::client::{Client, ClientError};
 use stegcluster_ops::discovery::{Cluster, SeedServers};
 use stegcluster_server::node::stranded::{StrandedData, used_keys};
+use stegcluster_types::Digest;
 
 use super::upload::{ATTEMPT_TIMEOUT, RecordUpload};
 use crate::files::EscapedPath as _;
-use crate::servers::{ServersArgs, connect, require_quorum};
+use crate::servers::{ServersArgs, confirm_format, connect, require_quorum};
 use crate::{exit, interrupt, output};
 
 /// Add a stopped node's journal and watermark key to a running cluster
@@ -48,7 +53,7 @@ pub struct DrainArgs {
 struct DrainReport {
     /// True if the cluster needs nothing more from the directory.
     complete: bool,
-    /// The number of records in the journal.
+    /// The number of records in the journal, and of those that only the node's Raft log has.
     records: usize,
     #[serde(flatten)]
     restored: RestoreResponse,
@@ -57,7 +62,7 @@ struct DrainReport {
     missing_keys: Vec<KeyId>,
     /// The stores that could be read only in part.
     corrupt_stores: Vec<String>,
-    /// The last record of the directory's own ledger, if the cluster lacks it.
+    /// A record of the directory's own ledger that the cluster lacks, if there is one.
     missing_ledger_record: Option<RecordId>,
 }
 
@@ -97,10 +102,9 @@ fn drain(args: &DrainArgs, data: &StrandedData) -> Result<DrainReport> {
     require_quorum(client.servers(), &stop)?;
     let client = client.with_attempt_timeout(ATTEMPT_TIMEOUT);
 
-    let mut missing_ledger_record = None;
-    if let Some(last) = &data.last_committed
-        && !has_record(&client, last)?
-    {
+    let present = ClusterRecords::fetch(&client)?;
+    let LedgerComparison { shared, first_missing } = present.compare(&data.ledgers)?;
+    if first_missing.is_some() && shared == 0 {
         // Records cannot be taken back, so do not add them to an unrelated cluster on this host.
         let own = data.dir.identity.as_ref().and_then(|identity| identity.cluster_uuid);
         ensure!(
@@ -109,8 +113,16 @@ fn drain(args: &DrainArgs, data: &StrandedData) -> Result<DrainReport> {
              one, name it with --servers",
             client.servers()
         );
-        missing_ledger_record = Some(last.id.clone());
     }
+
+    let mut records = data.records.clone();
+    records.extend(data.unapplied.iter().filter(|record| !present.contains(record)).cloned());
+    let format = records.iter().map(Record::format).max().unwrap_or(FORMAT_OLDEST);
+    ensure!(
+        confirm_format(&client, &stop, format)?,
+        "its records have format {format}, and no node confirms that the cluster has it; upgrade \
+         all nodes first"
+    );
 
     let known = key_ids(&client)?;
     let new_keys: Vec<_> = data.keys.iter().filter(|key| !known.contains(&key.id())).collect();
@@ -119,11 +131,11 @@ fn drain(args: &DrainArgs, data: &StrandedData) -> Result<DrainReport> {
         let plain = vec![String::from((*key).clone())];
         client.restore_watermark_keys(&WatermarkKeysRequest { plain, ..Default::default() })?;
     }
-    let missing_keys = Vec::from_iter(&used_keys(&data.records) - &key_ids(&client)?);
+    let missing_keys = Vec::from_iter(&used_keys(&records) - &key_ids(&client)?);
 
-    let bar = output::progress_bar(data.records.len());
+    let bar = output::progress_bar(records.len());
     let mut upload = RecordUpload::default();
-    for record in &data.records {
+    for record in &records {
         ensure!(!stop.is_triggered(), interrupt::error());
         upload.push(&client, record.clone())?;
         bar.inc(1);
@@ -133,18 +145,18 @@ fn drain(args: &DrainArgs, data: &StrandedData) -> Result<DrainReport> {
     upload.print_exceptions();
 
     let restored = upload.total;
-    let complete = restored.added + restored.present == data.records.len() as u64
+    let complete = restored.added + restored.present == records.len() as u64
         && missing_keys.is_empty()
         && data.corrupt.is_empty()
-        && missing_ledger_record.is_none();
+        && first_missing.is_none();
     Ok(DrainReport {
         complete,
-        records: data.records.len(),
+        records: records.len(),
         restored,
         added_keys: new_keys.iter().map(|key| key.id()).collect(),
         missing_keys,
         corrupt_stores: data.corrupt.iter().map(|(dir, _)| dir.display().to_string()).collect(),
-        missing_ledger_record,
+        missing_ledger_record: first_missing,
     })
 }
 
@@ -166,12 +178,66 @@ fn find_cluster(seeds: &SeedServers, data: &StrandedData) -> Result<Cluster> {
     Err(error).context("name a running member with --servers")
 }
 
-/// Returns true if the cluster's ledger has `record`, or a retry of its request.
-fn has_record(client: &Client, record: &Record) -> Result<bool, ClientError> {
-    match client.record(0, &record.id) {
-        Ok(found) => Ok(found.value.record.stego_sha256 == record.stego_sha256),
-        Err(RetryError { last: ClientError::Rejected { status: 404, .. }, .. }) => Ok(false),
-        Err(error) => Err(error.last),
+/// The id and the image's hash of each record in the cluster's ledger.
+struct ClusterRecords(BTreeSet<(RecordId, Digest)>);
+
+/// Which records of a directory's own ledgers the cluster has.
+#[derive(Debug, Default, PartialEq)]
+struct LedgerComparison {
+    shared: u64,
+    first_missing: Option<RecordId>,
+}
+
+impl ClusterRecords {
+    fn fetch(client: &Client) -> Result<Self, ClientError> {
+        let all = RecordFilter::default();
+        let mut records = BTreeSet::new();
+        let mut after = None;
+        loop {
+            let page = client.records(
+                0,
+                &all,
+                after.as_ref(),
+                RECORDS_PAGE_MAX,
+                Consistency::Linearizable,
+            );
+            let page = page.map_err(|error| error.last)?.value;
+            records.extend(
+                page.records.into_iter().map(|view| (view.record.id, view.record.stego_sha256)),
+            );
+            after = page.next;
+            if after.is_none() {
+                return Ok(Self(records));
+            }
+        }
+    }
+
+    /// Returns true if the cluster has `record` or a retry of its request, perhaps under the id that
+    /// it got after a conflict.
+    fn contains(&self, record: &Record) -> bool {
+        let conflict_ids = (0..=CONFLICT_IDS_MAX).map(|attempt| conflict_id(record, attempt));
+        let mut ids = std::iter::once(record.id.clone()).chain(conflict_ids);
+        ids.any(|id| self.0.contains(&(id, record.stego_sha256)))
+    }
+
+    fn compare(&self, ledgers: &[Ledger]) -> Result<LedgerComparison> {
+        let mut comparison = LedgerComparison::default();
+        for ledger in ledgers {
+            let mut after = None;
+            loop {
+                let (records, _) = ledger.page(after.as_ref(), RECORDS_PAGE_MAX)?;
+                let Some(last) = records.last() else { break };
+                after = Some(last.id.clone());
+                for record in records {
+                    if self.contains(&record) {
+                        comparison.shared += 1;
+                    } else {
+                        comparison.first_missing.get_or_insert(record.id);
+                    }
+                }
+            }
+        }
+        Ok(comparison)
     }
 }
 
@@ -183,7 +249,7 @@ fn key_ids(client: &Client) -> Result<BTreeSet<KeyId>, ClientError> {
 fn summary(dir: &Path, report: &DrainReport) -> String {
     let RestoreResponse { added, present, conflicts, .. } = &report.restored;
     let mut text = format!(
-        "{} from solo mode: {added} added, {present} already there, {} in conflict\n",
+        "{}: {added} added, {present} already there, {} in conflict\n",
         counted(report.records, "record"),
         conflicts.len()
     );
@@ -214,12 +280,43 @@ fn print_gaps(dir: &Path, data: &StrandedData, report: &DrainReport) {
     if let Some(id) = &report.missing_ledger_record {
         let warning = format!(
             "its ledger has records that this cluster lacks, such as {id}, and this command adds \
-             only the journal. Start the node, run `stegcluster backup --stale` on it, and restore \
-             that file"
+             only the journal. Start this node and no other old one, run `stegcluster backup \
+             --stale` on its machine, stop it, and restore that file"
         );
         output::warn(dir, &warning);
     }
     if !report.complete {
         output::warn(dir, "keep this directory: the cluster may lack some of its data");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use stegcluster_cluster::ledger::Command;
+    use stegcluster_cluster::ledger::apply::Applier;
+    use stegcluster_cluster::ledger::state::LedgerState;
+    use stegcluster_cluster::store::{MemoryStore, Store as _, WriteDurability};
+    use stegcluster_fixtures::records::record;
+
+    use super::*;
+
+    #[test]
+    fn every_record_of_the_directory_is_looked_for_in_the_cluster() {
+        let [lost, renamed, last] = ["lost", "renamed", "last"].map(|id| record(id, id));
+        let store = MemoryStore::default();
+        let mut applier = Applier::new(&store, LedgerState::load(&store).unwrap());
+        for record in [&lost, &renamed, &last] {
+            applier.apply(Command::Put { record: record.clone() }).unwrap();
+        }
+        store.write(applier.finish().unwrap().0, WriteDurability::Synced).unwrap();
+        let cluster = ClusterRecords(BTreeSet::from([
+            (lost.id.clone(), last.stego_sha256),
+            (conflict_id(&renamed, 1), renamed.stego_sha256),
+            (last.id, last.stego_sha256),
+        ]));
+        let comparison = cluster.compare(&[Ledger::new(Arc::new(store))]).unwrap();
+        assert_eq!(comparison, LedgerComparison { shared: 2, first_missing: Some(lost.id) });
     }
 }

@@ -3,26 +3,19 @@
 use std::fs::File;
 use std::io::{self, BufReader, Seek as _};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use indicatif::ProgressBar;
 use stegcluster_api::admin::{RestoreResponse, WatermarkKeysRequest};
-use stegcluster_api::ident::{FORMAT_OLDEST, counted};
+use stegcluster_api::ident::counted;
 use stegcluster_cluster::ledger::backup::{self, BackupHeader, BackupSummary};
-use stegcluster_host::clock;
-use stegcluster_ops::client::{Client, StopSignal};
-use stegcluster_ops::discovery::STATUS_TIMEOUT;
+use stegcluster_ops::client::Client;
 
 use super::upload::{ATTEMPT_TIMEOUT, RecordUpload};
 use super::verify;
 use crate::files::{EscapedPath as _, is_stdin};
-use crate::servers::{ServersArgs, require_quorum};
+use crate::servers::{ServersArgs, confirm_format, require_quorum};
 use crate::{exit, interrupt, output};
-
-/// How long to wait for the cluster's format to rise. A new cluster raises it just after its start.
-const FORMAT_TIMEOUT: Duration = Duration::from_secs(5);
-const FORMAT_POLL: Duration = Duration::from_millis(100);
 
 /// Restore keys and records from a backup into a running cluster
 ///
@@ -76,7 +69,13 @@ pub fn run(args: &RestoreArgs) -> Result<exit::Code> {
     require(defect.map_or(Ok(()), Err).context(file.clone()))?;
     let (client, stop) = args.servers.admin_client(ATTEMPT_TIMEOUT)?;
     require_quorum(client.servers(), &stop)?;
-    require_format(&client, &stop, header.format)?;
+    // A node of an older version would accept the records, but drop the fields that it does not know.
+    ensure!(
+        confirm_format(&client, &stop, header.format)?,
+        "nothing was restored: the backup has format {}, and no node confirms that the cluster has \
+         it; upgrade all nodes first",
+        header.format
+    );
     let client = client.with_attempt_timeout(ATTEMPT_TIMEOUT);
     require(restore_keys(&client, &header, args))?;
 
@@ -100,24 +99,6 @@ pub fn run(args: &RestoreArgs) -> Result<exit::Code> {
     }
     upload.print_exceptions();
     Ok(if upload.total.conflicts.is_empty() { code } else { exit::FAILED })
-}
-
-/// Waits until a node confirms that the cluster has at least the format `needed`. A node of an older
-/// version would accept the records, but drop the fields that it does not know.
-fn require_format(client: &Client, stop: &StopSignal, needed: u32) -> Result<()> {
-    let confirms = |server| {
-        client.report(server, STATUS_TIMEOUT).is_ok_and(|report| report.format >= Some(needed))
-    };
-    let deadline = clock::now() + FORMAT_TIMEOUT;
-    while needed > FORMAT_OLDEST && !client.servers().iter().any(confirms) {
-        ensure!(
-            clock::now() < deadline,
-            "nothing was restored: the backup has format {needed}, and no node confirms that the \
-             cluster has it; upgrade all nodes first"
-        );
-        ensure!(!stop.wait(FORMAT_POLL), interrupt::error());
-    }
-    Ok(())
 }
 
 /// Opens a backup, which is read twice. Copies standard input to a temporary file.

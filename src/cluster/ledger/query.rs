@@ -87,18 +87,6 @@ impl Ledger {
         Ok(LedgerState::load(&*self.store)?.head)
     }
 
-    /// Returns the last record of the hash chain.
-    ///
-    /// # Errors
-    /// The store failed, or a record is corrupt.
-    pub fn last_record(&self) -> Result<Option<Record>, StoreError> {
-        self.read(|view, state| {
-            let key = keys::link(state.generation, state.head.records);
-            let Some(link) = view.get(Column::Ledger, &key)? else { return Ok(None) };
-            get(view, state.generation, &chain::parse_link(&link)?.1)
-        })
-    }
-
     /// Returns the real record or the test record with this key.
     ///
     /// # Errors

@@ -1,5 +1,5 @@
-//! Reads what only a stopped node's data directory may have: its journal, and the watermark keys
-//! for it. `stegcluster drain` adds them to a cluster. Begin with [`StrandedData::read`].
+//! Reads what only a stopped node's data directory may have: its journal, the end of its log,
+//! and the watermark keys for them. `stegcluster drain` adds them to a cluster. Begin with [`StrandedData::read`].
 //!
 //! An intact store is read through RocksDB, and a corrupt one is carved. Nothing is written.
 
@@ -11,7 +11,7 @@ use stegcluster_api::ident::RecordId;
 use stegcluster_api::record::{KeyId, Record};
 use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_cluster::ledger::salvage::ledger_keys;
-use stegcluster_cluster::raft::recover::inspect;
+use stegcluster_cluster::raft::recover::{inspect, unapplied_records};
 use stegcluster_cluster::solo::Journal;
 use stegcluster_cluster::store::{Disk, Reader, StoreError, WatchedStore};
 use stegcluster_host::auth::WatermarkKey;
@@ -27,10 +27,12 @@ pub struct StrandedData {
     pub dir: StoppedDir,
     /// The records of all journals in the directory, without test records.
     pub records: Vec<Record>,
-    /// The keys that the node created in solo mode, and the keys of its ledger that `records` use.
+    /// The records at the end of the node's Raft log, which its ledger and journal lack.
+    pub unapplied: Vec<Record>,
+    /// The keys that the node created in solo mode, and the keys of its ledger that the records use.
     pub keys: Vec<WatermarkKey>,
-    /// The last record of the node's own ledger.
-    pub last_committed: Option<Record>,
+    /// The ledger of each intact store.
+    pub ledgers: Vec<Ledger>,
     /// The client addresses of the members that the node knew last.
     pub member_addrs: Vec<String>,
     /// The corrupt stores. Their intact entries were read, but nothing shows how many others exist.
@@ -41,9 +43,10 @@ pub struct StrandedData {
 #[derive(Default)]
 struct Contents {
     records: BTreeMap<(RecordId, Digest), Record>,
+    unapplied: BTreeMap<(RecordId, Digest), Record>,
     solo_keys: Vec<WatermarkKey>,
     ledger_keys: BTreeMap<KeyId, WatermarkKey>,
-    last_committed: Option<Record>,
+    ledgers: Vec<Ledger>,
     member_addrs: Vec<String>,
 }
 
@@ -62,14 +65,17 @@ impl StrandedData {
                 corrupt.push((store.clone(), cause));
             }
         }
-        let Contents { records, solo_keys, mut ledger_keys, last_committed, member_addrs } =
+        let Contents { records, mut unapplied, solo_keys, mut ledger_keys, ledgers, member_addrs } =
             contents;
+        // A leader that loses its quorum writes a record to its log, and then to its journal.
+        unapplied.retain(|key, _| !records.contains_key(key));
+        let unapplied: Vec<Record> = unapplied.into_values().collect();
         let records: Vec<Record> = records.into_values().collect();
-        let used = used_keys(&records);
+        let used = &used_keys(&records) | &used_keys(&unapplied);
         ledger_keys.retain(|id, _| used.contains(id));
         ledger_keys.extend(solo_keys.into_iter().map(|key| (key.id(), key)));
         let keys = ledger_keys.into_values().collect();
-        Ok(Self { dir, records, keys, last_committed, member_addrs, corrupt })
+        Ok(Self { dir, records, unapplied, keys, ledgers, member_addrs, corrupt })
     }
 }
 
@@ -97,15 +103,13 @@ impl Contents {
         self.add_journal(&*store)?;
         let ledger = Ledger::new(store.clone());
         self.add_ledger_keys(ledger.watermark_keys()?);
-        // The node's current store comes first.
-        if self.last_committed.is_none() {
-            self.last_committed = ledger.last_record()?;
+        self.ledgers.push(ledger);
+        for record in unapplied_records(&*store)? {
+            self.unapplied.entry((record.id.clone(), record.stego_sha256)).or_insert(record);
         }
-        // The addresses are only a hint, so a corrupt Raft log does not matter.
-        if self.member_addrs.is_empty()
-            && let Ok(raft) = inspect(&*store)
-        {
-            self.member_addrs = raft.members.into_iter().map(|member| member.http_addr).collect();
+        if self.member_addrs.is_empty() {
+            let members = inspect(&*store)?.members;
+            self.member_addrs = members.into_iter().map(|member| member.http_addr).collect();
         }
         Ok(())
     }
@@ -172,8 +176,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let expected = ("az".to_owned(), create(dir.path()), 0);
         assert_eq!(read(dir.path()), expected);
-        let last = StrandedData::read(dir.path()).unwrap().last_committed;
-        assert_eq!(last.unwrap().id.as_str(), "committed");
+        let (committed, _) =
+            StrandedData::read(dir.path()).unwrap().ledgers[0].page(None, 9).unwrap();
+        assert_eq!(committed, [record("committed", "committed")]);
 
         let previous = DataDir::peek(dir.path()).unwrap().unwrap();
         let mut quarantine = QuarantinedDir::open(dir.path(), "a rollback").unwrap();

@@ -97,7 +97,8 @@ fn merged(best: &ClusterStatus, statuses: &[&ClusterStatus]) -> ClusterStatus {
             link: node.link.or_else(|| measured_link(node, statuses)),
             last_error: node.last_error.clone(),
             healthy: node.healthy && own.healthy,
-            responds: node.responds,
+            // The peers of a rejected node cannot tell that it runs.
+            responds: node.responds || own.mode == NodeMode::Rejected,
             condition: if own.healthy && node.responds { node.condition } else { own.condition },
             voter: node.voter,
             raft_id: node.raft_id,

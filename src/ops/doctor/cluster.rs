@@ -115,9 +115,15 @@ fn cause(error: &ClientError) -> String {
 fn raft_ports(probes: &[NodeProbe], moved: &[&NodeStatus], findings: &mut Findings) {
     let mut unreachable: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let mut reached = BTreeSet::new();
-    for (reporter, status) in statuses(probes) {
+    // The ports of a rejected node are open. Its own finding has the advice.
+    let rejected =
+        probes.iter().filter_map(NodeProbe::own).filter(|own| own.mode == NodeMode::Rejected);
+    let rejected: BTreeSet<&str> = rejected.map(|own| own.id.as_str()).collect();
+    for (reporter, status) in statuses(probes).filter(|(reporter, _)| !rejected.contains(reporter))
+    {
         for node in status.nodes.iter().filter(|node| node.id.as_str() != reporter) {
-            if moved.iter().any(|moved| moved.id == node.id) {
+            if moved.iter().any(|moved| moved.id == node.id) || rejected.contains(node.id.as_str())
+            {
                 continue;
             }
             let port = format!("{}, {}", node.id, address(node, node.raft_port));
@@ -288,8 +294,11 @@ fn node_health(probe: &NodeProbe, moved: &[&NodeStatus], findings: &mut Findings
     if own.journal > 0 {
         let text =
             format!("this node's disk has the only copy of {}", counted(own.journal, "record"));
-        let advice = "the node adds them to the ledger once it reaches a quorum; until then, do \
-                      not lose its disk";
+        let advice = if own.mode == NodeMode::Rejected {
+            "the node cannot add them to the ledger; keep its disk for `stegcluster drain`"
+        } else {
+            "the node adds them to the ledger once it reaches a quorum; until then, do not lose its disk"
+        };
         findings.warn(format!("journal of {name}"), text, advice);
     }
 }

@@ -31,7 +31,7 @@ pub enum NotReady {
     Joining,
     #[error("it is leaving its cluster")]
     Leaving,
-    #[error("its peers refuse it; `stegcluster status` shows why")]
+    #[error("its peers refuse it")]
     Rejected,
     #[error("it reaches no quorum")]
     NoQuorum,

@@ -11,6 +11,8 @@
 //!  any state ───▶ Failed: its disk has failed, or its files are missing.
 //! ```
 
+use std::collections::BTreeMap;
+
 use stegcluster_api::cluster::{NodeCondition, NodeMode};
 use stegcluster_api::ident::RaftId;
 use tokio::sync::watch;
@@ -31,7 +33,7 @@ pub enum NodeState {
     Member { has_quorum: bool },
     /// The node has had no quorum for some time. A write goes to the journal.
     Solo,
-    /// An operator removes the node. It drains its journal, and rejects writes.
+    /// An operator is removing the node. It drains its journal, and rejects writes.
     Leaving { has_quorum: bool },
     /// The node could never drain its journal, so it rejects writes.
     Rejected(Refusal),
@@ -47,10 +49,8 @@ pub enum Refusal {
     /// Its peers have another cluster, cluster name or secret, or do not admit it.
     #[error("this node's peers refuse it: {cause}")]
     Peers { cause: String },
-    /// Only the node's own disk remembers a dismissal or a removal.
-    #[error(
-        "this node was told to leave its cluster before its last start, and reaches no leader now"
-    )]
+    /// Only the node's own disk remembers a refusal, a dismissal or a removal.
+    #[error("this node was refused by its peers or told to leave, and has reached no leader since")]
     JournalClosed,
     #[error("this node reaches no quorum, and its ledger has diverged from that of a peer")]
     Diverged,
@@ -215,33 +215,50 @@ impl StateChannel {
     }
 }
 
-/// Counts how a node's peers have responded to one round of requests.
-#[derive(Debug, Default)]
+/// Remembers each peer's last response, and publishes whether the peers refuse this node. Silence
+/// changes nothing, so a partition does not bring solo mode back.
+#[derive(Debug)]
 pub struct RefusalTally {
-    acceptances: usize,
-    /// The cause of each refusal.
-    refusals: Vec<String>,
+    /// The cause of the refusal by the peer at each address. `None` for an acceptance.
+    responses: BTreeMap<String, Option<String>>,
+    refusal: watch::Sender<Option<Refusal>>,
 }
 
 impl RefusalTally {
-    /// Counts a peer that has responded as a node of the same cluster would.
-    pub fn accept(&mut self) {
-        self.acceptances += 1;
+    /// Creates a tally without responses, whose results go to `refusal`.
+    pub fn new(refusal: &watch::Sender<Option<Refusal>>) -> Self {
+        Self { responses: BTreeMap::new(), refusal: refusal.clone() }
     }
 
-    /// Counts a peer that has refused this node.
-    pub fn refuse(&mut self, cause: impl ToString) {
-        self.refusals.push(cause.to_string());
+    /// Notes that the peer at `addr` has responded as a node of the same cluster would.
+    pub fn accept(&mut self, addr: &str) {
+        self.responses.insert(addr.to_owned(), None);
     }
 
-    /// Updates `refusal` with the result. The node is refused if at least half of the peers that
-    /// have responded refuse it: the silent ones may never return. Silence alone changes nothing,
-    /// so a partition does not bring solo mode back.
-    pub fn publish(self, refusal: &watch::Sender<Option<Refusal>>) {
-        if self.acceptances > self.refusals.len() {
-            crate::view::publish(refusal, None);
-        } else if let Some(cause) = self.refusals.into_iter().min() {
-            crate::view::publish(refusal, Some(Refusal::Peers { cause }));
+    /// Notes that the peer at `addr` has refused this node.
+    pub fn refuse(&mut self, addr: &str, cause: impl ToString) {
+        self.responses.insert(addr.to_owned(), Some(cause.to_string()));
+    }
+
+    /// Forgets the response from `addr`.
+    pub fn ignore(&mut self, addr: &str) {
+        self.responses.remove(addr);
+    }
+
+    /// Ends a refusal, because a leader has accepted this node.
+    pub fn clear(&mut self) {
+        self.responses.clear();
+        crate::view::publish(&self.refusal, None);
+    }
+
+    /// Publishes the result. The node is refused if at least half of the peers that have responded
+    /// refuse it: the others may never return.
+    pub fn publish(&self) {
+        let causes = || self.responses.values().flatten();
+        if causes().count() * 2 < self.responses.len() {
+            crate::view::publish(&self.refusal, None);
+        } else if let Some(cause) = causes().min().cloned() {
+            crate::view::publish(&self.refusal, Some(Refusal::Peers { cause }));
         }
     }
 }
@@ -294,12 +311,22 @@ mod tests {
     #[test]
     fn refusal_lasts_until_most_peers_accept_the_node() {
         let refusal = watch::Sender::default();
-        for (acceptances, refusals, is_refused) in
-            [(0, 0, false), (2, 1, false), (1, 1, true), (0, 0, true), (1, 0, false), (0, 1, true)]
-        {
-            RefusalTally { acceptances, refusals: vec![String::new(); refusals] }.publish(&refusal);
-            assert_eq!(refusal.borrow().is_some(), is_refused, "{acceptances} to {refusals}");
-        }
+        let mut tally = RefusalTally::new(&refusal);
+        let is_refused = |tally: &RefusalTally| {
+            tally.publish();
+            refusal.borrow().is_some()
+        };
+        assert!(!is_refused(&tally));
+        tally.refuse("n1", "another cluster");
+        assert!(is_refused(&tally));
+        tally.accept("n2");
+        assert!(is_refused(&tally), "the refusal by a peer that is silent now still counts");
+        tally.accept("n3");
+        assert!(!is_refused(&tally));
+        tally.ignore("n3");
+        assert!(is_refused(&tally));
+        tally.clear();
+        assert!(!is_refused(&tally));
     }
 
     #[test]

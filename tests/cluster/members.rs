@@ -82,6 +82,38 @@ fn replaced_machine_stops_and_its_records_return_by_drain() {
 }
 
 #[test]
+fn replaced_machine_with_corrupt_data_does_not_take_its_name_back() {
+    let mut cluster = Cluster::formed(3, &[]);
+    let old_id = cluster.own_status(2).unwrap().raft_id;
+    cluster.kill(2);
+    let mut successor = start_empty_n3(&mut cluster);
+    cluster.wait("the successor is a voter", |cluster| {
+        let status = cluster.nodes[0].client.status().filter(|status| status.healthy)?;
+        find_node(&status, "n3")?.raft_id.filter(|id| Some(*id) != old_id)
+    });
+    successor.kill();
+    fs::write(cluster.nodes[2].data_dir.join("store/CURRENT"), "corrupt").unwrap();
+    cluster.start(2);
+    assert_eq!(cluster.wait_exit(2), DISMISSED);
+    let log = cluster.nodes[2].log();
+    assert!(log.contains("this node was replaced"), "{log}");
+}
+
+#[test]
+fn wiped_nodes_without_the_secret_are_rejected_even_without_a_leader() {
+    let mut cluster = Cluster::formed(3, SHORT_SOLO);
+    for index in [1, 2] {
+        cluster.kill(index);
+        fs::remove_dir_all(&cluster.nodes[index].data_dir).unwrap();
+    }
+    wait_for_mode(&cluster, 0, NodeMode::Solo);
+    for index in [1, 2] {
+        cluster.start(index);
+        assert_rejected(&cluster, index, "cluster.secret");
+    }
+}
+
+#[test]
 fn second_machine_with_the_name_of_a_running_member_stops() {
     let mut cluster = Cluster::formed(3, &[]);
     let raft_id = cluster.own_status(2).unwrap().raft_id;
@@ -103,9 +135,13 @@ fn node_with_another_secret_accepts_no_solo_writes() {
     cluster.start(2);
     assert_rejected(&cluster, 2, "secret");
 
-    cluster.kill(2);
+    // A restart while no peer responds does not bring solo mode back.
+    cluster.wait_for_log(2, "closed the journal");
+    (0..3).for_each(|index| cluster.kill(index));
     fs::write(&file, secret).unwrap();
     cluster.start(2);
+    assert_rejected(&cluster, 2, "has reached no leader since");
+    (0..2).for_each(|index| cluster.start(index));
     cluster.wait_healthy();
 }
 

@@ -575,6 +575,40 @@ fn unauthenticated_peer_cannot_obtain_the_secret() {
     assert!(send_hello(instance).unwrap()["chosen"]["secret"].is_string());
 }
 
+#[test]
+fn cluster_is_not_healthy_if_a_successor_dies_with_its_new_raft_id() {
+    let _lock = serial_lock();
+    let (mut fleet, client) = start_fleet(FleetConfig { tls: true, ..FleetConfig::new(3) });
+    fleet.kill(2).unwrap();
+    let status = |fleet: &Fleet| client.status(fleet.servers().nth(0), TIMEOUT).unwrap();
+    let body = serde_json::json!({
+        "name": "n3", "instance": "00000000-0000-4000-8000-000000000000",
+        "http_addr": "127.0.0.1:1", "raft_addr": "127.0.0.1:2",
+        "cluster_name": status(&fleet).cluster_name,
+    })
+    .to_string();
+    let request = format!(
+        "POST /bootstrap/join HTTP/1.1\r\nHost: x\r\nx-stegcluster-wire: {FORMAT}\r\n\
+         x-stegcluster-from: n3\r\nx-stegcluster-crc32: {}\r\n\
+         Content-Length: {}\r\nConnection: close\r\n\r\n{body}",
+        crc32fast::hash(body.as_bytes()),
+        body.len()
+    );
+    let is_granted = |node: usize| {
+        let response =
+            send_as(&fleet.dir().join("tls/n3"), "n3", fleet.raft_address(node), &request);
+        response.is_ok_and(|response| response.contains("granted"))
+    };
+    crate::support::poll(TIMEOUT, || (0..2).find(|node| is_granted(*node))).unwrap();
+    let shrunk = crate::support::poll(TIMEOUT, || {
+        let status = status(&fleet);
+        let voters = status.nodes.iter().filter(|node| node.voter).count();
+        let has_warning = status.warnings.concat().contains("not yet running as a member: n3");
+        Some(status).filter(|status| status.quorum && voters == 2 && has_warning)
+    });
+    assert!(!shrunk.expect("the old voter is dropped, and a warning names n3").healthy);
+}
+
 /// An attacker with n2's certificate can forge messages from n2, but must not be able to replace
 /// another member or delete records.
 #[test]

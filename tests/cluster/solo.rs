@@ -7,7 +7,7 @@ use serde_json::Value;
 use stegcluster_api::cluster::{NodeMode, Role};
 use stegcluster_host::clock;
 
-use crate::support::{Client, Cluster, Reply, TIMEOUT, command, commit_all, poll};
+use crate::support::{Client, Cluster, Reply, TIMEOUT, commit_all, poll};
 
 /// Short timeouts, for tests that do not check the timing.
 const SHORT_TIMEOUTS: &[&str] = &[

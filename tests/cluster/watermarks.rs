@@ -7,7 +7,7 @@ use std::time::Duration;
 use stegcluster_api::cluster::NodeMode;
 use stegcluster_api::trace::{MatchKind, TraceResponse};
 
-use crate::support::{Client, Cluster, Process, command};
+use crate::support::{Client, Cluster, command};
 
 /// A full search takes seconds in a debug build, and much longer beside other tests.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(90);

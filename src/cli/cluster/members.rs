@@ -6,14 +6,14 @@ use anyhow::{Result, bail, ensure};
 use itertools::Itertools as _;
 use stegcluster_api::admin::{FormClusterRequest, MembersAction, MembersRequest, TransferRequest};
 use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus, Role};
-use stegcluster_api::ident::{NodeName, counted};
+use stegcluster_api::ident::{FORMAT, NodeName, counted};
 use stegcluster_host::clock::{self, Instant};
 use stegcluster_host::config::resolve::CLUSTER_DEFAULT;
 use stegcluster_ops::client::{Client, ClientError, Server, StopSignal, missing_files_advice};
 use stegcluster_ops::health;
 
 use super::status_table;
-use crate::servers::{ServersArgs, require_quorum};
+use crate::servers::{ServersArgs, confirm_format, require_quorum};
 use crate::{exit, output};
 
 /// List, add, remove or replace members of the cluster
@@ -79,7 +79,7 @@ enum MembersCommand {
         #[arg(long)]
         force: bool,
     },
-    /// Add a new node, then remove an old one, without reducing the number of running voters
+    /// Add a new node, then remove an old one
     #[command(after_help = "Examples:
   stegcluster members replace n2 n4=10.0.0.4:8081")]
     Replace {
@@ -357,6 +357,11 @@ impl MemberChange {
         // With --force, the leader decides: it also knows a node that died while it was joining.
         if !force {
             check_drain(find_member(&status, name)?)?;
+            // A leader of version 0.2.0 would not wait for the journal.
+            ensure!(
+                confirm_format(&self.client, &self.stop, FORMAT)?,
+                "the members cannot change during an upgrade: start all nodes with this version"
+            );
         }
         if status.leader_id.as_ref() == Some(name) {
             self.log(&format!("{name} leads: transferring leadership first"));

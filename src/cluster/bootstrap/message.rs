@@ -125,6 +125,8 @@ pub struct JoinRequest {
     /// True if the node is leaving, and its journal is closed and empty.
     #[serde(default)]
     pub is_drained: bool,
+    /// The cluster and the Raft id that the data directory had before it became corrupt.
+    pub former: Option<(ClusterUuid, RaftId)>,
 }
 
 impl JoinRequest {
@@ -138,6 +140,7 @@ impl JoinRequest {
             raft_id: None,
             cluster_name: Some(config.cluster_name.clone()),
             is_drained: false,
+            former: None,
         }
     }
 }

@@ -63,7 +63,6 @@ struct PeerDiscovery {
     /// The configured nodes that are not in `present`. The value describes a problem that an
     /// operator must fix, such as a wrong setting.
     missing: BTreeMap<NodeName, Option<String>>,
-    tally: RefusalTally,
 }
 
 /// Logs the discovered peers, and the first failed attempts to gather all nodes.
@@ -112,8 +111,10 @@ impl Bootstrap {
         let me = self.acceptor.identity();
         let started = clock::now();
         let mut progress = ProgressLog::default();
+        let mut tally = RefusalTally::new(&self.refusal);
+        let mut is_join_refused = false;
         let membership = loop {
-            let PeerDiscovery { present, missing, tally } = self.discover().await;
+            let PeerDiscovery { present, missing } = self.discover(&mut tally).await;
             progress.update(&me.node, &present, peers.len() + 1, started.elapsed());
             #[cfg(feature = "simulation")]
             if mutation::is_active(Bug::FormByMajority)
@@ -135,7 +136,9 @@ impl Bootstrap {
                         return Err(error);
                     }
                     Err(BootstrapError::Peer(error)) if error.is_refusal() => {
-                        // The cluster has decided, whatever the other peers say. The state has the warning.
+                        // The cluster has decided, whatever its members say later without a leader.
+                        // The state has the warning.
+                        is_join_refused = true;
                         publish(&self.refusal, Some(Refusal::Peers { cause: error.to_string() }));
                         self.warnings.clear(WARNING);
                         tokio::time::sleep(REFUSED_INTERVAL).await;
@@ -162,14 +165,16 @@ impl Bootstrap {
                 }
                 "all configured nodes have responded, and are forming a cluster".to_owned()
             };
-            tally.publish(&self.refusal);
+            if !is_join_refused {
+                tally.publish();
+            }
             if started.elapsed() >= WARN_AFTER {
                 self.warnings.set(WARNING, warning);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         };
         self.warnings.clear(WARNING);
-        publish(&self.refusal, None);
+        tally.clear();
         self.warnings.clear(VOTE_WARNING);
         Ok(membership)
     }
@@ -183,7 +188,8 @@ impl Bootstrap {
     /// is missing, the participants are not a majority, or no Paxos round succeeds.
     pub async fn form_without(&self, without: &BTreeSet<NodeName>) -> Result<(), BootstrapError> {
         for _ in 0..ATTEMPTS {
-            let PeerDiscovery { present, mut missing, .. } = self.discover().await;
+            let mut unpublished = RefusalTally::new(&self.refusal);
+            let PeerDiscovery { present, mut missing } = self.discover(&mut unpublished).await;
             missing.retain(|name, _| !without.contains(name));
             let reason = if let Some(member) = present.iter().find(|hello| hello.has_cluster()) {
                 format!("{} belongs to a cluster, which the others join by themselves", member.name)
@@ -224,26 +230,23 @@ impl Bootstrap {
         self.adopt(config).await
     }
 
-    /// Sends a hello request to every configured peer.
-    async fn discover(&self) -> PeerDiscovery {
+    /// Sends a hello request to every configured peer, and notes the responses in `tally`.
+    async fn discover(&self, tally: &mut RefusalTally) -> PeerDiscovery {
         let me = self.acceptor.hello();
         let ours = &self.acceptor.config.cluster_name;
         let instance = self.acceptor.identity().instance;
-        let requests = self.acceptor.config.peers.iter().map(|peer| async {
-            (
-                peer.name.clone(),
-                self.call::<_, HelloResponse>(peer, HELLO, &instance, HELLO_TIMEOUT).await,
-            )
+        let requests = self.acceptor.config.peers.iter().map(|peer| async move {
+            (peer, self.call::<_, HelloResponse>(peer, HELLO, &instance, HELLO_TIMEOUT).await)
         });
         let mut present = Vec::new();
         let mut missing = BTreeMap::new();
-        let mut tally = RefusalTally::default();
-        for (name, response) in join_all(requests).await {
+        for (peer, response) in join_all(requests).await {
+            let name = peer.name.clone();
             let cause = match response {
                 Ok(HelloResponse { cluster_name: Some(theirs), .. }) if theirs != *ours => {
                     let cause =
                         format!("its cluster is called {theirs}, and this node's is called {ours}");
-                    tally.refuse(format!("{name}: {cause}"));
+                    tally.refuse(&peer.raft_addr, format!("{name}: {cause}"));
                     Some(cause)
                 }
                 Ok(hello) if hello.name != name => {
@@ -253,12 +256,12 @@ impl Bootstrap {
                     Some(format!("its --peers are {}", join_names(&hello.configured)))
                 }
                 Ok(hello) => {
-                    tally.accept();
+                    tally.accept(&peer.raft_addr);
                     present.push(hello);
                     continue;
                 }
                 Err(error) if error.is_refusal() => {
-                    tally.refuse(&error);
+                    tally.refuse(&peer.raft_addr, &error);
                     Some(error.to_string())
                 }
                 Err(error @ PeerError::Rejected { .. }) => Some(error.to_string()),
@@ -267,7 +270,7 @@ impl Bootstrap {
             missing.insert(name, cause);
         }
         present.push(me);
-        PeerDiscovery { present, missing, tally }
+        PeerDiscovery { present, missing }
     }
 
     async fn call<Q: Serialize, A: DeserializeOwned>(

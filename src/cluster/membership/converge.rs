@@ -15,6 +15,9 @@ use crate::view::{Member, RaftConfig, VOTERS_MAX, majority};
 
 /// The interval between attempts while a step has to wait, for example for a learner to catch up.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// After this many attempts without a step, the leader warns, and uses [`STALLED_INTERVAL`].
+const STALLED_ATTEMPTS: u64 = 100;
+const STALLED_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What the leader knows about the nodes, apart from the table and the configuration.
 #[derive(Debug, Clone)]
@@ -23,6 +26,8 @@ struct Observations {
     responding: BTreeSet<RaftId>,
     caught_up: BTreeSet<RaftId>,
     reports: NodeReports,
+    /// A member may still run version 0.2.0, in which every member expects a vote.
+    has_old_format: bool,
 }
 
 /// The leader's next action.
@@ -99,7 +104,6 @@ fn without_voter(voters: &BTreeSet<RaftId>, voter: RaftId, seen: &Observations) 
     if remaining.intersection(&seen.responding).count() < majority(remaining.len()) {
         return None;
     }
-    assert!(!remaining.is_empty(), "a cluster keeps a voter");
     if voter == seen.leader {
         return Some(Step::TransferLeadership);
     }
@@ -128,10 +132,17 @@ fn add_learner(table: &MembershipTable, config: &RaftConfig, seen: &Observations
 /// A cluster has too many voters if it was formed with them, or comes from version 0.2.0. The
 /// earliest members keep their votes.
 fn demote(voters: &BTreeSet<RaftId>, seen: &Observations) -> Option<Step> {
-    if voters.len() <= VOTERS_MAX {
+    if voters.len() <= VOTERS_MAX || seen.has_old_format {
         return None;
     }
-    without_voter(voters, *voters.last()?, seen)
+    let latest = *voters.last()?;
+    // Writes must survive the next failure, unless this vote is lost anyway.
+    let others_responding =
+        voters.intersection(&seen.responding).filter(|id| **id != latest).count();
+    if seen.responding.contains(&latest) && others_responding <= majority(voters.len() - 1) {
+        return None;
+    }
+    without_voter(voters, latest, seen)
 }
 
 fn promote(
@@ -170,10 +181,12 @@ pub async fn converge(members: Members, consensus: Consensus) {
     let mut views = consensus.views();
     let mut tables = consensus.tables();
     let mut reports = members.reports.subscribe();
+    let mut attempts = 0;
     loop {
         if !views.borrow_and_update().is_leader() {
             // These nodes may tell another leader something newer.
             members.reports.send_replace(NodeReports::new());
+            attempts = 0;
             if views.wait_for(|view| view.is_leader()).await.is_err() {
                 return;
             }
@@ -185,23 +198,35 @@ pub async fn converge(members: Members, consensus: Consensus) {
         });
         let config = consensus.raft_config();
         let all: BTreeSet<RaftId> = config.members.iter().map(|member| member.raft_id).collect();
+        let has_old_format = *consensus.formats().borrow() < FORMAT;
         let best_case = Observations {
             leader: consensus.me(),
             responding: all.clone(),
             caught_up: all,
             reports: reports.borrow_and_update().clone(),
+            has_old_format,
         };
-        let has_old_format = *consensus.formats().borrow() < FORMAT;
         let can_raise_format =
             has_old_format && format_blocker(&consensus, FormatVeto::All).is_none();
 
         if can_raise_format || next_step(&table, &config, &best_case).is_some() {
-            match take_step(&members).await {
-                Ok(Progress::Stepped) => continue,
-                Ok(Progress::Waiting) => {}
-                Err(cause) => tracing::debug!(%cause, "cannot change the members yet"),
+            let cause = match take_step(&members).await {
+                Ok(Progress::Stepped) => {
+                    attempts = 0;
+                    continue;
+                }
+                Ok(Progress::Waiting) => "too few nodes respond, or a learner is behind".to_owned(),
+                Err(error) => error.to_string(),
+            };
+            attempts += 1;
+            if attempts == STALLED_ATTEMPTS {
+                tracing::warn!(
+                    cause,
+                    "a membership change is waiting; see stegcluster members list"
+                );
             }
         } else if !has_old_format {
+            attempts = 0;
             tokio::select! {
                 changed = views.changed() => if changed.is_err() { return },
                 Ok(()) = tables.changed() => {}
@@ -209,7 +234,11 @@ pub async fn converge(members: Members, consensus: Consensus) {
             }
             continue;
         }
-        tokio::time::sleep(RETRY_INTERVAL).await;
+        let interval = if attempts < STALLED_ATTEMPTS { RETRY_INTERVAL } else { STALLED_INTERVAL };
+        tokio::select! {
+            () = tokio::time::sleep(interval) => {}
+            Ok(()) = tables.changed() => attempts = 0,
+        }
     }
 }
 
@@ -228,7 +257,9 @@ async fn take_step(members: &Members) -> Result<Progress, MembersError> {
     let responding = consensus.responding(view.members.iter()).await;
     let caught_up = responding.iter().copied().filter(|id| consensus.is_caught_up(*id)).collect();
     let reports = members.reports.borrow().clone();
-    let seen = Observations { leader: consensus.me(), responding, caught_up, reports };
+    let has_old_format = *consensus.formats().borrow() < FORMAT;
+    let seen =
+        Observations { leader: consensus.me(), responding, caught_up, reports, has_old_format };
     // Another leader may have changed the configuration during the poll.
     if consensus.view().term != view.term {
         return Err(MembersError::NotLeader);
@@ -242,8 +273,7 @@ async fn take_step(members: &Members) -> Result<Progress, MembersError> {
             consensus.change_config(change).await?;
         }
         Some(Step::TransferLeadership) => {
-            let transferred = consensus.transfer_leadership(None).await;
-            transferred.map_err(|error| MembersError::Failed(error.to_string()))?;
+            consensus.transfer_leadership(None).await?;
         }
         Some(Step::FinishRemoval(name)) => {
             members
@@ -297,6 +327,7 @@ mod tests {
                 responding: ids.clone(),
                 caught_up: ids.clone(),
                 reports: NodeReports::new(),
+                has_old_format: false,
             };
             Self {
                 table: founded(founders),
@@ -404,6 +435,18 @@ mod tests {
             model.seen.responding.remove(&RaftId(6));
             assert_eq!(model.converge(), [vec![1, 2, 3, 5, 7], vec![6]]);
         }
+    }
+
+    #[test]
+    fn surplus_voter_keeps_its_vote_during_an_upgrade_and_while_writes_need_it() {
+        let mut model = Model::founded(7);
+        model.seen.has_old_format = true;
+        assert_eq!(model.converge()[0].len(), 7);
+        model.seen.has_old_format = false;
+        model.seen.responding.retain(|id| !matches!(id.0, 2 | 3));
+        assert_eq!(model.converge()[0].len(), 7);
+        model.seen.responding.insert(RaftId(2));
+        assert_eq!(model.converge()[0], [1, 2, 3, 4, 5]);
     }
 
     #[test]

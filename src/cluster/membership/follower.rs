@@ -57,6 +57,7 @@ impl Follower {
         let mut has_reported_drained = false;
         let mut has_joined = self.is_placed();
         let started = clock::now();
+        let mut tally = RefusalTally::new(&self.refusal);
         loop {
             self.update_journal().await?;
             if !has_joined && self.is_placed() {
@@ -73,19 +74,20 @@ impl Follower {
             has_reported_drained |= is_drained;
 
             if self.is_settled() && self.state.get().has_quorum() {
-                publish(&self.refusal, None);
-            } else if let Some(dismissal) = self.report(is_drained, started).await {
+                tally.clear();
+            } else if let Some(dismissal) = self.report(is_drained, started, &mut tally).await {
                 return Ok(dismissal);
             }
-            self.wait_for_next_report(has_joined).await;
+            self.wait_for_next_report(has_joined, &mut tally).await;
         }
     }
 
-    /// Closes the journal of a node that is leaving or dismissed. Opens it again only if a
-    /// linearizable read shows that the node is active, as after `recover`.
+    /// Closes the journal of a node that is leaving, dismissed or refused, so that a restart does not
+    /// bring solo mode back. Opens it again only if a linearizable read shows that the node is active.
     async fn update_journal(&self) -> Result<(), StoreError> {
         let status = self.consensus.own_status();
-        if status == IdStatus::Leaving || status.is_dismissed() {
+        let is_refused = matches!(self.state.get(), NodeState::Rejected(Refusal::Peers { .. }));
+        if status == IdStatus::Leaving || status.is_dismissed() || is_refused {
             return self.journal.close().await;
         }
         if self.journal.is_closed()
@@ -125,7 +127,7 @@ impl Follower {
         self.events.emit(self.consensus.view().term, EventKind::Joined { node });
     }
 
-    async fn wait_for_next_report(&self, has_joined: bool) {
+    async fn wait_for_next_report(&self, has_joined: bool, tally: &mut RefusalTally) {
         let mut tables = self.consensus.tables();
         if !self.is_settled() || !has_joined {
             // Ignore the result: both a timeout and a new table are reasons to look again.
@@ -139,7 +141,7 @@ impl Follower {
                 if tokio::time::timeout(ISOLATED_INTERVAL, regained).await.is_err() {
                     return;
                 }
-                publish(&self.refusal, None);
+                tally.clear();
             }
         };
         let mut views = self.consensus.views();
@@ -153,23 +155,32 @@ impl Follower {
 
     /// Sends a report to all nodes that this one knows. Returns why it must stop, unless a leader
     /// contradicts that.
-    async fn report(&self, is_drained: bool, started: Instant) -> Option<Dismissal> {
+    async fn report(
+        &self,
+        is_drained: bool,
+        started: Instant,
+        tally: &mut RefusalTally,
+    ) -> Option<Dismissal> {
         let me = self.consensus.me();
         let request = JoinRequest {
             raft_id: Some(me),
             is_drained,
             ..JoinRequest::new(&self.acceptor.config, self.acceptor.identity().instance)
         };
-        let addrs = self.contacts(&self.consensus.view(), me);
-        let send = |addr| send_join(self.consensus.links(), addr, &request, REPORT_TIMEOUT);
+        let view = self.consensus.view();
+        let addrs = self.contacts(&view, me);
+        let request = &request;
+        let send = |addr| async move {
+            (addr, send_join(self.consensus.links(), addr, request, REPORT_TIMEOUT).await)
+        };
         let mut responses: FuturesUnordered<_> =
             addrs.iter().map(String::as_str).map(send).collect();
-        let mut tally = RefusalTally::default();
+        let is_non_voter = |addr| view.members.iter().any(|it| it.raft_addr == addr && !it.voter);
         let mut dismissal = None;
-        while let Some(response) = responses.next().await {
+        while let Some((addr, response)) = responses.next().await {
             match response {
                 Ok(JoinResponse::Admitted) => {
-                    publish(&self.refusal, None);
+                    tally.clear();
                     return None;
                 }
                 Ok(response) => match response.dismissal() {
@@ -178,15 +189,18 @@ impl Follower {
                         publish(&self.refusal, Some(Refusal::Dismissed(told.clone())));
                         dismissal = Some(told);
                     }
-                    None => tally.accept(),
+                    // Non-voting nodes can never give this node a quorum.
+                    None if is_non_voter(addr) => tally.ignore(addr),
+                    None => tally.accept(addr),
                 },
-                Err(error) if error.is_refusal() => tally.refuse(error),
+                Err(error) if error.is_refusal() => tally.refuse(addr, error),
                 Err(_) => {}
             }
         }
         // The other founders of a new cluster learn its secret a moment after this node.
-        if dismissal.is_none() && started.elapsed() >= ISOLATED_INTERVAL {
-            tally.publish(&self.refusal);
+        let is_forming = view.applied == 0 && started.elapsed() < ISOLATED_INTERVAL;
+        if dismissal.is_none() && !is_forming {
+            tally.publish();
         }
         dismissal
     }

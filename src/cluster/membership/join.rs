@@ -12,7 +12,7 @@ use stegcluster_host::datadir::SECRET_FILE;
 use super::table_changes::{FormatVeto, Members, MembersError, NodeReport};
 use crate::bootstrap::message::{HelloResponse, JOIN, JoinGrant, JoinRequest, JoinResponse};
 use crate::bootstrap::verify::{HELLO, HELLO_TIMEOUT, PeerVerifier};
-use crate::ledger::membership::{Change, IdStatus, Membership};
+use crate::ledger::membership::{Change, IdStatus, Membership, MembershipTable};
 use crate::peer::envelope::Envelope;
 use crate::peer::link::{Lane, Link, LinkPool};
 use crate::peer::routes::{Access, Rejection, Routes};
@@ -67,14 +67,7 @@ impl JoinHandler<'_> {
         let Self { members, consensus, join } = self;
         let name = &join.name;
         let config = &members.acceptor.config;
-        if let Some(theirs) = &join.cluster_name
-            && *theirs != config.cluster_name
-        {
-            let ours = &config.cluster_name;
-            return Err(Rejection::forbidden(format!(
-                "this cluster is called {ours}, and that of {name} is called {theirs}"
-            )));
-        }
+        self.check_cluster()?;
         if envelope.unauthenticated
             && let Err(cause) = verifier.verify(envelope, join.instance).await
         {
@@ -84,6 +77,12 @@ impl JoinHandler<'_> {
                 config.id
             )));
         }
+        // This refusal needs no leader, so the node does not enter solo mode for lack of one.
+        let known = consensus.table();
+        let is_taken = known.get(name).and_then(Membership::raft_id).is_some();
+        if envelope.unauthenticated && is_taken && !self.has_new_name(&known) {
+            return Err(needs_secret(name));
+        }
         if let Err(error) = members.leader().await {
             return self.respond_to(error);
         }
@@ -92,15 +91,7 @@ impl JoinHandler<'_> {
         let change = Change::Join { instance: join.instance };
         let before = table.get(name);
         let after = table.after(name, change).map_err(Rejection::forbidden)?;
-        let is_new_name = match before {
-            None | Some(Membership::Invited { is_new: true }) => true,
-            // The node repeats a request whose response was lost.
-            Some(Membership::Active { raft_id, .. }) => {
-                before == Some(after) && !consensus.is_listed(raft_id)
-            }
-            Some(_) => false,
-        };
-        if envelope.unauthenticated && !is_new_name {
+        if envelope.unauthenticated && !self.has_new_name(&table) {
             return Err(needs_secret(name));
         }
         if before.is_none() && !self.is_configured().await {
@@ -112,10 +103,15 @@ impl JoinHandler<'_> {
         self.check_address()?;
         let replaced =
             if before == Some(after) { None } else { before.and_then(Membership::raft_id) };
-        if let Some(holder) = replaced
-            && let Some(raft_addr) = self.find_running(holder).await
-        {
-            return Ok(JoinResponse::NameInUse { raft_addr });
+        if let Some(holder) = replaced {
+            // A holder that Raft never listed may be this node's own earlier attempt.
+            let is_successor = join.former.is_some_and(|(_, former)| former < holder);
+            if is_successor && consensus.is_listed(holder) {
+                return Ok(JoinResponse::Replaced);
+            }
+            if let Some(raft_addr) = self.find_running(holder).await {
+                return Ok(JoinResponse::NameInUse { raft_addr });
+            }
         }
 
         let raft_id = match members
@@ -135,6 +131,35 @@ impl JoinHandler<'_> {
         let secret =
             if envelope.unauthenticated { Some(self.reveal_secret().await?) } else { None };
         Ok(JoinResponse::Granted(JoinGrant { cluster: consensus.cluster(), raft_id, secret }))
+    }
+
+    /// Rejects a node that is meant for another cluster, or that could not read this one's log.
+    fn check_cluster(&self) -> Result<(), Rejection> {
+        let JoinRequest { name, cluster_name, former, .. } = self.join;
+        let ours = &self.members.acceptor.config.cluster_name;
+        let reason = match (cluster_name, former) {
+            (None, _) => format!("{name} runs an older version. Upgrade it, so that it can join"),
+            (Some(theirs), _) if theirs != ours => {
+                format!("this cluster is called {ours}, and that of {name} is called {theirs}")
+            }
+            (_, Some((cluster, _))) if *cluster != self.consensus.cluster() => {
+                format!("the other nodes belong to another cluster, {}", self.consensus.cluster())
+            }
+            _ => return Ok(()),
+        };
+        Err(Rejection::forbidden(reason))
+    }
+
+    /// Returns true if no other node has had this node's name.
+    fn has_new_name(&self, table: &MembershipTable) -> bool {
+        match table.get(&self.join.name) {
+            None | Some(Membership::Invited { is_new: true }) => true,
+            // The node repeats a request whose response was lost.
+            Some(Membership::Active { raft_id, instance }) => {
+                instance == Some(self.join.instance) && !self.consensus.is_listed(raft_id)
+            }
+            Some(_) => false,
+        }
     }
 
     /// Notes the node's addresses and journal for `converge`, or tells the node to stop.
@@ -165,7 +190,8 @@ impl JoinHandler<'_> {
                 return Ok(self.redirect());
             }
             return Err(Rejection::forbidden(format!(
-                "Raft id {raft_id} was not assigned to {}",
+                "Raft id {raft_id} was not assigned to {}. Stop it, run `stegcluster drain`, and \
+                 start it with an empty data directory",
                 join.name
             )));
         }

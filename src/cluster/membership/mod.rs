@@ -21,4 +21,4 @@ pub use admission::authorize;
 pub use converge::converge;
 pub use follower::Follower;
 pub use join::mount;
-pub use table_changes::{Members, MembersError};
+pub use table_changes::{Members, MembersError, REMOVAL_TIMEOUT};

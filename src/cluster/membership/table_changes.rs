@@ -13,12 +13,12 @@ use tokio::sync::watch;
 use crate::bootstrap::PaxosAcceptor;
 use crate::ledger::Command;
 use crate::ledger::membership::{Change, ChangeError, IdStatus, Membership, MembershipTable};
-use crate::raft::{Consensus, ConsensusCell, ProposeError};
+use crate::raft::{Consensus, ConsensusCell, ProposeError, TransferError};
 use crate::view::{Member, majority};
 
 /// How long a removal waits for the node to drain its journal and leave. The removal then
 /// continues without the request.
-const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
+pub const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
 const REMOVAL_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long a member's advertised format is trusted. After that, the member may have restarted with
 /// an older binary.
@@ -62,15 +62,17 @@ pub enum MembersError {
          stegcluster status"
     )]
     StillLeaving { name: NodeName },
+    #[error("the leader cannot leave: {0}")]
+    Transfer(#[from] TransferError),
     #[error("the membership change failed: {0}")]
-    Failed(String),
+    Stopped(String),
 }
 
 impl From<ProposeError> for MembersError {
     fn from(error: ProposeError) -> Self {
         match error {
             ProposeError::NotLeader => Self::NotLeader,
-            ProposeError::Stopped(cause) => Self::Failed(cause),
+            ProposeError::Stopped(cause) => Self::Stopped(cause),
         }
     }
 }
@@ -165,6 +167,18 @@ impl Members {
         waited.map_err(|_| MembersError::StillLeaving { name: name.clone() })
     }
 
+    /// Succeeds if a change may be forwarded to `leader`. Version 0.2.0 would remove a node without
+    /// waiting for its journal.
+    ///
+    /// # Errors
+    /// [`MembersError::MixedVersions`].
+    pub fn check_forwarding(consensus: &Consensus, leader: &Member) -> Result<(), MembersError> {
+        if advertised_format(consensus, leader).is_some_and(|format| format < FORMAT) {
+            return Err(MembersError::MixedVersions { member: leader.name.clone() });
+        }
+        Ok(())
+    }
+
     /// Returns this node's Raft instance once a quorum has confirmed that it leads, and its table
     /// has all committed changes.
     pub(super) async fn leader(&self) -> Result<&Consensus, MembersError> {
@@ -227,22 +241,33 @@ impl Members {
 /// Returns a member that keeps the format from rising, if there is one.
 pub(super) fn format_blocker(consensus: &Consensus, veto: FormatVeto<'_>) -> Option<NodeName> {
     let view = consensus.view();
-    let blocks = |member: &&Member| {
-        let version = consensus.links().peer_version(&member.raft_addr);
-        let recent = version.filter(|version| version.at.elapsed() < FORMAT_AGE_MAX);
-        match (veto, recent) {
-            (FormatVeto::AllBut(name) | FormatVeto::RunningBut(name), _)
-                if member.name == *name =>
-            {
-                false
-            }
-            (_, Some(version)) => version.newest < FORMAT,
-            (FormatVeto::RunningBut(_), None) => false,
-            (FormatVeto::All | FormatVeto::AllBut(_), None) => true,
+    let blocks = |member: &&Member| match (veto, advertised_format(consensus, member)) {
+        (FormatVeto::AllBut(name) | FormatVeto::RunningBut(name), _) if member.name == *name => {
+            false
         }
+        (_, Some(format)) => format < FORMAT,
+        (FormatVeto::RunningBut(_), None) => false,
+        (FormatVeto::All | FormatVeto::AllBut(_), None) => true,
     };
-    let mut others = view.members.iter().filter(|member| member.raft_id != consensus.me());
-    others.find(blocks).map(|member| member.name.clone())
+    if let Some(member) = view.members.iter().find(blocks) {
+        return Some(member.name.clone());
+    }
+    // An entry that no quorum can read would stop all commits.
+    let (ready, others): (Vec<_>, Vec<_>) =
+        view.voters().partition(|voter| advertised_format(consensus, voter) >= Some(FORMAT));
+    if ready.len() < view.quorum_size() {
+        return others.first().map(|voter| voter.name.clone());
+    }
+    None
+}
+
+/// Returns the newest format that `member` can read, if it has recently said so.
+fn advertised_format(consensus: &Consensus, member: &Member) -> Option<u32> {
+    if member.raft_id == consensus.me() {
+        return Some(FORMAT);
+    }
+    let version = consensus.links().peer_version(&member.raft_addr)?;
+    Some(version.newest).filter(|_| version.at.elapsed() < FORMAT_AGE_MAX)
 }
 
 /// Succeeds if the member `name` can leave now.

@@ -218,6 +218,17 @@ pub enum EnvelopeError {
     WrongCluster { from: NodeName, ours: ClusterUuid, theirs: ClusterUuid },
 }
 
+impl EnvelopeError {
+    /// Returns true if the sender, which reads formats up to `their_newest`, will repeat its request
+    /// in this node's format. A node that has just started begins with its oldest one.
+    pub fn is_negotiation(&self, their_newest: u32) -> bool {
+        match self {
+            Self::WireFormat { theirs, oldest, .. } => theirs < oldest && their_newest >= *oldest,
+            _ => false,
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

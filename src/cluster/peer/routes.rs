@@ -28,7 +28,7 @@ use stegcluster_host::net::serve::{ConnInfo, PeerConn};
 use tokio::time::Interval;
 
 use super::body::{BodyBudget, BodyError, BudgetShare, read_body};
-use super::envelope::{self, Envelope, EnvelopeError, LocalPeer};
+use super::envelope::{self, Envelope, LocalPeer};
 
 /// A response to a peer.
 pub type PeerResponse = Response<Body>;
@@ -248,9 +248,7 @@ impl PeerService {
                 envelope
             }
             Err(error) => {
-                // A new node begins with its oldest format, and repeats the request in this one.
-                let is_negotiating = matches!(error, EnvelopeError::WireFormat { theirs, oldest, .. } if theirs < oldest && envelope::newest_format(&parts.headers) >= oldest);
-                if !is_negotiating {
+                if !error.is_negotiation(envelope::newest_format(&parts.headers)) {
                     routes.rejections.log(caller.addr, &error);
                 }
                 return reject(Rejection::forbidden(error));

@@ -22,8 +22,8 @@ const LAG_MAX: u64 = 300;
 /// Timeout for checking which members respond.
 const LIVENESS_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// One change of Raft's configuration. A change of the voters takes two log entries (joint
-/// consensus; Raft paper, section 6).
+/// One change of Raft's configuration. Adding or removing one voter takes one log entry (Raft
+/// dissertation, section 4.1). Only a leader of version 0.2.0 leaves a joint configuration behind.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConfigChange {
     /// Adds the node as a learner, or updates its addresses.

@@ -403,7 +403,7 @@ impl Consensus {
         }
         #[cfg(feature = "simulation")]
         if mutation::is_active(Bug::TrustOldResponses) {
-            let read = self.raft.get_read_log_id(openraft::ReadPolicy::ReadIndex).await;
+            let read = self.raft.get_read_log_id(openraft::ReadPolicy::LeaseRead).await;
             return match read {
                 Ok((index, _)) => Ok(index.index()),
                 Err(_) => Err(ProposeError::NotLeader),

@@ -78,7 +78,7 @@ pub enum NodeError {
     )]
     BadDisk { dir: PathBuf, times: usize, cause: String },
     /// The node was removed or replaced, or is a second machine with a member's name.
-    #[error("{cause}; {}", dismissal_hint(dir, *records))]
+    #[error("{cause}; {}", dismissal_hint(dir, cause, *records))]
     Dismissed {
         dir: PathBuf,
         cause: Dismissal,
@@ -92,12 +92,16 @@ pub enum NodeError {
 }
 
 /// Returns advice on what to do with a dismissed node's data directory.
-fn dismissal_hint(dir: &Path, records: u64) -> String {
+fn dismissal_hint(dir: &Path, cause: &Dismissal, records: u64) -> String {
     let dir = dir.display();
     if records == 0 {
+        let name = match cause {
+            Dismissal::Removed => "",
+            Dismissal::Replaced | Dismissal::NameInUse { .. } => " and with another --id",
+        };
         return format!(
             "its journal is empty, so `stegcluster drain` has nothing to add. To use this machine \
-             again, start it with an empty data directory instead of {dir}, and run \
+             again, start it with an empty data directory instead of {dir}{name}, and run \
              stegcluster members add"
         );
     }

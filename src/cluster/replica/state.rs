@@ -169,7 +169,10 @@ fn enter(replica: &Replica, state: NodeState, isolated: Duration) {
         replica.emit(EventKind::SoloStarted { node });
     }
     if state.mode() == NodeMode::Leaving && before.mode() != NodeMode::Leaving {
-        tracing::warn!(records, "an operator removes this node: it drains its journal, and exits");
+        tracing::warn!(
+            records,
+            "an operator is removing this node: it drains its journal, and exits"
+        );
     }
 }
 

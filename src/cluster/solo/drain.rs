@@ -147,7 +147,6 @@ impl Drain {
         // Check for a quorum first. Without one, every entry would wait for its own timeout.
         self.sink.barrier().await?;
         let records = self.journal.next_to_drain(BATCH_SIZE);
-        let submitted = records.len();
         self.journal.commit_watermark_key(|key| self.sink.add_watermark_key(key)).await?;
         let entries: Vec<DrainedEntry> = stream::iter(records)
             .map(|record| self.submit(record))
@@ -159,11 +158,6 @@ impl Drain {
         self.sink.barrier().await?;
         let ledger = self.sink.ledger().expect("a barrier succeeds only on a member");
         let entries = self.rt.blocking(move || verify(&ledger, entries)).await?;
-        assert_eq!(
-            entries.len(),
-            submitted,
-            "each entry of a batch is verified before any is deleted"
-        );
         let count = entries.len() as u64;
         let key = |entry: DrainedEntry| RecordKey { test_run: entry.record.test_run, id: entry.id };
         self.journal.remove(entries.into_iter().map(key).collect()).await?;

@@ -285,7 +285,9 @@ impl Journal {
         }
         let mut batch = Batch::default();
         batch.put(Column::Journal, CLOSED_KEY, "true");
-        self.writer.write_and_wait(batch).await
+        self.writer.write_and_wait(batch).await?;
+        tracing::info!("closed the journal: this node has no solo mode, even after a restart");
+        Ok(())
     }
 
     /// Accepts new entries again.

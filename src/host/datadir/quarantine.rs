@@ -10,7 +10,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use stegcluster_api::ident::ClusterUuid;
+use stegcluster_api::ident::{ClusterUuid, RaftId};
 
 use super::{
     DURABLE_SEQ_FILE, DataDirError, IDENTITY_FILE, Identity, MARKER_FILE, PROMISES_FILE, STORE_DIR,
@@ -129,6 +129,11 @@ impl QuarantinedDir {
     /// Returns the node's cluster, if the old identity is readable.
     pub fn cluster(&self) -> Option<ClusterUuid> {
         self.previous.as_ref()?.cluster_uuid
+    }
+
+    /// Returns the Raft id that the node had, if its identity file is readable.
+    pub fn raft_id(&self) -> Option<RaftId> {
+        self.previous.as_ref()?.raft_id
     }
 
     /// Returns true if an earlier attempt to rejoin the cluster already obtained a new Raft id.

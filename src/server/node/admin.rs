@@ -11,7 +11,7 @@ use stegcluster_api::admin::{
 };
 use stegcluster_api::ident::{NodeName, TokenName};
 use stegcluster_cluster::bootstrap::BootstrapError;
-use stegcluster_cluster::membership::MembersError;
+use stegcluster_cluster::membership::{Members, MembersError, REMOVAL_TIMEOUT};
 use stegcluster_cluster::peer::link::{Lane, Link};
 use stegcluster_cluster::peer::routes::{Access, Rejection, Routes};
 use stegcluster_cluster::raft::{Consensus, TransferError};
@@ -38,7 +38,8 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(6);
 /// How long a requested transfer waits for a voter that can take over.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(1);
 const SUCCESSOR_BACKOFF: Duration = Duration::from_millis(50);
-const MEMBERS_TIMEOUT: Duration = Duration::from_secs(65);
+/// Timeout for a forwarded membership change. It outlasts the leader's own wait.
+const MEMBERS_TIMEOUT: Duration = REMOVAL_TIMEOUT.saturating_mul(2);
 /// How long a request waits for a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 const LEADER_BACKOFF: Duration = Duration::from_millis(20);
@@ -146,6 +147,9 @@ async fn run_on_leader(replica: &Replica, op: &AdminOp, timeout: Duration) -> Ad
         if let Err(AdminError::NotLeader) = &response
             && let Some(leader) = leader
         {
+            if matches!(op, AdminOp::Members(_)) {
+                Members::check_forwarding(consensus, leader)?;
+            }
             let link = replica.links.to_member(leader.raft_id, &leader.raft_addr, Lane::Service);
             response = forward(&link, &leader.name, LEADER_ROUTE, op, timeout).await;
         }
@@ -249,7 +253,8 @@ impl From<MembersError> for AdminError {
             MembersError::NotLeader => Self::NotLeader,
             MembersError::Conflict { .. }
             | MembersError::StillLeaving { .. }
-            | MembersError::Failed(_) => Self::Unavailable(error.to_string()),
+            | MembersError::Transfer(_)
+            | MembersError::Stopped(_) => Self::Unavailable(error.to_string()),
             other => Self::Rejected(other.to_string()),
         }
     }

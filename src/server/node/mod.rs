@@ -533,7 +533,8 @@ fn open_store(datadir: &DataDir, disk: Disk) -> Result<Arc<dyn Store>, NodeError
     for dir in old_copies(datadir.path()).unwrap_or_default() {
         tracing::warn!(
             dir = %dir.display(),
-            "this directory has an old copy of the ledger; delete it when it is no longer needed"
+            "this directory has an old copy of the node's data. Stop the node, and run `stegcluster \
+             drain` on its data directory before you delete the copy"
         );
     }
     Ok(store)

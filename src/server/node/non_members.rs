@@ -1,6 +1,8 @@
 //! Compares the membership table with this node's configuration and with Raft's, and warns of what
 //! an operator must finish. Begin with [`update_warnings`].
 
+use std::sync::Arc;
+
 use itertools::Itertools as _;
 use stegcluster_api::ident::NodeName;
 use stegcluster_cluster::ledger::membership::Membership;
@@ -9,6 +11,7 @@ use stegcluster_cluster::state::NodeState;
 
 const NOT_JOINED_WARNING: &str = "not joined";
 const LEAVING_WARNING: &str = "leaving";
+const UNLISTED_WARNING: &str = "unlisted";
 
 /// Returns the entry of `name` in this node's membership table.
 pub fn membership(replica: &Replica, name: &NodeName) -> Option<Membership> {
@@ -23,13 +26,27 @@ pub fn names(replica: &Replica, is_wanted: impl Fn(Membership) -> bool) -> Vec<N
     entries.map(|(name, _)| name.clone()).collect()
 }
 
-/// Warns of configured nodes that have not joined, and of nodes that are still leaving.
+/// Returns the nodes that are still leaving.
+pub fn leaving(replica: &Replica) -> Vec<NodeName> {
+    names(replica, |it| matches!(it, Membership::Leaving { .. }))
+}
+
+/// Returns the nodes that have a Raft id, but have not reported to a leader since they got it.
+pub fn unlisted(replica: &Replica) -> Vec<NodeName> {
+    let view = Arc::clone(&replica.views.borrow());
+    names(
+        replica,
+        |it| matches!(it, Membership::Active { raft_id, .. } if view.member(raft_id).is_none()),
+    )
+}
+
+/// Warns of nodes that have not joined, and of nodes that are still leaving.
 pub fn update_warnings(replica: &Replica) {
     // Any other node may not know the current members.
     if !matches!(replica.state.get(), NodeState::Member { .. }) {
         return;
     }
-    let view = std::sync::Arc::clone(&replica.views.borrow());
+    let view = Arc::clone(&replica.views.borrow());
     let is_missing = |name: &&NodeName| {
         view.members.iter().all(|member| member.name != **name)
             && matches!(membership(replica, name), None | Some(Membership::Invited { .. }))
@@ -46,7 +63,18 @@ pub fn update_warnings(replica: &Replica) {
         replica.warnings.set(NOT_JOINED_WARNING, warning);
     }
 
-    let leaving = names(replica, |it| matches!(it, Membership::Leaving { .. })).iter().join(", ");
+    let unlisted = unlisted(replica).iter().join(", ");
+    if unlisted.is_empty() {
+        replica.warnings.clear(UNLISTED_WARNING);
+    } else {
+        let warning = format!(
+            "admitted, but not yet running as a member: {unlisted}. Start each. If one never runs \
+             again, use `stegcluster members remove --force`"
+        );
+        replica.warnings.set(UNLISTED_WARNING, warning);
+    }
+
+    let leaving = leaving(replica).iter().join(", ");
     if leaving.is_empty() {
         replica.warnings.clear(LEAVING_WARNING);
     } else {

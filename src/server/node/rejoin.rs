@@ -85,7 +85,8 @@ fn request_identity(
 ) -> Result<Option<Identity>, NodeError> {
     let runtimes = Runtimes::start().map_err(NodeError::Runtime)?;
     let instance = InstanceUuid(clock::uuid_v4());
-    let join = JoinRequest::new(config, instance);
+    let former = quarantine.cluster().zip(quarantine.raft_id());
+    let join = JoinRequest { former, ..JoinRequest::new(config, instance) };
     let links = LinkPool::new(
         runtimes.raft.clone(),
         LocalPeer::new(config.id.clone()),

@@ -150,7 +150,10 @@ mod tests {
         assert!(matches!(error, ServiceError::NewerFormat { needed: 4, format: 3, .. }), "{error}");
         assert_eq!((ledger.records().len(), service.node_report().await.format), (0, Some(3)));
 
-        service.propose(vec![Command::RaiseFormat { version: 4, members: Default::default() }]).await.unwrap();
+        service
+            .propose(vec![Command::RaiseFormat { version: 4, members: Default::default() }])
+            .await
+            .unwrap();
         assert_eq!(service.restore(records).await.unwrap().added, 2);
         assert_eq!(service.node_report().await.format, Some(4));
     }

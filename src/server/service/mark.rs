@@ -472,7 +472,11 @@ mod tests {
         let old = mark(&fixture, "old", &image, "anna").await.unwrap();
         assert_eq!((old.receipt.record.format(), old.receipt.record.secret_bytes), (3, 1));
 
-        fixture.service.propose(vec![Command::RaiseFormat { version: 4, members: Default::default() }]).await.unwrap();
+        fixture
+            .service
+            .propose(vec![Command::RaiseFormat { version: 4, members: Default::default() }])
+            .await
+            .unwrap();
         let retry = mark(&fixture, "old", &image, "anna").await.unwrap();
         assert!(retry.receipt.record == old.receipt.record && retry.file == old.file);
         let new = mark(&fixture, "new", &image, "anna").await.unwrap().receipt.record;

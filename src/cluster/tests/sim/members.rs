@@ -124,16 +124,19 @@ async fn kill_leader_during(
     if has_entry {
         cluster.hosts[leader].kill();
         sim::advance(Duration::from_secs(3)).await;
+        // The others may have no quorum without it.
+        cluster.hosts[leader].start();
+        sim::advance(Duration::from_secs(3)).await;
+        // An entry that only the leader had may be lost with it.
+        if witness != leader {
+            let has_changed = table(&cluster.hosts[witness]) != before;
+            ensure(cluster, has_changed, "the next leader did not continue the change");
+        }
     }
 
     // A node whose removal has begun exits, and the operator then adds it again.
     liveness::await_healthy(cluster).await;
     check_final_state(cluster).await;
-    // An entry that only the leader had may be lost with it.
-    if witness != leader {
-        let has_changed = table(&cluster.hosts[leader]) != before;
-        ensure(cluster, has_changed, "the change was dropped");
-    }
     has_entry
 }
 

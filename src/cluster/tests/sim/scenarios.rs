@@ -192,18 +192,26 @@ fn wiped_node_returns_as_a_new_member() {
 fn membership_change_survives_a_leader_crash() {
     with_cluster(3, |cluster, leader| async move {
         let wiped = (leader + 1) % 3;
+        // The change of the voters then stays uncommitted for long enough to be seen.
+        crate::faults::quality(
+            &cluster,
+            LinkQuality { delay_ms: (2, 3), ..LinkQuality::default() },
+        );
         Fault::Wipe(wiped).begin(&cluster).await;
         Fault::Wipe(wiped).end(&cluster).await;
-        // Joint consensus has four voters: the wiped node counts under its old and new Raft ids.
-        let is_joint = |cluster: &Cluster| {
-            let leads = cluster.hosts[leader].running();
-            leads.is_some_and(|r| r.replica.views.borrow().voters().count() == 4)
+        let is_changing = |cluster: &Cluster| {
+            let Some(running) = cluster.hosts[leader].running() else { return false };
+            running
+                .replica
+                .consensus
+                .get()
+                .is_some_and(|it| it.raft_config().voter_sets[0].len() == 2)
         };
         let started = clock::now();
-        while !is_joint(&cluster) && started.elapsed() < liveness::RECOVERY_TIMEOUT {
+        while !is_changing(&cluster) && started.elapsed() < liveness::RECOVERY_TIMEOUT {
             sim::advance(Duration::from_millis(1)).await;
         }
-        ensure(&cluster, is_joint(&cluster), || "the voters were never seen to change".into());
+        ensure(&cluster, is_changing(&cluster), || "the voters were never seen to change".into());
         Fault::KillAll.begin(&cluster).await;
         sim::advance(Duration::from_millis(50)).await;
         Fault::KillAll.end(&cluster).await;

@@ -127,9 +127,8 @@ impl StatusPublisher {
             !is_member
                 || (node.healthy && has_place && node.mode == NodeMode::Normal && node.journal == 0)
         };
-        let is_changing =
-            !non_members::names(&self.replica, |it| matches!(it, Membership::Leaving { .. }))
-                .is_empty();
+        let is_changing = !non_members::leaving(&self.replica).is_empty()
+            || !non_members::unlisted(&self.replica).is_empty();
         let healthy = quorum
             && !is_changing
             && can_lose == spare(view.voters().count())

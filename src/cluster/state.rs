@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn learner_is_pending_while_the_cluster_has_room_for_a_voter() {
+    fn learner_is_pending_while_the_cluster_has_fewer_than_five_voters() {
         let place = |sets: &[u64]| {
             let voter_sets =
                 sets.iter().map(|voters| (1..=*voters).map(RaftId).collect()).collect();

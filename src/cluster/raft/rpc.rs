@@ -135,6 +135,7 @@ fn mount_votes(
         #[cfg(feature = "simulation")]
         let event = hooks::VoteEvent {
             voter: view.me,
+            candidate: leader_of(&rpc.vote),
             leader: view.leader,
             term: view.term,
             for_term: term_of(&rpc.vote),

@@ -11,6 +11,7 @@ use crate::clock::Instant;
 #[derive(Debug, Clone)]
 pub struct VoteEvent {
     pub voter: Option<RaftId>,
+    pub candidate: RaftId,
     pub leader: Option<RaftId>,
     pub term: Term,
     /// The term of the requested vote.

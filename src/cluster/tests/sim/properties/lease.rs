@@ -39,7 +39,11 @@ impl LeaseChecker {
             let busy = self.slow || since.is_some_and(|since| since < SLOW_WRITE_MAX);
             let lease = Duration::from_millis(Timings::default().election_timeout_min_ms);
             let silence = vote.last_contact.map(|silence| vote.requested_at - silence);
-            let leader = vote.leader.filter(|leader| Some(*leader) != vote.voter);
+            // The lease protects a leader against other nodes. A leader that campaigns again has
+            // given up its old term.
+            let leader = vote
+                .leader
+                .filter(|leader| Some(*leader) != vote.voter && *leader != vote.candidate);
             // A vote in a newer term ends the lease. `vote.term` can lag behind while that vote is
             // being persisted.
             let voted = self.voted.entry(vote.voter.unwrap_or_default()).or_default();
@@ -52,9 +56,9 @@ impl LeaseChecker {
                 let voter = vote.voter.unwrap_or_default();
                 let ms = silence.as_millis();
                 violation = Some(format!(
-                    "voter {voter} granted a vote against leader {leader} of term {}, which it \
-                     had heard from {ms} ms earlier and did not suspect",
-                    vote.term
+                    "voter {voter} granted a vote to {} against leader {leader} of term {}, which \
+                     it had heard from {ms} ms earlier and did not suspect",
+                    vote.candidate, vote.term
                 ));
             }
         }

@@ -221,13 +221,15 @@ impl StateChannel {
 pub struct RefusalTally {
     /// The cause of the refusal by the peer at each address. `None` for an acceptance.
     responses: BTreeMap<String, Option<String>>,
+    /// The cause of a refusal by the leader. It holds whatever the peers say later without one.
+    leader_refusal: Option<String>,
     refusal: watch::Sender<Option<Refusal>>,
 }
 
 impl RefusalTally {
     /// Creates a tally without responses, whose results go to `refusal`.
     pub fn new(refusal: &watch::Sender<Option<Refusal>>) -> Self {
-        Self { responses: BTreeMap::new(), refusal: refusal.clone() }
+        Self { responses: BTreeMap::new(), leader_refusal: None, refusal: refusal.clone() }
     }
 
     /// Notes that the peer at `addr` has responded as a node of the same cluster would.
@@ -240,6 +242,11 @@ impl RefusalTally {
         self.responses.insert(addr.to_owned(), Some(cause.to_string()));
     }
 
+    /// Notes that the leader has refused this node.
+    pub fn refuse_by_leader(&mut self, cause: impl ToString) {
+        self.leader_refusal = Some(cause.to_string());
+    }
+
     /// Forgets the response from `addr`.
     pub fn ignore(&mut self, addr: &str) {
         self.responses.remove(addr);
@@ -248,14 +255,17 @@ impl RefusalTally {
     /// Ends a refusal, because a leader has accepted this node.
     pub fn clear(&mut self) {
         self.responses.clear();
+        self.leader_refusal = None;
         crate::view::publish(&self.refusal, None);
     }
 
-    /// Publishes the result. The node is refused if at least half of the peers that have responded
-    /// refuse it: the others may never return.
+    /// Publishes the result. The node is refused if the leader says so, or at least half of the
+    /// peers that have responded: the others may never return.
     pub fn publish(&self) {
         let causes = || self.responses.values().flatten();
-        if causes().count() * 2 < self.responses.len() {
+        if let Some(cause) = self.leader_refusal.clone() {
+            crate::view::publish(&self.refusal, Some(Refusal::Peers { cause }));
+        } else if causes().count() * 2 < self.responses.len() {
             crate::view::publish(&self.refusal, None);
         } else if let Some(cause) = causes().min().cloned() {
             crate::view::publish(&self.refusal, Some(Refusal::Peers { cause }));

@@ -25,7 +25,7 @@ use super::{BootstrapConfig, Founder, MemberIdentity, join};
 use crate::peer::PeerError;
 use crate::peer::link::{Lane, LinkPool};
 use crate::state::{Refusal, RefusalTally};
-use crate::view::{majority, publish};
+use crate::view::majority;
 
 /// The interval between discovery rounds.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -112,7 +112,6 @@ impl Bootstrap {
         let started = clock::now();
         let mut progress = ProgressLog::default();
         let mut tally = RefusalTally::new(&self.refusal);
-        let mut is_join_refused = false;
         let membership = loop {
             let PeerDiscovery { present, missing } = self.discover(&mut tally).await;
             progress.update(&me.node, &present, peers.len() + 1, started.elapsed());
@@ -136,10 +135,9 @@ impl Bootstrap {
                         return Err(error);
                     }
                     Err(BootstrapError::Peer(error)) if error.is_refusal() => {
-                        // The cluster has decided, whatever its members say later without a leader.
-                        // The state has the warning.
-                        is_join_refused = true;
-                        publish(&self.refusal, Some(Refusal::Peers { cause: error.to_string() }));
+                        // The node's state has the warning.
+                        tally.refuse_by_leader(error);
+                        tally.publish();
                         self.warnings.clear(WARNING);
                         tokio::time::sleep(REFUSED_INTERVAL).await;
                         continue;
@@ -165,9 +163,7 @@ impl Bootstrap {
                 }
                 "all configured nodes have responded, and are forming a cluster".to_owned()
             };
-            if !is_join_refused {
-                tally.publish();
-            }
+            tally.publish();
             if started.elapsed() >= WARN_AFTER {
                 self.warnings.set(WARNING, warning);
             }

@@ -26,10 +26,11 @@ use crate::{exit, interrupt, output};
 
 /// Add a stopped node's journal and watermark key to a running cluster
 ///
-/// Records that a node acknowledged in solo mode are only in its data directory. Run this command
-/// before you give that directory up. It works for a node that was removed or replaced, that belongs
-/// to another cluster or to none, or whose data is corrupt. It changes nothing in the directory, and
-/// you can repeat it. It exits with 0 only if the cluster needs nothing more from the directory.
+/// Records that a node acknowledged in solo mode are only in its data directory, and those at the
+/// end of its Raft log may be. Run this command before you give that directory up. It works for a
+/// node that was removed or replaced, that belongs to another cluster or to none, or whose data is
+/// corrupt. It changes nothing in the directory, and you can repeat it. It exits with 0 only if the
+/// cluster needs nothing more from the directory.
 ///
 /// If the nodes use --tokens, the command needs an admin token. Otherwise copy the directory to the
 /// host of a member, and run the command there, as root or as the node's user.
@@ -84,9 +85,9 @@ pub fn run(args: &DrainArgs) -> Result<exit::Code> {
         error.context(format!("{dir} is not drained yet, so keep it{advice}"))
     })?;
     output::emit(args.json, &report, |report| summary(&args.data_dir, report))?;
-    if data.records.iter().any(|record| record.mark.is_some()) {
+    if data.records.iter().chain(&data.unapplied).any(|record| record.mark.is_some()) {
         output::eprint(
-            "the journal has marked copies, which may bring an erased name back; repeat each \
+            "the directory has marked copies, which may bring an erased name back; repeat each \
              `stegcluster records forget` that this node has missed",
         );
     }
@@ -279,8 +280,8 @@ fn print_gaps(dir: &Path, data: &StrandedData, report: &DrainReport) {
     }
     if let Some(id) = &report.missing_ledger_record {
         let warning = format!(
-            "its ledger has records that this cluster lacks, such as {id}, and this command adds \
-             only the journal. Start this node and no other old one, run `stegcluster backup \
+            "its ledger has records that this cluster lacks, such as {id}, and this command does \
+             not add a ledger. Start this node and no other old one, run `stegcluster backup \
              --stale` on its machine, stop it, and restore that file"
         );
         output::warn(dir, &warning);

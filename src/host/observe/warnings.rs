@@ -28,6 +28,30 @@ impl Warnings {
         self.by_subject.lock().remove(subject);
     }
 
+    /// Sets the warning for `subject`, or removes it if `message` is `None`.
+    pub fn update(&self, subject: &'static str, message: Option<String>) {
+        match message {
+            Some(message) => self.set(subject, message),
+            None => self.clear(subject),
+        }
+    }
+
+    /// Sets a warning about `nodes`, or removes it if there are none. `describe` gets their names as
+    /// a list, such as `n1, n3`.
+    pub fn update_for_nodes(
+        &self,
+        subject: &'static str,
+        nodes: impl IntoIterator<Item = impl ToString>,
+        describe: impl FnOnce(String) -> String,
+    ) {
+        let names: Vec<String> = nodes.into_iter().map(|node| node.to_string()).collect();
+        if names.is_empty() {
+            self.clear(subject);
+        } else {
+            self.set(subject, describe(names.join(", ")));
+        }
+    }
+
     /// Sets a warning while standard error is blocked, and clears it afterwards.
     pub fn check_log(&self) {
         if log::stderr_queue().is_some_and(|queue| queue.is_blocked()) {
@@ -59,5 +83,14 @@ mod tests {
         assert_eq!(warnings.list(), ["first", "second"]);
         warnings.clear("b");
         assert_eq!(warnings.list(), ["first"]);
+    }
+
+    #[test]
+    fn a_warning_about_nodes_ends_with_the_last_of_them() {
+        let warnings = Warnings::default();
+        warnings.update_for_nodes("down", ["n1", "n3"], |nodes| format!("down: {nodes}"));
+        assert_eq!(warnings.list(), ["down: n1, n3"]);
+        warnings.update_for_nodes("down", [""; 0], |nodes| format!("down: {nodes}"));
+        assert!(warnings.list().is_empty());
     }
 }

@@ -48,10 +48,7 @@ impl MachineWatch {
         self.new_ip = self.address.check(has_quorum);
         self.clock_error_ms = self.clock.check(ClockReading::now());
         replica.metrics.clock_skew_seconds.set(self.clock_error_ms as f64 / 1e3);
-        match clock_warning(&replica.config.id, self.clock_error_ms) {
-            Some(warning) => replica.warnings.set("clock", warning),
-            None => replica.warnings.clear("clock"),
-        }
+        replica.warnings.update("clock", clock_warning(&replica.config.id, self.clock_error_ms));
         was_wrong || self.is_wrong()
     }
 

@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use itertools::Itertools as _;
 use stegcluster_api::ident::NodeName;
 use stegcluster_cluster::ledger::membership::Membership;
 use stegcluster_cluster::replica::Replica;
@@ -51,37 +50,24 @@ pub fn update_warnings(replica: &Replica) {
         view.members.iter().all(|member| member.name != **name)
             && matches!(membership(replica, name), None | Some(Membership::Invited { .. }))
     };
-    let missing = replica.config.peers.iter().map(|peer| &peer.name).filter(is_missing).join(", ");
-    if missing.is_empty() {
-        replica.warnings.clear(NOT_JOINED_WARNING);
-    } else {
-        let warning = format!(
+    let missing = replica.config.peers.iter().map(|peer| &peer.name).filter(is_missing);
+    replica.warnings.update_for_nodes(NOT_JOINED_WARNING, missing, |missing| {
+        format!(
             "configured, but not a member: {missing}. Delete each from --peers or cluster.yaml. Or \
              run `stegcluster drain` on its old data directory, if it has one, and start it with an \
              empty data directory"
-        );
-        replica.warnings.set(NOT_JOINED_WARNING, warning);
-    }
-
-    let unlisted = unlisted(replica).iter().join(", ");
-    if unlisted.is_empty() {
-        replica.warnings.clear(UNLISTED_WARNING);
-    } else {
-        let warning = format!(
+        )
+    });
+    replica.warnings.update_for_nodes(UNLISTED_WARNING, unlisted(replica), |unlisted| {
+        format!(
             "admitted, but not yet running as a member: {unlisted}. Start each. If one never runs \
              again, use `stegcluster members remove --force`"
-        );
-        replica.warnings.set(UNLISTED_WARNING, warning);
-    }
-
-    let leaving = leaving(replica).iter().join(", ");
-    if leaving.is_empty() {
-        replica.warnings.clear(LEAVING_WARNING);
-    } else {
-        let warning = format!(
+        )
+    });
+    replica.warnings.update_for_nodes(LEAVING_WARNING, leaving(replica), |leaving| {
+        format!(
             "leaving: {leaving}. A node is removed once it has drained its journal. If it never \
              runs again, use `stegcluster members remove --force`"
-        );
-        replica.warnings.set(LEAVING_WARNING, warning);
-    }
+        )
+    });
 }

@@ -310,24 +310,16 @@ impl StatusPublisher {
         self.replica.warnings.check_log();
         non_members::update_warnings(&self.replica);
         let Some(consensus) = self.replica.consensus.get() else { return };
-        let peers = itertools::join(consensus.diverged_peers(), ", ");
-        if peers.is_empty() {
-            self.replica.warnings.clear("diverged");
-        } else {
-            let warning = format!(
+        let warnings = &self.replica.warnings;
+        warnings.update_for_nodes("diverged", consensus.diverged_peers(), |peers| {
+            format!(
                 "the ledgers have diverged: this node has other records than {peers}. Keep all \
                  data directories, and see \"Diverged ledgers\" in RUNBOOK.md"
-            );
-            self.replica.warnings.set("diverged", warning);
-        }
-        let peers = consensus.mtu_black_holes();
-        if peers.is_empty() {
-            return self.replica.warnings.clear("mtu");
-        }
-        let peers = peers.iter().map(NodeName::as_str).collect::<Vec<_>>().join(", ");
-        let warning =
-            format!("large messages to {peers} are lost, small ones arrive: check the MTU");
-        self.replica.warnings.set("mtu", warning);
+            )
+        });
+        warnings.update_for_nodes("mtu", consensus.mtu_black_holes(), |peers| {
+            format!("large messages to {peers} are lost, small ones arrive: check the MTU")
+        });
     }
 
     /// Reports a change of a node's health to the log and the events.

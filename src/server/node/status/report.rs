@@ -100,14 +100,9 @@ impl StatusPublisher {
             nodes.push(peer_status(name, &http_addr, &raft_addr, peer, link, &view));
         }
         nodes.sort_by(|a, b| a.id.cmp(&b.id));
-        match secret_replacement(&nodes).or_else(|| secret_mismatch(&nodes)) {
-            Some(warning) => self.replica.warnings.set("secrets", warning),
-            None => self.replica.warnings.clear("secrets"),
-        }
-        match address_changes(&nodes) {
-            Some(warning) => self.replica.warnings.set("addresses", warning),
-            None => self.replica.warnings.clear("addresses"),
-        }
+        let warnings = &self.replica.warnings;
+        warnings.update("secrets", secret_replacement(&nodes).or_else(|| secret_mismatch(&nodes)));
+        warnings.update("addresses", address_changes(&nodes));
         let commit = nodes.iter().map(|node| node.commit).max().unwrap_or(0);
         for node in &mut nodes {
             node.lag = commit.saturating_sub(node.applied);

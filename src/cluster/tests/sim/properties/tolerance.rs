@@ -4,18 +4,24 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use stegcluster_api::record::Durability;
+use stegcluster_cluster::peer::ROUND_TRIPS_PER_REQUEST;
 use stegcluster_host::clock;
 use stegcluster_host::sim::{self, random};
 
 use super::liveness::RECOVERY_TIMEOUT;
-use crate::clients;
+use crate::{clients, trace};
+
 use crate::cluster::Cluster;
 use crate::faults::Fault;
 
-/// The reported value is stable after this many equal samples. Sampling takes longer than fault
-/// detection and propagation.
-const SAMPLES: u32 = 14;
+/// On fast links, every node knows of a fault after this long.
+const DETECTION_TIME: Duration = Duration::from_secs(7);
+/// Slow links add this many RTOs: the nodes believe a health report for one and a half timeouts.
+const DETECTION_RTOS: u32 = ROUND_TRIPS_PER_REQUEST * 3 / 2;
+
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
+/// A node that takes longer is frozen.
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(20);
 /// Number of concurrent writes that produce a large append message.
 const BURST: usize = 8;
 
@@ -29,10 +35,21 @@ pub async fn claim(cluster: &Cluster) -> Option<u32> {
     let claims = cluster.hosts.iter().map(async |host| {
         let views = host.running()?.replica.views;
         let task = sim::process::spawn_on(host.ip, async move { views.borrow().clone() });
-        let view = tokio::time::timeout(Duration::from_millis(20), task).await.ok()?.ok()?;
+        let view = tokio::time::timeout(RESPONSE_TIMEOUT, task).await.ok()?.ok()?;
         if view.is_committing() { Some(view.can_lose()) } else { None }
     });
     join_all(claims).await.into_iter().flatten().max()
+}
+
+/// Returns the highest RTO that any responsive node has measured. An RTO stays high for a while
+/// after its link has become fast again.
+async fn rto_max(cluster: &Cluster) -> Duration {
+    let rtos = cluster.hosts.iter().map(async |host| {
+        let links = host.running()?.replica.links;
+        let task = sim::process::spawn_on(host.ip, async move { links.rto_max() });
+        tokio::time::timeout(RESPONSE_TIMEOUT, task).await.ok()?.ok()
+    });
+    join_all(rtos).await.into_iter().flatten().max().unwrap_or_default()
 }
 
 /// Returns true if a burst of writes commits through some node within [`RECOVERY_TIMEOUT`].
@@ -56,12 +73,20 @@ pub async fn writes_commit(cluster: &Cluster) -> bool {
 /// If `can_lose` is stable, kills that many nodes, checks that writes commit, and restarts them.
 pub async fn check(cluster: &Cluster) {
     let Some(can_lose @ 1..) = claim(cluster).await else { return };
-    for _ in 0..SAMPLES {
+    let started = clock::now();
+    while started.elapsed() < DETECTION_TIME + rto_max(cluster).await * DETECTION_RTOS {
         sim::advance(SAMPLE_INTERVAL).await;
         if claim(cluster).await != Some(can_lose) {
+            let rto = rto_max(cluster).await;
+            trace::line(format_args!(
+                "the claim changed after {:?}, RTO {rto:?}",
+                started.elapsed()
+            ));
+
             return;
         }
     }
+
     let mut losses = Vec::new();
     for _ in 0..can_lose {
         let runs = |host: &usize| cluster.hosts[*host].running().is_some();

@@ -85,6 +85,9 @@ _stegcluster() {
             stegcluster,verify)
                 cmd="stegcluster__subcmd__verify"
                 ;;
+            stegcluster__subcmd__certs,cluster)
+                cmd="stegcluster__subcmd__certs__subcmd__cluster"
+                ;;
             stegcluster__subcmd__certs,host)
                 cmd="stegcluster__subcmd__certs__subcmd__host"
                 ;;
@@ -108,6 +111,9 @@ _stegcluster() {
                 ;;
             stegcluster__subcmd__members,form)
                 cmd="stegcluster__subcmd__members__subcmd__form"
+                ;;
+            stegcluster__subcmd__members,invite)
+                cmd="stegcluster__subcmd__members__subcmd__invite"
                 ;;
             stegcluster__subcmd__members,list)
                 cmd="stegcluster__subcmd__members__subcmd__list"
@@ -331,12 +337,34 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__certs)
-            opts="-h --help init node host show"
+            opts="-h --help cluster init node host show"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        stegcluster__subcmd__certs__subcmd__cluster)
+            opts="-h --peers --dir --help"
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                --peers)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --dir)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
                 *)
                     COMPREPLY=()
                     ;;
@@ -899,7 +927,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__members)
-            opts="-h --servers --token-file --ca --timeout-s --help list add remove replace form"
+            opts="-h --servers --token-file --ca --timeout-s --help list invite add remove replace form"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -966,6 +994,40 @@ _stegcluster() {
             fi
             case "${prev}" in
                 --without)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --servers)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --token-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --ca)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --timeout-s)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        stegcluster__subcmd__members__subcmd__invite)
+            opts="-h --valid-for --servers --token-file --ca --timeout-s --help"
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                --valid-for)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -1325,7 +1387,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__serve)
-            opts="-h --id --peers --listen --raft-listen --data-dir --config --cover --solo-after --timings --supervise --remote-admin --tokens --tls-dir --tls-ca --tls-cert --tls-key --secret-file --allow-less-protection --codec-threads --memory-mib --cover-cache-mib --log-format --log --set --print-config --supervised --temporary --help"
+            opts="-h --id --peers --listen --raft-listen --data-dir --local --init --join --invitation --config --cover --solo-after --timings --supervise --open --remote-admin --tokens --tls-dir --tls-ca --tls-cert --tls-key --secret-file --allow-less-protection --codec-threads --memory-mib --cover-cache-mib --log-format --log --set --print-config --supervised --exit-with-parent --temporary --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1348,6 +1410,18 @@ _stegcluster() {
                     return 0
                     ;;
                 --data-dir)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --local)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --join)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --invitation)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;

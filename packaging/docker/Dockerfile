@@ -14,4 +14,6 @@ VOLUME /data
 EXPOSE 8081 5001
 HEALTHCHECK --interval=10s --timeout=5s --start-period=30s CMD ["/stegcluster", "healthcheck", "--solo"]
 ENTRYPOINT ["/stegcluster"]
-CMD ["serve", "--listen", "0.0.0.0:8081", "--data-dir", "/data/node"]
+# Through a published port, even the host looks like a stranger. So the node is open, and the address in
+# `-p 127.0.0.1:8081:8081` decides who reaches it.
+CMD ["serve", "--listen", "0.0.0.0:8081", "--open", "--data-dir", "/data/node"]

@@ -20,6 +20,8 @@ x-node: &node
     start_period: 30s
   environment: &environment
     STEGCLUSTER_PEERS: n1=n1:8081,n2=n2:8082,n3=n3:8083
+    # Through a published port, even the host looks like a stranger. Only the host reaches these ports.
+    STEGCLUSTER_OPEN: "true"
 
 services:
   n1:

@@ -84,7 +84,9 @@ for node in "${nodes[@]}"; do
 done
 await "the cluster is healthy" is_healthy
 inside n1 status
-inside n1 doctor --id n1 --listen 0.0.0.0:8081 --data-dir /data/n1 || fail "doctor found a problem"
+inside n1 doctor --id n1 --listen 0.0.0.0:8081 --data-dir /data/n1 --json >doctor.json || true
+expect "doctor's findings, except that each node is open" \
+  "$(jq '[.findings[] | select(.level != "ok" and (.text | contains("--open") | not))] | length' doctor.json)" 0
 
 step "3/7 Decode in the sandbox"
 for node in "${nodes[@]}"; do

@@ -138,6 +138,17 @@ pub struct MembersRequest {
     pub force: bool,
 }
 
+/// Body of `POST /admin/invite`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct InviteRequest {
+    /// The name of the new node.
+    pub node: NodeName,
+    /// How long the invitation is valid, in milliseconds. At most a week.
+    #[schema(minimum = 1, maximum = 604800000)]
+    pub valid_ms: u64,
+}
+
 /// Body of `POST /admin/form`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -189,6 +200,9 @@ pub struct AdminResponse {
     /// Only for `transfer-leader`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub transfer: Option<TransferReport>,
+    /// Only for `invite`: the value for `serve --invitation`. Keep it secret until it is used.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub invitation: Option<String>,
 }
 
 /// A completed leadership transfer.

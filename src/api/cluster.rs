@@ -79,13 +79,15 @@ pub struct ClusterStatus {
     pub access: AuthMode,
     /// Sorted by name.
     pub nodes: Vec<NodeStatus>,
-    /// The names that may join after `members add`, and are not members. Absent if there are none.
+    /// The names that may join after `members add` or `members invite`, and are not members. Absent
+    /// if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub invited: Vec<NodeName>,
 }
 
 /// The authentication that a node requires.
-/// - `open`: None, except for admin requests.
+/// - `open`: No token, except for admin requests. Unless the node runs with `--open`, only members
+///   and local clients get records and watermarks.
 /// - `tokens`: A bearer token with each request.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
@@ -470,6 +472,9 @@ pub struct NodeReport {
     pub data_dir: String,
     /// Where the node reads the secret that encrypts the keys in backups.
     pub secret_file: String,
+    /// The shell command that starts the node again. Null if its own supervisor restarts it.
+    #[schema(required)]
+    pub start_command: Option<String>,
     /// Real records in the node's journal at this moment. The status can be a second old.
     pub journal: u64,
     /// Free space for the node's user on the file system of the data directory. `disk_bytes` is the

@@ -192,6 +192,8 @@ pub const TRAFFIC_PEERS_MAX: usize = 64;
 pub const TOKENS_FILE_BYTES_MAX: u64 = 1024 * 1024;
 /// Maximum number of tokens in the token file.
 pub const TOKENS_MAX: usize = 1000;
+/// How long an invitation may be valid: a week.
+pub const INVITATION_VALIDITY_MAX: Duration = Duration::from_hours(7 * 24);
 /// Minimum length of a token, to resist guessing.
 pub const TOKEN_BYTES_MIN: usize = 16;
 /// Maximum length of a token, which must fit in a header.

@@ -1,6 +1,8 @@
 //! Warnings about a node's machine, which nodes and commands derive from the status.
 
-use crate::cluster::NodeStatus;
+use std::net::IpAddr;
+
+use crate::cluster::{ClusterStatus, NodeStatus};
 use crate::ident::{NodeName, counted};
 
 /// Returns a warning if the machines of some `nodes` have got other addresses.
@@ -11,11 +13,46 @@ pub fn address_changes<'a>(nodes: impl IntoIterator<Item = &'a NodeStatus>) -> O
     let changes: Vec<String> = nodes.into_iter().filter_map(change).collect();
     (!changes.is_empty()).then(|| {
         format!(
-            "{}; restart each moved node with the new addresses in --peers or cluster.yaml",
+            "{}; restart each moved node with the new addresses in --peers or cluster.yaml. If it \
+             has no such list, restart it with --join and the current address of any member",
             changes.join(", and ")
         )
     })
 }
+
+/// Returns what to say to a node that runs on the machine of `listed`, under another name.
+pub fn wrong_id(listed: &NodeName) -> String {
+    format!("this machine has the address of {listed}; start its node with --id {listed}")
+}
+
+/// Returns true if only its own machine can reach `node`.
+pub fn is_loopback(node: &NodeStatus) -> bool {
+    node.ip == "localhost" || node.ip.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+}
+
+/// Returns true if the node that sent `status` is meant for a network, but its data directory has
+/// members that all ran on loopback.
+pub fn has_leftover_cluster(status: &ClusterStatus) -> bool {
+    let Some(own) = status.own() else { return false };
+    let mut others = status.nodes.iter().filter(|node| node.voter && node.id != own.id).peekable();
+    !status.quorum && !is_loopback(own) && others.peek().is_some() && others.all(is_loopback)
+}
+
+/// What to do about a data directory for which [`has_leftover_cluster`] is true.
+pub const LEFTOVER_ADVICE: &str = "to begin a new cluster, start the node on every machine with a \
+    new --data-dir. Keep the old directory if you need its records; `stegcluster drain` adds only \
+    those from solo mode";
+
+/// What to do if other machines cannot reach a node in WSL2.
+pub const WSL_ADVICE: &str = "By default, WSL2 is behind a NAT, and no other machine can reach it. If so, put \
+    networkingMode=mirrored under [wsl2] in .wslconfig, run `wsl --shutdown`, and open the node's two \
+    ports in the Windows firewall. Or forward them with `netsh interface portproxy`, and put the \
+    address of Windows into --peers";
+
+/// What to check if no machine in the own subnet responds at all.
+pub const ISOLATION_ADVICE: &str = "check the addresses and the firewalls. If the machines cannot \
+    ping each other, the hotspot or Wi-Fi isolates its clients: turn off its client isolation (AP \
+    isolation), or use another network";
 
 /// A larger clock error causes a warning. Laptops without NTP often differ by a few seconds.
 pub const CLOCK_ERROR_MS_MAX: u64 = 10_000;

@@ -90,6 +90,7 @@ fn client_error(error: &anyhow::Error) -> Option<&ClientError> {
         Some(
             DiscoveryError::DifferentClusters { .. }
             | DiscoveryError::WouldLoseQuorum { .. }
+            | DiscoveryError::WouldExposeSecret { .. }
             | DiscoveryError::VoterUnreachable { .. },
         ) => None,
         None => error.downcast_ref(),

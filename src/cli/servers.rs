@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::sync::Once;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -34,9 +35,9 @@ const FORMAT_POLL: Duration = Duration::from_millis(100);
 /// Which servers to use, and how to authenticate.
 #[derive(Debug, Clone, clap::Args)]
 pub struct ServersArgs {
-    /// Comma-separated seed nodes, as HOST:PORT or URLs; the other members are discovered [default:
-    /// the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on
-    /// this host]
+    /// Comma-separated seed nodes, as HOST[:PORT] or URLs; the other members are discovered
+    /// [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the
+    /// node on this host]
     #[arg(long, value_name = "LIST", env = "STEGCLUSTER_SERVERS", hide_env_values = true)]
     #[arg(help_heading = CONNECTION)]
     pub servers: Option<Servers>,
@@ -89,7 +90,13 @@ impl AuthArgs {
             // The variable is empty, unset or not UTF-8.
             (None, Ok(_) | Err(_)) => None,
         };
-        Ok(SeedServers { configured, token, roots, on_token_withheld: note_withheld_token })
+        Ok(SeedServers {
+            configured,
+            token,
+            roots,
+            on_token_withheld: note_withheld_token,
+            on_token_exposed: note_exposure,
+        })
     }
 }
 
@@ -98,6 +105,17 @@ fn note_withheld_token(server: &Server) {
         "your token was not sent to {server}, because another user may run that node; if you trust \
          it, add --servers {server}"
     ));
+}
+
+/// Says that requests to `server` can be read on the network. Says it once per command.
+pub fn note_exposure(server: &Server) {
+    static NOTED: Once = Once::new();
+    NOTED.call_once(|| {
+        output::eprint(&format!(
+            "the connection to {} is not encrypted; `stegcluster certs cluster` sets up TLS",
+            server.address()
+        ));
+    });
 }
 
 /// The system-wide config file. `./cluster.yaml` is deliberately ignored, because an attacker could
@@ -171,14 +189,29 @@ impl ServersArgs {
         Ok(connect(cluster.servers().with_relays(cluster.relays()), timeout))
     }
 
-    /// Like [`Self::client`], but with the longer timeouts for image requests.
+    /// Returns a client for uploads of images. It prefers nodes with a quorum.
     ///
     /// # Errors
     /// See [`Self::client`].
     pub fn image_client(&self) -> anyhow::Result<Client> {
-        let RetryPolicy { attempt_timeout, total_timeout, .. } = RetryPolicy::for_images();
-        Ok(self.client(total_timeout)?.0.with_attempt_timeout(attempt_timeout))
+        Ok(connect_for_images(self.cluster()?.servers_for_uploads()))
     }
+
+    /// Like [`Self::image_client`], but for requests with a passphrase or a secret file.
+    ///
+    /// # Errors
+    /// See [`Self::client`]. Or the secret would go without TLS to a host that the user did not
+    /// name.
+    pub fn secret_client(&self) -> anyhow::Result<Client> {
+        Ok(connect_for_images(self.cluster()?.servers_for_secrets()?))
+    }
+}
+
+/// Like [`connect`], but with the longer timeouts for image requests.
+fn connect_for_images(servers: Servers) -> Client {
+    let RetryPolicy { attempt_timeout, total_timeout, .. } = RetryPolicy::for_images();
+    let (client, _) = connect(servers, total_timeout);
+    client.with_attempt_timeout(attempt_timeout).on_exposed_upload(note_exposure)
 }
 
 /// Returns a client of `servers` that Ctrl-C cancels, and its stop signal.

@@ -8,6 +8,7 @@
 //! | `admin.token` | the token for admin requests from the dashboard (`auth::access`) |
 //! | `bootstrap.json` | the Paxos acceptor state of the cluster bootstrap |
 //! | `cluster.secret` | the generated secret that authenticates peers, or the operator's replacement (`auth::keyring`) |
+//! | `settings.json` | the ports and members of a node without a node list (`config::join`) |
 //! | `requires-*` | empty files that record the node's certificates, secret and tokens: see `protection` |
 //! | `store/` | the database |
 //! | `store.seq` | the sequence number of the last durable write |
@@ -48,6 +49,8 @@ pub const IDENTITY_FILE: &str = "identity.json";
 pub const PROMISES_FILE: &str = "bootstrap.json";
 /// The file that stores the generated cluster secret.
 pub const SECRET_FILE: &str = "cluster.secret";
+/// The file with the settings that a node without a node list needs for its next start.
+pub const SETTINGS_FILE: &str = "settings.json";
 /// The database's subdirectory.
 pub const STORE_DIR: &str = "store";
 /// The file that stores the last durable sequence number.

@@ -64,39 +64,57 @@ pub struct LocalNode {
     pub is_trusted: bool,
 }
 
-/// Makes the node discoverable by local commands until the process exits. Errors are only logged,
-/// because commands can still use `--servers`.
-pub fn announce(config: &ServeConfig) {
+/// Returns the address at which this host reaches the client port.
+fn local_address(config: &ServeConfig) -> SocketAddr {
     let mut local = config.listen;
     if local.ip().is_unspecified() {
         // Use 127.0.0.1 even for a `[::]` listener, which accepts IPv4 too. `::1` may not exist.
         local.set_ip(Ipv4Addr::LOCALHOST.into());
     }
+    local
+}
+
+fn describe(config: &ServeConfig) -> LocalNode {
     let ca = config.security.tls.as_ref().and_then(|tls| std::path::absolute(&tls.ca).ok());
-    let node = LocalNode {
+    LocalNode {
         // With TLS, use the advertised address: the certificate may not cover loopback.
-        address: if ca.is_some() { config.advertise.clone() } else { local.to_string() },
+        address: match ca {
+            Some(_) => config.advertise.clone(),
+            None => local_address(config).to_string(),
+        },
         advertise: config.advertise.clone(),
-        peers: config.peers.iter().map(|peer| peer.http_addr.clone()).collect(),
+        peers: config.contacts().map(|contact| contact.http_addr).collect(),
         ca,
         data_dir: std::path::absolute(&config.data_dir).unwrap_or_default(),
         ..LocalNode::default()
-    };
+    }
+}
+
+/// Makes the node discoverable by local commands until the process exits. Errors are only logged,
+/// because commands can still use `--servers`.
+pub fn announce(config: &ServeConfig) {
+    let node = describe(config);
     if let Err(cause) = used_dirs::remember(config, &node.data_dir) {
         tracing::debug!(%cause, "cannot remember the data directory");
     }
+    save_peers(config, node.peers.clone());
+    let token_file = config.tokens.is_none().then(|| config.data_dir.join(LOCAL_TOKEN_FILE));
+    if cfg!(target_os = "linux")
+        && let Err(cause) = listen(local_address(config), node, token_file)
+    {
+        tracing::warn!(%cause, "commands cannot discover this node; use --servers");
+    }
+}
+
+/// Saves the client addresses of the `peers`, for commands while the node is down. Blocks on the
+/// disk.
+pub fn save_peers(config: &ServeConfig, peers: Vec<String>) {
     if !is_local_only(config)
-        && let Err(cause) = save(&node)
+        && let Err(cause) = save(&LocalNode { peers, ..describe(config) })
     {
         // Saving normally fails for a system service, which has no home directory. Commands then
         // read the addresses from the system config file.
         tracing::debug!(%cause, "cannot save the peers' addresses for commands");
-    }
-    let token_file = config.tokens.is_none().then(|| config.data_dir.join(LOCAL_TOKEN_FILE));
-    if cfg!(target_os = "linux")
-        && let Err(cause) = listen(local, node, token_file)
-    {
-        tracing::warn!(%cause, "commands cannot discover this node; use --servers");
     }
 }
 
@@ -109,7 +127,7 @@ pub fn keep_admin_token(file: &Path) {
 }
 
 fn is_local_only(config: &ServeConfig) -> bool {
-    config.peers.is_empty() || config.raft_listen.ip().is_loopback()
+    !config.has_raft_port() || config.raft_listen.ip().is_loopback()
 }
 
 fn runtime() -> io::Result<Runtime> {

@@ -9,7 +9,7 @@ use std::{env, fs, io};
 use serde::{Deserialize, Serialize};
 
 use crate::config::ServeConfig;
-use crate::datadir::DataDir;
+use crate::datadir::{DataDir, SETTINGS_FILE};
 
 /// The list of a node name keeps this many directories.
 const DIRS_MAX: usize = 32;
@@ -41,13 +41,27 @@ pub(crate) fn state_dir() -> Option<PathBuf> {
 }
 
 fn list_file(config: &ServeConfig) -> Option<PathBuf> {
-    Some(state_dir()?.join("data-dirs").join(format!("{}.json", config.id)))
+    Some(lists_dir()?.join(format!("{}.json", config.id)))
+}
+
+fn lists_dir() -> Option<PathBuf> {
+    Some(state_dir()?.join("data-dirs"))
+}
+
+fn read_list(file: &Path) -> Vec<UsedDir> {
+    serde_json::from_slice(&fs::read(file).unwrap_or_default()).unwrap_or_default()
+}
+
+/// Returns a directory in which this user has run a member without a node list, under any name.
+fn member_dir() -> Option<PathBuf> {
+    let lists = fs::read_dir(lists_dir()?).ok()?.flatten();
+    let dirs = lists.flat_map(|list| read_list(&list.path())).map(|dir| dir.path);
+    dirs.filter(|dir| dir.join(SETTINGS_FILE).exists()).min()
 }
 
 /// Returns the directories of this node name that hold a ledger, the oldest first.
 fn load(config: &ServeConfig) -> Vec<UsedDir> {
-    let json = list_file(config).and_then(|file| fs::read(file).ok()).unwrap_or_default();
-    let mut dirs: Vec<UsedDir> = serde_json::from_slice(&json).unwrap_or_default();
+    let mut dirs = list_file(config).map(|file| read_list(&file)).unwrap_or_default();
     dirs.retain(|dir| has_ledger(config, &dir.path));
     dirs
 }
@@ -79,6 +93,20 @@ pub fn warning(config: &ServeConfig) -> Option<String> {
     let own = UsedDir::new(config, &config.data_dir);
     let relative = config.data_dir.strip_prefix(".").unwrap_or(&config.data_dir);
     let is_default = relative == Path::new("data").join(config.id.as_str());
+    // The same short command starts a member in its own working directory, and a new cluster
+    // elsewhere.
+    if is_default
+        && !config.has_raft_port()
+        && let Some(member) = member_dir()
+    {
+        return Some(format!(
+            "this node is a cluster of its own, but this machine has a member of another one. To run \
+             that member, start with --data-dir {} and without --id. To keep this node, start it with \
+             --data-dir {}",
+            member.display(),
+            own.path.display()
+        ));
+    }
     let cluster = |dir: &Path| DataDir::peek(dir).ok().flatten()?.cluster_uuid;
     let is_meant = |old: &UsedDir| {
         // A user who names another directory wants that one.

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use itertools::Itertools as _;
-use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus};
+use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus, split_addr};
 use stegcluster_api::ident::NodeName;
 use stegcluster_host::auth::RootCerts;
 use stegcluster_host::clock;
@@ -49,6 +49,13 @@ pub enum DiscoveryError {
     Request(#[from] ClientError),
     #[error("the cluster would lose its quorum without its leader; {advice}, or use --force")]
     WouldLoseQuorum { advice: String },
+    /// The only servers that respond are on other hosts, have no TLS, and were not named by the
+    /// user.
+    #[error(
+        "no node runs on this host, and the secret would cross the network without encryption. To \
+         send it anyway, add --servers {server}"
+    )]
+    WouldExposeSecret { server: String },
     /// This host cannot reach a voter that the cluster considers healthy.
     #[error(
         "this command must watch every node, and cannot reach {node} at {address}{}; run it on a \
@@ -68,6 +75,8 @@ pub struct SeedServers {
     /// Called with a server that requires a token, but did not get ours because another user may
     /// run that server.
     pub on_token_withheld: fn(&Server),
+    /// Called with a server whose connection had the token, and crossed a network without TLS.
+    pub on_token_exposed: fn(&Server),
 }
 
 /// A discovered cluster, with the status or error of each server.
@@ -78,6 +87,8 @@ pub struct Cluster {
     seeds: Servers,
     /// True if no seeds are configured and no node runs on this host.
     is_fallback: bool,
+    /// The servers that the user has named, by a flag or in a config file.
+    named: Vec<Server>,
     /// One entry for each node that responded. The seeds come first.
     pub nodes: Vec<(Server, ClusterStatus)>,
     /// The members and seeds that sent no status.
@@ -88,9 +99,23 @@ impl SeedServers {
     /// Fetches the member list from the seeds, then the status of each member. `timeout` applies to
     /// each request.
     pub fn discover(&self, timeout: Duration) -> Cluster {
-        if let Some(configured) = &self.configured {
-            return Cluster::query(self.with_credentials(configured.clone()), timeout, |_| true);
+        let cluster = match &self.configured {
+            Some(configured) => {
+                let seeds = self.with_credentials(configured.clone());
+                let named = seeds.iter().cloned().collect();
+                Cluster { named, ..Cluster::query(seeds, timeout, |_| true) }
+            }
+            None => self.discover_unconfigured(timeout),
+        };
+        if cluster.seeds.has_token()
+            && let Some((server, _)) = cluster.nodes.iter().find(|(server, _)| server.is_exposed())
+        {
+            (self.on_token_exposed)(server);
         }
+        cluster
+    }
+
+    fn discover_unconfigured(&self, timeout: Duration) -> Cluster {
         let local = self.via_local_nodes(timeout);
         if let Some(local) = local.as_ref().filter(|local| local.is_reachable()) {
             return local.clone();
@@ -273,6 +298,7 @@ impl Cluster {
             local_nodes: None,
             seeds,
             is_fallback: false,
+            named: Vec::new(),
             nodes: Vec::new(),
             failures: Vec::new(),
         };
@@ -390,6 +416,41 @@ impl Cluster {
         let nodes = self.nodes.iter().map(|(server, _)| server.clone());
         let nodes = nodes.filter(|server| trusts_peers || is_seed(server));
         self.seeds.with_list(nodes).unwrap_or_else(|| self.all_servers())
+    }
+
+    /// Like [`Self::servers`], but only those with a quorum, if there are any.
+    pub fn servers_for_uploads(&self) -> Servers {
+        self.prefer_quorum(&self.servers())
+    }
+
+    /// Like [`Self::servers_for_uploads`], but only those that may get a passphrase, a secret file
+    /// or a key: they have TLS, or run on this host, or on one that the user has named.
+    ///
+    /// # Errors
+    /// There is no such server.
+    pub fn servers_for_secrets(&self) -> Result<Servers, DiscoveryError> {
+        let host = |server: &Server| split_addr(server.address()).0;
+        let is_named = |server: &Server| self.named.iter().any(|named| host(named) == host(server));
+        let all = self.servers();
+        let allowed = all.iter().filter(|server| is_named(server) || !server.is_exposed());
+        match all.with_list(allowed.cloned()) {
+            Some(allowed) => Ok(self.prefer_quorum(&allowed)),
+            None => {
+                Err(DiscoveryError::WouldExposeSecret { server: all.nth(0).address().to_owned() })
+            }
+        }
+    }
+
+    /// Drops the servers without a quorum, unless all lack one. A user who names only such servers
+    /// means them.
+    fn prefer_quorum(&self, servers: &Servers) -> Servers {
+        let has_quorum =
+            |server: &Server| self.nodes.iter().any(|(it, status)| it == server && status.quorum);
+        if self.named.is_empty() || self.named.iter().any(has_quorum) {
+            servers.filter(has_quorum)
+        } else {
+            servers.clone()
+        }
     }
 
     /// Returns the members and seeds, including those that did not respond.
@@ -552,5 +613,46 @@ mod tests {
         assert!(may_be_slow_link(&[failed(TransportError::Refused), timed_out()]));
         assert!(!may_be_slow_link(&[failed(TransportError::Refused)]));
         assert!(!may_be_slow_link(&[(server.clone(), Ok(ClusterStatus::default())), timed_out()]));
+    }
+
+    const LOCAL: &str = "http://127.0.0.1:8081";
+    const REMOTE: &str = "http://203.0.113.2:8081";
+    const OTHER: &str = "http://203.0.113.3:8081";
+    const SECURE: &str = "https://203.0.113.4:8081";
+
+    /// Returns a cluster whose first node is the seed. Each node is a URL, and whether it has a
+    /// quorum.
+    fn cluster(nodes: &[(&str, bool)], named: &[&str]) -> Cluster {
+        let node = |(url, quorum): &(&str, bool)| {
+            (url.parse().unwrap(), ClusterStatus { quorum: *quorum, ..ClusterStatus::default() })
+        };
+        Cluster {
+            local_nodes: None,
+            seeds: nodes[0].0.parse().unwrap(),
+            is_fallback: false,
+            named: named.iter().map(|url| url.parse().unwrap()).collect(),
+            nodes: nodes.iter().map(node).collect(),
+            failures: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn upload_prefers_a_quorum_unless_the_user_named_only_nodes_without_one() {
+        let nodes = [(LOCAL, false), (REMOTE, true)];
+        let first = |named| cluster(&nodes, named).servers_for_uploads().nth(0).to_string();
+        assert_eq!(first(&[]), REMOTE);
+        assert_eq!(first(&[LOCAL, REMOTE]), REMOTE);
+        assert_eq!(first(&[LOCAL]), LOCAL);
+    }
+
+    #[test]
+    fn secret_goes_without_tls_only_to_this_host_or_a_named_one() {
+        let allowed =
+            |nodes, named| cluster(nodes, named).servers_for_secrets().map(|it| it.to_string());
+        assert_eq!(allowed(&[(LOCAL, false), (REMOTE, true)], &[]).unwrap(), LOCAL);
+        assert_eq!(allowed(&[(LOCAL, false), (SECURE, true)], &[]).unwrap(), SECURE);
+        assert_eq!(allowed(&[(REMOTE, true), (OTHER, true)], &[REMOTE]).unwrap(), REMOTE);
+        let error = allowed(&[(REMOTE, true), (OTHER, true)], &[]).unwrap_err().to_string();
+        assert!(error.ends_with("add --servers 203.0.113.2:8081"), "{error}");
     }
 }

@@ -240,6 +240,33 @@ fn names_may_have_only_ipv4_only_ipv6_or_both() {
 }
 
 #[test]
+fn names_work_without_getent_and_no_module_is_loaded() {
+    let Some(net) = DnsLan::new("no-getent") else { return };
+    net.set_zone(0, |index| vec![address(index)]);
+    // `getaddrinfo` would end the search at this module, which does not exist.
+    net.write_etc(0, "nsswitch.conf", "hosts: absent [UNAVAIL=return] files dns\n");
+    let script = format!(
+        "mount --bind /dev/null /usr/bin/getent; exec {BINARY} status --servers=h2.test,h4.test"
+    );
+    let output = format!("{:?}", net.run(0, &["sh", "-ec", &script]));
+    assert!(output.contains("h2.test:8081") && output.contains("refused"), "{output}");
+    assert!(output.contains("the DNS lookup of h4.test failed"), "{output}");
+}
+
+#[test]
+fn local_name_is_found_by_multicast_without_a_module_and_a_default_route() {
+    let Some(net) = DnsLan::new("mdns") else { return };
+    net.set_zone(0, |index| vec![address(index)]);
+    let socket = in_netns(&net.lan.hub, || UdpSocket::bind("0.0.0.0:5353").unwrap());
+    socket.join_multicast_v4(&[224, 0, 0, 251].into(), &NAME_SERVER.parse().unwrap()).unwrap();
+    let zone = Arc::downgrade(&net.zone);
+    std::thread::spawn(move || serve_dns(&socket, &zone));
+    net.write_etc(0, "nsswitch.conf", "hosts: files\n");
+    let output = format!("{:?}", net.run(0, &[BINARY, "status", "--servers=h2.local"]));
+    assert!(output.contains("h2.local:8081") && output.contains("refused"), "{output}");
+}
+
+#[test]
 fn unusable_addresses_of_a_name_are_skipped() {
     let _lock = serial_lock();
     let Some(mut net) = DnsLan::new("blackhole") else { return };

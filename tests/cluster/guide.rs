@@ -87,7 +87,8 @@ pub struct Machines<'a> {
     /// A script that each shell reads first.
     pub profile: Option<PathBuf>,
     dir: TempDir,
-    nodes: Vec<Child>,
+    /// The processes that keep running, each with its machine.
+    nodes: Vec<(String, Child)>,
     background: Option<Child>,
 }
 
@@ -130,11 +131,21 @@ impl Machines<'_> {
         self.command(machine, &script).output().unwrap()
     }
 
-    fn start_node(&mut self, machine: &str, script: &str) {
+    pub fn start_node(&mut self, machine: &str, script: &str) {
         let log = File::options().create(true).append(true).open(self.home(machine).join("log"));
         // `exec` replaces the shell, so that a signal to the process reaches the node.
         let mut command = self.command(machine, &format!("exec {}", script.trim_end_matches('&')));
-        self.nodes.push(command.stderr(log.unwrap()).spawn().unwrap());
+        self.nodes.push((machine.to_owned(), command.stderr(log.unwrap()).spawn().unwrap()));
+    }
+
+    /// Stops the nodes on `machine` with SIGTERM. Returns true if all of them exit with code 0.
+    pub fn stop_nodes(&mut self, machine: &str) -> bool {
+        let mut is_clean = true;
+        for (_, mut child) in self.nodes.extract_if(.., |(name, _)| name == machine) {
+            let _ = kill_process(Pid::from_child(&child), Signal::TERM);
+            is_clean &= child.wait().unwrap().success();
+        }
+        is_clean
     }
 
     fn join(&mut self) {
@@ -151,10 +162,10 @@ impl Machines<'_> {
 
 impl Drop for Machines<'_> {
     fn drop(&mut self) {
-        for child in self.nodes.iter_mut().chain(&mut self.background) {
+        for child in self.nodes.iter_mut().map(|(_, child)| child).chain(&mut self.background) {
             let _ = kill_process(Pid::from_child(child), Signal::TERM);
         }
-        for child in self.nodes.iter_mut().chain(&mut self.background) {
+        for child in self.nodes.iter_mut().map(|(_, child)| child).chain(&mut self.background) {
             let _ = child.wait();
         }
     }
@@ -267,7 +278,7 @@ pub fn on_machines(name: &str, count: usize, tools: &[&str], test: impl FnOnce(&
 fn getting_started_examples_work() {
     on_three_machines("getting started", |machines| {
         let commands = run_page(machines, "GETTING_STARTED.md", GETTING_STARTED);
-        assert!(commands >= 12, "only {commands} blocks of commands were found");
+        assert!(commands >= 11, "only {commands} blocks of commands were found");
     });
 }
 

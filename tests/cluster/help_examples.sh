@@ -8,7 +8,7 @@ TEMPLATE=$PWD/template
 
 # Moves the examples' machines to ports of this one, and makes the long runs short.
 localised() {
-  sed -E 's/10\.0\.0\.([1-4]):8081/127.0.0.1:808\1/g; s/n1\.example\.com/127.0.0.1/
+  sed -E 's/10\.0\.0\.([1-4])(:8081|,|$)/127.0.0.1:808\1\2/g; s/(:808[1-4]):8081/\1/g; s/n1\.example\.com/127.0.0.1/
     s| /var/lib/stegcluster/| data/|; s/ssh \$STEGCLUSTER_HOST/echo/
     s/--(iterations|reqs|rounds) [0-9]+/--\1 1/; s/--faults all/--faults transfer/
     s/--rate 500 --duration 60s --warm-up 5s/--rate 20 --duration 300ms --warm-up 100ms/
@@ -61,6 +61,13 @@ run() {
   local example=$1
   case $example in
     *--print-config) ;;
+    *' serve --local'*)
+      eval "exec $example" &
+      await stegcluster status
+      kill $!
+      wait $!
+      return ;;
+    *' serve --init'*) bash -c "$example --print-config --listen 127.0.0.1"; return ;;
     *' serve'*)
       eval "exec $example" &
       await listens '( sport >= :8081 and sport <= :8083 )'
@@ -69,13 +76,14 @@ run() {
       return ;;
     *' -p '*) on_terminal "$example" 'sesame\n' 'Passphrase' 'Repeat the passphrase'; return ;;
     *--watch*) on_terminal "$example" q 'q quits'; return ;;
-    *'certs init'*) rm -r certs ;;
+    *'certs init'* | *'certs cluster'*) rm -r certs ;;
     *'certs node'*) rm -r certs/n1 ;;
     *' recover '*) start_cluster; stop_all ;;
     *' drain '*) start_cluster; stop_all; start_members n1 n2; await eval 'stegcluster status | grep DEGRADED' ;;
     *--ca\ *) start_with_tls ;;
     *'members form'*) start_members n1 n2; await eval 'stegcluster status 2>&1 | grep "members form"' ;;
-    *'members remove'*) start_cluster ;;
+    *'members invite') start_cluster; example+=' n4' ;;
+    *'members remove'* | *'members invite'*) start_cluster ;;
     *'members add'* | *'members replace'*) start_cluster; start_n4 ;;
     *'records get'*) example="${example% *} $(stegcluster records export | jq -rs '.[0].id')" ;;
     *'backup '* | *'embed '*) rm -r ledger.jsonl holiday.png images ;;

@@ -33,6 +33,8 @@ mod full_disk;
 mod guide;
 mod hostile;
 mod image_files;
+#[cfg(target_os = "linux")]
+mod laptops;
 mod leader_stability;
 mod leader_transfer;
 mod life_cycle;

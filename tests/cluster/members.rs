@@ -177,7 +177,10 @@ fn single_node_grows_once_it_has_peers() {
     let args = ["members", "add", &add, &servers].map(str::to_owned);
     let refused = crate::support::command(&args).output().unwrap();
     let message = String::from_utf8_lossy(&refused.stderr);
-    assert!(!refused.status.success() && message.contains("without --peers"), "{message}");
+    assert!(
+        !refused.status.success() && message.contains("without --init or --peers"),
+        "{message}"
+    );
     alone.kill();
 
     // An invitation does not keep a configured node from getting the secret.

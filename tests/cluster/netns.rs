@@ -150,7 +150,8 @@ pub fn with_lan(tag: &str, settings: &[&str], test: impl FnOnce(&Lan, &mut Clust
         Err(reason) => return skip(tag, &reason),
     };
     in_netns(&lan.hub, || {
-        let mut cluster = Cluster::on_hosts(&lan.hosts(), settings);
+        // The hub is no member, and reads the records.
+        let mut cluster = Cluster::on_hosts(&lan.hosts(), &[settings, &["open=true"]].concat());
         (0..lan.spokes.len()).for_each(|index| cluster.start(index));
         cluster.wait_healthy();
         test(&lan, &mut cluster);

@@ -386,7 +386,7 @@ fn cluster_with_a_secret_admits_only_nodes_that_know_it() {
     let _lock = serial_lock();
     let dir = TempDir::new().unwrap();
     let (ours, theirs) = (dir.path().join("ours"), dir.path().join("theirs"));
-    issue::write_new(&ours, b"the secret of this cluster\n", 0o600).unwrap();
+    issue::write_new(&ours, b"the secret of this cluster, long enough\n", 0o600).unwrap();
     issue::write_new(&theirs, b"the secret of another one\n", 0o600).unwrap();
     let secret = |file: &Path| ["--secret-file".to_owned(), file.display().to_string()];
     let extra_args = secret(&ours).map(Into::into).to_vec();
@@ -400,7 +400,7 @@ fn cluster_with_a_secret_admits_only_nodes_that_know_it() {
     let before = terms(&client);
     let mut hello = vec![0x01];
     hello.extend(
-        ClusterSecret::from_bytes(b"the secret of this cluster")
+        ClusterSecret::from_bytes(b"the secret of this cluster, long enough")
             .unwrap()
             .handshake(true)
             .write_message(),

@@ -22,7 +22,7 @@ use tempfile::TempDir;
 use crate::support::{Cluster, TIMEOUT, command, commit_all, copy_dir, tls_handshake};
 use crate::watermarks::{expect, expect_output};
 
-const OLD_SECRET: &str = "the secret on the stolen disk";
+const OLD_SECRET: &str = "the secret on the stolen disk, which is long enough";
 const NEW_SECRET: &str = "5f1d0c9be2a7483c96d04b7e1a38f6c25f1d0c9be2a7483c96d04b7e1a38f6c2";
 const OLD_TOKEN: &str = "old-token-0123456789";
 const NEW_TOKEN: &str = "new-token-0123456789";

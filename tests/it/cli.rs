@@ -87,7 +87,7 @@ fn invalid_config_prints_one_line_and_exits_with_2() {
         (
             &["serve", "--listen", "8081"],
             &[],
-            "stegcluster: --listen: listen: \"8081\" is not HOST:PORT, such as 127.0.0.1:8081",
+            "stegcluster: --listen: listen: \"8081\" is not HOST or HOST:PORT, such as 10.0.0.1:8081",
         ),
         (
             &["serve", "--solo-after", "5"],

@@ -83,7 +83,7 @@ fn common_errors_match_snapshot() {
         &["statsu"],
         &["status", "--server", "x"],
         &["status", "--servers", "ftp://a:1"],
-        &["status", "--servers", "localhost"],
+        &["status", "--servers", "8081"],
         &["status", "--interval-ms", "5"],
         &["status", NO_SERVER],
         &["doctor", "--id", "n9", "--peers", "n1=127.0.0.1:8081"],

@@ -72,7 +72,7 @@ fn invalid_file_is_reported_with_line_and_field() {
     let table = [
         ("cluster: a\n  id: b\n", "line 2: this is not valid YAML"),
         ("cluster: a\nlisten_on: b\n", "line 2: unknown key `listen_on`; known here: cluster, id,"),
-        ("nodes:\n  n1: 10.0.0.1\n", "line 2: node n1: \"10.0.0.1\" is not HOST:PORT"),
+        ("nodes:\n  n1: 10.0.0.1:x\n", "line 2: node n1: \"10.0.0.1:x\" is not HOST or"),
         (
             "timings:\n  probe_misses: none\n",
             "line 2: timings.probe_misses: \"none\" is not an integer",

@@ -3,9 +3,16 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use stegcluster_api::cluster::split_addr;
 use stegcluster_api::ident::NodeName;
+use stegcluster_host::auth::SecretText;
+use stegcluster_host::auth::access::{generate_token, hash_token};
 use stegcluster_host::auth::certificates::{CertInfo, read_chain};
 use stegcluster_host::auth::issue::{self, CA_CERT, CA_KEY, CertAuthority, IssueError, IssuedCert};
+use stegcluster_host::config::PeerConfig;
+use stegcluster_host::config::nodes::parse_node_list;
+use stegcluster_host::config::resolve::{CLUSTER_DEFAULT, quoted};
+use zeroize::Zeroizing;
 
 use crate::files::EscapedPath as _;
 use crate::{exit, output};
@@ -18,11 +25,13 @@ const NODE_DAYS: u32 = 825;
 
 /// Create a CA and issue TLS certificates
 ///
-/// Use this for a cluster with TLS. Each node gets its own directory, which you copy to the node's
-/// machine. Do not copy the CA's key: anybody who has it can add nodes. Existing files are never
-/// overwritten, and other users cannot read the keys.
+/// Use this for a cluster with TLS. `certs cluster` does all that a new cluster needs. Each node
+/// gets its own directory, which you copy to the node's machine. Do not copy the CA's key: anybody
+/// who has it can add nodes. Existing files are never overwritten, and other users cannot read the
+/// keys.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
+  stegcluster certs cluster --peers n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3
   stegcluster certs init
   stegcluster certs node n1 --host 10.0.0.1 --host n1.example
   stegcluster certs show certs/n1/node.pem
@@ -35,6 +44,18 @@ pub struct CertsArgs {
 
 #[derive(Debug, clap::Subcommand)]
 enum CertsCommand {
+    /// Write one ready directory for each machine of a new cluster
+    ///
+    /// Each directory has the node's certificate, the cluster's secret, a tokens file, an admin
+    /// token for commands, and a cluster.yaml.
+    Cluster {
+        /// All nodes and their client addresses, as in serve --peers
+        #[arg(long, value_name = "NAME=HOST[:PORT][/RAFT_PORT],...")]
+        peers: String,
+        /// The directory to create, with the CA and one subdirectory for each node
+        #[arg(long, value_name = "DIR", default_value = DEFAULT_DIR)]
+        dir: PathBuf,
+    },
     /// Create the cluster's CA
     Init {
         /// The directory to create, with ca.pem and ca.key
@@ -105,6 +126,7 @@ fn days() -> clap::builder::RangedI64ValueParser<u32> {
 /// A file exists, or cannot be read or written.
 pub fn run(args: &CertsArgs) -> anyhow::Result<exit::Code> {
     output::print(&match &args.action {
+        CertsCommand::Cluster { peers, dir } => cluster(&parse_node_list(peers)?, dir)?,
         CertsCommand::Init { dir, name, days } => init(dir, name, *days)?,
         CertsCommand::Node { name, issue } => node(name, issue)?,
         CertsCommand::Host { name, issue } => host(name.as_str(), issue)?,
@@ -113,18 +135,85 @@ pub fn run(args: &CertsArgs) -> anyhow::Result<exit::Code> {
     Ok(exit::OK)
 }
 
-fn init(dir: &Path, name: &str, days: u32) -> anyhow::Result<String> {
+fn cluster(nodes: &[PeerConfig], dir: &Path) -> anyhow::Result<String> {
+    let node_dir = |node: &PeerConfig| dir.join(node.name.as_str());
+    if let Some(existing) = nodes.iter().map(node_dir).find(|dir| dir.exists()) {
+        return Err(IssueError::Exists(existing).into());
+    }
+    // Issue everything first, so that an invalid host leaves no file.
+    let (ca, ca_files) = CertAuthority::new(CLUSTER_DEFAULT, CA_DAYS)?;
+    let sign = |node: &PeerConfig| ca.node(&node.name, &[split_addr(&node.http_addr).0], NODE_DAYS);
+    let certs = nodes.iter().map(sign).collect::<Result<Vec<_>, _>>()?;
+    let secret = Zeroizing::new(format!("{}\n", SecretText::generate().expose()));
+    let token = generate_token()?;
+    let tokens = format!("admin admin {}\n", hash_token(&token));
+    let token = Zeroizing::new(format!("{}\n", *token));
+
+    write_ca(dir, &ca_files)?;
+    for (node, cert) in nodes.iter().zip(&certs) {
+        let dir = node_dir(node);
+        issue::write_node(&dir, ca.cert(), cert)?;
+        for (name, text) in [("secret", &*secret), ("tokens", &tokens), ("token", &*token)] {
+            issue::write_new(&dir.join(name), text.as_bytes(), 0o600)?;
+        }
+        let config = node_config(&node.name, nodes);
+        issue::write_new(&dir.join("cluster.yaml"), config.as_bytes(), 0o644)?;
+    }
+
+    let line =
+        |node| format!("{}/  for the machine at {}\n", node_dir(node).escaped(), node.http_addr);
+    Ok(format!(
+        "{}{}  anybody who has it can add nodes; keep it off the nodes; back it up\n\n\
+         Copy each directory to its machine. There, go into it, and run:\n  \
+         export STEGCLUSTER_CONFIG=\"$PWD/cluster.yaml\" STEGCLUSTER_CA=\"$PWD/ca.pem\" \
+         STEGCLUSTER_TOKEN_FILE=\"$PWD/token\"\n  \
+         stegcluster serve\n\
+         Commands in other terminals need the same variables. Back up the file `secret`.\n\
+         A node does not read `token`, so delete it where you run no commands.\n",
+        nodes.iter().map(line).collect::<String>(),
+        dir.join(CA_KEY).escaped()
+    ))
+}
+
+/// Returns the `cluster.yaml` of the node `id`.
+fn node_config(id: &NodeName, nodes: &[PeerConfig]) -> String {
+    let entry = |node: &PeerConfig| {
+        let name = quoted(node.name.as_str());
+        let address = quoted(&node.http_addr);
+        if node.has_default_raft_addr() {
+            format!("  {name}: {address}\n")
+        } else {
+            format!("  {name}: {{address: {address}, raft: {}}}\n", quoted(&node.raft_addr))
+        }
+    };
+    let id = quoted(id.as_str());
+    format!(
+        "id: {id}\n\
+         nodes:\n{}\
+         tls: {{dir: .}}        # has ca.pem, node.pem and node.key\n\
+         secret_file: secret  # encrypts the keys in backups\n\
+         tokens: tokens       # the clients' roles, and the hashes of their tokens\n\
+         supervise: true      # restart the node after a crash\n",
+        nodes.iter().map(entry).collect::<String>()
+    )
+}
+
+/// Writes the certificate and the key of a new CA, unless `dir` has one of them.
+fn write_ca(dir: &Path, issued: &IssuedCert) -> Result<(), IssueError> {
     let cert = dir.join(CA_CERT);
     let key = dir.join(CA_KEY);
     if let Some(existing) = [&cert, &key].into_iter().find(|file| file.exists()) {
-        return Err(IssueError::Exists(existing.clone()).into());
+        return Err(IssueError::Exists(existing.clone()));
     }
-    let (_, issued) = CertAuthority::new(name, days)?;
     issue::create_dir(dir)?;
     issue::write_new(&key, issued.key.as_bytes(), 0o600)?;
-    issue::write_new(&cert, issued.cert.as_bytes(), 0o644)?;
-    let cert = cert.escaped();
-    let key = key.escaped();
+    issue::write_new(&cert, issued.cert.as_bytes(), 0o644)
+}
+
+fn init(dir: &Path, name: &str, days: u32) -> anyhow::Result<String> {
+    write_ca(dir, &CertAuthority::new(name, days)?.1)?;
+    let cert = dir.join(CA_CERT).escaped();
+    let key = dir.join(CA_KEY).escaped();
     let is_default = dir == Path::new(DEFAULT_DIR);
     let dir_flag = if is_default { String::new() } else { format!(" --dir {}", dir.escaped()) };
     Ok(format!(

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use itertools::Itertools as _;
 use serde::Serialize;
-use stegcluster_host::config::raw::ConfigError;
+use stegcluster_host::config::raw::{ConfigError, Layer, key};
 use stegcluster_host::config::resolve::{self, ResolvedConfig};
 use stegcluster_host::datadir::DataDir;
 use stegcluster_host::local_node;
@@ -98,7 +98,7 @@ pub fn run(args: DoctorArgs) -> anyhow::Result<exit::Code> {
     let configured = is_local.then_some(&resolved.config.advertise);
     let local_nodes = discovered.local_nodes();
     for advertised in local_nodes.iter().map(|node| &node.advertise).chain(configured).unique() {
-        address::check_local(advertised, &probes, &mut machine);
+        address::check_local(advertised, &resolved.config.peers, &probes, &mut machine);
     }
     let mut nodes = Findings::new("cluster");
     cluster::check(&probes, &mut nodes);
@@ -125,7 +125,17 @@ impl DoctorArgs {
         let from_env =
             std::env::var_os(resolve::CONFIG_VARIABLE).is_some_and(|path| !path.is_empty());
         let file = self.config.as_deref().or((!from_env && default.is_file()).then_some(default));
-        resolve::load(self.node.layer()?, file, environment())
+        let resolved = resolve::load(self.node.layer()?, file, environment());
+        if resolved.is_err()
+            && !self.node.is_set()
+            && let [node] = &local_node::running()[..]
+        {
+            // Several nodes may have run in this directory. The one that runs now is meant.
+            let mut flags = Layer::default();
+            flags.flag("the running node", key::DATA_DIR, &node.data_dir.to_string_lossy())?;
+            return resolve::load(flags, file, environment()).or(resolved);
+        }
+        resolved
     }
 
     /// Returns the nodes from `--peers` or `--config`, or else the default seeds.

@@ -4,13 +4,15 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use serde::Serialize;
+use stegcluster_api::ident::NodeName;
+use stegcluster_api::record::escape_invisible;
 use stegcluster_ops::client::Interrupt;
-use stegcluster_ops::discovery::STATUS_TIMEOUT;
+use stegcluster_ops::discovery::{Cluster, STATUS_TIMEOUT};
 use stegcluster_ops::drill::timeline::IterationReport;
 use stegcluster_ops::drill::{self, DrillPlan, DrillTarget, FaultKind, IterationOutcome};
 
 use crate::interrupt;
-use crate::servers::{ServersArgs, in_test_run};
+use crate::servers::{ServersArgs, connect, in_test_run};
 use crate::{exit, output};
 
 /// With `--force`: how long to wait for a supervisor to restore the quorum, in milliseconds.
@@ -19,10 +21,10 @@ const NO_QUORUM_TIMEOUT_MS: u64 = 3000;
 /// Kill the leader, and show a timeline of the failover
 ///
 /// With --signal kill, the leader exits immediately. With term, it transfers leadership first. With
-/// stop, it freezes and resumes after --stop-ms. Restarting the process is left to the node's
-/// supervisor. The command commits test records throughout, to measure when writes resume. Run it
-/// on the host of any member, as root or as the node's user. If the nodes use --tokens, it needs an
-/// admin token, and works from any host.
+/// stop, it freezes and resumes after --stop-ms. A node without a supervisor stays down, and the
+/// last line says how to start it; with --wait, it restarts itself. The command commits test
+/// records throughout, to measure when writes resume. Run it on the host of any member, as root or
+/// as the node's user. If the nodes use --tokens, it needs an admin token, and works from any host.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster kill-leader
@@ -34,7 +36,7 @@ pub struct KillLeaderArgs {
     /// Signal to send to the leader: kill (SIGKILL), term (SIGTERM) or stop (SIGSTOP)
     #[arg(long, value_name = "SIGNAL", value_enum, default_value_t = KillSignal::Kill)]
     signal: KillSignal,
-    /// Also wait until the old leader is back and has caught up
+    /// Restart the old leader if it has no supervisor, and wait until it has caught up
     #[arg(long)]
     wait: bool,
     /// Proceed even if losing the leader breaks the quorum
@@ -75,6 +77,8 @@ struct FailoverReport {
     write_pause_ms: Option<f64>,
     /// Time until the old leader had rejoined and caught up. Needs `--wait`.
     caught_up_ms: Option<f64>,
+    /// The shell command that starts the old leader again on its machine, if it stays down.
+    start_command: Option<String>,
     timeline: Vec<TimelineStep>,
 }
 
@@ -101,6 +105,8 @@ pub fn run(args: KillLeaderArgs) -> anyhow::Result<exit::Code> {
         KillSignal::Term => ("SIGTERM", FaultKind::Term),
         KillSignal::Stop => ("SIGSTOP", FaultKind::Freeze),
     };
+    let stays_down = !args.wait && args.signal != KillSignal::Stop;
+    let start_command = if stays_down { start_command(&cluster, old) } else { None };
     if !args.json {
         output::print(&format!("{signal} to {old}, leader of term {old_term}\n"));
     }
@@ -116,7 +122,7 @@ pub fn run(args: KillLeaderArgs) -> anyhow::Result<exit::Code> {
         failover_timeout: timeout,
         rejoin_timeout: if args.wait { timeout } else { Duration::ZERO },
         freeze: Duration::from_millis(args.stop_ms),
-        downtime: None,
+        downtime: if args.wait { DrillPlan::default().downtime } else { None },
         ..DrillPlan::default()
     };
     // Abort on the first Ctrl-C. Unlike the drill, this command has no final verification.
@@ -131,10 +137,12 @@ pub fn run(args: KillLeaderArgs) -> anyhow::Result<exit::Code> {
     if !args.json {
         timeline.iter().for_each(|step| output::print(&output::step(step.at_ms, &step.label)));
     }
+    let advice = start_command.as_ref().map(|it| format!("\n{}", start_advice(old.as_str(), it)));
+    let advice = advice.unwrap_or_default();
     let new_leader = failover.new_leader.zip(failover.elect_ms);
     let (new_leader, elect_ms) = new_leader.with_context(|| match loses_quorum {
-        true => format!("no new leader: there is no quorum without {old}; start it again"),
-        false => format!("{old} is gone, and no new leader came within {timeout_ms} ms"),
+        true => format!("no new leader: there is no quorum without {old}; start it again{advice}"),
+        false => format!("{old} is gone, and no new leader came within {timeout_ms} ms{advice}"),
     })?;
     let report = FailoverReport {
         schema: 1,
@@ -147,15 +155,31 @@ pub fn run(args: KillLeaderArgs) -> anyhow::Result<exit::Code> {
         first_commit_ms: failover.first_commit_ms,
         write_pause_ms: failover.client_gap_ms,
         caught_up_ms: failover.caught_up_ms,
+        start_command,
         timeline,
     };
     output::emit(args.json, &report, summary)?;
     ensure!(
         !args.wait || report.caught_up_ms.is_some(),
-        "{old} did not come back within {timeout_ms} ms; a supervisor must start it again \
-         (serve --supervise, or systemd)"
+        "{old} did not come back within {timeout_ms} ms; see its log"
     );
     Ok(exit::OK)
+}
+
+/// Asks the node `name` for the command that starts it. A supervised node has none.
+fn start_command(cluster: &Cluster, name: &NodeName) -> Option<String> {
+    let (server, _) =
+        cluster.nodes.iter().find(|(_, status)| status.node.as_ref() == Some(name))?;
+    let (client, _) = connect(cluster.servers(), STATUS_TIMEOUT);
+    client.report(server, STATUS_TIMEOUT).ok()?.start_command
+}
+
+fn start_advice(name: &str, command: &str) -> String {
+    format!(
+        "{name} stays down, unless systemd or a container restarts it. To start it, run on its \
+         machine:\n  {}",
+        escape_invisible(command)
+    )
 }
 
 /// Returns the observed failover stages in chronological order.
@@ -182,10 +206,14 @@ fn summary(report: &FailoverReport) -> String {
     let FailoverReport { old_leader, old_term, new_leader, term, .. } = report;
     let elect = output::ms(report.elect_ms);
     let pause = output::ms(report.write_pause_ms);
-    format!(
+    let mut text = format!(
         "{old_leader} (term {old_term}) was lost; {new_leader} leads in term {term} after {elect} ms; \
          no write for {pause} ms\n"
-    )
+    );
+    if let Some(command) = &report.start_command {
+        text += &format!("{}\n", start_advice(old_leader, command));
+    }
+    text
 }
 
 #[cfg(test)]

@@ -2,13 +2,18 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use itertools::Itertools as _;
-use stegcluster_api::admin::{FormClusterRequest, MembersAction, MembersRequest, TransferRequest};
+use stegcluster_api::admin::{
+    FormClusterRequest, InviteRequest, MembersAction, MembersRequest, TransferRequest,
+};
 use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus, Role};
 use stegcluster_api::ident::{FORMAT, NodeName, counted};
+use stegcluster_api::machine::is_loopback;
 use stegcluster_host::clock::{self, Instant};
+use stegcluster_host::config::nodes::{PORT_DEFAULT, RAFT_PORT_OFFSET};
 use stegcluster_host::config::resolve::CLUSTER_DEFAULT;
+use stegcluster_host::executable::shell_word;
 use stegcluster_ops::client::{Client, ClientError, Server, StopSignal, missing_files_advice};
 use stegcluster_ops::health;
 
@@ -16,16 +21,17 @@ use super::status_table;
 use crate::servers::{ServersArgs, confirm_format, require_quorum};
 use crate::{exit, output};
 
-/// List, add, remove or replace members of the cluster
+/// List, invite, add, remove or replace members of the cluster
 ///
 /// A node joins automatically if a member's --peers list it, and rejoins automatically after losing
-/// its disk. Any other node, and a removed one, needs `members add`. At most five members vote; further
-/// ones are non-voting. Run these commands on the host of a member.
+/// its disk. Any other node, and a removed one, needs `members invite` or `members add`. At most
+/// five members vote; further ones are non-voting. Run these commands on the host of a member.
 #[derive(Debug, clap::Args)]
 #[command(
     mut_args(|arg| arg.global(true)),
     after_help = "Examples:
   stegcluster members list
+  stegcluster members invite
   stegcluster members add n4=10.0.0.4:8081
   stegcluster members remove n2
   stegcluster members replace n2 n4=10.0.0.4:8081
@@ -52,7 +58,23 @@ enum MembersCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Show how to start a new node, and wait until it has joined
+    /// Print the line with which a new machine joins
+    ///
+    /// Each line has an invitation that works once, and expires. Whoever has an unused one can
+    /// become a member, so send it privately. A new invitation for a name ends the earlier one. A
+    /// cluster with certificates, a secret file or tokens needs `members add` instead.
+    #[command(after_help = "Examples:
+  stegcluster members invite
+  stegcluster members invite anna ben --valid-for 10m")]
+    Invite {
+        /// The names of the new nodes [default: the next free ones, enough for a cluster of three]
+        #[arg(value_name = "NAME")]
+        names: Vec<NodeName>,
+        /// How long the invitations are valid
+        #[arg(long, value_name = "TIME", default_value = "1h", value_parser = stegcluster_api::parse_duration)]
+        valid_for: Duration,
+    },
+    /// Show how to start a new node with a node list, and wait until it has joined
     ///
     /// This allows the name to join, prints the `serve` command to run on the node's host, and then
     /// shows the progress until the node is a member.
@@ -60,7 +82,7 @@ enum MembersCommand {
   stegcluster members add n4=10.0.0.4:8081")]
     Add {
         /// The new node and its client address
-        #[arg(value_name = "NAME=HOST:PORT")]
+        #[arg(value_name = "NAME=HOST[:PORT]")]
         node: NewNode,
     },
     /// Remove a node permanently, or withdraw its invitation; a leader transfers leadership first
@@ -87,7 +109,7 @@ enum MembersCommand {
         #[arg(value_name = "OLD")]
         old: NodeName,
         /// The new node and its client address
-        #[arg(value_name = "NAME=HOST:PORT")]
+        #[arg(value_name = "NAME=HOST[:PORT]")]
         new: NewNode,
         /// Remove the old node even if it cannot drain its journal, as in `members remove`
         #[arg(long)]
@@ -127,6 +149,8 @@ impl std::str::FromStr for NewNode {
     }
 }
 
+/// The smallest cluster that survives the loss of a node.
+const FAULT_TOLERANT_SIZE: usize = 3;
 /// Interval between status requests during a membership change.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -153,11 +177,12 @@ pub fn run(args: MembersArgs) -> Result<exit::Code> {
             output::emit(*json, &status.nodes, |_| table(&status))?;
             for name in &status.invited {
                 output::eprint(&format!(
-                    "{name} is invited, and may join at any time. To withdraw the invitation: \
+                    "{name} is invited, and may join. To withdraw the invitation: \
                      stegcluster members remove {name}"
                 ));
             }
         }
+        MembersCommand::Invite { names, valid_for } => change.invite(names, *valid_for)?,
         MembersCommand::Add { node } => change.add(node, TargetRole::Member)?,
         MembersCommand::Remove { node, force } => change.remove(node, *force)?,
         MembersCommand::Replace { old, new, force } => change.replace(old, new, *force)?,
@@ -271,6 +296,33 @@ impl MemberChange {
         }
         self.add(new, TargetRole::Member)?;
         self.remove(old, force)
+    }
+
+    fn invite(&self, names: &[NodeName], validity: Duration) -> Result<()> {
+        let status = self.client.status(self.client.servers().nth(0), STATUS_TIMEOUT)?;
+        let contact = status.own().context("the node's status does not list that node")?;
+        ensure!(
+            !(is_loopback(contact) && names.is_empty()),
+            "{} listens only on loopback, so no other machine can join it. Stop it, and start the \
+             first node with `stegcluster serve --init`. To invite a node on this machine, name it",
+            contact.id
+        );
+        let names = if names.is_empty() { free_names(&status) } else { names.to_vec() };
+        let valid_ms = u64::try_from(validity.as_millis()).unwrap_or(u64::MAX);
+        for node in names.into_iter().unique() {
+            let response = self.client.invite(&InviteRequest { node: node.clone(), valid_ms })?;
+            let invitation = response.invitation.context("the response has no invitation")?;
+            output::print(&format!(
+                "stegcluster serve --join {} --id {node} --invitation {invitation}{}\n",
+                join_address(contact),
+                cluster_flag(&status)
+            ));
+        }
+        output::eprint(&format!(
+            "run each line on another machine. It works once, within {}; until then, keep it secret",
+            humantime::format_duration(validity)
+        ));
+        Ok(())
     }
 
     fn add(&self, new: &NewNode, role: TargetRole) -> Result<()> {
@@ -470,13 +522,43 @@ fn serve_command(new: &NewNode, status: &ClusterStatus) -> String {
     };
     let mut peers = members.map(entry).collect_vec();
     peers.push(format!("{}={}", new.name, new.server.address()));
-    let mut command = format!("stegcluster serve --id {} --peers {}", new.name, peers.join(","));
-    if status.cluster_name != CLUSTER_DEFAULT {
-        // A cluster's name may have any printable character.
-        let name = status.cluster_name.replace('\'', r"'\''");
-        command += &format!(" --set 'cluster={name}'");
+    format!(
+        "stegcluster serve --id {} --peers {}{}",
+        new.name,
+        peers.join(","),
+        cluster_flag(status)
+    )
+}
+
+/// Returns the flag that gives a new node the cluster's name, after a space. The default needs
+/// none.
+fn cluster_flag(status: &ClusterStatus) -> String {
+    if status.cluster_name == CLUSTER_DEFAULT {
+        return String::new();
     }
-    command
+    format!(" --set {}", shell_word(&format!("cluster={}", status.cluster_name)))
+}
+
+/// Returns the value of `--join` for `node`, without default ports.
+fn join_address(node: &NodeStatus) -> String {
+    let address = health::address(node, node.http_port);
+    if node.http_port.checked_sub(RAFT_PORT_OFFSET) != Some(node.raft_port) {
+        shell_word(&format!("{address}/{}", node.raft_port))
+    } else if node.http_port == PORT_DEFAULT {
+        node.ip.clone()
+    } else {
+        shell_word(&address)
+    }
+}
+
+/// Returns the first of `n1`, `n2` and so on that is neither used nor invited: as many as the
+/// cluster lacks to survive a failure, but at least one.
+fn free_names(status: &ClusterStatus) -> Vec<NodeName> {
+    let count = FAULT_TOLERANT_SIZE.saturating_sub(status.nodes.len()).max(1);
+    let names = (1_u64..).filter_map(|number| format!("n{number}").parse().ok());
+    let is_free =
+        |name: &NodeName| find_node(status, name).is_none() && !status.invited.contains(name);
+    names.filter(is_free).take(count).collect()
 }
 
 #[cfg(test)]

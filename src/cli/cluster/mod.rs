@@ -7,6 +7,7 @@ pub mod doctor;
 pub mod failover_drill;
 pub mod healthcheck;
 pub mod kill_leader;
+mod local_cluster;
 pub mod members;
 pub mod recover;
 pub mod serve;

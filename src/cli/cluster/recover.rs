@@ -1,7 +1,7 @@
 //! `stegcluster recover`: creates a new cluster from one surviving node after permanent quorum
 //! loss.
 
-use std::net::{TcpStream, ToSocketAddrs as _};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use stegcluster_api::cluster::ClusterStatus;
 use stegcluster_api::ident::{NodeName, counted};
 use stegcluster_cluster::view::{Member, majority};
 use stegcluster_host::datadir::default_copy_path;
+use stegcluster_host::net::lookup::lookup;
 use stegcluster_ops::client::{Client, RetryPolicy, Server, StopSignal};
 use stegcluster_server::node::recover::SurvivingNode;
 use stegcluster_server::node::salvage::{SalvageOutcome, SalvageReport, salvage};
@@ -221,7 +222,7 @@ fn query_peers(survivor: &SurvivingNode, auth: &AuthArgs) -> anyhow::Result<Peer
 
 /// Returns true if `server` accepts TCP connections.
 fn is_listening(server: &Server) -> bool {
-    let mut addresses = server.address().to_socket_addrs().into_iter().flatten();
+    let mut addresses = lookup(server.address()).into_iter().flatten();
     addresses.any(|address| TcpStream::connect_timeout(&address, STATUS_TIMEOUT).is_ok())
 }
 

@@ -6,11 +6,13 @@ use std::path::PathBuf;
 
 use clap::Args;
 use stegcluster_host::config::raw::{ConfigError, Layer, key};
-use stegcluster_host::config::resolve;
+use stegcluster_host::config::resolve::{self, Layers};
 use stegcluster_host::local_node;
 use stegcluster_host::observe::log;
+use stegcluster_ops::fleet::NODES_MAX;
 use stegcluster_server::node::{self, ExitReason};
 
+use super::local_cluster;
 use crate::{exit, init, output, process, term};
 
 /// A node's id, addresses and data directory. Shared by `serve` and `doctor`.
@@ -19,15 +21,16 @@ pub struct NodeArgs {
     /// This node's name [default: n1]
     #[arg(long, value_name = "NAME")]
     pub id: Option<String>,
-    /// All nodes and their client addresses; this node is optional. RAFT_PORT defaults to PORT
-    /// minus 3080
-    #[arg(long, value_name = "NAME=HOST:PORT[/RAFT_PORT],...")]
+    /// All nodes and their client addresses; this node is optional. PORT defaults to 8081, and
+    /// RAFT_PORT to PORT minus 3080
+    #[arg(long, value_name = "NAME=HOST[:PORT][/RAFT_PORT],...")]
     peers: Vec<String>,
-    /// Listen address for clients [default: this node's entry in --peers, else 127.0.0.1:8081]
-    #[arg(long, value_name = "HOST:PORT")]
+    /// Listen address for clients [default: this node's entry in --peers; with --init or --join,
+    /// 0.0.0.0:8081; else 127.0.0.1:8081]
+    #[arg(long, value_name = "HOST[:PORT]")]
     listen: Option<String>,
     /// Listen address for peers [default: the client port minus 3080]
-    #[arg(long, value_name = "HOST:PORT")]
+    #[arg(long, value_name = "HOST[:PORT]")]
     raft_listen: Option<String>,
     /// The node's data directory [default: ./data/ID]
     #[arg(long, value_name = "DIR")]
@@ -49,11 +52,11 @@ impl NodeArgs {
         let mut layer = Layer::default();
         let peers = (!self.peers.is_empty()).then(|| self.peers.join(","));
         let flags = [
-            ("--id", key::ID, &self.id),
-            ("--listen", key::LISTEN, &self.listen),
-            ("--raft-listen", key::RAFT_LISTEN, &self.raft_listen),
-            ("--data-dir", key::DATA_DIR, &self.data_dir),
-            ("--peers", key::NODES, &peers),
+            ("--id", key::ID, self.id.as_deref()),
+            ("--listen", key::LISTEN, self.listen.as_deref()),
+            ("--raft-listen", key::RAFT_LISTEN, self.raft_listen.as_deref()),
+            ("--data-dir", key::DATA_DIR, self.data_dir.as_deref()),
+            ("--peers", key::NODES, peers.as_deref()),
         ];
         set_flags(&mut layer, &flags)?;
         Ok(layer)
@@ -61,7 +64,7 @@ impl NodeArgs {
 }
 
 /// A flag's name, config key and value.
-type Flag<'a> = (&'a str, &'a str, &'a Option<String>);
+type Flag<'a> = (&'a str, &'a str, Option<&'a str>);
 
 /// Adds each flag that has a value to `layer`.
 fn set_flags(layer: &mut Layer, flags: &[Flag<'_>]) -> Result<(), ConfigError> {
@@ -75,19 +78,44 @@ fn set_flags(layer: &mut Layer, flags: &[Flag<'_>]) -> Result<(), ConfigError> {
 
 /// Run a node
 ///
-/// Without peers, the node forms a single-node cluster and is ready immediately. With --peers or
-/// --config, it joins the listed nodes. If they have no cluster yet, they bootstrap one once all of
-/// them are up. After --solo-after without a quorum, a node serves in solo mode until the quorum
-/// returns.
+/// Without flags, the node is a cluster of one, and is ready immediately. --local 3 runs three
+/// nodes on this machine.
+///
+/// For several machines, start the first with --init. `stegcluster members invite` then prints a
+/// line for each other one. Such a node later starts with the same line, or with no flags. Or give
+/// every node the same --peers or --config; they form a cluster once all of them are up.
+///
+/// After --solo-after without a quorum, a node serves in solo mode until the quorum returns.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   stegcluster serve
-  stegcluster serve --id n1 --peers n1=10.0.0.1:8081,n2=10.0.0.2:8081,n3=10.0.0.3:8081
+  stegcluster serve --local 3
+  stegcluster serve --init
+  stegcluster serve --id n1 --peers n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3
   stegcluster serve --id n2 --config cluster.yaml --data-dir /var/lib/stegcluster/n2
   stegcluster serve --config cluster.yaml --print-config")]
 pub struct ServeArgs {
     #[command(flatten)]
     node: NodeArgs,
+    /// Run a cluster of N supervised nodes on this machine, until Ctrl-C. Their data is deleted
+    /// afterwards, unless --data-dir is given. Only flags configure them, and no environment
+    /// variable
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=NODES_MAX as i64))]
+    #[arg(conflicts_with_all = [
+        "id", "peers", "listen", "raft_listen", "init", "join", "invitation", "config", "tokens",
+        "tls_dir", "tls_ca", "tls_cert", "tls_key", "supervise", "print_config",
+    ])]
+    local: Option<u8>,
+    /// Begin a cluster that other machines join by invitation (see `stegcluster members invite`)
+    #[arg(long)]
+    init: bool,
+    /// The address of any member. A new node also needs --invitation. A member needs this flag only
+    /// after all addresses have changed
+    #[arg(long, value_name = "HOST[:PORT][/RAFT_PORT]")]
+    join: Option<String>,
+    /// The invitation that `stegcluster members invite` printed
+    #[arg(long, value_name = "CODE")]
+    invitation: Option<String>,
     /// A cluster.yaml with any of these settings
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -103,12 +131,17 @@ pub struct ServeArgs {
     /// Restart the node after a crash
     #[arg(long)]
     supervise: bool,
+    /// Without tokens, let anyone who reaches the client port read records, mark and trace. By
+    /// default only clients on the machines of the cluster may
+    #[arg(long)]
+    open: bool,
     /// Accept admin requests (kill-leader, failover-drill, members) from anyone who can reach the
-    /// client port. Use this only for drills in a trusted network
+    /// client port. This includes --open. Use it only for drills in a trusted network
     #[arg(long)]
     remote_admin: bool,
     /// Require client tokens. The file has one ROLE NAME TOKEN per line, where ROLE is monitor,
-    /// read, embed or admin. It is reloaded when it changes
+    /// read, embed or admin. TOKEN may be sha256: and its hash. The file is reloaded when it
+    /// changes
     #[arg(long, value_name = "FILE")]
     tokens: Option<String>,
     /// Enable TLS on both ports, with ca.pem, node.pem and node.key from this directory (see
@@ -124,7 +157,7 @@ pub struct ServeArgs {
     /// This node's key, instead of node.key in --tls-dir
     #[arg(long, value_name = "FILE")]
     tls_key: Option<String>,
-    /// File with a shared secret of at least 16 bytes, for peer authentication without certificates
+    /// File with a random secret of 32 bytes or more, for peer authentication without certificates
     #[arg(long, value_name = "FILE")]
     secret_file: Option<String>,
     /// Start although the node last ran with certificates, a secret file or tokens that it now
@@ -157,7 +190,10 @@ pub struct ServeArgs {
     /// Set by `--supervise` for the node that it starts
     #[arg(long, hide = true)]
     supervised: bool,
-    /// Set by `--local` to exclude its nodes from local discovery
+    /// Set by `serve --local` for the supervisors that it starts
+    #[arg(long, hide = true)]
+    exit_with_parent: bool,
+    /// Set by `bench --local` and the drill, to exclude their nodes from local discovery
     #[arg(long, hide = true)]
     temporary: bool,
 }
@@ -165,35 +201,57 @@ pub struct ServeArgs {
 impl ServeArgs {
     fn layer(&self) -> Result<Layer, ConfigError> {
         let mut layer = self.node.layer()?;
-        let switch = |is_on: bool| if is_on { Some("true".to_owned()) } else { None };
-        let flags = [
-            ("--cover", key::COVER, &self.cover),
-            ("--solo-after", key::SOLO_AFTER, &self.solo_after),
-            ("--timings", key::PRESET, &self.timings),
-            ("--tokens", key::TOKENS, &self.tokens),
-            ("--tls-dir", key::TLS_DIR, &self.tls_dir),
-            ("--tls-ca", key::TLS_CA, &self.tls_ca),
-            ("--tls-cert", key::TLS_CERT, &self.tls_cert),
-            ("--tls-key", key::TLS_KEY, &self.tls_key),
-            ("--secret-file", key::SECRET_FILE, &self.secret_file),
-            ("--codec-threads", key::CODEC_THREADS, &self.codec_threads),
-            ("--memory-mib", key::MEMORY_MIB, &self.memory_mib),
-            ("--cover-cache-mib", key::COVER_CACHE_MIB, &self.cover_cache_mib),
-            ("--log-format", key::LOG_FORMAT, &self.log_format),
-            ("--log", key::LOG_FILTER, &self.log),
-            ("--supervise", key::SUPERVISE, &switch(self.supervise)),
-            ("--remote-admin", key::REMOTE_ADMIN, &switch(self.remote_admin)),
-            (
-                "--allow-less-protection",
-                key::ALLOW_LESS_PROTECTION,
-                &switch(self.allow_less_protection),
-            ),
-        ];
-        set_flags(&mut layer, &flags)?;
+        set_flags(&mut layer, &self.flags())?;
         for assignment in &self.set {
             layer.assignment(assignment)?;
         }
         Ok(layer)
+    }
+
+    /// Returns the settings of the first node of `--local`.
+    fn local_layer(&self) -> Result<Layer, ConfigError> {
+        let mut layer = self.layer()?;
+        layer.flag("--local", key::NODES, "n1=127.0.0.1")?;
+        Ok(layer)
+    }
+
+    /// Returns the settings of `--local`, as arguments for each of its nodes.
+    fn shared_args(&self) -> Vec<OsString> {
+        let flags = self.flags().into_iter();
+        let settings = flags.filter_map(|(_, key, value)| Some(format!("{key}={}", value?)));
+        settings.chain(self.set.clone()).map(|it| format!("--set={it}").into()).collect()
+    }
+
+    /// Returns the flags that are settings, except for those in [`NodeArgs`].
+    fn flags(&self) -> Vec<Flag<'_>> {
+        let switch = |is_on: bool| if is_on { Some("true") } else { None };
+        vec![
+            ("--init", key::INIT, switch(self.init)),
+            ("--join", key::JOIN, self.join.as_deref()),
+            ("--invitation", key::INVITATION, self.invitation.as_deref()),
+            ("--open", key::OPEN, switch(self.open)),
+            ("--cover", key::COVER, self.cover.as_deref()),
+            ("--solo-after", key::SOLO_AFTER, self.solo_after.as_deref()),
+            ("--timings", key::PRESET, self.timings.as_deref()),
+            ("--tokens", key::TOKENS, self.tokens.as_deref()),
+            ("--tls-dir", key::TLS_DIR, self.tls_dir.as_deref()),
+            ("--tls-ca", key::TLS_CA, self.tls_ca.as_deref()),
+            ("--tls-cert", key::TLS_CERT, self.tls_cert.as_deref()),
+            ("--tls-key", key::TLS_KEY, self.tls_key.as_deref()),
+            ("--secret-file", key::SECRET_FILE, self.secret_file.as_deref()),
+            ("--codec-threads", key::CODEC_THREADS, self.codec_threads.as_deref()),
+            ("--memory-mib", key::MEMORY_MIB, self.memory_mib.as_deref()),
+            ("--cover-cache-mib", key::COVER_CACHE_MIB, self.cover_cache_mib.as_deref()),
+            ("--log-format", key::LOG_FORMAT, self.log_format.as_deref()),
+            ("--log", key::LOG_FILTER, self.log.as_deref()),
+            ("--supervise", key::SUPERVISE, switch(self.supervise)),
+            ("--remote-admin", key::REMOTE_ADMIN, switch(self.remote_admin)),
+            (
+                "--allow-less-protection",
+                key::ALLOW_LESS_PROTECTION,
+                switch(self.allow_less_protection),
+            ),
+        ]
     }
 }
 
@@ -204,6 +262,15 @@ impl ServeArgs {
 pub fn run(args: &ServeArgs) -> anyhow::Result<exit::Code> {
     if init::is_process_1() {
         return init::run();
+    }
+    if let Some(nodes) = args.local {
+        // Report an invalid setting here, and not in the log of each node.
+        resolve::resolve(&Layers { flags: args.local_layer()?, ..Layers::default() })?;
+        let data_dir = args.node.data_dir.as_ref().map(PathBuf::from);
+        return local_cluster::run(nodes.into(), data_dir, args.shared_args());
+    }
+    if args.exit_with_parent {
+        process::exit_with_parent();
     }
     let resolved = resolve::load(args.layer()?, args.config.as_deref(), environment())?;
     if args.print_config {

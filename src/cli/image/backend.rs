@@ -40,14 +40,26 @@ impl BackendArgs {
     /// Connects to the cluster, or creates a local codec for `--offline`.
     ///
     /// # Errors
-    /// See [`ServersArgs::client`].
+    /// See [`ServersArgs::secret_client`].
     pub fn open(&self) -> Result<Backend> {
+        self.open_with(ServersArgs::secret_client)
+    }
+
+    /// Like [`Self::open`], for a command that sends no secret.
+    ///
+    /// # Errors
+    /// See [`ServersArgs::image_client`].
+    pub fn open_for_covers(&self) -> Result<Backend> {
+        self.open_with(ServersArgs::image_client)
+    }
+
+    fn open_with(&self, connect: fn(&ServersArgs) -> Result<Client>) -> Result<Backend> {
         if self.offline {
             // Cache the cover, because several secrets may use the same one.
             let codec = Codec::new(CoverCache::new(COVER_CACHE_BYTES));
             return Ok(Backend::Offline(codec, UsedCovers::default()));
         }
-        match self.servers.image_client() {
+        match connect(&self.servers) {
             Ok(client) => Ok(Backend::Cluster(Box::new(client))),
             Err(error) if exit::from_error(&error) == exit::UNREACHABLE => {
                 Err(error.context("this command needs a node, or --offline"))

@@ -38,7 +38,7 @@ pub struct CapacityArgs {
 /// # Errors
 /// A cover cannot be read, or the backend cannot be opened.
 pub fn run(args: CapacityArgs) -> anyhow::Result<exit::Code> {
-    let backend = args.backend.open()?;
+    let backend = args.backend.open_for_covers()?;
     let covers = expand(&args.cover)?;
     // `None` selects the node's default cover.
     let covers: Vec<Option<&PathBuf>> =

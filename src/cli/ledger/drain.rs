@@ -98,7 +98,7 @@ pub fn run(args: &DrainArgs) -> Result<exit::Code> {
 fn drain(args: &DrainArgs, data: &StrandedData) -> Result<DrainReport> {
     let seeds = args.servers.seeds()?;
     let cluster = find_cluster(&seeds, data)?;
-    let servers = cluster.servers().with_relays(cluster.relays());
+    let servers = cluster.servers_for_secrets()?.with_relays(cluster.relays());
     let (client, stop) = connect(servers, ATTEMPT_TIMEOUT);
     require_quorum(client.servers(), &stop)?;
     let client = client.with_attempt_timeout(ATTEMPT_TIMEOUT);

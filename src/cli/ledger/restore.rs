@@ -10,11 +10,12 @@ use stegcluster_api::admin::{RestoreResponse, WatermarkKeysRequest};
 use stegcluster_api::ident::counted;
 use stegcluster_cluster::ledger::backup::{self, BackupHeader, BackupSummary};
 use stegcluster_ops::client::Client;
+use stegcluster_ops::discovery::STATUS_TIMEOUT;
 
 use super::upload::{ATTEMPT_TIMEOUT, RecordUpload};
 use super::verify;
 use crate::files::{EscapedPath as _, is_stdin};
-use crate::servers::{ServersArgs, confirm_format, require_quorum};
+use crate::servers::{ServersArgs, confirm_format, connect, require_quorum};
 use crate::{exit, interrupt, output};
 
 /// Restore keys and records from a backup into a running cluster
@@ -67,7 +68,10 @@ pub fn run(args: &RestoreArgs) -> Result<exit::Code> {
         result => result.context("no record was restored (see --partial)"),
     };
     require(defect.map_or(Ok(()), Err).context(file.clone()))?;
-    let (client, stop) = args.servers.admin_client(ATTEMPT_TIMEOUT)?;
+    let cluster = args.servers.seeds()?.discover(STATUS_TIMEOUT);
+    cluster.status()?;
+    let servers = cluster.servers_for_secrets()?.with_relays(cluster.relays());
+    let (client, stop) = connect(servers, ATTEMPT_TIMEOUT);
     require_quorum(client.servers(), &stop)?;
     // A node of an older version would accept the records, but drop the fields that it does not know.
     ensure!(

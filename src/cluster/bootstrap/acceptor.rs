@@ -30,6 +30,9 @@ pub enum BootstrapError {
     Rejected(String),
     #[error(transparent)]
     Dismissed(Dismissal),
+    /// The cluster does not accept this node's invitation, and a retry would not help.
+    #[error("this node cannot join: {0}")]
+    Invitation(PeerError),
 }
 
 impl PaxosState {

@@ -9,9 +9,11 @@ use futures_util::future::join_all;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use stegcluster_api::ident::{ClusterUuid, NodeName, RaftId, Term};
+use stegcluster_api::machine::ISOLATION_ADVICE;
 use stegcluster_host::auth::SecretText;
 use stegcluster_host::clock;
-use stegcluster_host::config::PeerConfig;
+use stegcluster_host::config::join::Entry;
+use stegcluster_host::config::{JoinConfig, PeerConfig};
 use stegcluster_host::observe::events::{EventBus, EventKind};
 use stegcluster_host::observe::warnings::Warnings;
 #[cfg(feature = "simulation")]
@@ -98,15 +100,56 @@ impl Bootstrap {
     /// node's Raft id.
     ///
     /// # Errors
-    /// The data directory failed, or a running member has this node's name. All other errors lead to a retry.
+    /// The data directory failed, a running member has this node's name, or its invitation is
+    /// invalid. All other errors lead to a retry.
     pub async fn run(&self) -> Result<MemberIdentity, BootstrapError> {
         if let Some(membership) = self.stored_membership() {
             return Ok(membership);
         }
-        let peers = &self.acceptor.config.peers;
-        if peers.is_empty() {
-            return self.form_single_node().await;
+        let config = &self.acceptor.config;
+        match &config.join {
+            None if !config.peers.is_empty() => self.run_with_peers().await,
+            None | Some(JoinConfig { entry: Entry::Init, .. }) => self.form_single_node().await,
+            Some(JoinConfig { entry: Entry::Invited(_) | Entry::Member, .. }) => {
+                self.join_contacts().await
+            }
         }
+    }
+
+    /// Asks the node in `--join` for a Raft id, until the cluster decides.
+    async fn join_contacts(&self) -> Result<MemberIdentity, BootstrapError> {
+        let addrs: Vec<String> = self.acceptor.config.contacts().map(|it| it.raft_addr).collect();
+        let started = clock::now();
+        loop {
+            let warning = match self.join(&addrs).await {
+                Ok(membership) => {
+                    self.warnings.clear(WARNING);
+                    return Ok(membership);
+                }
+                Err(BootstrapError::Peer(error)) if error.is_refusal() => {
+                    return Err(BootstrapError::Invitation(error));
+                }
+                Err(BootstrapError::Peer(error)) if error.is_silence() => {
+                    format!("{error}. If --join is right, {ISOLATION_ADVICE}")
+                }
+                Err(error @ BootstrapError::Peer(PeerError::Refused { .. })) => {
+                    format!("{error}; start its node, or correct --join")
+                }
+                Err(error @ (BootstrapError::Peer(_) | BootstrapError::Rejected(_))) => {
+                    error.to_string()
+                }
+                Err(error) => return Err(error),
+            };
+            if started.elapsed() >= WARN_AFTER {
+                self.warnings.set(WARNING, format!("this node has not joined yet: {warning}"));
+            }
+            tokio::time::sleep(REFUSED_INTERVAL).await;
+        }
+    }
+
+    /// Joins the cluster of the configured peers, or forms one with all of them.
+    async fn run_with_peers(&self) -> Result<MemberIdentity, BootstrapError> {
+        let peers = &self.acceptor.config.peers;
         tracing::info!(peers = peers.len(), "looking for a cluster, or for all nodes to form one");
         let me = self.acceptor.identity();
         let started = clock::now();
@@ -129,7 +172,8 @@ impl Bootstrap {
             let members: Vec<&HelloResponse> =
                 present.iter().filter(|hello| hello.has_cluster()).collect();
             let warning = if !members.is_empty() {
-                match self.join(&members).await {
+                let addrs: Vec<String> = members.iter().map(|it| it.raft_addr.clone()).collect();
+                match self.join(&addrs).await {
                     Ok(membership) => break membership,
                     Err(error @ (BootstrapError::DataDir(_) | BootstrapError::Dismissed(_))) => {
                         return Err(error);
@@ -342,10 +386,9 @@ impl Bootstrap {
         self.become_member(grant, config.founders.into()).await
     }
 
-    async fn join(&self, members: &[&HelloResponse]) -> Result<MemberIdentity, BootstrapError> {
-        let addrs: Vec<String> = members.iter().map(|member| member.raft_addr.clone()).collect();
+    async fn join(&self, addrs: &[String]) -> Result<MemberIdentity, BootstrapError> {
         let request = JoinRequest::new(&self.acceptor.config, self.acceptor.identity().instance);
-        let grant = join::request_raft_id(&self.links, &request, &addrs).await?;
+        let grant = join::request_raft_id(&self.links, &request, addrs).await?;
         tracing::info!(
             cluster = %grant.cluster, raft_id = grant.raft_id.0, "joining the cluster"
         );

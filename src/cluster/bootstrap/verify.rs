@@ -59,7 +59,7 @@ impl PeerVerifier {
         let Some(peer) = self.config.peers.iter().find(|peer| peer.name == name) else {
             return Err(VerifyError::NotConfigured { name });
         };
-        let links = if envelope.unauthenticated { &self.anonymous_links } else { &self.links };
+        let links = if envelope.is_unauthenticated() { &self.anonymous_links } else { &self.links };
         let link = links.to(&peer.raft_addr, Lane::Service);
         // Do not send this node's instance id: a founder's id obtains the cluster secret.
         match link.call::<_, HelloResponse>(HELLO, &None::<InstanceUuid>, HELLO_TIMEOUT).await {

@@ -64,7 +64,7 @@ pub(super) fn table(
         let membership = if retired.contains(raft_id) {
             Membership::Removed
         } else if instance.0.as_u64_pair().0 == INVITATION_PREFIX {
-            Membership::Invited { is_new: before.is_none() }
+            Membership::Invited { is_new: before.is_none(), invitation: None }
         } else {
             Membership::Active { raft_id: *raft_id, instance: Some(*instance) }
         };
@@ -146,8 +146,14 @@ mod tests {
             assign("n2", 0, 4),
         ];
         let joining = table_after(&log, &FOUNDERS[..2]);
-        assert_eq!(joining.get(&name(3)), Some(Membership::Invited { is_new: false }));
-        assert_eq!(joining.get(&name(4)), Some(Membership::Invited { is_new: true }));
+        assert_eq!(
+            joining.get(&name(3)),
+            Some(Membership::Invited { is_new: false, invitation: None })
+        );
+        assert_eq!(
+            joining.get(&name(4)),
+            Some(Membership::Invited { is_new: true, invitation: None })
+        );
         assert_eq!(joining.status(&name(2), RaftId(7)), IdStatus::Unknown);
 
         let joined = table_after(&log, &[(1, "n1"), (7, "n2"), (2, "n2")]);

@@ -19,6 +19,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use stegcluster_api::ident::{InstanceUuid, NodeName, RaftId};
+use stegcluster_host::auth::{InvitationId, InvitationTerms};
 
 /// The state of one node name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,8 +28,11 @@ pub enum Membership {
     /// An operator lets a node with this name join.
     Invited {
         /// True if the table had no entry for the name. Only such a node may get the cluster
-        /// secret from the leader.
+        /// secret from the leader without an invitation.
         is_new: bool,
+        /// The invitation whose holder gets the cluster secret.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        invitation: Option<InvitationTerms>,
     },
     Active {
         raft_id: RaftId,
@@ -43,6 +47,11 @@ pub enum Membership {
 }
 
 impl Membership {
+    /// Returns true if the name has an invitation that has expired. No node may then join under it.
+    pub fn is_expired(self) -> bool {
+        matches!(self, Self::Invited { invitation: Some(terms), .. } if terms.is_expired())
+    }
+
     /// Returns the Raft id of the node that has the name.
     pub fn raft_id(self) -> Option<RaftId> {
         match self {
@@ -56,7 +65,11 @@ impl Membership {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "change", rename_all = "snake_case")]
 pub enum Change {
-    Invite,
+    /// Lets a node with the name join. This ends an earlier invitation.
+    Invite {
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        invitation: Option<InvitationTerms>,
+    },
     /// Gives the name and a new Raft id to a data directory. This replaces an active node.
     Join {
         instance: InstanceUuid,
@@ -82,6 +95,8 @@ pub enum ChangeError {
          drain its journal, or run: stegcluster members remove {0} --force"
     )]
     Leaving(NodeName),
+    #[error("{0} is a member already; invite another name, or remove {0} first")]
+    IsMember(NodeName),
     #[error("{0} is the last member of this cluster")]
     LastMember(NodeName),
 }
@@ -121,6 +136,15 @@ impl MembershipTable {
         self.names.get(name).copied()
     }
 
+    /// Returns the name that has the invitation `id`. An invitation that was used,
+    /// withdrawn or replaced has none.
+    pub fn invited_with(&self, id: InvitationId) -> Option<&NodeName> {
+        self.entries().find_map(|(name, membership)| match membership {
+            Membership::Invited { invitation: Some(terms), .. } if terms.id == id => Some(name),
+            _ => None,
+        })
+    }
+
     /// Returns all entries, sorted by name.
     pub fn entries(&self) -> impl Iterator<Item = (&NodeName, Membership)> {
         self.names.iter().map(|(name, membership)| (name, *membership))
@@ -149,13 +173,21 @@ impl MembershipTable {
     pub fn after(&self, name: &NodeName, change: Change) -> Result<Membership, ChangeError> {
         use Membership::{Active, Invited, Leaving, Removed};
         match (change, self.get(name)) {
-            (Change::Invite | Change::Join { .. }, Some(Leaving { .. })) => {
+            (Change::Invite { .. } | Change::Join { .. }, Some(Leaving { .. })) => {
                 Err(ChangeError::Leaving(name.clone()))
             }
 
-            (Change::Invite, None) => Ok(Invited { is_new: true }),
-            (Change::Invite, Some(Removed)) => Ok(Invited { is_new: false }),
-            (Change::Invite, Some(unchanged @ (Invited { .. } | Active { .. }))) => Ok(unchanged),
+            (Change::Invite { invitation }, None) => Ok(Invited { is_new: true, invitation }),
+            (Change::Invite { invitation }, Some(Removed)) => {
+                Ok(Invited { is_new: false, invitation })
+            }
+            (Change::Invite { invitation }, Some(Invited { is_new, .. })) => {
+                Ok(Invited { is_new, invitation })
+            }
+            (Change::Invite { invitation: None }, Some(unchanged @ Active { .. })) => Ok(unchanged),
+            (Change::Invite { invitation: Some(_) }, Some(Active { .. })) => {
+                Err(ChangeError::IsMember(name.clone()))
+            }
 
             (Change::Join { .. }, Some(Removed)) => Err(ChangeError::Removed(name.clone())),
             (Change::Join { instance }, Some(unchanged @ Active { instance: holder, .. }))
@@ -275,17 +307,34 @@ pub(crate) mod tests {
         let mut table = founded(3);
         change(&mut table, 3, Change::Leave);
         assert_eq!(table.status(&name(3), RaftId(3)), IdStatus::Leaving);
-        for refused in [Change::Invite, join(7)] {
+        for refused in [Change::Invite { invitation: None }, join(7)] {
             assert_eq!(table.after(&name(3), refused), Err(ChangeError::Leaving(name(3))));
         }
         change(&mut table, 3, Change::Remove);
         assert_eq!(table.after(&name(3), join(7)), Err(ChangeError::Removed(name(3))));
-        change(&mut table, 3, Change::Invite);
-        assert_eq!(table.get(&name(3)), Some(Membership::Invited { is_new: false }));
+        change(&mut table, 3, Change::Invite { invitation: None });
+        assert_eq!(
+            table.get(&name(3)),
+            Some(Membership::Invited { is_new: false, invitation: None })
+        );
         assert_eq!(table.status(&name(3), RaftId(3)), IdStatus::Removed);
         change(&mut table, 3, join(7));
         assert!(table.status(&name(3), RaftId(3)).is_dismissed());
         assert_eq!(table.status(&name(3), RaftId(4)), IdStatus::Active);
+    }
+
+    #[test]
+    fn invitation_ends_when_it_is_used_withdrawn_or_replaced() {
+        let terms = |id| InvitationTerms { id: InvitationId(id), expires_at_ms: 0 };
+        let invite = |id| Change::Invite { invitation: Some(terms(id)) };
+        for end in [join(7), Change::Remove, invite(2), Change::Invite { invitation: None }] {
+            let mut table = founded(1);
+            change(&mut table, 2, invite(1));
+            assert_eq!(table.invited_with(InvitationId(1)), Some(&name(2)));
+            change(&mut table, 2, end);
+            assert_eq!(table.invited_with(InvitationId(1)), None, "{end:?}");
+        }
+        assert_eq!(founded(1).after(&name(1), invite(1)), Err(ChangeError::IsMember(name(1))));
     }
 
     #[test]

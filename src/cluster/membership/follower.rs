@@ -107,8 +107,8 @@ impl Follower {
         let is_current = view.member(self.consensus.me()).is_some_and(|listed| {
             listed.http_addr == config.advertise && listed.raft_addr == config.raft_advertise
         });
-        // A node without peers has no Raft port, and may run on a copy of a live member's data.
-        let is_listed = is_current || config.peers.is_empty();
+        // A node without a Raft port may run on a copy of a live member's data.
+        let is_listed = is_current || !config.has_raft_port();
         is_listed && self.consensus.own_status() == IdStatus::Active && !self.journal.is_closed()
     }
 
@@ -210,10 +210,10 @@ impl Follower {
     fn contacts(&self, view: &LeaderView, me: RaftId) -> BTreeSet<String> {
         let config = &self.acceptor.config;
         let mut addrs = BTreeSet::new();
-        if config.peers.is_empty() {
+        if !config.has_raft_port() {
             return addrs;
         }
-        addrs.extend(config.peers.iter().map(|peer| peer.raft_addr.clone()));
+        addrs.extend(config.contacts().map(|contact| contact.raft_addr));
         let others = view.members.iter().filter(|member| member.raft_id != me);
         addrs.extend(others.map(|member| member.raft_addr.clone()));
         // A leader without a lease may have been deposed and removed, so only the others can tell.

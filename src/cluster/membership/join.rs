@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use stegcluster_api::ident::{InstanceUuid, NodeName, RaftId};
-use stegcluster_host::auth::SecretText;
+use stegcluster_host::auth::{InvitationId, KeyKind, SecretText};
 use stegcluster_host::datadir::SECRET_FILE;
 
 use super::table_changes::{FormatVeto, Members, MembersError, NodeReport};
@@ -20,6 +20,8 @@ use crate::raft::Consensus;
 use crate::view::Member;
 
 type JoinResult = Result<JoinResponse, Rejection>;
+
+const INVITE_ADVICE: &str = "For a new one, run on a member: stegcluster members invite";
 
 /// Mounts the handler of join requests.
 pub fn mount(routes: &mut Routes, members: &Members, links: &LinkPool) {
@@ -35,7 +37,7 @@ pub fn mount(routes: &mut Routes, members: &Members, links: &LinkPool) {
         };
         let handler = JoinHandler { members: &members, consensus, join: &join };
         match join.raft_id {
-            Some(_) if envelope.unauthenticated => Err(needs_secret(&join.name)),
+            Some(_) if envelope.is_unauthenticated() => Err(needs_secret(&join.name)),
             Some(raft_id) => handler.take_report(raft_id).await,
             None => handler.grant_id(&envelope, &verifier).await,
         }
@@ -45,7 +47,8 @@ pub fn mount(routes: &mut Routes, members: &Members, links: &LinkPool) {
 fn needs_secret(name: &NodeName) -> Rejection {
     Rejection::forbidden(format!(
         "this cluster does not know {name}. To admit it, copy the file cluster.secret from the \
-         data directory of a member to that of {name}, and start {name} again"
+         data directory of a member to that of {name}, and start {name} again. If all nodes should \
+         be new, that data directory is left from another cluster"
     ))
 }
 
@@ -62,15 +65,15 @@ struct JoinHandler<'a> {
 
 impl JoinHandler<'_> {
     /// Commits a Raft id for the node. It replaces a member with its name, unless that one runs. A
-    /// node without the cluster secret gets it, but only under a name that the cluster has never had.
+    /// node without the cluster secret gets it, but only with an invitation, or at a configured
+    /// address and under a name that the cluster has never had.
     async fn grant_id(&self, envelope: &Envelope, verifier: &PeerVerifier) -> JoinResult {
         let Self { members, consensus, join } = self;
         let name = &join.name;
         let config = &members.acceptor.config;
         self.check_cluster()?;
-        if envelope.unauthenticated
-            && let Err(cause) = verifier.verify(envelope, join.instance).await
-        {
+        let is_anonymous = envelope.key == KeyKind::WellKnown;
+        if is_anonymous && let Err(cause) = verifier.verify(envelope, join.instance).await {
             let advice = needs_secret(name).reason;
             return Err(Rejection::forbidden(format!(
                 "{advice}. {} reports that {cause}",
@@ -80,7 +83,7 @@ impl JoinHandler<'_> {
         // This refusal needs no leader, so the node does not enter solo mode for lack of one.
         let known = consensus.table();
         let is_taken = known.get(name).and_then(Membership::raft_id).is_some();
-        if envelope.unauthenticated && is_taken && !self.has_new_name(&known) {
+        if is_anonymous && is_taken && !self.has_new_name(&known) {
             return Err(needs_secret(name));
         }
         if let Err(error) = members.leader().await {
@@ -88,10 +91,17 @@ impl JoinHandler<'_> {
         }
 
         let table = consensus.table();
+        if let KeyKind::Invitation(id) = envelope.key {
+            self.check_invitation(&table, id)?;
+        }
         let change = Change::Join { instance: join.instance };
         let before = table.get(name);
+        if before.is_some_and(Membership::is_expired) {
+            let reason = format!("the invitation for {name} has expired. {INVITE_ADVICE}");
+            return Err(Rejection::forbidden(reason));
+        }
         let after = table.after(name, change).map_err(Rejection::forbidden)?;
-        if envelope.unauthenticated && !self.has_new_name(&table) {
+        if is_anonymous && !self.has_new_name(&table) {
             return Err(needs_secret(name));
         }
         if before.is_none() && !self.is_configured().await {
@@ -129,7 +139,7 @@ impl JoinHandler<'_> {
             );
         }
         let secret =
-            if envelope.unauthenticated { Some(self.reveal_secret().await?) } else { None };
+            if envelope.is_unauthenticated() { Some(self.reveal_secret().await?) } else { None };
         Ok(JoinResponse::Granted(JoinGrant { cluster: consensus.cluster(), raft_id, secret }))
     }
 
@@ -150,16 +160,34 @@ impl JoinHandler<'_> {
         Err(Rejection::forbidden(reason))
     }
 
-    /// Returns true if no other node has had this node's name.
+    /// Returns true if no other node has had this node's name, or has an invitation for it.
     fn has_new_name(&self, table: &MembershipTable) -> bool {
-        match table.get(&self.join.name) {
-            None | Some(Membership::Invited { is_new: true }) => true,
-            // The node repeats a request whose response was lost.
-            Some(Membership::Active { raft_id, instance }) => {
-                instance == Some(self.join.instance) && !self.consensus.is_listed(raft_id)
-            }
-            Some(_) => false,
-        }
+        let membership = table.get(&self.join.name);
+        matches!(membership, None | Some(Membership::Invited { is_new: true, invitation: None }))
+            || self.is_repeated(table)
+    }
+
+    /// Returns true if the node repeats a request whose response was lost.
+    fn is_repeated(&self, table: &MembershipTable) -> bool {
+        let Some(Membership::Active { raft_id, instance }) = table.get(&self.join.name) else {
+            return false;
+        };
+        instance == Some(self.join.instance) && !self.consensus.is_listed(raft_id)
+    }
+
+    /// Succeeds if `id` is the invitation for this node's name.
+    fn check_invitation(&self, table: &MembershipTable, id: InvitationId) -> Result<(), Rejection> {
+        let reason = match table.invited_with(id) {
+            Some(invited) if *invited == self.join.name => return Ok(()),
+            Some(invited) => format!("this invitation is for {invited}; start with --id {invited}"),
+            None if self.is_repeated(table) => return Ok(()),
+            None => format!(
+                "this invitation was already used, or was withdrawn or replaced. If this machine has \
+                 used it, start the node in its earlier directory. Another machine needs its own. \
+                 {INVITE_ADVICE}"
+            ),
+        };
+        Err(Rejection::forbidden(reason))
     }
 
     /// Notes the node's addresses and journal for `converge`, or tells the node to stop.
@@ -281,11 +309,11 @@ impl JoinHandler<'_> {
 
     async fn reveal_secret(&self) -> Result<SecretText, Rejection> {
         let file = self.members.acceptor.datadir.path().join(SECRET_FILE);
-        let secret = self.consensus.rt().blocking(move || SecretText::read(&file)).await;
+        let secret = self.consensus.rt().blocking(move || SecretText::read_current(&file)).await;
         let secret = secret.map_err(Rejection::unavailable)?;
         tracing::warn!(
-            peer = %self.join.name,
-            "a new node joined under a configured name, and received the cluster's secret"
+            peer = %self.join.name, addr = self.join.http_addr,
+            "a new node joined, and received the cluster's secret"
         );
         Ok(secret)
     }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stegcluster_api::ident::{FORMAT, NodeName, RaftId};
+use stegcluster_host::auth::{Invitation, InvitationTerms, PeerAuth};
 use tokio::sync::watch;
 
 use crate::bootstrap::PaxosAcceptor;
@@ -39,11 +40,16 @@ pub enum MembersError {
     )]
     MixedVersions { member: NodeName },
     #[error(
-        "{leader} was started without --peers, so no other node can reach it. Restart it with the \
-         same data directory and with --peers {leader}=ITS_HOST:PORT,{name}=HOST:PORT, and start \
-         {name} with the same --peers"
+        "{leader} was started without --init or --peers, so no other node can reach it. Restart it \
+         with the same data directory and with --init. Or give it and {name} the same --peers \
+         {leader}=ITS_HOST,{name}=HOST"
     )]
     NoRaftPort { leader: NodeName, name: NodeName },
+    #[error(
+        "this cluster has certificates, a secret file or tokens, which an invitation does not carry. \
+         Copy them to the new machine, and run: stegcluster members add {name}=HOST"
+    )]
+    NeedsFiles { name: NodeName },
     #[error("{name} is the leader; transfer leadership first")]
     IsLeader { name: NodeName },
     /// The remaining voters could commit neither this change nor any later entry.
@@ -119,18 +125,50 @@ impl Members {
         }
     }
 
-    /// Lets a node called `name` join, even if no member lists it or it was removed. The invitation
-    /// lasts until the node joins or is removed.
+    /// Lets a node called `name` join, even if no member lists it or it was removed. This lasts
+    /// until the node joins or is removed.
     ///
     /// # Errors
     /// See [`MembersError`].
-    pub async fn invite(&self, name: &NodeName) -> Result<(), MembersError> {
+    pub async fn add(&self, name: &NodeName) -> Result<(), MembersError> {
+        self.commit_invite(self.leader().await?, name, None).await
+    }
+
+    /// Like [`Self::add`], but returns an invitation with which one node gets the cluster secret
+    /// within `validity`.
+    ///
+    /// # Errors
+    /// See [`MembersError`].
+    pub async fn invite(
+        &self,
+        name: &NodeName,
+        validity: Duration,
+    ) -> Result<Invitation, MembersError> {
         let consensus = self.leader().await?;
         let config = &self.acceptor.config;
-        if config.peers.is_empty() {
+        let has_files = config.security.secret_file.is_some() || config.tokens.is_some();
+        let secret = match consensus.links().trust() {
+            PeerAuth::Secret(keyring) if !has_files => keyring.secret(),
+            PeerAuth::Secret(_) | PeerAuth::Tls(_) | PeerAuth::Open => None,
+        };
+        let secret = secret.ok_or_else(|| MembersError::NeedsFiles { name: name.clone() })?;
+        let terms = InvitationTerms::generate(validity);
+        self.commit_invite(consensus, name, Some(terms)).await?;
+        Ok(Invitation::new(consensus.cluster(), &secret, terms.id))
+    }
+
+    async fn commit_invite(
+        &self,
+        consensus: &Consensus,
+        name: &NodeName,
+        invitation: Option<InvitationTerms>,
+    ) -> Result<(), MembersError> {
+        let config = &self.acceptor.config;
+        if !config.has_raft_port() {
             return Err(MembersError::NoRaftPort { leader: config.id.clone(), name: name.clone() });
         }
-        self.change(consensus, &consensus.table(), name, Change::Invite, FormatVeto::All).await?;
+        let change = Change::Invite { invitation };
+        self.change(consensus, &consensus.table(), name, change, FormatVeto::All).await?;
         Ok(())
     }
 

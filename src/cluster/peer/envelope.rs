@@ -15,7 +15,7 @@ use std::sync::{Arc, OnceLock};
 use http::HeaderMap;
 use http::header::HeaderValue;
 use stegcluster_api::ident::{ClusterUuid, FORMAT, FORMAT_OLDEST, NodeName, RaftId};
-use stegcluster_host::auth::CertNames;
+use stegcluster_host::auth::{CertNames, KeyKind};
 
 const FROM: &str = "x-stegcluster-from";
 const CLUSTER: &str = "x-stegcluster-cluster";
@@ -151,7 +151,7 @@ impl LocalPeer {
             (Some(ours), Some(theirs)) if ours != theirs => {
                 Err(EnvelopeError::WrongCluster { from, ours, theirs })
             }
-            _ => Ok(Envelope { from, cluster: theirs, raft_id, unauthenticated: false, crc }),
+            _ => Ok(Envelope { from, cluster: theirs, raft_id, key: KeyKind::Cluster, crc }),
         }
     }
 }
@@ -180,12 +180,17 @@ pub struct Envelope {
     pub cluster: Option<ClusterUuid>,
     /// `None` from a node that belongs to no cluster yet, or that runs version 0.2.0.
     pub raft_id: Option<RaftId>,
-    /// True if the sender did not authenticate with the cluster secret.
-    pub unauthenticated: bool,
+    /// The kind of key with which the sender has connected.
+    pub key: KeyKind,
     crc: Option<u32>,
 }
 
 impl Envelope {
+    /// Returns true if the sender has neither the cluster secret nor a certificate.
+    pub fn is_unauthenticated(&self) -> bool {
+        self.key != KeyKind::Cluster
+    }
+
     /// Returns true if `body` matches the sender's checksum.
     pub fn checksum_matches(&self, body: &[u8]) -> bool {
         self.crc == Some(crc32fast::hash(body))

@@ -20,7 +20,7 @@ use stegcluster_api::limits::{
     JOIN_BODY_BYTES_MAX, PEER_BODY_BYTES_MAX, PEER_DIAL_TIMEOUT, PEER_IDLE_MAX,
 };
 use stegcluster_api::traffic::RpcKind;
-use stegcluster_host::auth::{PeerAuth, SecretText, tls_errors};
+use stegcluster_host::auth::{KeyKind, PeerAuth, SecretText, tls_errors};
 use stegcluster_host::clock::{self, Instant};
 use stegcluster_host::net::dial::{self, Body, Connection, DialError};
 use stegcluster_host::net::faults::{FaultGate, PeerRef, TrafficFlow};
@@ -454,7 +454,7 @@ impl Link {
         // node knows the secret.
         let is_reusable = match &self.links.trust {
             PeerAuth::Open | PeerAuth::Tls(_) => true,
-            PeerAuth::Secret(keyring) => keyring.outgoing_key().is_cluster_secret,
+            PeerAuth::Secret(keyring) => keyring.outgoing_key().kind == KeyKind::Cluster,
         };
         let key = self.pool_key();
         // A new connection takes two round trips, so a busy one often becomes idle sooner.
@@ -611,7 +611,10 @@ fn traffic_outcome<T>(result: &Result<T, PeerError>) -> RpcOutcome {
     match result {
         Ok(_) => RpcOutcome::Responded,
         Err(
-            PeerError::Refused { .. } | PeerError::Rejected { .. } | PeerError::Untrusted { .. },
+            PeerError::Refused { .. }
+            | PeerError::Rejected { .. }
+            | PeerError::Untrusted { .. }
+            | PeerError::OtherNode { .. },
         ) => RpcOutcome::Rejected,
         Err(
             PeerError::Unreachable { .. } | PeerError::Timeout { .. } | PeerError::Malformed { .. },

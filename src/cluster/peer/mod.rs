@@ -39,6 +39,9 @@ pub enum PeerError {
     /// The peer is not the expected node, or it does not trust this node.
     #[error("{peer} and this node do not trust each other: {cause}")]
     Untrusted { peer: String, cause: String },
+    /// Another node than the expected one responds at the address.
+    #[error("{peer} now belongs to {name}")]
+    OtherNode { peer: String, name: stegcluster_api::ident::NodeName },
     /// There was no response in time. The message may have arrived.
     #[error("{peer} did not respond within {ms} ms")]
     Timeout { peer: String, ms: u128 },
@@ -51,12 +54,18 @@ pub enum PeerError {
 }
 
 impl PeerError {
+    /// Returns true if nothing at all came back from the address.
+    pub fn is_silence(&self) -> bool {
+        matches!(self, Self::Unreachable { .. } | Self::Timeout { .. })
+    }
+
     /// Returns true if a node runs at the address, and does not accept this one as its peer.
     pub fn is_refusal(&self) -> bool {
         match self {
             Self::Untrusted { .. } => true,
             Self::Rejected { status, .. } => *status == http::StatusCode::FORBIDDEN.as_u16(),
             Self::Refused { .. }
+            | Self::OtherNode { .. }
             | Self::Unreachable { .. }
             | Self::Timeout { .. }
             | Self::Malformed { .. } => false,

@@ -145,7 +145,7 @@ impl Routes {
                 (Access::Members, Some(_)) => PEER_BODY_BYTES_MAX,
                 (Access::Joiners | Access::Anyone, _) | (_, None) => JOIN_BODY_BYTES_MAX,
             };
-            let timeout = match envelope.unauthenticated {
+            let timeout = match envelope.is_unauthenticated() {
                 true => UNAUTHENTICATED_READ_TIMEOUT,
                 false => PEER_BODY_TIMEOUT,
             };
@@ -244,7 +244,7 @@ impl PeerService {
         };
         let envelope = match sender.read_envelope(&parts.headers, &caller.cert_names) {
             Ok(mut envelope) => {
-                envelope.unauthenticated = caller.anonymous;
+                envelope.key = caller.key;
                 envelope
             }
             Err(error) => {
@@ -256,7 +256,7 @@ impl PeerService {
         };
         let me = sender.name();
         let from = envelope.from.clone();
-        let is_untrusted = envelope.unauthenticated && sender.cluster().is_some();
+        let is_untrusted = envelope.is_unauthenticated() && sender.cluster().is_some();
         if is_untrusted && route.access != Access::Anyone {
             let reason = format!("{me} belongs to a cluster, and {from} does not know its secret");
             return reject(Rejection::forbidden(reason));

@@ -61,7 +61,7 @@ use stegcluster_api::cluster::{Role, VoteDenial};
 use stegcluster_api::ident::{ClusterUuid, RaftId};
 use stegcluster_api::limits::READS_PER_ROUND_MAX;
 use stegcluster_host::clock;
-use stegcluster_host::config::{PeerConfig, SnapshotConfig, Timings};
+use stegcluster_host::config::{Contact, SnapshotConfig, Timings};
 use stegcluster_host::observe::metrics::Metrics;
 use stegcluster_host::rt::RaftRt;
 #[cfg(feature = "simulation")]
@@ -113,8 +113,8 @@ pub struct RaftContext {
     /// This node's addresses for clients and for peers, as `HOST:PORT`.
     pub http_addr: String,
     pub raft_addr: String,
-    /// The other nodes in this node's configuration.
-    pub peers: Vec<PeerConfig>,
+    /// The other nodes according to this node's settings. `None` for a node without a Raft port.
+    pub contacts: Option<Vec<Contact>>,
     pub timings: Timings,
     pub snapshots: SnapshotConfig,
     pub store: Arc<dyn Store>,
@@ -238,10 +238,10 @@ impl Consensus {
         };
         let rt = consensus.rt();
         let this = || consensus.clone();
-        // A node without configured peers has no Raft port to announce. It may also be running on a
+        // A node without a Raft port has nothing to announce. It may also be running on a
         // copy of a live member's data, and contacting that cluster would make the live member
         // appear rolled back.
-        if !consensus.ctx.peers.is_empty() {
+        if consensus.ctx.contacts.is_some() {
             let checking = consensus.ctx.disk.clone().run_until_failure(this().check_peers());
             rt.spawn_until_stop("peer checks", async { checking.await.unwrap_or_default() });
         }

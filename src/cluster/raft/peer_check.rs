@@ -54,6 +54,10 @@ pub struct Handshake {
     /// The sender's membership.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     roster: Option<Roster>,
+    /// The Raft addresses at which the sender reaches other members. After all addresses have
+    /// changed, a node that finds one member so finds the rest.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    reached_at: BTreeMap<RaftId, String>,
 }
 
 /// A member's report on its own health.
@@ -80,6 +84,8 @@ pub struct PeerState {
     /// The member's latest report, and when it arrived.
     pub report: Option<(Instant, HealthReport)>,
     pub roster: Option<Roster>,
+    /// The Raft addresses at which the member last reached the others.
+    reached_at: BTreeMap<RaftId, String>,
 }
 
 /// This node's health report, and the results of its periodic checks of the other members.
@@ -150,16 +156,43 @@ impl Consensus {
         }
     }
 
-    /// Sends an unpadded check to the member's last known address and to its configured one.
+    /// Sends an unpadded check to the member's last known address and to its configured one. If
+    /// that fails, tries the address in `--join`, and those at which other members reach it.
     ///
     /// # Errors
-    /// The member responded at neither address.
+    /// The member responded at none of them.
     pub(super) async fn locate(&self, member: &Member) -> Result<(), PeerError> {
         let known = self.ctx.links.to_member(member.raft_id, &member.raft_addr, Lane::Check);
-        let configured = self.ctx.peers.iter().find(|peer| peer.name == member.name);
-        let configured = configured.map(|peer| peer.raft_addr.as_str());
-        let addrs: BTreeSet<&str> = configured.into_iter().chain([known.addr()]).collect();
-        let checks = addrs.into_iter().map(|addr| {
+        let contacts = || self.ctx.contacts.iter().flatten();
+        let configured = contacts().filter(|it| it.name.as_ref() == Some(&member.name));
+        let mut expected: BTreeSet<String> = configured.map(|it| it.raft_addr.clone()).collect();
+        expected.insert(known.addr().to_owned());
+        let result = self.check_any(&known, member, &expected).await;
+        if result.is_ok() {
+            return result;
+        }
+
+        let unnamed = contacts().filter(|it| it.name.is_none());
+        let mut hints: BTreeSet<String> = unnamed.map(|it| it.raft_addr.clone()).collect();
+        for peer in self.checks.peers.borrow().values() {
+            hints.extend(peer.reached_at.get(&member.raft_id).cloned());
+        }
+        hints
+            .retain(|it| !expected.contains(it) && self.address_holder(&member.name, it).is_none());
+        if hints.is_empty() {
+            return result;
+        }
+        self.check_any(&known, member, &hints).await.or(result)
+    }
+
+    /// Succeeds if `member` responds at one of `addrs`, which must not be empty.
+    async fn check_any(
+        &self,
+        known: &Link,
+        member: &Member,
+        addrs: &BTreeSet<String>,
+    ) -> Result<(), PeerError> {
+        let checks = addrs.iter().map(|addr| {
             let link = known.redirected(addr, &member.name);
             Box::pin(async move { self.check(&link, member, 0).await })
         });
@@ -177,7 +210,10 @@ impl Consensus {
         if claimed != member.raft_id {
             return Err(link.malformed(format!("{peer} responded as member {claimed}")));
         }
-        self.checks.update(claimed, |state| state.roster.clone_from(&response.roster));
+        self.checks.update(claimed, |state| {
+            state.roster.clone_from(&response.roster);
+            state.reached_at.clone_from(&response.reached_at);
+        });
         self.compare(peer, &response).await;
         self.accept_handshake(peer, &response, true).await;
         Ok(())
@@ -245,6 +281,8 @@ impl Consensus {
         // Send checkpoints only to members. A removed node that detected a disk rollback would
         // rejoin as a new member.
         let is_member = view.members.iter().any(|member| member.name == *peer);
+        let reaches = self.checks.own.borrow().reaches.clone();
+        let reached = view.members.iter().filter(|it| reaches.contains(&it.raft_id));
         Handshake {
             from: PeerAnnouncement {
                 raft_id: self.me(),
@@ -256,6 +294,7 @@ impl Consensus {
             ledger,
             diverged: self.comparisons.diverged(peer),
             roster: Some(self.roster()),
+            reached_at: reached.map(|it| (it.raft_id, it.raft_addr.clone())).collect(),
         }
     }
 
@@ -271,7 +310,7 @@ impl Consensus {
         if is_compared && self.comparisons.diverged(peer).is_none() {
             let current = self.rollback.checkpoint(term, index);
             let is_witness = self.view().members.iter().any(|member| member.name == *peer)
-                || self.ctx.peers.iter().any(|configured| configured.name == *peer);
+                || self.ctx.contacts.iter().flatten().any(|it| it.name.as_ref() == Some(peer));
             if is_witness {
                 self.rollback.verify(peer, handshake.yours, current);
             } else if !self.rollback.is_contradicted(handshake.yours, current) {

@@ -34,7 +34,7 @@ pub async fn start_leader(store: Arc<dyn Store>, founders: &[Member]) -> Consens
         cluster_name: "test".into(),
         http_addr: me.http_addr.clone(),
         raft_addr: me.raft_addr.clone(),
-        peers: Vec::new(),
+        contacts: None,
         timings: Timings::default(),
         snapshots: SnapshotConfig::default(),
         writer: LogWriter::start(Arc::clone(&store), Arc::clone(&metrics)).unwrap(),

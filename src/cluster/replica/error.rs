@@ -102,7 +102,7 @@ fn dismissal_hint(dir: &Path, cause: &Dismissal, records: u64) -> String {
         return format!(
             "its journal is empty, so `stegcluster drain` has nothing to add. To use this machine \
              again, start it with an empty data directory instead of {dir}{name}, and run \
-             stegcluster members add"
+             stegcluster members invite or members add"
         );
     }
     format!(
@@ -128,6 +128,7 @@ impl NodeError {
     pub fn is_usage(&self) -> bool {
         match self {
             Self::DataDir(_)
+            | Self::Bootstrap(BootstrapError::Invitation(_))
             | Self::Listen(_)
             | Self::Access(_)
             | Self::Credentials(_)

@@ -131,6 +131,11 @@ impl Replica {
         })
     }
 
+    /// Returns the node's data directory.
+    pub fn datadir(&self) -> &DataDir {
+        &self.datadir
+    }
+
     /// Returns the node's database.
     pub fn store(&self) -> Arc<dyn Store> {
         Arc::clone(&self.store)
@@ -356,7 +361,7 @@ impl Replica {
                 cluster_name: self.config.cluster_name.clone(),
                 http_addr: self.config.advertise.clone(),
                 raft_addr: self.config.raft_advertise.clone(),
-                peers: self.config.peers.clone(),
+                contacts: self.config.has_raft_port().then(|| self.config.contacts().collect()),
                 timings: self.config.timings,
                 snapshots: self.config.snapshots,
                 store: Arc::clone(&self.store),

@@ -17,7 +17,7 @@ use subtle::ConstantTimeEq as _;
 use tokio::sync::watch;
 use zeroize::Zeroizing;
 
-pub use super::tokens::{Principal, Role, TokensError, is_token};
+pub use super::tokens::{Principal, Role, TokensError, hash_token, is_token};
 
 use stegcluster_api::limits::TOKENS_FILE_BYTES_MAX;
 
@@ -183,6 +183,16 @@ fn check_permissions(path: &Path, warnings: &Warnings) {
     }
 }
 
+/// Returns a new random token.
+///
+/// # Errors
+/// The system has no random numbers.
+pub fn generate_token() -> io::Result<Zeroizing<String>> {
+    let mut bytes = Zeroizing::new([0; TOKEN_BYTES]);
+    getrandom::fill(bytes.as_mut_slice()).map_err(|error| io::Error::other(error.to_string()))?;
+    Ok(Zeroizing::new(BASE64_URL_SAFE_NO_PAD.encode(bytes.as_slice())))
+}
+
 /// Returns the digest of the token in `dir`. Creates a new token if there is no file, or no
 /// valid token in it.
 fn load_or_create_token(dir: &Path) -> io::Result<[u8; 32]> {
@@ -196,9 +206,7 @@ fn load_or_create_token(dir: &Path) -> io::Result<[u8; 32]> {
     if BASE64_URL_SAFE_NO_PAD.decode(stored).is_ok_and(|bytes| bytes.len() == TOKEN_BYTES) {
         return Ok(Sha256::digest(stored).into());
     }
-    let mut bytes = Zeroizing::new([0; TOKEN_BYTES]);
-    getrandom::fill(bytes.as_mut_slice()).map_err(|error| io::Error::other(error.to_string()))?;
-    let token = Zeroizing::new(BASE64_URL_SAFE_NO_PAD.encode(bytes.as_slice()));
+    let token = generate_token()?;
     // Write to a temporary file first, so that a crash cannot leave half a token.
     let temporary = dir.join(format!("{LOCAL_TOKEN_FILE}.tmp"));
     let _ = fs::remove_file(&temporary);

@@ -14,6 +14,7 @@ use parking_lot::RwLock;
 use tokio_util::sync::CancellationToken;
 
 use super::CredentialError;
+use super::invitation::{Invitation, InvitationId};
 use super::secret::{ClusterSecret, SecretText};
 
 /// The secrets by which a node authenticates its peers. Clones share their state.
@@ -36,21 +37,34 @@ struct KeyringState {
     configured: bool,
     /// Ends the connections that use the well-known key.
     anonymous: CancellationToken,
+    /// The key of the invitation with which outgoing connections ask for the secret.
+    invitation: Option<HandshakeKey>,
+}
+
+/// Which kind of key a connection uses.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum KeyKind {
+    /// The cluster's secret, or a certificate.
+    #[default]
+    Cluster,
+    /// The key of this invitation. It may have been used, or have expired.
+    Invitation(InvitationId),
+    /// The well-known key, which proves nothing.
+    WellKnown,
 }
 
 /// The key for one handshake.
 #[derive(Debug, Clone)]
 pub struct HandshakeKey {
     pub secret: ClusterSecret,
-    /// False for the well-known key, which a node uses until it has the cluster secret.
-    pub is_cluster_secret: bool,
+    pub kind: KeyKind,
     /// Cancelled when the node no longer accepts this key. The connection must then end.
     pub revoked: CancellationToken,
 }
 
 impl HandshakeKey {
     fn new(secret: ClusterSecret) -> Self {
-        Self { secret, is_cluster_secret: true, revoked: CancellationToken::new() }
+        Self { secret, kind: KeyKind::Cluster, revoked: CancellationToken::new() }
     }
 }
 
@@ -59,7 +73,7 @@ impl KeyringState {
         let secret = ClusterSecret::from_bytes(b"stegcluster before the first secret");
         HandshakeKey {
             secret: secret.expect("it is long enough"),
-            is_cluster_secret: false,
+            kind: KeyKind::WellKnown,
             revoked: self.anonymous.clone(),
         }
     }
@@ -99,6 +113,15 @@ impl Keyring {
         Self { state: Arc::new(RwLock::new(state)), is_fallback: false }
     }
 
+    /// Connects with the key of `invitation`, instead of the well-known one.
+    pub fn invited(invitation: &Invitation) -> Self {
+        let kind = KeyKind::Invitation(invitation.id());
+        let invitation =
+            Some(HandshakeKey { kind, ..HandshakeKey::new(invitation.handshake_secret()) });
+        let state = KeyringState { invitation, ..KeyringState::default() };
+        Self { state: Arc::new(RwLock::new(state)), is_fallback: false }
+    }
+
     /// Returns true if an operator provided the secret.
     pub fn is_configured(&self) -> bool {
         self.state.read().configured
@@ -127,7 +150,7 @@ impl Keyring {
         match (&state.new, &state.current) {
             (Some(new), _) if !self.is_fallback => new.clone(),
             (_, Some(current)) => current.clone(),
-            (_, None) => state.well_known_key(),
+            (_, None) => state.invitation.clone().unwrap_or_else(|| state.well_known_key()),
         }
     }
 
@@ -137,16 +160,22 @@ impl Keyring {
         self.new_secret().map(|_| Self { is_fallback: true, ..self.clone() })
     }
 
-    /// Returns the keys that an incoming connection may use. `has_secret` is true if the peer
-    /// claims to have the cluster secret.
-    pub fn incoming_keys(&self, has_secret: bool) -> Vec<HandshakeKey> {
+    /// Returns the keys that an incoming connection may use, if it claims a key of this `kind`.
+    pub fn incoming_keys(&self, kind: KeyKind) -> Vec<HandshakeKey> {
         let state = self.state.read();
-        if has_secret {
-            state.new.iter().chain(&state.current).cloned().collect()
-        } else if state.configured {
-            Vec::new()
-        } else {
-            vec![state.well_known_key()]
+        let secrets = state.new.iter().chain(&state.current).cloned();
+        match kind {
+            KeyKind::Cluster => secrets.collect(),
+            KeyKind::Invitation(id) => {
+                let derive = |key: HandshakeKey| HandshakeKey {
+                    secret: id.handshake_secret(&key.secret),
+                    kind,
+                    revoked: key.revoked,
+                };
+                secrets.map(derive).collect()
+            }
+            KeyKind::WellKnown if state.configured => Vec::new(),
+            KeyKind::WellKnown => vec![state.well_known_key()],
         }
     }
 
@@ -209,13 +238,13 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (keyring, file) = generated(dir.path());
         let old = keyring.outgoing_key();
-        let anonymous = keyring.incoming_keys(false).remove(0);
+        let anonymous = keyring.incoming_keys(KeyKind::WellKnown).remove(0);
         fs::write(new_secret_file(&file), NEW).unwrap();
         assert!(!keyring.reload(&file).unwrap());
         let new = keyring.outgoing_key();
         assert_ne!(new.secret, old.secret);
         assert_eq!(keyring.fallback().unwrap().outgoing_key().secret, old.secret);
-        assert_eq!(keyring.incoming_keys(true).len(), 2);
+        assert_eq!(keyring.incoming_keys(KeyKind::Cluster).len(), 2);
         assert!(!old.revoked.is_cancelled());
 
         fs::rename(new_secret_file(&file), &file).unwrap();
@@ -224,8 +253,10 @@ mod tests {
         assert!(old.revoked.is_cancelled() && anonymous.revoked.is_cancelled());
         assert!(!new.revoked.is_cancelled());
         assert_eq!(keyring.secret(), Some(new.secret));
-        assert_eq!(keyring.incoming_keys(true).len(), 1);
-        assert!(keyring.incoming_keys(false).is_empty() && keyring.fallback().is_none());
+        assert_eq!(keyring.incoming_keys(KeyKind::Cluster).len(), 1);
+        assert!(
+            keyring.incoming_keys(KeyKind::WellKnown).is_empty() && keyring.fallback().is_none()
+        );
     }
 
     #[test]

@@ -5,11 +5,13 @@
 //! - `certificates`, `issue`: reading and issuing certificates.
 //! - `tls`, `verify`, `roots`, `tls_errors`: TLS configuration, verification and error messages.
 //! - `secret`: the shared cluster secret and its Noise handshake.
+//! - `invitation`: the key with which a new node gets the secret, once.
 //! - `keyring`: the secrets that a node accepts, and their replacement.
 //! - `watermark_key`: the watermark key.
 
 pub mod access;
 pub mod certificates;
+mod invitation;
 pub mod issue;
 mod keyring;
 pub mod roots;
@@ -24,7 +26,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 pub use certificates::CertInfo;
-pub use keyring::{HandshakeKey, Keyring};
+pub use invitation::{Invitation, InvitationId, InvitationTerms};
+pub use keyring::{HandshakeKey, KeyKind, Keyring};
 pub use roots::RootCerts;
 pub use secret::{ClusterSecret, SecretText};
 pub use tls::{Tls, TlsFiles};

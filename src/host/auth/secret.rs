@@ -22,7 +22,7 @@ use crate::clock;
 
 /// Shorter secrets are rejected, because they could be guessed.
 pub const SECRET_BYTES_MIN: usize = 16;
-/// The minimum length of a secret that replaces another one.
+/// The minimum length of a secret that replaces another one. Any shorter one gets a warning.
 const LINE_BYTES_MIN: usize = 32;
 const PATTERN: &str = "Noise_NNpsk0_25519_ChaChaPoly_SHA256";
 /// Both sides must use the same prologue. Change the number when the protocol changes: old and new
@@ -46,12 +46,12 @@ impl PartialEq for ClusterSecret {
 }
 
 impl ClusterSecret {
-    /// Reads the secret from `file`, trimming whitespace. Also returns a warning if other users can
-    /// read the file.
+    /// Reads the secret from `file`, trimming whitespace. Also returns warnings if the secret is
+    /// short, or if other users can read the file.
     ///
     /// # Errors
     /// The file cannot be read, or the secret is shorter than [`SECRET_BYTES_MIN`].
-    pub fn read(file: &Path) -> Result<(Self, Option<String>), CredentialError> {
+    pub fn read(file: &Path) -> Result<(Self, Vec<String>), CredentialError> {
         let bytes = super::read(file)?;
         let secret = Self::from_bytes(bytes.trim_ascii()).ok_or_else(|| {
             let length = bytes.trim_ascii().len();
@@ -62,7 +62,16 @@ impl ClusterSecret {
             );
             CredentialError::unusable(file, cause)
         })?;
-        Ok((secret, super::permission_warning(file)))
+        let mut warnings = Vec::from_iter(super::permission_warning(file));
+        if bytes.trim_ascii().len() < LINE_BYTES_MIN {
+            warnings.push(format!(
+                "the cluster secret in {} is short, and whoever sees one handshake can test guesses \
+                 offline. Replace it on all nodes with the output of `openssl rand -hex 32`; see \
+                 \"Revoke a node\" in SECURITY.md",
+                file.display()
+            ));
+        }
+        Ok((secret, warnings))
     }
 
     /// Reads a secret that an operator wrote to replace another one. It must be one word, so that
@@ -168,6 +177,17 @@ impl SecretText {
         })
     }
 
+    /// Like [`Self::read`], but also reads the line with which an operator has replaced the secret.
+    ///
+    /// # Errors
+    /// The file cannot be read, or is corrupt.
+    pub fn read_current(file: &Path) -> Result<Self, CredentialError> {
+        if ClusterSecret::read_line(file).is_err() {
+            return Self::read(file);
+        }
+        Ok(Self(String::from_utf8_lossy(super::read(file)?.trim_ascii()).into_owned()))
+    }
+
     /// Writes the file again if it is missing, or if one of its two copies of the secret is corrupt.
     ///
     /// # Errors
@@ -189,7 +209,11 @@ impl SecretText {
     }
 
     /// Returns the file contents: two checksummed copies of the secret, in separate disk sectors.
+    /// An operator's secret that has another length than a generated one stays a plain line.
     pub fn to_file(&self) -> Vec<u8> {
+        if self.0.len() != GENERATED_BYTES {
+            return format!("{}\n", self.0).into_bytes();
+        }
         let line = format!("{} {}\n", self.0, checksum(&self.0));
         format!("{line:padded$}\n{line}", padded = SECTOR_BYTES - 1).into_bytes()
     }
@@ -200,8 +224,10 @@ impl SecretText {
     }
 }
 
-/// Length of a line in `cluster.secret`: two UUIDs in hex, a space, a CRC-32 in hex, a newline.
-const LINE_BYTES: usize = 32 + 32 + 1 + 8 + 1;
+/// Length of a generated secret: two UUIDs in hex.
+const GENERATED_BYTES: usize = 32 + 32;
+/// Length of a line in `cluster.secret`: the secret, a space, a CRC-32 in hex, a newline.
+const LINE_BYTES: usize = GENERATED_BYTES + 1 + 8 + 1;
 /// The distance between the two copies in `cluster.secret`.
 const SECTOR_BYTES: usize = 4096;
 
@@ -281,6 +307,26 @@ impl NoiseCipher {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn short_secret_gets_a_warning() {
+        for (length, warnings) in [(LINE_BYTES_MIN - 1, 1), (LINE_BYTES_MIN, 0)] {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(&file, "x".repeat(length) + "\n").unwrap();
+            assert_eq!(ClusterSecret::read(file.path()).unwrap().1.len(), warnings);
+        }
+    }
+
+    #[test]
+    fn invited_node_saves_the_same_secret_also_after_a_replacement() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for secret in [SecretText::generate(), "x".repeat(44).into(), "y".repeat(64).into()] {
+            for bytes in [format!("{}\n", secret.expose()).into_bytes(), secret.to_file()] {
+                std::fs::write(&file, bytes).unwrap();
+                assert_eq!(SecretText::read_current(file.path()).unwrap(), secret);
+            }
+        }
+    }
 
     fn secret(text: &str) -> ClusterSecret {
         ClusterSecret::from_bytes(text.as_bytes()).unwrap()

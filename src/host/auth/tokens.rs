@@ -1,16 +1,18 @@
 //! Parses the operator's tokens file. Each line is `ROLE NAME TOKEN`; lines that begin with `#` are
-//! comments.
+//! comments. In place of a token, a line may have its hash: see [`hash_token`].
 
 use std::collections::BTreeSet;
 use std::io;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
 use stegcluster_api::ident::TokenName;
 use stegcluster_api::limits::{TOKEN_BYTES_MAX, TOKEN_BYTES_MIN, TOKENS_MAX};
-use stegcluster_types::display_as_json;
+use stegcluster_types::{Digest, display_as_json};
 use subtle::{ConditionallySelectable as _, ConstantTimeEq as _};
+
+/// Begins the hash of a token. No token has a colon.
+const HASH_PREFIX: &str = "sha256:";
 
 /// The rights of a token. Each role includes the roles before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -56,6 +58,8 @@ pub enum TokensError {
          -._~+/= (RFC 6750); openssl rand -hex 32 makes one"
     )]
     InvalidToken { line: usize },
+    #[error("line {line}: the hash of a token is {HASH_PREFIX} and 64 hex digits")]
+    InvalidHash { line: usize },
     #[error("line {line}: a name has 1 to 64 letters, digits and -_.")]
     InvalidName { line: usize },
     #[error("line {line}: this name or this token was given before")]
@@ -102,10 +106,11 @@ impl FromStr for TokenTable {
                 "admin" => Role::Admin,
                 _ => return Err(TokensError::UnknownRole { line }),
             };
-            if !is_token(token) {
-                return Err(TokensError::InvalidToken { line });
-            }
-            let digest: [u8; 32] = Sha256::digest(token.as_bytes()).into();
+            let Digest(digest) = match token.strip_prefix(HASH_PREFIX) {
+                Some(hex) => hex.parse().map_err(|_| TokensError::InvalidHash { line })?,
+                None if is_token(token) => Digest::sha256(token.as_bytes()),
+                None => return Err(TokensError::InvalidToken { line }),
+            };
             let known = tokens.entries.iter().any(|(known, _)| *known == digest);
             let name: TokenName = name.parse().map_err(|_| TokensError::InvalidName { line })?;
             if !names.insert(name.clone()) || known {
@@ -121,6 +126,11 @@ impl FromStr for TokenTable {
     }
 }
 
+/// Returns what a tokens file may have in place of `token`: `sha256:` and its SHA-256 in hex.
+pub fn hash_token(token: &str) -> String {
+    format!("{HASH_PREFIX}{}", Digest::sha256(token.as_bytes()))
+}
+
 /// Returns whether `text` is a `b64token` (RFC 6750, section 2.1) that is long enough to be hard to
 /// guess.
 pub fn is_token(text: &str) -> bool {
@@ -132,13 +142,22 @@ pub fn is_token(text: &str) -> bool {
 mod tests {
     use super::*;
 
+    #[test]
+    fn hash_admits_its_token_and_is_no_token_itself() {
+        let token = "t".repeat(TOKEN_BYTES_MIN);
+        let hash = hash_token(&token);
+        let table: TokenTable = format!("read anna {hash}").parse().unwrap();
+        assert!(table.authenticate(&Digest::sha256(token.as_bytes()).0).is_some());
+        assert!(table.authenticate(&Digest::sha256(hash.as_bytes()).0).is_none());
+        let error = "read anna sha256:abc".parse::<TokenTable>().unwrap_err();
+        assert!(matches!(error, TokensError::InvalidHash { line: 1 }));
+    }
+
     const A: &str = "aaaaaaaaaaaaaaaa";
     const B: &str = "bbbbbbbbbbbbbbbb";
 
     fn role(tokens: &TokenTable, token: &str) -> Option<Role> {
-        tokens
-            .authenticate(&Sha256::digest(token.as_bytes()).into())
-            .map(|principal| principal.role)
+        tokens.authenticate(&Digest::sha256(token.as_bytes()).0).map(|principal| principal.role)
     }
 
     #[test]

@@ -103,27 +103,37 @@ impl<'a> LayerMerger<'a> {
         self.integer(key, default, 1..=limits::TIMING_MS_MAX)
     }
 
-    /// Parses an optional path, without opening it.
-    pub fn path(&mut self, key: &'static str) -> Result<Option<PathBuf>> {
+    /// Parses a setting that has no default.
+    pub fn optional<T>(
+        &mut self,
+        key: &'static str,
+        parse: impl Fn(&str) -> Result<T, String>,
+    ) -> Result<Option<T>> {
         if self.lookup(key).is_none() {
             self.record(key, "", Source::Default);
             return Ok(None);
         }
-        self.get(key, "", |text| match text {
+        self.get(key, "", parse).map(Some)
+    }
+
+    /// Parses an optional path, without opening it.
+    pub fn path(&mut self, key: &'static str) -> Result<Option<PathBuf>> {
+        self.optional(key, |text| match text {
             "" => Err("must name a file".to_owned()),
-            text => Ok(Some(PathBuf::from(text))),
+            text => Ok(PathBuf::from(text)),
         })
     }
 
-    /// Fails with `cause` unless `condition` holds. `involved` lists the keys that the condition
-    /// depends on. The error points at the first of them that the user set.
+    /// Fails with [`Self::error`] unless `condition` holds.
     pub fn require(&self, condition: bool, cause: String, involved: &[&str]) -> Result<()> {
-        if condition {
-            return Ok(());
-        }
+        if condition { Ok(()) } else { Err(self.error(cause, involved)) }
+    }
+
+    /// Returns an error that points at the first of the `involved` keys that the user has set.
+    pub fn error(&self, cause: String, involved: &[&str]) -> ConfigError {
         let set = involved.iter().find_map(|key| Some((*key, self.lookup(key)?.source.clone())));
-        let (field, at) = set.unwrap_or(("timings", Source::Default));
-        Err(ConfigError::Value { at, field: field.to_owned(), cause })
+        let (field, at) = set.unwrap_or(("settings", Source::Default));
+        ConfigError::Value { at, field: field.to_owned(), cause }
     }
 
     /// Returns the recorded values, in the order of [`SETTINGS`].

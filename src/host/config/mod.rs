@@ -2,9 +2,10 @@
 //! `cluster.yaml`, defaults.
 //!
 //! Start at [`ServeConfig`], then [`resolve::resolve`]. `raw` reads each source into a layer of
-//! strings, and `merge` applies the precedence. `nodes`, `timings` and `security` validate their
-//! settings. `phase1` translates the files of the old system.
+//! strings, and `merge` applies the precedence. `nodes`, `join`, `timings` and `security` validate
+//! their settings. `phase1` translates the files of the old system.
 
+pub mod join;
 mod merge;
 pub mod nodes;
 mod phase1;
@@ -20,8 +21,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use itertools::Itertools as _;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
+pub use join::JoinConfig;
 pub use security::SecurityConfig;
 pub use timings::{TimingPreset, Timings};
 
@@ -43,8 +45,11 @@ pub struct ServeConfig {
     pub advertise: String,
     /// The advertised `HOST:PORT` of the Raft port.
     pub raft_advertise: String,
-    /// The other configured nodes, sorted by name. Empty for a cluster of one node.
+    /// The other configured nodes, sorted by name. Empty without a node list.
     pub peers: Vec<PeerConfig>,
+    /// How a node without a node list finds its cluster. `None` for a node that stays alone.
+    #[serde(skip)]
+    pub join: Option<JoinConfig>,
     pub data_dir: PathBuf,
     /// The default cover image. `None` selects the built-in photo.
     pub cover: Option<PathBuf>,
@@ -52,11 +57,13 @@ pub struct ServeConfig {
     pub solo_after: Option<Duration>,
     /// Restart the node after a crash.
     pub supervise: bool,
+    /// Without tokens, serve records and watermarks to every address.
+    pub open: bool,
     /// Accept admin requests (`/admin/...`) from other machines too.
     pub remote_admin: bool,
     /// The URL under which a reverse proxy serves this node.
     pub public_url: Option<String>,
-    /// The file with client tokens and roles. If `None`, non-admin requests need no authentication.
+    /// The file with client tokens and roles. If `None`, a client's address decides its rights.
     pub tokens: Option<PathBuf>,
     /// How nodes authenticate each other, and whether core dumps are allowed.
     pub security: SecurityConfig,
@@ -85,6 +92,17 @@ impl ServeConfig {
         (self.memory_mib - limits::MEMORY_RESERVED_MIB - self.cover_cache_mib) << 20
     }
 
+    /// Returns true if this node talks to other nodes.
+    pub fn has_raft_port(&self) -> bool {
+        !self.peers.is_empty() || self.join.is_some()
+    }
+
+    /// Returns the addresses at which this node expects other nodes before its ledger names any.
+    pub fn contacts(&self) -> impl Iterator<Item = Contact> {
+        let peers = self.peers.iter().map(Contact::from);
+        peers.chain(self.join.iter().flat_map(|join| join.contacts.clone()))
+    }
+
     /// Returns the name, client address and Raft address of every configured node, sorted by name.
     pub fn nodes(&self) -> impl Iterator<Item = (&NodeName, &String, &String)> {
         let peers = self.peers.iter().map(|peer| (&peer.name, &peer.http_addr, &peer.raft_addr));
@@ -93,15 +111,17 @@ impl ServeConfig {
 
     /// Returns the settings that must be equal on all nodes of a cluster, so that `doctor` can
     /// compare them. `nodes` lists every configured node with both addresses, as
-    /// `NAME=CLIENT/RAFT`.
+    /// `NAME=CLIENT/RAFT`. A node that has joined by invitation has no such list.
     pub fn shared_settings(&self) -> BTreeMap<String, String> {
         let nodes = self.nodes().map(|(name, client, raft)| format!("{name}={client}/{raft}"));
         let mut settings = BTreeMap::from([
             (raw::key::CLUSTER.to_owned(), self.cluster_name.clone()),
             (raw::key::SOLO_AFTER.to_owned(), merge::format_solo_after(self.solo_after)),
-            ("nodes".to_owned(), nodes.sorted().join(",")),
             ("peer_auth".to_owned(), self.security.peer_auth().to_owned()),
         ]);
+        if self.join.is_none() {
+            settings.insert("nodes".to_owned(), nodes.sorted().join(","));
+        }
         let groups = [
             ("timings", serde_json::to_value(self.timings)),
             ("snapshots", serde_json::to_value(self.snapshots)),
@@ -124,6 +144,30 @@ pub struct PeerConfig {
     pub http_addr: String,
     /// `HOST:PORT` of the peer's Raft port.
     pub raft_addr: String,
+}
+
+impl PeerConfig {
+    /// Returns true if the Raft address is the one that follows from the client address.
+    pub fn has_default_raft_addr(&self) -> bool {
+        nodes::parse_addrs(&self.http_addr, None)
+            .is_ok_and(|(_, raft)| raft.to_string() == self.raft_addr)
+    }
+}
+
+/// The addresses at which another node may run, each as `HOST:PORT`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Contact {
+    /// `None` for the address in `--join`, which may be that of any member.
+    pub name: Option<NodeName>,
+    pub http_addr: String,
+    pub raft_addr: String,
+}
+
+impl From<&PeerConfig> for Contact {
+    fn from(peer: &PeerConfig) -> Self {
+        let PeerConfig { name, http_addr, raft_addr } = peer.clone();
+        Self { name: Some(name), http_addr, raft_addr }
+    }
 }
 
 /// Settings for snapshots and log compaction.

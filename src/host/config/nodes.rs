@@ -3,18 +3,25 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::str::FromStr;
 
 use stegcluster_api::ident::NodeName;
+use stegcluster_api::machine::wrong_id;
 
 use super::PeerConfig;
 use super::source::{ConfigError, Result, Source, SourcedValue};
+use crate::net::lookup::lookup;
+use crate::net::own_address::are_own;
 
 /// The default Raft port is the client port minus this number: 8081 gives 5001.
 pub const RAFT_PORT_OFFSET: u16 = 3080;
 
-const LISTEN_DEFAULT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8081);
+/// The client port of an address that names none.
+pub const PORT_DEFAULT: u16 = 8081;
+const RAFT_PORT_DEFAULT: u16 = PORT_DEFAULT - RAFT_PORT_OFFSET;
+
+const LISTEN_DEFAULT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), PORT_DEFAULT);
 
 /// Debian and Ubuntu map the machine's own name to this address in `/etc/hosts`.
 const HOSTNAME_LOOPBACK: Ipv4Addr = Ipv4Addr::new(127, 0, 1, 1);
@@ -23,9 +30,9 @@ const HOSTNAME_LOOPBACK: Ipv4Addr = Ipv4Addr::new(127, 0, 1, 1);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeEntry {
     pub name: String,
-    /// `HOST:PORT` of the client port.
+    /// `HOST[:PORT]` of the client port.
     pub address: String,
-    /// The Raft port, as `HOST:PORT` or only `PORT`.
+    /// The Raft port, as `HOST:PORT`, `HOST` or `PORT`.
     pub raft: Option<String>,
     pub source: Source,
 }
@@ -45,7 +52,7 @@ impl FromStr for Endpoint {
         if text.contains("://") {
             return Err(format!("{text:?} is a URL; write only HOST:PORT, without http://"));
         }
-        let invalid = || format!("{text:?} is not HOST:PORT, such as 127.0.0.1:8081");
+        let invalid = || format!("{text:?} is not HOST or HOST:PORT, such as 10.0.0.1:8081");
         let (host, port) = text.rsplit_once(':').ok_or_else(invalid)?;
         let port = port.parse().map_err(|_| invalid())?;
         let host = match host.strip_prefix('[').and_then(|inner| inner.strip_suffix(']')) {
@@ -74,15 +81,32 @@ impl fmt::Display for Endpoint {
 }
 
 impl Endpoint {
+    /// Parses `HOST:PORT`, or a `HOST` whose port is `default_port`.
+    ///
+    /// # Errors
+    /// What is wrong with `text`.
+    pub fn parse_or(text: &str, default_port: u16) -> Result<Self, String> {
+        text.parse().or_else(|error| {
+            if let Ok(ip) = text.parse::<IpAddr>() {
+                return Ok(SocketAddr::new(ip, default_port).into());
+            }
+            // Such a text is a port or a mistyped address, and no name.
+            if text.chars().all(|c| c.is_ascii_digit() || c == '.') {
+                return Err(error);
+            }
+            format!("{text}:{default_port}").parse().map_err(|_| error)
+        })
+    }
+
     /// Returns the host as an IP address, if it is one. `localhost` counts as 127.0.0.1.
-    fn ip(&self) -> Option<IpAddr> {
+    pub(super) fn ip(&self) -> Option<IpAddr> {
         match self.host.as_str() {
             "localhost" => Some(IpAddr::V4(Ipv4Addr::LOCALHOST)),
             host => host.parse().ok(),
         }
     }
 
-    fn is_loopback(&self) -> bool {
+    pub(super) fn is_loopback(&self) -> bool {
         self.ip().is_some_and(|ip| ip.is_loopback())
     }
 
@@ -92,7 +116,7 @@ impl Endpoint {
             return Ok(SocketAddr::new(ip, self.port));
         }
         let failed = |cause| format!("the DNS lookup of {:?} failed: {cause}", self.host);
-        let addrs = (self.host.as_str(), self.port).to_socket_addrs().map_err(failed)?;
+        let addrs = lookup(&self.to_string()).map_err(failed)?.into_iter();
         let best = addrs.min_by_key(|address| (!can_bind(address.ip()), address.is_ipv6()));
         best.ok_or_else(|| format!("host {:?} has no address", self.host))
     }
@@ -122,21 +146,18 @@ impl From<SocketAddr> for Endpoint {
     }
 }
 
-/// Splits `NAME=HOST:PORT[/RAFT_PORT],...`.
+/// Splits `NAME=HOST[:PORT][/RAFT_PORT],...`.
 pub(super) fn parse_peers(text: &str, at: &Source) -> Result<Vec<NodeEntry>> {
     let mut nodes = Vec::new();
     for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
         let Some((name, address)) = part.split_once('=') else {
             let cause = format!(
-                "{part:?} is not NAME=HOST:PORT[/RAFT_PORT]; write, for instance, n1=10.0.0.1:8081,n2=10.0.0.2:8081"
+                "{part:?} is not NAME=HOST[:PORT][/RAFT_PORT]; write, for instance, n1=10.0.0.1,n2=10.0.0.2"
             );
             return Err(ConfigError::Nodes { at: at.clone(), cause });
         };
-        let (address, raft) = match address.split_once('/') {
-            // Do not split a URL, so that the error message can show it.
-            Some((address, raft)) if !raft.starts_with('/') => (address, Some(raft.to_owned())),
-            _ => (address, None),
-        };
+        let (address, raft) = split_raft(address);
+        let raft = raft.map(str::to_owned);
         let name = name.trim().to_owned();
         let address = address.trim().to_owned();
         nodes.push(NodeEntry { name, address, raft, source: at.clone() });
@@ -146,6 +167,36 @@ pub(super) fn parse_peers(text: &str, at: &Source) -> Result<Vec<NodeEntry>> {
         return Err(ConfigError::Nodes { at: at.clone(), cause });
     }
     Ok(nodes)
+}
+
+/// Splits `ADDRESS[/RAFT]`.
+pub(super) fn split_raft(text: &str) -> (&str, Option<&str>) {
+    match text.split_once('/') {
+        // Do not split a URL, so that the error message can show it.
+        Some((address, raft)) if !raft.starts_with('/') => (address, Some(raft)),
+        _ => (text, None),
+    }
+}
+
+/// Parses the value of `--peers` into all of its nodes, sorted by name.
+///
+/// # Errors
+/// An entry is invalid, or two have the same name or address.
+pub fn parse_node_list(text: &str) -> Result<Vec<PeerConfig>> {
+    let source = Source::Flag("--peers".to_owned());
+    let value = parse_peers(text, &source)?;
+    let nodes = read_nodes(Some(&SourcedValue { value, source }))?;
+    check_unique_addresses(nodes.iter(), None)?;
+    Ok(to_peers(nodes))
+}
+
+fn to_peers(nodes: NodeMap) -> Vec<PeerConfig> {
+    let peer = |(name, node): (NodeName, NodeAddrs)| PeerConfig {
+        name,
+        http_addr: node.http.to_string(),
+        raft_addr: node.raft.to_string(),
+    };
+    nodes.into_iter().map(peer).collect()
 }
 
 /// A node's client and Raft addresses.
@@ -182,7 +233,9 @@ pub(super) fn resolve_topology(
     let mut known = read_nodes(nodes)?;
     let own = known.remove(id);
     let listen = match (listen, &own) {
-        (Some(raw), _) => parse_listen(raw, "listen", own.as_ref().map(|own| &own.http))?,
+        (Some(raw), _) => {
+            parse_listen(raw, "listen", own.as_ref().map(|own| &own.http), PORT_DEFAULT)?
+        }
         (None, Some(own)) => {
             SourcedValue { value: own.http.listen_addr(), source: own_entry(id, own) }
         }
@@ -193,7 +246,10 @@ pub(super) fn resolve_topology(
         None => advertise_listen(id, &listen, &known)?,
     };
     let raft_listen = match (raft_listen, &own) {
-        (Some(raw), _) => parse_listen(raw, "raft_listen", own.as_ref().map(|own| &own.raft))?,
+        (Some(raw), _) => {
+            let port = default_raft_port(listen.value.port()).unwrap_or(RAFT_PORT_DEFAULT);
+            parse_listen(raw, "raft_listen", own.as_ref().map(|own| &own.raft), port)?
+        }
         (None, Some(own)) => {
             let mut value = own.raft.listen_addr();
             // If both ports advertise the same host, bind the Raft port to the --listen interface
@@ -228,22 +284,16 @@ pub(super) fn resolve_topology(
         return Err(ConfigError::Value { at, field: "raft_listen".to_owned(), cause });
     }
     let this = NodeAddrs { http: advertise.value, raft: raft_advertise, source: advertise.source };
-    check_unique_addresses(id, &this, &known)?;
+    // A duplicate address is reported at its second use. Check this node last, so that the error
+    // points at its flags instead of the node list.
+    check_unique_addresses(known.iter().chain([(id, &this)]), Some(id))?;
     let warnings = warnings(&known, &this.raft, &raft_listen);
-    let peers = known
-        .into_iter()
-        .map(|(name, node)| PeerConfig {
-            name,
-            http_addr: node.http.to_string(),
-            raft_addr: node.raft.to_string(),
-        })
-        .collect();
     Ok(Topology {
         listen,
         raft_listen,
         advertise: this.http.to_string(),
         raft_advertise: this.raft.to_string(),
-        peers,
+        peers: to_peers(known),
         warnings,
     })
 }
@@ -265,15 +315,7 @@ fn read_nodes(nodes: Option<&SourcedValue<Vec<NodeEntry>>>) -> Result<NodeMap> {
         let name = name.map_err(|cause| ConfigError::Nodes { at: at.clone(), cause })?;
         let field = format!("node {name}");
         let invalid = |cause| ConfigError::Value { at: at.clone(), field: field.clone(), cause };
-        let http: Endpoint = entry.address.parse().map_err(invalid)?;
-        if http.port == 0 {
-            return Err(invalid("its port must be a fixed one, not 0".to_owned()));
-        }
-        if http.ip().is_some_and(|ip| ip.is_unspecified()) {
-            let cause = format!("{http} is not an address that other machines can connect to");
-            return Err(invalid(cause));
-        }
-        let raft = raft_endpoint(&http, entry.raft.as_deref()).map_err(invalid)?;
+        let (http, raft) = parse_addrs(&entry.address, entry.raft.as_deref()).map_err(invalid)?;
         let node = NodeAddrs { http, raft, source: at.clone() };
         if known.insert(name.clone(), node).is_some() {
             let cause = format!("node {name} is listed twice");
@@ -283,17 +325,31 @@ fn read_nodes(nodes: Option<&SourcedValue<Vec<NodeEntry>>>) -> Result<NodeMap> {
     Ok(known)
 }
 
-/// Returns a node's Raft address. The host and port default to values derived from `http`.
-fn raft_endpoint(http: &Endpoint, raft: Option<&str>) -> Result<Endpoint, String> {
-    let port = match raft {
-        None => default_raft_port(http.port)?,
-        Some(text) if text.contains(':') => return text.parse(),
-        Some(text) => match text.trim().parse() {
+/// Parses the client address and the Raft address at which other machines reach a node. The host
+/// and port for Raft default to values derived from the client address.
+pub(super) fn parse_addrs(
+    address: &str,
+    raft: Option<&str>,
+) -> Result<(Endpoint, Endpoint), String> {
+    let http = Endpoint::parse_or(address, PORT_DEFAULT)?;
+    if http.port == 0 {
+        return Err("its port must be a fixed one, not 0".to_owned());
+    }
+    if http.ip().is_some_and(|ip| ip.is_unspecified()) {
+        return Err(format!("{http} is not an address that other machines can connect to"));
+    }
+    let on_same_host = |port| Endpoint { host: http.host.clone(), port };
+    let raft = match raft.map(str::trim) {
+        None => on_same_host(default_raft_port(http.port)?),
+        Some(text) if text.chars().all(|c| c.is_ascii_digit()) => match text.parse() {
             Ok(0) | Err(_) => return Err(format!("{text:?} is not a Raft port, 1 to 65535")),
-            Ok(port) => port,
+            Ok(port) => on_same_host(port),
         },
+        Some(text) => {
+            Endpoint::parse_or(text, default_raft_port(http.port).unwrap_or(RAFT_PORT_DEFAULT))?
+        }
     };
-    Ok(Endpoint { host: http.host.clone(), port })
+    Ok((http, raft))
 }
 
 /// Returns the default Raft port for a client port. Port 0 (ephemeral) maps to 0.
@@ -308,13 +364,16 @@ fn default_raft_port(client: u16) -> Result<u16, String> {
     }
 }
 
-/// Parses and resolves a listen address. `listed` is this port's address in the node list.
+/// Parses and resolves a listen address. `listed` is this port's address in the node list. Without
+/// a port, the address has that of `listed`, or else `default_port`.
 fn parse_listen(
     raw: &SourcedValue<String>,
     field: &str,
     listed: Option<&Endpoint>,
+    default_port: u16,
 ) -> Result<SourcedValue<SocketAddr>> {
-    let bound = raw.value.parse::<Endpoint>().and_then(|endpoint| {
+    let port = listed.map_or(default_port, |listed| listed.port);
+    let bound = Endpoint::parse_or(&raw.value, port).and_then(|endpoint| {
         let address = endpoint.resolve()?;
         // Debian resolves the host's own name to 127.0.1.1, which peers cannot reach. Listen on all
         // interfaces instead.
@@ -337,6 +396,13 @@ fn advertise_listen(
 ) -> Result<SourcedValue<Endpoint>> {
     let address = listen.value;
     let reject = |reason: &str| {
+        let is_here = |node: &NodeAddrs| {
+            !node.http.is_loopback() && lookup(&node.http.to_string()).is_ok_and(|it| are_own(&it))
+        };
+        if let Some((name, node)) = peers.iter().find(|(_, node)| is_here(node)) {
+            let cause = format!("{id} is not in the list, and {}", wrong_id(name));
+            return Err(ConfigError::Nodes { at: node.source.clone(), cause });
+        }
         let cause = format!(
             "{reason}; add this node to the node list ({id}=HOST:{}), or --listen on the address that the others connect to",
             address.port()
@@ -366,17 +432,19 @@ fn advertise_listen(
     Ok(SourcedValue { value: address.into(), source })
 }
 
-fn check_unique_addresses(id: &NodeName, this: &NodeAddrs, peers: &NodeMap) -> Result<()> {
+/// Rejects an address that `nodes` have twice. `id` is the name of this node, if it is among them.
+fn check_unique_addresses<'a>(
+    nodes: impl Iterator<Item = (&'a NodeName, &'a NodeAddrs)>,
+    id: Option<&NodeName>,
+) -> Result<()> {
     let mut owners: BTreeMap<&Endpoint, &NodeName> = BTreeMap::new();
-    // A duplicate address is reported at its second use. Check this node last, so that the error
-    // points at its flags instead of the node list.
-    for (name, node) in peers.iter().chain([(id, this)]) {
+    for (name, node) in nodes {
         for endpoint in [&node.http, &node.raft].into_iter().filter(|it| it.port != 0) {
             if let Some(owner) = owners.insert(endpoint, name) {
                 let cause = format!("nodes {owner} and {name} have the same address {endpoint}");
-                let cause = match (owner == name, name == id) {
+                let cause = match (owner == name, Some(name) == id) {
                     (true, _) => format!("node {name} has {endpoint} for clients and for Raft"),
-                    (false, true) => format!("{cause}; is this node really {id}? see --id"),
+                    (false, true) => format!("{cause}; is this node really {name}? see --id"),
                     (false, false) => cause,
                 };
                 return Err(ConfigError::Nodes { at: node.source.clone(), cause });
@@ -551,9 +619,22 @@ mod tests {
     }
 
     #[test]
+    fn ports_are_optional() {
+        let topology = resolve("n1", "n1=10.0.0.1,n2=::2/6002,n3=[::3]/h3", "0.0.0.0", "").unwrap();
+        let expected = "0.0.0.0:8081 0.0.0.0:5001 10.0.0.1:8081 10.0.0.1:5001 \
+                        n2=[::2]:8081/[::2]:6002 n3=[::3]:8081/h3:5001";
+        assert_eq!(format(&topology), expected);
+        let topology = resolve("n1", "n1=10.0.0.1:9000", "0.0.0.0", "0.0.0.0").unwrap();
+        assert_eq!(format(&topology), "0.0.0.0:9000 0.0.0.0:5920 10.0.0.1:9000 10.0.0.1:5920");
+        for typo in ["n1=8081", "n1=10.0.0", "n1=10.0.0.1:", "n1=10.0.0.1:x"] {
+            assert!(resolve("n1", typo, "", "").is_err(), "{typo}");
+        }
+    }
+
+    #[test]
     fn address_errors_suggest_a_fix() {
         let table = [
-            ("n1", "n2:8082", "", "--peers: \"n2:8082\" is not NAME=HOST:PORT[/RAFT_PORT]"),
+            ("n1", "n2:8082", "", "--peers: \"n2:8082\" is not NAME=HOST[:PORT][/RAFT_PORT]"),
             ("n1", ",", "", "--peers: names no node; leave it out for a cluster of one"),
             ("n1", "n1=http://a:1", "", "--peers: node n1: \"http://a:1\" is a URL"),
             ("n1", "n1=a:8081,n1=b:8081", "", "--peers: node n1 is listed twice"),
@@ -584,7 +665,7 @@ mod tests {
             ("n3", "n1=a:8081", "", "add this node to the node list (n3=HOST:8081)"),
             ("n3", "n1=a:8081", "0.0.0.0:8083", "cannot connect to 0.0.0.0:8083; add this node"),
             ("n3", "n1=127.0.0.1:8081", "127.0.0.1:0", "an ephemeral port"),
-            ("n1", "", "8081", "--listen: listen: \"8081\" is not HOST:PORT"),
+            ("n1", "", "8081", "--listen: listen: \"8081\" is not HOST or HOST:PORT"),
             ("n1", "", "127.0.0.1:80", "--listen: listen: the default Raft port, 80 - 3080"),
         ];
         for (id, peers, listen, expected) in table {

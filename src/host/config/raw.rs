@@ -45,23 +45,27 @@ macro_rules! settings {
 settings! {
     CLUSTER = "cluster": "The cluster's display name.";
     ID = "id": "This node's name.";
-    LISTEN = "listen": "HOST:PORT where clients connect.";
-    RAFT_LISTEN = "raft_listen": "HOST:PORT where the other nodes connect.";
+    LISTEN = "listen": "HOST[:PORT] where clients connect.";
+    RAFT_LISTEN = "raft_listen": "HOST[:PORT] where the other nodes connect.";
     NODES = "nodes": "All nodes of the cluster and their addresses.";
+    INIT = "init": "Begin a cluster that other machines join by invitation: true or false.";
+    JOIN = "join": "HOST[:PORT] of any member, for a node without a node list.";
+    INVITATION = "invitation": "The invitation with which a new node joins, from `stegcluster members invite`.";
     DATA_DIR = "data_dir": "This node's data directory. {id} stands for the node's name.";
     COVER = "cover": "Default cover image, for requests that include none.";
     SOLO_AFTER = "solo_after": "Time without a quorum before the node enters solo mode, such as 5s, or never.";
     SUPERVISE = "supervise": "Restart the node when it crashes: true or false.";
+    OPEN = "open": "Without tokens, serve records, mark and trace to every address, not only to local clients and members: true or false.";
     REMOTE_ADMIN = "remote_admin": "Accept admin requests (/admin/...) from other machines: true or false.";
     PUBLIC_URL = "public_url": "URL under which a reverse proxy serves the nodes, such as https://example.com/steg/. The node accepts this host name, and pages from it.";
-    TOKENS = "tokens": "File with the clients' tokens, one ROLE NAME TOKEN per line. Without it, non-admin requests need no authentication.";
+    TOKENS = "tokens": "File with the clients' tokens, one ROLE NAME TOKEN per line. TOKEN may be sha256: and the hash of the token.";
     TLS_DIR = "tls.dir": "Directory with ca.pem, node.pem and node.key, as created by `stegcluster certs`.";
     TLS_CA = "tls.ca": "Certificate of the CA of all nodes, in PEM form. TLS is on if tls.ca, tls.cert and tls.key are set.";
     TLS_CERT = "tls.cert": "This node's certificate, followed by any intermediate certificates.";
     TLS_KEY = "tls.key": "The private key of tls.cert.";
     TLS_CLIENT_CERT = "tls.client_cert": "Certificate for clients, if it differs from tls.cert.";
     TLS_CLIENT_KEY = "tls.client_key": "The private key of tls.client_cert.";
-    SECRET_FILE = "secret_file": "File with a secret of at least 16 bytes, the same on all nodes. Without TLS, nodes authenticate each other by it.";
+    SECRET_FILE = "secret_file": "File with a random secret of 32 bytes or more, the same on all nodes. Without TLS, nodes authenticate each other by it.";
     ALLOW_LESS_PROTECTION = "allow_less_protection": "Start although TLS, secret_file or tokens were set before and are missing now: true or false. Set it for one start only.";
     CORE_DUMPS = "core_dumps": "Allow debuggers and core dumps, which can reveal secrets in memory: true or false.";
     CODEC_THREADS = "codec_threads": "Number of threads that embed and extract.";
@@ -486,7 +490,7 @@ log: {format: json, filter: debug}
             (
                 "cluster: x\nlisten_on: y\n",
                 "c.yaml line 2: unknown key `listen_on`; known here: cluster, id, listen, raft_listen, \
-                 nodes, data_dir, cover, solo_after, supervise, remote_admin, public_url, tokens, tls, secret_file, allow_less_protection, core_dumps, codec_threads, memory_mib, cover_cache_mib, queue_timeout_s, connections_max, connections_per_client_max, log, timings, snapshots",
+                 nodes, init, join, invitation, data_dir, cover, solo_after, supervise, open, remote_admin, public_url, tokens, tls, secret_file, allow_less_protection, core_dumps, codec_threads, memory_mib, cover_cache_mib, queue_timeout_s, connections_max, connections_per_client_max, log, timings, snapshots",
             ),
             (
                 "log:\n  colour: red\n",

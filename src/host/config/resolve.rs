@@ -13,7 +13,7 @@ use super::merge::{LayerMerger, ResolvedValue, format_solo_after, parse_bool};
 use super::nodes::{NodeEntry, Topology, resolve_topology};
 use super::raw::{ConfigError, Layer, key, scalar};
 use super::source::{Result, Source, SourcedValue};
-use super::{ServeConfig, SnapshotConfig, TimingPreset};
+use super::{JoinConfig, ServeConfig, SnapshotConfig, TimingPreset};
 use crate::observe::log::check_filter;
 
 const ID_DEFAULT: &str = "n1";
@@ -87,7 +87,7 @@ impl ResolvedConfig {
 }
 
 /// Formats `text` as a YAML scalar, quoted only if necessary.
-fn quoted(text: &str) -> String {
+pub fn quoted(text: &str) -> String {
     let plain = text.is_empty() || {
         let safe = |c: char| c.is_ascii_alphanumeric() || "-_./:+".contains(c);
         let same = serde_yaml::from_str(text).ok().and_then(|value| scalar(&value));
@@ -125,13 +125,7 @@ pub fn load(
 pub fn resolve(layers: &Layers) -> Result<ResolvedConfig> {
     let layers = [&layers.flags, &layers.environment, &layers.file];
     let mut merge = LayerMerger::new(layers);
-    let id: NodeName =
-        merge.get(key::ID, ID_DEFAULT, |text| text.parse().map_err(|error| format!("{error}")))?;
-    merge.id = id.to_string();
-    let nodes = merge.nodes();
-    check_id(&id, merge.lookup(key::ID), nodes)?;
-    let topology =
-        resolve_topology(&id, nodes, merge.lookup(key::LISTEN), merge.lookup(key::RAFT_LISTEN))?;
+    let NodePlace { id, cluster_name, data_dir, topology, join } = node_place(&mut merge)?;
     let Topology { listen, raft_listen, .. } = topology;
     merge.record(key::LISTEN, listen.value, listen.source);
     merge.record(key::RAFT_LISTEN, raft_listen.value, raft_listen.source);
@@ -150,19 +144,18 @@ pub fn resolve(layers: &Layers) -> Result<ResolvedConfig> {
     let SnapshotConfig { every_entries, keep_entries } = SnapshotConfig::default();
 
     let config = ServeConfig {
-        cluster_name: merge.get(key::CLUSTER, CLUSTER_DEFAULT, cluster_name)?,
+        cluster_name,
         listen: listen.value,
         raft_listen: raft_listen.value,
         advertise: topology.advertise,
         raft_advertise: topology.raft_advertise,
         peers: topology.peers,
-        data_dir: merge.get(key::DATA_DIR, DATA_DIR_DEFAULT, |text| match text {
-            "" => Err("must name a directory".to_owned()),
-            text => Ok(PathBuf::from(text)),
-        })?,
+        join,
+        data_dir,
         cover: merge.path(key::COVER)?,
         solo_after,
         supervise: merge.get(key::SUPERVISE, "false", parse_bool)?,
+        open: merge.get(key::OPEN, "false", parse_bool)?,
         remote_admin: merge.get(key::REMOTE_ADMIN, "false", parse_bool)?,
         public_url: merge.get(key::PUBLIC_URL, "", public_url)?,
         tokens: merge.path(key::TOKENS)?,
@@ -190,8 +183,48 @@ pub fn resolve(layers: &Layers) -> Result<ResolvedConfig> {
     };
     let warnings = layers.iter().flat_map(|layer| layer.warnings.iter().cloned());
     let warnings = warnings.chain(topology.warnings).collect();
-    let nodes_source = nodes.map(|nodes| nodes.source.clone());
+    let nodes_source = merge.nodes().map(|nodes| nodes.source.clone());
     Ok(ResolvedConfig { config, values: merge.into_values(), nodes_source, warnings })
+}
+
+/// Which node this is, and how it finds its cluster.
+struct NodePlace {
+    id: NodeName,
+    cluster_name: String,
+    data_dir: PathBuf,
+    topology: Topology,
+    join: Option<JoinConfig>,
+}
+
+fn node_place(merge: &mut LayerMerger<'_>) -> Result<NodePlace> {
+    let text = |key, default| merge.lookup(key).map_or(default, |raw| raw.value.trim());
+    let saved =
+        merge.saved_settings(text(key::DATA_DIR, DATA_DIR_DEFAULT), text(key::ID, ID_DEFAULT))?;
+    let saved = saved.as_ref();
+    let id = saved.map_or(ID_DEFAULT, |saved| saved.id.as_str());
+    let id: NodeName = merge.get(key::ID, id, |text| text.parse().map_err(|it| format!("{it}")))?;
+    merge.id = id.to_string();
+    let nodes = merge.nodes();
+    check_id(&id, merge.lookup(key::ID), nodes)?;
+    let cluster = saved.map_or(CLUSTER_DEFAULT, |saved| &saved.cluster);
+    let cluster_name = merge.get(key::CLUSTER, cluster, cluster_name)?;
+    let data_dir = merge.get(key::DATA_DIR, DATA_DIR_DEFAULT, |text| match text {
+        "" => Err("must name a directory".to_owned()),
+        text => Ok(PathBuf::from(text)),
+    })?;
+    let mut join = merge.join(&data_dir, saved)?;
+    let topology = match &mut join {
+        Some(join) => {
+            let topology = merge.own_topology(&id, join, saved)?;
+            // The same `--join` may be given to every member.
+            join.contacts.retain(|contact| contact.raft_addr != topology.raft_advertise);
+            topology
+        }
+        None => {
+            resolve_topology(&id, nodes, merge.lookup(key::LISTEN), merge.lookup(key::RAFT_LISTEN))?
+        }
+    };
+    Ok(NodePlace { id, cluster_name, data_dir, topology, join })
 }
 
 /// The node's memory, and the part of it that caches covers.

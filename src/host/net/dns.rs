@@ -6,13 +6,14 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use stegcluster_api::limits::{DNS_ADDRESSES_MAX, DNS_NAMES_MAX, DNS_TIMEOUT};
 use tokio::sync::watch;
 
+use super::lookup::lookup;
 use crate::clock::{self, Instant};
 
 /// Refresh interval for a name in use. The system resolver does not report TTLs.
@@ -147,9 +148,11 @@ fn refreshed(addr: &str, age_max: Duration) -> watch::Sender<CacheEntry> {
     if is_due {
         let name = addr.to_owned();
         let shared = entry.clone();
-        let lookup = move || finish(&name, &shared, name.to_socket_addrs().map(interleave));
+        let refresh = move || {
+            finish(&name, &shared, lookup(&name).map(|found| interleave(found.into_iter())));
+        };
         // Use a detached thread: a runtime would wait for a hanging lookup when the node stops.
-        if let Err(error) = std::thread::Builder::new().name("dns".into()).spawn(lookup) {
+        if let Err(error) = std::thread::Builder::new().name("dns".into()).spawn(refresh) {
             finish(addr, &entry, Err(error));
         }
     }
@@ -170,10 +173,7 @@ fn finish(addr: &str, entry: &watch::Sender<CacheEntry>, result: io::Result<Vec<
     entry.send_modify(|entry| {
         entry.pending_since = None;
         entry.finished_at = Some(clock::now());
-        entry.failure = result
-            .as_ref()
-            .err()
-            .map(|error| error.to_string().replace("failed to lookup address information: ", ""));
+        entry.failure = result.as_ref().err().map(ToString::to_string);
         if let Ok(addresses) = result {
             entry.preferred = entry.preferred.filter(|address| addresses.contains(address));
             entry.addresses = addresses;

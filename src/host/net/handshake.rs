@@ -14,7 +14,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use super::TcpStream;
 use super::noise::{self, HandshakeError, Result};
 use super::revocable::RevocableStream;
-use crate::auth::{CertNames, PeerAuth, Tls};
+use crate::auth::{CertNames, KeyKind, PeerAuth, Tls};
 
 /// An established plain, TLS or Noise connection.
 pub type Stream = Box<dyn ReadWrite>;
@@ -28,8 +28,8 @@ pub(super) struct EstablishedConn {
     pub stream: Stream,
     /// The node names in the peer's certificate.
     pub cert_names: CertNames,
-    /// True if the peer connected without the cluster secret.
-    pub anonymous: bool,
+    /// Only a Raft port with a secret has other kinds than [`KeyKind::Cluster`].
+    pub key: KeyKind,
 }
 
 /// Which handshake a port requires.
@@ -117,20 +117,20 @@ pub(super) async fn accept(stream: TcpStream, security: &PortSecurity) -> Result
             return Ok(EstablishedConn {
                 stream: Box::new(stream),
                 cert_names: None,
-                anonymous: false,
+                key: KeyKind::Cluster,
             });
         }
         PortSecurity::Clients(Some(tls)) => tls.client_server(),
         PortSecurity::Peers(PeerAuth::Tls(tls)) => tls.peer_server(),
         PortSecurity::Peers(PeerAuth::Secret(keyring)) => {
-            if !matches!(first_byte(&stream).await?, noise::HELLO | noise::HELLO_ANONYMOUS) {
+            if !noise::HELLOS.contains(&first_byte(&stream).await?) {
                 return Err(reject(stream, security).await);
             }
-            let (mut stream, anonymous) = noise::accept(stream, keyring).await?;
-            if !anonymous {
+            let (mut stream, key) = noise::accept(stream, keyring).await?;
+            if key == KeyKind::Cluster {
                 stream.confirm_client().await?;
             }
-            return Ok(EstablishedConn { stream: Box::new(stream), cert_names: None, anonymous });
+            return Ok(EstablishedConn { stream: Box::new(stream), cert_names: None, key });
         }
     };
     /// The first byte of every TLS connection: a handshake record (RFC 8446 section 5.1).
@@ -148,7 +148,7 @@ pub(super) async fn accept(stream: TcpStream, security: &PortSecurity) -> Result
         Some(revoked) => Box::new(RevocableStream::new(stream, revoked)),
         None => Box::new(stream),
     };
-    Ok(EstablishedConn { stream, cert_names, anonymous: false })
+    Ok(EstablishedConn { stream, cert_names, key: KeyKind::Cluster })
 }
 
 /// Waits for the first byte and returns it without consuming it.

@@ -10,12 +10,14 @@ pub mod dial;
 pub mod dns;
 pub mod faults;
 pub mod handshake;
+pub mod lookup;
 pub mod min_rate;
 mod noise;
 pub mod own_address;
 pub mod rejections;
 mod revocable;
 pub mod serve;
+mod stub_resolver;
 
 #[cfg(feature = "simulation")]
 pub use crate::sim::net::{TcpListener, TcpStream};

@@ -1,9 +1,9 @@
 //! A Noise-encrypted stream between two nodes, keyed by the cluster secret. A node that does not
-//! have the secret yet can connect anonymously.
+//! have the secret yet can connect with an invitation, or anonymously.
 //!
-//! The client sends a type byte and the first handshake message. The server responds with a status
-//! byte and the second message. Both sides then send frames: a 2-byte big-endian length, followed
-//! by ciphertext from [`NoiseCipher`].
+//! The client sends a type byte, the id of its invitation if it has one, and the first handshake
+//! message. The server responds with a status byte and the second message. Both sides then send
+//! frames: a 2-byte big-endian length, followed by ciphertext from [`NoiseCipher`].
 
 use std::io;
 use std::pin::Pin;
@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, Re
 use super::TcpStream;
 use super::revocable::RevocableStream;
 use crate::auth::secret::{NoiseCipher, NoiseHandshake};
-use crate::auth::{Keyring, tls_errors};
+use crate::auth::{InvitationId, KeyKind, Keyring, tls_errors};
 
 pub(super) type Result<T> = std::result::Result<T, HandshakeError>;
 
@@ -44,11 +44,14 @@ impl HandshakeError {
     }
 }
 
-/// First byte from a client that has the secret. No HTTP request or TLS handshake starts with this
-/// byte or with [`HELLO_ANONYMOUS`].
+/// First byte from a client that has the secret. No HTTP request or TLS handshake starts with one
+/// of these bytes.
 pub(super) const HELLO: u8 = 0x01;
 /// First byte from a client that does not have the secret yet.
-pub(super) const HELLO_ANONYMOUS: u8 = 0x04;
+const HELLO_ANONYMOUS: u8 = 0x04;
+/// First byte from a client that has an invitation.
+const HELLO_INVITED: u8 = 0x05;
+pub(super) const HELLOS: [u8; 3] = [HELLO, HELLO_ANONYMOUS, HELLO_INVITED];
 /// First byte of the response to an accepted client.
 const ACCEPTED: u8 = 0x02;
 /// The one-byte response to a client with the wrong secret.
@@ -63,16 +66,33 @@ const FRAME_MAX: usize = LENGTH_BYTES + CIPHERTEXT_MAX;
 pub(super) async fn connect(mut stream: TcpStream, keyring: &Keyring) -> Result<NoiseStream> {
     let key = keyring.outgoing_key();
     let mut handshake = key.secret.handshake(true);
-    stream.write_u8(if key.is_cluster_secret { HELLO } else { HELLO_ANONYMOUS }).await?;
+    match key.kind {
+        KeyKind::Cluster => stream.write_u8(HELLO).await?,
+        KeyKind::WellKnown => stream.write_u8(HELLO_ANONYMOUS).await?,
+        KeyKind::Invitation(id) => {
+            stream.write_u8(HELLO_INVITED).await?;
+            stream.write_u32(id.0).await?;
+        }
+    }
     stream.write_all(&handshake.write_message()).await?;
     stream.flush().await?;
     let status = stream.read_u8().await?;
     if status != ACCEPTED {
         return Err(HandshakeError::rejected(match status {
-            WRONG_SECRET if key.is_cluster_secret => {
-                "it does not know the secret of this node's cluster"
-            }
-            WRONG_SECRET => "it requires a secret that this node lacks (secret_file)",
+            WRONG_SECRET => match key.kind {
+                KeyKind::Cluster if keyring.is_configured() => {
+                    "it does not know the secret of this node's cluster; every node needs the same \
+                     secret (secret_file)"
+                }
+                KeyKind::Cluster => {
+                    "it does not know the secret of this node's cluster, so one of the two data \
+                     directories belongs to another cluster, or to none"
+                }
+                KeyKind::Invitation(_) => {
+                    "it does not know this invitation, which is mistyped or for another cluster"
+                }
+                KeyKind::WellKnown => "it requires a secret that this node lacks (secret_file)",
+            },
             // The first byte of a TLS alert.
             0x15 => "it requires TLS, and this node has no tls.cert",
             _ => "it sent an invalid handshake response",
@@ -85,26 +105,32 @@ pub(super) async fn connect(mut stream: TcpStream, keyring: &Keyring) -> Result<
     Ok(NoiseStream::new(stream, handshake.finish().map_err(HandshakeError::rejected)?))
 }
 
-/// Runs the server side of the handshake. The first byte must be unread, and be [`HELLO`] or
-/// [`HELLO_ANONYMOUS`]. The returned flag is true for an anonymous peer.
+/// Runs the server side of the handshake. The first byte must be unread, and be one of [`HELLOS`].
+/// Also returns the kind of key that the peer has used.
 pub(super) async fn accept(
     mut stream: TcpStream,
     keyring: &Keyring,
-) -> Result<(NoiseStream, bool)> {
-    let mut hello = [0; 1 + NoiseHandshake::MESSAGE_BYTES];
-    stream.read_exact(&mut hello).await?;
-    let message = hello[1..].try_into().expect("a hello is one byte and a message");
-    let anonymous = hello[0] == HELLO_ANONYMOUS;
-    let handshake = keyring.incoming_keys(!anonymous).into_iter().find_map(|key| {
+) -> Result<(NoiseStream, KeyKind)> {
+    let kind = match stream.read_u8().await? {
+        HELLO_ANONYMOUS => KeyKind::WellKnown,
+        HELLO_INVITED => KeyKind::Invitation(InvitationId(stream.read_u32().await?)),
+        _ => KeyKind::Cluster,
+    };
+    let mut message = [0; NoiseHandshake::MESSAGE_BYTES];
+    stream.read_exact(&mut message).await?;
+    let handshake = keyring.incoming_keys(kind).into_iter().find_map(|key| {
         let mut handshake = key.secret.handshake(false);
         handshake.read_message(&message).ok().map(|()| (handshake, key.revoked))
     });
     let Some((mut handshake, revoked)) = handshake else {
         stream.write_u8(WRONG_SECRET).await?;
         stream.shutdown().await?;
-        return Err(HandshakeError::rejected(
-            "it does not know this cluster's secret (secret_file)",
-        ));
+        return Err(HandshakeError::rejected(match kind {
+            KeyKind::Invitation(_) => "its invitation is mistyped, or for another cluster",
+            KeyKind::Cluster | KeyKind::WellKnown => {
+                "it does not know this cluster's secret (secret_file)"
+            }
+        }));
     };
     let mut stream = RevocableStream::new(stream, revoked);
     let mut response = [ACCEPTED; 1 + NoiseHandshake::MESSAGE_BYTES];
@@ -113,8 +139,10 @@ pub(super) async fn accept(
     stream.flush().await?;
     let cipher = handshake.finish().map_err(HandshakeError::rejected)?;
     let mut stream = NoiseStream::new(stream, cipher);
-    stream.remaining_bytes = anonymous.then_some(UNAUTHENTICATED_BYTES_MAX);
-    Ok((stream, anonymous))
+    if kind != KeyKind::Cluster {
+        stream.remaining_bytes = Some(UNAUTHENTICATED_BYTES_MAX);
+    }
+    Ok((stream, kind))
 }
 
 /// An encrypted connection after the handshake. See the module's documentation.

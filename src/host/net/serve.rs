@@ -31,7 +31,7 @@ use super::handshake::{self, EstablishedConn, PortSecurity, ReadWrite};
 use super::min_rate::{MinRateStream, RatePolicy};
 use super::noise::HandshakeError;
 use super::rejections::RejectionLog;
-use crate::auth::{CertNames, PeerAuth};
+use crate::auth::{CertNames, KeyKind, PeerAuth};
 
 /// Limits of one port.
 #[derive(Debug, Clone)]
@@ -94,8 +94,8 @@ pub struct ConnInfo {
     pub local: SocketAddr,
     /// On a Raft port with TLS: the node names in the peer's certificate.
     pub cert_names: CertNames,
-    /// On a Raft port: true if the peer connected without the cluster secret.
-    pub anonymous: bool,
+    /// On a Raft port: the kind of key with which the peer has connected.
+    pub key: KeyKind,
 }
 
 /// The connection of an authenticated peer. Each of its requests has this as an extension.
@@ -164,11 +164,12 @@ pub async fn serve<F, S, B>(
             };
             let Ok(local) = stream.local_addr() else { return };
             let session = acceptor.handshake(stream, client, &entry, &closing).await;
-            let Some(EstablishedConn { mut stream, cert_names, anonymous }) = session else {
+            let Some(EstablishedConn { mut stream, cert_names, key }) = session else {
                 return;
             };
             let is_peer_port = matches!(acceptor.security, PortSecurity::Peers(_));
-            let inner = service_for(ConnInfo { addr: client, local, cert_names, anonymous });
+            let anonymous = key != KeyKind::Cluster;
+            let inner = service_for(ConnInfo { addr: client, local, cert_names, key });
             let is_unused = Arc::new(AtomicBool::new(true));
             let service = service_fn({
                 let entry = Arc::clone(&entry);

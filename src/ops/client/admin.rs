@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use stegcluster_api::admin::{
-    AdminResponse, FailRequest, FormClusterRequest, MembersRequest, RestoreRequest,
+    AdminResponse, FailRequest, FormClusterRequest, InviteRequest, MembersRequest, RestoreRequest,
     RestoreResponse, TransferRequest, WatermarkKeysRequest,
 };
 use stegcluster_api::codec::Consistency;
@@ -46,6 +46,11 @@ impl Client {
     /// whole change.
     pub fn members(&self, request: &MembersRequest) -> ClientResult<AdminResponse> {
         self.admin(None, "/admin/members", json(request))
+    }
+
+    /// Invites a new node through any member.
+    pub fn invite(&self, request: &InviteRequest) -> ClientResult<AdminResponse> {
+        self.idempotent_admin("/admin/invite", &json(request))
     }
 
     /// Erases a name through any member. `RetryPolicy::attempt_timeout` must cover the scrub.

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use stegcluster_api::cluster::{ClusterStatus, NodeStatus};
+use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus};
+use stegcluster_api::machine::{LEFTOVER_ADVICE, has_leftover_cluster};
 use stegcluster_api::problem::{Code, Problem};
 use stegcluster_host::clock;
 
@@ -119,7 +120,13 @@ impl ClientError {
         let all = nodes.count();
         let up = all - down.len();
         let needed = all / 2 + 1;
-        let advice = if down.is_empty() || (is_formed && up >= needed) {
+        let advice = if has_leftover_cluster(status) {
+            format!("a data directory belongs to another cluster; {LEFTOVER_ADVICE}")
+        } else if status.own().is_some_and(|own| own.mode == NodeMode::Rejected) {
+            "the nodes run, but refuse each other; `stegcluster doctor` says why".to_owned()
+        } else if matches!(&status.nodes[..], [only] if !only.voter) {
+            "this node has not joined its cluster yet; `stegcluster doctor` says why".to_owned()
+        } else if down.is_empty() || (is_formed && up >= needed) {
             "enough nodes respond, but they cannot commit; run `stegcluster doctor`. Until then, \
              read with --stale"
                 .to_owned()

@@ -160,6 +160,8 @@ pub struct Client {
     states: Arc<Mutex<Vec<ServerState>>>,
     /// See [`Client::on_slow_request`].
     on_slow: Option<SlowRequestHook>,
+    /// See [`Client::on_exposed_upload`].
+    on_exposed: Option<fn(&Server)>,
     /// See [`Client::outage`].
     outage: Arc<OnceLock<ClientError>>,
     /// See [`Client::with_test_run`].
@@ -182,6 +184,7 @@ impl Client {
             stop,
             states,
             on_slow: None,
+            on_exposed: None,
             outage: Arc::default(),
             test_run: None,
             slow_file_after: stegcluster_api::limits::QUEUE_TIMEOUT,
@@ -197,6 +200,20 @@ impl Client {
     /// Calls `on_slow` with a progress message when a request takes longer than a second.
     pub fn on_slow_request(self, on_slow: impl Fn(&str) + Send + Sync + 'static) -> Self {
         Self { on_slow: Some(Arc::new(on_slow)), ..self }
+    }
+
+    /// Calls `on_exposed` before each upload of a file that crosses a network without TLS.
+    pub fn on_exposed_upload(self, on_exposed: fn(&Server)) -> Self {
+        Self { on_exposed: Some(on_exposed), ..self }
+    }
+
+    fn report_exposure(&self, server: &Server, request: &RawRequest) {
+        if let Some(on_exposed) = self.on_exposed
+            && request.has_files()
+            && server.is_exposed()
+        {
+            on_exposed(server);
+        }
     }
 
     /// Returns the error that opened the circuit breaker ([`RetryPolicy::outage_timeout`]), if any.
@@ -480,6 +497,7 @@ impl Client {
                 continue;
             }
             let server_index = choice.server;
+            self.report_exposure(self.servers.nth(server_index), request);
             let server = self.servers.nth(server_index).url();
             if let Some(watchdog) = watchdog.as_ref().filter(|_| attempts == 0) {
                 watchdog.set_message(format!("waiting for {server}"));

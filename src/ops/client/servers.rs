@@ -7,6 +7,8 @@ use derive_more::Display;
 use itertools::Itertools as _;
 use stegcluster_api::ident::NodeName;
 use stegcluster_host::auth::RootCerts;
+use stegcluster_host::config::nodes::{Endpoint, PORT_DEFAULT};
+use stegcluster_host::net::{dns, own_address};
 use ureq::http::Uri;
 
 use super::token::Token;
@@ -22,12 +24,10 @@ const SYN_RETRANSMISSION: Duration = Duration::from_secs(1);
 /// An invalid server address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ParseServerError {
-    #[error("{0:?} is not a server; write HOST:PORT, https://HOST:PORT or http://HOST:PORT")]
+    #[error("{0:?} is not a server; write HOST, HOST:PORT, https://HOST:PORT or http://HOST:PORT")]
     Malformed(String),
     #[error("{0:?}: only https:// and http:// are supported")]
     Scheme(String),
-    #[error("{0:?} has no port; write HOST:PORT, for instance {0}:8081")]
-    NoPort(String),
     #[error("no server given")]
     None,
 }
@@ -51,6 +51,11 @@ impl Server {
     /// Returns `HOST:PORT`.
     pub fn address(&self) -> &str {
         self.url.split('/').nth(2).unwrap_or(&self.url)
+    }
+
+    /// Returns true if requests to this server cross a network without TLS.
+    pub fn is_exposed(&self) -> bool {
+        !self.url.starts_with("https://") && !own_address::are_own(&dns::cached(self.address()))
     }
 
     /// Returns the server with `https://`, unless the user wrote a scheme.
@@ -81,22 +86,22 @@ impl FromStr for Server {
             Some(_) => return Err(ParseServerError::Scheme(text.to_owned())),
             None => ("http", text, true),
         };
-        let address = address.trim_end_matches('/');
         let malformed = || ParseServerError::Malformed(text.to_owned());
+        let mut address = address.trim_end_matches('/').to_owned();
+        if bare {
+            address =
+                Endpoint::parse_or(&address, PORT_DEFAULT).map_err(|_| malformed())?.to_string();
+        }
         let url = format!("{scheme}://{address}");
         let uri: Uri = url.parse().map_err(|_| malformed())?;
         let authority = uri.authority().ok_or_else(malformed)?;
         let path = address.strip_prefix(authority.as_str()).ok_or_else(malformed)?;
-        if address.contains(['@', '?', '#'])
-            || (bare && !path.is_empty())
-            || authority.host().is_empty()
-        {
+        if address.contains(['@', '?', '#']) || authority.host().is_empty() {
             return Err(malformed());
         }
         match authority.port_u16() {
             Some(0) => Err(malformed()),
             Some(_) => Ok(Self { url, bare }),
-            None if bare => Err(ParseServerError::NoPort(text.to_owned())),
             None if authority.as_str() != authority.host() => Err(malformed()),
             None => {
                 let port = if scheme == "https" { 443 } else { 80 };
@@ -171,6 +176,11 @@ impl Servers {
     /// Sets the token that is sent with every request.
     pub fn with_token(self, token: Option<Token>) -> Self {
         Self { token, ..self }
+    }
+
+    /// Returns true if a token is sent with every request.
+    pub fn has_token(&self) -> bool {
+        self.token.is_some()
     }
 
     /// Accepts `https://` servers only if their certificate is signed by one of `roots`. Servers
@@ -264,15 +274,18 @@ mod tests {
     }
 
     #[test]
+    fn port_is_optional() {
+        let servers: Servers = "laptop2.local,::1,http://proxy".parse().unwrap();
+        let expected = "http://laptop2.local:8081, http://[::1]:8081, http://proxy:80";
+        assert_eq!(servers.to_string(), expected);
+    }
+
+    #[test]
     fn invalid_servers_are_rejected() {
         let error = |text: &str| text.parse::<Server>().unwrap_err();
         assert!(matches!(error("ftp://a:1"), ParseServerError::Scheme(_)));
-        assert!(matches!(error("localhost"), ParseServerError::NoPort(_)));
-        for bad in ["", "http://", "a b:1", "a:1/x", "a:0", "a:99999", "u@a:1", ":1"] {
-            assert!(matches!(
-                error(bad),
-                ParseServerError::Malformed(_) | ParseServerError::NoPort(_)
-            ));
+        for bad in ["", "http://", "a b:1", "a:1/x", "a:0", "a:99999", "u@a:1", ":1", "8081"] {
+            assert!(matches!(error(bad), ParseServerError::Malformed(_)));
         }
         assert_eq!(" , ".parse::<Servers>(), Err(ParseServerError::None));
     }

@@ -58,7 +58,7 @@ impl RawRequest {
     }
 
     /// Returns true if the request makes the node work on an uploaded file.
-    fn has_files(&self) -> bool {
+    pub fn has_files(&self) -> bool {
         let is_form = |value: &str| value.starts_with("multipart/form-data");
         self.headers.iter().any(|(name, value)| *name == "content-type" && is_form(value))
     }

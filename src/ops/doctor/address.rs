@@ -1,10 +1,13 @@
 //! Finds nodes whose machines have got another IP address. Begin with `moved_nodes`.
 
-use std::net::{IpAddr, ToSocketAddrs as _};
+use std::net::IpAddr;
 
 use itertools::Itertools as _;
 use stegcluster_api::cluster::NodeStatus;
-use stegcluster_host::net::own_address::{is_foreign, source_for};
+use stegcluster_api::machine::{WSL_ADVICE, wrong_id};
+use stegcluster_host::config::PeerConfig;
+use stegcluster_host::net::lookup::lookup;
+use stegcluster_host::net::own_address::{are_own, is_foreign, is_wsl2, source_for};
 
 use super::findings::Findings;
 use super::probe::NodeProbe;
@@ -23,25 +26,42 @@ pub(super) fn moved_nodes(probes: &[NodeProbe]) -> Vec<&NodeStatus> {
 }
 
 /// Checks that this machine has `advertised`, the `HOST:PORT` of a node that belongs here. This
-/// works even if that node is down, or listens only on its old address.
-pub fn check_local(advertised: &str, probes: &[NodeProbe], findings: &mut Findings) {
+/// works even if that node is down, or listens only on its old address. `peers` are the other nodes
+/// in the settings of `doctor`.
+pub fn check_local(
+    advertised: &str,
+    peers: &[PeerConfig],
+    probes: &[NodeProbe],
+    findings: &mut Findings,
+) {
     let is_node = |node: &NodeStatus| address(node, node.http_port) == advertised;
     let has_quorum = |probe: &NodeProbe| probe.status.as_ref().is_ok_and(|status| status.quorum);
     let works = probes.iter().any(|probe| has_quorum(probe) && probe.own().is_some_and(is_node));
     if works || moved_nodes(probes).into_iter().any(is_node) {
         return;
     }
-    let ips: Vec<IpAddr> =
-        advertised.to_socket_addrs().into_iter().flatten().map(|it| it.ip()).collect();
+    let ips: Vec<IpAddr> = lookup(advertised).into_iter().flatten().map(|it| it.ip()).collect();
     if ips.is_empty() || !ips.iter().copied().all(is_foreign) {
         return;
+    }
+    let subject = format!("address {advertised}");
+    let configured = peers.iter().map(|peer| (&peer.name, peer.http_addr.clone()));
+    let reported = entries(probes).map(|node| (&node.id, address(node, node.http_port)));
+    let mut listed = configured.chain(reported).unique();
+    if let Some((name, _)) = listed.find(|(_, addr)| lookup(addr).is_ok_and(|it| are_own(&it))) {
+        let advice = "if the machines have swapped their addresses instead, correct --peers";
+        return findings.problem(subject, wrong_id(name), advice);
     }
     let old = ips.iter().join(", ");
     let text = match ips.iter().copied().find_map(source_for) {
         Some(new) => format!("this machine has {new}, not {old}"),
         None => format!("this machine does not have {old}, and has no route to that network"),
     };
-    let advice = "unless NAT forwards that address, give it back to this machine, or restart the \
-                  node with its new address in --peers or cluster.yaml";
-    findings.problem(format!("address {advertised}"), text, advice);
+    let advice = if is_wsl2() {
+        WSL_ADVICE
+    } else {
+        "unless NAT forwards that address, give it back to this machine, or restart the node with its \
+         new address in --peers or cluster.yaml"
+    };
+    findings.problem(subject, text, advice);
 }

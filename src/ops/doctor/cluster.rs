@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use itertools::Itertools as _;
 use stegcluster_api::cluster::{ClusterStatus, NodeCondition, NodeMode, NodeReport, NodeStatus};
 use stegcluster_api::ident::counted;
-use stegcluster_api::machine::address_changes;
+use stegcluster_api::machine::{address_changes, has_leftover_cluster};
 use stegcluster_host::datadir::DiskSpace;
 
 use super::address::moved_nodes;
@@ -27,6 +27,11 @@ const NODE_FSYNC_SLOW_MS: f64 = 50.0;
 
 /// Runs all cluster checks, and adds their results to `findings`.
 pub fn check(probes: &[NodeProbe], findings: &mut Findings) {
+    // The members of such a cluster do not matter, and every other finding would be about them.
+    if statuses(probes).any(|(_, status)| has_leftover_cluster(status)) {
+        warnings(probes, findings);
+        return election::check(probes, findings);
+    }
     let names = names(probes);
     // A new address also causes closed ports and a lost quorum. Report only the cause.
     let moved = moved_nodes(probes);
@@ -85,7 +90,8 @@ fn reachability(probe: &NodeProbe, names: &BTreeMap<String, String>, findings: &
                     "nothing is listening: start the node, or correct the address"
                 }
                 ClientError::NotSent { .. } => {
-                    "is the machine up, and does a firewall let the client port through?"
+                    "is the machine up, and does a firewall let the client port through? A hotspot \
+                     that isolates its clients has the same effect"
                 }
                 ClientError::NoResponse { .. } => {
                     "the process is frozen or overloaded, or something else listens there"
@@ -209,7 +215,9 @@ fn settings(probes: &[NodeProbe], findings: &mut Findings) {
     let keys = reports.iter().flat_map(|(_, report)| report.settings.keys()).sorted().dedup();
     let mut equal = true;
     for key in keys {
-        let values = reports.iter().map(|(name, report)| {
+        // A node that has joined by invitation has no node list.
+        let has_key = |report: &NodeReport| key != "nodes" || report.settings.contains_key(key);
+        let values = reports.iter().filter(|(_, report)| has_key(report)).map(|(name, report)| {
             (report.settings.get(key).map_or("nothing", String::as_str), *name)
         });
         if let Some(mismatch) = mismatch(values) {

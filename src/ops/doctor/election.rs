@@ -1,8 +1,9 @@
 //! Reports the current leader, or diagnoses why there is none.
 
 use itertools::Itertools as _;
-use stegcluster_api::cluster::{ClusterStatus, DenialReason, NodeStatus};
+use stegcluster_api::cluster::{ClusterStatus, DenialReason, NodeMode, NodeStatus};
 use stegcluster_api::ident::LogPosition;
+use stegcluster_api::machine::{LEFTOVER_ADVICE, has_leftover_cluster};
 
 use super::findings::Findings;
 use super::probe::NodeProbe;
@@ -55,6 +56,26 @@ fn report_no_leader(best: &ClusterStatus, statuses: &[&ClusterStatus], findings:
     let nodes: Vec<&NodeStatus> = statuses.iter().filter_map(|status| status.own()).collect();
     if let Some(advice) = missing_files_advice(nodes.iter().copied()) {
         findings.problem("leader", "no quorum", advice);
+        return;
+    }
+    if statuses.iter().copied().any(has_leftover_cluster) {
+        let text =
+            "no quorum: a data directory belongs to another cluster, which ran on one machine";
+        findings.problem("leader", text, LEFTOVER_ADVICE);
+        return;
+    }
+    let rejected = nodes.iter().filter(|own| own.mode == NodeMode::Rejected);
+    let rejected = rejected.map(|own| &own.id).join(", ");
+    if !rejected.is_empty() {
+        let text = format!("no quorum: the peers of {rejected} run, but refuse it");
+        findings.problem("leader", text, "fix the cause in its warning; see above");
+        return;
+    }
+    if let [only] = &best.nodes[..]
+        && !only.voter
+    {
+        let text = format!("unknown: {} has not joined its cluster yet", only.id);
+        findings.problem("leader", text, "fix the cause in its warning; see above");
         return;
     }
     if statuses.iter().all(|status| status.cluster_uuid.is_none()) {

@@ -74,8 +74,9 @@ fn peer_auth(config: &ServeConfig, findings: &mut Findings) {
         (Some(files), _) => {
             Tls::read(config.id.clone(), files.clone()).map(|tls| ("certificates", tls.warnings()))
         }
-        (None, Some(file)) => ClusterSecret::read(file)
-            .map(|(_, warning)| ("the cluster's secret", Vec::from_iter(warning))),
+        (None, Some(file)) => {
+            ClusterSecret::read(file).map(|(_, warnings)| ("the cluster's secret", warnings))
+        }
         (None, None) => {
             findings.ok(SUBJECT, "by a secret that the nodes generate at bootstrap");
             return;
@@ -93,11 +94,11 @@ fn peer_auth(config: &ServeConfig, findings: &mut Findings) {
 }
 
 fn ports(config: &ServeConfig, owner: Option<&str>, findings: &mut Findings) {
-    let raft_port = ("Raft port", "--raft-listen", config.raft_listen);
-    // A node without peers opens no Raft port.
-    let raft_port = Some(raft_port).filter(|_| !config.peers.is_empty());
-    let client_port = ("client port", "--listen", config.listen);
-    for (role, flag, address) in std::iter::once(client_port).chain(raft_port) {
+    let mut ports = vec![("client port", "--listen", config.listen)];
+    if config.has_raft_port() {
+        ports.push(("Raft port", "--raft-listen", config.raft_listen));
+    }
+    for (role, flag, address) in ports {
         let subject = format!("{role} {address}");
         match TcpListener::bind(address) {
             Ok(_) if owner.is_some() => findings.warn(

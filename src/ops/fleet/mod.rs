@@ -18,6 +18,7 @@ use stegcluster_api::ident::NodeName;
 use stegcluster_host::auth::issue::{self, CertAuthority};
 use stegcluster_host::auth::{CredentialError, RootCerts};
 use stegcluster_host::clock::{self, Instant};
+use stegcluster_host::config::nodes::{PORT_DEFAULT, RAFT_PORT_OFFSET};
 use stegcluster_host::datadir::SECRET_FILE;
 use stegcluster_host::executable;
 
@@ -66,11 +67,22 @@ pub enum FleetError {
     Stopped,
 }
 
+/// What a fleet is for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum FleetKind {
+    /// One benchmark or drill. The nodes have random ports, and other commands do not find them.
+    Private,
+    /// `serve --local`. Each node has a supervisor, and the default ports if those are free. Other
+    /// commands find the nodes. Their data is in `data_dir`, or else temporary.
+    Shared { data_dir: Option<PathBuf> },
+}
+
 /// The settings of a fleet.
 #[derive(Debug, Clone)]
 pub struct FleetConfig {
     /// Number of nodes, 1 to [`NODES_MAX`].
     pub nodes: usize,
+    pub kind: FleetKind,
     /// The `stegcluster` binary to run. Defaults to the current executable.
     pub binary: Option<PathBuf>,
     /// Gives each node a TLS certificate from a CA that is made for this fleet.
@@ -82,7 +94,7 @@ pub struct FleetConfig {
 impl FleetConfig {
     /// Configures `nodes` nodes that run the current binary, without TLS.
     pub fn new(nodes: usize) -> Self {
-        Self { nodes, binary: None, tls: false, extra_args: Vec::new() }
+        Self { nodes, kind: FleetKind::Private, binary: None, tls: false, extra_args: Vec::new() }
     }
 }
 
@@ -103,9 +115,12 @@ pub struct Fleet {
     binary: Option<PathBuf>,
     extra_args: Vec<OsString>,
     tls: bool,
+    kind: FleetKind,
     client: Client,
+    /// The directory with the data and the logs. Usually `temp_dir`.
+    dir: PathBuf,
     // `Drop` kills the nodes before this directory is removed.
-    dir: tempfile::TempDir,
+    temp_dir: tempfile::TempDir,
 }
 
 impl Fleet {
@@ -118,17 +133,27 @@ impl Fleet {
         if !(1..=NODES_MAX).contains(&config.nodes) {
             return Err(FleetError::Size { requested: config.nodes, max: NODES_MAX });
         }
-        let binary = config.binary;
-        let dir = tempfile::Builder::new()
+        let FleetConfig { nodes, kind, binary, tls, extra_args } = config;
+        let temp_dir = tempfile::Builder::new()
             .prefix("stegcluster-")
             .tempdir()
             .map_err(|cause| FleetError::Dir { dir: std::env::temp_dir(), cause })?;
-        let ports = free_ports(2 * config.nodes).map_err(FleetError::Ports)?;
+        let dir = match &kind {
+            FleetKind::Shared { data_dir: Some(dir) } => dir.clone(),
+            _ => temp_dir.path().to_owned(),
+        };
+        std::fs::create_dir_all(&dir)
+            .map_err(|cause| FleetError::Dir { dir: dir.clone(), cause })?;
+        let ports = match kind {
+            FleetKind::Private => free_ports(2 * nodes),
+            FleetKind::Shared { .. } => default_ports(nodes).or_else(|_| free_ports(2 * nodes)),
+        };
+        let ports = ports.map_err(FleetError::Ports)?;
         let node = |(index, ports): (usize, &[u16])| {
             let name = format!("n{}", index + 1);
             let address = format!("127.0.0.1:{}", ports[0]);
             FleetNode {
-                log: dir.path().join(format!("{name}.log")),
+                log: dir.join(format!("{name}.log")),
                 name: name.parse().expect("n and a number is a node name"),
                 server: address.parse().expect("an IP address and a port are a server"),
                 raft_address: format!("127.0.0.1:{}", ports[1]),
@@ -138,12 +163,12 @@ impl Fleet {
         let nodes: Vec<FleetNode> = ports.chunks_exact(2).enumerate().map(node).collect();
         let servers = Servers::new(nodes.iter().map(|node| node.server.clone()))
             .expect("there is at least one node");
-        let servers = match config.tls {
-            true => servers.with_roots(issue_certs(dir.path(), &nodes)?),
+        let servers = match tls {
+            true => servers.with_roots(issue_certs(&dir, &nodes)?),
             false => servers,
         };
         let client = Client::new(servers, RetryPolicy::default(), stop.clone());
-        Ok(Self { nodes, binary, extra_args: config.extra_args, tls: config.tls, client, dir })
+        Ok(Self { nodes, binary, extra_args, tls, kind, client, dir, temp_dir })
     }
 
     /// Returns the nodes' client addresses, in the order of the nodes.
@@ -173,12 +198,12 @@ impl Fleet {
 
     /// Returns the directory with the nodes' data, logs (`n1.log`) and certificates (`tls`).
     pub fn dir(&self) -> &Path {
-        self.dir.path()
+        &self.dir
     }
 
     /// Keeps the directory when the fleet is dropped.
     pub fn keep_dir(&mut self) {
-        self.dir.disable_cleanup(true);
+        self.temp_dir.disable_cleanup(true);
     }
 
     /// Returns the process id of node `index` while it runs.
@@ -236,7 +261,7 @@ impl Fleet {
         if node.process.is_some() {
             return Err(FleetError::Running(node.name.clone()));
         }
-        let dir = self.dir.path().join(node.name.as_str());
+        let dir = self.dir.join(node.name.as_str());
         let secret = dir.join(SECRET_FILE);
         // There is no secret file if the nodes use certificates or a configured secret.
         let bytes = std::fs::read(&secret).ok();
@@ -358,8 +383,18 @@ impl Fleet {
         self.wait("all nodes to follow one leader", timeout, stop, is_stable).map(|_| ())
     }
 
-    /// Returns an error if a node has exited unexpectedly.
-    fn check_alive(&mut self) -> Result<(), FleetError> {
+    /// Stops all running nodes with SIGTERM, and kills each that has not exited after `timeout`.
+    pub fn stop_all(&mut self, timeout: Duration) {
+        // Both calls fail only for a node that is not running.
+        (0..self.len()).for_each(|index| drop(self.terminate(index)));
+        (0..self.len()).for_each(|index| drop(self.await_exit(index, timeout)));
+    }
+
+    /// Reaps a node that has exited unexpectedly.
+    ///
+    /// # Errors
+    /// [`FleetError::Exited`], once for each such node.
+    pub fn check_alive(&mut self) -> Result<(), FleetError> {
         for node in &mut self.nodes {
             let Some(process) = &mut node.process else { continue };
             if let Ok(Some(status)) = process.try_wait() {
@@ -383,14 +418,14 @@ impl Fleet {
         };
         let mut command = self.binary.as_ref().map_or_else(executable::command, Command::new);
         command.args(["serve", "--id", node.name.as_str(), "--listen", node.server.address()]);
-        command.args(["--raft-listen", &node.raft_address, "--log-format", "text", "--temporary"]);
-        command.arg("--data-dir").arg(self.dir.path().join(node.name.as_str()));
+        command.args(["--raft-listen", &node.raft_address]);
+        command.arg("--data-dir").arg(self.dir.join(node.name.as_str()));
         if self.nodes.len() > 1 {
             let peers: Vec<String> = self.nodes.iter().map(peer).collect();
             command.args(["--peers", &peers.join(",")]);
         }
         if self.tls {
-            command.arg("--tls-dir").arg(tls_dir(self.dir.path(), node));
+            command.arg("--tls-dir").arg(tls_dir(&self.dir, node));
         }
         command.args(&self.extra_args);
         for (name, _) in std::env::vars_os() {
@@ -399,9 +434,17 @@ impl Fleet {
                 command.env_remove(name);
             }
         }
+        match self.kind {
+            FleetKind::Private => command.arg("--temporary").current_dir(&self.dir),
+            // A node notes its data directory in the user's state directory, and nothing may
+            // remain.
+            FleetKind::Shared { .. } => command
+                .args(["--supervise", "--exit-with-parent"])
+                .env("XDG_STATE_HOME", self.temp_dir.path()),
+        };
         // Use a separate process group, so that Ctrl-C reaches only the parent, which then stops
         // the nodes.
-        command.process_group(0).current_dir(self.dir.path());
+        command.process_group(0);
         command.stdin(Stdio::null()).stdout(out).stderr(err);
         Ok(command)
     }
@@ -432,6 +475,12 @@ pub(super) fn poll_until<T>(
         }
     }
     None
+}
+
+/// Returns the default client port and Raft port of each of `nodes` nodes, if all are free.
+fn default_ports(nodes: usize) -> io::Result<Vec<u16>> {
+    let ports = (PORT_DEFAULT..).take(nodes).flat_map(|port| [port, port - RAFT_PORT_OFFSET]);
+    ports.map(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).map(|_| port)).collect()
 }
 
 /// Returns `count` different free ports on loopback.

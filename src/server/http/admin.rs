@@ -2,7 +2,7 @@
 //! backup. `auth` authorizes the requests.
 
 use stegcluster_api::admin::{
-    AdminResponse, FailRequest, FormClusterRequest, MembersRequest, RestoreRequest,
+    AdminResponse, FailRequest, FormClusterRequest, InviteRequest, MembersRequest, RestoreRequest,
     RestoreResponse, TransferRequest, WatermarkKeysRequest,
 };
 use stegcluster_api::erasure::{ForgetRequest, ForgetResponse};
@@ -68,7 +68,7 @@ pub async fn watermark_keys(admin: AdminRequest, upload: Upload) -> HttpResult {
     tracing::info!(keys, by, "restored watermark keys from a backup");
     let node = admin.service.deps().node.clone();
     let done = "the watermark keys are in the ledger".to_owned();
-    Ok(reply::ok(&AdminResponse { node, done, transfer: None }))
+    Ok(reply::ok(&AdminResponse { node, done, transfer: None, invitation: None }))
 }
 
 /// Erases a recipient's name.
@@ -122,7 +122,7 @@ pub async fn form(admin: AdminRequest, request: FormClusterRequest) -> HttpResul
     execute(admin, AdminOp::Form(request)).await
 }
 
-/// Removes a member, or makes a learner a voter.
+/// Lets a name join, or removes a member.
 ///
 /// Accepted by any node; followers forward the request to the leader. A removed member can never
 /// rejoin with its old data directory. Responds with 400 and changes nothing if there is no such
@@ -133,6 +133,20 @@ pub async fn form(admin: AdminRequest, request: FormClusterRequest) -> HttpResul
 )]
 pub async fn members(admin: AdminRequest, request: MembersRequest) -> HttpResult {
     execute(admin, AdminOp::Members(request)).await
+}
+
+/// Invites a new node.
+///
+/// Responds with an `invitation` for `stegcluster serve --join`. It works once, and ends an earlier
+/// one for the same name. Its holder gets the cluster's secret, so `--remote-admin` does not open
+/// this route. Responds with 400 if the name is a member's, or if the nodes have certificates, a
+/// secret file or tokens.
+#[utoipa::path(
+    post, path = "/admin/invite", tag = "Admin", request_body = InviteRequest,
+    responses((status = 200, description = "Done.", body = AdminResponse), (status = 307)),
+)]
+pub async fn invite(admin: AdminRequest, request: InviteRequest) -> HttpResult {
+    execute(admin, AdminOp::Invite(request)).await
 }
 
 /// Transfers leadership to another node.
@@ -157,6 +171,7 @@ async fn execute(admin: AdminRequest, operation: AdminOp) -> HttpResult {
             node: outcome.by.unwrap_or_else(|| node.clone()),
             done: outcome.message,
             transfer: outcome.transfer,
+            invitation: outcome.invitation,
         })),
         Err(ServiceError::Admin(AdminError::NotLeader)) => {
             let status = admin.service.status();

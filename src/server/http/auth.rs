@@ -1,25 +1,67 @@
 //! Checks each request before routing: its origin ([`check_origin`]) and its token ([`authorize`]).
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
-use http::header::{AUTHORIZATION, COOKIE, HeaderMap};
+use http::header::{AUTHORIZATION, COOKIE, HOST, HeaderMap};
 use http::request::Parts;
-use http::{Method, Version};
+use http::uri::Authority;
+use http::{Method, Uri, Version};
+use stegcluster_api::cluster::{ClusterStatus, NodeStatus};
 use stegcluster_api::ident::TokenName;
 use stegcluster_host::auth::access::{Principal, Role};
+use stegcluster_host::config::ServeConfig;
+use stegcluster_host::config::nodes::Endpoint;
+use stegcluster_host::net::dns;
 
 use super::error::HttpError;
 use super::origin::{self, Origin};
 use super::socket_owner;
 use super::{ClientService, ServerState};
 
+/// What a node without tokens serves to an address that is neither local nor a member's.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Exposure {
+    /// No route for which `is_private` is true.
+    Private,
+    /// All but admin requests.
+    Open,
+    /// All but invitations.
+    RemoteAdmin,
+}
+
+impl Exposure {
+    /// Returns the exposure of a node with this `config`.
+    pub fn of(config: &ServeConfig) -> Self {
+        match config {
+            ServeConfig { tokens: Some(_), .. } => Self::Private,
+            ServeConfig { remote_admin: true, .. } => Self::RemoteAdmin,
+            ServeConfig { open: true, .. } => Self::Open,
+            _ => Self::Private,
+        }
+    }
+}
+
+/// The routes below `/api` that neither reveal nor record a name. Any other one is private.
+const NAMELESS_ROUTES: [&str; 8] =
+    ["capacity", "commit", "compare", "cover", "dataset", "embed", "extract", "test-runs"];
+
+/// Returns the first two segments of `path`. Skips empty ones, so that extra slashes cannot bypass
+/// a check.
+fn segments(path: &str) -> (Option<&str>, Option<&str>) {
+    let mut parts = path.split('/').filter(|part| !part.is_empty());
+    (parts.next(), parts.next())
+}
+
+/// Returns true if a node without tokens serves `path` only to local clients and members.
+pub(super) fn is_private(path: &str) -> bool {
+    matches!(segments(path), (Some("api"), Some(route)) if !NAMELESS_ROUTES.contains(&route))
+}
+
 /// Returns the role that a route requires, or `None` if the route is public. Without a token file,
-/// only [`Role::Admin`] is enforced.
+/// the client's address decides instead.
 pub(super) fn required_role(method: &Method, path: &str) -> Option<Role> {
     let is_read = method == Method::GET || method == Method::HEAD;
-    // Skip empty segments, so that extra slashes cannot bypass the check.
-    let mut parts = path.split('/').filter(|part| !part.is_empty());
-    match (parts.next(), parts.next()) {
+    match segments(path) {
         // Only a backup has thumbnails and sealed keys.
         (Some("admin"), _) | (Some("api"), Some("ledger")) => Some(Role::Admin),
         (Some("api"), Some("capacity" | "trace" | "report" | "recipients")) => Some(Role::Read),
@@ -61,18 +103,72 @@ pub(super) fn check_origin(context: &ServerState, head: &Parts) -> Result<Origin
     }
 }
 
-/// Returns true if the client runs on this host, as root or as the node's user. The user is only
-/// checked on Linux. Proxied requests never count as local. The CLI does not rely on this check: it
-/// fetches the admin token over a Unix socket.
-fn is_local_user(head: &Parts, client: SocketAddr, server: SocketAddr) -> bool {
+/// Returns true if the request seems to come through a proxy, whose address says nothing about the
+/// client.
+fn is_proxied(head: &Parts, public_url: Option<&Uri>) -> bool {
+    let host =
+        head.headers.get(HOST).and_then(|host| host.to_str().ok()?.parse::<Authority>().ok());
+    let public_host = public_url.and_then(Uri::host);
+    if host.zip(public_host).is_some_and(|(host, public)| host.host().eq_ignore_ascii_case(public))
+    {
+        return true;
+    }
     let proxy_headers = ["forwarded", "via", "x-forwarded-for", "x-real-ip"];
+    // By default, nginx uses HTTP/1.0, and adds no proxy headers.
+    head.version == Version::HTTP_10
+        || proxy_headers.iter().any(|name| head.headers.contains_key(*name))
+}
+
+/// Returns true if the client runs on this host, as root or as the node's user. The user is only
+/// checked on Linux. The CLI does not rely on this check: it fetches the admin token over a Unix
+/// socket.
+fn is_local_user(client: SocketAddr, server: SocketAddr) -> bool {
     let user = rustix::process::geteuid().as_raw();
     client.ip().to_canonical().is_loopback()
-        // Treat HTTP/1.0 as proxied: by default, nginx uses that version and adds no proxy headers.
-        && head.version != Version::HTTP_10
-        && !proxy_headers.iter().any(|name| head.headers.contains_key(*name))
         && socket_owner::uid(client, server)
             .map_or(cfg!(not(target_os = "linux")), |owner| owner == 0 || owner == user)
+}
+
+/// Returns true if `ip` is an address of a member in `status`. Never waits for a name lookup.
+fn is_member_address(status: &ClusterStatus, ip: IpAddr) -> bool {
+    let has_ip = |node: &NodeStatus| {
+        // The node's own connections keep the Raft address in the cache.
+        let addr = Endpoint { host: node.ip.clone(), port: node.raft_port }.to_string();
+        dns::cached(&addr).iter().any(|address| address.ip().to_canonical() == ip)
+    };
+    status.nodes.iter().filter(|node| node.raft_id.is_some()).any(has_ip)
+}
+
+/// Returns true if a node without tokens allows the request because of the client's address.
+fn is_allowed_by_address(
+    conn: &ClientService,
+    head: &Parts,
+    needed: Role,
+    from_page: bool,
+) -> bool {
+    let context = &conn.context;
+    let path = head.uri.path();
+    let public_url = context.service.deps().info.public_url.as_ref();
+    if needed < Role::Admin {
+        let ip = conn.client.ip().to_canonical();
+        let is_known = || {
+            ip.is_loopback()
+                || ip == conn.server.ip().to_canonical()
+                || is_member_address(&context.service.status(), ip)
+        };
+        return !is_private(path)
+            || context.exposure >= Exposure::Open
+            || (!is_proxied(head, public_url) && is_known());
+    }
+    // Browsers need the admin token even on this host. Otherwise an attacker's page could inject
+    // faults through DNS rebinding.
+    if from_page {
+        return false;
+    }
+    let gives_secret = segments(path) == (Some("admin"), Some("invite"));
+    let has_proxy = public_url.is_some() || is_proxied(head, None);
+    (context.exposure == Exposure::RemoteAdmin && !gives_secret)
+        || (!has_proxy && is_local_user(conn.client, conn.server))
 }
 
 /// Checks that the request is allowed, and returns the name of its token, if it has one.
@@ -81,6 +177,7 @@ fn is_local_user(head: &Parts, client: SocketAddr, server: SocketAddr) -> bool {
 /// - The token is missing, unknown, or lacks the required role.
 /// - The token is invalid, and its address has sent too many of those.
 /// - An admin request came from another host or user, without the admin token.
+/// - A private route was requested from an address that is neither local nor a member's.
 pub(super) fn authorize(
     conn: &ClientService,
     head: &Parts,
@@ -89,14 +186,9 @@ pub(super) fn authorize(
     let context = &conn.context;
     let Some(needed) = required_role(&head.method, head.uri.path()) else { return Ok(None) };
     let needs_token = context.access.requires_tokens();
-    if !needs_token && needed < Role::Admin {
-        return Ok(None);
-    }
     let from_page = from_page || origin::is_browser(&head.headers);
-    // Local non-browser clients need no token, so ignore any that they send.
-    let has_proxy = context.service.deps().info.public_url.is_some();
-    let is_local = || !has_proxy && is_local_user(head, conn.client, conn.server);
-    if !needs_token && !from_page && (context.remote_admin || is_local()) {
+    // Such a client needs no token, so ignore any that it sends.
+    if !needs_token && is_allowed_by_address(conn, head, needed, from_page) {
         return Ok(None);
     }
     match bearer(&head.headers)? {
@@ -111,8 +203,7 @@ pub(super) fn authorize(
             Some(principal) => Ok(principal.name),
         },
         None if needs_token => Err(HttpError::NoToken { needed }),
-        // Browsers need the admin token even on this host. Otherwise an attacker's page could
-        // inject faults through DNS rebinding.
+        None if needed < Role::Admin => Err(HttpError::Private),
         None if from_page => {
             Err(HttpError::NoAdminToken { file: context.access.local_token_path().to_owned() })
         }

@@ -56,6 +56,12 @@ pub enum HttpError {
     )]
     NotLocal,
     #[error(
+        "this cluster is private: only clients on its own machines get records, and may mark or \
+         trace. Work on one of those machines, and not through a proxy. To let others in, start the \
+         nodes with --tokens, or in a trusted network with --open"
+    )]
+    Private,
+    #[error(
         "admin requests from a web page need this node's admin token; it is in {} on the node's machine",
         file.display()
     )]
@@ -127,6 +133,7 @@ fn classify(error: &HttpError) -> (StatusCode, Code) {
         HttpError::AuthRateLimited { .. } => (S::TOO_MANY_REQUESTS, Code::Busy),
         HttpError::TooManyStreams(ConnLimitError::PerClient) => (S::TOO_MANY_REQUESTS, Code::Busy),
         HttpError::NotLocal
+        | HttpError::Private
         | HttpError::ForeignOrigin
         | HttpError::UnknownHost { .. }
         | HttpError::InsufficientRole { .. } => (S::FORBIDDEN, Code::Forbidden),

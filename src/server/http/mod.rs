@@ -35,6 +35,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+pub use auth::Exposure;
 use auth_limit::AuthLimiter;
 use body::{BodyLimits, Upload};
 use bytes::Bytes;
@@ -90,8 +91,7 @@ struct ServerState {
     service: Service,
     pause: PauseGate,
     access: AccessControl,
-    /// Whether to accept admin requests from other hosts.
-    remote_admin: bool,
+    exposure: Exposure,
     /// Counts the open streams of each client.
     streams: ConnLimiter,
     auth_limiter: AuthLimiter,
@@ -266,17 +266,16 @@ impl hyper::service::Service<Request<Incoming>> for ClientService {
     }
 }
 
-/// Returns the per-connection service factory for [`stegcluster_host::net::serve::serve`]. Without
-/// tokens, admin requests must come from this host, unless `remote_admin` is set.
+/// Returns the per-connection service factory for [`stegcluster_host::net::serve::serve`].
 pub fn make_service(
     service: Service,
     pause: PauseGate,
     access: AccessControl,
-    remote_admin: bool,
+    exposure: Exposure,
 ) -> impl Fn(ConnInfo) -> ClientService {
     let streams = ConnLimiter::new(limits::STREAMS_MAX, limits::STREAMS_PER_ADDRESS_MAX);
     let auth_limiter = AuthLimiter::default();
-    let state = ServerState { service, pause, access, remote_admin, streams, auth_limiter };
+    let state = ServerState { service, pause, access, exposure, streams, auth_limiter };
     let context = Arc::new(state);
     move |ConnInfo { addr, local, .. }| ClientService {
         context: context.clone(),

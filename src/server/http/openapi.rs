@@ -12,6 +12,7 @@ use stegcluster_api::cluster::TrafficReport;
 use stegcluster_api::codec::BUSY_MS;
 use stegcluster_api::limits::RETRY_AFTER_S_MAX;
 use stegcluster_api::problem::{Code, Problem};
+use stegcluster_host::auth::access::Role;
 use stegcluster_host::observe::events::Event;
 use utoipa::{OpenApi, ToSchema};
 
@@ -52,7 +53,7 @@ use crate::service::Service;
         records::page, records::record, records::export, events::events,
         cluster::status, cluster::node, cluster::healthz, cluster::readyz, cluster::leaderz,
         cluster::metrics, admin::fail, admin::restore, admin::form, admin::forget, admin::members,
-        admin::transfer_leader, admin::records, admin::watermark_keys,
+        admin::invite, admin::transfer_leader, admin::records, admin::watermark_keys,
         keys::list, keys::rotate,
         dashboard::index, dashboard::file, openapi,
         test_runs::test_records, test_runs::test_record, test_runs::end_test_run,
@@ -62,7 +63,8 @@ use crate::service::Service;
 struct ApiDoc;
 
 const TOKEN: &str = "A token from the file given with `--tokens`. Without such a file, admin routes \
-    take the token in `admin.token` in the node's data directory. `x-role` is the role that a route \
+    take the token in `admin.token` in the node's data directory. So do the routes with `x-private`, \
+    from an address that is neither local nor a member's. `x-role` is the role that a route \
     needs: `monitor`, `read`, `embed` or `admin`. Each role includes the previous ones.";
 const BUSY: &str = "How many milliseconds a large job would now wait for a codec thread. Also sent \
     with JSON. A client that knows several nodes can choose the least busy one.";
@@ -114,6 +116,9 @@ fn complete(operation: &mut Value, method: &Method, path: &str) {
     if let Some(role) = role {
         operation["security"] = json!([{}, { "token": [] }]);
         operation["x-role"] = json!(role);
+        if role < Role::Admin && auth::is_private(path) {
+            operation["x-private"] = true.into();
+        }
     }
     let form = operation.pointer_mut("/requestBody/content/multipart~1form-data/schema");
     let has_form = form.is_some();
@@ -174,7 +179,11 @@ fn shared_responses() -> Value {
         (307, &[NotLeader], "send the same request to the leader, at `Location`"),
         (400, &[BadRequest], "the request is malformed, and the message names the wrong part"),
         (401, &[Unauthorized], "the token is missing or unknown"),
-        (403, &[Forbidden], "a foreign web page, an insufficient role, or a remote admin request"),
+        (
+            403,
+            &[Forbidden],
+            "a foreign web page, an insufficient role, or an address without this right",
+        ),
         (404, &[NotFound], "there is no such record, image or file"),
         (408, &[RequestTimeout], &too_slow),
         (409, &[IdempotencyConflict], "the id belongs to another record"),

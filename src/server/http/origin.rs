@@ -4,6 +4,7 @@
 //! The allowed origins are therefore those of the cluster's members.
 
 use std::net::{IpAddr, Ipv6Addr};
+use std::sync::LazyLock;
 
 use http::header::{
     ACCEPT_LANGUAGE, ACCESS_CONTROL_ALLOW_ORIGIN, HOST, HeaderMap, HeaderValue, ORIGIN, VARY,
@@ -25,6 +26,11 @@ const EXPOSED_HEADERS: &str = "content-disposition, location, retry-after, www-a
      x-busy-ms, x-capacity-bytes, x-changed-samples, x-cover-channels, x-cover-height, x-cover-width, \
      x-durability, x-lsb-per-channel, x-method, x-node, x-psnr-db, x-recovered-mime, \
      x-replayed, x-request-id, x-robustness, x-secret-size-bytes, x-stego-sha256, x-warning";
+
+/// The first label of this machine's name, in lower case.
+static HOST_NAME: LazyLock<Option<String>> = LazyLock::new(|| {
+    Some(sysinfo::System::host_name().ok()?.split('.').next()?.to_ascii_lowercase())
+});
 
 /// Where a request comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -113,8 +119,8 @@ impl HostPort {
     }
 }
 
-/// Returns the `Host` name if it could be used for DNS rebinding. IP addresses, local names and the
-/// names of cluster members are safe.
+/// Returns the `Host` name if it could be used for DNS rebinding. IP addresses, local names, this
+/// machine's `.local` name and the names of cluster members are safe.
 pub fn unknown_host(headers: &HeaderMap, status: &ClusterStatus) -> Option<String> {
     let host = headers.get(HOST)?.to_str().unwrap_or_default();
     let name = HostPort::parse(host, 0).map_or_else(|| host.to_owned(), |addr| addr.host);
@@ -122,6 +128,7 @@ pub fn unknown_host(headers: &HeaderMap, status: &ClusterStatus) -> Option<Strin
     let known = !name.contains('.')
         || name.parse::<IpAddr>().is_ok()
         || name.ends_with(".localhost")
+        || name.strip_suffix(".local").is_some_and(|name| Some(name) == HOST_NAME.as_deref())
         || status.nodes.iter().any(|node| node.ip.eq_ignore_ascii_case(&name));
     (!known).then_some(name)
 }
@@ -173,6 +180,17 @@ pub fn content_security_policy(status: &ClusterStatus, scheme: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_own_local_name_is_known() {
+        let unknown = |host: &str| {
+            let headers = HeaderMap::from_iter([(HOST, format!("{host}:8081").parse().unwrap())]);
+            unknown_host(&headers, &ClusterStatus::default())
+        };
+        let own = HOST_NAME.as_deref().unwrap();
+        assert_eq!(unknown(&format!("{own}.local")), None);
+        assert!(unknown(&format!("not-{own}.local")).is_some());
+    }
 
     fn status(addresses: &[&str]) -> ClusterStatus {
         let node = |address: &&str| NodeStatus::unknown("n1".parse().unwrap(), address, "x:1");

@@ -116,6 +116,7 @@ fn admin_routes() -> Vec<Route> {
         route("admin", post("fail").and(json()).then(admin::fail)),
         route("admin", post("forget").and(json()).then(admin::forget)),
         route("admin", post("form").and(json()).then(admin::form)),
+        route("admin", post("invite").and(json()).then(admin::invite)),
         route("admin", post("mark-keys").and(upload()).then(admin::watermark_keys)),
         route("admin", post("members").and(json()).then(admin::members)),
         route("admin", post("records").and(upload()).then(admin::records)),

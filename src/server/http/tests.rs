@@ -72,23 +72,24 @@ impl LedgerAccess for NullLedger {
 
 /// Returns the routes without a running node, so authorized admin requests get 503.
 fn router(pause: &PauseGate) -> ClientService {
-    router_with_admin(pause, false)
+    router_with_exposure(pause, Exposure::Private)
 }
 
-fn router_with_admin(pause: &PauseGate, remote_admin: bool) -> ClientService {
+fn router_with_exposure(pause: &PauseGate, exposure: Exposure) -> ClientService {
     let dir = tempfile::tempdir().unwrap();
     let access = AccessControl::open(None, dir.path(), Default::default()).unwrap();
-    router_with_access(pause, access, remote_admin)
+    router_with_access(pause, access, exposure)
 }
 
 fn router_with_access(
     pause: &PauseGate,
     access: AccessControl,
-    remote_admin: bool,
+    exposure: Exposure,
 ) -> ClientService {
     let metrics = Arc::new(Metrics::new());
     let node: stegcluster_api::ident::NodeName = "n1".parse().unwrap();
     let other = NodeStatus::unknown("n2".parse().unwrap(), "192.0.2.2:8082", "192.0.2.2:5002");
+    let other = NodeStatus { raft_id: Some(2), ..other };
     let status =
         ClusterStatus { node: Some(node.clone()), nodes: vec![other], ..Default::default() };
     let status = Arc::new(status);
@@ -114,7 +115,7 @@ fn router_with_access(
         secret: Keyring::default(),
         ca: None,
     });
-    make_service(service, pause.clone(), access, remote_admin)(local_caller())
+    make_service(service, pause.clone(), access, exposure)(local_caller())
 }
 
 /// Returns a loopback connection owned by this process's user.
@@ -126,7 +127,7 @@ fn local_caller() -> ConnInfo {
     });
     let (listener, client) = &*CONNECTION;
     let (addr, local) = (client.local_addr().unwrap(), listener.local_addr().unwrap());
-    ConnInfo { addr, local, cert_names: None, anonymous: false }
+    ConnInfo { addr, local, cert_names: None, key: Default::default() }
 }
 
 async fn send(routes: &ClientService, method: &str, target: &str) -> Response {
@@ -306,9 +307,54 @@ async fn admin_routes_are_local_only() {
     }
 }
 
+/// Returns the paths in the OpenAPI description that `client` may not use, except admin routes.
+async fn forbidden_paths(routes: &ClientService, client: &str, headers: &[(&str, &str)]) -> String {
+    let mut forbidden = Vec::new();
+    for path in openapi::description()["paths"].as_object().unwrap().keys() {
+        // No route has this method, so a request that is allowed gets 405.
+        let target = path.replace(['{', '}'], "");
+        let response = send_from(routes, "put", &target, headers, client.parse().unwrap()).await;
+        let is_admin = auth::required_role(&Method::GET, path)
+            == Some(stegcluster_host::auth::access::Role::Admin);
+        if response.status() == StatusCode::FORBIDDEN && !is_admin {
+            forbidden.push(path.clone());
+        }
+    }
+    forbidden.join(" ")
+}
+
+#[tokio::test]
+async fn routes_with_names_are_only_for_local_clients_and_members() {
+    let private = "/api/keys /api/mark /api/recipients /api/records /api/records/{id} /api/report \
+                   /api/trace";
+    let proxied = &[("x-forwarded-for", "192.0.2.9")][..];
+    let routes = router(&PauseGate::default());
+    for (client, headers, expected) in [
+        ("192.0.2.9:9", &[][..], private),
+        ("127.0.0.1:9", proxied, private),
+        ("192.0.2.2:9", proxied, private),
+        ("127.0.0.1:9", &[], ""),
+        ("[::ffff:192.0.2.2]:9", &[], ""),
+    ] {
+        assert_eq!(forbidden_paths(&routes, client, headers).await, expected, "{client}");
+    }
+    let open = router_with_exposure(&PauseGate::default(), Exposure::Open);
+    assert_eq!(forbidden_paths(&open, "192.0.2.9:9", proxied).await, "");
+}
+
+#[tokio::test]
+async fn remote_admin_gives_no_invitation() {
+    let routes = router_with_exposure(&PauseGate::default(), Exposure::RemoteAdmin);
+    let client = "192.0.2.2:9".parse().unwrap();
+    for target in ["/admin/invite", "//admin//invite/"] {
+        let response = send_from(&routes, "post", target, &[], client).await;
+        assert_eq!(response.status(), StatusCode::FORBIDDEN);
+    }
+}
+
 #[tokio::test]
 async fn remote_admin_accepts_only_non_browser_clients() {
-    let routes = router_with_admin(&PauseGate::default(), true);
+    let routes = router_with_exposure(&PauseGate::default(), Exposure::RemoteAdmin);
     let member = ("origin", "http://192.0.2.2:8082");
     let foreign = ("origin", "http://192.0.2.1");
     for (headers, expected) in [
@@ -328,7 +374,7 @@ async fn admin_requests_from_pages_need_the_nodes_token() {
     let access = AccessControl::open(None, dir.path(), Default::default()).unwrap();
     let token = std::fs::read_to_string(access.local_token_path()).unwrap();
     let bearer = format!("Bearer {}", token.trim());
-    let routes = router_with_access(&PauseGate::default(), access, false);
+    let routes = router_with_access(&PauseGate::default(), access, Exposure::Private);
     let (own, member) = ("http://localhost:8081", "http://192.0.2.2:8082");
     let local = routes.client;
     let remote = "192.0.2.7:9".parse().unwrap();
@@ -358,8 +404,8 @@ async fn admin_requests_from_pages_need_the_nodes_token() {
 
 #[tokio::test]
 async fn browsers_need_the_nodes_token_even_without_an_origin() {
-    for remote_admin in [false, true] {
-        let routes = router_with_admin(&PauseGate::default(), remote_admin);
+    for exposure in [Exposure::Private, Exposure::RemoteAdmin] {
+        let routes = router_with_exposure(&PauseGate::default(), exposure);
         for (headers, needs_token) in [
             (&[("sec-fetch-site", "cross-site")][..], true),
             (&[("sec-fetch-site", "same-origin"), ("sec-fetch-mode", "cors")], true),
@@ -429,7 +475,7 @@ const ROLES: [(&str, &str); 5] = [
     (
         "admin",
         "/api/ledger /admin/records /admin/mark-keys /admin/rotate-key /admin/forget /admin/fail \
-         /admin/restore /admin/form /admin/members /admin/transfer-leader",
+         /admin/restore /admin/form /admin/invite /admin/members /admin/transfer-leader",
     ),
 ];
 
@@ -441,7 +487,7 @@ async fn with_tokens_each_route_needs_its_role() {
     std::fs::write(&file, ROLES[1..].iter().map(line).collect::<String>()).unwrap();
     let access = AccessControl::open(Some(&file), dir.path(), Default::default()).unwrap();
     let own = std::fs::read_to_string(access.local_token_path()).unwrap();
-    let routes = router_with_access(&PauseGate::default(), access, true);
+    let routes = router_with_access(&PauseGate::default(), access, Exposure::RemoteAdmin);
     let local = routes.client;
     let status_as = async |role: &str, method: &str, target: &str| {
         let bearer = format!("Bearer {role}-token-0123456789");
@@ -558,9 +604,10 @@ impl Fixture {
         let node = TestService::new();
         let dir = tempfile::tempdir().unwrap();
         let access = AccessControl::open(None, dir.path(), Default::default()).unwrap();
-        let server = make_service(node.service.clone(), PauseGate::default(), access, true);
+        let server =
+            make_service(node.service.clone(), PauseGate::default(), access, Exposure::RemoteAdmin);
         let addr = "127.0.0.1:5555".parse().unwrap();
-        let caller = ConnInfo { addr, local: addr, cert_names: None, anonymous: false };
+        let caller = ConnInfo { addr, local: addr, cert_names: None, key: Default::default() };
         Self { node, server: server(caller) }
     }
 

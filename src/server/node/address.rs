@@ -3,7 +3,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use stegcluster_host::net::own_address::{is_foreign, source_for};
+use stegcluster_host::net::own_address::{self, is_foreign, is_neighbour, source_for};
 
 /// Compares the advertised address with the addresses of this machine.
 #[derive(Debug)]
@@ -29,17 +29,11 @@ impl AddressWatch {
             return None;
         }
         // Behind NAT, the advertised address is never ours. But it is then in another subnet.
-        let has_moved = |new: &IpAddr| self.was_own || (!has_quorum && is_near(*new, advertised));
-        source_for(advertised).filter(has_moved)
-    }
-}
-
-/// Returns true if both addresses are in one subnet of the usual size: /24 or /64.
-fn is_near(a: IpAddr, b: IpAddr) -> bool {
-    match (a, b) {
-        (IpAddr::V4(a), IpAddr::V4(b)) => a.octets()[..3] == b.octets()[..3],
-        (IpAddr::V6(a), IpAddr::V6(b)) => a.segments()[..4] == b.segments()[..4],
-        _ => false,
+        if self.was_own || (!has_quorum && is_neighbour(advertised)) {
+            source_for(advertised).or_else(own_address::primary)
+        } else {
+            None
+        }
     }
 }
 

@@ -7,9 +7,11 @@ use futures_util::{StreamExt, stream};
 use itertools::Itertools as _;
 use rustix::process::{Signal, getpid, kill_process};
 use stegcluster_api::admin::{
-    Direction, FailRequest, FaultAction, FormClusterRequest, MembersAction, MembersRequest,
+    Direction, FailRequest, FaultAction, FormClusterRequest, InviteRequest, MembersAction,
+    MembersRequest,
 };
 use stegcluster_api::ident::{NodeName, TokenName};
+use stegcluster_api::limits::INVITATION_VALIDITY_MAX;
 use stegcluster_cluster::bootstrap::BootstrapError;
 use stegcluster_cluster::membership::{Members, MembersError, REMOVAL_TIMEOUT};
 use stegcluster_cluster::peer::link::{Lane, Link};
@@ -147,7 +149,7 @@ async fn run_on_leader(replica: &Replica, op: &AdminOp, timeout: Duration) -> Ad
         if let Err(AdminError::NotLeader) = &response
             && let Some(leader) = leader
         {
-            if matches!(op, AdminOp::Members(_)) {
+            if matches!(op, AdminOp::Members(_) | AdminOp::Invite(_)) {
                 Members::check_forwarding(consensus, leader)?;
             }
             let link = replica.links.to_member(leader.raft_id, &leader.raft_addr, Lane::Service);
@@ -171,17 +173,28 @@ async fn run_as_leader(replica: &Replica, consensus: &Consensus, op: &AdminOp) -
             Err(AdminError::Rejected("force can be given for remove only".to_owned()))
         }
         AdminOp::Members(MembersRequest { action: MembersAction::Add, node, force: false }) => {
-            replica.members.invite(node).await?;
+            replica.members.add(node).await?;
             Ok(format!("{node} may join").into())
         }
         AdminOp::Members(MembersRequest { action: MembersAction::Remove, node, force }) => {
             replica.members.remove(node, *force).await?;
             Ok(format!("{node} was removed").into())
         }
+        AdminOp::Invite(request) => invite(replica, request).await,
         AdminOp::Fail(_) | AdminOp::Restore(_) | AdminOp::Form(_) | AdminOp::ConfirmErasure(_) => {
             Err(AdminError::Rejected("this request is not for the leader".to_owned()))
         }
     }
+}
+
+async fn invite(replica: &Replica, request: &InviteRequest) -> AdminResult {
+    let validity = Duration::from_millis(request.valid_ms);
+    if validity.is_zero() || validity > INVITATION_VALIDITY_MAX {
+        let reason = "an invitation must be valid for some time, and for at most a week";
+        return Err(AdminError::Rejected(reason.to_owned()));
+    }
+    let invitation = Some(replica.members.invite(&request.node, validity).await?.to_string());
+    Ok(AdminOutcome { invitation, ..format!("{} is invited", request.node).into() })
 }
 
 async fn transfer(replica: &Replica, consensus: &Consensus, to: Option<&NodeName>) -> AdminResult {
@@ -200,7 +213,7 @@ async fn transfer(replica: &Replica, consensus: &Consensus, to: Option<&NodeName
         replica.report_transfer(&transferred, "admin request");
         format!("{from} transferred leadership to {to} in term {term}")
     };
-    Ok(AdminOutcome { message, transfer: Some(transferred), by: None })
+    Ok(AdminOutcome { transfer: Some(transferred), ..message.into() })
 }
 
 /// Repeats `transfer` while it cannot start, for up to [`SUCCESSOR_TIMEOUT`]. One slow fsync makes a
@@ -284,7 +297,9 @@ impl AdminExecutor {
             (AdminOp::TransferLeader(_), None) => {
                 run_on_leader(replica, &op, TRANSFER_TIMEOUT).await
             }
-            (AdminOp::Members(_), None) => run_on_leader(replica, &op, MEMBERS_TIMEOUT).await,
+            (AdminOp::Members(_) | AdminOp::Invite(_), None) => {
+                run_on_leader(replica, &op, MEMBERS_TIMEOUT).await
+            }
             (AdminOp::Form(request), None) => form(replica, request).await,
             (AdminOp::ConfirmErasure(step), None) => {
                 self.scrubber.confirm(*step).await.map(|()| "confirmed".to_owned().into())

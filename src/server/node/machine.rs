@@ -1,20 +1,27 @@
-//! Adds the state of this machine's address and clock to the node's status. Begin with
+//! Adds the state of this machine's address, network and clock to the node's status. Begin with
 //! [`MachineWatch::check`].
 
 use std::net::IpAddr;
 use std::time::Duration;
 
-use stegcluster_api::cluster::NodeStatus;
+use stegcluster_api::cluster::{ClusterStatus, NodeStatus};
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::machine::{CLOCK_ERROR_MS_MAX, clock_warning};
 use stegcluster_cluster::replica::Replica;
-use stegcluster_host::clock;
+use stegcluster_host::clock::{self, Instant};
+use stegcluster_host::config::ServeConfig;
+use stegcluster_host::net::own_address::is_wsl2;
 
 use super::address::AddressWatch;
 use super::clock_error::{ClockReading, ClockWatch};
+use super::setup::{self, Surroundings};
 
 /// The interval between two checks.
 pub const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A node looks for a slip in its set-up once it has worked with no other node for this long. A
+/// start or a failover takes less.
+const DIAGNOSIS_AFTER: Duration = Duration::from_secs(2);
 
 /// The checks of this machine, and their latest results.
 #[derive(Debug)]
@@ -24,14 +31,24 @@ pub struct MachineWatch {
     /// The address that this machine has instead of the advertised one.
     new_ip: Option<IpAddr>,
     clock_error_ms: i64,
+    /// See [`Surroundings`].
+    is_behind_wsl: bool,
+    /// When the node last had a quorum with other nodes, or else when it started.
+    connected_at: Instant,
 }
 
 impl MachineWatch {
-    /// Starts watching the machine of the node that advertises `HOST:PORT`.
-    pub fn new(advertised: &str) -> Self {
-        let address = AddressWatch::new(advertised);
-        let clock = ClockWatch::new(ClockReading::now());
-        Self { address, clock, new_ip: None, clock_error_ms: 0 }
+    /// Starts watching the machine of the node with this `config`.
+    pub fn new(config: &ServeConfig) -> Self {
+        let expects_peers = config.has_raft_port() && !config.raft_listen.ip().is_loopback();
+        Self {
+            address: AddressWatch::new(&config.advertise),
+            clock: ClockWatch::new(ClockReading::now()),
+            new_ip: None,
+            clock_error_ms: 0,
+            is_behind_wsl: expects_peers && is_wsl2(),
+            connected_at: clock::now(),
+        }
     }
 
     /// Records the clock of `peer`, whose `status` has just arrived after `rtt`.
@@ -41,11 +58,30 @@ impl MachineWatch {
         }
     }
 
-    /// Repeats the checks without blocking, and updates the clock's metric and warning. Returns true
-    /// if something is wrong, or was wrong at the last check.
-    pub fn check(&mut self, replica: &Replica, has_quorum: bool) -> bool {
+    /// Repeats the checks without blocking, and updates the clock's metric and the warnings.
+    /// Returns true if something is wrong, or was wrong at the last check.
+    /// `silent` has the Raft addresses of all peers if nothing comes back from any of them.
+    pub fn check(&mut self, replica: &Replica, status: &ClusterStatus, silent: &[String]) -> bool {
         let was_wrong = self.is_wrong();
-        self.new_ip = self.address.check(has_quorum);
+        let config = &replica.config;
+        let listed_as = if status.cluster_uuid.is_none() { setup::listed_as(config) } else { None };
+        self.new_ip = if listed_as.is_some() { None } else { self.address.check(status.quorum) };
+        if status.quorum && status.nodes.len() > 1 {
+            self.connected_at = clock::now();
+            self.is_behind_wsl = false;
+        }
+        let is_due = self.connected_at.elapsed() >= DIAGNOSIS_AFTER && !self.has_moved();
+        let diagnosis = if is_due || listed_as.is_some() {
+            let seen = Surroundings {
+                listed_as,
+                is_behind_wsl: self.is_behind_wsl,
+                ..Surroundings::of_silent_peers(config, silent)
+            };
+            setup::diagnose(status, &seen, &config.data_dir)
+        } else {
+            None
+        };
+        replica.warnings.update("setup", diagnosis);
         self.clock_error_ms = self.clock.check(ClockReading::now());
         replica.metrics.clock_skew_seconds.set(self.clock_error_ms as f64 / 1e3);
         replica.warnings.update("clock", clock_warning(&replica.config.id, self.clock_error_ms));

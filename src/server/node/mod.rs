@@ -15,8 +15,10 @@ mod rejoin;
 pub mod restart;
 mod runtimes;
 pub mod salvage;
+mod saved_settings;
 mod scrub;
 mod security;
+mod setup;
 pub mod signals;
 mod status;
 pub mod stranded;
@@ -55,7 +57,7 @@ use stegcluster_imaging::cache::CoverCache;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-use crate::http::PauseGate;
+use crate::http::{Exposure, PauseGate};
 use crate::pool::Pool;
 use crate::service::admin::AdminHandle;
 use crate::service::{NodeSettings, RequestStats, Service, ServiceDeps, body_share};
@@ -122,7 +124,7 @@ fn start_and_run(
         return Ok(ExitReason::Stopped);
     }
     let dir = config.data_dir.clone();
-    let single_node = config.peers.is_empty();
+    let single_node = !config.has_raft_port();
     match run_until(config, stop, disk, &restart) {
         Ok(()) => {
             let Some(downtime) = restart.get() else { return Ok(ExitReason::Stopped) };
@@ -269,7 +271,7 @@ fn read_cover(config: &ServeConfig) -> Result<Bytes, NodeError> {
 struct Node {
     replica: Replica,
     runtimes: Runtimes,
-    /// `None` if no peers are configured.
+    /// `None` for a node that stays alone.
     raft_listener: Option<TcpListener>,
     client_port: ReservedPort,
     pool: Pool,
@@ -290,9 +292,10 @@ impl Node {
     ) -> Result<Self, NodeError> {
         // Open the ports first: a port in use is the most common mistake, and nothing has been
         // written yet.
-        let raft_listener = match config.peers.is_empty() {
-            true => None,
-            false => Some(net::listen(config.raft_listen, "Raft port").await?),
+        let raft_listener = if config.has_raft_port() {
+            Some(net::listen(config.raft_listen, "Raft port").await?)
+        } else {
+            None
         };
         let client_port = net::reserve(config.listen, "client port").await?;
         let settings = config.clone();
@@ -347,6 +350,7 @@ impl Node {
         replica.rt.spawn_until_stop("certificates", reload);
         let reload = self.credentials.clone().reload_secret_loop(replica.clone());
         replica.rt.spawn_until_stop("secret", reload);
+        replica.rt.spawn_until_stop("settings", saved_settings::keep_current(replica.clone()));
         usage::start_gauges(&replica).map_err(NodeError::Runtime)?;
         let mut routes = Routes::default();
         let (operator, operations) = AdminHandle::channel(OPERATIONS_MAX);
@@ -419,6 +423,11 @@ impl Node {
             info: NodeSettings {
                 settings: config.shared_settings(),
                 secret_file: security::secret_file(config),
+                start_command: if config.supervise {
+                    None
+                } else {
+                    Some(restart::start_command(config))
+                },
                 public_url: config.public_url.as_ref().and_then(|url| url.parse().ok()),
                 data_dir: std::path::absolute(&config.data_dir)
                     .unwrap_or_else(|_| config.data_dir.clone()),
@@ -441,23 +450,11 @@ impl Node {
         if access.requires_tokens() {
             client_rt.spawn_until_stop("tokens", reload_tokens(access.clone(), client_rt.clone()));
         }
-        tracing::info!(
-            node = %config.id, listen = %config.listen, raft_listen = %config.raft_listen,
-            "node started"
-        );
-        let page = format!("{}://{}/", service.scheme(), config.advertise);
-        if access.requires_tokens() {
-            tracing::info!("the dashboard is at {page}; it requires a token");
-        } else {
-            let file = access.local_token_path().display();
-            tracing::info!(
-                "the dashboard is at {page}; to control nodes there, use the token in {file}"
-            );
-        }
+        log_start(config, service.scheme(), &access);
         let (failed, listen_error) = oneshot::channel();
         let port = self.client_port;
         let stopped = stop.clone();
-        let remote_admin = config.remote_admin;
+        let exposure = Exposure::of(config);
         let security = PortSecurity::Clients(self.credentials.tls);
         client_rt.spawn("client port", async move {
             // Wait for a leader before listening, so that clients use other nodes instead of
@@ -466,7 +463,7 @@ impl Node {
             let _ = tokio::time::timeout(LEADER_TIMEOUT, has_leader).await;
             match port.listen() {
                 Ok(listener) => {
-                    let factory = crate::http::make_service(service, pause, access, remote_admin);
+                    let factory = crate::http::make_service(service, pause, access, exposure);
                     let gate = FaultGate::default();
                     net::serve::serve(listener, &gate, security, clients, stopped, factory).await;
                 }
@@ -475,6 +472,25 @@ impl Node {
             }
         });
         (stop, listen_error)
+    }
+}
+
+fn log_start(config: &ServeConfig, scheme: &str, access: &AccessControl) {
+    tracing::info!(
+        node = %config.id, listen = %config.listen, raft_listen = %config.raft_listen,
+        "node started"
+    );
+    let page = format!("{scheme}://{}/", config.advertise);
+    if access.requires_tokens() {
+        tracing::info!("the dashboard is at {page}; it requires a token");
+    } else {
+        let file = access.local_token_path().display();
+        tracing::info!(
+            "the dashboard is at {page}; to control nodes there, use the token in {file}"
+        );
+    }
+    if config.join.is_some() && config.contacts().next().is_none() {
+        tracing::info!("to add machines, run in another terminal: stegcluster members invite");
     }
 }
 
@@ -492,11 +508,19 @@ async fn reload_tokens(access: AccessControl, rt: ClientRt) {
 
 /// Sets warnings about risky settings.
 fn warn_about_config(config: &ServeConfig, warnings: &Warnings) {
-    if config.remote_admin && config.tokens.is_none() {
-        let message = "any machine that reaches the client port can make this node fail or \
-                       transfer leadership (--remote-admin)";
-        warnings.set("remote_admin", message.to_owned());
-    }
+    let message = match Exposure::of(config) {
+        Exposure::Private => return,
+        Exposure::Open => {
+            "anybody who reaches the client port can list the recipients, and mark a copy in any \
+             name (--open). Outside a trusted network, use tokens"
+        }
+        Exposure::RemoteAdmin => {
+            "any machine that reaches the client port can make this node fail or transfer \
+             leadership, and anybody there can list the recipients and mark a copy in any name \
+             (--remote-admin)"
+        }
+    };
+    warnings.set("exposure", message.to_owned());
 }
 
 /// Polls the free disk space on a separate thread, because `statvfs` may hang on a stuck disk.

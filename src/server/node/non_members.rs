@@ -18,11 +18,16 @@ pub fn membership(replica: &Replica, name: &NodeName) -> Option<Membership> {
 }
 
 /// Returns the names whose membership `is_wanted` accepts, sorted.
-pub fn names(replica: &Replica, is_wanted: impl Fn(Membership) -> bool) -> Vec<NodeName> {
+fn names(replica: &Replica, is_wanted: impl Fn(Membership) -> bool) -> Vec<NodeName> {
     let Some(consensus) = replica.consensus.get() else { return Vec::new() };
     let table = consensus.table();
     let entries = table.entries().filter(|(_, membership)| is_wanted(*membership));
     entries.map(|(name, _)| name.clone()).collect()
+}
+
+/// Returns the names that may join now.
+pub fn invited(replica: &Replica) -> Vec<NodeName> {
+    names(replica, |it| matches!(it, Membership::Invited { .. }) && !it.is_expired())
 }
 
 /// Returns the nodes that are still leaving.
@@ -58,10 +63,11 @@ pub fn update_warnings(replica: &Replica) {
              empty data directory"
         )
     });
-    replica.warnings.update_for_nodes(UNLISTED_WARNING, unlisted(replica), |unlisted| {
+    let others = unlisted(replica).into_iter().filter(|name| *name != replica.config.id);
+    replica.warnings.update_for_nodes(UNLISTED_WARNING, others, |unlisted| {
         format!(
-            "admitted, but not yet running as a member: {unlisted}. Start each. If one never runs \
-             again, use `stegcluster members remove --force`"
+            "admitted, but not yet running as a member: {unlisted}. If this lasts, start each. If one \
+             never runs again, use `stegcluster members remove --force`"
         )
     });
     replica.warnings.update_for_nodes(LEAVING_WARNING, leaving(replica), |leaving| {

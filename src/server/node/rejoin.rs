@@ -57,7 +57,7 @@ pub fn rejoin(
     let mut quarantine = QuarantinedDir::open(&config.data_dir, cause)?;
     let dir = config.data_dir.clone();
     let cause = quarantine.cause().to_owned();
-    if config.peers.is_empty() {
+    if config.contacts().next().is_none() {
         return Err(NodeError::Corrupt { dir, cause });
     }
     if quarantine.has_too_many_incidents()? {
@@ -93,7 +93,7 @@ fn request_identity(
         FaultGate::default(),
     )
     .with_trust(NodeCredentials::read(config)?.peers);
-    let addrs: Vec<String> = config.peers.iter().map(|peer| peer.raft_addr.clone()).collect();
+    let addrs: Vec<String> = config.contacts().map(|contact| contact.raft_addr).collect();
     let requesting = async {
         let mut logged_at = None;
         loop {

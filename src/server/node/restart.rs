@@ -13,7 +13,12 @@ use std::time::Duration;
 
 use stegcluster_cluster::replica::NodeError;
 use stegcluster_cluster::store::Disk;
-use stegcluster_host::{clock, executable, rt};
+use stegcluster_host::config::join::Entry;
+use stegcluster_host::config::raw::SETTINGS;
+use stegcluster_host::config::resolve::CONFIG_VARIABLE;
+use stegcluster_host::config::{JoinConfig, ServeConfig};
+use stegcluster_host::executable::{self, shell_word};
+use stegcluster_host::{clock, rt};
 use tokio_util::sync::CancellationToken;
 
 /// How often to check the free space.
@@ -56,6 +61,42 @@ pub(super) fn wait_for_space(
     false
 }
 
+/// Returns the shell command that starts this node again. It lacks the invitation, which is a
+/// secret until it is used, and which a member does not need.
+pub(super) fn start_command(config: &ServeConfig) -> String {
+    let invitation = match &config.join {
+        Some(JoinConfig { entry: Entry::Invited(invitation), .. }) => Some(invitation.to_string()),
+        _ => None,
+    };
+    let text = |text: OsString| text.to_string_lossy().into_owned();
+    let dir = std::env::current_dir().unwrap_or_default();
+    let variables = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
+    shell_command(&dir, variables, std::env::args_os().map(text), invitation.as_deref())
+}
+
+fn shell_command(
+    dir: &Path,
+    variables: impl Iterator<Item = (String, String)>,
+    args: impl Iterator<Item = String>,
+    invitation: Option<&str>,
+) -> String {
+    let is_secret = |text: &str| invitation.is_some_and(|it| text.to_lowercase().contains(it));
+    let is_setting =
+        |name: &str| name == CONFIG_VARIABLE || SETTINGS.iter().any(|it| it.variable() == name);
+    let variables = variables.filter(|(name, value)| is_setting(name) && !is_secret(value));
+    let mut words: Vec<String> =
+        variables.map(|(name, value)| format!("{name}={}", shell_word(&value))).collect();
+    for arg in args {
+        if !is_secret(&arg) {
+            words.push(shell_word(&arg));
+        } else if !arg.starts_with('-') {
+            // This is the value of the flag before it.
+            words.pop();
+        }
+    }
+    format!("cd {} && {}", shell_word(&dir.to_string_lossy()), words.join(" "))
+}
+
 /// Re-executes this binary with the same arguments. Returns only on failure.
 pub(super) fn reexec() -> io::Error {
     exec(std::env::args_os().skip(1))
@@ -72,4 +113,23 @@ pub(super) fn reexec_after(downtime: Duration) -> io::Error {
 pub fn exec(arguments: impl IntoIterator<Item = OsString>) -> io::Error {
     stegcluster_host::observe::log::flush();
     executable::command().args(arguments).exec()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn start_command_has_the_settings_and_no_secret() {
+        let variables = [("ID", "a b"), ("INVITATION", "x"), ("TOKEN", "t")];
+        let variables =
+            variables.map(|(name, value)| (format!("STEGCLUSTER_{name}"), value.to_owned()));
+        let args = "steg serve --invitation X --set open=true --invitation=X --set invitation=X \
+                    --set=invitation=X --cover it's";
+        let args = args.split_whitespace().map(str::to_owned);
+        assert_eq!(
+            shell_command(Path::new("/my dir"), variables.into_iter(), args, Some("x")),
+            r"cd '/my dir' && STEGCLUSTER_ID='a b' steg serve --set open=true --cover 'it'\''s'"
+        );
+    }
 }

@@ -10,7 +10,8 @@ use stegcluster_cluster::bootstrap::stored_secret;
 use stegcluster_cluster::replica::{NodeError, Replica};
 use stegcluster_host::auth::tls::ReloadOutcome;
 use stegcluster_host::auth::{ClusterSecret, CredentialError, Keyring, PeerAuth, SecretText, Tls};
-use stegcluster_host::config::ServeConfig;
+use stegcluster_host::config::join::Entry;
+use stegcluster_host::config::{JoinConfig, ServeConfig};
 use stegcluster_host::datadir::{self, DataDir, DataDirError, Protection, SECRET_FILE};
 use stegcluster_host::observe::metrics::Metrics;
 use stegcluster_host::rt::RaftRt;
@@ -61,7 +62,10 @@ fn generated_secret(config: &ServeConfig) -> Result<Keyring, CredentialError> {
     if let Ok(replacement) = ClusterSecret::read_line(&file) {
         return Ok(Keyring::configured(replacement));
     }
-    let keyring = Keyring::default();
+    let keyring = match &config.join {
+        Some(JoinConfig { entry: Entry::Invited(invitation), .. }) => Keyring::invited(invitation),
+        _ => Keyring::default(),
+    };
     let secret = match stored_secret(&config.data_dir) {
         None if file.exists() => Some(SecretText::read(&file)?),
         Some(secret) if file.exists() || config.security.tls.is_none() => Some(secret),
@@ -78,8 +82,12 @@ fn generated_secret(config: &ServeConfig) -> Result<Keyring, CredentialError> {
 
 /// Reloads the secret. Erases the copy of a generated secret that is not in use, because a stolen
 /// disk has it too. Blocks on the disk.
-fn reload_secret(keyring: &Keyring, replica: &Replica) -> Result<(), NodeError> {
-    if keyring.reload(&secret_file(&replica.config))? {
+fn reload_secret(credentials: &NodeCredentials, replica: &Replica) -> Result<(), NodeError> {
+    let keyring = &credentials.secret;
+    let file = secret_file(&replica.config);
+    if keyring.reload(&file)? {
+        let warnings = ClusterSecret::read(&file).map(|(_, warnings)| warnings);
+        *credentials.secret_warnings.write() = warnings.unwrap_or_default();
         tracing::info!("replaced the cluster's secret; the old one no longer gives access");
     }
     if keyring.is_configured() {
@@ -97,6 +105,8 @@ pub struct NodeCredentials {
     pub secret: Keyring,
     /// The node's certificates, if it has any.
     pub tls: Option<Tls>,
+    /// Warnings about the configured secret. They end when an operator replaces it.
+    secret_warnings: Arc<RwLock<Vec<String>>>,
     /// Warnings that stay the same while the node runs.
     fixed: Arc<Vec<String>>,
     warnings: Arc<RwLock<Vec<String>>>,
@@ -122,10 +132,11 @@ impl NodeCredentials {
             Some(files) => Some(Tls::read(config.id.clone(), files.clone())?),
             None => None,
         };
+        let mut secret_warnings = Vec::new();
         let secret = match &security.secret_file {
             Some(file) => {
-                let (secret, warning) = ClusterSecret::read(file)?;
-                fixed.extend(warning);
+                let (secret, warnings) = ClusterSecret::read(file)?;
+                secret_warnings = warnings;
                 let old = config.data_dir.join(SECRET_FILE);
                 if old.exists()
                     && ClusterSecret::read_matching(&old, &secret.fingerprint()).is_err()
@@ -154,8 +165,14 @@ impl NodeCredentials {
                 "core_dumps is on: passphrases and keys can be read in this process's memory";
             fixed.push(warning.to_owned());
         }
-        let credentials =
-            Self { peers, secret, tls, fixed: Arc::new(fixed), warnings: Arc::default() };
+        let credentials = Self {
+            peers,
+            secret,
+            tls,
+            secret_warnings: Arc::new(RwLock::new(secret_warnings)),
+            fixed: Arc::new(fixed),
+            warnings: Arc::default(),
+        };
         credentials.update_warnings();
         for warning in credentials.warnings() {
             tracing::warn!("{warning}");
@@ -165,7 +182,7 @@ impl NodeCredentials {
 
     /// Returns the current warnings, for the node's status.
     pub fn warnings(&self) -> Vec<String> {
-        self.warnings.read().clone()
+        self.secret_warnings.read().iter().chain(&*self.warnings.read()).cloned().collect()
     }
 
     /// Recomputes the warnings, and returns those that were not present before.
@@ -186,12 +203,10 @@ impl NodeCredentials {
     /// Applies the operator's changes to the secret's files, until the node stops.
     pub async fn reload_secret_loop(self, replica: Replica) {
         loop {
-            let keyring = self.secret.clone();
+            let credentials = self.clone();
             let shared = replica.clone();
-            match replica.rt.blocking(move || reload_secret(&keyring, &shared)).await {
-                Ok(()) => replica.warnings.clear(SECRET_WARNING),
-                Err(error) => replica.warnings.set(SECRET_WARNING, error.to_string()),
-            }
+            let reloaded = replica.rt.blocking(move || reload_secret(&credentials, &shared)).await;
+            replica.warnings.update(SECRET_WARNING, reloaded.err().map(|error| error.to_string()));
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
@@ -246,7 +261,10 @@ mod tests {
         config.data_dir = dir.path().to_owned();
         config.security.allow_less_protection = true;
         let uses_public_key = || match NodeCredentials::read(&config) {
-            Ok(credentials) => Some(!credentials.secret.outgoing_key().is_cluster_secret),
+            Ok(credentials) => Some(
+                credentials.secret.outgoing_key().kind
+                    == stegcluster_host::auth::KeyKind::WellKnown,
+            ),
             Err(NodeError::DataDir(DataDirError::NoSecret { .. })) => None,
             Err(error) => panic!("{error}"),
         };

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use stegcluster_api::admin::{
-    FailRequest, FormClusterRequest, MembersRequest, RestoreRequest, TransferReport,
+    FailRequest, FormClusterRequest, InviteRequest, MembersRequest, RestoreRequest, TransferReport,
     TransferRequest,
 };
 use stegcluster_api::ident::{NodeName, TokenName};
@@ -18,6 +18,7 @@ pub enum AdminOp {
     Restore(RestoreRequest),
     TransferLeader(TransferRequest),
     Members(MembersRequest),
+    Invite(InviteRequest),
     Form(FormClusterRequest),
     /// Waits until every member has completed the step.
     ConfirmErasure(ErasureStep),
@@ -41,6 +42,7 @@ impl AdminOp {
             Self::Restore(request) => request.node.as_ref(),
             Self::TransferLeader(_)
             | Self::Members(_)
+            | Self::Invite(_)
             | Self::Form(_)
             | Self::ConfirmErasure(_) => None,
         }
@@ -56,11 +58,14 @@ pub struct AdminOutcome {
     pub transfer: Option<TransferReport>,
     /// The node that executed the operation, if it was forwarded.
     pub by: Option<NodeName>,
+    /// The text of the invitation, if one was requested.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub invitation: Option<String>,
 }
 
 impl From<String> for AdminOutcome {
     fn from(message: String) -> Self {
-        Self { message, transfer: None, by: None }
+        Self { message, transfer: None, by: None, invitation: None }
     }
 }
 

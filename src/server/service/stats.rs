@@ -111,6 +111,8 @@ pub struct NodeSettings {
     pub data_dir: PathBuf,
     /// The configured or generated file with the cluster secret. It may not exist.
     pub secret_file: PathBuf,
+    /// The shell command that starts the node again, unless it has a supervisor.
+    pub start_command: Option<String>,
     /// The URL under which a reverse proxy serves this node.
     pub public_url: Option<http::Uri>,
 }
@@ -118,7 +120,8 @@ pub struct NodeSettings {
 impl Service {
     /// Returns this node's report, with the current time.
     pub async fn node_report(&self) -> NodeReport {
-        let NodeSettings { settings, data_dir, secret_file, .. } = self.deps().info.clone();
+        let NodeSettings { settings, data_dir, secret_file, start_command, .. } =
+            self.deps().info.clone();
         let dir = data_dir.clone();
         let space = self.blocking(move || datadir::space(&dir)).await;
         let confinement = self.blocking(subprocess::confinement).await;
@@ -129,6 +132,7 @@ impl Service {
             settings,
             data_dir: data_dir.display().to_string(),
             secret_file: secret_file.display().to_string(),
+            start_command,
             journal: self.deps().ledger.journal().map_or(0, |journal| journal.real_records()),
             disk_free_bytes: space.map(|space| space.free),
             disk_bytes: space.map(|space| space.total),

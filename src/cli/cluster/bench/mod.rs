@@ -23,7 +23,7 @@ use stegcluster_types::Method;
 use crate::files::EscapedPath as _;
 use crate::files::{STDIO, is_stdio};
 use crate::interrupt;
-use crate::servers::{OUTAGE_TIMEOUT, TargetArgs, in_test_run};
+use crate::servers::{OUTAGE_TIMEOUT, TargetArgs, in_test_run, note_exposure};
 use crate::{exit, output, process};
 
 /// How long local nodes may take to form a cluster.
@@ -181,7 +181,15 @@ fn measure(args: &BenchArgs, interrupt: &Interrupt) -> anyhow::Result<(BenchRepo
                 let id = &node.id;
                 output::eprint(&format!("{id} does not respond to this host, and gets no load"));
             }
-            DrillTarget::Remote(cluster.servers(), None)
+            let has_secrets = args.passphrase_file.is_some() || !args.secret.is_empty();
+            let servers =
+                if has_secrets { cluster.servers_for_secrets()? } else { cluster.servers() };
+            if let Some(exposed) = servers.iter().find(|server| server.is_exposed())
+                && (has_secrets || !args.cover.is_empty())
+            {
+                note_exposure(exposed);
+            }
+            DrillTarget::Remote(servers, None)
         }
     };
     ensure_fd_limit(&plan, target.servers().len())?;

@@ -146,10 +146,7 @@ impl Cluster {
                 let replica = running.replica.clone();
                 let name = host.name.clone();
                 // The next call retries after an error.
-                drop(process::spawn_on(
-                    leader.ip,
-                    async move { replica.members.invite(&name).await },
-                ));
+                drop(process::spawn_on(leader.ip, async move { replica.members.add(&name).await }));
             }
         }
     }

@@ -140,6 +140,8 @@ impl Host {
             solo_after: settings.solo_after,
             supervise: false,
             codec_threads: 1,
+            join: None,
+            open: false,
             remote_admin: false,
             public_url: None,
             memory_mib: 256,

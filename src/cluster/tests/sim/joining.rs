@@ -45,7 +45,7 @@ pub async fn cluster_with_joiner(snapshots: SnapshotConfig) -> Arc<Cluster> {
     let replica = leader.running().unwrap().replica;
     let name = cluster.hosts[JOINER].name.clone();
     let inviting =
-        sim::process::spawn_on(leader.ip, async move { replica.members.invite(&name).await });
+        sim::process::spawn_on(leader.ip, async move { replica.members.add(&name).await });
     inviting.await.unwrap().unwrap();
     Arc::new(cluster)
 }

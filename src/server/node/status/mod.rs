@@ -65,7 +65,7 @@ struct PeerStatus {
     /// Round-trip time of the last successful request.
     rtt: Option<Duration>,
     /// Why the last request failed.
-    last_error: Option<String>,
+    last_error: Option<PeerError>,
     /// The failure detector declared the peer dead, and it has not responded since.
     dead: bool,
 }
@@ -110,7 +110,7 @@ impl StatusPublisher {
         credentials: NodeCredentials,
     ) -> Self {
         let publisher = Self {
-            machine: Arc::new(Mutex::new(MachineWatch::new(&replica.config.advertise))),
+            machine: Arc::new(Mutex::new(MachineWatch::new(&replica.config))),
             replica,
             stats,
             pause,
@@ -179,8 +179,9 @@ impl StatusPublisher {
 
     async fn watch_machine(&self, changed: &watch::Sender<()>) {
         loop {
-            let has_quorum = self.published.borrow().quorum;
-            if self.machine.lock().check(&self.replica, has_quorum) {
+            let status = Arc::clone(&self.published.borrow());
+            let silent = if status.quorum { Vec::new() } else { self.silent_peers() };
+            if self.machine.lock().check(&self.replica, &status, &silent) {
                 changed.send_replace(());
             }
             if self.machine.lock().has_moved() {
@@ -188,6 +189,21 @@ impl StatusPublisher {
             }
             tokio::time::sleep(machine::CHECK_INTERVAL).await;
         }
+    }
+
+    /// Returns the Raft addresses of all peers if nothing at all comes back from any of them, and
+    /// otherwise none.
+    fn silent_peers(&self) -> Vec<String> {
+        let addrs = self.peer_addrs();
+        let peers = self.peers.lock();
+        let is_silent = |name| {
+            let error = peers.get(name).and_then(|peer| peer.last_error.as_ref());
+            error.is_some_and(PeerError::is_silence)
+        };
+        if self.replica.links.faults().is_isolated() || !addrs.keys().all(is_silent) {
+            return Vec::new();
+        }
+        addrs.into_values().map(|(_, raft_addr)| raft_addr).collect()
     }
 
     async fn sample_usage(&self) {
@@ -377,7 +393,8 @@ impl StatusPublisher {
         match response {
             Ok(status) if status.id != name => {
                 entry.refused = true;
-                entry.last_error = Some(format!("{} now belongs to {}", link.addr(), status.id));
+                entry.last_error =
+                    Some(PeerError::OtherNode { peer: link.addr().to_owned(), name: status.id });
             }
             Ok(status) => {
                 self.machine.lock().record_peer(&name, &status, sent_at.elapsed());
@@ -385,7 +402,7 @@ impl StatusPublisher {
                 let status = Some(status);
                 *entry = PeerStatus { status, received_at, rtt, ..PeerStatus::default() };
             }
-            Err(error) => entry.last_error = Some(error.to_string()),
+            Err(error) => entry.last_error = Some(error),
         }
         name
     }

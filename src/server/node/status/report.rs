@@ -8,7 +8,6 @@ use stegcluster_api::cluster::{
 };
 use stegcluster_api::ident::{NodeName, RaftId, Term};
 use stegcluster_api::machine::address_changes;
-use stegcluster_cluster::ledger::membership::Membership;
 use stegcluster_cluster::state::NodeState;
 use stegcluster_cluster::view::{LeaderView, VOTERS_MAX};
 use stegcluster_host::auth::ClusterSecret;
@@ -144,9 +143,7 @@ impl StatusPublisher {
             warnings: [self.credentials.warnings(), self.replica.warnings.list()].concat(),
             access: if config.tokens.is_some() { AuthMode::Tokens } else { AuthMode::Open },
             nodes,
-            invited: non_members::names(&self.replica, |it| {
-                matches!(it, Membership::Invited { .. })
-            }),
+            invited: non_members::invited(&self.replica),
         }
     }
 
@@ -183,7 +180,7 @@ fn peer_status(
     node.last_contact_ms = age.map(clock::millis);
     node.rtt_ms = peer.rtt.map(clock::millis);
     node.link = link;
-    node.last_error = peer.last_error;
+    node.last_error = peer.last_error.map(|error| error.to_string());
     node.responds = !peer.refused && !peer.dead && in_time && age.is_some();
     node.healthy &= node.responds;
     let member = view.members.iter().find(|member| member.name == name);

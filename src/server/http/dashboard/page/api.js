@@ -63,6 +63,8 @@ function advice(error) {
     remedies.push("embed a smaller file");
     return sentence(remedies.length > 1 ? `${remedies.slice(0, -1).join(", ")}, or ${remedies.at(-1)}` : remedies[0]);
   }
+  // Without tokens, the node's own message has the remedy.
+  if (code === "forbidden" && state.status?.access !== "tokens") return "";
   return ADVICE[code] ?? "";
 }
 

@@ -20,6 +20,7 @@ const REWORDINGS = [
   [/\(--remote-admin\)/g, "(remote administration is switched on)"],
   [/with --tokens or --remote-admin/g, "with access tokens or remote administration"],
   [/--tokens\b/g, "access tokens"],
+  [/with --open\b/g, "with the setting open"],
   [/\bits --peers are\b/g, "its peers are"],
   [/\bits --peers\b/g, "its peers"],
   [/(?<=\s)--peers\b/g, "the list of peers"],

@@ -1,0 +1,98 @@
+//! `stegcluster serve --local N`: runs a supervised cluster on this machine, until Ctrl-C.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Result, bail, ensure};
+use stegcluster_api::ident::counted;
+use stegcluster_host::datadir::IDENTITY_FILE;
+use stegcluster_host::local_node;
+use stegcluster_ops::client::StopSignal;
+use stegcluster_ops::fleet::{Fleet, FleetConfig, FleetError, FleetKind};
+
+use crate::files::EscapedPath as _;
+use crate::{exit, interrupt, output, process};
+
+/// How long the nodes may take to open their data, and to elect a leader.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a node may take to finish its requests.
+const STOP_TIMEOUT: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Runs `nodes` nodes with `extra_args`, until a signal arrives.
+///
+/// # Errors
+/// `data_dir` has another number of nodes, the cluster did not form, or all of its nodes have
+/// exited.
+pub fn run(
+    nodes: usize,
+    data_dir: Option<PathBuf>,
+    extra_args: Vec<OsString>,
+) -> Result<exit::Code> {
+    if let Some(dir) = &data_dir {
+        let has_node = |number: &usize| dir.join(format!("n{number}")).join(IDENTITY_FILE).exists();
+        let existing = (1..).take_while(has_node).count();
+        ensure!(
+            existing == 0 || existing == nodes,
+            "{} has a cluster of {}; use --local {existing}, or another --data-dir",
+            dir.escaped(),
+            counted(existing, "node")
+        );
+    }
+    interrupt::install()?;
+    let stop = interrupt::take_over().graceful;
+    process::restrict_umask();
+    let has_neighbours = !local_node::running().is_empty();
+    let is_temporary = data_dir.is_none();
+    let kind = FleetKind::Shared { data_dir };
+    let mut fleet = Fleet::new(FleetConfig { kind, extra_args, ..FleetConfig::new(nodes) }, &stop)?;
+    let started = fleet.start_all().and_then(|()| fleet.wait_formed(START_TIMEOUT, &stop));
+    let result = match started {
+        Ok(()) => {
+            output::print(&instructions(&fleet, is_temporary, has_neighbours));
+            watch(&mut fleet, &stop)
+        }
+        Err(FleetError::Stopped) => Ok(()),
+        Err(error) => Err(error.into()),
+    };
+    // The nodes must be gone before their directory is deleted, also after an error.
+    fleet.stop_all(STOP_TIMEOUT);
+    result.map(|()| exit::OK)
+}
+
+/// Waits for `stop`. Reports each node that its supervisor has given up, for example a removed one.
+fn watch(fleet: &mut Fleet, stop: &StopSignal) -> Result<()> {
+    while !stop.wait(POLL_INTERVAL) {
+        if let Err(error) = fleet.check_alive() {
+            output::error(&error);
+        }
+        if (0..fleet.len()).all(|index| fleet.pid(index).is_none()) {
+            bail!("all nodes have exited");
+        }
+    }
+    Ok(())
+}
+
+/// Says where the cluster runs, and what to try. `has_neighbours` is true if other nodes run on
+/// this machine.
+fn instructions(fleet: &Fleet, is_temporary: bool, has_neighbours: bool) -> String {
+    let first = fleet.servers().nth(0);
+    let mut text = format!(
+        "A cluster of {} runs on this machine. The dashboard is at {first}/\n\n\
+         Try this in another terminal:\n",
+        counted(fleet.len(), "node")
+    );
+    if has_neighbours {
+        text += &format!("  export STEGCLUSTER_SERVERS={}\n", first.address());
+    }
+    text += "  stegcluster status\n  stegcluster bench --clients 20 --reqs 200\n";
+    if fleet.len() >= 3 {
+        text += "  stegcluster kill-leader --wait\n  stegcluster failover-drill --iterations 5\n";
+    }
+    let fate = if is_temporary { "deletes" } else { "keeps" };
+    text + &format!(
+        "\nThe data and the logs are in {}. Ctrl-C stops the nodes, and {fate} that directory.\n",
+        fleet.dir().escaped()
+    )
+}

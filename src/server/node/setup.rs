@@ -1,0 +1,133 @@
+//! Recognises the usual slips in setting up several machines, and says what to do. Begin with
+//! [`diagnose`].
+
+use std::path::Path;
+
+use stegcluster_api::cluster::{ClusterStatus, NodeMode};
+use stegcluster_api::ident::NodeName;
+use stegcluster_api::machine::{
+    ISOLATION_ADVICE, LEFTOVER_ADVICE, WSL_ADVICE, has_leftover_cluster, wrong_id,
+};
+use stegcluster_host::config::ServeConfig;
+use stegcluster_host::config::nodes::Endpoint;
+use stegcluster_host::net::dns;
+use stegcluster_host::net::own_address::{are_own, is_foreign, is_neighbour};
+
+/// What a node has seen of its machine and its network.
+#[derive(Debug, Clone, Default)]
+pub struct Surroundings {
+    /// The configured node whose address this machine has, while it lacks its own.
+    pub listed_as: Option<NodeName>,
+    /// The node runs in WSL2, expects connections from other machines, and has never had a working
+    /// peer.
+    pub is_behind_wsl: bool,
+    /// All peers are in this machine's subnet, and nothing at all comes back from any of them.
+    pub is_isolated: bool,
+    /// The node has no node list, and nothing at all comes back from any member.
+    pub has_lost_members: bool,
+}
+
+impl Surroundings {
+    /// Returns what the Raft addresses of the peers show, if all of them are `silent`. Never
+    /// blocks.
+    pub fn of_silent_peers(config: &ServeConfig, silent: &[String]) -> Self {
+        let is_nearby = |addr: &String| {
+            let addresses = dns::cached(addr);
+            !are_own(&addresses) && addresses.iter().any(|address| is_neighbour(address.ip()))
+        };
+        Self {
+            is_isolated: !silent.is_empty() && silent.iter().all(is_nearby),
+            has_lost_members: !silent.is_empty() && config.join.is_some(),
+            ..Self::default()
+        }
+    }
+}
+
+/// Returns the configured node whose address this machine has, if it lacks its own. Never blocks.
+pub fn listed_as(config: &ServeConfig) -> Option<NodeName> {
+    let own = dns::cached(&config.raft_advertise);
+    if own.is_empty() || !own.iter().all(|address| is_foreign(address.ip())) {
+        return None;
+    }
+    let peer = config.peers.iter().find(|peer| are_own(&dns::cached(&peer.raft_addr)))?;
+    Some(peer.name.clone())
+}
+
+/// Returns the likely reason why the node with this `status` works with no other node.
+pub fn diagnose(status: &ClusterStatus, seen: &Surroundings, data_dir: &Path) -> Option<String> {
+    let own = status.own()?;
+    if let (Some(listed), None) = (&seen.listed_as, status.cluster_uuid) {
+        return Some(format!("this node is called {}, but {}", own.id, wrong_id(listed)));
+    }
+    if has_leftover_cluster(status) {
+        return Some(format!(
+            "the data directory {} belongs to another cluster, whose nodes all ran on this machine; \
+             {LEFTOVER_ADVICE}",
+            data_dir.display()
+        ));
+    }
+    if seen.is_behind_wsl {
+        return Some(format!("this node runs in WSL2, and has no working peer yet. {WSL_ADVICE}"));
+    }
+    if own.mode == NodeMode::Joining && own.term == 0 {
+        let address = Endpoint { host: own.ip.clone(), port: own.raft_port };
+        return Some(format!(
+            "the cluster has admitted this node, but no leader has reached it at {address}. Open the \
+             ports {} and {} in this machine's firewall, or give another address with --listen",
+            own.raft_port, own.http_port
+        ));
+    }
+    if seen.has_lost_members {
+        return Some(format!(
+            "no other member responds at its last known address. If the addresses have changed, \
+             restart each node with --join and the new address of any member; this one has {}. \
+             Otherwise {ISOLATION_ADVICE}",
+            own.ip
+        ));
+    }
+    if seen.is_isolated {
+        return Some(format!("no other machine responds; if they are on, {ISOLATION_ADVICE}"));
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use stegcluster_api::cluster::NodeStatus;
+
+    use super::*;
+
+    /// Returns the status of n1 at 10.0.0.1, whose only other voter is at `peer`.
+    fn status(peer: &str) -> ClusterStatus {
+        let node = |name: &str, addr: &str| NodeStatus {
+            voter: true,
+            ..NodeStatus::unknown(name.parse().unwrap(), addr, addr)
+        };
+        let nodes = vec![node("n1", "10.0.0.1:1"), node("n2", peer)];
+        ClusterStatus { node: Some(nodes[0].id.clone()), nodes, ..ClusterStatus::default() }
+    }
+
+    #[test]
+    fn each_slip_names_its_cause() {
+        let nothing = Surroundings::default();
+        let misnamed = Surroundings { listed_as: "n2".parse().ok(), ..nothing.clone() };
+        let wsl = Surroundings { is_behind_wsl: true, ..nothing.clone() };
+        let isolated = Surroundings { is_isolated: true, ..nothing.clone() };
+        let lost = Surroundings { has_lost_members: true, ..isolated.clone() };
+        let remote = status("10.0.0.2:1");
+        let mut unreached = remote.clone();
+        unreached.nodes[0].mode = NodeMode::Joining;
+        for (status, seen, expected) in [
+            (&remote, &misnamed, "--id n2"),
+            (&status("127.0.0.1:2"), &isolated, "data/n1 belongs to another cluster"),
+            (&unreached, &wsl, "networkingMode=mirrored"),
+            (&unreached, &nothing, "this machine's firewall"),
+            (&remote, &lost, "--join and the new address"),
+            (&remote, &isolated, "isolates its clients"),
+        ] {
+            let cause = diagnose(status, seen, Path::new("data/n1")).unwrap();
+            assert!(cause.contains(expected), "{cause}");
+        }
+        assert_eq!(diagnose(&remote, &nothing, Path::new("data/n1")), None);
+    }
+}

@@ -69,12 +69,10 @@ pub struct ExtractResponse {
     pub recovered_size_bytes: u64,
     /// The media type, guessed from the content.
     pub recovered_mime: String,
-    /// The original file name, if it was embedded with the secret. Untrusted input.
+    /// The file name, if one was embedded with the secret. The sender chose it. It has no directory,
+    /// no invisible characters, and no leading dot or dash.
     #[schema(required)]
     pub recovered_name: Option<String>,
-    /// True if a directory was embedded. The secret is then its tar archive, which is untrusted.
-    #[serde(default)]
-    pub recovered_directory: bool,
     /// What the user should know about the image.
     #[serde(default)]
     pub warnings: Vec<String>,

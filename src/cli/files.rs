@@ -293,8 +293,8 @@ fn write_with_mode(path: &Path, bytes: &[u8], force: bool, mode: u32) -> Result<
     persist(temporary, path, force).with_context(context)
 }
 
-/// The names of our temporary files and directories begin with this.
-pub const TEMPORARY_PREFIX: &str = ".stegcluster-";
+/// The names of our temporary files begin with this.
+const TEMPORARY_PREFIX: &str = ".stegcluster-";
 
 /// Returns the directory that contains `path`.
 pub fn parent_dir(path: &Path) -> &Path {

@@ -70,7 +70,7 @@ pub use self::enlarge::{
 };
 pub use self::error::StegoError;
 pub use self::method::robust::{embed_robust, robust_capacity};
-pub use self::payload::compress::{Secret, directory_name, sanitise_name};
+pub use self::payload::compress::{Secret, output_name};
 pub use self::payload::keys::{Passphrase, PassphraseKind};
 pub use self::payload::mime::sniff_mime;
 pub use self::payload::warning::ExtractWarning;
@@ -98,7 +98,7 @@ pub struct EmbedParams<'a> {
     pub cover: CoverFile<'a>,
     /// At most [`limits::SECRET_BYTES_MAX`] bytes; may be empty.
     pub secret: &'a [u8],
-    /// A file name to embed with the secret, or a [`directory_name`].
+    /// A file name to embed with the secret. It is cleaned like [`Secret::name`].
     pub name: Option<&'a str>,
     /// If given, the secret is encrypted and authenticated. With `spread` and `adaptive` the
     /// passphrase also decides where in the image the payload is.

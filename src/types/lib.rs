@@ -7,12 +7,14 @@ pub mod analysis;
 mod digest;
 mod embedding;
 mod marking;
+mod text;
 
 pub use self::digest::{Digest, DigestError, PdqHash};
 pub use self::embedding::{
     CapacityResponse, CoverInfo, Format, Method, MethodCapacity, OutputFormat, RobustCapacity,
 };
 pub use self::marking::{Attack, Background, CopyFormat, Robustness, RobustnessCheck, Signal};
+pub use self::text::is_invisible;
 
 /// Implements `Display` for a type that is a single string or number in JSON.
 #[macro_export]

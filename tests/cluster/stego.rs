@@ -89,8 +89,9 @@ fn a_directory_is_an_archive_over_http() {
     std::fs::create_dir(cluster.dir().join("letters")).unwrap();
     std::fs::write(cluster.dir().join("letters/a.txt"), SECRET).unwrap();
     run(&cluster, "embed letters --out a.png");
-    run(&cluster, "extract a.png --out copy");
-    assert_eq!(std::fs::read(cluster.dir().join("copy/a.txt")).unwrap(), SECRET);
+    run(&cluster, "extract a.png --out copy.tar");
+    let archive = std::fs::read(cluster.dir().join("copy.tar")).unwrap();
+    assert!(archive.windows(SECRET.len()).any(|window| window == SECRET));
 
     let image = std::fs::read(cluster.dir().join("a.png")).unwrap();
     let accept = [("accept", "application/octet-stream")];

@@ -1,4 +1,4 @@
-//! Tests a directory as the secret. The unit tests of `cli/image/directory.rs` have unsafe archives.
+//! Tests a directory as the secret.
 
 use crate::workspace::Workspace;
 
@@ -14,14 +14,23 @@ fn embedded() -> Workspace {
 }
 
 #[test]
-fn a_directory_comes_back_private_to_its_owner() {
+fn a_directory_comes_back_as_one_archive_that_is_not_executable() {
     let dir = embedded();
     let summary = dir.ok("umask 0; cd out; $EXTRACT ../a.png");
-    assert_eq!(summary, "a directory with 3 files written to letters\n");
-    dir.ok("diff -r letters out/letters");
-    let modes = dir.ok("cd out/letters; stat -c %a . .hidden empty .hidden/run a.txt");
-    assert_eq!(modes, "700\n700\n700\n700\n600\n");
-    dir.ok("$EXTRACT a.png --out renamed/; diff -r letters renamed");
+    assert!(summary.contains("written to letters.tar; list it with `tar tvf`"), "{summary}");
+    assert_eq!(dir.ok("cd out; stat -c '%n %a' $(ls -A)"), "letters.tar 600\n");
+    dir.ok("tar xf out/letters.tar -C out; diff -r letters out/letters; test -x out/letters/.hidden/run");
+    let json = dir.ok("$EXTRACT a.png --out new/ --json");
+    assert!(json.contains(r#""file": "new/letters.tar""#), "{json}");
+}
+
+/// `testdata/make.py` made the image. It holds an executable `bin/ls`.
+#[test]
+fn a_directory_of_version_0_2_0_is_not_unpacked() {
+    let dir = Workspace::new();
+    let image = format!("{}/tests/it/testdata/directory.png", env!("CARGO_MANIFEST_DIR"));
+    dir.ok(&format!("mkdir home; cd home; $EXTRACT '{image}'"));
+    assert_eq!(dir.ok("ls -A home; tar tf home/bin.tar"), "bin.tar\nbin\nbin/ls\n");
 }
 
 #[test]
@@ -32,23 +41,12 @@ fn the_image_does_not_depend_on_times_modes_or_the_path() {
 }
 
 #[test]
-fn an_archive_stays_a_file() {
-    let dir = embedded();
-    dir.ok("$EXTRACT a.png --out - | tar x -C out; diff -r letters out/letters");
-    // Even an archive that we made is only a file once the user embeds it.
-    dir.ok("$EXTRACT a.png --out letters.tar; $EMBED letters.tar --out b.png");
-    dir.ok("$EXTRACT b.png --out out; cmp letters.tar out/letters.tar");
-}
-
-#[test]
 fn nothing_is_overwritten_silently_or_through_a_link() {
     let dir = embedded();
-    dir.write("letters/a.txt", "changed");
-    dir.fails("$EXTRACT a.png --force", "the directory letters exists already");
-    dir.ok("ln -s ../letters out/letters");
+    dir.ok("ln -s ../letters/a.txt out/letters.tar");
     dir.fails("$EXTRACT a.png --out out", "exists already");
     dir.ok("$EXTRACT a.png --out out --force");
-    assert_eq!(dir.ok("cat letters/a.txt out/letters/a.txt; ls -A out"), "changedfirstletters\n");
+    assert_eq!(dir.ok("cat letters/a.txt; ls -A out"), "firstletters.tar\n");
 }
 
 #[test]
@@ -67,6 +65,6 @@ fn a_small_directory_fits_into_a_small_cover() {
     image::RgbImage::new(24, 24).save(dir.path("cover.png")).unwrap();
     dir.write("letters/a.txt", "first");
     dir.write("letters/b.txt", "second");
-    dir.ok("mkdir out; $EMBED letters --out a.png; $EXTRACT a.png --out out");
+    dir.ok("mkdir out; $EMBED letters --out a.png; $EXTRACT a.png --out - | tar x -C out");
     dir.ok("diff -r letters out/letters");
 }

@@ -99,8 +99,6 @@ pub struct ExtractOutput {
     pub mime: String,
     /// The embedded file name. This is untrusted input.
     pub name: Option<String>,
-    /// True if `secret` is the tar archive of a directory. This is untrusted too.
-    pub is_directory: bool,
     pub warnings: Vec<String>,
     pub json: Value,
 }
@@ -188,7 +186,6 @@ impl Backend {
                     secret: decode_base64(&response.recovered_b64)?,
                     mime: response.recovered_mime,
                     name: response.recovered_name,
-                    is_directory: response.recovered_directory,
                     warnings: response.warnings,
                     json: Value::Null,
                 }
@@ -199,7 +196,6 @@ impl Backend {
                     mime: stegcluster_stego::sniff_mime(&secret.bytes).to_owned(),
                     secret: secret.bytes,
                     name: secret.name,
-                    is_directory: secret.is_directory,
                     warnings: secret.warning.iter().map(ToString::to_string).collect(),
                     json: Value::Null,
                 }
@@ -210,7 +206,6 @@ impl Backend {
             "recovered_size_bytes": output.secret.len(),
             "recovered_mime": output.mime,
             "recovered_name": output.name,
-            "recovered_directory": output.is_directory,
             "warnings": output.warnings,
         });
         Ok(output)

@@ -34,7 +34,8 @@ use crate::{exit, output, process};
 pub struct EmbedArgs {
     #[command(flatten)]
     backend: BackendArgs,
-    /// Files or directories to embed; accepts glob patterns, and `-` for standard input
+    /// Files to embed, or directories, which become tar archives; accepts glob patterns, and `-` for
+    /// standard input
     #[arg(value_name = "SECRET", required = true)]
     secrets: Vec<PathBuf>,
     /// Output file, or `-` for standard output. For several secrets, give an existing directory:
@@ -129,7 +130,7 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
         let id = args.id.clone().unwrap_or_else(|| clock::uuid_v7().into());
         let is_directory = !is_stdio(secret) && secret.is_dir();
         let name = match files::base_name(secret) {
-            name if is_directory => Some(stegcluster_stego::directory_name(&name)),
+            name if is_directory => Some(format!("{name}.tar")),
             name => (!is_stdio(secret)).then(|| name.into_owned()),
         };
         let embed = |bytes: Vec<u8>| {

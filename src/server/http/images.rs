@@ -245,7 +245,7 @@ pub async fn extract(service: Service, headers: HeaderMap, form: Form) -> HttpRe
     let image = fields.required("file")?;
     let passphrase = passphrase(&mut fields)?;
     let extracted = service.extract(image, passphrase, permit).await?;
-    let ExtractResult { secret, name, mime, is_directory, warning, memory } = extracted;
+    let ExtractResult { secret, name, mime, warning, memory } = extracted;
     let request_id: RecordId = clock::uuid_v7().into();
     if let Representation::Raw(_) = negotiate::<Format>(&headers, &[]) {
         let secret = reply::with_guard(secret, memory);
@@ -263,7 +263,6 @@ pub async fn extract(service: Service, headers: HeaderMap, form: Form) -> HttpRe
         recovered_size_bytes: secret.len() as u64,
         recovered_mime: mime.to_owned(),
         recovered_name: name,
-        recovered_directory: is_directory,
         warnings: warning.iter().map(ToString::to_string).collect(),
         recovered_b64: String::new(),
     };

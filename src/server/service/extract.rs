@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use stegcluster_api::record::strip_invisible;
 use stegcluster_stego::analysis::{self, ChangeMap};
 use stegcluster_stego::{ExtractWarning, Passphrase, Secret, StegoError};
 
@@ -18,8 +17,6 @@ pub struct ExtractResult {
     pub name: Option<String>,
     /// Guessed from the secret's first bytes.
     pub mime: &'static str,
-    /// True if the secret is the tar archive of a directory.
-    pub is_directory: bool,
     pub warning: Option<ExtractWarning>,
     /// The memory reserved for the response.
     pub memory: Reservation,
@@ -47,15 +44,12 @@ impl Service {
             let mut reserve = |bytes| memory.try_grow(bytes);
             let extracted =
                 codec.extract_from_file(image.open()?, passphrase.as_ref(), &mut reserve)?;
-            let Secret { name, bytes: secret, is_directory, warning } = extracted;
-            // A bidirectional control could disguise the file's extension.
-            let name =
-                name.and_then(|name| stegcluster_stego::sanitise_name(&strip_invisible(&name)));
+            let Secret { name, bytes: secret, warning } = extracted;
             let mime = stegcluster_stego::sniff_mime(&secret);
             drop(image);
             // Keep memory for a JSON response, which holds the secret both raw and in base64.
             memory.shrink(cost::response_bytes(secret.len() as u64, true));
-            Ok(ExtractResult { secret: secret.into(), name, mime, is_directory, warning, memory })
+            Ok(ExtractResult { secret: secret.into(), name, mime, warning, memory })
         };
         self.run_job(cost, permit.timeout(), job).await?
     }

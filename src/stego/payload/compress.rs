@@ -6,6 +6,7 @@ use std::io::{Read, Write};
 use flate2::Compression;
 use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
+use stegcluster_types::is_invisible;
 
 use super::mime::sniff_mime;
 use super::warning::ExtractWarning;
@@ -49,12 +50,11 @@ impl PackFlags {
 /// An extracted secret. `Debug` shows neither the bytes nor the name.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret {
-    /// The embedded file name. It is untrusted, so [`sanitise_name`] has been applied.
+    /// The embedded file name. The sender chose it, so it has no directory, no invisible characters,
+    /// and no leading dot or dash.
     pub name: Option<String>,
     /// The secret, decrypted and decompressed.
     pub bytes: Vec<u8>,
-    /// True if `bytes` are a tar archive that stands for a directory. See [`directory_name`].
-    pub is_directory: bool,
     /// What the user should know about the image.
     pub warning: Option<ExtractWarning>,
 }
@@ -68,48 +68,42 @@ impl std::fmt::Debug for Secret {
 /// The longest file name that Linux allows.
 const NAME_BYTES_MAX: usize = 255;
 
-/// Strips directories and control characters from a file name. Returns `None` if no valid name
-/// remains.
-pub fn sanitise_name(name: &str) -> Option<String> {
+/// Cleans a file name. This is the one rule for every name that goes into an image, or comes out of
+/// one. Returns `None` if no valid name remains.
+///
+/// It strips directories, and invisible characters, which could disguise the extension. It also strips
+/// leading dots and dashes, so that no image can write to `.profile`, or to a name that a command
+/// would take for a flag.
+fn sanitise_name(name: &str) -> Option<String> {
     let last = name.rsplit(['/', '\\']).next().unwrap_or_default();
-    let clean: String = last.chars().filter(|c| !c.is_control()).collect();
-    let clean = clean.trim();
-    let is_name = !clean.is_empty() && clean != "." && clean != "..";
-    (is_name && clean.len() <= NAME_BYTES_MAX).then(|| clean.to_owned())
+    let visible = last.replace(is_invisible, "");
+    let is_unsafe_start = |c: char| c == '.' || c == '-' || c.is_whitespace();
+    let clean = visible.trim_start_matches(is_unsafe_start).trim_end();
+    if clean.is_empty() || clean.len() > NAME_BYTES_MAX { None } else { Some(clean.to_owned()) }
 }
 
-/// Precedes the name of a directory's archive. No file name has a slash. Version 0.1.0 strips this
-/// prefix like any path, and returns the archive as a file.
-const DIRECTORY_PREFIX: &str = "//";
-
-/// Returns the name to embed with the tar archive of the directory `name`. It sets
-/// [`Secret::is_directory`], and the extracted name is `NAME.tar`.
-pub fn directory_name(name: &str) -> String {
-    let marked = |name: &str| format!("{DIRECTORY_PREFIX}{name}.tar");
-    let name = sanitise_name(name).map(|name| marked(&name));
-    name.filter(|name| name.len() <= NAME_BYTES_MAX).unwrap_or_else(|| marked("directory"))
+/// Returns the name under which to save a secret. That is its `embedded` name, or else a name that
+/// is derived from the file name of the `image`. Either is cleaned like [`Secret::name`].
+pub fn output_name(embedded: Option<&str>, image: &str) -> String {
+    // Strip the extension that `embed` appended, as in `letter.pdf.png`.
+    let stem = image.strip_suffix(".png").or_else(|| image.strip_suffix(".jpg"));
+    let with_suffix = format!("{image}.out");
+    let candidates = [embedded, stem, Some(&with_suffix)];
+    candidates.into_iter().flatten().find_map(sanitise_name).unwrap_or_else(|| "secret".to_owned())
 }
 
-/// Returns true if `name` has the form of [`directory_name`].
-fn is_directory_name(name: &str) -> bool {
-    let rest = name.strip_prefix(DIRECTORY_PREFIX);
-    rest.is_some_and(|rest| rest.ends_with(".tar") && !rest.contains('/'))
-}
-
-/// Packs `secret` for a cover of `capacity` bytes. Omits a file's `name` if only the secret fits.
+/// Packs `secret` for a cover of `capacity` bytes. Omits the `name` if only the secret fits.
 ///
 /// High-entropy data is deflated only if it would not fit otherwise, because the attempt is slow:
 /// 1.5 ms for a 50 kB JPEG.
 pub(crate) fn pack<'a>(secret: &'a [u8], name: Option<&str>, capacity: u64) -> PackedSecret<'a> {
     let is_random = is_incompressible(secret);
-    let is_directory = name.is_some_and(is_directory_name);
-    let prefix = if is_directory { DIRECTORY_PREFIX } else { "" };
-    if let Some(name) = name.and_then(sanitise_name).map(|name| format!("{prefix}{name}"))
+    if let Some(name) = name.and_then(sanitise_name)
         && let Ok(length) = u8::try_from(name.len())
     {
         let named = [&[length], name.as_bytes(), secret].concat();
         let packed = maybe_deflate(Cow::Owned(named), is_random, capacity);
-        if is_directory || packed.bytes.len() as u64 <= capacity {
+        if packed.bytes.len() as u64 <= capacity {
             return PackedSecret { flags: PackFlags { named: true, ..packed.flags }, ..packed };
         }
     }
@@ -145,15 +139,14 @@ pub(crate) type ReserveFn<'a> = &'a mut dyn FnMut(u64) -> bool;
 pub(crate) fn unpack(bytes: Vec<u8>, flags: PackFlags, reserve: ReserveFn<'_>) -> Result<Secret> {
     let mut bytes = if flags.compressed { inflate(&bytes, reserve)? } else { bytes };
     if !flags.named {
-        return Ok(Secret { name: None, bytes, is_directory: false, warning: None });
+        return Ok(Secret { name: None, bytes, warning: None });
     }
     let name = bytes.split_first().and_then(|(length, rest)| rest.get(..usize::from(*length)));
     let name = name.ok_or(StegoError::NoPayload)?;
     let length = name.len();
     let name = String::from_utf8_lossy(name).into_owned();
     bytes.drain(..=length);
-    let is_directory = is_directory_name(&name);
-    Ok(Secret { name: sanitise_name(&name), bytes, is_directory, warning: None })
+    Ok(Secret { name: sanitise_name(&name), bytes, warning: None })
 }
 
 fn inflate(bytes: &[u8], reserve: ReserveFn<'_>) -> Result<Vec<u8>> {
@@ -316,17 +309,23 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_keeps_its_mark_even_if_it_does_not_fit() {
-        let round_trip = |name: &str, capacity| {
-            let packed = pack(b"archive", Some(name), capacity);
-            let secret = unpack(packed.bytes.into_owned(), packed.flags, &mut |_| true).unwrap();
-            (secret.name.unwrap(), secret.is_directory)
-        };
-        assert_eq!(round_trip(&directory_name("a"), 7), ("a.tar".to_owned(), true));
-        let longest = directory_name(&"a".repeat(NAME_BYTES_MAX));
-        assert_eq!(round_trip(&longest, UNLIMITED), ("directory.tar".to_owned(), true));
-        for file in ["a.tar", "/a.tar", "//server/a.tar"] {
-            assert_eq!(round_trip(file, UNLIMITED), ("a.tar".to_owned(), false));
+    fn every_output_name_is_sanitised() {
+        for (name, image, expected) in [
+            (Some("letter.pdf"), "a.png", "letter.pdf"),
+            // Version 0.2.0 marked the archive of a directory like this.
+            (Some("//letters.tar"), "a.png", "letters.tar"),
+            (Some("x/.profile"), "a.png", "profile"),
+            (Some("-"), "letter.pdf.png", "letter.pdf"),
+            (Some("-"), "-.png", "png.out"),
+            (Some("a\u{202e}fdp.exe"), "a.png", "afdp.exe"),
+            (Some("\u{200b}.profile"), "a.png", "profile"),
+            (Some(". -rf"), "a.png", "rf"),
+            (None, "photo.webp", "photo.webp.out"),
+            (None, ".bashrc.png", "bashrc"),
+            (None, ".a\u{2067}\n.webp", "a.webp.out"),
+            (None, &"a".repeat(NAME_BYTES_MAX), "secret"),
+        ] {
+            assert_eq!(output_name(name, image), expected, "{name:?} in {image:?}");
         }
     }
 
@@ -338,6 +337,7 @@ mod tests {
             ("../../etc/passwd", Some("passwd")),
             ("C:\\secret\\a.doc", Some("a.doc")),
             ("a\nb\0c", Some("abc")),
+            (".\u{202e}-a", Some("a")),
             ("..", None),
             ("/", None),
             (" ", None),

@@ -45,7 +45,7 @@ impl Phase1Header {
             Inflated::Invalid => body,
             Inflated::TooLarge => return Err(StegoError::NoPayload),
         };
-        Ok(Secret { name: None, bytes, is_directory: false, warning: Some(ExtractWarning::Phase1) })
+        Ok(Secret { name: None, bytes, warning: Some(ExtractWarning::Phase1) })
     }
 }
 

@@ -128,12 +128,11 @@ fn extract_needs_only_the_passphrase_and_returns_the_latest_secret() {
     let format = OutputFormat::Jpeg;
     let request = EmbedParams { passphrase, format, ..params(default_cover(), b"old") };
     let ordinary = codec.embed(&request).unwrap().file;
-    let name = crate::directory_name("notes");
-    let request = EmbedParams { passphrase, name: Some(&name), ..params(&ordinary, b"new") };
+    let request = EmbedParams { passphrase, name: Some("notes"), ..params(&ordinary, b"new") };
     let robust = embed_robust(&request).unwrap().file;
     for file in [png::encode(&decode(&robust)), robust] {
         let secret = codec.extract(&file, passphrase).unwrap();
-        assert!(secret.bytes == b"new" && secret.is_directory);
+        assert!(secret.bytes == b"new" && secret.name.as_deref() == Some("notes"));
         assert_eq!(codec.extract(&file, None), Err(StegoError::NoPayload));
     }
 }

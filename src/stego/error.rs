@@ -108,6 +108,13 @@ pub enum StegoError {
         /// The version in the payload's header.
         version: u8,
     },
+    /// The secret decompresses to more than [`crate::limits::SECRET_BYTES_MAX`]. No release writes
+    /// such a payload.
+    #[error(
+        "the secret in this image expands to more than the {} bytes allowed; do not trust the image",
+        crate::limits::SECRET_BYTES_MAX
+    )]
+    DecompressionBomb,
     /// The caller's memory budget cannot hold the decompressed secret.
     #[error("this node has no memory left for the secret in this image; try again shortly")]
     OutOfMemory,

@@ -270,6 +270,7 @@ impl Codec {
     /// # Errors
     /// - [`StegoError::NoPayload`] if the payload is absent or corrupt, or the passphrase is wrong.
     /// - [`StegoError::UnsupportedVersion`] if a newer release wrote the payload.
+    /// - [`StegoError::DecompressionBomb`] if the secret is too large.
     /// - [`StegoError::Image`] if the image is unreadable or too large. Decoding stops after the
     ///   payload, so later corruption may go undetected.
     pub fn extract(&self, image: &[u8], passphrase: Option<&Passphrase>) -> Result<Secret> {

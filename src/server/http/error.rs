@@ -238,7 +238,9 @@ fn classify_stego(error: &StegoError) -> (StatusCode, Code) {
     match error {
         StegoError::Image(error) => classify_image(error),
         StegoError::UnsuitableJpeg { .. } => (S::UNSUPPORTED_MEDIA_TYPE, Code::NotAnImage),
-        StegoError::SecretTooLarge { .. } => (S::PAYLOAD_TOO_LARGE, Code::TooLarge),
+        StegoError::SecretTooLarge { .. } | StegoError::DecompressionBomb => {
+            (S::PAYLOAD_TOO_LARGE, Code::TooLarge)
+        }
         StegoError::OutOfMemory => (S::SERVICE_UNAVAILABLE, Code::Busy),
         StegoError::CoverTooSmall { .. }
         | StegoError::RobustTooLarge { .. }

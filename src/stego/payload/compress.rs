@@ -134,10 +134,13 @@ pub(crate) type ReserveFn<'a> = &'a mut dyn FnMut(u64) -> bool;
 /// `reserve` is called with the number of additional bytes.
 ///
 /// # Errors
-/// [`StegoError::NoPayload`] if the deflate stream is corrupt or its content too large;
-/// [`StegoError::OutOfMemory`] if `reserve` returns false.
+/// [`StegoError::NoPayload`] if the deflate stream is corrupt. See also [`try_inflate`].
 pub(crate) fn unpack(bytes: Vec<u8>, flags: PackFlags, reserve: ReserveFn<'_>) -> Result<Secret> {
-    let mut bytes = if flags.compressed { inflate(&bytes, reserve)? } else { bytes };
+    let mut bytes = if flags.compressed {
+        try_inflate(&bytes, reserve)?.ok_or(StegoError::NoPayload)?
+    } else {
+        bytes
+    };
     if !flags.named {
         return Ok(Secret { name: None, bytes, warning: None });
     }
@@ -149,27 +152,11 @@ pub(crate) fn unpack(bytes: Vec<u8>, flags: PackFlags, reserve: ReserveFn<'_>) -
     Ok(Secret { name: sanitise_name(&name), bytes, warning: None })
 }
 
-fn inflate(bytes: &[u8], reserve: ReserveFn<'_>) -> Result<Vec<u8>> {
-    match try_inflate(bytes, reserve)? {
-        Inflated::Complete(secret) => Ok(secret),
-        Inflated::Invalid | Inflated::TooLarge => Err(StegoError::NoPayload),
-    }
-}
-
-/// The outcome of [`try_inflate`].
-pub(crate) enum Inflated {
-    Complete(Vec<u8>),
-    /// The bytes are not exactly one deflate stream.
-    Invalid,
-    /// The content exceeds the largest secret with its name.
-    TooLarge,
-}
-
-/// Inflates `bytes` if they are a deflate stream.
+/// Inflates `bytes`. Returns `None` unless they are exactly one deflate stream.
 ///
 /// # Errors
-/// [`StegoError::OutOfMemory`] if `reserve` returns false.
-pub(crate) fn try_inflate(bytes: &[u8], reserve: ReserveFn<'_>) -> Result<Inflated> {
+/// [`StegoError::DecompressionBomb`], or [`StegoError::OutOfMemory`] if `reserve` returns false.
+pub(crate) fn try_inflate(bytes: &[u8], reserve: ReserveFn<'_>) -> Result<Option<Vec<u8>>> {
     let mut secret = Vec::new();
     let mut decoder = DeflateDecoder::new(bytes);
     loop {
@@ -180,16 +167,16 @@ pub(crate) fn try_inflate(bytes: &[u8], reserve: ReserveFn<'_>) -> Result<Inflat
         }
         secret.reserve_exact(growth);
         let mut chunk = (&mut decoder).take(growth as u64);
-        let Ok(read) = chunk.read_to_end(&mut secret) else { return Ok(Inflated::Invalid) };
+        let Ok(read) = chunk.read_to_end(&mut secret) else { return Ok(None) };
         if secret.len() as u64 > limits::SECRET_BYTES_MAX + 1 + NAME_BYTES_MAX as u64 {
-            return Ok(Inflated::TooLarge);
+            return Err(StegoError::DecompressionBomb);
         }
         if read < growth {
             break;
         }
     }
     let is_consumed = decoder.total_in() == bytes.len() as u64;
-    Ok(if is_consumed { Inflated::Complete(secret) } else { Inflated::Invalid })
+    Ok(is_consumed.then_some(secret))
 }
 
 /// How many bytes [`is_incompressible`] examines in total, in [`SAMPLES`] evenly spaced chunks.
@@ -279,7 +266,7 @@ mod tests {
         let size = usize::try_from(limits::SECRET_BYTES_MAX).unwrap() + 1 + NAME_BYTES_MAX + 1;
         let bomb = pack(&vec![0; size], None, UNLIMITED).bytes.into_owned();
         assert!(bomb.len() < size / 500);
-        assert_eq!(inflate(&bomb, &mut |_| true), Err(StegoError::NoPayload));
+        assert_eq!(try_inflate(&bomb, &mut |_| true), Err(StegoError::DecompressionBomb));
     }
 
     #[test]
@@ -290,22 +277,23 @@ mod tests {
             left = left.saturating_sub(bytes);
             left > 0
         };
-        assert_eq!(inflate(&bomb, &mut reserve), Err(StegoError::OutOfMemory));
+        assert_eq!(try_inflate(&bomb, &mut reserve), Err(StegoError::OutOfMemory));
         let mut reserved = 0;
-        let secret = inflate(&bomb, &mut |bytes| {
+        let secret = try_inflate(&bomb, &mut |bytes| {
             reserved += bytes;
             true
         });
-        assert_eq!(secret.unwrap().len(), 16 << 20);
+        assert_eq!(secret.unwrap().unwrap().len(), 16 << 20);
         assert!((16 << 20..64 << 20).contains(&reserved), "{reserved}");
     }
 
     #[test]
     fn trailing_bytes_are_rejected() {
         let mut bytes = pack(&[7; 1000], None, UNLIMITED).bytes.into_owned();
-        assert_eq!(inflate(&bytes, &mut |_| true), Ok(vec![7; 1000]));
+        assert_eq!(try_inflate(&bytes, &mut |_| true), Ok(Some(vec![7; 1000])));
         bytes.push(0);
-        assert_eq!(inflate(&bytes, &mut |_| true), Err(StegoError::NoPayload));
+        let flags = PackFlags { compressed: true, named: false };
+        assert_eq!(unpack(bytes, flags, &mut |_| true), Err(StegoError::NoPayload));
     }
 
     #[test]

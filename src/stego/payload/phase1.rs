@@ -1,7 +1,7 @@
 //! The payload of phase1-steg-cluster, the system that this one replaces. We only read it.
 //! `docs/FORMAT.md` describes each byte.
 
-use super::compress::{self, Inflated, ReserveFn, Secret};
+use super::compress::{self, ReserveFn, Secret};
 use super::warning::ExtractWarning;
 use crate::error::{Result, StegoError};
 
@@ -29,22 +29,14 @@ impl Phase1Header {
     /// said whether it compressed.
     ///
     /// # Errors
-    /// [`StegoError::NoPayload`] if the checksum is wrong or the secret is too large;
-    /// [`StegoError::OutOfMemory`] if `reserve` returns false.
+    /// [`StegoError::NoPayload`] if the checksum is wrong. See also [`compress::try_inflate`].
     pub fn unpack(&self, body: Vec<u8>, reserve: ReserveFn<'_>) -> Result<Secret> {
         if crc32fast::hash(&body) != self.checksum {
             return Err(StegoError::NoPayload);
         }
-        let inflated = if may_be_deflated(&body) {
-            compress::try_inflate(&body, reserve)?
-        } else {
-            Inflated::Invalid
-        };
-        let bytes = match inflated {
-            Inflated::Complete(bytes) => bytes,
-            Inflated::Invalid => body,
-            Inflated::TooLarge => return Err(StegoError::NoPayload),
-        };
+        let inflated =
+            if may_be_deflated(&body) { compress::try_inflate(&body, reserve)? } else { None };
+        let bytes = inflated.unwrap_or(body);
         Ok(Secret { name: None, bytes, warning: Some(ExtractWarning::Phase1) })
     }
 }
@@ -151,7 +143,7 @@ mod tests {
     #[test]
     fn decompression_is_bounded() {
         let bomb = deflate(&vec![0; limits::SECRET_BYTES_MAX as usize + 1024]);
-        assert_eq!(unpack(&bomb), Err(StegoError::NoPayload));
+        assert_eq!(unpack(&bomb), Err(StegoError::DecompressionBomb));
         let header = Phase1Header::decode(&payload(&bomb)).unwrap();
         assert_eq!(header.unpack(bomb, &mut |_| false), Err(StegoError::OutOfMemory));
     }

@@ -78,14 +78,18 @@ def unpack(packed, compressed, named):
     return secret[1 + secret[0] :] if named else secret
 
 
+def digest(data):
+    return b"hmac-sha256:" + hmac.new(b"stegcluster/3/key file", data, "sha256").hexdigest().encode()
+
+
 def normalise(data):
     try:
         text = data.decode("utf-16" if data[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8")
     except UnicodeDecodeError:
-        return b"sha256:" + hashlib.sha256(data).hexdigest().encode()
+        return digest(data)
     lines = text.replace("\r\n", "\n").replace("\r", "\n").replace("\ufeff", "")
     data = (unicodedata.normalize("NFKC", lines).strip("\n") or text).encode()
-    return data if len(data) <= 1024 else b"sha256:" + hashlib.sha256(data).hexdigest().encode()
+    return data if len(data) <= 1024 else digest(data)
 
 
 def stretch(passphrase, salt, size):

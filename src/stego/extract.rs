@@ -23,7 +23,7 @@ struct Plaintext {
 }
 
 /// Implements [`Codec::extract_from_file`](crate::Codec::extract_from_file). Tries a robust payload
-/// last, because its key takes the longest. It is newer than the older readings of a passphrase.
+/// last, because its key takes the longest.
 pub(crate) fn from_file(
     source: ImageFile<'_>,
     passphrase: Option<&Passphrase>,

@@ -61,6 +61,30 @@ fn images_of_version_0_1_0_open_with_a_warning() {
 }
 
 #[test]
+fn images_of_version_0_2_0_open_with_their_key_file() {
+    let dir = Workspace::new();
+    for (image, key) in [
+        ("binary-key.png", b"\x80\x81\x82".to_vec()),
+        ("binary-key-robust.jpg", b"\x80\x81\x82".to_vec()),
+        ("long-key.png", b"line\n".repeat(1000)),
+    ] {
+        dir.write("key", key);
+        let image = format!("{}/tests/it/testdata/{image}", env!("CARGO_MANIFEST_DIR"));
+        let output = dir.run(&format!("$EXTRACT '{image}' --passphrase-file key --out -"));
+        assert_eq!(stdout(&output), "from 0.2.0", "{image}: {}", stderr(&output));
+        assert!(stderr(&output).contains("that file's SHA-256"), "{image}: {}", stderr(&output));
+    }
+}
+
+#[test]
+fn the_checksum_of_a_key_file_does_not_open_the_image() {
+    let dir = Workspace::new();
+    dir.ok("$EMBED note.txt --passphrase-file cover.png --out a.png");
+    dir.ok("echo sha256:$(sha256sum cover.png | cut -c1-64) > guess");
+    dir.fails("$EXTRACT a.png --passphrase-file guess --out -", NO_PAYLOAD);
+}
+
+#[test]
 fn unusable_sources_are_rejected() {
     let dir = Workspace::new();
     dir.write("empty", "\n");

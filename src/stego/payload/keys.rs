@@ -177,7 +177,7 @@ pub enum PassphraseKind {
 pub struct Passphrase {
     text: Text,
     kind: PassphraseKind,
-    /// How version 0.1.0 may have read the same input. Empty for a line of ASCII.
+    /// How earlier versions may have read the same input. Empty for a short line of ASCII.
     older_readings: Vec<(Passphrase, ExtractWarning)>,
 }
 
@@ -201,7 +201,11 @@ impl Passphrase {
             PassphraseKind::Line
         };
         let has_lines = normal.contains('\n');
-        let mut passphrase = Self::verbatim(normalise::shorten(normal), kind);
+        let mut passphrase = if normal.len() > normalise::VERBATIM_BYTES_MAX {
+            Self::hashed(normal.as_bytes(), kind)
+        } else {
+            Self::verbatim(normal, kind)
+        };
         for (text, warning) in normalise::older_readings(&given, has_lines) {
             if passphrase.readings().all(|(known, _)| known.text != text) {
                 passphrase.older_readings.push((Self::verbatim(text, kind), warning));
@@ -218,7 +222,7 @@ impl Passphrase {
         let content = Zeroizing::new(content);
         check_length(content.len())?;
         let Some(text) = normalise::decode(&content) else {
-            return Ok(Self::verbatim(normalise::digest(&content), PassphraseKind::Binary));
+            return Ok(Self::hashed(&content, PassphraseKind::Binary));
         };
         // No version counted the ending of a file's only line, so it needs no older reading.
         let mut lines = text.lines();
@@ -228,6 +232,11 @@ impl Passphrase {
 
     fn verbatim(text: Text, kind: PassphraseKind) -> Self {
         Self { text, kind, older_readings: Vec::new() }
+    }
+
+    fn hashed(key: &[u8], kind: PassphraseKind) -> Self {
+        let older = (Self::verbatim(normalise::checksum(key), kind), ExtractWarning::KeyChecksum);
+        Self { text: normalise::digest(key), kind, older_readings: vec![older] }
     }
 
     /// Returns what the passphrase was made from.
@@ -246,7 +255,7 @@ impl Passphrase {
     }
 
     /// Returns the passphrases that an extraction tries: this one, and then up to four ways in which
-    /// version 0.1.0 may have read it. Each of those has a warning, in case it succeeds.
+    /// an earlier version may have read it. Each of those has a warning, in case it succeeds.
     pub fn readings(&self) -> impl Iterator<Item = (&Self, Option<ExtractWarning>)> {
         let older = self.older_readings.iter().map(|(reading, warning)| (reading, Some(*warning)));
         [(self, None)].into_iter().chain(older)
@@ -363,6 +372,17 @@ mod tests {
             let once = Passphrase::new(text).unwrap();
             let twice = Passphrase::new(once.as_str().to_owned()).unwrap();
             assert_eq!(once.as_str(), twice.as_str());
+        }
+    }
+
+    #[test]
+    fn the_checksum_of_a_key_file_is_only_an_older_reading() {
+        for content in [b"\x80\x81".to_vec(), b"x".repeat(2000)] {
+            let checksum = format!("sha256:{}", stegcluster_types::Digest::sha256(&content));
+            let passphrase = from_file(content);
+            assert!(!passphrase.as_str().contains(&checksum["sha256:".len()..]));
+            let (older, warning) = passphrase.readings().nth(1).unwrap();
+            assert_eq!((older.as_str(), warning), (&*checksum, Some(ExtractWarning::KeyChecksum)));
         }
     }
 }

@@ -1,6 +1,8 @@
 //! Turns a passphrase or a key file into the text from which keys are derived, so that the editor
 //! and the keyboard do not matter. `docs/FORMAT.md` has the rules. Begin with [`normalise`].
 
+use hmac::{Hmac, Mac as _};
+use sha2::Sha256;
 use stegcluster_types::Digest;
 use unicode_normalization::UnicodeNormalization as _;
 use zeroize::Zeroizing;
@@ -13,7 +15,9 @@ pub(super) type Text = Zeroizing<String>;
 const BYTE_ORDER_MARK: char = '\u{feff}';
 /// A longer text is replaced by its digest, so that it fits into a request. This is also the longest
 /// passphrase that version 0.1.0 accepts.
-const VERBATIM_BYTES_MAX: usize = 1024;
+pub(super) const VERBATIM_BYTES_MAX: usize = 1024;
+/// The key of the HMAC in [`digest`].
+const DIGEST_LABEL: &[u8] = b"stegcluster/3/key file";
 
 /// Collects `chars` in one allocation. A growing string would leave copies in memory.
 fn collect(chars: impl Iterator<Item = char> + Clone) -> Text {
@@ -45,13 +49,16 @@ pub(super) fn normalise(text: &str) -> Text {
     Text::new(collect(chars.nfkc()).trim_matches('\n').to_owned())
 }
 
-/// Returns `text`, or its digest if it is long.
-pub(super) fn shorten(text: Text) -> Text {
-    if text.len() > VERBATIM_BYTES_MAX { digest(text.as_bytes()) } else { text }
+/// Returns the text that stands for a long or binary key. Its label sets it apart from the checksums
+/// that a record or a file listing may show.
+pub(super) fn digest(bytes: &[u8]) -> Text {
+    let hmac = Hmac::<Sha256>::new_from_slice(DIGEST_LABEL);
+    let hmac = hmac.expect("HMAC takes keys of any length (RFC 2104)").chain_update(bytes);
+    Text::new(format!("hmac-sha256:{}", Digest(hmac.finalize().into_bytes().into())))
 }
 
-/// Returns the text that stands for a long or binary key.
-pub(super) fn digest(bytes: &[u8]) -> Text {
+/// Returns what version 0.2.0 used in the place of [`digest`].
+pub(super) fn checksum(bytes: &[u8]) -> Text {
     Text::new(format!("sha256:{}", Digest::sha256(bytes)))
 }
 

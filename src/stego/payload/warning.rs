@@ -9,6 +9,8 @@ pub enum ExtractWarning {
     FirstLineOnly,
     /// The key was the passphrase without normalisation, or in another normal form.
     NotNormalised,
+    /// The key was the plain SHA-256 of a key file, as in version 0.2.0.
+    KeyChecksum,
     /// The payload has the format of phase1-steg-cluster.
     Phase1,
 }
@@ -23,6 +25,10 @@ impl fmt::Display for ExtractWarning {
             Self::NotNormalised => {
                 "this image needs the passphrase as stegcluster 0.1.0 read it, with its byte order \
                  mark, line ending or Unicode form; embed the secret again, and these do not matter"
+            }
+            Self::KeyChecksum => {
+                "this image uses the key file as stegcluster 0.2.0 did, so anybody who knows that \
+                 file's SHA-256 can read or forge it; embed the secret again"
             }
             Self::Phase1 => {
                 "this image comes from phase1-steg-cluster, which stored no file name and did not \

@@ -30,6 +30,7 @@ use self::writer::{Change, Writer};
 use crate::error::{Result, StegoError};
 use crate::payload::compress::{self, PackFlags, PackedSecret, ReserveFn, Secret};
 use crate::payload::keys::{MasterKey, Passphrase};
+use crate::payload::warning::ExtractWarning;
 use crate::warning::{EmbedWarning, warnings};
 use crate::{EmbedParams, StegoImage, limits};
 
@@ -277,9 +278,21 @@ pub(crate) fn extract(
 ) -> Result<Secret> {
     let frame = frame_of(&image);
     drop(image);
-    stegcluster_imaging::cancel::checkpoint();
-    let (packed, flags) = reader::read(&frame, &MasterKey::for_robust(passphrase))?;
-    compress::unpack(packed, flags, reserve)
+    for (reading, warning) in passphrase.readings() {
+        // Version 0.1.0 had no robust secrets, so its readings are not worth their keys.
+        if !matches!(warning, None | Some(ExtractWarning::KeyChecksum)) {
+            continue;
+        }
+        stegcluster_imaging::cancel::checkpoint();
+        match reader::read(&frame, &MasterKey::for_robust(reading)) {
+            Ok((packed, flags)) => {
+                return Ok(Secret { warning, ..compress::unpack(packed, flags, reserve)? });
+            }
+            Err(StegoError::NoPayload) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Err(StegoError::NoPayload)
 }
 
 fn frame_of(image: &Image) -> Plane {

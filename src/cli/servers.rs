@@ -162,8 +162,7 @@ impl ServersArgs {
         self.auth.seeds(if self.servers.is_some() { self.servers.clone() } else { configured()? })
     }
 
-    /// Discovers the cluster. Retries briefly if no server responds, because a node may be
-    /// starting.
+    /// Discovers the cluster. Waits briefly for a node that is starting.
     ///
     /// # Errors
     /// The settings are invalid, no server responds, or the seeds belong to different clusters.

@@ -9,7 +9,9 @@
 //! the node is down.
 
 use std::collections::BTreeSet;
+use std::ffi::OsStr;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -183,6 +185,30 @@ pub fn running() -> Vec<LocalNode> {
     nodes
 }
 
+/// Returns true if a node was started on this host, even if it does not listen yet. Always false
+/// without Linux's `/proc`.
+pub fn is_any_started() -> bool {
+    let program = std::env::args_os().next().map(PathBuf::from).unwrap_or_default();
+    let network = fs::read_link("/proc/self/ns/net").ok();
+    let is_node = |process: PathBuf| {
+        let command_line = fs::read(process.join("cmdline")).unwrap_or_default();
+        // Only root sees the network namespace of another user's process, such as a system service.
+        let is_elsewhere =
+            || fs::read_link(process.join("ns/net")).is_ok_and(|it| Some(it) != network);
+        is_serve(&command_line, &program) && !is_elsewhere()
+    };
+    let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
+    processes.map(|entry| entry.path()).any(is_node) || !running().is_empty()
+}
+
+/// Returns true if the null-separated `command_line` runs `serve`, with a program of the same file
+/// name as `program`.
+fn is_serve(command_line: &[u8], program: &Path) -> bool {
+    let mut words = command_line.split(|byte| *byte == 0).map(OsStr::from_bytes);
+    words.next().is_some_and(|first| Path::new(first).file_name() == program.file_name())
+        && words.next().is_some_and(|second| second == "serve")
+}
+
 /// Connects to the sockets in `names`. Checks the owner of each one, so that other users cannot hide
 /// a trusted node behind many sockets of their own, or by filling its accept queue.
 async fn connect_all(
@@ -299,5 +325,14 @@ mod tests {
             queued.push(stream);
         }
         assert!(connect_all([&*own_name, &*other_name].into(), is_own).await.is_empty());
+    }
+
+    #[test]
+    fn only_serve_of_this_program_counts_as_a_node() {
+        let program = Path::new("./stegcluster");
+        assert!(is_serve(b"/usr/bin/stegcluster\0serve\0--id\0n1\0", program));
+        for other in [&b"stegcluster\0embed\0serve\0"[..], b"npm\0serve\0", b"stegcluster\0", b""] {
+            assert!(!is_serve(other, program), "{other:?}");
+        }
     }
 }

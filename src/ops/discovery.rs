@@ -130,8 +130,8 @@ impl SeedServers {
         }
     }
 
-    /// Like [`Self::discover`], but retries briefly if no server responds, because a node may be
-    /// starting.
+    /// Like [`Self::discover`], but waits briefly for a node that is starting on this host, and for a
+    /// slow link to a configured server.
     ///
     /// # Errors
     /// No server responds, or the seeds belong to different clusters.
@@ -139,6 +139,11 @@ impl SeedServers {
         let started = clock::now();
         let mut cluster = self.discover(STATUS_TIMEOUT);
         while !cluster.is_reachable() && started.elapsed() < STARTUP_TIMEOUT {
+            let is_slow = self.configured.is_some()
+                && cluster.failures.iter().any(|(_, error)| error.is_timeout());
+            if !is_slow && !local_node::is_any_started() {
+                break;
+            }
             sleep_blocking(STARTUP_POLL);
             cluster = self.discover(STARTUP_TIMEOUT);
         }

@@ -374,6 +374,21 @@ fn drill_starts_temporary_nodes_only_if_no_cluster_is_configured_or_running() {
 }
 
 #[test]
+fn embed_waits_only_for_a_node_that_is_starting() {
+    on_three_hosts(|hosts| {
+        // The limit is below the time for which the command would wait.
+        let embed = "echo noon | timeout 2 stegcluster embed - --out a.png";
+        hosts.check(0, "mkfifo slow.yaml", 0, &[]);
+        // This node does not listen until it has read its settings.
+        hosts.start(0, "stegcluster serve --config slow.yaml");
+        hosts.wait(0, embed, 124, &[]);
+        hosts.check(1, embed, 4, &["--offline", "no node runs on this host"]);
+        hosts.check(1, &format!("{embed} --offline && stegcluster extract a.png --out -"), 0, &["noon"]);
+        hosts.check(1, "stegcluster capacity", 0, &["at most"]);
+    });
+}
+
+#[test]
 fn bench_fails_without_a_quorum() {
     on_three_hosts(|hosts| {
         hosts.start(0, &serve(0));

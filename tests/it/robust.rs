@@ -35,7 +35,6 @@ fn rejections_say_what_to_do() {
 #[test]
 fn capacity_tests_a_cover_on_request() {
     let dir = Workspace::new();
-    let capacity = format!("'{}' capacity --offline", env!("CARGO_BIN_EXE_stegcluster"));
-    assert!(dir.ok(&capacity).contains("add --robust"));
-    assert!(dir.ok(&format!("{capacity} --robust")).contains("bytes survive a messenger"));
+    assert!(dir.ok("$CAPACITY").contains("add --robust"));
+    assert!(dir.ok("$CAPACITY --robust").contains("bytes survive a messenger"));
 }

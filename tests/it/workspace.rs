@@ -32,13 +32,16 @@ impl Workspace {
         fs::write(path, content).unwrap();
     }
 
-    /// Prepares `program` to run here. `$EMBED` and `$EXTRACT` are the offline commands.
+    /// Prepares `program` to run here. `$EMBED`, `$EXTRACT` and `$CAPACITY` are the commands, without a
+    /// server.
     pub fn command(&self, program: &str) -> Command {
         let binary = env!("CARGO_BIN_EXE_stegcluster");
         let mut command = Command::new(program);
         command.current_dir(self.0.path());
         command.env("EMBED", format!("{binary} embed --offline --cover cover.png"));
-        command.env("EXTRACT", format!("{binary} extract --offline"));
+        command.env("EXTRACT", format!("{binary} extract"));
+        command.env("CAPACITY", format!("{binary} capacity"));
+        command.env_remove("STEGCLUSTER_SERVERS");
         command
     }
 

@@ -1,4 +1,4 @@
-//! Embeds and extracts, either in the cluster or, with `--offline`, in this process.
+//! Embeds and extracts, either in the cluster or in this process. Begin with [`Backend`].
 
 use std::cell::RefCell;
 use std::collections::HashSet;
@@ -26,46 +26,30 @@ use crate::files::ReadError;
 use crate::servers::ServersArgs;
 use crate::{exit, output};
 
-/// Flags that select the [`Backend`].
+/// The flags of a command that records nothing. It works locally, unless they name a server.
 #[derive(Debug, Clone, clap::Args)]
-pub struct BackendArgs {
+#[command(mut_arg("servers", |arg| arg.help(SERVERS_HELP)))]
+pub struct LocalFirstArgs {
     #[command(flatten)]
     servers: ServersArgs,
-    /// Run locally without a server; nothing is recorded in the ledger
-    #[arg(long)]
+    /// Work locally even if STEGCLUSTER_SERVERS is set
+    #[arg(long, hide = true)]
     offline: bool,
 }
 
-impl BackendArgs {
-    /// Connects to the cluster, or creates a local codec for `--offline`.
+const SERVERS_HELP: &str =
+    "Let one of these nodes do the work, as HOST[:PORT] or URLs [default: work locally]";
+
+impl LocalFirstArgs {
+    /// Creates a local codec, or calls `connect` if a server is named.
     ///
     /// # Errors
-    /// See [`ServersArgs::secret_client`].
-    pub fn open(&self) -> Result<Backend> {
-        self.open_with(ServersArgs::secret_client)
-    }
-
-    /// Like [`Self::open`], for a command that sends no secret.
-    ///
-    /// # Errors
-    /// See [`ServersArgs::image_client`].
-    pub fn open_for_covers(&self) -> Result<Backend> {
-        self.open_with(ServersArgs::image_client)
-    }
-
-    fn open_with(&self, connect: fn(&ServersArgs) -> Result<Client>) -> Result<Backend> {
-        if self.offline {
-            // Cache the cover, because several secrets may use the same one.
-            let codec = Codec::new(CoverCache::new(COVER_CACHE_BYTES));
-            return Ok(Backend::Offline(codec, UsedCovers::default()));
+    /// Those of `connect`.
+    pub fn open(&self, connect: fn(&ServersArgs) -> Result<Client>) -> Result<Backend> {
+        if self.offline || self.servers.servers.is_none() {
+            return Ok(Backend::offline());
         }
-        match connect(&self.servers) {
-            Ok(client) => Ok(Backend::Cluster(Box::new(client))),
-            Err(error) if exit::from_error(&error) == exit::UNREACHABLE => {
-                Err(error.context("this command needs a node, or --offline"))
-            }
-            Err(error) => Err(error),
-        }
+        Ok(Backend::Cluster(Box::new(connect(&self.servers)?)))
     }
 }
 
@@ -104,6 +88,12 @@ pub struct ExtractOutput {
 }
 
 impl Backend {
+    /// Returns a codec in this process.
+    pub fn offline() -> Self {
+        // Cache the cover, because several secrets may use the same one.
+        Self::Offline(Codec::new(CoverCache::new(COVER_CACHE_BYTES)), UsedCovers::default())
+    }
+
     /// Returns what Ctrl-C and SIGTERM trigger. Offline they end the process instead.
     pub fn stop_signal(&self) -> StopSignal {
         match self {

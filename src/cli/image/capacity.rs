@@ -4,8 +4,9 @@ use std::path::PathBuf;
 
 use stegcluster_types::{CapacityResponse, Method, RobustCapacity};
 
-use super::backend::{BackendArgs, report_error};
+use super::backend::{LocalFirstArgs, report_error};
 use crate::files::{EscapedPath as _, expand, read};
+use crate::servers::ServersArgs;
 use crate::{exit, output};
 
 /// Show the capacity of a cover image for each steganography method
@@ -14,12 +15,11 @@ use crate::{exit, output};
   stegcluster capacity
   stegcluster capacity --cover photo.jpg --passphrase
   stegcluster capacity --cover photo.jpg --robust
-  stegcluster capacity --offline --cover '*.jpg'")]
+  stegcluster capacity --cover '*.jpg'")]
 pub struct CapacityArgs {
     #[command(flatten)]
-    backend: BackendArgs,
-    /// Cover images; accepts glob patterns, and `-` for standard input [default: the node's default
-    /// cover]
+    backend: LocalFirstArgs,
+    /// Cover images; accepts glob patterns, and `-` for standard input [default: the default cover]
     #[arg(long, value_name = "FILE", num_args = 1..)]
     cover: Vec<PathBuf>,
     /// Show the capacity for a file that is encrypted with a passphrase
@@ -38,9 +38,9 @@ pub struct CapacityArgs {
 /// # Errors
 /// A cover cannot be read, or the backend cannot be opened.
 pub fn run(args: CapacityArgs) -> anyhow::Result<exit::Code> {
-    let backend = args.backend.open_for_covers()?;
+    let backend = args.backend.open(ServersArgs::image_client)?;
     let covers = expand(&args.cover)?;
-    // `None` selects the node's default cover.
+    // `None` selects the default cover.
     let covers: Vec<Option<&PathBuf>> =
         if covers.is_empty() { vec![None] } else { covers.iter().map(Some).collect() };
     let mut code = exit::OK;

@@ -12,10 +12,11 @@ use stegcluster_types::analysis::StegoQuality;
 use stegcluster_types::{Method, OutputFormat};
 
 use super::analyze;
-use super::backend::{BackendArgs, EmbedOutput, report_error};
+use super::backend::{Backend, EmbedOutput, report_error};
 use super::directory;
 use super::passphrase::PassphraseArgs;
 use crate::files::{self, EscapedPath as _, check_overwrite, expand, is_stdio, read, targets};
+use crate::servers::ServersArgs;
 use crate::{exit, output, process};
 
 /// Embed a file in a cover image (steganography), and record it in the ledger
@@ -33,7 +34,10 @@ use crate::{exit, output, process};
   echo 'meet at noon' | stegcluster embed - --cover photo.jpg --out - > holiday.jpg")]
 pub struct EmbedArgs {
     #[command(flatten)]
-    backend: BackendArgs,
+    servers: ServersArgs,
+    /// Run locally without a server; nothing is recorded in the ledger
+    #[arg(long)]
+    offline: bool,
     /// Files to embed, or directories, which become tar archives; accepts glob patterns, and `-` for
     /// standard input
     #[arg(value_name = "SECRET", required = true)]
@@ -123,7 +127,18 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
     for target in targets.iter().filter(|_| may_become_png) {
         check_overwrite(&target.with_extension("png"), args.force)?;
     }
-    let backend = args.backend.open()?;
+    let backend = if args.offline {
+        Backend::offline()
+    } else {
+        match args.servers.secret_client() {
+            Ok(client) => Backend::Cluster(Box::new(client)),
+            Err(error) if exit::from_error(&error) == exit::UNREACHABLE => {
+                let message = format!("{error:#}. To embed without a node, add --offline");
+                return Ok(output::fail(exit::UNREACHABLE, &message));
+            }
+            Err(error) => return Err(error),
+        }
+    };
     let passphrase = args.passphrase.for_embedding(&backend.stop_signal())?;
     let mut code = exit::OK;
     for (secret, target) in secrets.iter().zip(&targets) {

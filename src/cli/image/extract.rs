@@ -4,12 +4,15 @@ use std::path::{Path, PathBuf};
 
 use stegcluster_stego::{Passphrase, output_name};
 
-use super::backend::{Backend, BackendArgs, ExtractOutput, is_no_payload, report_error};
+use super::backend::{Backend, ExtractOutput, LocalFirstArgs, is_no_payload, report_error};
 use super::passphrase::{self, PassphraseArgs};
 use crate::files::{self, EscapedPath as _, base_name, check_overwrite, expand, is_stdio, read};
+use crate::servers::ServersArgs;
 use crate::{exit, output, process};
 
 /// Extract the embedded file from a stego image
+///
+/// Needs no server, and records nothing.
 ///
 /// The file is written to the current directory, under its original name. Existing files are not
 /// overwritten. An embedded directory is written as a tar archive. If an image has no unencrypted
@@ -18,11 +21,11 @@ use crate::{exit, output, process};
 #[command(after_help = "Examples:
   stegcluster extract holiday.png
   stegcluster extract holiday.png --passphrase-file key.txt --out letter.pdf
-  stegcluster extract --offline 'images/*.png' --out letters/
+  stegcluster extract 'images/*.png' --out letters/
   stegcluster extract letters.png --out - | tar t")]
 pub struct ExtractArgs {
     #[command(flatten)]
-    backend: BackendArgs,
+    backend: LocalFirstArgs,
     /// Stego images; accepts glob patterns, and `-` for standard input
     #[arg(value_name = "IMAGE", required = true)]
     images: Vec<PathBuf>,
@@ -65,7 +68,7 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
             None
         }
     };
-    let backend = args.backend.open()?;
+    let backend = args.backend.open(ServersArgs::secret_client)?;
     let given = args.passphrase.for_extracting(&backend.stop_signal())?;
     let stdin_has_image = images.iter().any(|image| files::is_stdin(image));
     let may_ask = given.is_none() && passphrase::can_ask(stdin_has_image);

@@ -81,6 +81,14 @@ impl ClientError {
         matches!(self, Self::NotSent { cause: TransportError::ConnectTimeout, .. })
     }
 
+    /// Returns true if the connection or the response took too long.
+    pub(crate) fn is_timeout(&self) -> bool {
+        let (Self::NotSent { cause, .. } | Self::NoResponse { cause, .. }) = self else {
+            return false;
+        };
+        matches!(cause, TransportError::ConnectTimeout | TransportError::ResponseTimeout)
+    }
+
     /// Returns true if the server wants a token, or another one.
     pub fn is_access_denied(&self) -> bool {
         matches!(self, Self::Rejected { status: 401 | 403, .. })

@@ -8,6 +8,8 @@ use crate::workspace::Workspace;
 
 const PEM: &str = "-----BEGIN KEY-----\nbWluZQ==\n-----END KEY-----\n";
 const NO_PAYLOAD: &str = "no payload found";
+/// A shell command that succeeds if the terminal's echo is off.
+const IS_MUTED: &str = "stty -a </dev/tty | grep -q -- ' -echo '";
 
 #[test]
 fn the_same_passphrase_opens_the_image_in_any_encoding() {
@@ -95,6 +97,8 @@ fn unusable_sources_are_rejected() {
         ("$EMBED note.txt --passphrase-file empty --out a.png", "empty has no passphrase"),
         ("$EMBED note.txt --passphrase-file mark --out a.png", "mark has no passphrase"),
         ("$EXTRACT cover.png --passphrase-file /dev/zero", "too large for a key"),
+        ("$EMBED note.txt -p hunter2 --out a.png", "-p takes no value"),
+        ("$EXTRACT cover.png -p hunter2", "-p takes no value"),
         ("setsid -w $EMBED note.txt -p --out a.png", "there is no terminal"),
     ] {
         dir.fails(script, message);
@@ -136,13 +140,54 @@ fn embed_asks_twice_without_echo_and_extract_asks_by_itself() {
 
     dir.ok("$EMBED note.txt --out plain.png; cp a.png b.png; mkdir out");
     let dialogue = [("Passphrase for a.png: ", "zebr\u{e1}\n")];
-    let screen = on_terminal(&dir, "$EXTRACT a.png plain.png b.png --out out", &dialogue);
+    let screen = on_terminal(&dir, "$EXTRACT a.png b.png --out out", &dialogue);
     assert!(screen.ends_with("exit 0") && !screen.contains("zebr"), "{screen}");
-    assert_eq!(dir.ok("cat out/a out/note.txt out/b"), "noonnoonnoon");
+    assert_eq!(dir.ok("cat out/a out/b"), "noonnoon");
+
+    let screen = on_terminal(&dir, "$EXTRACT a.png plain.png --out after/", &dialogue);
+    assert!(screen.contains(&format!("plain.png: {NO_PAYLOAD}")), "{screen}");
+    assert_eq!(dir.ok("ls after"), "a\n");
+    let screen = on_terminal(&dir, "$EXTRACT plain.png a.png --out before/", &dialogue);
+    assert!(screen.contains("before/note.txt; no passphrase protected it"), "{screen}");
+    assert!(screen.contains("before/a\r\n"), "{screen}");
 
     let dialogue = [("Passphrase: ", "zebr\u{e1}\n")];
     let screen = on_terminal(&dir, "$EXTRACT a.png --passphrase-file - --out c", &dialogue);
     assert!(screen.ends_with("exit 0") && !screen.contains("zebr"), "{screen}");
+}
+
+/// Returns a script that runs `command`, which waits for the pipe `slow`. The script prints "muted"
+/// once the echo is off. It fills the pipe with `file` once the user has typed a line.
+fn with_slow_input(command: &str, file: &str) -> String {
+    let is_typed = "bash -c 'read -t 0' </dev/tty";
+    format!(
+        "rm -f slow; mkfifo slow; {{ until {IS_MUTED}; do :; done; echo muted; \
+         until {is_typed}; do :; done; cat {file} >slow; }} & {command}"
+    )
+}
+
+#[test]
+fn a_passphrase_that_is_typed_early_is_not_echoed() {
+    let dir = Workspace::new();
+    let embed = "${EMBED%cover.png} slow note.txt -p --out a.png";
+    for (script, typed) in [
+        (with_slow_input(embed, "cover.png"), "zebra\nzebra\n"),
+        (with_slow_input("$EXTRACT slow --out b", "a.png"), "zebra\n"),
+    ] {
+        let screen = on_terminal(&dir, &script, &[("muted", typed)]);
+        assert!(screen.ends_with("exit 0") && !screen.contains("zebra"), "{screen}");
+    }
+    assert_eq!(dir.ok("cat b"), "noon");
+}
+
+#[test]
+fn ctrl_c_before_the_prompt_restores_the_terminal() {
+    let dir = Workspace::new();
+    let script = format!(
+        "trap : INT; mkfifo slow; {{ until {IS_MUTED}; do :; done; echo muted; }} & $EXTRACT slow"
+    );
+    let screen = on_terminal(&dir, &script, &[("muted", "\x03")]);
+    assert!(screen.ends_with("exit 130"), "{screen}");
 }
 
 #[test]

@@ -83,6 +83,8 @@ pub struct ExtractOutput {
     pub mime: String,
     /// The embedded file name. This is untrusted input.
     pub name: Option<String>,
+    /// True if the passphrase has authenticated the secret.
+    pub is_encrypted: bool,
     pub warnings: Vec<String>,
     pub json: Value,
 }
@@ -176,6 +178,7 @@ impl Backend {
                     secret: decode_base64(&response.recovered_b64)?,
                     mime: response.recovered_mime,
                     name: response.recovered_name,
+                    is_encrypted: passphrase.is_some(),
                     warnings: response.warnings,
                     json: Value::Null,
                 }
@@ -186,6 +189,7 @@ impl Backend {
                     mime: stegcluster_stego::sniff_mime(&secret.bytes).to_owned(),
                     secret: secret.bytes,
                     name: secret.name,
+                    is_encrypted: passphrase.is_some(),
                     warnings: secret.warning.iter().map(ToString::to_string).collect(),
                     json: Value::Null,
                 }
@@ -196,6 +200,7 @@ impl Backend {
             "recovered_size_bytes": output.secret.len(),
             "recovered_mime": output.mime,
             "recovered_name": output.name,
+            "encrypted": output.is_encrypted,
             "warnings": output.warnings,
         });
         Ok(output)

@@ -93,6 +93,7 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
     process::disable_core_dumps();
     let has_key = !args.robust || args.passphrase.is_given();
     anyhow::ensure!(has_key, "--robust needs a passphrase; add -p or --passphrase-file");
+    let source = args.passphrase.source(&args.secrets)?;
     let secrets = expand(&args.secrets)?;
     files::check_stdin(&[
         ("the passphrase", args.passphrase.passphrase_file.as_slice()),
@@ -139,7 +140,7 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
             Err(error) => return Err(error),
         }
     };
-    let passphrase = args.passphrase.for_embedding(&backend.stop_signal())?;
+    let passphrase = source.map(|it| it.for_embedding(&backend.stop_signal())).transpose()?;
     let mut code = exit::OK;
     for (secret, target) in secrets.iter().zip(&targets) {
         let id = args.id.clone().unwrap_or_else(|| clock::uuid_v7().into());

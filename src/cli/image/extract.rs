@@ -2,10 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
+use rustix::fs::{FileType, fstat};
 use stegcluster_stego::{Passphrase, output_name};
 
 use super::backend::{Backend, ExtractOutput, LocalFirstArgs, is_no_payload, report_error};
 use super::passphrase::{self, PassphraseArgs};
+use super::prompt::Terminal;
 use crate::files::{self, EscapedPath as _, base_name, check_overwrite, expand, is_stdio, read};
 use crate::servers::ServersArgs;
 use crate::{exit, output, process};
@@ -16,7 +18,8 @@ use crate::{exit, output, process};
 ///
 /// The file is written to the current directory, under its original name. Existing files are not
 /// overwritten. An embedded directory is written as a tar archive. If an image has no unencrypted
-/// file, the command asks for a passphrase on the terminal.
+/// file, the command asks for a passphrase on the terminal. Once it has a passphrase, it rejects
+/// images without one.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster extract holiday.png
@@ -48,6 +51,11 @@ pub struct ExtractArgs {
 /// The passphrase cannot be read, the output file exists, or the backend cannot be opened.
 pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
     process::disable_core_dumps();
+    let source = args.passphrase.source(&args.images)?;
+    let stdin_has_image = args.images.iter().any(|image| files::is_stdin(image));
+    let may_ask = source.is_none() && passphrase::can_ask(stdin_has_image);
+    // A pager at the end of a pipe changes the terminal too, and might restore it without echo.
+    let muted = if may_ask && !is_stdout_a_pipe() { Terminal::mute() } else { None };
     let images = expand(&args.images)?;
     files::check_stdin(&[
         ("the passphrase", args.passphrase.passphrase_file.as_slice()),
@@ -69,10 +77,12 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
         }
     };
     let backend = args.backend.open(ServersArgs::secret_client)?;
-    let given = args.passphrase.for_extracting(&backend.stop_signal())?;
-    let stdin_has_image = images.iter().any(|image| files::is_stdin(image));
-    let may_ask = given.is_none() && passphrase::can_ask(stdin_has_image);
-    let mut extractor = Extractor { backend, given, may_ask, typed: None };
+    let key = match source {
+        Some(source) => Key::Given(source.for_extracting(&backend.stop_signal())?),
+        None if may_ask => Key::NotYetAsked(muted),
+        None => Key::None,
+    };
+    let mut extractor = Extractor { backend, key };
     let mut code = exit::OK;
     let mut written = Vec::new();
     for image in &images {
@@ -112,33 +122,54 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
 /// Extracts from one image after another, and asks for a passphrase at most once.
 struct Extractor {
     backend: Backend,
-    /// The passphrase from the flags. With it, unencrypted payloads are rejected.
-    given: Option<Passphrase>,
-    may_ask: bool,
-    /// The answer to the prompt, for the images that have no unencrypted payload.
-    typed: Option<Passphrase>,
+    key: Key,
+}
+
+/// The passphrase for the next image.
+enum Key {
+    /// From a flag or from the prompt. An image without a passphrase is rejected, because anybody
+    /// could have made it.
+    Given(Passphrase),
+    /// The user is asked once an image needs one. The terminal may be muted already.
+    NotYetAsked(Option<Terminal>),
+    None,
 }
 
 impl Extractor {
     fn extract(&mut self, image: &[u8], path: &Path) -> anyhow::Result<ExtractOutput> {
-        let result = self.backend.extract(image, self.given.as_ref());
+        if let Key::Given(passphrase) = &self.key {
+            return self.backend.extract(image, Some(passphrase));
+        }
+        let result = self.backend.extract(image, None);
         if !result.as_ref().is_err_and(is_no_payload) {
             return result;
         }
-        if std::mem::take(&mut self.may_ask) {
-            let prompt = format!("Passphrase for {}: ", path.escaped());
-            self.typed = passphrase::ask(&prompt, &self.backend.stop_signal())?;
-        }
-        self.typed.as_ref().map_or(result, |typed| self.backend.extract(image, Some(typed)))
+        let Key::NotYetAsked(muted) = std::mem::replace(&mut self.key, Key::None) else {
+            return result;
+        };
+        let Some(mut terminal) = muted.or_else(Terminal::mute) else { return result };
+        let prompt = format!("Passphrase for {}: ", path.escaped());
+        let typed = passphrase::ask(&mut terminal, &prompt, &self.backend.stop_signal())?;
+        drop(terminal);
+        let Some(typed) = typed else { return result };
+        self.key = Key::Given(typed);
+        self.extract(image, path)
     }
+}
+
+fn is_stdout_a_pipe() -> bool {
+    fstat(std::io::stdout()).is_ok_and(|it| FileType::from_raw_mode(it.st_mode) == FileType::Fifo)
 }
 
 /// Tells the receiver what was written.
 fn summary(extracted: &ExtractOutput, target: &Path) -> String {
-    let ExtractOutput { secret, mime, .. } = extracted;
+    let ExtractOutput { secret, mime, is_encrypted, .. } = extracted;
     let mut text = format!("{} bytes ({mime}) written to {}", secret.len(), target.escaped());
     if mime == "application/x-tar" {
         text += "; list it with `tar tvf` before you unpack it";
+    }
+    if !is_encrypted {
+        text += "; no passphrase protected it, so anybody could have embedded it";
     }
     text + "\n"
 }

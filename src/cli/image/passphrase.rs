@@ -6,12 +6,13 @@ use std::io::{self, IsTerminal as _, Read as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
+use itertools::Itertools as _;
 use stegcluster_ops::client::StopSignal;
 use stegcluster_stego::limits::PASSPHRASE_BYTES_MAX;
 use stegcluster_stego::{Passphrase, PassphraseKind, StegoError};
 
-use super::prompt::Terminal;
-use crate::files::{EscapedPath as _, is_stdin, is_stdio};
+use super::prompt::{self, Terminal};
+use crate::files::{EscapedPath as _, expand, is_stdin, is_stdio};
 use crate::output;
 
 /// A key file up to this size is read without reallocation, which would leave copies in memory.
@@ -35,44 +36,26 @@ impl PassphraseArgs {
         self.passphrase || self.passphrase_file.is_some()
     }
 
-    /// Returns the passphrase for embedding. Asks twice, because a typo would lose the secret.
+    /// Returns where the passphrase comes from. Call this first: it turns off the terminal's echo.
+    /// `operands` are the command's files.
     ///
     /// # Errors
-    /// The passphrase cannot be read or is empty, or the two answers differ.
-    pub fn for_embedding(&self, stop: &StopSignal) -> Result<Option<Passphrase>> {
-        let Some(passphrase) = self.for_extracting(stop)? else { return Ok(None) };
-        let Some(file) = self.file() else {
-            anyhow::ensure!(passphrase.kind() != PassphraseKind::Blank, "the passphrase is empty");
-            let repeated = ask("Repeat the passphrase: ", stop)?;
-            let agrees = repeated.is_some_and(|it| it.as_str() == passphrase.as_str());
-            anyhow::ensure!(agrees, "the passphrases differ; nothing was embedded");
-            return Ok(Some(passphrase));
-        };
-        let reason = match passphrase.kind() {
-            PassphraseKind::Blank => anyhow::bail!("{} has no passphrase", file.escaped()),
-            PassphraseKind::Line => return Ok(Some(passphrase)),
-            PassphraseKind::Lines => "it has several lines",
-            PassphraseKind::Binary => "it is not UTF-8 text",
-        };
-        output::warn(
-            file,
-            &format!("{reason}, so the whole file is the key, and extract needs it"),
-        );
-        Ok(Some(passphrase))
-    }
-
-    /// Returns the passphrase for extracting.
-    ///
-    /// # Errors
-    /// The passphrase cannot be read, or is empty.
-    pub fn for_extracting(&self, stop: &StopSignal) -> Result<Option<Passphrase>> {
-        match self.file() {
-            Some(file) => read(file).map(Some),
-            None if self.is_given() => {
-                ask("Passphrase: ", stop)?.context("the passphrase is empty").map(Some)
-            }
-            None => Ok(None),
+    /// There is no terminal to ask on, or `-p` seems to be followed by a passphrase.
+    pub fn source(&self, operands: &[PathBuf]) -> Result<Option<PassphraseSource<'_>>> {
+        if let Some(file) = self.file() {
+            return Ok(Some(PassphraseSource::File(file)));
         }
+        if !self.is_given() {
+            return Ok(None);
+        }
+        // The error must not repeat the word.
+        anyhow::ensure!(
+            operands.len() == 1 || !is_flag_followed_by_word(),
+            "-p takes no value, because other users would see it; it asks for the passphrase"
+        );
+        let terminal = Terminal::mute();
+        let terminal = terminal.context("there is no terminal to ask on; use --passphrase-file")?;
+        Ok(Some(PassphraseSource::Prompt(terminal)))
     }
 
     /// Returns the file to read. A terminal is not read as a file, because it would echo.
@@ -80,6 +63,71 @@ impl PassphraseArgs {
         let is_terminal = |file: &Path| is_stdin(file) && io::stdin().is_terminal();
         self.passphrase_file.as_deref().filter(|file| !is_terminal(file))
     }
+}
+
+/// Returns true if the argument after `-p` is no flag, and names no file.
+fn is_flag_followed_by_word() -> bool {
+    std::env::args_os().tuple_windows().any(|(flag, next)| {
+        let is_flag = next.as_encoded_bytes().starts_with(b"-");
+        let names_files = || expand(&[next.into()]).is_ok_and(|files| files[0].exists());
+        (flag == "-p" || flag == "--passphrase") && !is_flag && !names_files()
+    })
+}
+
+/// Where a passphrase comes from.
+pub enum PassphraseSource<'a> {
+    File(&'a Path),
+    Prompt(Terminal),
+}
+
+impl PassphraseSource<'_> {
+    /// Returns the passphrase for embedding. Asks twice, because a typo would lose the secret.
+    ///
+    /// # Errors
+    /// The passphrase cannot be read or is empty, or the two answers differ.
+    pub fn for_embedding(self, stop: &StopSignal) -> Result<Passphrase> {
+        match self {
+            Self::File(file) => read_for_embedding(file),
+            Self::Prompt(mut terminal) => {
+                let passphrase = ask(&mut terminal, "Passphrase: ", stop)?;
+                let passphrase = passphrase.context("the passphrase is empty")?;
+                anyhow::ensure!(
+                    passphrase.kind() != PassphraseKind::Blank,
+                    "the passphrase is empty"
+                );
+                let repeated = ask(&mut terminal, "Repeat the passphrase: ", stop)?;
+                let agrees = repeated.is_some_and(|it| it.as_str() == passphrase.as_str());
+                anyhow::ensure!(agrees, "the passphrases differ; nothing was embedded");
+                Ok(passphrase)
+            }
+        }
+    }
+
+    /// Returns the passphrase for extracting.
+    ///
+    /// # Errors
+    /// The passphrase cannot be read, or is empty.
+    pub fn for_extracting(self, stop: &StopSignal) -> Result<Passphrase> {
+        match self {
+            Self::File(file) => read(file),
+            Self::Prompt(mut terminal) => {
+                ask(&mut terminal, "Passphrase: ", stop)?.context("the passphrase is empty")
+            }
+        }
+    }
+}
+
+/// Like [`read`], but warns if the receiver needs the file itself.
+fn read_for_embedding(file: &Path) -> Result<Passphrase> {
+    let passphrase = read(file)?;
+    let reason = match passphrase.kind() {
+        PassphraseKind::Blank => anyhow::bail!("{} has no passphrase", file.escaped()),
+        PassphraseKind::Line => return Ok(passphrase),
+        PassphraseKind::Lines => "it has several lines",
+        PassphraseKind::Binary => "it is not UTF-8 text",
+    };
+    output::warn(file, &format!("{reason}, so the whole file is the key, and extract needs it"));
+    Ok(passphrase)
 }
 
 /// Reads a passphrase or a key from a file, or from standard input.
@@ -110,16 +158,16 @@ pub fn read(path: &Path) -> Result<Passphrase> {
 /// standard input indicates a script, unless it carries the image.
 pub fn can_ask(stdin_has_image: bool) -> bool {
     let is_attended = io::stdin().is_terminal() || stdin_has_image && io::stderr().is_terminal();
-    is_attended && Terminal::open().is_some_and(|terminal| !terminal.is_background())
+    is_attended && prompt::is_in_foreground()
 }
 
-/// Asks for a passphrase on the terminal. Returns `None` if the user types nothing.
+/// Asks for a passphrase. Returns `None` if the user types nothing.
 ///
 /// # Errors
-/// There is no terminal, or [`Terminal::ask`] failed.
-pub fn ask(prompt: &str, stop: &StopSignal) -> Result<Option<Passphrase>> {
-    let terminal = Terminal::open();
-    let terminal = terminal.context("there is no terminal to ask on; use --passphrase-file")?;
-    let line = terminal.ask(prompt, stop).context("cannot read the passphrase")?;
-    Ok((!line.is_empty()).then(|| Passphrase::new(line.as_str().to_owned())).transpose()?)
+/// [`Terminal::ask`] failed.
+pub fn ask(terminal: &mut Terminal, prompt: &str, stop: &StopSignal) -> Result<Option<Passphrase>> {
+    match terminal.ask(prompt, stop).context("cannot read the passphrase")? {
+        Some(line) if !line.is_empty() => Ok(Some(Passphrase::new(line.as_str().to_owned())?)),
+        _ => Ok(None),
+    }
 }

@@ -22,45 +22,67 @@ const STOP_POLL: Duration = Duration::from_millis(50);
 /// How long to wait for the handler of a signal.
 const HANDLER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The user's terminal.
+/// The user's terminal, which echoes nothing until this is dropped. So a passphrase that is typed
+/// before its prompt stays hidden too.
 pub struct Terminal {
     file: File,
+    /// The settings with echo.
+    saved: Termios,
+    input: PendingInput,
+}
+
+/// What the terminal's input queue may hold.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum PendingInput {
+    /// Lines that were typed before the echo was off. They are meant for the shell.
+    Echoed,
+    /// What was typed without echo. A prompt takes it as its answer.
+    Hidden,
+    /// The rest of an answer, such as the other lines of a pasted key. The shell must not get it.
+    AfterPrompt,
 }
 
 impl Terminal {
-    /// Opens standard input if that is a terminal, or else the controlling terminal.
-    pub fn open() -> Option<Self> {
-        let stdin = io::stdin();
-        let file = if stdin.is_terminal() {
-            stdin.as_fd().try_clone_to_owned().map(File::from)
-        } else {
-            File::options().read(true).write(true).open("/dev/tty")
-        };
-        file.ok().map(|file| Self { file })
+    /// Turns off the echo of standard input if that is a terminal, or else of the controlling
+    /// terminal. Returns `None` if there is neither. A background job is suspended.
+    pub fn mute() -> Option<Self> {
+        let file = open()?;
+        let saved = tcgetattr(&file).ok()?;
+        let own_file = file.try_clone().ok()?;
+        let own_saved = saved.clone();
+        interrupt::set_cleanup(Some(Box::new(move || {
+            let _ = tcsetattr(&own_file, OptionalActions::Flush, &own_saved);
+        })));
+        let has_line = is_readable(&file, Duration::ZERO);
+        let input = if has_line { PendingInput::Echoed } else { PendingInput::Hidden };
+        let terminal = Self { file, saved, input };
+        tcsetattr(&terminal.file, OptionalActions::Now, &without_echo(&terminal.saved)).ok()?;
+        Some(terminal)
     }
 
-    /// Returns true if this process is a background job, which a prompt would suspend.
-    pub fn is_background(&self) -> bool {
-        tcgetpgrp(&self.file).is_ok_and(|foreground| foreground != getpgrp())
-    }
-
-    /// Shows `prompt`, and returns the line that the user types, without its ending. Ctrl-C restores
-    /// the terminal first, and then raises SIGINT.
+    /// Shows `prompt`, and returns the line that the user types, without its ending. Returns `None`
+    /// after Ctrl-D. Ctrl-C raises SIGINT.
     ///
     /// # Errors
     /// The terminal failed, the line is too long or not UTF-8, or the process is asked to stop.
-    pub fn ask(&self, prompt: &str, stop: &StopSignal) -> io::Result<Zeroizing<String>> {
-        let saved = tcgetattr(&self.file)?;
-        let interrupt_key = saved.special_codes[SpecialCodeIndex::VINTR];
-        // The prompt appears only once echo is off. Flushing drops what was typed with echo.
-        tcsetattr(&self.file, OptionalActions::Flush, &without_echo(&saved))?;
+    pub fn ask(
+        &mut self,
+        prompt: &str,
+        stop: &StopSignal,
+    ) -> io::Result<Option<Zeroizing<String>>> {
+        let action = match self.input {
+            PendingInput::Echoed => OptionalActions::Flush,
+            PendingInput::Hidden | PendingInput::AfterPrompt => OptionalActions::Now,
+        };
+        self.input = PendingInput::AfterPrompt;
+        tcsetattr(&self.file, action, &for_prompt(&self.saved))?;
         self.show(prompt);
         let line = self.read_line(stop);
-        // Flush again, so that the shell does not get the other lines of a pasted key.
-        tcsetattr(&self.file, OptionalActions::Flush, &saved)?;
+        tcsetattr(&self.file, OptionalActions::Now, &without_echo(&self.saved))?;
         self.show("\n");
         let line = line?;
-        if line.last() == Some(&interrupt_key) {
+        let Some(last) = line.last() else { return Ok(None) };
+        if *last == self.saved.special_codes[SpecialCodeIndex::VINTR] {
             kill_process(getpid(), Signal::INT)?;
             // The handler runs on another thread. It triggers `stop`, or ends the process.
             stop.wait(HANDLER_TIMEOUT);
@@ -70,10 +92,11 @@ impl Terminal {
             return Err(io::Error::other("the line is too long; use --passphrase-file"));
         }
         let text = str::from_utf8(&line).map_err(|_| io::Error::other("the input is not UTF-8"))?;
-        Ok(Zeroizing::new(text.trim_end_matches('\n').to_owned()))
+        Ok(Some(Zeroizing::new(text.trim_end_matches('\n').to_owned())))
     }
 
-    fn show(&self, text: &str) {
+    /// Writes `text` to the terminal, even if the command's output is redirected.
+    pub fn show(&self, text: &str) {
         // Standard input may be open only for reading.
         if (&self.file).write_all(text.as_bytes()).is_err() {
             let _ = io::stderr().write_all(text.as_bytes());
@@ -81,11 +104,7 @@ impl Terminal {
     }
 
     fn read_line(&self, stop: &StopSignal) -> io::Result<Zeroizing<Vec<u8>>> {
-        let timeout = Timespec::try_from(STOP_POLL).ok();
-        // Treat `EINTR` as a timeout.
-        while poll(&mut [PollFd::new(&self.file, PollFlags::IN)], timeout.as_ref()).unwrap_or(0)
-            == 0
-        {
+        while !is_readable(&self.file, STOP_POLL) {
             if stop.is_triggered() {
                 return Err(interrupt::error());
             }
@@ -97,12 +116,52 @@ impl Terminal {
     }
 }
 
-/// Returns `settings` without echo. The terminal still edits the line. Ctrl-C ends the line instead
-/// of the process, which could not restore the terminal.
+impl Drop for Terminal {
+    fn drop(&mut self) {
+        let action = match self.input {
+            PendingInput::AfterPrompt => OptionalActions::Flush,
+            PendingInput::Echoed | PendingInput::Hidden => OptionalActions::Now,
+        };
+        // This fails only if the terminal is gone.
+        let _ = tcsetattr(&self.file, action, &self.saved);
+        interrupt::set_cleanup(None);
+    }
+}
+
+/// Returns true if there is a terminal, and this process is no background job, which a prompt would
+/// suspend.
+pub fn is_in_foreground() -> bool {
+    open().is_some_and(|file| tcgetpgrp(&file).ok().is_none_or(|group| group == getpgrp()))
+}
+
+fn open() -> Option<File> {
+    let stdin = io::stdin();
+    if stdin.is_terminal() {
+        stdin.as_fd().try_clone_to_owned().map(File::from).ok()
+    } else {
+        File::options().read(true).write(true).open("/dev/tty").ok()
+    }
+}
+
+/// Waits for a line. `EINTR` counts as a timeout.
+fn is_readable(terminal: &File, timeout: Duration) -> bool {
+    let timeout = Timespec::try_from(timeout).ok();
+    poll(&mut [PollFd::new(terminal, PollFlags::IN)], timeout.as_ref()).is_ok_and(|ready| ready > 0)
+}
+
+/// Returns `settings` without echo. The terminal still edits the line.
 fn without_echo(settings: &Termios) -> Termios {
     let mut hidden = settings.clone();
-    hidden.local_modes.remove(LocalModes::ECHO | LocalModes::ECHONL | LocalModes::ISIG);
+    hidden.local_modes.remove(LocalModes::ECHO | LocalModes::ECHONL);
     hidden.local_modes.insert(LocalModes::ICANON);
+    hidden
+}
+
+/// Like [`without_echo`], but no key sends a signal: after Ctrl-Z, the shell would turn the echo on
+/// again. Ctrl-C ends the line instead.
+fn for_prompt(settings: &Termios) -> Termios {
+    let mut hidden = without_echo(settings);
+    hidden.local_modes.remove(LocalModes::ISIG);
     hidden.special_codes[SpecialCodeIndex::VEOL] = settings.special_codes[SpecialCodeIndex::VINTR];
     hidden
 }

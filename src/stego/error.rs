@@ -67,6 +67,12 @@ pub enum StegoError {
     /// A robust embed has no passphrase.
     #[error("a robust secret needs a passphrase; give one")]
     RobustNeedsPassphrase,
+    /// The passphrase of a robust embed is too weak for its constant salt.
+    #[error(
+        "this passphrase is too easy to guess for a robust secret, because one list of guesses \
+         attacks all such images; use five random words, or a generated passphrase"
+    )]
+    GuessablePassphrase,
     /// A robust embed has parameters that only the other methods take.
     #[error(
         "a robust secret has its own method, and gives a JPEG; omit the method and the bits, and request no PNG"

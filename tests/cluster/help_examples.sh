@@ -123,7 +123,7 @@ make_files() {
   mkdir -p "$TEMPLATE"/{slides,shoot,photos,letters,downloads,kept,old}
   cd "$TEMPLATE"
   for file in photo.jpg phone.heic shoot/a.jpg slides/a.png photos/a.jpg; do cp "$1" $file; done
-  for file in letter.pdf note.txt letters/a.pdf letters/b.pdf key.txt; do echo "open sesame" > $file; done
+  for file in letter.pdf note.txt letters/a.pdf letters/b.pdf key.txt; do echo "five random words are better" > $file; done
   printf 'anna\nbob\n' > newsrooms.txt
   printf 'nodes:\n  n1: 127.0.0.1:8081\n  n2: 127.0.0.1:8082\n  n3: 127.0.0.1:8083\n' > cluster.yaml
   echo 0123456789abcdef0123456789abcdef > token

@@ -156,6 +156,23 @@ fn embed_asks_twice_without_echo_and_extract_asks_by_itself() {
     assert!(screen.ends_with("exit 0") && !screen.contains("zebr"), "{screen}");
 }
 
+#[test]
+fn an_empty_answer_generates_a_passphrase_that_only_the_terminal_shows() {
+    let dir = Workspace::new();
+    let generate = || {
+        let script = "$EMBED note.txt -p --force --out a.png >log 2>&1";
+        let screen = on_terminal(&dir, script, &[("Passphrase: ", "\n")]);
+        let line = screen.lines().find(|line| line.starts_with("    "));
+        line.unwrap_or_else(|| panic!("{screen}")).trim().to_owned()
+    };
+    let first = generate();
+    let second = generate();
+    assert_ne!(first, second);
+    assert!(!dir.ok("cat log").contains(&second));
+    dir.write("key", second);
+    assert_eq!(dir.ok("$EXTRACT a.png --passphrase-file key --out -"), "noon");
+}
+
 /// Returns a script that runs `command`, which waits for the pipe `slow`. The script prints "muted"
 /// once the echo is off. It fills the pipe with `file` once the user has typed a line.
 fn with_slow_input(command: &str, file: &str) -> String {

@@ -8,7 +8,7 @@ use crate::workspace::Workspace;
 fn workspace() -> Workspace {
     let dir = Workspace::new();
     dir.write("cover.png", stegcluster_stego::default_cover());
-    dir.write("key", "open sesame\n");
+    dir.write("key", "five random words are better\n");
     dir
 }
 
@@ -29,6 +29,8 @@ fn rejections_say_what_to_do() {
     dir.fails("$EMBED note.txt --robust --out a.jpg", "add -p or --passphrase-file");
     dir.fails("$EMBED note.txt --robust --passphrase-file key --out a.png", "name the output .jpg");
     dir.fails("$EMBED large --robust --passphrase-file key --out a.jpg", "shorten it");
+    dir.write("weak", "password1234");
+    dir.fails("$EMBED note.txt --robust --passphrase-file weak --out a.jpg", "too easy to guess");
     assert!(!dir.path("a.jpg").exists());
 }
 

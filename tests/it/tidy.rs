@@ -105,6 +105,7 @@ const LIBRARIES: &[(&str, &[&str])] = &[
     ("webp", &["src/imaging/lossy.rs"]),
     ("x509_parser", &["src/host/auth/certificates.rs"]),
     ("zune_jpeg", &["src/imaging/codecs/"]),
+    ("zxcvbn", &["src/stego/payload/strength.rs"]),
 ];
 
 /// Wall-clock APIs, which the `MONOTONIC_ONLY` modules must not use. Leader election must not

@@ -65,7 +65,7 @@ pub struct EmbedArgs {
     #[arg(long, value_name = "N")]
     bits: Option<u8>,
     /// Make a secret of up to 4 KiB survive scaling and recompression, as by a messenger, but not
-    /// cropping. Needs a passphrase, gives a JPEG, and is detectable
+    /// cropping. Needs a strong passphrase, gives a JPEG, and is detectable
     #[arg(long, conflicts_with_all = ["method", "bits"])]
     robust: bool,
     #[command(flatten)]
@@ -140,7 +140,8 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
             Err(error) => return Err(error),
         }
     };
-    let passphrase = source.map(|it| it.for_embedding(&backend.stop_signal())).transpose()?;
+    let passphrase =
+        source.map(|it| it.for_embedding(args.robust, &backend.stop_signal())).transpose()?;
     let mut code = exit::OK;
     for (secret, target) in secrets.iter().zip(&targets) {
         let id = args.id.clone().unwrap_or_else(|| clock::uuid_v7().into());

@@ -5,11 +5,12 @@ use std::fs::File;
 use std::io::{self, IsTerminal as _, Read as _};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, anyhow};
 use itertools::Itertools as _;
 use stegcluster_ops::client::StopSignal;
 use stegcluster_stego::limits::PASSPHRASE_BYTES_MAX;
 use stegcluster_stego::{Passphrase, PassphraseKind, StegoError};
+use zeroize::Zeroizing;
 
 use super::prompt::{self, Terminal};
 use crate::files::{EscapedPath as _, expand, is_stdin, is_stdio};
@@ -81,26 +82,37 @@ pub enum PassphraseSource<'a> {
 }
 
 impl PassphraseSource<'_> {
-    /// Returns the passphrase for embedding. Asks twice, because a typo would lose the secret.
+    /// Returns the passphrase for embedding.
     ///
     /// # Errors
-    /// The passphrase cannot be read or is empty, or the two answers differ.
-    pub fn for_embedding(self, stop: &StopSignal) -> Result<Passphrase> {
-        match self {
-            Self::File(file) => read_for_embedding(file),
-            Self::Prompt(mut terminal) => {
-                let passphrase = ask(&mut terminal, "Passphrase: ", stop)?;
-                let passphrase = passphrase.context("the passphrase is empty")?;
-                anyhow::ensure!(
-                    passphrase.kind() != PassphraseKind::Blank,
-                    "the passphrase is empty"
-                );
-                let repeated = ask(&mut terminal, "Repeat the passphrase: ", stop)?;
-                let agrees = repeated.is_some_and(|it| it.as_str() == passphrase.as_str());
-                anyhow::ensure!(agrees, "the passphrases differ; nothing was embedded");
-                Ok(passphrase)
+    /// The passphrase cannot be read, is empty, or is too weak although the secret `is_robust`. Or
+    /// the two answers differ.
+    pub fn for_embedding(self, is_robust: bool, stop: &StopSignal) -> Result<Passphrase> {
+        let check = |passphrase: &Passphrase| {
+            if is_robust { passphrase.check_for_robust() } else { Ok(()) }
+        };
+        let mut terminal = match self {
+            Self::File(file) => {
+                let passphrase = read_for_embedding(file)?;
+                check(&passphrase).with_context(|| file.escaped())?;
+                return Ok(passphrase);
             }
+            Self::Prompt(terminal) => terminal,
+        };
+        terminal.show("An empty answer generates a passphrase.\n");
+        let line = terminal.ask("Passphrase: ", stop).context("cannot read the passphrase")?;
+        let line = line.context("the passphrase is empty")?;
+        if line.is_empty() {
+            return generate(&terminal);
         }
+        let passphrase = Passphrase::new(line.as_str().to_owned())?;
+        anyhow::ensure!(passphrase.kind() != PassphraseKind::Blank, "the passphrase is empty");
+        check(&passphrase)?;
+        // A typo would lose the secret.
+        let repeated = ask(&mut terminal, "Repeat the passphrase: ", stop)?;
+        let agrees = repeated.is_some_and(|it| it.as_str() == passphrase.as_str());
+        anyhow::ensure!(agrees, "the passphrases differ; nothing was embedded");
+        Ok(passphrase)
     }
 
     /// Returns the passphrase for extracting.
@@ -115,6 +127,20 @@ impl PassphraseSource<'_> {
             }
         }
     }
+}
+
+/// Generates a passphrase, and shows it on the terminal only.
+fn generate(terminal: &Terminal) -> Result<Passphrase> {
+    let mut random = Zeroizing::new([0; _]);
+    getrandom::fill(random.as_mut_slice())
+        .map_err(|cause| anyhow!("cannot generate a passphrase: {cause}"))?;
+    let passphrase = Passphrase::generate(*random);
+    terminal.show(
+        "The passphrase is shown only this once. Send it another way than the image:\n\n    ",
+    );
+    terminal.show(passphrase.as_str());
+    terminal.show("\n\n");
+    Ok(passphrase)
 }
 
 /// Like [`read`], but warns if the receiver needs the file itself.

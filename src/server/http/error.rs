@@ -252,6 +252,7 @@ fn classify_stego(error: &StegoError) -> (StatusCode, Code) {
         | StegoError::TooLongForJpeg { .. }
         | StegoError::FormatMismatch { .. }
         | StegoError::RobustNeedsPassphrase
+        | StegoError::GuessablePassphrase
         | StegoError::RobustConflict
         | StegoError::UnsupportedBits { .. }
         | StegoError::OneBitOnly { .. }

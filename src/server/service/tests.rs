@@ -103,7 +103,7 @@ async fn reused_or_public_cover_gets_a_warning_but_a_retry_does_not() {
 async fn robust_embed_is_recorded_as_jpeg_and_a_retry_returns_the_same_image() {
     let fixture = TestService::new();
     let service = &fixture.service;
-    let passphrase = || Passphrase::new("open".into()).ok();
+    let passphrase = || Passphrase::new("five random words are better".into()).ok();
     let embed = async |secret| {
         let request = request(Some("one"), secret);
         let request =

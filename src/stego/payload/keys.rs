@@ -177,6 +177,8 @@ pub enum PassphraseKind {
 pub struct Passphrase {
     text: Text,
     kind: PassphraseKind,
+    /// Both ends of what the user gave. `text` may be a digest, which hides how weak that was.
+    pub(super) excerpt: Text,
     /// How earlier versions may have read the same input. Empty for a short line of ASCII.
     older_readings: Vec<(Passphrase, ExtractWarning)>,
 }
@@ -231,12 +233,22 @@ impl Passphrase {
     }
 
     fn verbatim(text: Text, kind: PassphraseKind) -> Self {
-        Self { text, kind, older_readings: Vec::new() }
+        Self {
+            excerpt: normalise::excerpt(text.as_bytes()),
+            text,
+            kind,
+            older_readings: Vec::new(),
+        }
     }
 
     fn hashed(key: &[u8], kind: PassphraseKind) -> Self {
         let older = (Self::verbatim(normalise::checksum(key), kind), ExtractWarning::KeyChecksum);
-        Self { text: normalise::digest(key), kind, older_readings: vec![older] }
+        Self {
+            text: normalise::digest(key),
+            kind,
+            excerpt: normalise::excerpt(key),
+            older_readings: vec![older],
+        }
     }
 
     /// Returns what the passphrase was made from.
@@ -286,6 +298,7 @@ mod tests {
         fn is_wiped(_: &impl zeroize::ZeroizeOnDrop) {}
         let passphrase = Passphrase::new("a".to_owned()).unwrap();
         is_wiped(&passphrase.text);
+        is_wiped(&passphrase.excerpt);
         is_wiped(&MasterKey::new(Some(&passphrase), &[1; SALT_BYTES]).0);
     }
 

@@ -10,4 +10,5 @@ pub(crate) mod keys;
 pub(crate) mod mime;
 mod normalise;
 pub(crate) mod phase1;
+pub(crate) mod strength;
 pub(crate) mod warning;

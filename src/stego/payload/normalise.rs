@@ -19,6 +19,9 @@ pub(super) const VERBATIM_BYTES_MAX: usize = 1024;
 /// The key of the HMAC in [`digest`].
 const DIGEST_LABEL: &[u8] = b"stegcluster/3/key file";
 
+/// An [`excerpt`] has this many characters from each end.
+const EXCERPT_END_CHARS: usize = 20;
+
 /// Collects `chars` in one allocation. A growing string would leave copies in memory.
 fn collect(chars: impl Iterator<Item = char> + Clone) -> Text {
     let mut text = Text::new(String::with_capacity(chars.clone().map(char::len_utf8).sum()));
@@ -47,6 +50,20 @@ pub(super) fn normalise(text: &str) -> Text {
         c => Some(c),
     });
     Text::new(collect(chars.nfkc()).trim_matches('\n').to_owned())
+}
+
+/// Returns a short key as it is, and otherwise its start and its end. Reads a binary key as Latin-1.
+pub(super) fn excerpt(key: &[u8]) -> Text {
+    fn ends(chars: impl Iterator<Item = char> + Clone) -> Text {
+        let skipped = chars.clone().count().saturating_sub(2 * EXCERPT_END_CHARS);
+        collect(
+            chars.clone().take(EXCERPT_END_CHARS).chain(chars.skip(EXCERPT_END_CHARS + skipped)),
+        )
+    }
+    match str::from_utf8(key) {
+        Ok(text) => ends(text.chars()),
+        Err(_) => ends(key.iter().copied().map(char::from)),
+    }
 }
 
 /// Returns the text that stands for a long or binary key. Its label sets it apart from the checksums

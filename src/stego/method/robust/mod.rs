@@ -62,6 +62,7 @@ const CAPACITY_TRIALS: usize = 5;
 ///
 /// # Errors
 /// - [`StegoError::RobustNeedsPassphrase`] and [`StegoError::RobustConflict`] for other parameters.
+/// - [`StegoError::GuessablePassphrase`] if the passphrase is weak.
 /// - [`StegoError::RobustTooLarge`] and [`StegoError::RobustTooWeak`] if the secret does not fit.
 /// - [`StegoError::Image`] if the cover is unreadable.
 pub fn embed_robust(params: &EmbedParams<'_>) -> Result<StegoImage> {
@@ -72,6 +73,7 @@ pub fn embed_robust(params: &EmbedParams<'_>) -> Result<StegoImage> {
     {
         return Err(StegoError::RobustConflict);
     }
+    passphrase.check_for_robust()?;
     embed_with_key(params, || MasterKey::for_robust(passphrase))
 }
 

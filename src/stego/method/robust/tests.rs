@@ -123,7 +123,7 @@ fn a_new_secret_replaces_a_stronger_one_in_a_rotated_image() {
 #[test]
 fn extract_needs_only_the_passphrase_and_returns_the_latest_secret() {
     let codec = Codec::new(CoverCache::new(0));
-    let passphrase = Passphrase::new("open".to_owned()).unwrap();
+    let passphrase = Passphrase::new("five random words are better".to_owned()).unwrap();
     let passphrase = Some(&passphrase);
     let format = OutputFormat::Jpeg;
     let request = EmbedParams { passphrase, format, ..params(default_cover(), b"old") };

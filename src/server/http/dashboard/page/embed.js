@@ -11,6 +11,11 @@ import { reword } from "./wording.js";
 
 const BUILT_IN = 50;
 const OFFERED = 6;
+// A generated passphrase has 72 bits: 6 in each syllable.
+const CONSONANTS = "bdfghjkmnprstvwz";
+const VOWELS = "aiou";
+const SYLLABLES_PER_WORD = 3;
+const WORDS = 4;
 
 const form = byId("embed-form");
 const message = byId("embed-message");
@@ -160,6 +165,19 @@ function showBuiltInCovers() {
   }
 }
 
+// ---- The passphrase ----
+
+/** Fills in a random passphrase of the same form as the command's, and shows it. */
+function generatePassphrase() {
+  const syllable = (byte) => CONSONANTS[byte % CONSONANTS.length] + VOWELS[Math.floor(byte / CONSONANTS.length) % VOWELS.length];
+  const word = () => Array.from(crypto.getRandomValues(new Uint8Array(SYLLABLES_PER_WORD)), syllable).join("");
+  const input = form.elements.passphrase;
+  input.value = Array.from({ length: WORDS }, word).join(" ");
+  if (input.type === "password") form.querySelector("button.reveal").click();
+  input.dispatchEvent(new Event("input", { bubbles: true }));
+  input.select();
+}
+
 // ---- Sending, and the result ----
 
 async function send(submit) {
@@ -271,6 +289,7 @@ async function difference(original, shown, stego) {
 
 export function startEmbed() {
   form.addEventListener("submit", send);
+  byId("embed-generate").addEventListener("click", generatePassphrase);
   form.addEventListener("input", () => {
     embedId = newId();
     fetchCapacity();

@@ -80,6 +80,7 @@ pub use self::warning::EmbedWarning;
 
 use stegcluster_imaging::decode::{ImageFile, Shape, is_jpeg};
 use stegcluster_imaging::format::sniff;
+use stegcluster_imaging::metadata::has_position;
 use stegcluster_types::analysis::StegoQuality;
 
 use self::cache::PixelCover;
@@ -146,6 +147,16 @@ pub struct StegoImage {
 }
 
 impl StegoImage {
+    /// Adds a warning if the file has a GPS position.
+    fn with_position_warning(mut self, policy: MetadataPolicy) -> Self {
+        // A PNG has no metadata unless that was requested, so it is not worth reading.
+        let may_have_metadata = policy == MetadataPolicy::Keep || self.method == Method::Jpeg;
+        if may_have_metadata && has_position(&self.file) {
+            self.warnings.push(EmbedWarning::Position);
+        }
+        self
+    }
+
     /// Adds a `risk` that only the caller knows of, such as [`Risk::ReusedCover`]. Does nothing if
     /// there is no passphrase, or if a warning already rules out the cover.
     pub fn add_cover_risk(&mut self, risk: Risk) {
@@ -175,7 +186,7 @@ impl Codec {
     /// If the cover is unreadable or too small, the secret is too large, or method, bits and format
     /// conflict. Except for `jpeg`, the capacity is checked before the cover is decoded.
     pub fn embed(&self, params: &EmbedParams<'_>) -> Result<StegoImage> {
-        self.embed_with_padding(params, None)
+        Ok(self.embed_with_padding(params, None)?.with_position_warning(params.metadata))
     }
 
     /// Like [`Self::embed`], but the result depends on `params.seed` with every method: `lsb`
@@ -185,7 +196,8 @@ impl Codec {
     /// # Errors
     /// See [`Self::embed`].
     pub fn embed_unpredictably(&self, params: &EmbedParams<'_>) -> Result<StegoImage> {
-        self.embed_with_padding(params, Some(&embed::padding(params.seed)))
+        let stego = self.embed_with_padding(params, Some(&embed::padding(params.seed)))?;
+        Ok(stego.with_position_warning(params.metadata))
     }
 
     fn embed_with_padding(

@@ -23,6 +23,8 @@ pub enum EmbedWarning {
     Risk(Risk),
     /// A robust secret needs a change that may show in flat areas.
     Visible,
+    /// The result tells where the cover was taken.
+    Position,
     /// The result lacks a part of the cover.
     Loss(Loss),
 }
@@ -31,6 +33,7 @@ impl fmt::Display for EmbedWarning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Loss(loss) => loss.fmt(f),
+            Self::Position => f.write_str("the image has the GPS position where the photo was taken; --keep-metadata=false removes it"),
             Self::Visible => f.write_str(
                 "sky, skin and other flat areas may look mottled; look at the result, and use a \
                  shorter secret or a photo with more texture",

@@ -11,6 +11,7 @@ mod crate_graph;
 mod directories;
 mod docs;
 mod drill_fakes;
+mod embed;
 mod generated;
 mod import_cycles;
 mod lexer;

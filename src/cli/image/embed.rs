@@ -19,6 +19,9 @@ use crate::files::{self, EscapedPath as _, check_overwrite, expand, is_stdio, re
 use crate::servers::ServersArgs;
 use crate::{exit, output, process};
 
+const SEND_AS_FILE: &str =
+    "Send the image as a file. A messenger recompresses photos, which destroys the secret.";
+
 /// Embed a file in a cover image (steganography), and record it in the ledger
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
@@ -74,7 +77,7 @@ pub struct EmbedArgs {
     #[arg(long, value_name = "ID")]
     id: Option<RecordId>,
     /// Keep the cover's metadata: text, Exif (including the location) and timestamps [default: true
-    /// if cover and result are JPEGs, otherwise false]
+    /// if cover and result are JPEGs, otherwise false; --robust removes the location]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     keep_metadata: Option<bool>,
     /// Also report distortion and steganalysis estimates
@@ -143,6 +146,7 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
     let passphrase =
         source.map(|it| it.for_embedding(args.robust, &backend.stop_signal())).transpose()?;
     let mut code = exit::OK;
+    let mut has_result = false;
     for (secret, target) in secrets.iter().zip(&targets) {
         let id = args.id.clone().unwrap_or_else(|| clock::uuid_v7().into());
         let is_directory = !is_stdio(secret) && secret.is_dir();
@@ -167,6 +171,7 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
             let became_png = may_become_png && embedded.method != Method::Jpeg;
             let target = if became_png { &target.with_extension("png") } else { target };
             files::write(target, &embedded.image, args.force)?;
+            has_result = true;
             print_result(&args, &embedded, bytes.len(), target)
         };
         let bytes = if is_directory { directory::pack(secret) } else { read(secret) };
@@ -185,6 +190,9 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
                 break;
             }
         }
+    }
+    if has_result && !args.robust {
+        output::eprint(SEND_AS_FILE);
     }
     Ok(code)
 }

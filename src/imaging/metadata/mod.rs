@@ -18,6 +18,7 @@ mod iptc;
 mod jpeg;
 mod memory;
 mod policy;
+mod position;
 mod xmp;
 
 pub(crate) use self::attachments::container_losses;
@@ -29,6 +30,7 @@ pub(crate) use self::chunks::{SIGNATURE, write};
 pub use self::jpeg::filter_jpeg;
 pub(crate) use self::memory::{filtering_bytes, png_metadata_bytes};
 pub use self::policy::MetadataPolicy;
+pub use self::position::has_position;
 pub(crate) use self::xmp::{ReducedXmp, isolate_xmp, reduce_xmp};
 
 #[cfg(test)]

@@ -21,7 +21,8 @@ pub(super) const CONTAINER_BYTES_MAX: usize = 60_000;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MetadataPolicy {
     /// A stego JPEG keeps everything, so that it looks untouched. A stego PNG keeps nothing. A
-    /// watermarked copy keeps the allow-listed metadata, without the GPS position.
+    /// watermarked copy, and a JPEG with a robust secret, keep the allow-listed metadata, without the GPS
+    /// position.
     #[default]
     Auto,
     /// Removes everything that could reveal where the image comes from. Colour, orientation and

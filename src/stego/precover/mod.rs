@@ -130,11 +130,8 @@ impl Conversion {
     /// Adds the cover's metadata to `stego`, which has none. Also returns what the result lacks. Unless
     /// the cover was a JPEG, it keeps texts and camera data only on request, like a stego PNG.
     pub fn add_metadata(&self, stego: &[u8], policy: MetadataPolicy) -> (Vec<u8>, Vec<Loss>) {
-        let policy = match policy {
-            MetadataPolicy::Auto if self.was_jpeg => MetadataPolicy::Keep,
-            MetadataPolicy::Auto => MetadataPolicy::Drop,
-            chosen => chosen,
-        };
+        let is_dropped = policy == MetadataPolicy::Auto && !self.was_jpeg;
+        let policy = if is_dropped { MetadataPolicy::Drop } else { policy };
         let (metadata, mut removed) = self.ancillary.filtered(policy);
         removed.retain(|loss| !self.losses.contains(loss));
         (metadata.add_to_jpeg(stego), [self.losses.clone(), removed].concat())

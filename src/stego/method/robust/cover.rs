@@ -10,7 +10,7 @@ use stegcluster_imaging::limits::COVER_PIXELS_MAX;
 use stegcluster_imaging::loss::Loss;
 use stegcluster_imaging::lossy::{LossyEncoder, LossyFormat};
 use stegcluster_imaging::luma::{luma, to_opaque_8_bit};
-use stegcluster_imaging::metadata::{AncillaryChunks, MetadataPolicy};
+use stegcluster_imaging::metadata::{self, AncillaryChunks, MetadataPolicy};
 use stegcluster_imaging::pdq::hash_image;
 use stegcluster_types::PdqHash;
 
@@ -18,7 +18,7 @@ use super::host::Host;
 use super::plane::{Enlargement, Plane, Size};
 use super::spectrum::Dct;
 use crate::error::Result;
-use crate::precover::{self, Conversion};
+use crate::precover::Conversion;
 
 /// Larger quantisation steps for the lowest frequencies (below quality 80) would round much of the
 /// change away. Such a JPEG is compressed again.
@@ -81,11 +81,17 @@ impl<'a> RobustCover<'a> {
     }
 
     /// Gives a result of [`Self::write`] its metadata. Also returns what it lacks of the cover.
+    /// A robust secret is detectable anyway, so by default the file need not look untouched.
     pub fn finish(&self, stego: Vec<u8>, policy: MetadataPolicy) -> (Vec<u8>, Vec<Loss>) {
         match &self.source {
             Source::Converted { conversion, .. } => conversion.add_metadata(&stego, policy),
             Source::Original { file, has_stray_data } => {
-                let (stego, mut losses) = precover::keep_metadata(file, stego, policy);
+                let (stego, mut losses) = match policy {
+                    MetadataPolicy::Keep => metadata::repair_after_embed(file, stego),
+                    MetadataPolicy::Auto | MetadataPolicy::Drop => {
+                        metadata::filter_jpeg(&stego, policy)
+                    }
+                };
                 losses.extend(has_stray_data.then_some(Loss::StrayData));
                 (stego, losses)
             }

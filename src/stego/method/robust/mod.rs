@@ -100,7 +100,7 @@ fn embed_with_key(params: &EmbedParams<'_>, key: impl FnOnce() -> MasterKey) -> 
     let (file, change) = written.ok_or(StegoError::RobustTooWeak { needed_bytes })?;
     let (file, losses) = cover.finish(file, params.metadata);
     let visible = (change.unmasked_power > VISIBLE_POWER).then_some(EmbedWarning::Visible);
-    Ok(StegoImage {
+    let stego = StegoImage {
         file: file.into(),
         method: Method::Jpeg,
         warnings: visible.into_iter().chain(warnings(None, overwrites, &losses)).collect(),
@@ -112,7 +112,8 @@ fn embed_with_key(params: &EmbedParams<'_>, key: impl FnOnce() -> MasterKey) -> 
             capacity_bytes: available_bytes,
         },
         pdq: cover.pdq,
-    })
+    };
+    Ok(stego.with_position_warning(params.metadata))
 }
 
 /// Returns true if the cover is a JPEG with a secret of the method `jpeg`, open or with this passphrase.

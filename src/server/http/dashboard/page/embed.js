@@ -232,7 +232,8 @@ async function show(body, original, elapsed_ms) {
   });
   const link = byId("embed-download");
   showBlob(link, stego);
-  link.setAttribute("download", `${body.request_id}.${body.format === "jpeg" ? "jpg" : "png"}`);
+  link.setAttribute("download", resultName(original?.name ?? "image", body.format));
+  byId("embed-advice").hidden = body.robust;
   byId("embed-warnings").replaceChildren(...warningNotes(body.warnings));
   result.hidden = false;
   byId("embed-empty").hidden = true;
@@ -251,6 +252,12 @@ async function show(body, original, elapsed_ms) {
     ["SHA-256", code(body.sha256, 16)],
   ]);
   result.querySelector("h2").focus();
+}
+
+/** Returns the cover's name, with another extension if the format has changed. */
+function resultName(coverName, format) {
+  const [fitting, extension] = format === "jpeg" ? [/\.jpe?g$/i, "jpg"] : [/\.png$/i, "png"];
+  return fitting.test(coverName) ? coverName : `${coverName.replace(/\.[^.]*$/, "")}.${extension}`;
 }
 
 const VERDICTS = {

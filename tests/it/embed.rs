@@ -1,0 +1,55 @@
+//! Tests what `embed` tells the sender.
+
+use image::ImageEncoder as _;
+use image::codecs::jpeg::JpegEncoder;
+
+use crate::cli::stderr;
+use crate::workspace::Workspace;
+
+/// Exif data whose GPS directory has only a latitude: 52 degrees.
+const EXIF: &[u8] = b"MM\0*\0\0\0\x08\0\x01\x88\x25\0\x04\0\0\0\x01\0\0\0\x1a\0\0\0\0\
+    \0\x01\0\x02\0\x05\0\0\0\x01\0\0\0\x2c\0\0\0\0\0\0\0\x34\0\0\0\x01";
+const LATITUDE: &[u8] = b"\0\0\0\x34\0\0\0\x01";
+
+fn located_photo(quality: u8) -> Vec<u8> {
+    let photo = image::load_from_memory(stegcluster_stego::default_cover()).unwrap().into_rgb8();
+    let mut file = Vec::new();
+    let mut encoder = JpegEncoder::new_with_quality(&mut file, quality);
+    encoder.set_exif_metadata(EXIF.to_vec()).unwrap();
+    encoder.encode_image(&photo).unwrap();
+    file
+}
+
+#[test]
+fn a_gps_position_is_either_removed_or_named() {
+    let dir = Workspace::new();
+    dir.write("key", "five random words are better");
+    // A robust embed compresses the second cover again.
+    for (quality, flags, out, is_kept) in [
+        (90, "", "a.jpg", true),
+        (90, "", "a.png", false),
+        (90, "--keep-metadata", "a.png", true),
+        (90, "--keep-metadata=false", "a.jpg", false),
+        (90, "--robust", "a.jpg", false),
+        (60, "--robust", "a.jpg", false),
+        (90, "--robust --keep-metadata", "a.jpg", true),
+    ] {
+        dir.write("cover.png", located_photo(quality));
+        let output =
+            dir.run(&format!("$EMBED note.txt --passphrase-file key {flags} --force --out {out}"));
+        let said = stderr(&output);
+        assert!(output.status.success(), "{said}");
+        let file = std::fs::read(dir.path(out)).unwrap();
+        assert_eq!(file.windows(LATITUDE.len()).any(|it| it == LATITUDE), is_kept, "{flags} {out}");
+        assert_eq!(said.contains("--keep-metadata=false removes it"), is_kept, "{flags}: {said}");
+        assert_eq!(said.contains("as a file"), !flags.contains("--robust"), "{flags}: {said}");
+    }
+}
+
+#[test]
+fn several_results_say_once_how_to_send_them() {
+    let dir = Workspace::new();
+    let output = dir.run("cp note.txt other.txt; $EMBED note.txt other.txt --out images/");
+    assert_eq!(stderr(&output).matches("Send the image as a file").count(), 1);
+    assert!(!stderr(&dir.run("$EMBED missing --out a.png")).contains("as a file"));
+}

@@ -30,6 +30,12 @@ pub enum Loss {
     /// Unused data in a JPEG's scans, which suggests corruption.
     #[display("the JPEG has unused image data, so a part of it may be corrupt; look at the result")]
     StrayData,
+    /// The agreement between the file and a length or an offset that the camera wrote into it.
+    #[display(
+        "the camera data state a length that is no longer true, which shows that the file \
+         was changed; --keep-metadata=false removes them"
+    )]
+    CameraNumbers,
     /// A depth map.
     #[display("the depth map was removed, so the background blur can no longer be edited")]
     DepthMap,

@@ -85,7 +85,7 @@ fn contains_video(trailer: &[u8]) -> bool {
 }
 
 /// Returns the offset after the first image of a JPEG. A second SOI also ends that image.
-fn primary_end(file: &[u8]) -> usize {
+pub(super) fn primary_end(file: &[u8]) -> usize {
     let mut after_scan = segments(file).skip_while(|segment| segment.kind != SOS);
     match after_scan.find(|segment| matches!(segment.kind, SOI | EOI)) {
         Some(Segment { kind: EOI, bytes }) => bytes.end,
@@ -95,7 +95,7 @@ fn primary_end(file: &[u8]) -> usize {
 }
 
 /// Iterates over the segments before the first scan.
-fn header(file: &[u8]) -> impl Iterator<Item = Segment> {
+pub(super) fn header(file: &[u8]) -> impl Iterator<Item = Segment> {
     segments(file).take_while(|segment| segment.kind != SOS)
 }
 
@@ -134,16 +134,15 @@ fn has_several_views(file: &[u8]) -> bool {
     })
 }
 
-/// Corrects the MPF index of `stego`, and removes its C2PA manifest. `stego` must be the JPEG
-/// `cover` with other entropy-coded data, and with the same metadata and trailer. Returns `stego`
-/// unchanged if it has neither index nor manifest.
-pub fn repair_after_embed(cover: &[u8], mut stego: Vec<u8>) -> (Vec<u8>, Vec<Loss>) {
-    let had_link = remove_manifest_link(&mut stego);
-    let had_manifest = remove_manifest(&mut stego);
-    for (at, bytes) in index_corrections(cover, &stego).unwrap_or_default() {
+/// Corrects the MPF index of `stego`, and removes its C2PA manifest. Returns true if it had a
+/// manifest, or a link to one. See [`repair_after_embed`](super::repair_after_embed).
+pub(super) fn repair(cover: &[u8], stego: &mut Vec<u8>) -> bool {
+    let had_link = remove_manifest_link(stego);
+    let had_manifest = remove_manifest(stego);
+    for (at, bytes) in index_corrections(cover, stego).unwrap_or_default() {
         stego[at..at + 4].copy_from_slice(&bytes);
     }
-    (stego, (had_link || had_manifest).then_some(Loss::C2pa).into_iter().collect())
+    had_link || had_manifest
 }
 
 /// Removes the segments of C2PA manifest stores. Returns true if there were any.

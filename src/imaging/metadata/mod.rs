@@ -9,6 +9,7 @@
 
 mod attachments;
 mod budget;
+mod camera_numbers;
 mod chunks;
 mod convert;
 mod exif;
@@ -22,7 +23,6 @@ mod position;
 mod xmp;
 
 pub(crate) use self::attachments::container_losses;
-pub use self::attachments::repair_after_embed;
 pub(crate) use self::budget::{SMALL_PACKET_BYTES_MAX, xmp_child_bytes};
 pub use self::chunks::{AncillaryChunks, Chunk};
 #[cfg(test)]
@@ -32,6 +32,21 @@ pub(crate) use self::memory::{filtering_bytes, png_metadata_bytes};
 pub use self::policy::MetadataPolicy;
 pub use self::position::has_position;
 pub(crate) use self::xmp::{ReducedXmp, isolate_xmp, reduce_xmp};
+
+use crate::loss::Loss;
+
+/// Corrects the lengths and offsets in the metadata of `stego`, and removes its C2PA manifest. `stego`
+/// must be the JPEG `cover` with other entropy-coded data, and with the same metadata and trailer.
+pub fn repair_after_embed(cover: &[u8], mut stego: Vec<u8>) -> (Vec<u8>, Vec<Loss>) {
+    let mut losses = Vec::new();
+    if attachments::repair(cover, &mut stego) {
+        losses.push(Loss::C2pa);
+    }
+    if !camera_numbers::correct(cover, &mut stego) {
+        losses.push(Loss::CameraNumbers);
+    }
+    (stego, losses)
+}
 
 #[cfg(test)]
 mod tests;

@@ -155,14 +155,35 @@ describe("three nodes", () => {
       await page.click("#embed-form button[type=submit]");
       await page.waitForSelector("#embed-result:not([hidden]) #embed-details dd");
       const [download] = await Promise.all([page.waitForEvent("download"), page.click("#embed-download")]);
-      assert.match(download.suggestedFilename(), /\.jpg$/);
+      assert.equal(download.suggestedFilename(), "photo.jpg");
+      assert.ok(await page.isVisible("#embed-advice"));
       assert.equal((await readFile(await download.path())).readUInt16BE(0), 0xffd8);
 
       // A secret that is too large for the JPEG goes into a PNG, and the page says why.
       await page.setInputFiles("#embed-secret input", text("noise.bin", randomBytes(COVER.length)));
       await page.click("#embed-form button[type=submit]");
       await textIs(page, "#embed-warnings", /The result is a PNG, because /);
-      assert.match(await page.getAttribute("#embed-download", "download"), /\.png$/);
+      assert.equal(await page.getAttribute("#embed-download", "download"), "photo.png");
+    });
+  });
+
+  test("a robust secret needs a strong passphrase, and a button generates one", async () => {
+    await withPage(cluster.url("n1"), {}, async (page) => {
+      await show(page, "embed");
+      await page.setInputFiles("#embed-secret input", text("note.txt", Buffer.from("noon")));
+      await page.selectOption("#embed-method", "robust");
+      await page.fill("#embed-pass", "password1");
+      await page.click("#embed-form button[type=submit]");
+      await textIs(page, "#embed-message", /too easy to guess/);
+      await page.click("#embed-generate");
+      const first = await page.inputValue("#embed-pass");
+      await page.click("#embed-generate");
+      assert.match(first, /^[a-z]{6}( [a-z]{6}){3}$/);
+      assert.notEqual(await page.inputValue("#embed-pass"), first);
+      assert.equal(await page.getAttribute("#embed-pass", "type"), "text");
+      await page.click("#embed-form button[type=submit]");
+      await page.waitForSelector("#embed-result:not([hidden]) #embed-details dd");
+      assert.ok(await page.isHidden("#embed-advice"));
     });
   });
 

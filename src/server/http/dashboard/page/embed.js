@@ -201,6 +201,7 @@ async function send(submit) {
   // Without `bits`, the node uses one bit, or more if its default cover needs them.
   const bits = form.elements.bits.value;
   if (bits > 1 && (method || defaultMethod()) === "lsb") data.set("bits", bits);
+  if (form.elements.drop_metadata.checked) data.set("keep_metadata", "false");
   // The estimators of the report cannot detect a robust secret, although others can.
   if (form.elements.report.checked && !isRobust()) data.set("report", "true");
   delete message.dataset.about;
@@ -234,7 +235,9 @@ async function show(body, original, elapsed_ms) {
   showBlob(link, stego);
   link.setAttribute("download", resultName(original?.name ?? "image", body.format));
   byId("embed-advice").hidden = body.robust;
-  byId("embed-warnings").replaceChildren(...warningNotes(body.warnings));
+  // This view has no control that keeps the position in a robust result.
+  const warnings = body.warnings.map((warning) => warning.replace("; --keep-metadata keeps it", ""));
+  byId("embed-warnings").replaceChildren(...warningNotes(warnings));
   result.hidden = false;
   byId("embed-empty").hidden = true;
   const { changed, psnr } = (await difference(original, own, stego)) ?? {};

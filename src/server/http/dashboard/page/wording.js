@@ -3,6 +3,8 @@
 
 /** Patterns with their replacements, which name the controls of this page. The general ones come last. */
 const REWORDINGS = [
+  // The Embed view.
+  [/--keep-metadata=false removes (it|them)/g, "tick “Remove the camera data” to remove $1"],
   // The Mark view.
   [/--format webp or --format jpeg gives/g, "the Format WebP or JPEG gives"],
   [/(?:add|use) --background (white|black)/g, "set Background to “Fill with $1”"],

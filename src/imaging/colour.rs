@@ -163,11 +163,11 @@ fn compensate_black_point(black: [u8; 3]) -> [u8; 256] {
     })
 }
 
-fn srgb_to_light(signal: f32) -> f32 {
+pub(crate) fn srgb_to_light(signal: f32) -> f32 {
     if signal < 0.040_45 { signal / 12.92 } else { ((signal + 0.055) / 1.055).powf(2.4) }
 }
 
-fn light_to_srgb(light: f32) -> f32 {
+pub(crate) fn light_to_srgb(light: f32) -> f32 {
     if light < 0.003_130_8 { 12.92 * light } else { 1.055 * light.powf(1.0 / 2.4) - 0.055 }
 }
 

@@ -12,6 +12,11 @@ pub enum Loss {
     /// The CMYK inks, which became sRGB.
     #[display("the CMYK colours were converted to sRGB")]
     Cmyk,
+    /// A colour space other than sRGB, such as Display P3.
+    #[display(
+        "the colours were converted to sRGB, because a messenger's conversion would destroy the secret"
+    )]
+    WideGamut,
     /// The high dynamic range of the samples.
     #[display("the HDR colours were converted to standard dynamic range")]
     Hdr,

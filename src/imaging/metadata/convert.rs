@@ -20,6 +20,7 @@ use super::icc::filter_profile;
 use super::iptc::Iptc;
 use super::jpeg::{FilteredMetadata, RawMetadata, frame_header, write_image};
 use super::policy::{Filter, MetadataPolicy, be32, decode_text, trim_nulls};
+use super::rgb_space::RgbSpace;
 use super::xmp::{Xmp, is_position};
 use crate::loss::Loss;
 
@@ -257,20 +258,48 @@ impl AncillaryChunks {
         out
     }
 
+    /// Returns the colour space of the samples, if it is known and is not sRGB. The chunks then no longer
+    /// declare it, so the caller must convert the samples.
+    pub fn take_rgb_space(&mut self) -> Option<RgbSpace> {
+        let mut filter = Filter::new(MetadataPolicy::Keep);
+        let mut exif = Exif::default();
+        exif.read(find(&self.identifying, b"eXIf").unwrap_or_default(), &mut filter);
+        let space = match self.profile(&mut filter) {
+            Some(profile) => RgbSpace::from_profile(&profile)?,
+            None if exif.is_adobe_rgb() => RgbSpace::adobe(),
+            None => return None,
+        };
+        if space.is_srgb() {
+            return None;
+        }
+        self.colour = retained(&self.colour, |kind| kind == b"pHYs");
+        self.identifying = retained(&self.identifying, |kind| kind != b"eXIf");
+        exif.remove_colour_space();
+        if let Some(exif) = exif.to_bytes() {
+            write(*b"eXIf", &mut self.identifying, |out| out.extend(exif));
+        }
+        Some(space)
+    }
+
+    /// Inflates the ICC profile, and returns what `filter` allows of it.
+    fn profile(&self, filter: &mut Filter) -> Option<Vec<u8>> {
+        let content = find(&self.colour, b"iCCP")?;
+        let stream = split_at_null(content).and_then(|(_, rest)| rest.get(1..));
+        let mut budget = InflateBudget {
+            input_bytes: DEFLATED_PROFILE_BYTES_MAX,
+            output_bytes: inflated_profile_bytes(content),
+        };
+        let Some(profile) = stream.and_then(|stream| inflate(stream, &mut budget)) else {
+            filter.report(Loss::ColourProfile);
+            return None;
+        };
+        filter_profile(&profile, filter)
+    }
+
     /// Parses the chunks, and returns what `filter` allows.
     fn read(&self, filter: &mut Filter) -> (FilteredMetadata, Vec<Text>) {
-        let mut metadata = FilteredMetadata::default();
-        if let Some(content) = find(&self.colour, b"iCCP") {
-            let stream = split_at_null(content).and_then(|(_, rest)| rest.get(1..));
-            let mut budget = InflateBudget {
-                input_bytes: DEFLATED_PROFILE_BYTES_MAX,
-                output_bytes: inflated_profile_bytes(content),
-            };
-            match stream.and_then(|stream| inflate(stream, &mut budget)) {
-                Some(profile) => metadata.profile = filter_profile(&profile, filter),
-                None => filter.report(Loss::ColourProfile),
-            }
-        }
+        let mut metadata =
+            FilteredMetadata { profile: self.profile(filter), ..FilteredMetadata::default() };
         if let Some(exif) = find(&self.identifying, b"eXIf") {
             metadata.exif.read(exif, filter);
         }
@@ -280,6 +309,15 @@ impl AncillaryChunks {
         metadata.xmp.remove_geometry();
         (metadata, texts)
     }
+}
+
+/// Returns the chunks of the types that `is_kept` accepts.
+fn retained(chunks: &[u8], is_kept: impl Fn(&[u8; 4]) -> bool) -> Vec<u8> {
+    let mut out = Vec::new();
+    for chunk in ChunkIter::new(chunks).filter(|chunk| is_kept(&chunk.kind)) {
+        write(chunk.kind, &mut out, |out| out.extend(chunk.content));
+    }
+    out
 }
 
 /// Returns the content of the first chunk of a type.

@@ -19,6 +19,8 @@ const INTEROP_POINTER: u16 = 0xa005;
 const INTEROP_INDEX: u16 = 0x0001;
 const PIXEL_WIDTH: u16 = 0xa002;
 const PIXEL_HEIGHT: u16 = 0xa003;
+/// White point, primaries, YCbCr coefficients, colour space and gamma.
+const COLOUR_SPACE_TAGS: [u16; 5] = [0x013e, 0x013f, 0x0211, 0xa001, 0xa500];
 
 /// The tags with an XMP packet, with IPTC datasets, and with Photoshop resources.
 pub(super) const TIFF_XMP: u16 = 0x02bc;
@@ -135,8 +137,7 @@ fn classify(ifd: Ifd, tag: u16) -> Option<Class> {
         (Ifd::Gps | Ifd::Interop, _) => return None,
         // Some writers confuse the primary IFD and the EXIF IFD, so both share one list.
         (_, ORIENTATION | X_RESOLUTION | Y_RESOLUTION | RESOLUTION_UNIT) => Class::Rendering,
-        // White point, primaries, YCbCr coefficients, colour space and gamma.
-        (_, 0x013e | 0x013f | 0x0211 | 0xa001 | 0xa500) => Class::Rendering,
+        _ if COLOUR_SPACE_TAGS.contains(&tag) => Class::Rendering,
         // Document name, description, artist, owner, title, photographer and editor.
         (_, 0x010d | 0x010e | 0x013b | COPYRIGHT | 0xa430 | 0xa436..=0xa438) => Class::Caption,
         (_, 0x9c9b..=0x9c9f) => Class::WindowsCaption,
@@ -247,10 +248,21 @@ impl Exif {
         self.fields.insert((ifd, tag), Field { field_type, value });
     }
 
+    /// Returns true for a DCF option file (CIPA DC-009), whose colour space is Adobe RGB.
+    pub fn is_adobe_rgb(&self) -> bool {
+        let index = self.fields.get(&(Ifd::Interop, INTEROP_INDEX));
+        index.is_some_and(|field| field.value.starts_with(b"R03"))
+    }
+
+    /// Removes the tags that describe the colour space. Viewers then assume sRGB.
+    pub fn remove_colour_space(&mut self) {
+        self.fields
+            .retain(|(ifd, tag), _| *ifd != Ifd::Interop && !COLOUR_SPACE_TAGS.contains(tag));
+    }
+
     /// Removes the rendering tags that only confirm what viewers assume: upright, 72 dpi, sRGB.
     fn remove_defaults(&mut self) {
-        let index = self.fields.get(&(Ifd::Interop, INTEROP_INDEX));
-        let is_adobe_rgb = index.is_some_and(|field| field.value.starts_with(b"R03"));
+        let is_adobe_rgb = self.is_adobe_rgb();
         let is_rotated = self.orientation() != 1;
         let has_resolution = [X_RESOLUTION, Y_RESOLUTION]
             .iter()

@@ -53,6 +53,12 @@ pub(super) fn filter_profile(profile: &[u8], filter: &mut Filter) -> Option<Vec<
     kept
 }
 
+/// Returns the data of the tag with this signature.
+pub(super) fn tag_data<'a>(profile: &'a [u8], signature: &[u8; 4]) -> Option<&'a [u8]> {
+    let tag = tags(profile).into_iter().find(|tag| tag.signature == signature)?;
+    Some(&profile[tag.bytes])
+}
+
 /// Returns the first tag with each signature. A tag ends where its type says, if that is known.
 fn tags(profile: &[u8]) -> Vec<Tag<'_>> {
     let mut tags: Vec<Tag<'_>> = Vec::new();

@@ -20,6 +20,7 @@ mod jpeg;
 mod memory;
 mod policy;
 mod position;
+mod rgb_space;
 mod xmp;
 
 pub(crate) use self::attachments::container_losses;
@@ -31,6 +32,7 @@ pub use self::jpeg::filter_jpeg;
 pub(crate) use self::memory::{filtering_bytes, png_metadata_bytes};
 pub use self::policy::MetadataPolicy;
 pub use self::position::has_position;
+pub use self::rgb_space::RgbSpace;
 pub(crate) use self::xmp::{ReducedXmp, isolate_xmp, reduce_xmp};
 
 use crate::loss::Loss;

@@ -127,6 +127,14 @@ impl Conversion {
         Ok((Self { was_jpeg, losses, ancillary }, image))
     }
 
+    /// Converts the cover's opaque 8-bit `image` to sRGB, if it has another colour space.
+    pub fn convert_to_srgb(&mut self, image: &mut Image) {
+        if let Some(space) = self.ancillary.take_rgb_space() {
+            space.convert_to_srgb(image);
+            self.losses.push(Loss::WideGamut);
+        }
+    }
+
     /// Adds the cover's metadata to `stego`, which has none. Also returns what the result lacks. Unless
     /// the cover was a JPEG, it keeps texts and camera data only on request, like a stego PNG.
     pub fn add_metadata(&self, stego: &[u8], policy: MetadataPolicy) -> (Vec<u8>, Vec<Loss>) {

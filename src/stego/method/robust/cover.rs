@@ -1,7 +1,8 @@
 //! The JPEG to which a robust embed adds its change. Begin with [`RobustCover::open`].
 //!
 //! A JPEG cover keeps its coefficients, so that no second compression costs quality. Any other
-//! cover is compressed first.
+//! cover is compressed first. So is one that must be converted to sRGB: many services do that, and it
+//! would change the luma.
 
 use stegcluster_imaging::ImageError;
 use stegcluster_imaging::decode::{Image, ImageFile};
@@ -47,13 +48,16 @@ impl<'a> RobustCover<'a> {
     ///
     /// # Errors
     /// If the image cannot be decoded, or is too long for a JPEG.
-    pub fn open(cover: ImageFile<'a>) -> Result<Self> {
-        if let Some(source) = original(cover.bytes()) {
+    pub fn open(mut cover: ImageFile<'a>) -> Result<Self> {
+        if let Some(source) = original(cover.bytes())
+            && cover.ancillary().take_rgb_space().is_none()
+        {
             return Ok(Self::new(source, &cover.decode()?));
         }
         let is_lossy = cover.is_lossy();
-        let (conversion, image) = Conversion::decode(cover)?;
-        let image = to_opaque_8_bit(image);
+        let (mut conversion, image) = Conversion::decode(cover)?;
+        let mut image = to_opaque_8_bit(image);
+        conversion.convert_to_srgb(&mut image);
         let file = if is_lossy {
             jpeg::compress(&image, LOSSY_QUALITY).map_err(ImageError::from)?.file
         } else {

@@ -99,6 +99,28 @@ fn orientation_shift_and_tone_curve_do_not_matter() {
 }
 
 #[test]
+fn a_cover_in_adobe_rgb_becomes_srgb() {
+    /// Exif data with only the interoperability index `R03`.
+    const EXIF: &[u8] = b"\xff\xe1\0\x46Exif\0\0MM\0*\0\0\0\x08\
+        \0\x01\x87\x69\0\x04\0\0\0\x01\0\0\0\x1a\0\0\0\0\
+        \0\x01\xa0\x05\0\x04\0\0\0\x01\0\0\0\x2c\0\0\0\0\
+        \0\x01\0\x01\0\x02\0\0\0\x04R03\0\0\0\0\0";
+    let plain = jpeg::compress(&decode(default_cover()), 95).unwrap().file;
+    let cover = [&plain[..2], EXIF, &plain[2..]].concat();
+    let space = |file| ImageFile::open(file).unwrap().ancillary().take_rgb_space();
+    let mut expected = decode(&cover);
+    space(&cover).unwrap().convert_to_srgb(&mut expected);
+
+    let request = EmbedParams { metadata: MetadataPolicy::Keep, ..params(&cover, b"noon") };
+    let stego = embed_with_key(&request, MasterKey::well_known).unwrap();
+    assert!(stego.warnings.contains(&EmbedWarning::Loss(Loss::WideGamut)));
+    assert!(space(&stego.file).is_none());
+    let psnr_db = |cover: &[u8]| crate::analysis::compare(cover, &stego.file, 0).unwrap().psnr_db;
+    assert!(psnr_db(&png::encode(&expected)) > psnr_db(&cover));
+    assert_eq!(read(&decode(&stego.file)).unwrap(), b"noon");
+}
+
+#[test]
 fn a_ruined_image_gives_the_whole_secret_or_nothing() {
     let secret = noise(3, 300);
     let image = decode(&embed(default_cover(), &secret).unwrap().file);

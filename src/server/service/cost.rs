@@ -221,10 +221,12 @@ pub(super) fn extract(image: &ImageInfo, encrypted: bool) -> JobCost {
         None => image.decoding_bytes + 5 * image.carriers,
     };
     let bytes = reading + key_bytes(encrypted);
-    // The reduced image is held while the key is derived. The reader then needs ten such planes.
+    // The luma is held while the key is derived. The reader then needs a part of it between bars, and
+    // ten reduced planes.
     let frame_bytes = 4 * image.pixels.min(1080 * 1080);
     let may_be_robust = encrypted && image.width.min(image.height) >= ROBUST_SIDE_PIXELS_MIN;
-    let robust_bytes = if may_be_robust { ROBUST_KEY_BYTES + 3 * frame_bytes } else { 0 };
+    let robust_bytes =
+        if may_be_robust { 2 * image.pixels + ROBUST_KEY_BYTES + 3 * frame_bytes } else { 0 };
     JobCost { bytes: bytes.max(robust_bytes), work: BASE_WORK + image.pixels }
 }
 

@@ -2,8 +2,10 @@
 //!
 //! The payload is in the low frequencies of the DCT of the whole image, which do not depend on the
 //! image's size. `layout` and `ldpc` are the format, `writer` finds the change, and `reader` reads it.
+//! `bars` finds the photo in a story or a screenshot.
 //! Unlike the other methods, this one is easy to detect.
 
+mod bars;
 mod channel;
 mod cover;
 mod host;
@@ -270,7 +272,7 @@ impl Trial {
     }
 }
 
-/// Extracts a robust secret. The image is freed before the key needs its memory.
+/// Extracts a robust secret. The image is reduced to its luma before the key needs its memory.
 ///
 /// # Errors
 /// See [`Codec::extract_from_file`](crate::Codec::extract_from_file).
@@ -279,7 +281,7 @@ pub(crate) fn extract(
     passphrase: &Passphrase,
     reserve: ReserveFn<'_>,
 ) -> Result<Secret> {
-    let frame = frame_of(&image);
+    let grey = luma(&image, image.shape.alpha.then_some(Background::White));
     drop(image);
     for (reading, warning) in passphrase.readings() {
         // Version 0.1.0 had no robust secrets, so its readings are not worth their keys.
@@ -287,7 +289,7 @@ pub(crate) fn extract(
             continue;
         }
         stegcluster_imaging::cancel::checkpoint();
-        match reader::read(&frame, &MasterKey::for_robust(reading)) {
+        match search(&grey, &MasterKey::for_robust(reading)) {
             Ok((packed, flags)) => {
                 return Ok(Secret { warning, ..compress::unpack(packed, flags, reserve)? });
             }
@@ -298,8 +300,19 @@ pub(crate) fn extract(
     Err(StegoError::NoPayload)
 }
 
-fn frame_of(image: &Image) -> Plane {
-    frame(&luma(image, image.shape.alpha.then_some(Background::White)))
+/// Reads the payload of an 8-bit grey image, or else of a photo between its bars.
+fn search(grey: &Image, master: &MasterKey) -> Result<(Vec<u8>, PackFlags)> {
+    match reader::read(&frame(grey), master) {
+        Err(StegoError::NoPayload) => {}
+        result => return result,
+    }
+    for area in bars::candidates(grey) {
+        match reader::read(&frame(&area.crop(grey)), master) {
+            Err(StegoError::NoPayload) => {}
+            result => return result,
+        }
+    }
+    Err(StegoError::NoPayload)
 }
 
 /// The robust part of the `payload` fuzz target: reads a frame that has the pilots and the head of

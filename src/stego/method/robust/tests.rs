@@ -33,7 +33,7 @@ fn embed(cover: &[u8], secret: &[u8]) -> Result<StegoImage> {
 }
 
 fn read(image: &Image) -> Result<Vec<u8>> {
-    let (packed, flags) = reader::read(&frame_of(image), &MasterKey::well_known())?;
+    let (packed, flags) = search(&luma(image, None), &MasterKey::well_known())?;
     Ok(compress::unpack(packed, flags, &mut |_| true)?.bytes)
 }
 
@@ -96,6 +96,49 @@ fn orientation_shift_and_tone_curve_do_not_matter() {
     assert_eq!(read(&grey(&shifted)).as_ref(), Ok(&secret));
     let toned = large.map(|luma| 10.0 + 230.0 * (luma.max(0.0) / 255.0).powf(1.15));
     assert_eq!(read(&grey(&toned)).as_ref(), Ok(&secret));
+}
+
+/// Returns a screen of `size` that shows `photo` from the pixel `corner` on.
+fn screen(
+    photo: &Plane,
+    size: [usize; 2],
+    corner: [usize; 2],
+    bars: fn(usize, usize) -> f32,
+) -> Image {
+    let [width, height] = size;
+    let plane = Plane::from_fn(Size { width, height }, |x, y| {
+        let column = x.wrapping_sub(corner[0]);
+        let row = y.wrapping_sub(corner[1]);
+        let is_photo = column < photo.size.width && row < photo.size.height;
+        if is_photo { photo.get(column, row) } else { bars(x, y) }
+    });
+    send(&grey(&plane), width, LossyFormat::Jpeg, 80)
+}
+
+#[test]
+fn a_photo_is_found_between_plain_bars() {
+    let secret = noise(5, 100);
+    let photo = scaled(&decode(&embed(default_cover(), &secret).unwrap().file), 540, 540);
+    let with_clock =
+        |x, y| if (20..40).contains(&y) && x < 100 && x % 5 == 0 { 255.0 } else { 0.0 };
+    for (name, screen) in [
+        ("story", screen(&photo, [540, 960], [0, 210], |_, _| 0.0)),
+        ("gradient", screen(&photo, [540, 960], [0, 163], |_, y| 40.0 + y as f32 / 8.0)),
+        ("landscape", screen(&photo, [960, 540], [211, 0], |_, _| 255.0)),
+        ("frame", screen(&photo, [700, 640], [51, 37], |_, y| 30.0 + y as f32 / 4.0)),
+        ("thin frame", screen(&photo, [550, 550], [5, 5], |_, _| 255.0)),
+        ("screenshot", screen(&photo, [540, 1100], [0, 301], with_clock)),
+    ] {
+        assert_eq!(read(&screen).as_ref(), Ok(&secret), "{name}");
+    }
+}
+
+#[test]
+fn a_plain_image_and_a_whole_photo_have_no_bars() {
+    for (width, height) in [(1, 1), (2, 300), (300, 300)] {
+        assert_eq!(bars::candidates(&grey(&Plane::zeros(Size { width, height }))), []);
+    }
+    assert_eq!(bars::candidates(&luma(&decode(PHOTO), None)), []);
 }
 
 #[test]

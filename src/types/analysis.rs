@@ -48,6 +48,8 @@ pub struct RateEstimates {
 /// - `doubtful`: Some estimates are too high for a clean image, but the others do not agree.
 /// - `found`: The lowest bits were overwritten, or the image is `extractable`.
 /// - `unreadable`: The image has too few usable samples or too much noise for an estimate.
+/// - `unknown`: The image is a JPEG, or has another lossy format, and is not `extractable`. The
+///   estimates say nothing about it, because they only look at the low bits of pixels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
@@ -55,6 +57,7 @@ pub enum Verdict {
     Doubtful,
     Found,
     Unreadable,
+    Unknown,
 }
 
 /// The output of `stegcluster analyze` for one file.

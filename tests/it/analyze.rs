@@ -147,3 +147,16 @@ fn missing_argument_is_a_usage_error() {
     assert_eq!(output.status.code(), Some(2));
     assert!(stderr(&output).contains("<FILE>"), "{}", stderr(&output));
 }
+
+#[test]
+fn a_jpeg_gets_no_verdict() {
+    let images = TestImages::new();
+    image::open(images.path("clean.png")).unwrap().save(images.path("clean.jpg")).unwrap();
+    let output = images.analyze(&["clean.jpg"]);
+    let table = images.table(&output);
+    assert!(output.status.success() && table.contains("no verdict"), "{table}");
+    assert!(!table.contains("nothing") && !table.contains('%'), "{table}");
+    let json: Value =
+        serde_json::from_str(&stdout(&images.analyze(&["--json", "clean.jpg"]))).unwrap();
+    assert_eq!(json[0]["estimates"]["verdict"], "unknown");
+}

@@ -16,7 +16,8 @@ use crate::{exit, files, output};
 /// passphrase. In addition, four published estimators compute the fraction of samples
 /// that carry payload bits: sample pairs, RS, weighted stego image (WS), and WS for a sequential
 /// payload. They detect LSB replacement but not LSB matching (changes by plus or minus one), so
-/// "nothing found" does not prove that an image is clean.
+/// "nothing found" does not prove that an image is clean. They look at pixels, so a JPEG gets no verdict
+/// about the secrets of other programs.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster analyze holiday.png
@@ -35,7 +36,7 @@ struct FileAnalysis {
     file: String,
     #[serde(flatten)]
     analysis: Analysis,
-    /// What the result does not rule out, unless a payload was found.
+    /// What the result does not rule out, if it is negative.
     #[serde(skip_serializing_if = "Option::is_none")]
     caveat: Option<&'static str>,
 }
@@ -54,7 +55,8 @@ pub fn run(args: &AnalyzeArgs) -> anyhow::Result<exit::Code> {
                 if is_found && code == exit::OK {
                     code = exit::PAYLOAD_FOUND;
                 }
-                let caveat = (!is_found).then_some(analysis::NEGATIVE_RESULT_CAVEAT);
+                let has_verdict = analysis.estimates.verdict != Verdict::Unknown;
+                let caveat = (has_verdict && !is_found).then_some(analysis::NEGATIVE_RESULT_CAVEAT);
                 results.push(FileAnalysis { file: file.display().to_string(), analysis, caveat });
             }
             Err(error) => {
@@ -104,13 +106,11 @@ fn row(result: &FileAnalysis) -> Vec<String> {
 
 /// Returns `cells` followed by the estimates.
 pub(super) fn estimates_row(mut cells: Vec<String>, estimates: &RateEstimates) -> Vec<String> {
-    cells.extend([
-        percent(estimates.sample_pairs.rate),
-        percent(estimates.rs.rate),
-        percent(estimates.ws.rate),
-        percent(estimates.ws_from_top),
-        verdict(estimates),
-    ]);
+    let rates =
+        [estimates.sample_pairs.rate, estimates.rs.rate, estimates.ws.rate, estimates.ws_from_top];
+    let is_meaningful = estimates.verdict != Verdict::Unknown;
+    cells.extend(rates.map(|rate| if is_meaningful { percent(rate) } else { "-".to_owned() }));
+    cells.push(verdict(estimates));
     cells
 }
 
@@ -127,6 +127,7 @@ fn verdict(estimates: &RateEstimates) -> String {
         }
         (Verdict::Nothing, _) => "nothing found".to_owned(),
         (Verdict::Doubtful, _) => "doubtful: the estimates disagree".to_owned(),
+        (Verdict::Unknown, _) => "no verdict: a lossy image may hide any secret".to_owned(),
         (Verdict::Unreadable, _) => "too few usable samples".to_owned(),
     }
 }

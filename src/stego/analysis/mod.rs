@@ -38,11 +38,16 @@ pub const NEGATIVE_RESULT_CAVEAT: &str = "Finding nothing does not prove that an
 /// # Errors
 /// If the image cannot be decoded.
 pub fn analyze(file: &[u8]) -> Result<Analysis, ImageError> {
-    let image = ImageFile::open(file)?.decode()?;
+    let source = ImageFile::open(file)?;
+    let is_lossy = source.is_lossy();
+    let image = source.decode()?;
     let shape = image.shape;
     let was_jpeg = !is_jpeg(file) && jpeg_artifacts::was_jpeg(&image);
     let mut estimates = estimates(&image);
     drop(image);
+    if is_lossy {
+        withdraw_verdict(&mut estimates);
+    }
     try_extraction(file, &mut estimates);
     Ok(Analysis {
         width: shape.width,
@@ -52,6 +57,12 @@ pub fn analyze(file: &[u8]) -> Result<Analysis, ImageError> {
         was_jpeg,
         estimates,
     })
+}
+
+/// Says that the estimates of a lossy image prove nothing. Its secret would be in the coefficients.
+fn withdraw_verdict(estimates: &mut RateEstimates) {
+    estimates.verdict = Verdict::Unknown;
+    estimates.likely_rate = None;
 }
 
 /// Updates the `estimates` of `file` if it has a secret that needs no passphrase.

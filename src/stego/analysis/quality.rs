@@ -8,7 +8,7 @@ use stegcluster_imaging::luma::to_opaque_8_bit;
 use stegcluster_imaging::{ImageError, jpeg_artifacts, png};
 use stegcluster_types::analysis::{StegoQuality, Verdict};
 
-use super::{NEGATIVE_RESULT_CAVEAT, estimates, try_extraction};
+use super::{NEGATIVE_RESULT_CAVEAT, estimates, try_extraction, withdraw_verdict};
 use crate::safety::pixels::{is_grey_as_colour, to_grey};
 
 /// Included in every report, because the estimators do not model a known-cover attack.
@@ -46,6 +46,11 @@ pub(crate) fn compare_decoded(
     let mut quality =
         quality(&with_channels_of(&in_format_of(stego, before), &after), &after, payload_bits);
     drop(after);
+    if is_jpeg(stego) {
+        withdraw_verdict(&mut quality.before);
+        withdraw_verdict(&mut quality.after);
+        quality.advice.retain(|advice| advice != DETECTABLE_ADVICE);
+    }
     try_extraction(stego, &mut quality.after);
     if quality.after.verdict != Verdict::Found {
         quality.advice.push(NEGATIVE_RESULT_CAVEAT.to_owned());

@@ -268,6 +268,7 @@ const VERDICTS = {
   doubtful: "inconclusive",
   found: "payload detected",
   unreadable: "too little texture to analyse",
+  unknown: "no verdict: these tests do not apply to a JPEG",
 };
 
 function verdict({ before, after }) {

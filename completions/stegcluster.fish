@@ -38,7 +38,7 @@ complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "bench" -d '
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "failover-drill" -d 'Inject faults under load, and verify that no record is lost'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "embed" -d 'Embed a file in a cover image (steganography), and record it in the ledger'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "extract" -d 'Extract the embedded file from a stego image'
-complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "capacity" -d 'Show the capacity of a cover image for each steganography method'
+complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "capacity" -d 'Show how much a cover image can hide'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "mark" -d 'Watermark a copy of an image for each recipient, so that leaks can be traced'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "trace" -d 'Trace a watermarked image to its recipient, even from a crop or a screenshot'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "verify" -d 'Verify that a backup is unchanged and can be restored'
@@ -238,34 +238,34 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l method
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l bits -d 'Payload bits per sample, 1 to 4; only lsb supports more than 1' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l passphrase-file -d 'Read the passphrase from this file, or `-` for standard input. The whole file counts, so it may be a key with several lines' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l id -d 'Id of the new record. Reuse an id to retry an embed whose outcome is unknown' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l keep-metadata -d 'Keep the cover\'s metadata: text, Exif (including the location) and timestamps [default: true if cover and result are JPEGs, otherwise false]' -r -f -a "true\t''
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l keep-metadata -d 'Keep the cover\'s metadata: text, Exif (including the location) and timestamps [default: true if cover and result are JPEGs, otherwise false; --robust removes the location]' -r -f -a "true\t''
 false\t''"
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l offline -d 'Run locally without a server; nothing is recorded in the ledger'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -s f -l force -d 'Overwrite existing files'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l robust -d 'Make a secret of up to 4 KiB survive scaling and recompression, as by a messenger, but not cropping. Needs a passphrase, gives a JPEG, and is detectable'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l robust -d 'Make a secret of up to 4 KiB survive scaling and recompression, as by a messenger, but not cropping. Needs a strong passphrase, gives a JPEG, and is detectable'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -s p -l passphrase -d 'Ask for the passphrase on the terminal'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l report -d 'Also report distortion and steganalysis estimates'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l json -d 'Print the response as JSON, without the image'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -s h -l help -d 'Print help'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l servers -d 'Comma-separated seed nodes, as HOST[:PORT] or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -s o -l out -d 'Where to write the file: a name, an existing directory, or `-` for standard output. An embedded directory stays a tar archive with `-`, or a name that ends in .tar' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l servers -d 'Let one of these nodes do the work, as HOST[:PORT] or URLs [default: work locally]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -s o -l out -d 'Where to write the file: a name, an existing directory, or `-` for standard output' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l passphrase-file -d 'Read the passphrase from this file, or `-` for standard input. The whole file counts, so it may be a key with several lines' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l offline -d 'Run locally without a server; nothing is recorded in the ledger'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -s f -l force -d 'Overwrite existing files, but never a directory'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l offline -d 'Work locally even if STEGCLUSTER_SERVERS is set'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -s f -l force -d 'Overwrite existing files'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -s p -l passphrase -d 'Ask for the passphrase on the terminal'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l json -d 'Print the response as JSON, without the file'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l servers -d 'Comma-separated seed nodes, as HOST[:PORT] or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l cover -d 'Cover images; accepts glob patterns, and `-` for standard input [default: the node\'s default cover]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l offline -d 'Run locally without a server; nothing is recorded in the ledger'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l servers -d 'Let one of these nodes do the work, as HOST[:PORT] or URLs [default: work locally]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l cover -d 'Cover images; accepts glob patterns, and `-` for standard input [default: the default cover]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l offline -d 'Work locally even if STEGCLUSTER_SERVERS is set'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -s p -l passphrase -d 'Show the capacity for a file that is encrypted with a passphrase'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l robust -d 'Also test how much the cover holds with `embed --robust`; takes about a second'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l json -d 'Print JSON instead of a table'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -s h -l help -d 'Print help'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l json -d 'Print JSON, with the capacity of every method'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l servers -d 'Comma-separated seed nodes, as HOST[:PORT] or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F

@@ -38,5 +38,5 @@ fn rejections_say_what_to_do() {
 fn capacity_tests_a_cover_on_request() {
     let dir = Workspace::new();
     assert!(dir.ok("$CAPACITY").contains("add --robust"));
-    assert!(dir.ok("$CAPACITY --robust").contains("bytes survive a messenger"));
+    assert!(dir.ok("$CAPACITY --robust").contains("bytes, always detectable"));
 }

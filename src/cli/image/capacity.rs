@@ -2,14 +2,17 @@
 
 use std::path::PathBuf;
 
-use stegcluster_types::{CapacityResponse, Method, RobustCapacity};
+use stegcluster_stego::default_method;
+use stegcluster_types::{CapacityResponse, Method, MethodCapacity, RobustCapacity};
 
 use super::backend::{LocalFirstArgs, report_error};
 use crate::files::{EscapedPath as _, expand, read};
 use crate::servers::ServersArgs;
 use crate::{exit, output};
 
-/// Show the capacity of a cover image for each steganography method
+/// Show how much a cover image can hide
+///
+/// Needs no server, and records nothing.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster capacity
@@ -28,7 +31,7 @@ pub struct CapacityArgs {
     /// Also test how much the cover holds with `embed --robust`; takes about a second
     #[arg(long)]
     robust: bool,
-    /// Print JSON instead of a table
+    /// Print JSON, with the capacity of every method
     #[arg(long)]
     json: bool,
 }
@@ -52,7 +55,7 @@ pub fn run(args: CapacityArgs) -> anyhow::Result<exit::Code> {
                 if covers.len() > 1 && !args.json {
                     output::print(&format!("{name}: "));
                 }
-                output::emit(args.json, &response, table)?;
+                output::emit(args.json, &response, summary)?;
             }
             Err(error) => code = report_error(&name, &error),
         }
@@ -60,53 +63,76 @@ pub fn run(args: CapacityArgs) -> anyhow::Result<exit::Code> {
     Ok(code)
 }
 
-fn table(response: &CapacityResponse) -> String {
+/// Returns the sizes that a sender chooses between. They are those of the default methods.
+fn summary(response: &CapacityResponse) -> String {
     let cover = &response.cover;
     let colours = if cover.channels == 1 { "grey" } else { "colour" };
-    let mut text = format!("{} x {} pixels, {colours}\n", cover.width, cover.height);
-    text.push_str("METHOD    BITS  BYTES\n");
-    for row in &response.methods {
-        let method = row.method.to_string();
-        let safe = match row.safe_bytes {
-            None => String::new(),
-            Some(0) => " (no safe size)".to_owned(),
-            Some(bytes) if response.encrypted => format!(" (up to {bytes} are hard to detect)"),
-            Some(bytes) => format!(" (with a passphrase, up to {bytes} are hard to detect)"),
-        };
-        let bytes = row.capacity_bytes;
-        text.push_str(&format!("{method:<8}  {:>4}  {bytes}{safe}\n", row.bits));
+    format!(
+        "{} x {} pixels, {colours}\n\
+         hard to detect:       {}\n\
+         at most:              {}\n\
+         through a messenger:  {}\n",
+        cover.width,
+        cover.height,
+        safe_sizes(response),
+        sizes(response, default_method(response.encrypted), |row| row.capacity_bytes)
+            .as_deref()
+            .unwrap_or("nothing"),
+        robust_size(response.robust),
+    )
+}
+
+fn safe_sizes(response: &CapacityResponse) -> String {
+    if let Some(sizes) = sizes(response, Method::Adaptive, |row| row.safe_bytes.unwrap_or(0)) {
+        return format!("{sizes}, with a passphrase");
     }
     // Explain the method that a secret with a passphrase gets by default.
     let method = if response.method == Method::Jpeg { Method::Jpeg } else { Method::Adaptive };
-    let row = response.methods.iter().find(|row| row.method == method);
-    if let Some(cause) = row.and_then(|row| row.no_safe_size.as_ref()) {
-        text.push_str(&format!("No size is safe with {method}: {cause}.\n"));
+    match row(response, method).and_then(|row| row.no_safe_size.as_ref()) {
+        Some(cause) => format!("nothing; {cause}"),
+        None => "nothing".to_owned(),
     }
-    text + &robust_line(response.robust)
 }
 
-fn robust_line(capacity: Option<RobustCapacity>) -> String {
-    let verdict = match capacity {
-        None => "add --robust to test how much survives a messenger".to_owned(),
+/// Returns the `size` for each output format in which it is not 0, if there is such a format.
+fn sizes(
+    response: &CapacityResponse,
+    png_method: Method,
+    size: fn(&MethodCapacity) -> u64,
+) -> Option<String> {
+    let mut parts = Vec::new();
+    for (method, format) in [(Method::Jpeg, "JPEG"), (png_method, "PNG")] {
+        if let Some(bytes @ 1..) = row(response, method).map(size) {
+            parts.push(format!("{bytes} bytes as a {format}"));
+        }
+    }
+    if parts.is_empty() { None } else { Some(parts.join(", or ")) }
+}
+
+fn row(response: &CapacityResponse, method: Method) -> Option<&MethodCapacity> {
+    response.methods.iter().find(|row| row.method == method && row.bits == 1)
+}
+
+fn robust_size(capacity: Option<RobustCapacity>) -> String {
+    match capacity {
+        None => "add --robust to test it".to_owned(),
         Some(RobustCapacity { capacity_bytes: 0, .. }) => {
-            "nothing survives a messenger; use a larger photo with more texture".to_owned()
+            "nothing; use a larger photo with more texture".to_owned()
         }
         Some(RobustCapacity { capacity_bytes, invisible_bytes }) => format!(
-            "{capacity_bytes} bytes survive a messenger; more than {invisible_bytes} may be visible, \
-             and any size is detectable"
+            "{capacity_bytes} bytes, always detectable; more than {invisible_bytes} may be visible"
         ),
-    };
-    format!("robust: {verdict}\n")
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use stegcluster_types::{CoverInfo, MethodCapacity};
+    use stegcluster_types::CoverInfo;
 
     use super::*;
 
     #[test]
-    fn the_table_lists_each_method() {
+    fn the_summary_has_only_the_default_methods() {
         let cover = CoverInfo {
             width: 40,
             height: 30,
@@ -121,19 +147,23 @@ mod tests {
             safe_bytes,
             no_safe_size: None,
         };
-        let methods = vec![row(Method::Jpeg, 1, 120, Some(30)), row(Method::Lsb, 2, 800, Some(0))];
+        let methods = vec![
+            row(Method::Jpeg, 1, 120, Some(30)),
+            row(Method::Lsb, 2, 800, Some(0)),
+            row(Method::Adaptive, 1, 200, Some(0)),
+        ];
         let (method, encrypted, was_jpeg) = (Method::Jpeg, true, false);
         let mut response =
             CapacityResponse { cover, method, encrypted, methods, was_jpeg, robust: None };
         assert_eq!(
-            table(&response),
+            summary(&response),
             "40 x 30 pixels, colour\n\
-             METHOD    BITS  BYTES\n\
-             jpeg         1  120 (up to 30 are hard to detect)\n\
-             lsb          2  800 (no safe size)\n\
-             robust: add --robust to test how much survives a messenger\n"
+             hard to detect:       30 bytes as a JPEG, with a passphrase\n\
+             at most:              120 bytes as a JPEG, or 200 bytes as a PNG\n\
+             through a messenger:  add --robust to test it\n"
         );
+        response.methods[0].safe_bytes = Some(0);
         response.methods[0].no_safe_size = Some("it is blank".to_owned());
-        assert!(table(&response).contains("\nNo size is safe with jpeg: it is blank.\n"));
+        assert!(summary(&response).contains("hard to detect:       nothing; it is blank\n"));
     }
 }

@@ -7,6 +7,8 @@ use super::{BLANK_SHARE_MAX, NoSafeSize, SafeSize, without_overhead};
 
 /// The safe payload is one bit for this many non-zero AC coefficients, or 0.05 bpnzAC.
 const COEFFICIENTS_PER_BIT: u64 = 20;
+/// That rate was measured with this many blocks: 512 x 512 pixels.
+const MEASURED_BLOCKS: usize = 4096;
 /// The lowest mean square of the quantisation steps. libjpeg has 2.0 at quality 99, and 7.2 at 98.
 const STEP_SQUARE_MEAN_MIN: f64 = 4.0;
 /// The most steps of 1, of 64. libjpeg has 42 at quality 99, and 23 at 98. Large steps at high
@@ -46,7 +48,10 @@ pub(crate) fn safe_size(luma: &DctPlane) -> SafeSize {
     }
     let count_nonzero = |block: &[i16; 64]| block[1..].iter().filter(|value| **value != 0).count();
     let nonzero: usize = blocks.iter().map(count_nonzero).sum();
-    without_overhead(nonzero as u64 / COEFFICIENTS_PER_BIT)
+    // In a larger image, the safe payload grows only with the square root of the area (Ker, Pevny,
+    // Kodovsky, Fridrich 2008, "The square root law of steganographic capacity").
+    let share = (MEASURED_BLOCKS as f64 / blocks.len() as f64).sqrt().min(1.0);
+    without_overhead((nonzero as f64 * share) as u64 / COEFFICIENTS_PER_BIT)
 }
 
 /// Returns the indices of the blocks that have one level, the same as the previous block.

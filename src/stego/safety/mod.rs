@@ -44,8 +44,8 @@ pub enum NoSafeSize {
     DecodedLossy,
     /// The quantisation steps are those of a JPEG of quality 99 or 100.
     #[error(
-        "a JPEG of quality 99 or 100 reveals changes by its rounding errors; use a JPEG of \
-         quality 95 or less"
+        "a JPEG of quality 99 or 100 reveals changes by its rounding errors; scale it to \
+         70 %, save that as a PNG, and request a JPEG"
     )]
     FineQuantisation,
     /// The JPEG was compressed before, on the same grid and with larger steps.

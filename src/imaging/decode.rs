@@ -22,7 +22,9 @@ use super::raster::swaps_axes;
 pub use super::raster::{Image, Shape, apply_orientation, to_8_bit};
 use stegcluster_types::Digest;
 
-use super::{ImageError, subprocess};
+use super::ImageError;
+#[cfg(feature = "subprocess")]
+use super::subprocess;
 use crate::{cancel, limits};
 
 /// A cover file and its digest.
@@ -129,6 +131,7 @@ pub fn probe(image: &[u8]) -> Result<ImageInfo, ImageError> {
 
 /// Returns the memory limit of the child process that [`probe`] waits for, or `None` if it needs
 /// none.
+#[cfg(feature = "subprocess")]
 pub fn probe_bytes(image: &[u8]) -> Option<u64> {
     let format = sniff(image).ok().filter(|_| subprocess::is_enabled())?;
     let is_in_process = matches!(format, FileFormat::Png | FileFormat::Jpeg);
@@ -235,9 +238,22 @@ enum Decoder<'a> {
     /// and colour profiles are not inflated, and the end of the file is checked.
     Png(Box<png::Reader<Cursor<&'a [u8]>>>),
     InProcess,
+    #[cfg(feature = "subprocess")]
     Subprocess,
 }
 
+#[cfg(not(feature = "subprocess"))]
+impl Decoder<'_> {
+    fn for_untrusted(_: FileFormat) -> Self {
+        Self::InProcess
+    }
+
+    fn for_samples(self, _: &Header) -> Self {
+        self
+    }
+}
+
+#[cfg(feature = "subprocess")]
 impl Decoder<'_> {
     /// Returns the decoder for a file from an untrusted source, unless it is a PNG.
     fn for_untrusted(format: FileFormat) -> Self {
@@ -296,6 +312,7 @@ impl<'a> ImageFile<'a> {
         }
         let (header, decoder) = match format {
             FileFormat::Png => Self::open_png(file)?,
+            #[cfg(feature = "subprocess")]
             _ if matches!(decoder, Decoder::Subprocess) => {
                 (subprocess::read_header(format, file)?, decoder)
             }
@@ -401,6 +418,7 @@ impl<'a> ImageFile<'a> {
         const FIXED_BYTES: u64 = 2 * 1024 * 1024;
         let raster = self.header.raster_bytes();
         let decoding = match self.decoder {
+            #[cfg(feature = "subprocess")]
             Decoder::Subprocess => raster + subprocess::memory_bytes(self.file, &self.header),
             Decoder::Png(_) | Decoder::InProcess => raster + self.header.working_bytes * 9 / 8,
         };
@@ -465,6 +483,7 @@ impl<'a> ImageFile<'a> {
         let raster = match self.decoder {
             Decoder::Png(reader) => decode_png(*reader, shape)?,
             Decoder::InProcess => codecs::decode(self.format, self.file)?,
+            #[cfg(feature = "subprocess")]
             Decoder::Subprocess => subprocess::decode(self.format, self.file, &self.header)?,
         };
         cancel::checkpoint();

@@ -9,6 +9,11 @@
 //! decoders run in the caller's process.
 
 #![warn(missing_docs)]
+// The full build finds unused code.
+#![cfg_attr(
+    not(all(feature = "heavy-codecs", feature = "subprocess")),
+    allow(dead_code, unused_imports)
+)]
 
 pub mod cache;
 pub mod cancel;
@@ -29,8 +34,10 @@ pub mod pdq;
 pub mod png;
 pub mod preview;
 mod raster;
+#[cfg(feature = "subprocess")]
 mod sandbox;
 pub mod simd;
+#[cfg(feature = "subprocess")]
 pub mod subprocess;
 pub mod synthetic;
 

@@ -81,19 +81,34 @@ impl LossyEncoder {
 
     fn encode_samples(self, image: &Image) -> Result<Vec<u8>, ImageError> {
         crate::cancel::checkpoint();
+        let result = match self.format {
+            LossyFormat::Jpeg => self.encode_jpeg(image),
+            LossyFormat::WebP => self.encode_webp(image),
+        };
+        result.map_err(|cause| ImageError::Encoding { format: self.format.to_string(), cause })
+    }
+
+    fn encode_jpeg(self, image: &Image) -> Result<Vec<u8>, String> {
         let Shape { width, height, colours, alpha, .. } = image.shape;
-        let failed = |cause| ImageError::Encoding { format: self.format.to_string(), cause };
-        if self.format == LossyFormat::Jpeg {
-            let layout = match (colours, alpha) {
-                (_, true) => return Err(failed("it is transparent".to_owned())),
-                (1, false) => ExtendedColorType::L8,
-                (_, false) => ExtendedColorType::Rgb8,
-            };
-            let mut file = Vec::new();
-            let mut encoder = JpegEncoder::new_with_quality(&mut file, self.quality);
-            let result = encoder.encode(&image.raster, width, height, layout);
-            return result.map(|()| file).map_err(|error| failed(error.to_string()));
-        }
+        let layout = match (colours, alpha) {
+            (_, true) => return Err("it is transparent".to_owned()),
+            (1, false) => ExtendedColorType::L8,
+            (_, false) => ExtendedColorType::Rgb8,
+        };
+        let mut file = Vec::new();
+        let mut encoder = JpegEncoder::new_with_quality(&mut file, self.quality);
+        encoder.encode(&image.raster, width, height, layout).map_err(|error| error.to_string())?;
+        Ok(file)
+    }
+
+    #[cfg(not(feature = "heavy-codecs"))]
+    fn encode_webp(self, _: &Image) -> Result<Vec<u8>, String> {
+        Err("this build has no encoder for it".to_owned())
+    }
+
+    #[cfg(feature = "heavy-codecs")]
+    fn encode_webp(self, image: &Image) -> Result<Vec<u8>, String> {
+        let Shape { width, height, colours, alpha, .. } = image.shape;
         let expanded: Vec<u8>;
         let mut samples = &image.raster;
         if colours == 1 {
@@ -102,14 +117,14 @@ impl LossyEncoder {
             samples = &expanded;
         }
         let layout = if alpha { webp::PixelLayout::Rgba } else { webp::PixelLayout::Rgb };
-        let mut config = webp::WebPConfig::new().map_err(|()| failed("no encoder".to_owned()))?;
+        let mut config = webp::WebPConfig::new().map_err(|()| "no encoder".to_owned())?;
         config.quality = self.quality.into();
         // The deblocking filter and coarser quantisers in textures would remove fine signals.
         config.filter_strength = 0;
         config.sns_strength = 0;
         config.method = 3;
         let file = webp::Encoder::new(samples, layout, width, height).encode_advanced(&config);
-        file.map(|file| file.to_vec()).map_err(|error| failed(format!("{error:?}")))
+        file.map(|file| file.to_vec()).map_err(|error| format!("{error:?}"))
     }
 }
 

@@ -32,6 +32,8 @@
 //! ```
 
 #![warn(missing_docs)]
+// The full build finds unused code.
+#![cfg_attr(not(feature = "native"), allow(dead_code, unused_imports))]
 
 pub mod analysis;
 mod cache;
@@ -53,12 +55,14 @@ mod tests;
 mod warning;
 
 pub use bytes::Bytes;
+pub use stegcluster_imaging::ImageError;
 pub use stegcluster_imaging::cache::CoverCache;
 pub use stegcluster_imaging::decode::{CoverFile, ImageInfo};
 pub use stegcluster_imaging::format::FileFormat;
 pub use stegcluster_imaging::loss::Loss;
 pub use stegcluster_imaging::metadata::MetadataPolicy;
-pub use stegcluster_imaging::{ImageError, subprocess};
+#[cfg(feature = "native")]
+pub use stegcluster_imaging::subprocess;
 pub use stegcluster_types::{
     CapacityResponse, CoverInfo, Digest, Format, Method, MethodCapacity, OutputFormat, PdqHash,
     RobustCapacity,
@@ -69,6 +73,7 @@ pub use self::enlarge::{
     fit, steps_between,
 };
 pub use self::error::StegoError;
+#[cfg(feature = "native")]
 pub use self::method::robust::{embed_robust, robust_capacity};
 pub use self::payload::compress::{Secret, output_name};
 pub use self::payload::keys::{Passphrase, PassphraseKind};

@@ -3,7 +3,6 @@
 use std::fmt;
 use std::str::FromStr;
 
-use ring::digest::{Context, SHA256};
 use serde::de::{self, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use utoipa::ToSchema;
@@ -26,10 +25,19 @@ impl Digest {
     }
 
     /// Returns the digest of all parts, concatenated.
+    #[cfg(not(target_arch = "wasm32"))]
     pub fn sha256_parts(parts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
-        let mut sum = Context::new(&SHA256);
+        let mut sum = ring::digest::Context::new(&ring::digest::SHA256);
         parts.into_iter().for_each(|part| sum.update(part.as_ref()));
         Self(sum.finish().as_ref().try_into().expect("SHA-256 has 32 bytes"))
+    }
+
+    /// Returns the digest of all parts, concatenated.
+    #[cfg(target_arch = "wasm32")]
+    pub fn sha256_parts(parts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
+        use sha2::Digest as _;
+        let sum = parts.into_iter().fold(sha2::Sha256::new(), sha2::Sha256::chain_update);
+        Self(sum.finalize().into())
     }
 
     /// Calls `read` with the hex digits. Avoids allocation, because every serialized record has two

@@ -8,7 +8,7 @@ use stegcluster_stego::{Passphrase, output_name};
 use super::backend::{Backend, ExtractOutput, LocalFirstArgs, is_no_payload, report_error};
 use super::passphrase::{self, PassphraseArgs};
 use super::prompt::Terminal;
-use crate::files::{self, EscapedPath as _, base_name, check_overwrite, expand, is_stdio, read};
+use crate::files::{self, EscapedPath as _, base_name, check_overwrite, expand, read};
 use crate::servers::ServersArgs;
 use crate::{exit, output, process};
 

@@ -5,13 +5,18 @@
 //! adapters with independent decoders, run `benches/system/decoders.py`.
 
 mod bmp_webp;
+#[cfg(feature = "heavy-codecs")]
 mod gif;
+#[cfg(feature = "heavy-codecs")]
 mod heif;
 mod jpeg;
+#[cfg(feature = "heavy-codecs")]
 mod jxl;
 #[cfg(test)]
 mod tests;
+#[cfg(feature = "heavy-codecs")]
 mod tiff;
+#[cfg(feature = "heavy-codecs")]
 mod video_frame;
 
 use image::metadata::Orientation;
@@ -95,10 +100,16 @@ pub(super) fn read_header(format: FileFormat, file: &[u8]) -> Result<Header, Ima
         FileFormat::Png => unreachable!("`ImageFile` decodes PNG itself"),
         FileFormat::Jpeg => jpeg::read_header(file),
         FileFormat::Bmp | FileFormat::WebP => bmp_webp::read_header(format, file),
+        #[cfg(feature = "heavy-codecs")]
         FileFormat::Gif => gif::read_header(file),
+        #[cfg(feature = "heavy-codecs")]
         FileFormat::Tiff => tiff::read_header(file),
+        #[cfg(feature = "heavy-codecs")]
         FileFormat::Avif | FileFormat::Heic => heif::read_header(format, file),
+        #[cfg(feature = "heavy-codecs")]
         FileFormat::JpegXl => jxl::read_header(file),
+        #[cfg(not(feature = "heavy-codecs"))]
+        _ => Err(not_built_in(format)),
     }?;
     let Metadata { icc_profile, exif, xmp } = &mut header.metadata;
     let is_too_large = |part: &mut Vec<u8>| part.len() > IMAGE_METADATA_BYTES_MAX;
@@ -120,9 +131,20 @@ pub(super) fn decode(format: FileFormat, file: &[u8]) -> Result<Vec<u8>, ImageEr
         FileFormat::Png => unreachable!("`ImageFile` decodes PNG itself"),
         FileFormat::Jpeg => jpeg::decode(file),
         FileFormat::Bmp | FileFormat::WebP => bmp_webp::decode(format, file),
+        #[cfg(feature = "heavy-codecs")]
         FileFormat::Gif => gif::decode(file),
+        #[cfg(feature = "heavy-codecs")]
         FileFormat::Tiff => tiff::decode(file),
+        #[cfg(feature = "heavy-codecs")]
         FileFormat::Avif | FileFormat::Heic => heif::decode(format, file),
+        #[cfg(feature = "heavy-codecs")]
         FileFormat::JpegXl => jxl::decode(file),
+        #[cfg(not(feature = "heavy-codecs"))]
+        _ => Err(not_built_in(format)),
     }
+}
+
+#[cfg(not(feature = "heavy-codecs"))]
+fn not_built_in(format: FileFormat) -> ImageError {
+    ImageError::unsupported(format, "this build reads only JPEG, PNG, WebP and BMP")
 }

@@ -10,5 +10,6 @@ pub(crate) mod keys;
 pub(crate) mod mime;
 mod normalise;
 pub(crate) mod phase1;
-pub(crate) mod strength;
+#[cfg(feature = "native")]
+mod strength;
 pub(crate) mod warning;

@@ -67,6 +67,7 @@ const CAPACITY_TRIALS: usize = 5;
 /// - [`StegoError::GuessablePassphrase`] if the passphrase is weak.
 /// - [`StegoError::RobustTooLarge`] and [`StegoError::RobustTooWeak`] if the secret does not fit.
 /// - [`StegoError::Image`] if the cover is unreadable.
+#[cfg(feature = "native")]
 pub fn embed_robust(params: &EmbedParams<'_>) -> Result<StegoImage> {
     let passphrase = params.passphrase.ok_or(StegoError::RobustNeedsPassphrase)?;
     if params.method.is_some_and(|method| method != Method::Jpeg)

@@ -36,7 +36,7 @@ TOOLS_DIR := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/stegcluster/tools
 # The output directory of `make release`.
 DIST := $(TARGET_DIR)/packages
 
-.PHONY: install attacks bench-links bench-marks deb rpm test-container test-deb release reproducible cargo-tools help demo drill-all test test-slow browser-test api-test outside-test overload sim sim-soak soak upgrade-test cold-start build static check audit bench bench-codec fuzz screencast clean setup cargo-deny cargo-fuzz cargo-nextest
+.PHONY: reader reader-test install attacks bench-links bench-marks deb rpm test-container test-deb release reproducible cargo-tools help demo drill-all test test-slow browser-test api-test outside-test overload sim sim-soak soak upgrade-test cold-start build static check audit bench bench-codec fuzz screencast clean setup cargo-deny cargo-fuzz cargo-nextest
 
 help: ## Show this list (the default)
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/make \1\t\2/p' Makefile | expand -t 18
@@ -107,6 +107,11 @@ browser-test: ## Test the dashboard with three real nodes; skipped if there is n
 	@./packaging/setup.sh browser
 	$(CARGO) build --locked --workspace --bin stegcluster
 	./tests/e2e/browser/run.sh $(TARGET_DIR)/debug/stegcluster
+
+reader-test: reader ## Compare the reader with the command, in Chromium and in Firefox
+	@./packaging/setup.sh browser
+	$(CARGO) build --locked --workspace --bin stegcluster
+	BROWSER_TESTS=required ./tests/e2e/browser/run.sh $(TARGET_DIR)/debug/stegcluster $(TARGET_DIR)/stegcluster-reader.html
 
 api-test: ## Check a node's responses against openapi.json, and use generated Python and TypeScript clients
 	@./packaging/setup.sh python browser
@@ -205,7 +210,11 @@ static: ## Build one fully static binary for x86-64 Linux
 	  ! grep -qF "$$dir" $(STATIC) || { echo "$(STATIC) names $$dir"; exit 1; }; done
 	@echo "$(STATIC): statically linked, $$(wc -c < $(STATIC)) bytes"
 
-release: static cargo-tools ## Build everything for a release: binary, packages, archive, checksums
+reader: ## Build target/stegcluster-reader.html, which extracts a secret in a browser
+	@./packaging/setup.sh python
+	PATH="$(BUILD_PATH)" python3 -B packaging/reader.py $(TARGET_DIR) $(TOOLS_DIR)
+
+release: static reader cargo-tools ## Build everything for a release: binary, reader, packages, archive, checksums
 	PATH="$(BUILD_PATH)" ./packaging/release.sh "$(BUILT)" "$(DIST)"
 
 reproducible: static ## Build the static binary again in another directory, and compare the bytes
@@ -240,6 +249,7 @@ check: setup cargo-deny ## Check formatting, Rust and Python lints, alert rules,
 	$(CARGO) fmt --all -- --check
 	$(CARGO) clippy --locked --workspace --all-targets -- -D warnings
 	$(CARGO) clippy --locked --workspace $(SIM_TARGET) -- -D warnings
+	$(CARGO) clippy --locked --package stegcluster-reader -- -D warnings
 	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --locked --workspace --lib --no-deps --document-private-items
 	$(CARGO) deny --log-level error check bans licenses sources
 	@./packaging/setup.sh python alerts

@@ -4,7 +4,8 @@
     pip install numpy pypng pycryptodome argon2-cffi
     python3 docs/read_stego.py image.png [PASSPHRASE_FILE] > secret
 
-The image is a PNG or a JPEG. The whole file is the passphrase. This script shares
+The image is a PNG or a JPEG. The whole file is the passphrase. It cannot read a robust
+secret; the reader for browsers (HIDE.md) can. This script shares
 no code with stegcluster. It checks that the document is complete. It reads plain payloads and all
 methods of keyed ones, and exits with 1 if there is no payload.
 """

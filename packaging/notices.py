@@ -21,25 +21,15 @@ APACHE = re.compile(r"\bApache-2\.0\b(?! WITH)")
 VENDORED = ("jemalloc", "rocksdb", "third_party", "vendor")
 
 
-def linked(target):
-    """Returns the third-party packages that are linked into the binary of a release, sorted."""
-    command = ["cargo", "metadata", "--locked", "--format-version=1", "--features=jemalloc",
-               "--filter-platform", target]
-    metadata = json.loads(subprocess.check_output(command))
-    packages = {package["id"]: package for package in metadata["packages"]}
-    nodes = {node["id"]: node for node in metadata["resolve"]["nodes"]}
-    root = metadata["resolve"]["root"]
-    seen, todo = set(), [root]
-    while todo:
-        one = todo.pop()
-        if one in seen:
-            continue
-        seen.add(one)
-        for dependency in nodes[one]["deps"]:
-            if any(kind["kind"] is None for kind in dependency["dep_kinds"]):
-                todo.append(dependency["pkg"])
-    seen -= set(metadata["workspace_members"])
-    return sorted((packages[one] for one in seen), key=lambda one: (one["name"], one["version"]))
+def linked(target, root, *flags):
+    """Returns the third-party packages that are linked into the package `root`, sorted."""
+    common = ["--locked", "--color=never"]
+    tree = ["cargo", "tree", *common, "--package", root, "--target", target, "--edges=normal", "--prefix=none", *flags]
+    names = {tuple(line.split()[:2]) for line in subprocess.check_output(tree, text=True).splitlines()}
+    command = ["cargo", "metadata", *common, "--format-version=1", "--filter-platform", target, *flags]
+    packages = json.loads(subprocess.check_output(command))["packages"]
+    found = (one for one in packages if one["source"] and (one["name"], f"v{one['version']}") in names)
+    return sorted(found, key=lambda one: (one["name"], one["version"]))
 
 
 def texts(package):
@@ -68,26 +58,27 @@ def texts(package):
     return found
 
 
-def main():
-    if len(sys.argv) != 2:
-        sys.exit(__doc__)
-    packages = linked(sys.argv[1])
+def text(packages, vendored=()):
+    """Returns the list of `packages`, and their licences. `vendored` has a line and a licence file
+    for each project that is no Cargo package."""
+    lines = ["Third-party software in stegcluster. The licence texts follow the list.\n"]
     users = {}
-    print("Third-party software in stegcluster. The licence texts follow the list.\n")
     for package in packages:
         name = f"{package['name']} {package['version']}"
-        print(f"{name}: {package['license']}; {package['repository'] or 'crates.io'}")
-        for file, text in texts(package):
-            users.setdefault(text, []).append(f"{name} ({file})")
-    print("uPlot 1.6.32: MIT; https://github.com/leeoniya/uPlot")
-    with open("src/server/http/dashboard/page/vendor/uPlot.LICENSE", encoding="utf-8") as text:
-        users.setdefault(text.read().strip(), []).append("uPlot")
-    with open("LICENSE", encoding="utf-8") as text:
-        users.setdefault(text.read().strip(), []).append("all that may be used under Apache-2.0")
-    for text, names in sorted(users.items(), key=lambda item: item[1]):
-        print("\n" + "=" * 80)
-        print("\n".join(names) + "\n" + "-" * 80)
-        print(text)
+        lines.append(f"{name}: {package['license']}; {package['repository'] or 'crates.io'}")
+        for file, licence in texts(package):
+            users.setdefault(licence, []).append(f"{name} ({file})")
+    lines += [line for line, _ in vendored]
+    for line, path in [*vendored, ("all that may be used under Apache-2.0", "LICENSE")]:
+        with open(path, encoding="utf-8") as file:
+            users.setdefault(file.read().strip(), []).append(line.partition(":")[0])
+    for licence, names in sorted(users.items(), key=lambda item: item[1]):
+        lines += ["\n" + "=" * 80, *names, "-" * 80, licence]
+    return "\n".join(lines)
 
 
-main()
+if __name__ == "__main__":
+    if len(sys.argv) != 2:
+        sys.exit(__doc__)
+    uplot = ("uPlot 1.6.32: MIT; https://github.com/leeoniya/uPlot", "src/server/http/dashboard/page/vendor/uPlot.LICENSE")
+    print(text(linked(sys.argv[1], "stegcluster", "--features=jemalloc"), [uplot]))

@@ -1,11 +1,11 @@
 #!/bin/sh
-# Creates all files of a release from the static binary, which must exist already:
+# Creates all files of a release from the static binary and the reader, which must exist already:
 #
 #   packaging/release.sh BUILT OUT
 #
 # BUILT is the directory of the binary (target/x86_64-unknown-linux-gnu/dist). OUT receives the
-# results: the binary, a Debian package, an RPM, an archive with manual, completions and licences,
-# the bill of materials (CycloneDX), and SHA256SUMS. The same commit, binary and tools give the same
+# results: the binary, the reader, a Debian package, an RPM, an archive with manual, completions and
+# licences, the bill of materials (CycloneDX), and SHA256SUMS. The same commit, binary and tools give the same
 # bytes, because every date is that of the commit, or SOURCE_DATE_EPOCH.
 set -eu
 
@@ -27,6 +27,8 @@ built=$(cd "$built" && pwd)
 # The packaging tools look for the binary in cargo's target directory.
 dir=$(cd "$built/../.." && pwd)
 export CARGO_TARGET_DIR="$dir"
+reader=$dir/$name-reader.html
+[ -f "$reader" ] || { echo "$reader is missing: make reader" >&2; exit 1; }
 
 packaging/notices.py $target >"$built/THIRD-PARTY"
 cargo deb --quiet --locked --no-build --no-strip --profile dist --target $target \
@@ -49,7 +51,7 @@ tree=$built/$archive
 rm -rf "$tree"
 mkdir -p "$tree/docs"
 cp "$built/$name" "$built/THIRD-PARTY" README.md CHANGELOG.md CONTRIBUTING.md SECURITY.md LICENSE "$tree"
-cp packaging/cluster.yaml "$tree"
+cp packaging/cluster.yaml "$reader" "$tree"
 cp -R man completions "$tree"
 cp docs/*.* "$tree/docs"
 mkdir "$tree/systemd"
@@ -60,6 +62,7 @@ tar --create --directory "$built" --sort=name --mtime="@$SOURCE_DATE_EPOCH" \
 rm -rf "$tree"
 
 cp "$built/$name" "$out/$name-$version-x86_64-linux"
+cp "$reader" "$out/$name-reader-$version.html"
 cd "$out"
 sha256sum -- * >../SHA256SUMS.new
 mv ../SHA256SUMS.new SHA256SUMS

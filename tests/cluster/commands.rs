@@ -383,7 +383,12 @@ fn embed_waits_only_for_a_node_that_is_starting() {
         hosts.start(0, "stegcluster serve --config slow.yaml");
         hosts.wait(0, embed, 124, &[]);
         hosts.check(1, embed, 4, &["--offline", "no node runs on this host"]);
-        hosts.check(1, &format!("{embed} --offline && stegcluster extract a.png --out -"), 0, &["noon"]);
+        hosts.check(
+            1,
+            &format!("{embed} --offline && stegcluster extract a.png --out -"),
+            0,
+            &["noon"],
+        );
         hosts.check(1, "stegcluster capacity", 0, &["at most"]);
     });
 }

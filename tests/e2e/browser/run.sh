@@ -1,12 +1,16 @@
 #!/bin/sh
 # Runs the dashboard's tests in a real browser: tests/e2e/browser/run.sh BINARY
+# With a second argument, the reader's HTML file, it tests that instead. This also needs Firefox (or
+# FIREFOX=/path/to/it), and Node 20.15 or newer.
 #
 # Needs Node 18 or newer with npm, nginx, Python 3, and Chromium (or CHROMIUM=/path/to/it). The first
 # run also needs the network, to download the two packages in package-lock.json. If something is
 # missing, the tests are skipped with a warning. With BROWSER_TESTS=required, they fail instead.
 set -eu
 
-binary=$(cd "$(dirname "$1")" && pwd)/$(basename "$1")
+absolute() { echo "$(cd "$(dirname "$1")" && pwd)/$(basename "$1")"; }
+binary=$(absolute "$1")
+reader=${2:+$(absolute "$2")}
 cd "$(dirname "$0")"
 
 skip() {
@@ -49,4 +53,9 @@ if [ ! node_modules/.package-lock.json -nt package-lock.json ]; then
 fi
 
 echo "browser tests: $("$chromium" --version 2>/dev/null), Node $(node --version), $binary"
-STEGCLUSTER=$binary CHROMIUM=$chromium exec node --test --test-reporter=spec dashboard.test.mjs
+export STEGCLUSTER="$binary" CHROMIUM="$chromium"
+[ -n "$reader" ] || exec node --test --test-reporter=spec dashboard.test.mjs
+
+firefox=${FIREFOX:-$(command -v firefox || command -v firefox-esr || true)}
+[ -n "$firefox" ] || skip 'There is no Firefox (Debian: apt-get install firefox-esr).'
+READER=$reader FIREFOX=$firefox exec node --test --test-reporter=spec reader.test.mjs

@@ -1,0 +1,127 @@
+#!/usr/bin/env python3
+"""Builds the reader: one HTML file that extracts a secret in a browser. `make reader` calls this.
+
+packaging/reader.py TARGET_DIR TOOLS_DIR      writes TARGET_DIR/stegcluster-reader.html; run in the repository
+
+It needs Rust's standard library for WebAssembly, from rustup or else from conda-forge, and the
+wasm-bindgen command. It installs what is missing; all but rustup's part goes into TOOLS_DIR.
+"""
+
+import base64
+import gzip
+import hashlib
+import html
+import json
+import os
+import pathlib
+import re
+import shutil
+import subprocess
+import sys
+
+import notices
+
+PACKAGE = "stegcluster-reader"
+TARGET = "wasm32-unknown-unknown"
+CONDA_RUST = "1.96.0"
+PAGE = pathlib.Path("src/reader/page")
+# Mail programs and messengers must carry the file without trouble.
+BYTES_MAX = 2_000_000
+
+
+def output(*command):
+    return subprocess.check_output(command, text=True).strip()
+
+
+def has_standard_library():
+    return pathlib.Path(output("rustc", "--print", "target-libdir", "--target", TARGET)).is_dir()
+
+
+def select_toolchain(tools):
+    """Puts a Rust that compiles to WebAssembly on the PATH."""
+    conda = tools / f"rust-{CONDA_RUST}-wasm"
+    if has_standard_library():
+        return
+    if not (conda / "lib/rustlib" / TARGET).is_dir():
+        if shutil.which("rustup") and subprocess.run(["rustup", "target", "add", TARGET], check=False).returncode == 0:
+            return
+        if not shutil.which("micromamba"):
+            sys.exit(f"the reader needs Rust's target {TARGET}; install rustup or micromamba, and try again")
+        packages = [f"rust={CONDA_RUST}", f"rust-std-{TARGET}={CONDA_RUST}"]
+        subprocess.run(["micromamba", "create", "-qy", "-p", conda, "-c", "conda-forge", *packages], check=True)
+    os.environ["PATH"] = f"{conda / 'bin'}{os.pathsep}{os.environ['PATH']}"
+
+
+def install_bindgen(tools, version):
+    """Returns the wasm-bindgen command. It must have the version of the library."""
+    root = tools / f"wasm-bindgen-{version}"
+    command = root / "bin/wasm-bindgen"
+    if not command.exists():
+        # It does little work, so optimising it would cost more time than it saves. Its own lock file
+        # is not used, because that can name versions that a registry's mirror lacks.
+        flags = ["--debug", "--version", version, "--bin", "wasm-bindgen", "--root", root]
+        environment = {**os.environ, "CARGO_PROFILE_DEV_DEBUG": "false", "RUSTFLAGS": ""}
+        subprocess.run(["cargo", "install", "wasm-bindgen-cli", *flags], env=environment, check=True)
+    return command
+
+
+def compile_module(target_dir):
+    """Returns the path of the module, before wasm-bindgen has processed it."""
+    cargo_home = os.environ.get("CARGO_HOME", os.path.expanduser("~/.cargo"))
+    flags = ["-Ctarget-feature=+simd128", f"--remap-path-prefix={os.getcwd()}=/stegcluster", f"--remap-path-prefix={cargo_home}=/cargo"]
+    command = ["cargo", "rustc", "--locked", "--package", PACKAGE, "--crate-type", "cdylib", "--profile", "reader"]
+    command += ["--target", TARGET, "--target-dir", target_dir]
+    subprocess.run(command, env={**os.environ, "CARGO_ENCODED_RUSTFLAGS": "\x1f".join(flags)}, check=True)
+    return target_dir / TARGET / "reader/stegcluster_reader.wasm"
+
+
+def hash_source(text):
+    """Returns the source expression that allows exactly this inline script or style."""
+    return f"'sha256-{base64.b64encode(hashlib.sha256(text.encode()).digest()).decode()}'"
+
+
+def assemble(bindings, module, version):
+    script, style, worker, page = ((PAGE / name).read_text("utf-8") for name in ("main.js", "style.css", "worker.js", "index.html"))
+    policy = [
+        "default-src 'none'",
+        f"script-src {hash_source(script)} 'wasm-unsafe-eval'",
+        f"style-src {hash_source(style)}",
+        # The worker inherits this policy. The only image is the empty icon, which stops a request for one.
+        "worker-src blob:",
+        "img-src data:",
+        "base-uri 'none'",
+        "form-action 'none'",
+    ]
+    parts = {
+        "policy": "; ".join(policy),
+        "style": style,
+        "script": script,
+        "worker": bindings + worker,
+        "module": base64.b64encode(gzip.compress(module, mtime=0)).decode(),
+        "version": version,
+        "notices": html.escape(notices.text(notices.linked(TARGET, PACKAGE))),
+    }
+    return re.sub(r"\{\{(\w+)\}\}", lambda match: parts[match[1]], page).encode()
+
+
+def main():
+    if len(sys.argv) != 3:
+        sys.exit(__doc__)
+    target_dir, tools = (pathlib.Path(it).resolve() for it in sys.argv[1:])
+    metadata = json.loads(output("cargo", "metadata", "--locked", "--format-version=1", "--filter-platform", TARGET))
+    versions = {package["name"]: package["version"] for package in metadata["packages"]}
+    bindgen = install_bindgen(tools, versions["wasm-bindgen"])
+    select_toolchain(tools)
+    # Another toolchain may build the rest, so this has a directory of its own.
+    work = target_dir / "reader"
+    flags = ["--target", "no-modules", "--no-typescript", "--remove-name-section", "--out-dir", work, "--out-name", "bound"]
+    subprocess.run([bindgen, *flags, compile_module(work)], check=True)
+    page = assemble((work / "bound.js").read_text("utf-8"), (work / "bound_bg.wasm").read_bytes(), versions[PACKAGE])
+    if len(page) > BYTES_MAX:
+        sys.exit(f"the reader has {len(page)} bytes, more than the {BYTES_MAX} allowed")
+    path = target_dir / f"{PACKAGE}.html"
+    path.write_bytes(page)
+    print(f"{path}: {len(page)} bytes")
+
+
+main()

@@ -144,12 +144,12 @@ fn embed_asks_twice_without_echo_and_extract_asks_by_itself() {
     assert!(screen.ends_with("exit 0") && !screen.contains("zebr"), "{screen}");
     assert_eq!(dir.ok("cat out/a out/b"), "noonnoon");
 
-    let screen = on_terminal(&dir, "$EXTRACT a.png plain.png --out after/", &dialogue);
+    let screen = on_terminal(&dir, "$EXTRACT a.png plain.png --out later/", &dialogue);
     assert!(screen.contains(&format!("plain.png: {NO_PAYLOAD}")), "{screen}");
-    assert_eq!(dir.ok("ls after"), "a\n");
-    let screen = on_terminal(&dir, "$EXTRACT plain.png a.png --out before/", &dialogue);
-    assert!(screen.contains("before/note.txt; no passphrase protected it"), "{screen}");
-    assert!(screen.contains("before/a\r\n"), "{screen}");
+    assert_eq!(dir.ok("ls later"), "a\n");
+    let screen = on_terminal(&dir, "$EXTRACT plain.png a.png --out sooner/", &dialogue);
+    assert!(screen.contains("sooner/note.txt; no passphrase protected it"), "{screen}");
+    assert!(screen.contains("sooner/a\r\n"), "{screen}");
 
     let dialogue = [("Passphrase: ", "zebr\u{e1}\n")];
     let screen = on_terminal(&dir, "$EXTRACT a.png --passphrase-file - --out c", &dialogue);
@@ -188,13 +188,19 @@ fn a_passphrase_that_is_typed_early_is_not_echoed() {
     let dir = Workspace::new();
     let embed = "${EMBED%cover.png} slow note.txt -p --out a.png";
     for (script, typed) in [
-        (with_slow_input(embed, "cover.png"), "zebra\nzebra\n"),
+        (with_slow_input(embed, "cover.png"), "\nzebra\nzebra\n"),
         (with_slow_input("$EXTRACT slow --out b", "a.png"), "zebra\n"),
     ] {
         let screen = on_terminal(&dir, &script, &[("muted", typed)]);
         assert!(screen.ends_with("exit 0") && !screen.contains("zebra"), "{screen}");
     }
     assert_eq!(dir.ok("cat b"), "noon");
+
+    // This file is no image, so the command fails before its prompt.
+    let failing = with_slow_input("$EXTRACT slow", "note.txt");
+    let script = format!("{failing}; bash -c 'read -t 0' && echo the shell got a line");
+    let screen = on_terminal(&dir, &script, &[("muted", "zebra\n")]);
+    assert!(screen.contains("not a readable image") && !screen.contains("shell got"), "{screen}");
 }
 
 #[test]

@@ -96,7 +96,7 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
     process::disable_core_dumps();
     let has_key = !args.robust || args.passphrase.is_given();
     anyhow::ensure!(has_key, "--robust needs a passphrase; add -p or --passphrase-file");
-    let source = args.passphrase.source(&args.secrets)?;
+    let source = args.passphrase.source()?;
     let secrets = expand(&args.secrets)?;
     files::check_stdin(&[
         ("the passphrase", args.passphrase.passphrase_file.as_slice()),

@@ -7,7 +7,7 @@ use stegcluster_stego::{Passphrase, output_name};
 
 use super::backend::{Backend, ExtractOutput, LocalFirstArgs, is_no_payload, report_error};
 use super::passphrase::{self, PassphraseArgs};
-use super::prompt::Terminal;
+use super::prompt::{self, Terminal};
 use crate::files::{self, EscapedPath as _, base_name, check_overwrite, expand, read};
 use crate::servers::ServersArgs;
 use crate::{exit, output, process};
@@ -51,11 +51,12 @@ pub struct ExtractArgs {
 /// The passphrase cannot be read, the output file exists, or the backend cannot be opened.
 pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
     process::disable_core_dumps();
-    let source = args.passphrase.source(&args.images)?;
+    let source = args.passphrase.source()?;
     let stdin_has_image = args.images.iter().any(|image| files::is_stdin(image));
     let may_ask = source.is_none() && passphrase::can_ask(stdin_has_image);
     // A pager at the end of a pipe changes the terminal too, and might restore it without echo.
-    let muted = if may_ask && !is_stdout_a_pipe() { Terminal::mute() } else { None };
+    let may_mute = may_ask && prompt::is_echoing() && !is_stdout_a_pipe();
+    let muted = if may_mute { Terminal::mute() } else { None };
     let images = expand(&args.images)?;
     files::check_stdin(&[
         ("the passphrase", args.passphrase.passphrase_file.as_slice()),

@@ -38,11 +38,10 @@ impl PassphraseArgs {
     }
 
     /// Returns where the passphrase comes from. Call this first: it turns off the terminal's echo.
-    /// `operands` are the command's files.
     ///
     /// # Errors
     /// There is no terminal to ask on, or `-p` seems to be followed by a passphrase.
-    pub fn source(&self, operands: &[PathBuf]) -> Result<Option<PassphraseSource<'_>>> {
+    pub fn source(&self) -> Result<Option<PassphraseSource<'_>>> {
         if let Some(file) = self.file() {
             return Ok(Some(PassphraseSource::File(file)));
         }
@@ -51,8 +50,9 @@ impl PassphraseArgs {
         }
         // The error must not repeat the word.
         anyhow::ensure!(
-            operands.len() == 1 || !is_flag_followed_by_word(),
-            "-p takes no value, because other users would see it; it asks for the passphrase"
+            !is_flag_followed_by_word(),
+            "the word after -p names no file. -p takes no value, because other users would see it; it \
+             asks for the passphrase"
         );
         let terminal = Terminal::mute();
         let terminal = terminal.context("there is no terminal to ask on; use --passphrase-file")?;
@@ -71,7 +71,9 @@ fn is_flag_followed_by_word() -> bool {
     std::env::args_os().tuple_windows().any(|(flag, next)| {
         let is_flag = next.as_encoded_bytes().starts_with(b"-");
         let names_files = || expand(&[next.into()]).is_ok_and(|files| files[0].exists());
-        (flag == "-p" || flag == "--passphrase") && !is_flag && !names_files()
+        ["-p", "-fp", "--passphrase"].iter().any(|spelling| flag == *spelling)
+            && !is_flag
+            && !names_files()
     })
 }
 
@@ -99,8 +101,8 @@ impl PassphraseSource<'_> {
             }
             Self::Prompt(terminal) => terminal,
         };
-        terminal.show("An empty answer generates a passphrase.\n");
-        let line = terminal.ask("Passphrase: ", stop).context("cannot read the passphrase")?;
+        let prompt = "An empty answer generates a passphrase.\nPassphrase: ";
+        let line = terminal.ask(prompt, stop).context("cannot read the passphrase")?;
         let line = line.context("the passphrase is empty")?;
         if line.is_empty() {
             return generate(&terminal);

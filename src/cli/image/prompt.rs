@@ -36,10 +36,8 @@ pub struct Terminal {
 enum PendingInput {
     /// Lines that were typed before the echo was off. They are meant for the shell.
     Echoed,
-    /// What was typed without echo. A prompt takes it as its answer.
+    /// What was typed without echo. It may be a passphrase, so the shell must never get it.
     Hidden,
-    /// The rest of an answer, such as the other lines of a pasted key. The shell must not get it.
-    AfterPrompt,
 }
 
 impl Terminal {
@@ -72,12 +70,13 @@ impl Terminal {
     ) -> io::Result<Option<Zeroizing<String>>> {
         let action = match self.input {
             PendingInput::Echoed => OptionalActions::Flush,
-            PendingInput::Hidden | PendingInput::AfterPrompt => OptionalActions::Now,
+            PendingInput::Hidden => OptionalActions::Now,
         };
-        self.input = PendingInput::AfterPrompt;
+        self.input = PendingInput::Hidden;
         tcsetattr(&self.file, action, &for_prompt(&self.saved))?;
+        let early_line = self.early_line(stop);
         self.show(prompt);
-        let line = self.read_line(stop);
+        let line = early_line.unwrap_or_else(|| self.read_line(stop));
         tcsetattr(&self.file, OptionalActions::Now, &without_echo(&self.saved))?;
         self.show("\n");
         let line = line?;
@@ -103,6 +102,18 @@ impl Terminal {
         }
     }
 
+    /// Returns the first line that was typed before the prompt. An empty one is a stray Enter, and no
+    /// answer.
+    fn early_line(&self, stop: &StopSignal) -> Option<io::Result<Zeroizing<Vec<u8>>>> {
+        while is_readable(&self.file, Duration::ZERO) {
+            match self.read_line(stop) {
+                Ok(line) if *line == b"\n" => {}
+                line => return Some(line),
+            }
+        }
+        None
+    }
+
     fn read_line(&self, stop: &StopSignal) -> io::Result<Zeroizing<Vec<u8>>> {
         while !is_readable(&self.file, STOP_POLL) {
             if stop.is_triggered() {
@@ -119,11 +130,14 @@ impl Terminal {
 impl Drop for Terminal {
     fn drop(&mut self) {
         let action = match self.input {
-            PendingInput::AfterPrompt => OptionalActions::Flush,
-            PendingInput::Echoed | PendingInput::Hidden => OptionalActions::Now,
+            PendingInput::Hidden => OptionalActions::Flush,
+            PendingInput::Echoed => OptionalActions::Now,
         };
-        // This fails only if the terminal is gone.
-        let _ = tcsetattr(&self.file, action, &self.saved);
+        // After Ctrl-Z and `bg`, the shell has the terminal, with its own settings.
+        if is_foreground_of(&self.file) {
+            // This fails only if the terminal is gone.
+            let _ = tcsetattr(&self.file, action, &self.saved);
+        }
         interrupt::set_cleanup(None);
     }
 }
@@ -131,7 +145,18 @@ impl Drop for Terminal {
 /// Returns true if there is a terminal, and this process is no background job, which a prompt would
 /// suspend.
 pub fn is_in_foreground() -> bool {
-    open().is_some_and(|file| tcgetpgrp(&file).ok().is_none_or(|group| group == getpgrp()))
+    open().is_some_and(|file| is_foreground_of(&file))
+}
+
+/// Returns true if the terminal echoes. If it does not, another program may be asking for a password,
+/// and will turn the echo on again itself.
+pub fn is_echoing() -> bool {
+    let settings = open().and_then(|file| tcgetattr(file).ok());
+    settings.is_some_and(|it| it.local_modes.contains(LocalModes::ECHO))
+}
+
+fn is_foreground_of(terminal: &File) -> bool {
+    tcgetpgrp(terminal).ok().is_none_or(|group| group == getpgrp())
 }
 
 fn open() -> Option<File> {
@@ -157,8 +182,8 @@ fn without_echo(settings: &Termios) -> Termios {
     hidden
 }
 
-/// Like [`without_echo`], but no key sends a signal: after Ctrl-Z, the shell would turn the echo on
-/// again. Ctrl-C ends the line instead.
+/// Like [`without_echo`], but Ctrl-C only ends the line, and Ctrl-Z does nothing. A suspended job would
+/// come back with the echo on.
 fn for_prompt(settings: &Termios) -> Termios {
     let mut hidden = without_echo(settings);
     hidden.local_modes.remove(LocalModes::ISIG);

@@ -94,6 +94,13 @@ pub(super) fn primary_end(file: &[u8]) -> usize {
     }
 }
 
+/// Iterates over the offsets of the first JPEGs behind `primary_end`, such as previews.
+pub(super) fn appended_images(file: &[u8], primary_end: usize) -> impl Iterator<Item = usize> {
+    const IMAGES_MAX: usize = 8;
+    let starts = memmem::find_iter(&file[primary_end..], b"\xff\xd8\xff");
+    starts.take(IMAGES_MAX).map(move |start| primary_end + start)
+}
+
 /// Iterates over the segments before the first scan.
 pub(super) fn header(file: &[u8]) -> impl Iterator<Item = Segment> {
     segments(file).take_while(|segment| segment.kind != SOS)

@@ -8,17 +8,15 @@ use std::ops::Range;
 
 use memchr::memmem;
 
-use super::attachments::{header, primary_end};
+use super::attachments::{appended_images, header, primary_end};
 use super::exif::{EXIF_POINTER, Tiff};
 use crate::jpeg::segments::{APP1, DQT, SOS, Segment, segments};
 
 const MAKER_NOTE: u16 = 0x927c;
 /// The marker, the length and the identifier that precede the TIFF structure of an Exif segment.
 const EXIF_PREFIX_BYTES: usize = 10;
-/// Smaller numbers occur in Exif data by chance, such as the width of the image.
+/// Outside of the maker note, a smaller number is something else, such as the width of the image.
 const DISTINCTIVE_MIN: u32 = 1 << 16;
-/// Maximum number of images behind the primary one whose offsets are looked for.
-const PREVIEWS_MAX: usize = 8;
 
 /// Corrects the numbers in the Exif data of `stego` that were true for `cover`. Returns false if a
 /// stale number may remain, because it is not certain what its bytes mean.
@@ -35,10 +33,12 @@ pub(super) fn correct(cover: &[u8], stego: &mut [u8]) -> bool {
         // A maker note may have another byte order than the rest.
         for order in [ByteOrder::Big, ByteOrder::Little] {
             for at in memmem::find_iter(&original, &order.encode(old)) {
-                let is_entry = original[..at].ends_with(order.single_long());
-                if is_entry && (old >= DISTINCTIVE_MIN || maker_note.contains(&at)) {
+                if old < DISTINCTIVE_MIN && !maker_note.contains(&at) {
+                    continue;
+                }
+                if original[..at].ends_with(order.single_long()) {
                     stego[exif.start + at..][..4].copy_from_slice(&order.encode(new));
-                } else if old >= DISTINCTIVE_MIN {
+                } else {
                     is_complete = false;
                 }
             }
@@ -95,10 +95,8 @@ fn measures(file: &[u8], tiff_start: usize) -> impl Iterator<Item = u32> {
     let starts = [0, tiff_start, first(DQT).start, scan_header.start, scan_header.end];
     // It counts up to the end of the image, with or without its marker, of the file, or up to a preview.
     let end = primary_end(file);
-    let previews = memmem::find_iter(&file[end..], b"\xff\xd8\xff").take(PREVIEWS_MAX);
-    let ends = [end.saturating_sub(2), end, file.len()]
-        .into_iter()
-        .chain(previews.map(move |at| end + at));
+    let ends =
+        [end.saturating_sub(2), end, file.len()].into_iter().chain(appended_images(file, end));
     ends.flat_map(move |end| starts.map(|start| end.saturating_sub(start) as u32))
 }
 

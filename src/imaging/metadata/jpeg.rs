@@ -1,12 +1,15 @@
 //! Rebuilds a JPEG from the segments that a decoder needs and the allow-listed metadata.
 
+use itertools::chain;
+
 use super::attachments::container_losses;
 use super::budget::PACKET_BYTES_MAX;
 use super::exif::{Exif, TIFF_IPTC, TIFF_XMP, Tiff};
+use super::geotag::has_geotag;
 use super::icc::{PART_BYTES_MAX, filter_profile};
 use super::iptc::Iptc;
 use super::policy::{Filter, MetadataPolicy, be32, trim_nulls};
-use super::xmp::Xmp;
+use super::xmp::{Xmp, names_latitude};
 use crate::jpeg::segments::{
     APP0, APP1, APP2, APP13, APP14, COMMENT, DHT, DNL, DQT, DRI, EOI, SOI, SOS, Segment,
     next_segment, write_segment,
@@ -140,6 +143,17 @@ impl<'a> RawMetadata<'a> {
     /// Returns the ICC profile, if there is one.
     pub fn profile(&self) -> Option<Vec<u8>> {
         Some(join(&self.profile)).filter(|profile| !profile.is_empty())
+    }
+
+    /// Returns true if there is a GPS position. Only searches the XMP, because parsing it takes much
+    /// time and memory.
+    pub fn has_position(&self) -> bool {
+        let mut filter = Filter::new(MetadataPolicy::Auto);
+        self.exif.iter().for_each(|exif| Exif::default().read(exif, &mut filter));
+        let extended_xmp = self.extended_xmp.iter().map(|(_, part)| part);
+        let mut texts = chain!(&self.xmp, extended_xmp, &self.photoshop, &self.comments);
+        filter.losses.contains(&Loss::Gps)
+            || texts.any(|text| names_latitude(text) || has_geotag(text))
     }
 
     /// Returns what `filter` allows. Extended XMP is merged into the main packet.

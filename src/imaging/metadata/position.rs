@@ -1,20 +1,24 @@
 //! Finds out whether an image tells where it was taken.
 
+use super::attachments::{appended_images, primary_end};
 use super::chunks::{AncillaryChunks, SIGNATURE};
 use super::jpeg::RawMetadata;
-use super::policy::{Filter, MetadataPolicy};
+use super::policy::{MetadataPolicy, contains_any};
 use crate::loss::Loss;
 
-/// Returns true if the Exif, XMP, IPTC or texts of a JPEG or a PNG have a GPS position.
+/// What names the position in the video of a motion photo: a QuickTime atom, and Apple's key.
+const VIDEO_POSITIONS: [&[u8]; 2] = [b"\xa9xyz\0", b"location.ISO6709"];
+
+/// Returns true if a JPEG or a PNG has a GPS position: in its metadata, or in a preview or a video
+/// that is appended to it.
 pub fn has_position(file: &[u8]) -> bool {
-    // This policy reports each position that it would remove.
-    let policy = MetadataPolicy::Auto;
-    let losses = if file.starts_with(&SIGNATURE) {
-        AncillaryChunks::from_png(file, false).filtered(policy).1
-    } else {
-        let mut filter = Filter::new(policy);
-        RawMetadata::new(file).filtered(&mut filter);
-        filter.losses
-    };
-    losses.contains(&Loss::Gps)
+    if file.starts_with(&SIGNATURE) {
+        // This policy reports each position that it would remove.
+        let (_, losses) = AncillaryChunks::from_png(file, false).filtered(MetadataPolicy::Auto);
+        return losses.contains(&Loss::Gps);
+    }
+    let end = primary_end(file);
+    let mut starts = [0].into_iter().chain(appended_images(file, end));
+    starts.any(|start| RawMetadata::new(&file[start..]).has_position())
+        || contains_any(&file[end..], &VIDEO_POSITIONS)
 }

@@ -318,6 +318,16 @@ fn gps_position_is_kept_only_on_request() {
 }
 
 #[test]
+fn a_position_is_found_in_the_xmp_and_behind_the_image() {
+    let located = jpeg(&xmp(r#"exif:GPSLatitude="52,31N""#, ""));
+    let video = [VIDEO, b"\0\0\0\x1e\xa9xyz\0\x12\x15\xc7+52.5200+013.4050/"].concat();
+    assert!(has_position(&located));
+    assert!(has_position(&[plain(), located].concat()));
+    assert!(has_position(&[plain(), video].concat()));
+    assert!(!has_position(&[plain(), plain(), VIDEO.to_vec()].concat()));
+}
+
+#[test]
 fn profile_loses_hidden_images() {
     let filtered = |profile: &[u8]| icc::filter_profile(profile, &mut Filter::new(Auto));
     let ordinary = profile(b"small");

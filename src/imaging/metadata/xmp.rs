@@ -289,9 +289,14 @@ fn report_unread(packet: &[u8], filter: &mut Filter) {
     if contains_any(packet, &captions) {
         filter.report(Loss::Caption);
     }
-    if contains_any(packet, &[b":GPSLatitude", b":GpsLatitude"]) {
+    if names_latitude(packet) {
         filter.report(Loss::Gps);
     }
+}
+
+/// Returns true if a packet seems to have a position, without parsing it.
+pub(super) fn names_latitude(packet: &[u8]) -> bool {
+    contains_any(packet, &[b":GPSLatitude", b":GpsLatitude", b":Latitude"])
 }
 
 /// Reports the removal of a property, unless it is only a camera setting.

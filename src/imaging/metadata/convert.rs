@@ -22,6 +22,7 @@ use super::jpeg::{FilteredMetadata, RawMetadata, frame_header, write_image};
 use super::policy::{Filter, MetadataPolicy, be32, decode_text, trim_nulls};
 use super::rgb_space::RgbSpace;
 use super::xmp::{Xmp, is_position};
+use crate::colour::Cicp;
 use crate::loss::Loss;
 
 /// Maximum number of allow-listed text chunks that are read.
@@ -264,7 +265,7 @@ impl AncillaryChunks {
         let mut filter = Filter::new(MetadataPolicy::Keep);
         let mut exif = Exif::default();
         exif.read(find(&self.identifying, b"eXIf").unwrap_or_default(), &mut filter);
-        let space = match self.profile(&mut filter) {
+        let space = match self.profile(&mut filter).or_else(|| self.cicp_profile()) {
             Some(profile) => RgbSpace::from_profile(&profile)?,
             None if exif.is_adobe_rgb() => RgbSpace::adobe(),
             None => return None,
@@ -279,6 +280,13 @@ impl AncillaryChunks {
             write(*b"eXIf", &mut self.identifying, |out| out.extend(exif));
         }
         Some(space)
+    }
+
+    /// Returns a profile for the codes in a PNG's `cICP` chunk, unless they mean HDR or a narrow range.
+    fn cicp_profile(&self) -> Option<Vec<u8>> {
+        let &[primaries, transfer, _, 1] = find(&self.colour, b"cICP")? else { return None };
+        let cicp = Cicp::new(primaries.into(), transfer.into());
+        if cicp.is_hdr() { None } else { cicp.icc_profile() }
     }
 
     /// Inflates the ICC profile, and returns what `filter` allows of it.

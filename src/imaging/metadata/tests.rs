@@ -520,6 +520,17 @@ fn floods_of_deflate_blocks_are_not_inflated() {
 }
 
 #[test]
+fn display_p3_in_a_cicp_chunk_can_be_converted_once() {
+    let chunks = |codes: [u8; 4]| AncillaryChunks::from_png(&png(&[(b"cICP", &codes)]), false);
+    let mut wide = chunks([12, 13, 0, 1]);
+    assert!(wide.take_rgb_space().is_some());
+    assert!(wide.take_rgb_space().is_none() && !wide.needs_png_for_colour());
+    for srgb_or_hdr in [[1, 13, 0, 1], [9, 16, 0, 1]] {
+        assert!(chunks(srgb_or_hdr).take_rgb_space().is_none());
+    }
+}
+
+#[test]
 fn colours_without_a_profile_need_a_png() {
     let cases: [(&[u8; 4], &[u8], bool); 4] = [
         (b"gAMA", &45455_u32.to_be_bytes(), false),

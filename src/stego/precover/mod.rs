@@ -131,6 +131,7 @@ impl Conversion {
     pub fn convert_to_srgb(&mut self, image: &mut Image) {
         if let Some(space) = self.ancillary.take_rgb_space() {
             space.convert_to_srgb(image);
+            self.losses.retain(|loss| *loss != Loss::ColourSpace);
             self.losses.push(Loss::WideGamut);
         }
     }

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 use stegcluster_api::record::escape_invisible;
+use stegcluster_imaging::decode::probe;
 use stegcluster_stego::analysis;
 use stegcluster_types::analysis::{Analysis, RateEstimates, Verdict};
 
@@ -36,6 +37,9 @@ struct FileAnalysis {
     file: String,
     #[serde(flatten)]
     analysis: Analysis,
+    /// The rates mean nothing for a lossy image.
+    #[serde(skip)]
+    is_lossy: bool,
     /// What the result does not rule out, if it is negative.
     #[serde(skip_serializing_if = "Option::is_none")]
     caveat: Option<&'static str>,
@@ -50,14 +54,18 @@ pub fn run(args: &AnalyzeArgs) -> anyhow::Result<exit::Code> {
     let mut code = exit::OK;
     for file in &args.files {
         match analyze(file) {
-            Ok(analysis) => {
+            Ok((analysis, is_lossy)) => {
                 let is_found = analysis.estimates.verdict == Verdict::Found;
                 if is_found && code == exit::OK {
                     code = exit::PAYLOAD_FOUND;
                 }
-                let has_verdict = analysis.estimates.verdict != Verdict::Unknown;
-                let caveat = (has_verdict && !is_found).then_some(analysis::NEGATIVE_RESULT_CAVEAT);
-                results.push(FileAnalysis { file: file.display().to_string(), analysis, caveat });
+                let caveat = (!is_lossy && !is_found).then_some(analysis::NEGATIVE_RESULT_CAVEAT);
+                results.push(FileAnalysis {
+                    file: file.display().to_string(),
+                    analysis,
+                    is_lossy,
+                    caveat,
+                });
             }
             Err(error) => {
                 output::error(&format!("{error:#}"));
@@ -76,10 +84,12 @@ pub fn run(args: &AnalyzeArgs) -> anyhow::Result<exit::Code> {
     Ok(code)
 }
 
-fn analyze(file: &Path) -> anyhow::Result<Analysis> {
+/// Returns the analysis, and whether the image is lossy.
+fn analyze(file: &Path) -> anyhow::Result<(Analysis, bool)> {
     use anyhow::Context as _;
     let bytes = files::read(file)?;
-    analysis::analyze(&bytes).with_context(|| file.escaped())
+    let analysis = analysis::analyze(&bytes).with_context(|| file.escaped())?;
+    Ok((analysis, probe(&bytes)?.is_lossy))
 }
 
 /// Headers of the columns that [`estimates_row`] appends.
@@ -101,15 +111,18 @@ fn row(result: &FileAnalysis) -> Vec<String> {
         format!("{width}x{height}"),
         format!("{colour} {bits_per_sample}-bit{origin}"),
     ];
-    estimates_row(cells, estimates)
+    estimates_row(cells, estimates, result.is_lossy)
 }
 
 /// Returns `cells` followed by the estimates.
-pub(super) fn estimates_row(mut cells: Vec<String>, estimates: &RateEstimates) -> Vec<String> {
+pub(super) fn estimates_row(
+    mut cells: Vec<String>,
+    estimates: &RateEstimates,
+    is_lossy: bool,
+) -> Vec<String> {
     let rates =
         [estimates.sample_pairs.rate, estimates.rs.rate, estimates.ws.rate, estimates.ws_from_top];
-    let is_meaningful = estimates.verdict != Verdict::Unknown;
-    cells.extend(rates.map(|rate| if is_meaningful { percent(rate) } else { "-".to_owned() }));
+    cells.extend(rates.map(|rate| if is_lossy { "-".to_owned() } else { percent(rate) }));
     cells.push(verdict(estimates));
     cells
 }

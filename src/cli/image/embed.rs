@@ -232,7 +232,7 @@ fn print_result(
         )
     };
     if let (false, Some(quality)) = (args.json, &embedded.quality) {
-        text += &report(quality);
+        text += &report(quality, embedded.method == Method::Jpeg);
     }
     output::print_summary(target, &text);
     for warning in &embedded.warnings {
@@ -242,7 +242,7 @@ fn print_result(
 }
 
 /// Renders the quality report as text.
-fn report(quality: &StegoQuality) -> String {
+fn report(quality: &StegoQuality, is_jpeg: bool) -> String {
     let changed = format!(
         "{} samples changed ({:.3} %), {:.4} bits per pixel, PSNR {}\n\n",
         quality.changed_samples,
@@ -251,7 +251,7 @@ fn report(quality: &StegoQuality) -> String {
         quality.psnr_db.map_or_else(|| "infinite".to_owned(), |psnr| format!("{psnr:.1} dB")),
     );
     let rows = [("cover", &quality.before), ("result", &quality.after)]
-        .map(|(name, estimates)| analyze::estimates_row(vec![name.to_owned()], estimates));
+        .map(|(name, estimates)| analyze::estimates_row(vec![name.to_owned()], estimates, is_jpeg));
     let header = [&["IMAGE"], analyze::ESTIMATES_HEADER].concat();
     let advice: String = quality.advice.iter().map(|line| format!("\n{line}\n")).collect();
     changed + &output::table(&header, &rows) + &advice

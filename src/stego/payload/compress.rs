@@ -6,6 +6,7 @@ use std::io::{Read, Write};
 use flate2::Compression;
 use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
+use itertools::Itertools as _;
 use stegcluster_types::is_invisible;
 
 use super::mime::sniff_mime;
@@ -71,14 +72,14 @@ const NAME_BYTES_MAX: usize = 255;
 /// Cleans a file name. This is the one rule for every name that goes into an image, or comes out of
 /// one. Returns `None` if no valid name remains.
 ///
-/// It strips directories, and invisible characters, which could disguise the extension. It also strips
-/// leading dots and dashes, so that no image can write to `.profile`, or to a name that a command
-/// would take for a flag.
+/// It strips directories, and what could disguise the extension: invisible characters and runs of
+/// spaces. It also strips leading dots and dashes, so that no image can write to `.profile`, or to a
+/// name that a command would take for a flag.
 fn sanitise_name(name: &str) -> Option<String> {
     let last = name.rsplit(['/', '\\']).next().unwrap_or_default();
     let visible = last.replace(is_invisible, "");
-    let is_unsafe_start = |c: char| c == '.' || c == '-' || c.is_whitespace();
-    let clean = visible.trim_start_matches(is_unsafe_start).trim_end();
+    let spaced = visible.split_whitespace().join(" ");
+    let clean = spaced.trim_start_matches(['.', '-', ' ']);
     if clean.is_empty() || clean.len() > NAME_BYTES_MAX { None } else { Some(clean.to_owned()) }
 }
 
@@ -308,6 +309,7 @@ mod tests {
             (Some("a\u{202e}fdp.exe"), "a.png", "afdp.exe"),
             (Some("\u{200b}.profile"), "a.png", "profile"),
             (Some(". -rf"), "a.png", "rf"),
+            (Some("a.pdf \u{a0}   .exe"), "a.png", "a.pdf .exe"),
             (None, "photo.webp", "photo.webp.out"),
             (None, ".bashrc.png", "bashrc"),
             (None, ".a\u{2067}\n.webp", "a.webp.out"),

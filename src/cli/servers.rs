@@ -35,7 +35,7 @@ const FORMAT_POLL: Duration = Duration::from_millis(100);
 /// Which servers to use, and how to authenticate.
 #[derive(Debug, Clone, clap::Args)]
 pub struct ServersArgs {
-    /// Comma-separated seed nodes, as HOST[:PORT] or URLs; the other members are discovered
+    /// Comma-separated seed nodes, as HOST, HOST:PORT or URLs; the other members are discovered
     /// [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the
     /// node on this host]
     #[arg(long, value_name = "LIST", env = "STEGCLUSTER_SERVERS", hide_env_values = true)]

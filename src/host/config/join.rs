@@ -1,5 +1,5 @@
 //! The settings of a node that has no node list, because it begins a cluster with `--init`, or
-//! enters one with `--join`. Begin with [`LayerMerger::join`].
+//! enters one with `--join`. Begin with `LayerMerger::join`.
 //!
 //! Such a node chooses its own address at each start. As a member, it keeps [`SavedSettings`] in
 //! its data directory, so that it can start again without any flag.

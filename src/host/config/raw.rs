@@ -45,11 +45,11 @@ macro_rules! settings {
 settings! {
     CLUSTER = "cluster": "The cluster's display name.";
     ID = "id": "This node's name.";
-    LISTEN = "listen": "HOST[:PORT] where clients connect.";
-    RAFT_LISTEN = "raft_listen": "HOST[:PORT] where the other nodes connect.";
+    LISTEN = "listen": "HOST or HOST:PORT where clients connect.";
+    RAFT_LISTEN = "raft_listen": "HOST or HOST:PORT where the other nodes connect.";
     NODES = "nodes": "All nodes of the cluster and their addresses.";
     INIT = "init": "Begin a cluster that other machines join by invitation: true or false.";
-    JOIN = "join": "HOST[:PORT] of any member, for a node without a node list.";
+    JOIN = "join": "HOST or HOST:PORT of any member, for a node without a node list.";
     INVITATION = "invitation": "The invitation with which a new node joins, from `stegcluster members invite`.";
     DATA_DIR = "data_dir": "This node's data directory. {id} stands for the node's name.";
     COVER = "cover": "Default cover image, for requests that include none.";

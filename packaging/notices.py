@@ -80,5 +80,6 @@ def text(packages, vendored=()):
 if __name__ == "__main__":
     if len(sys.argv) != 2:
         sys.exit(__doc__)
-    uplot = ("uPlot 1.6.32: MIT; https://github.com/leeoniya/uPlot", "src/server/http/dashboard/page/vendor/uPlot.LICENSE")
+    uplot = ("uPlot 1.6.32: MIT; https://github.com/leeoniya/uPlot",
+             "src/server/http/dashboard/page/vendor/uPlot.LICENSE")
     print(text(linked(sys.argv[1], "stegcluster", "--features=jemalloc"), [uplot]))

@@ -68,7 +68,8 @@ def install_bindgen(tools, version):
 def compile_module(target_dir):
     """Returns the path of the module, before wasm-bindgen has processed it."""
     cargo_home = os.environ.get("CARGO_HOME", os.path.expanduser("~/.cargo"))
-    flags = ["-Ctarget-feature=+simd128", f"--remap-path-prefix={os.getcwd()}=/stegcluster", f"--remap-path-prefix={cargo_home}=/cargo"]
+    flags = ["-Ctarget-feature=+simd128", f"--remap-path-prefix={os.getcwd()}=/stegcluster",
+             f"--remap-path-prefix={cargo_home}=/cargo"]
     command = ["cargo", "rustc", "--locked", "--package", PACKAGE, "--crate-type", "cdylib", "--profile", "reader"]
     command += ["--target", TARGET, "--target-dir", target_dir]
     subprocess.run(command, env={**os.environ, "CARGO_ENCODED_RUSTFLAGS": "\x1f".join(flags)}, check=True)
@@ -81,7 +82,8 @@ def hash_source(text):
 
 
 def assemble(bindings, module, version):
-    script, style, worker, page = ((PAGE / name).read_text("utf-8") for name in ("main.js", "style.css", "worker.js", "index.html"))
+    names = ("main.js", "style.css", "worker.js", "index.html")
+    script, style, worker, page = ((PAGE / name).read_text("utf-8") for name in names)
     policy = [
         "default-src 'none'",
         f"script-src {hash_source(script)} 'wasm-unsafe-eval'",
@@ -114,7 +116,8 @@ def main():
     select_toolchain(tools)
     # Another toolchain may build the rest, so this has a directory of its own.
     work = target_dir / "reader"
-    flags = ["--target", "no-modules", "--no-typescript", "--remove-name-section", "--out-dir", work, "--out-name", "bound"]
+    flags = ["--target", "no-modules", "--no-typescript", "--remove-name-section",
+             "--out-dir", work, "--out-name", "bound"]
     subprocess.run([bindgen, *flags, compile_module(work)], check=True)
     page = assemble((work / "bound.js").read_text("utf-8"), (work / "bound_bg.wasm").read_bytes(), versions[PACKAGE])
     if len(page) > BYTES_MAX:

@@ -4,7 +4,8 @@
     benches/system/robust.py --photos DIR stegcluster
 
 Each secret is random, and passes through each channel once. `--parts` selects `channels`, `limits`
-(what it is not made for), `phones` (bars and colour conversions; needs only NumPy and Pillow) and `cost`. CPU time is relative to decoding and encoding the same file with
+(what it is not made for), `phones` (bars and colour conversions; needs only NumPy and Pillow) and `cost`.
+CPU time is relative to decoding and encoding the same file with
 libjpeg-turbo (Pillow) in the same round.
 
 Needs Linux, NumPy, Pillow, ImageMagick, ffmpeg, cwebp, vipsthumbnail, and Node.js with sharp in
@@ -172,10 +173,12 @@ CHANNELS = {
         [(bars("story, white", screen=STORY, colours=("white", "white")), "jpg", 1920, 80)],
         [(bars("story, gradient", screen=STORY, colours=("#503070", "#e09050")), "jpg", 1920, 80)],
         [(bars("story, grey, with a margin", screen=STORY, colours=("grey", "grey"), margin=45), "jpg", 1920, 80)],
-        [(bars("story, gradient and margin", screen=STORY, colours=("#503070", "#e09050"), margin=50), "jpg", 1920, 80)],
+        [(bars("story, gradient and margin", screen=STORY, colours=("#503070", "#e09050"), margin=50),
+          "jpg", 1920, 80)],
         [(bars("screenshot", screen=PHONE, colours=BLACK), "jpg", 2532, 80)],
         [(bars("screenshot, then scaled", screen=PHONE, colours=BLACK), "jpg", 2048, 80)],
-        [(bars("screenshot, off centre, with a clock", screen=PHONE, colours=BLACK, top_share=0.42, has_clock=True), "png", 2532, 100)],
+        [(bars("screenshot, off centre, with a clock", screen=PHONE, colours=BLACK, top_share=0.42, has_clock=True),
+          "png", 2532, 100)],
         [(thin_frame, "jpg", 1280, 75)],
         [(bars("laptop screen", screen=(1920, 1080), colours=("#202020", "#202020")), "jpg", 1920, 80)],
     ],

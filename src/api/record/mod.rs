@@ -10,7 +10,7 @@ use stegcluster_types::{Digest, Method, PdqHash, Signal};
 use utoipa::ToSchema;
 
 pub use self::mark::{Commitments, Erasure, KeyId, MarkOptions, Parent, Watermark, WatermarkId};
-pub use self::name::{NameError, Recipient, Title, escape_invisible, is_invisible};
+pub use self::name::{NameError, Recipient, Title, escape_invisible, folded, is_invisible};
 pub use self::search::{NameSearch, Occurrence};
 use stegcluster_types::display_as_json;
 

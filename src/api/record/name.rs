@@ -71,10 +71,9 @@ impl Recipient {
     /// What listings show for an erased recipient.
     pub const ERASED: &str = "(erased)";
 
-    /// Returns the form in which names are compared: lower case, NFKC (Unicode Standard Annex 15),
-    /// and one space between words.
+    /// Returns the form in which names are compared. See [`folded`].
     pub fn folded(&self) -> String {
-        fold(&self.0).split_whitespace().collect::<Vec<_>>().join(" ")
+        folded(&self.0)
     }
 
     /// Returns true if `text` has this name as whole words, ignoring case and punctuation. For
@@ -96,6 +95,16 @@ impl Recipient {
 
 fn words(text: &str) -> Vec<&str> {
     text.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty()).collect()
+}
+
+/// Returns the form in which names are compared: lower case, NFKC (Unicode Standard Annex 15), and
+/// one space between words.
+pub fn folded(text: &str) -> String {
+    if text.is_ascii() {
+        // A search folds thousands of names, and most need no Unicode tables.
+        return text.to_ascii_lowercase().split_whitespace().collect::<Vec<_>>().join(" ");
+    }
+    fold(text).split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 /// Returns `text` in lower case and NFKC.

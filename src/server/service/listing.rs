@@ -4,7 +4,7 @@ use stegcluster_api::codec::{Consistency, RecordView, RecordsResponse};
 use stegcluster_api::filter::RecordFilter;
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::limits::{RECORDS_PAGE_MAX, SEARCH_RECORDS_MAX};
-use stegcluster_api::record::Record;
+use stegcluster_api::record::{NameSearch, Occurrence, Record, folded};
 use stegcluster_cluster::solo::KnownRecords;
 use stegcluster_types::Digest;
 
@@ -14,7 +14,7 @@ use super::{Result, Service, ServiceError};
 #[derive(Debug, Clone, Default)]
 pub struct ListRequest {
     pub filter: RecordFilter,
-    /// Matches a part of the title, a prefix of the id, a digest or the recipient, or the exact node
+    /// Matches a part of the title or the recipient, a prefix of the id or a digest, or the exact node
     /// or method. An exact id or image digest returns only that record.
     pub text: Option<String>,
     /// The `next` of the previous page.
@@ -80,11 +80,11 @@ fn search(
     if let Some(record) = exact.filter(|record| filter.matches(record)) {
         return Ok((if after.is_none() { vec![record] } else { Vec::new() }, None));
     }
-    let lowercase = text.to_lowercase();
+    let query = TextQuery::new(text);
     let mut found = Vec::new();
     for _ in 0..SEARCH_RECORDS_MAX / RECORDS_PAGE_MAX {
         let (mut page, next) = list(ledger, filter, after.as_ref(), RECORDS_PAGE_MAX)?;
-        for record in page.iter().filter(|record| matches(record, text, &lowercase)) {
+        for record in page.iter().filter(|record| query.matches(record)) {
             found.push(record.clone());
             if found.len() == limit {
                 return Ok((found, Some(record.id.clone())));
@@ -98,24 +98,43 @@ fn search(
     Ok((found, after.map(|record| record.id)))
 }
 
-/// Returns true if `record` matches `text`. Case-insensitive fields are compared with `lowercase`.
-fn matches(record: &Record, text: &str, lowercase: &str) -> bool {
-    let recipient = record.mark.as_ref().and_then(|mark| mark.recipient.as_ref());
-    let title = record.mark.as_ref().and_then(|mark| mark.title.as_ref());
-    record.id.as_str().starts_with(text)
-        || record.id.has_short_id(text)
-        || record.node.as_str() == text
-        || record.method.to_string() == lowercase
-        || record.stego_sha256.to_string().starts_with(lowercase)
-        || record.cover_sha256.to_string().starts_with(lowercase)
-        || recipient.is_some_and(|name| name.as_str().to_lowercase().starts_with(lowercase))
-        || title.is_some_and(|title| title.as_str().to_lowercase().contains(lowercase))
+/// The text of a search, prepared for many records.
+struct TextQuery<'a> {
+    text: &'a str,
+    /// For the fields that ignore case.
+    folded: String,
+    /// Finds a recipient with other accents, punctuation or word order.
+    name: Option<NameSearch>,
+}
+
+impl<'a> TextQuery<'a> {
+    fn new(text: &'a str) -> Self {
+        let name = text.parse().ok().as_ref().map(NameSearch::new);
+        Self { text, folded: folded(text), name }
+    }
+
+    fn matches(&self, record: &Record) -> bool {
+        let recipient = record.mark.as_ref().and_then(|mark| mark.recipient.as_ref());
+        let title = record.mark.as_ref().and_then(|mark| mark.title.as_ref());
+        let has_text = |name: &str| folded(name).contains(&self.folded);
+        let has_name = |name: &str| {
+            self.name.as_ref().is_some_and(|search| search.find_in(name) != Occurrence::Absent)
+        };
+        record.id.as_str().starts_with(self.text)
+            || record.id.has_short_id(self.text)
+            || record.node.as_str() == self.text
+            || record.method.to_string() == self.folded
+            || record.stego_sha256.to_string().starts_with(&self.folded)
+            || record.cover_sha256.to_string().starts_with(&self.folded)
+            || recipient.is_some_and(|name| has_text(name.as_str()) || has_name(name.as_str()))
+            || title.is_some_and(|title| has_text(title.as_str()))
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use stegcluster_api::ident::NodeName;
-    use stegcluster_fixtures::records::record;
+    use stegcluster_fixtures::records::{mark_record, record};
 
     use super::*;
     use crate::service::testing::TestService;
@@ -162,5 +181,16 @@ mod tests {
         assert_eq!(search(&fixture, "n1", Some("b1"), 10).await, ("a1".into(), false));
         let method = record("a1", "x").method.to_string();
         assert_eq!(search(&fixture, &method, None, 10).await.0, "b1 a2 a1");
+    }
+
+    #[tokio::test]
+    async fn any_part_of_a_name_is_found_in_any_spelling() {
+        let fixture = TestService::new();
+        fixture.ledger.insert(mark_record("r1", "Tom Weiß-Müller")).await;
+        fixture.ledger.insert(mark_record("r2", "Ida Lund")).await;
+        for query in ["tom", "müller", "MU\u{308}LL", "WEISS", "om  wei", "muller", "müller tom"]
+        {
+            assert_eq!(search(&fixture, query, None, 10).await.0, "r1", "{query}");
+        }
     }
 }

@@ -21,6 +21,9 @@ const FILE_COLUMN: usize = 2;
 const RECORD_COLUMN: usize = 3;
 /// A spreadsheet runs a cell with such a start as a formula.
 const FORMULA_STARTS: [char; 4] = ['=', '+', '-', '@'];
+/// A spreadsheet that expects another separator than the comma ignores our quotes. It then begins a
+/// new cell after each of these.
+const CELL_ENDS: [char; 4] = [';', '\t', '\r', '\n'];
 
 type Row = [String; HEADER.len()];
 
@@ -174,15 +177,27 @@ fn parse(file: &[u8]) -> Option<Vec<Row>> {
     rows.collect()
 }
 
-/// Makes a spreadsheet show `cell` as text.
+/// Returns true if a spreadsheet may run a cell that begins with `text`. It may skip spaces and
+/// quotes. Apostrophes count too, so that [`from_text`] knows which of them were added.
+fn starts_formula(text: &str) -> bool {
+    let is_skipped = |c: char| c.is_whitespace() || c == '"' || c == '\'';
+    text.trim_start_matches(is_skipped).starts_with(FORMULA_STARTS)
+}
+
+/// Makes a spreadsheet show `cell` as text, wherever it splits the row. `csvField` in the dashboard's
+/// `delivery.js` does the same.
 fn as_text(cell: &str) -> String {
-    if cell.starts_with(FORMULA_STARTS) { format!("'{cell}") } else { cell.to_owned() }
+    let escape = |part: &str| if starts_formula(part) { format!("'{part}") } else { part.into() };
+    cell.split_inclusive(CELL_ENDS).map(escape).collect()
 }
 
 /// Reverts [`as_text`].
 fn from_text(cell: String) -> String {
-    let formula = cell.strip_prefix('\'').filter(|rest| rest.starts_with(FORMULA_STARTS));
-    formula.map(str::to_owned).unwrap_or(cell)
+    let unescaped = cell.split_inclusive(CELL_ENDS).map(|part| match part.strip_prefix('\'') {
+        Some(rest) if starts_formula(rest) => rest,
+        _ => part,
+    });
+    unescaped.collect()
 }
 
 #[cfg(test)]
@@ -226,5 +241,24 @@ mod tests {
         assert_eq!(resumed.missing_record(tom, &path), Some(record));
         assert_eq!(resumed.missing_record(namesake, &path), None);
         assert_eq!(resumed.missing_record(tom, &dir.path().join("b.png")), None);
+    }
+
+    #[test]
+    fn no_separator_starts_a_formula() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join(MANIFEST_NAME);
+        for cell in ["Tom;=1+2;", "a; +1", "a;\"=1", "a\n@b", "a\t-1", " =1", "'=1", "a,=1;\t=2"] {
+            let row: Row = std::array::from_fn(|_| cell.to_owned());
+            write_rows(&path, [&row]).unwrap();
+            for separator in *b",;\t" {
+                let mut reader = csv::ReaderBuilder::new();
+                let reader = reader.delimiter(separator).flexible(true).from_path(&path).unwrap();
+                for read in reader.into_records().map(Result::unwrap) {
+                    let is_formula = |it: &str| it.trim_start().starts_with(FORMULA_STARTS);
+                    assert!(!read.iter().any(is_formula), "{read:?}");
+                }
+            }
+            assert_eq!(read_rows(&path).unwrap(), Some(vec![row]));
+        }
     }
 }

@@ -75,9 +75,12 @@ function uniqueNames(wanted) {
 
 // ---- Files to download ----
 
-/** Returns a CSV field (RFC 4180). The apostrophe keeps a spreadsheet from running it as a formula. */
+/**
+ * Returns a CSV field (RFC 4180). An apostrophe keeps a spreadsheet from running it as a formula, even
+ * if that splits the row at semicolons or tabs. `as_text` in the command's `manifest.rs` does the same.
+ */
 function csvField(text) {
-  const inert = /^[=+\-@]/.test(text) ? `'${text}` : text;
+  const inert = text.replace(/[^;\t\r\n]+/g, (part) => (/^[\s"']*[=+\-@]/.test(part) ? `'${part}` : part));
   return /[",\r\n]/.test(inert) ? `"${inert.replaceAll('"', '""')}"` : inert;
 }
 

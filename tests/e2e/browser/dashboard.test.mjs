@@ -910,7 +910,13 @@ describe("batches and formats", () => {
       await assertAccessible(page, "a chain with a lead");
       assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth));
 
-      await page.setInputFiles("#trace-image input", jpeg);
+      // A screenshot is pasted while no drop zone has the focus.
+      await page.evaluate(() => {
+        const clipboardData = new DataTransfer();
+        clipboardData.items.add(new File(["pixels"], "image.png", { type: "image/png" }));
+        document.activeElement.dispatchEvent(new ClipboardEvent("paste", { clipboardData, bubbles: true }));
+      });
+      await textIs(page, "#trace-image .drop-name", /^image\.png/);
       await textIs(page, "#trace-verdict", /^Nobody is named$/);
       await textIs(page, "#trace-images", /^A watermark of photo\.pngProbably a forgery.*No evidence against the recipient/);
       assert.equal(await page.locator(".traced.proved").count(), 0);

@@ -51,6 +51,7 @@ export function dropZone(zone, changed) {
   zone.addEventListener("paste", (event) => accept(event.clipboardData));
 
   return {
+    accept,
     get file() {
       return input.files[0] ?? null;
     },

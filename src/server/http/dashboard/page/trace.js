@@ -118,7 +118,9 @@ function show(response, notes) {
   setDetails(byId("trace-details"), [["SHA-256 of the file", code(response.sha256, 16)]]);
   byId("trace-empty").hidden = true;
   result.hidden = false;
-  byId("trace-verdict").focus();
+  byId("trace-verdict").focus({ preventScroll: true });
+  // On a phone, the result is below the form.
+  result.scrollIntoView({ block: "nearest" });
 }
 
 // ---- The card of one image ----
@@ -300,6 +302,10 @@ function partFigure({ width, height, view: { corners } }, file) {
 
 export function startTrace() {
   reportButton.addEventListener("click", downloadReport);
+  // A leak is often a screenshot, so it may be pasted anywhere. A drop zone with the focus takes it itself.
+  document.addEventListener("paste", ({ target, clipboardData }) => {
+    if (!byId("view-trace").hidden && !target.closest?.(".drop")) upload.accept(clipboardData);
+  });
   byId("trace-original-clear").addEventListener("click", () => {
     originals.clear();
     byId("trace-original").querySelector("input").focus();

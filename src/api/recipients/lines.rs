@@ -2,7 +2,7 @@
 
 use mailparse::{MailAddr, SingleInfo};
 
-use super::{Entry, LineFault, ListError, ListFormat, has_address, is_address};
+use super::{Entry, LineFault, ListError, ListFormat, MAILBOX_BYTES_MAX, has_address, is_address};
 
 /// What a mail program puts before the addresses, in lower case.
 const FIELD_NAMES: [&str; 4] = ["to", "cc", "bcc", "an"];
@@ -40,7 +40,7 @@ pub(super) fn parse(
         if line.starts_with('<') && entries.last().is_some_and(|above| above.email.is_none()) {
             return Err(LineFault::Addresses.at(number));
         }
-        for mailbox in mailboxes(line).ok_or(LineFault::Addresses.at(number))? {
+        for mailbox in mailboxes(line).map_err(|fault| fault.at(number))? {
             let name = mailbox.display_name.unwrap_or_default();
             entries.push(Entry::new(unquoted(&name), Some(unquoted(&mailbox.addr)), number)?);
         }
@@ -96,8 +96,8 @@ fn may_be_two_names(before_comma: &str, after_comma: &str) -> bool {
         || after_comma.starts_with(char::is_lowercase)
 }
 
-/// Returns the mailboxes on a line, or `None` if a part of it is no mailbox.
-fn mailboxes(line: &str) -> Option<Vec<SingleInfo>> {
+/// Returns the mailboxes on a line. Fails if a part of it is no mailbox.
+fn mailboxes(line: &str) -> Result<Vec<SingleInfo>, LineFault> {
     let list = field_value(line, &FIELD_NAMES).unwrap_or(line);
     // Outlook separates mailboxes by semicolons.
     let mut is_quoted = false;
@@ -107,9 +107,38 @@ fn mailboxes(line: &str) -> Option<Vec<SingleInfo>> {
     });
     let mut found = Vec::new();
     for part in parts.map(|part| part.trim().trim_end_matches(',')).filter(|it| !it.is_empty()) {
-        found.extend(address_list(&with_quoted_name(part).unwrap_or_else(|| part.to_owned()))?);
+        let part = with_quoted_name(part).unwrap_or_else(|| part.to_owned());
+        for mailbox in split_mailboxes(&part) {
+            if mailbox.len() > MAILBOX_BYTES_MAX {
+                return Err(LineFault::LongMailbox);
+            }
+            found.extend(address_list(mailbox).ok_or(LineFault::Addresses)?);
+        }
     }
-    Some(found)
+    Ok(found)
+}
+
+/// Splits an address list at each comma that follows an address, outside quotes and comments.
+fn split_mailboxes(list: &str) -> impl Iterator<Item = &str> {
+    let mut is_quoted = false;
+    let mut is_escaped = false;
+    let mut open_comments = 0_usize;
+    let mut is_after_address = false;
+    list.split(move |c| {
+        match c {
+            _ if is_escaped => is_escaped = false,
+            '\\' => is_escaped = true,
+            '"' if open_comments == 0 => is_quoted = !is_quoted,
+            _ if is_quoted => {}
+            '(' => open_comments += 1,
+            ')' => open_comments = open_comments.saturating_sub(1),
+            _ if open_comments > 0 => {}
+            '@' => is_after_address = true,
+            ',' => return std::mem::take(&mut is_after_address),
+            _ => {}
+        }
+        false
+    })
 }
 
 /// Quotes the name of a single mailbox, such as `Weber, Tom <address>` or `Tom (address)`.
@@ -133,7 +162,9 @@ fn address_list(list: &str) -> Option<Vec<SingleInfo>> {
         // Another address in the name is a second recipient that lacks its comma.
         let hides_address = |name: &str| has_address(name) && !name.contains(&mailbox.addr);
         let is_clear = !mailbox.display_name.as_deref().is_some_and(hides_address);
-        (is_address(&mailbox.addr) && is_clear).then_some(mailbox)
+        // This is the first part of an encoded word that was split at a comma.
+        let is_fragment = mailbox.addr.contains("=?");
+        (is_address(&mailbox.addr) && is_clear && !is_fragment).then_some(mailbox)
     };
     mailparse::addrparse_header(&header).ok()?.into_inner().into_iter().map(valid).collect()
 }

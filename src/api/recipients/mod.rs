@@ -22,6 +22,9 @@ pub const MANIFEST_NAME: &str = "manifest.csv";
 pub const LIST_BYTES_MAX: usize = 1 << 20;
 /// The most recipients in one list.
 pub const RECIPIENTS_MAX: usize = 10_000;
+/// The longest name with its address, in bytes. That is the longest line of a mail (RFC 5322). The time
+/// of the mail parser grows with the square of its input, and nothing can stop it.
+const MAILBOX_BYTES_MAX: usize = 998;
 /// File systems allow 255 bytes. The rest is for a suffix and an extension.
 const DIRECTORY_BYTES_MAX: usize = 120;
 /// The hexadecimal digits that tell two similar directories apart.
@@ -56,6 +59,11 @@ pub enum LineFault {
          \"Name\" <address>, or add a header such as name,email"
     )]
     Addresses,
+    #[error(
+        "a name with its address has more than {MAILBOX_BYTES_MAX} bytes; check its quotes, and put \
+         a comma after each address"
+    )]
+    LongMailbox,
     #[error("this line of a mail names no recipient; paste only the addresses")]
     MailField,
     #[error("this is a vCard; export the contacts as CSV")]

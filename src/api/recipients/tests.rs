@@ -79,6 +79,7 @@ fn ambiguous_lists_are_rejected_with_their_line() {
         ("Anna <a@x.org> Bob <b@x.org>", 1, Addresses),
         ("Anna <a@x.org>, Tom\nMeyer <t@x.org>", 1, Addresses),
         ("Anna Weber, Tom Meyer <t@x.org>", 1, Addresses),
+        ("=?utf-8?q?Tom_@Work,_Weber?= <t@x.org>", 1, Addresses),
         ("Anna\n<a@x.org>", 2, Addresses),
         ("Tom Weber\nt@x.org\n\nIda Lund\ni@x.org", 2, Addresses),
         ("t@x.org\nTom Weber", 2, Addresses),
@@ -115,4 +116,19 @@ fn directories_are_portable_and_unique() {
     assert_eq!(starts, expected);
     assert_ne!(directories[1], directories[2]);
     assert_eq!(parse("a:b").unwrap().recipients[0].directory, directories[2]);
+}
+
+#[test]
+fn line_may_have_any_number_of_mailboxes_but_no_long_one() {
+    let mailbox = |n| format!("\"Weber, \\\"Tom\\\" {n}\" <t{n}@x.org> (Post, Berlin), ");
+    let line: String = (0..2000).map(mailbox).collect();
+    assert_eq!(parse(line).unwrap().recipients[1999].name.as_str(), "Weber, \"Tom\" 1999");
+    for start in ["a@x.org ", "a@x.org, \"", "(a@x.org ", "name\na@x.org, "] {
+        let list = format!("{start}{} {}", ",=?".repeat(170_000), "?=x".repeat(170_000));
+        let result = parse(list);
+        assert!(
+            matches!(result, Err(ListError::Line { fault: LineFault::LongMailbox, .. })),
+            "{start}"
+        );
+    }
 }

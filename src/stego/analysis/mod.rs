@@ -83,6 +83,7 @@ pub(crate) fn estimates(image: &Image) -> RateEstimates {
     let mut ws = Vec::new();
     let mut residuals = Vec::new();
     for channel in 0..usize::from(image.shape.colours) {
+        stegcluster_imaging::cancel::checkpoint();
         let plane = Plane::from_channel(image, channel);
         sample_pairs.push(sample_pairs::rate(&plane));
         rs.push(rs::rate(&plane));

@@ -7,6 +7,7 @@ use flate2::Compression;
 use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
 use itertools::Itertools as _;
+use stegcluster_imaging::cancel::checkpoint;
 use stegcluster_types::is_invisible;
 
 use super::mime::sniff_mime;
@@ -111,11 +112,18 @@ pub(crate) fn pack<'a>(secret: &'a [u8], name: Option<&str>, capacity: u64) -> P
     maybe_deflate(Cow::Borrowed(secret), is_random, capacity)
 }
 
+/// A job can be stopped each time that it has deflated this many bytes.
+const DEFLATE_STEP_BYTES: usize = 1 << 20;
+
 fn maybe_deflate(plain: Cow<'_, [u8]>, is_random: bool, capacity: u64) -> PackedSecret<'_> {
     if plain.len() as u64 > capacity || !is_random {
         let mut encoder = DeflateEncoder::new(Vec::new(), Compression::default());
+        let written = plain.chunks(DEFLATE_STEP_BYTES).try_for_each(|chunk| {
+            checkpoint();
+            encoder.write_all(chunk)
+        });
         // Writing to memory does not fail. If it did, the uncompressed secret would be used.
-        if let Ok(deflated) = encoder.write_all(&plain).and_then(|()| encoder.finish())
+        if let Ok(deflated) = written.and_then(|()| encoder.finish())
             && deflated.len() < plain.len()
         {
             let flags = PackFlags { compressed: true, named: false };
@@ -161,6 +169,7 @@ pub(crate) fn try_inflate(bytes: &[u8], reserve: ReserveFn<'_>) -> Result<Option
     let mut secret = Vec::new();
     let mut decoder = DeflateDecoder::new(bytes);
     loop {
+        checkpoint();
         // Double the buffer each time, so that the secret is copied only a few times.
         let growth = secret.len().max(GROWTH_BYTES);
         if !reserve(growth as u64) {
@@ -351,5 +360,14 @@ mod tests {
         let hostile = b"\x0b/etc/passwdroot".to_vec();
         assert_eq!(unpack(hostile, named, &mut |_| true).unwrap().name.as_deref(), Some("passwd"));
         assert_eq!(unpack(vec![9, b'a'], named, &mut |_| true), Err(StegoError::NoPayload));
+    }
+
+    #[test]
+    fn cancelled_job_neither_deflates_nor_inflates() {
+        let packed = pack(&[0; 1000], None, 1000);
+        let flag = stegcluster_imaging::cancel::CancelFlag::default();
+        flag.cancel();
+        assert!(flag.run(|| pack(&[0; 1000], None, 1000)).is_err());
+        assert!(flag.run(|| try_inflate(&packed.bytes, &mut |_| true)).is_err());
     }
 }

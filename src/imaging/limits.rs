@@ -19,6 +19,10 @@ pub(crate) const IMAGE_METADATA_BYTES_MAX: usize = 4 * 1024 * 1024;
 pub(crate) const METADATA_CPU_S: u64 = 2;
 /// Memory for a decoder's process, in addition to what its file and its image need.
 pub(crate) const DECODER_BASE_BYTES: u64 = 24 * 1024 * 1024;
+/// Address space for a decoder's stack. That is the usual limit of Linux.
+pub(crate) const DECODER_STACK_BYTES: u64 = 8 * 1024 * 1024;
+/// Address space for the program itself, if a decoder's process cannot measure it without `/proc`.
+pub(crate) const DECODER_PROGRAM_BYTES_MAX: u64 = 256 * 1024 * 1024;
 /// CPU time for a decoder's process, in addition to what its pixels need.
 pub(crate) const DECODER_BASE_CPU_S: u64 = 5;
 /// A decoder's process gets at most one more second of CPU time for this many pixels.

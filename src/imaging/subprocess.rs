@@ -261,10 +261,27 @@ fn limit_resources(task: &Task) -> io::Result<()> {
     // Only Linux counts mapped memory as data.
     if cfg!(target_os = "linux") {
         lower(Resource::Data, task.memory_bytes, task.memory_bytes)?;
+        // Pages that a compromised decoder makes read-only no longer count as data.
+        let address_space = task.memory_bytes + program_bytes() + limits::DECODER_STACK_BYTES;
+        lower(Resource::As, address_space, address_space)?;
         // If the machine runs out of memory, the kernel should kill this process, not the node.
         let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
     }
     Ok(())
+}
+
+/// Returns how much of this process's address space is neither data nor stack: the code and the
+/// constants of the program and its libraries.
+fn program_bytes() -> u64 {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let kib = |field: &str| {
+        let line = status.lines().find_map(|line| line.strip_prefix(field))?;
+        line.trim().strip_suffix(" kB")?.parse::<u64>().ok()
+    };
+    match (kib("VmSize:"), kib("VmData:"), kib("VmStk:")) {
+        (Some(all), Some(data), Some(stack)) => all.saturating_sub(data + stack) * 1024,
+        _ => limits::DECODER_PROGRAM_BYTES_MAX,
+    }
 }
 
 fn serve(task: &Task, mut stdin: impl Read, mut stdout: impl Write) -> io::Result<()> {

@@ -105,3 +105,27 @@ fn child_ends_when_its_parent_is_killed() {
     assert_eq!(ended.recv_timeout(TIMEOUT), Ok(0), "the child still holds its pipe");
     drop(stdin);
 }
+
+#[test]
+fn child_cannot_map_much_more_than_its_memory_limit() {
+    const MEMORY_BYTES: u64 = 48 << 20;
+    let task = serde_json::json!({
+        "format": "Heic", "file_bytes": 1 << 20, "memory_bytes": MEMORY_BYTES, "cpu_s": 10,
+    });
+    let mut command = Command::new(BINARY);
+    command.args(["--internal-image-decoder", &task.to_string()]);
+    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    // This is more than a pipe holds. So the child has set its limits, and waits for the rest.
+    child.stdin.as_mut().unwrap().write_all(&vec![0; (1 << 20) - 1]).unwrap();
+    let first_number = |file: &str, label: &str| {
+        let text = fs::read_to_string(format!("/proc/{}/{file}", child.id())).unwrap();
+        let line = text.lines().find_map(|line| line.strip_prefix(label))?;
+        line.split_whitespace().next()?.parse::<u64>().ok()
+    };
+    let limit_bytes = first_number("limits", "Max address space");
+    let mapped_kib = first_number("status", "VmSize:");
+    child.kill().unwrap();
+    child.wait().unwrap();
+    let free_bytes = limit_bytes.expect("a limit") - 1024 * mapped_kib.unwrap();
+    assert!((MEMORY_BYTES / 2..MEMORY_BYTES + (8 << 20)).contains(&free_bytes), "{free_bytes}");
+}

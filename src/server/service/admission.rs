@@ -21,8 +21,16 @@ use stegcluster_stego::limits::SECRET_BYTES_MAX;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-use super::{Result, ServiceError};
 use crate::fair_share::ClientId;
+
+/// Why a request got no memory for its body.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum AdmissionError {
+    #[error("no memory was free for {timeout:?}")]
+    QueueTimeout { timeout: Duration },
+    #[error("the body needs {bytes} bytes of memory, and may have {max_bytes}")]
+    MemoryLimit { bytes: u64, max_bytes: u64 },
+}
 
 /// The sender of one request.
 #[derive(Debug, Clone, Default)]
@@ -281,18 +289,18 @@ impl AdmissionController {
     /// Waits until a request with a body of `bytes` may start.
     ///
     /// # Errors
-    /// [`ServiceError::MemoryLimit`] if such a body never fits, [`ServiceError::QueueTimeout`] if
+    /// [`AdmissionError::MemoryLimit`] if such a body never fits, [`AdmissionError::QueueTimeout`] if
     /// the wait took too long.
     pub(crate) async fn admit(
         self: &Arc<Self>,
         requester: Requester,
         kind: WorkKind,
         bytes: u64,
-    ) -> Result<Permit> {
+    ) -> Result<Permit, AdmissionError> {
         let timeout = self.timeout;
         let class = RequestClass::of(kind, bytes);
         if bytes > self.memory_limit(class) {
-            return Err(ServiceError::MemoryLimit { bytes, max_bytes: self.memory_limit(class) });
+            return Err(AdmissionError::MemoryLimit { bytes, max_bytes: self.memory_limit(class) });
         }
         let since = clock::now();
         let (sender, mut receiver) = oneshot::channel();
@@ -321,7 +329,7 @@ impl AdmissionController {
             }
         };
         let Ok(Ok(mut permit)) = tokio::time::timeout(timeout, waiting).await else {
-            return Err(ServiceError::QueueTimeout { timeout });
+            return Err(AdmissionError::QueueTimeout { timeout });
         };
         *requester.slot.lock() = Arc::downgrade(&permit.slot);
         permit.timeout = timeout.saturating_sub(since.elapsed());
@@ -375,15 +383,15 @@ impl Permit {
     ///
     /// # Errors
     /// The same errors as for [`AdmissionController::admit`].
-    pub async fn grow_to(&mut self, bytes: u64) -> Result<()> {
+    pub async fn grow_to(&mut self, bytes: u64) -> Result<(), AdmissionError> {
         let max_bytes = self.slot.limiter.memory_limit(self.slot.class);
         if bytes > max_bytes {
-            return Err(ServiceError::MemoryLimit { bytes, max_bytes });
+            return Err(AdmissionError::MemoryLimit { bytes, max_bytes });
         }
         let since = clock::now();
         while !self.try_grow_to(bytes) {
             if since.elapsed() > BODY_GROW_TIMEOUT {
-                return Err(ServiceError::QueueTimeout { timeout: BODY_GROW_TIMEOUT });
+                return Err(AdmissionError::QueueTimeout { timeout: BODY_GROW_TIMEOUT });
             }
             if since.elapsed() > EVICT_AFTER {
                 self.slot.limiter.state.lock().evict_for(
@@ -398,7 +406,7 @@ impl Permit {
     }
 
     /// Like [`Self::grow_to`], but returns false at once if the memory is not free.
-    pub(super) fn try_grow_to(&mut self, bytes: u64) -> bool {
+    pub fn try_grow_to(&mut self, bytes: u64) -> bool {
         let more = bytes.saturating_sub(self.bytes);
         let mut state = self.slot.limiter.state.lock();
         let max_bytes = self.slot.limiter.memory_limit(self.slot.class);
@@ -518,10 +526,10 @@ mod tests {
         let _all = admission.admit(from("anna"), WorkKind::Other, 16 * MIB).await.unwrap();
         assert!(matches!(
             admission.admit(from("anna"), WorkKind::Other, 1).await,
-            Err(ServiceError::QueueTimeout { .. })
+            Err(AdmissionError::QueueTimeout { .. })
         ));
         let too_large = admission.admit(from("anna"), WorkKind::Codec, 15 * MIB).await;
-        assert!(matches!(too_large, Err(ServiceError::MemoryLimit { .. })), "{too_large:?}");
+        assert!(matches!(too_large, Err(AdmissionError::MemoryLimit { .. })), "{too_large:?}");
     }
 
     #[tokio::test]
@@ -533,7 +541,7 @@ mod tests {
         assert_eq!((permit.bytes(), admission.reserved_bytes()), (MIB, MIB));
         permit.grow_to(3 * MIB).await.unwrap();
         assert_eq!(admission.reserved_bytes(), 3 * MIB);
-        assert!(matches!(permit.grow_to(11 * MIB).await, Err(ServiceError::MemoryLimit { .. })));
+        assert!(matches!(permit.grow_to(11 * MIB).await, Err(AdmissionError::MemoryLimit { .. })));
         drop(permit);
         assert_eq!(admission.reserved_bytes(), 0);
     }

@@ -13,6 +13,7 @@ use stegcluster_types::Digest;
 use stegcluster_watermark::WatermarkError;
 
 use super::admin::AdminError;
+use super::admission::AdmissionError;
 
 /// The result of a service operation.
 pub type Result<T, E = ServiceError> = std::result::Result<T, E>;
@@ -101,4 +102,15 @@ pub enum ServiceError {
     Stopping,
     #[error("internal error: the request panicked; see this node's log")]
     Panicked,
+}
+
+impl From<AdmissionError> for ServiceError {
+    fn from(error: AdmissionError) -> Self {
+        match error {
+            AdmissionError::QueueTimeout { timeout } => Self::QueueTimeout { timeout },
+            AdmissionError::MemoryLimit { bytes, max_bytes } => {
+                Self::MemoryLimit { bytes, max_bytes }
+            }
+        }
+    }
 }

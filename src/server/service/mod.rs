@@ -172,7 +172,7 @@ impl Service {
     /// # Errors
     /// [`ServiceError::QueueTimeout`], [`ServiceError::MemoryLimit`].
     pub async fn admit(&self, kind: WorkKind, bytes: u64) -> Result<Permit> {
-        self.inner.admission.admit(self.requester.clone(), kind, bytes).await
+        Ok(self.inner.admission.admit(self.requester.clone(), kind, bytes).await?)
     }
 
     /// Returns the memory of all request bodies, rounded up to whole MiB. The exact number would

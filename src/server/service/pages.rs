@@ -14,7 +14,7 @@ use crate::fair_share::ClientId;
 const PAGES_PER_CLIENT_MAX: usize = CONCURRENT_PAGES_MAX / 2;
 
 /// The slots for pages.
-pub(super) struct PageSlots {
+pub(crate) struct PageSlots {
     total: Arc<Semaphore>,
     /// A client's semaphore lives while it holds a slot or waits for one.
     by_client: Mutex<HashMap<ClientId, Weak<Semaphore>>>,

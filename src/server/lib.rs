@@ -3,11 +3,10 @@
 //! This is the only crate in which images and the cluster meet, and the only one that links
 //! RocksDB.
 
-mod fair_share;
 mod http;
 pub mod node;
-mod pool;
 pub mod rocks;
+mod scheduler;
 mod service;
 
 #[doc(hidden)]

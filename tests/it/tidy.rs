@@ -57,7 +57,7 @@ const LAYERS: &[(&str, Layers)] = &[
             &["doctor"],
         ],
     ),
-    ("server", &[&["fair_share"], &["pool", "rocks"], &["service"], &["http"], &["node"]]),
+    ("server", &[&["rocks", "scheduler"], &["service"], &["http"], &["node"]]),
 ];
 
 /// The modules that may import each other: the simulation has a clock, and controls it.
@@ -411,7 +411,11 @@ fn each_rule_finds_a_violation() {
         ),
         ("src/server/http/mod.rs", "use crate::node::X;", "http must not import node"),
         ("src/server/garage/mod.rs", "", "module garage is not in the table"),
-        ("src/server/pool.rs", "use crate::garage::X;", "pool must not import garage"),
+        (
+            "src/server/scheduler/pool.rs",
+            "use crate::garage::X;",
+            "scheduler must not import garage",
+        ),
         (
             "src/cluster/ledger/mod.rs",
             "use openraft::Raft;",
@@ -430,14 +434,14 @@ fn each_rule_finds_a_violation() {
         ),
         ("src/server/http/a_tests.rs", "", "unit tests belong inline or in tests.rs"),
         (
-            "src/server/pool.rs",
+            "src/server/scheduler/pool.rs",
             "fn a() { todo!() }",
-            "src/server/pool.rs:2: todo! is unfinished work",
+            "src/server/scheduler/pool.rs:2: todo! is unfinished work",
         ),
         (
-            "src/server/pool.rs",
+            "src/server/scheduler/pool.rs",
             "fn a() {\n dbg!(1); }",
-            "src/server/pool.rs:3: dbg! is unfinished work",
+            "src/server/scheduler/pool.rs:3: dbg! is unfinished work",
         ),
         ("tests/it/a.rs", "fn a() { std::thread::sleep(d) }", "tests/it/a.rs:2: a test sleeps"),
     ];
@@ -449,7 +453,7 @@ fn each_rule_finds_a_violation() {
         );
         assert_eq!(problems.len(), 1, "{source}: {problems:?}");
     }
-    let headless = check_file("src/server/pool.rs", "use std::fs;\n");
+    let headless = check_file("src/server/scheduler/pool.rs", "use std::fs;\n");
     assert!(headless[0].contains("must begin with a //!"), "{headless:?}");
 }
 
@@ -466,12 +470,12 @@ fn valid_source_passes() {
             "use crate::http::X; // crate::node::Y\nconst A: &str = \"crate::node\";",
         ),
         (
-            "src/server/pool.rs",
+            "src/server/scheduler/pool.rs",
             "#[cfg(test)]\nmod tests { use crate::node::X; fn a() { todo!() } }",
         ),
         (
             "src/server/service/mod.rs",
-            "use crate::pool; fn image(image: u8) {} fn a() { self::image(1) }",
+            "use crate::scheduler; fn image(image: u8) {} fn a() { self::image(1) }",
         ),
     ];
     for (file, source) in table {

@@ -12,8 +12,8 @@ use stegcluster_api::limits;
 
 use super::body::{BodyLimits, Upload};
 use super::multipart::{Fields, UNDECLARED_BYTES};
+use crate::scheduler::admission::{AdmissionController, Requester};
 use crate::service::WorkKind;
-use crate::service::admission::{AdmissionController, Requester};
 
 const FIELDS: &[&str] = &["file", "cover", "passphrase", "bits"];
 

@@ -55,7 +55,7 @@ use stegcluster_host::net::serve::ConnInfo;
 use stegcluster_host::net::serve::RequestHandle;
 use tower_service::Service as _;
 
-use crate::fair_share::ClientId;
+use crate::scheduler::fair_share::ClientId;
 use crate::service::Service;
 
 /// The injected `pause` fault. While paused, all routes except admin, status and metrics respond

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use super::body::{Upload, UploadError};
 use super::error::HttpError;
+use crate::scheduler::admission::AdmissionError;
 use crate::service::{Permit, ServiceError};
 
 /// Memory to reserve at first for a body without a declared length, in bytes.
@@ -64,11 +65,14 @@ impl<'a> MeteredReader<'a> {
             let mut capacity = next_capacity(needed, body_bytes.saturating_sub(other_bytes));
             match self.permit.grow_to(other_bytes + capacity).await {
                 // The spare capacity exceeds the memory limit, so reserve only the bytes received.
-                Err(ServiceError::MemoryLimit { .. }) => {
+                Err(AdmissionError::MemoryLimit { .. }) => {
                     capacity = needed;
-                    self.permit.grow_to(other_bytes + capacity).await?;
+                    self.permit
+                        .grow_to(other_bytes + capacity)
+                        .await
+                        .map_err(ServiceError::from)?;
                 }
-                result => result?,
+                result => result.map_err(ServiceError::from)?,
             }
             buffer.reserve_exact(capacity as usize - buffer.len());
         }

@@ -36,7 +36,7 @@ use warp::Filter;
 
 use super::openapi::description;
 use super::*;
-use crate::pool::Pool;
+use crate::scheduler::pool::Pool;
 use crate::service::admin::AdminHandle;
 use crate::service::testing::TestService;
 use crate::service::{RequestStats, ServiceDeps, WorkKind};
@@ -1193,7 +1193,7 @@ async fn read_that_times_out_counts_as_rejected() {
     let service = &fixture.node.service;
     let mut permits = Vec::new();
     for host in 0..CONCURRENT_PAGES_MAX {
-        let client = crate::fair_share::ClientId::Address([10, 0, 0, host as u8].into());
+        let client = crate::scheduler::fair_share::ClientId::Address([10, 0, 0, host as u8].into());
         permits.push(service.for_request(client).page_permit().await.unwrap());
     }
     assert_eq!(fixture.get("/api/records").await.status(), 503);

@@ -58,7 +58,7 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use crate::http::{Exposure, PauseGate};
-use crate::pool::Pool;
+use crate::scheduler::pool::Pool;
 use crate::service::admin::AdminHandle;
 use crate::service::{NodeSettings, RequestStats, Service, ServiceDeps, body_share};
 

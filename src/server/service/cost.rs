@@ -15,7 +15,7 @@ use stegcluster_stego::limits::{ROBUST_KEY_BYTES, ROBUST_SIDE_PIXELS_MIN};
 use stegcluster_types::Method;
 use stegcluster_watermark::CopyOptions;
 
-use crate::pool::JobCost;
+use crate::scheduler::pool::JobCost;
 
 /// Fixed overhead of every job: digests, keys and the ledger record.
 const BASE_WORK: u64 = 20_000;

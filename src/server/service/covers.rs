@@ -10,7 +10,7 @@ use stegcluster_stego::StegoError;
 use stegcluster_types::Digest;
 
 use super::{Result, Service, ServiceError, cost};
-use crate::pool::JobCost;
+use crate::scheduler::pool::JobCost;
 
 const DATASET_LEN: usize = 50;
 /// The cost of generating a test image.

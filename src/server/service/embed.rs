@@ -18,7 +18,7 @@ use stegcluster_types::{Digest, Method, OutputFormat};
 
 use super::seed::{EmbedIdentity, Seed};
 use super::{Permit, Result, Service, ServiceError, WorkKind, cost};
-use crate::pool::Reservation;
+use crate::scheduler::pool::Reservation;
 
 /// Maximum file size for the digest cache. A lookup compares whole files, which would block the
 /// async runtime for larger ones.

@@ -13,7 +13,7 @@ use stegcluster_types::Digest;
 use stegcluster_watermark::WatermarkError;
 
 use super::admin::AdminError;
-use super::admission::AdmissionError;
+use crate::scheduler::admission::AdmissionError;
 
 /// The result of a service operation.
 pub type Result<T, E = ServiceError> = std::result::Result<T, E>;

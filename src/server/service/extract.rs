@@ -8,7 +8,7 @@ use stegcluster_stego::analysis::{self, ChangeMap};
 use stegcluster_stego::{ExtractWarning, Passphrase, Secret, StegoError};
 
 use super::{Permit, Result, Service, cost};
-use crate::pool::Reservation;
+use crate::scheduler::pool::Reservation;
 
 /// An extracted secret. Does not implement `Debug`, which would leak it.
 pub struct ExtractResult {

@@ -26,7 +26,7 @@ use super::codecs::WatermarkCodec;
 use super::copies::LedgerCopies;
 use super::upload::InspectedImage;
 use super::{Permit, Result, Service, ServiceError, cost};
-use crate::pool::{JobCost, Reservation};
+use crate::scheduler::pool::{JobCost, Reservation};
 
 /// A request to watermark an image.
 pub struct MarkRequest {

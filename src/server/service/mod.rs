@@ -5,7 +5,6 @@
 //! through [`LedgerAccess`], and admin requests go to the [`AdminHandle`].
 
 pub mod admin;
-pub(crate) mod admission;
 mod backup;
 mod codecs;
 mod copies;
@@ -18,7 +17,6 @@ mod extract;
 mod keys;
 mod listing;
 mod mark;
-mod pages;
 mod recipients;
 mod records;
 mod seed;
@@ -40,17 +38,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::watch;
 
-pub use self::admission::{Permit, WorkKind, body_share};
 pub use self::embed::{EmbedRequest, EmbedResult};
 pub use self::error::{Result, ServiceError};
 pub use self::extract::ExtractResult;
 pub use self::listing::ListRequest;
 pub use self::mark::{MarkRequest, MarkResult};
-pub use self::pages::PagePermit;
-use self::pages::PageSlots;
 pub use self::stats::{NodeSettings, RequestStats};
 pub use self::status::NotReady;
 pub use self::trace::TraceRequest;
+pub use crate::scheduler::admission::{Permit, WorkKind, body_share};
+pub use crate::scheduler::pages::PagePermit;
+use crate::scheduler::pages::PageSlots;
 
 use stegcluster_api::cluster::ClusterStatus;
 use stegcluster_api::ident::{NodeName, TokenName};
@@ -66,10 +64,10 @@ use stegcluster_stego::Codec;
 use stegcluster_types::{CapacityResponse, Digest, Method, RobustCapacity};
 
 use self::admin::{AdminHandle, AdminOp, AdminOutcome};
-use self::admission::{AdmissionController, Requester};
 use self::codecs::WatermarkCodecs;
-use crate::fair_share::{ClientId, Ticket};
-use crate::pool::{JobCost, Pool, PoolError, Reservation};
+use crate::scheduler::admission::{AdmissionController, Requester};
+use crate::scheduler::fair_share::{ClientId, Ticket};
+use crate::scheduler::pool::{JobCost, Pool, PoolError, Reservation};
 
 /// Files up to this size are hashed and probed on the async thread, which takes about 20 µs.
 const INLINE_BYTES_MAX: usize = 32 * 1024;

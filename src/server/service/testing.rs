@@ -27,7 +27,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::admin::{AdminHandle, AdminJob};
 use super::{RequestStats, Service, ServiceDeps};
-use crate::pool::Pool;
+use crate::scheduler::pool::Pool;
 
 /// How long the status of a [`TestService`] is current.
 pub(crate) const STATUS_LIFETIME: Duration = Duration::from_secs(3600);

@@ -23,7 +23,7 @@ use stegcluster_watermark::{
 use super::copies::{FAMILY_MAX, LedgerCopies};
 use super::upload::InspectedImage;
 use super::{Permit, Result, Service, ServiceError, cost};
-use crate::pool::Reservation;
+use crate::scheduler::pool::Reservation;
 
 /// The most similar images that a response lists.
 const SIMILAR_MAX: usize = 10;

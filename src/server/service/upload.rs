@@ -5,7 +5,7 @@ use stegcluster_imaging::decode::{self, ProbedFile};
 use stegcluster_types::Digest;
 
 use super::{Permit, Result, Service, cost};
-use crate::pool::JobCost;
+use crate::scheduler::pool::JobCost;
 
 /// A larger file may have a header that takes over 0.1 s, so a codec thread reads it.
 const QUICK_FILE_BYTES_MAX: usize = 1 << 20;
@@ -54,7 +54,7 @@ impl Service {
 
 #[cfg(test)]
 mod tests {
-    use crate::fair_share::ClientId;
+    use crate::scheduler::fair_share::ClientId;
     use crate::service::WorkKind;
     use crate::service::testing::TestService;
 

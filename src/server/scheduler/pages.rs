@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use stegcluster_api::limits::CONCURRENT_PAGES_MAX;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 
-use crate::fair_share::ClientId;
+use crate::scheduler::fair_share::ClientId;
 
 /// A client that reads slowly leaves the other slots to other clients.
 const PAGES_PER_CLIENT_MAX: usize = CONCURRENT_PAGES_MAX / 2;

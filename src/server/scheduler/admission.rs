@@ -1,6 +1,6 @@
 //! Admission control: limits concurrent requests and the memory of their bodies. Begin with
 //! [`AdmissionController::admit`]. A body is read only after admission, so a waiting client
-//! costs only its connection. [`crate::pool`] limits the memory for image processing.
+//! costs only its connection. [`crate::scheduler::pool`] limits the memory for image processing.
 //!
 //! The queues use adaptive LIFO: they are FIFO until the oldest request nears its timeout. The
 //! newest request then goes first, because its client is the least likely to give up.
@@ -21,7 +21,7 @@ use stegcluster_stego::limits::SECRET_BYTES_MAX;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-use crate::fair_share::ClientId;
+use crate::scheduler::fair_share::ClientId;
 
 /// Why a request got no memory for its body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

@@ -1,7 +1,7 @@
 //! Low-priority threads for CPU-heavy work: codecs and Argon2. Begin with [`Pool::run`].
 //!
 //! A job is queued until a thread and enough memory are free, or until its timeout expires. A
-//! running job is cancelled at its deadline, or when its caller stops waiting. [`crate::fair_share`]
+//! running job is cancelled at its deadline, or when its caller stops waiting. [`crate::scheduler::fair_share`]
 //! decides between the jobs of different clients.
 //!
 //! Small and large jobs wait in separate queues, called lanes, which share CPU time equally. In a
@@ -25,7 +25,7 @@ use stegcluster_host::observe::metrics::Metrics;
 use stegcluster_imaging::cancel::{CancelFlag, Cancelled};
 use tokio::sync::oneshot;
 
-use crate::fair_share::{CancelOnDrop, ClientId, RunningJob, ThreadShares, Ticket};
+use crate::scheduler::fair_share::{CancelOnDrop, ClientId, RunningJob, ThreadShares, Ticket};
 
 /// Additional threads, which run only beside the long jobs of other clients.
 const SPARE_THREADS: usize = 2;

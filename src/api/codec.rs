@@ -1,10 +1,7 @@
 //! Requests and responses for embed, extract, mark, capacity and records.
 
 use serde::{Deserialize, Serialize};
-use stegcluster_types::analysis::StegoQuality;
-use stegcluster_types::{
-    CoverInfo, Digest, Format, Method, Robustness, RobustnessCheck, Signal, display_as_json,
-};
+use stegcluster_types::{EmbedSummary, Robustness, RobustnessCheck, Signal, display_as_json};
 use utoipa::ToSchema;
 
 use crate::ident::{NodeName, RecordId};
@@ -32,32 +29,16 @@ pub struct EmbedResponse {
     pub request_id: RecordId,
     /// The node that did the work.
     pub node: NodeName,
-    pub method: Method,
-    /// True if the secret survives a messenger. The method is then `jpeg`, as in the record, and
-    /// `cover_info.capacity_bytes` considers only the cover's size.
-    #[serde(default)]
-    pub robust: bool,
-    pub cover_info: CoverInfo,
-    pub secret_size_bytes: u64,
-    /// The format of the stego image.
-    pub format: Format,
-    /// Risks of detection, and how the stego image differs from the cover in format or content.
-    pub warnings: Vec<String>,
-    /// Size of the stego image.
-    pub payload_size_bytes: u64,
+    #[serde(flatten)]
+    pub summary: EmbedSummary,
     /// The stego image in standard base64.
     // The server adds this field after it has serialized the others.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(required, content_encoding = "base64", nullable = false)]
     pub stego_image_b64: Option<String>,
     pub durability: Durability,
-    /// SHA-256 of the stego image.
-    pub sha256: Digest,
     /// True if the ledger already had a record with this id.
     pub replayed: bool,
-    /// Present if a quality report was requested.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub quality: Option<StegoQuality>,
 }
 
 /// Response to `POST /api/extract`.

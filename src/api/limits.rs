@@ -36,7 +36,7 @@ pub const PART_HEAD_BYTES_MAX: u64 = 16 * 1024;
 /// Maximum number of originals in one trace request (HTTP 400).
 pub const TRACE_ORIGINALS_MAX: usize = 16;
 
-/// Maximum `pool::JobCost::work` of a small job. Larger jobs wait in a separate queue.
+/// Maximum `JobCost::work` of a small job. Larger jobs wait in a separate queue.
 pub const SMALL_JOB_PIXELS_MAX: u64 = 1024 * 1024;
 /// Default time that a request may wait for memory and a codec thread (HTTP 503).
 pub const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);

@@ -19,6 +19,7 @@ pub mod cache;
 pub mod cancel;
 mod codecs;
 mod colour;
+pub mod cost;
 pub mod dct;
 pub mod decode;
 mod error;

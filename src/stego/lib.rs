@@ -38,12 +38,15 @@
 pub mod analysis;
 mod cache;
 mod capacity;
+pub mod cost;
 mod embed;
 mod enlarge;
 mod error;
 mod extract;
 #[doc(hidden)]
 pub mod fuzzing;
+#[cfg(feature = "native")]
+mod job;
 pub mod limits;
 mod method;
 mod payload;
@@ -73,6 +76,8 @@ pub use self::enlarge::{
     fit, steps_between,
 };
 pub use self::error::StegoError;
+#[cfg(feature = "native")]
+pub use self::job::{EmbedJob, EmbedOutcome, JobOptions, MethodOptions};
 #[cfg(feature = "native")]
 pub use self::method::robust::{embed_robust, robust_capacity};
 pub use self::payload::compress::{Secret, output_name};
@@ -191,22 +196,16 @@ impl Codec {
     /// If the cover is unreadable or too small, the secret is too large, or method, bits and format
     /// conflict. Except for `jpeg`, the capacity is checked before the cover is decoded.
     pub fn embed(&self, params: &EmbedParams<'_>) -> Result<StegoImage> {
-        Ok(self.embed_with_padding(params, None)?.with_position_warning(params.metadata))
+        let prefers_jpeg = self.prefers_jpeg(params)?;
+        let encrypted = params.passphrase.is_some();
+        let method =
+            method_for(prefers_jpeg, params.method, params.bits, params.format, encrypted)?;
+        Ok(self.embed_by(method, params, None)?.with_position_warning(params.metadata))
     }
 
-    /// Like [`Self::embed`], but the result depends on `params.seed` with every method: `lsb`
-    /// without a passphrase also writes 128 bits of padding. If the seed is secret, the result's
-    /// hash then confirms no guess about the other parameters.
-    ///
-    /// # Errors
-    /// See [`Self::embed`].
-    pub fn embed_unpredictably(&self, params: &EmbedParams<'_>) -> Result<StegoImage> {
-        let stego = self.embed_with_padding(params, Some(&embed::padding(params.seed)))?;
-        Ok(stego.with_position_warning(params.metadata))
-    }
-
-    fn embed_with_padding(
+    fn embed_by(
         &self,
+        method: Method,
         params: &EmbedParams<'_>,
         padding: Option<&Padding>,
     ) -> Result<StegoImage> {
@@ -214,10 +213,7 @@ impl Codec {
         if bytes > limits::SECRET_BYTES_MAX {
             return Err(StegoError::SecretTooLarge { bytes, max_bytes: limits::SECRET_BYTES_MAX });
         }
-        let prefers_jpeg = self.prefers_jpeg(params)?;
         let encrypted = params.passphrase.is_some();
-        let method =
-            method_for(prefers_jpeg, params.method, params.bits, params.format, encrypted)?;
         let plan = EmbedPlan::new(Some(method), params.bits, encrypted)?;
         if method != Method::Jpeg {
             return self.embed_in_pixels(params, &plan, padding);
@@ -312,7 +308,7 @@ impl Codec {
     ///
     /// # Errors
     /// If either image cannot be decoded.
-    pub fn compare(
+    fn compare(
         &self,
         cover: &CoverFile<'_>,
         stego: &[u8],
@@ -331,7 +327,7 @@ impl Codec {
 
     /// Describes a cached cover without parsing its file. Returns `None` if neither its pixels nor
     /// its DCT coefficients are cached.
-    pub fn probe_cached(&self, cover: &CoverFile<'_>) -> Option<ImageInfo> {
+    fn probe_cached(&self, cover: &CoverFile<'_>) -> Option<ImageInfo> {
         let pixels = self.cache.peek::<PixelCover>(cover.sha256);
         if let Some(precover) = self.cache.peek::<Precover>(cover.sha256) {
             let pixels_cached = pixels.is_some();
@@ -361,7 +357,7 @@ pub fn default_method(encrypted: bool) -> Method {
 ///
 /// # Errors
 /// If the method conflicts with `format`.
-pub fn method_for(
+fn method_for(
     prefers_jpeg: bool,
     method: Option<Method>,
     bits: Option<u8>,

@@ -5,7 +5,8 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::display_as_json;
+use crate::analysis::StegoQuality;
+use crate::{Digest, display_as_json};
 
 /// The embedding method.
 /// - `lsb`: Replaces the least significant bits, in order.
@@ -153,4 +154,27 @@ pub struct RobustCapacity {
     pub capacity_bytes: u64,
     /// The largest secret whose change is unlikely to be seen. Steganalysis detects any size.
     pub invisible_bytes: u64,
+}
+
+/// Describes a new stego image.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct EmbedSummary {
+    pub method: Method,
+    /// True if the secret survives a messenger. The method is then `jpeg`, as in the record, and
+    /// `cover_info.capacity_bytes` considers only the cover's size.
+    #[serde(default)]
+    pub robust: bool,
+    pub cover_info: CoverInfo,
+    pub secret_size_bytes: u64,
+    /// The format of the stego image.
+    pub format: Format,
+    /// Risks of detection, and how the stego image differs from the cover in format or content.
+    pub warnings: Vec<String>,
+    /// Size of the stego image.
+    pub payload_size_bytes: u64,
+    /// SHA-256 of the stego image.
+    pub sha256: Digest,
+    /// Present if a quality report was requested.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quality: Option<StegoQuality>,
 }

@@ -11,7 +11,8 @@ mod text;
 
 pub use self::digest::{Digest, DigestError, PdqHash};
 pub use self::embedding::{
-    CapacityResponse, CoverInfo, Format, Method, MethodCapacity, OutputFormat, RobustCapacity,
+    CapacityResponse, CoverInfo, EmbedSummary, Format, Method, MethodCapacity, OutputFormat,
+    RobustCapacity,
 };
 pub use self::marking::{Attack, Background, CopyFormat, Robustness, RobustnessCheck, Signal};
 pub use self::text::is_invisible;

@@ -62,6 +62,7 @@
 
 #![warn(missing_docs)]
 
+pub mod cost;
 mod detect;
 mod mark;
 mod signal;

@@ -27,11 +27,11 @@ fn any_node_extracts_and_traces_what_another_embedded() {
     let [first, second, third] = &cluster.nodes[..] else { panic!("three nodes") };
     let embedded: EmbedResponse = embed(&first.client, "image-1", SECRET).ok();
     assert_eq!(embedded.durability, Durability::Quorum);
-    assert_eq!(embedded.secret_size_bytes, SECRET.len() as u64);
+    assert_eq!(embedded.summary.secret_size_bytes, SECRET.len() as u64);
 
     // Do not wait: an acknowledged record must be visible to every linearizable read.
     let record: RecordView = third.client.get("/api/records/image-1").unwrap().ok();
-    assert_eq!(record.record.stego_sha256, embedded.sha256);
+    assert_eq!(record.record.stego_sha256, embedded.summary.sha256);
     assert_eq!(record.record.node.as_str(), "n1");
 
     let image = png(&embedded);
@@ -107,7 +107,7 @@ fn embed_is_idempotent_across_nodes() {
     let embedded: EmbedResponse = embed(&first.client, "once", SECRET).ok();
     let repeated: EmbedResponse = embed(&second.client, "once", SECRET).ok();
     assert!(!embedded.replayed && repeated.replayed);
-    assert_eq!(embedded.sha256, repeated.sha256);
+    assert_eq!(embedded.summary.sha256, repeated.summary.sha256);
     assert!(png(&embedded) == png(&repeated), "the images differ");
     assert_eq!(cluster.caught_up(2).len(), 1);
 

@@ -20,7 +20,7 @@ const LAYERS: &[(&str, Layers)] = &[
             &["detect"],
             &["verify"],
             &["mark"],
-            &["trace"],
+            &["cost", "trace"],
         ],
     ),
     (

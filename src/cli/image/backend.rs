@@ -6,6 +6,7 @@ use std::collections::HashSet;
 use anyhow::{Context as _, Result};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use serde::Serialize;
 use serde_json::{Value, json};
 use stegcluster_api::codec::ExtractResponse;
 use stegcluster_api::ident::RecordId;
@@ -17,10 +18,9 @@ use stegcluster_imaging::metadata::MetadataPolicy;
 use stegcluster_ops::client::{Client, ClientError, EmbedRequest, RetryError, StopSignal};
 use stegcluster_ops::discovery::STATUS_TIMEOUT;
 use stegcluster_stego::{
-    Codec, CoverNeeds, EmbedParams, Passphrase, Risk, StegoError, StegoImage, embed_robust,
+    Codec, CoverNeeds, EmbedOutcome, EmbedParams, JobOptions, Passphrase, Risk, StegoError,
 };
-use stegcluster_types::analysis::StegoQuality;
-use stegcluster_types::{CapacityResponse, Digest, Format, Method};
+use stegcluster_types::{CapacityResponse, Digest, EmbedSummary};
 
 use crate::files::ReadError;
 use crate::servers::ServersArgs;
@@ -67,12 +67,9 @@ type UsedCovers = RefCell<HashSet<Digest>>;
 /// A stego image, and the details to print about it.
 pub struct EmbedOutput {
     pub image: Vec<u8>,
-    pub method: Method,
-    /// Messages for the user, such as the reason for a fallback from JPEG to PNG.
-    pub warnings: Vec<String>,
+    pub summary: EmbedSummary,
     /// Describes the record's id and durability for the user.
     pub record_note: String,
-    pub quality: Option<StegoQuality>,
     /// The response without the image, for `--json`.
     pub json: Value,
 }
@@ -130,12 +127,16 @@ impl Backend {
                     metadata: MetadataPolicy::from_keep(request.keep_metadata),
                     is_common: chosen.is_common,
                 };
-                let mut stego =
-                    if request.robust { embed_robust(&params) } else { codec.embed(&params) }?;
+                let options = JobOptions { robust: request.robust, report: request.report };
+                let info = match codec.cached_cover(&params, options) {
+                    Some(info) => info,
+                    None => cover.open().map_err(StegoError::Image)?.info(),
+                };
+                let mut outcome = codec.run(Codec::plan(&params, options, &info)?, &params)?;
                 if !used_covers.borrow_mut().insert(cover.sha256) {
-                    stego.add_cover_risk(Risk::ReusedCover);
+                    outcome.stego.add_cover_risk(Risk::ReusedCover);
                 }
-                return offline_output(codec, stego, &cover, request);
+                return offline_output(outcome);
             }
         };
         let reply = client.embed(client.pick_server(0), id, request)?;
@@ -145,8 +146,6 @@ impl Backend {
         let (image, json) = (decode_base64(&image)?, serde_json::to_value(&response)?);
         Ok(EmbedOutput {
             image,
-            method: response.method,
-            warnings: response.warnings,
             record_note: match response.durability {
                 Durability::Quorum => {
                     let status = client.status(server, STATUS_TIMEOUT);
@@ -159,7 +158,7 @@ impl Backend {
                     response.request_id, response.node
                 ),
             },
-            quality: response.quality,
+            summary: response.summary,
             json,
         })
     }
@@ -287,30 +286,18 @@ fn cover_needs<'a>(request: &EmbedRequest<'a>) -> CoverNeeds<'a> {
     }
 }
 
-/// Describes a stego image like a server's response, but without a record.
-fn offline_output(
-    codec: &Codec,
-    embedded: StegoImage,
-    cover: &CoverFile<'_>,
-    request: &EmbedRequest<'_>,
-) -> Result<EmbedOutput> {
-    let image = Vec::from(embedded.file);
-    let warnings: Vec<String> = embedded.warnings.iter().map(ToString::to_string).collect();
-    let payload_bits = request.secret.len() as u64 * 8;
-    let report = || codec.compare(cover, &image, payload_bits);
-    let quality = request.report.then(report).transpose()?;
-    let json = json!({
-        "request_id": null,
-        "method": embedded.method,
-        "robust": request.robust,
-        "cover_info": embedded.cover_info,
-        "secret_size_bytes": request.secret.len(),
-        "format": Format::for_method(embedded.method),
-        "warnings": warnings,
-        "payload_size_bytes": image.len(),
-        "sha256": Digest::sha256(&image),
-        "quality": quality,
-    });
+/// The JSON of an offline embed: that of a node, without what only a record has.
+#[derive(Serialize)]
+struct OfflineResponse<'a> {
+    /// Always null.
+    request_id: Option<RecordId>,
+    #[serde(flatten)]
+    summary: &'a EmbedSummary,
+}
+
+fn offline_output(outcome: EmbedOutcome) -> Result<EmbedOutput> {
+    let summary = outcome.summary();
+    let json = serde_json::to_value(OfflineResponse { request_id: None, summary: &summary })?;
     let record_note = "offline, so not recorded".to_owned();
-    Ok(EmbedOutput { image, method: embedded.method, warnings, record_note, quality, json })
+    Ok(EmbedOutput { image: outcome.stego.file.into(), summary, record_note, json })
 }

@@ -7,6 +7,7 @@ use stegcluster_api::ident::RecordId;
 use stegcluster_host::clock;
 use stegcluster_imaging::decode::probe;
 use stegcluster_ops::client::{EmbedRequest, RetryError};
+use stegcluster_stego::MethodOptions;
 use stegcluster_stego::Passphrase;
 use stegcluster_types::analysis::StegoQuality;
 use stegcluster_types::{Method, OutputFormat};
@@ -116,11 +117,11 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
     );
     // Only the names in a directory depend on this. The backend reports an invalid cover.
     let info = cover.as_deref().filter(|_| args.out.is_dir()).and_then(|cover| probe(cover).ok());
-    let prefers_jpeg = info.as_ref().is_some_and(stegcluster_stego::defaults_to_jpeg);
-    let encrypted = args.passphrase.is_given();
-    let method =
-        stegcluster_stego::method_for(prefers_jpeg, args.method, args.bits, format, encrypted);
-    let extension = if args.robust || method == Ok(Method::Jpeg) { "jpg" } else { "png" };
+    let EmbedArgs { method, bits, robust, .. } = args;
+    let options =
+        MethodOptions { method, bits, format, robust, encrypted: args.passphrase.is_given() };
+    let extension =
+        if options.method_for(info.as_ref()) == Ok(Method::Jpeg) { "jpg" } else { "png" };
     let targets = targets(&secrets, &args.out, |name| format!("{name}.{extension}"))?;
     if args.id.is_some() && secrets.len() != 1 {
         anyhow::bail!("--id works with one file only, and {} are given", secrets.len());
@@ -168,7 +169,7 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
                 robust: args.robust,
             };
             let embedded = backend.embed(&id, &request)?;
-            let became_png = may_become_png && embedded.method != Method::Jpeg;
+            let became_png = may_become_png && embedded.summary.method != Method::Jpeg;
             let target = if became_png { &target.with_extension("png") } else { target };
             files::write(target, &embedded.image, args.force)?;
             has_result = true;
@@ -225,17 +226,17 @@ fn print_result(
     } else {
         format!(
             "{size} bytes embedded by {} in {} ({} bytes); {}\n",
-            if args.robust { "robust".to_owned() } else { embedded.method.to_string() },
+            if args.robust { "robust".to_owned() } else { embedded.summary.method.to_string() },
             target.escaped(),
             embedded.image.len(),
             embedded.record_note
         )
     };
-    if let (false, Some(quality)) = (args.json, &embedded.quality) {
-        text += &report(quality, embedded.method == Method::Jpeg);
+    if let (false, Some(quality)) = (args.json, &embedded.summary.quality) {
+        text += &report(quality, embedded.summary.method == Method::Jpeg);
     }
     output::print_summary(target, &text);
-    for warning in &embedded.warnings {
+    for warning in &embedded.summary.warnings {
         output::warn(target, warning);
     }
     Ok(())

@@ -128,7 +128,7 @@ pub struct EmbedRequest<'a> {
     /// Whether to keep the cover's metadata, which can reveal its origin. Defaults to true for JPEG
     /// and false for PNG.
     pub keep_metadata: Option<bool>,
-    /// Requests [`EmbedResponse::quality`]. Not supported by [`Client::embed_image`].
+    /// Requests a quality report. Not supported by [`Client::embed_image`].
     pub report: bool,
     /// Makes a small secret survive scaling and recompression. Needs a passphrase.
     pub robust: bool,

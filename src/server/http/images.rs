@@ -182,30 +182,23 @@ pub async fn embed(
         return Ok(vary(image_response(&service, embedded)));
     }
     let Receipt { record, replayed, durability } = embedded.receipt;
-    let StegoImage { file, warnings, cover_info, .. } = embedded.stego;
     let body = EmbedResponse {
         request_id: record.id,
         node: service.deps().node.clone(),
-        method: record.method,
-        robust,
-        cover_info,
-        secret_size_bytes: embedded.secret_bytes,
-        format: Format::for_method(record.method),
-        warnings: warnings.iter().map(ToString::to_string).collect(),
-        payload_size_bytes: file.len() as u64,
+        summary: embedded.outcome.summary(),
         stego_image_b64: None,
         durability,
-        sha256: record.stego_sha256,
         replayed,
-        quality: embedded.quality,
     };
+    let file = embedded.outcome.stego.file;
     let body = service.blocking(move || reply::json_with_base64(&body, "stego_image_b64", &file));
     Ok(vary(reply::json_with_guard(body.await, embedded.memory)))
 }
 
 fn image_response(service: &Service, embedded: EmbedResult) -> Response {
-    let EmbedResult { receipt, stego, secret_bytes, memory, .. } = embedded;
-    let StegoImage { file, warnings, cover_info, .. } = stego;
+    let EmbedResult { receipt, outcome, memory } = embedded;
+    let secret_bytes = outcome.summary().secret_size_bytes;
+    let StegoImage { file, warnings, cover_info, .. } = outcome.stego;
     let media_type = Format::for_method(receipt.record.method).media_type();
     let mut response = reply::bytes(StatusCode::OK, media_type, reply::with_guard(file, memory));
     warning_header(&mut response, &warnings);

@@ -23,6 +23,7 @@ use stegcluster_api::limits::{JOB_TIMEOUT_MAX, JOB_TIMEOUT_MIN, SMALL_JOB_PIXELS
 use stegcluster_host::clock::{self, Instant};
 use stegcluster_host::observe::metrics::Metrics;
 use stegcluster_imaging::cancel::{CancelFlag, Cancelled};
+use stegcluster_imaging::cost::JobCost;
 use tokio::sync::oneshot;
 
 use crate::scheduler::fair_share::{CancelOnDrop, ClientId, RunningJob, ThreadShares, Ticket};
@@ -35,21 +36,10 @@ const REVIEW_INTERVAL: Duration = Duration::from_millis(200);
 /// [`UNIT_NS_INITIAL`], to allow for a slow and busy machine.
 const TIMEOUT_US_PER_UNIT: u64 = 4;
 
-/// The work and the memory that a job needs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct JobCost {
-    /// Estimated CPU time. One unit is the time to decode and compress one pixel.
-    pub work: u64,
-    /// Memory that the job reserves, in bytes. See [`Reservation`].
-    pub bytes: u64,
-}
-
-impl JobCost {
-    /// Returns how long the job may run.
-    fn timeout(self) -> Duration {
-        let working = Duration::from_micros(self.work.saturating_mul(TIMEOUT_US_PER_UNIT));
-        (JOB_TIMEOUT_MIN + working).min(JOB_TIMEOUT_MAX)
-    }
+/// Returns how long a job may run.
+fn job_timeout(cost: JobCost) -> Duration {
+    let working = Duration::from_micros(cost.work.saturating_mul(TIMEOUT_US_PER_UNIT));
+    (JOB_TIMEOUT_MIN + working).min(JOB_TIMEOUT_MAX)
 }
 
 /// Why a job returned no result.
@@ -466,7 +456,7 @@ impl Pool {
         };
         tokio::time::timeout(ticket.timeout, starting).await.map_err(|_| PoolError::TimedOut)?;
         drop(guard);
-        let timeout = cost.timeout();
+        let timeout = job_timeout(cost);
         let reply = tokio::time::timeout(timeout, reply_rx).await;
         // If the pool stops, it drops the queued jobs and their senders.
         reply.map_err(|_| PoolError::TooSlow { timeout })?.unwrap_or(Err(PoolError::Stopped))

@@ -7,10 +7,10 @@ use bytes::Bytes;
 use stegcluster_imaging::cache::Cacheable;
 use stegcluster_imaging::synthetic;
 use stegcluster_stego::StegoError;
+use stegcluster_stego::cost::{self, JobCost};
 use stegcluster_types::Digest;
 
-use super::{Result, Service, ServiceError, cost};
-use crate::scheduler::pool::JobCost;
+use super::{Result, Service, ServiceError};
 
 const DATASET_LEN: usize = 50;
 /// The cost of generating a test image.
@@ -53,12 +53,7 @@ impl Service {
             return Ok((cached.file.clone(), cached.sha256));
         }
         let info = *self.read_header(cover.clone()).await?.info();
-        let doublings = steps.div_ceil(stegcluster_stego::STEPS_PER_DOUBLING);
-        let raster_bytes = info.raster_bytes << doublings;
-        let cost = JobCost {
-            work: info.pixels << doublings,
-            bytes: raster_bytes + cost::encoding_bytes(raster_bytes),
-        };
+        let cost = cost::enlarge(&info, steps);
         let load = move || {
             let file = stegcluster_stego::enlarge(&cover, steps)?;
             Ok::<_, StegoError>(EnlargedCover { sha256: Digest::sha256(&file), file })

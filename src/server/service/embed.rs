@@ -10,14 +10,16 @@ use stegcluster_api::ident::{RecordId, TokenName};
 use stegcluster_api::record::{Durability, Record};
 use stegcluster_cluster::submit::Receipt;
 use stegcluster_host::clock;
-use stegcluster_imaging::decode::{CoverFile, ImageInfo, ProbedFile};
+use stegcluster_imaging::decode::{CoverFile, ProbedFile};
 use stegcluster_imaging::metadata::MetadataPolicy;
-use stegcluster_stego::{Codec, CoverFit, CoverNeeds, EmbedParams, Passphrase, Risk, StegoImage};
-use stegcluster_types::analysis::StegoQuality;
+use stegcluster_stego::{
+    Codec, CoverFit, CoverNeeds, EmbedOutcome, EmbedParams, JobOptions, Passphrase, Risk,
+};
 use stegcluster_types::{Digest, Method, OutputFormat};
 
+use super::response_memory::{response_bytes, with_response};
 use super::seed::{EmbedIdentity, Seed};
-use super::{Permit, Result, Service, ServiceError, WorkKind, cost};
+use super::{Permit, Result, Service, ServiceError, WorkKind};
 use crate::scheduler::pool::Reservation;
 
 /// Maximum file size for the digest cache. A lookup compares whole files, which would block the
@@ -44,7 +46,7 @@ pub struct EmbedRequest {
     pub min_durability: Durability,
     /// Which of the cover's metadata the stego image keeps.
     pub metadata: MetadataPolicy,
-    /// Whether to compute a [`StegoQuality`] report.
+    /// Whether to compute a quality report.
     pub report: bool,
     /// Makes a small secret survive scaling and recompression.
     pub robust: bool,
@@ -60,20 +62,14 @@ pub struct EmbedRequest {
 #[derive(Debug)]
 pub struct EmbedResult {
     pub receipt: Receipt,
-    pub stego: StegoImage,
-    /// The exact size of the secret, which the record lacks.
-    pub secret_bytes: u64,
-    /// Present if a report was requested.
-    pub quality: Option<StegoQuality>,
+    pub outcome: EmbedOutcome,
     /// The memory reserved for the response.
     pub memory: Reservation,
 }
 
 /// The result of the work on the codec thread.
 struct EmbedOutput {
-    stego: StegoImage,
-    stego_sha256: Digest,
-    quality: Option<StegoQuality>,
+    outcome: EmbedOutcome,
     memory: Reservation,
 }
 
@@ -118,14 +114,14 @@ impl Service {
         drop(permit);
         // The exact sizes of the secret and of the image would confirm a guess of the secret.
         let record = Record {
-            method: output.stego.method,
+            method: output.outcome.stego.method,
             secret_bytes: Record::size_class(secret_bytes),
             cover_bytes: input.choice.cover.len() as u64,
             cover_sha256: input.choice.sha256,
-            stego_sha256: output.stego_sha256,
+            stego_sha256: output.outcome.sha256,
             by: identity.by.clone(),
             test_run: identity.test_run.clone(),
-            pdq: output.stego.pdq,
+            pdq: output.outcome.stego.pdq,
             ..Record::blank(identity.id.clone(), self.deps().node.clone(), clock::unix_ms())
         };
         let receipt = self.put(record, min_durability).await?;
@@ -139,12 +135,12 @@ impl Service {
             output = self.repeat_embed(&receipt.record, &input, seeds, output).await?;
         }
         if let Some(risk) = self.cover_risk(&input, &receipt.record).await {
-            output.stego.add_cover_risk(risk);
+            output.outcome.stego.add_cover_risk(risk);
         }
         drop(input);
-        let EmbedOutput { stego, quality, mut memory, .. } = output;
-        memory.shrink(cost::response_bytes(stego.file.len() as u64, as_json));
-        Ok(EmbedResult { receipt, stego, secret_bytes, quality, memory })
+        let EmbedOutput { outcome, mut memory } = output;
+        memory.shrink(response_bytes(outcome.stego.file.len() as u64, as_json));
+        Ok(EmbedResult { receipt, outcome, memory })
     }
 
     /// Returns what this node knows against the cover of `record`: it is public, a stego image, or
@@ -258,44 +254,25 @@ impl Service {
         seed: Seed,
         permit: &mut Permit,
     ) -> Result<EmbedOutput> {
-        let EmbedInput { request, choice, .. } = &**input;
-        let cover = CoverFile::with_digest(&choice.cover, choice.sha256);
+        let EmbedRequest { robust, report, as_json, .. } = input.request;
+        let options = JobOptions { robust, report };
+        let params = input.params(None, &seed);
         let mut probed = None;
-        let encrypted = request.passphrase.is_some();
-        let as_json = request.as_json;
-        let CoverChoice { method, bits, .. } = *choice;
-        let format = request.format;
-        let method_for = |info: &ImageInfo| {
-            let prefers_jpeg = stegcluster_stego::defaults_to_jpeg(info);
-            stegcluster_stego::method_for(prefers_jpeg, method, bits, format, encrypted)
-        };
-        // Cached pixels do not spare the method `jpeg` the decoding of the file. A robust embed uses
-        // no cache.
-        let is_usable = |info: &ImageInfo| {
-            !request.robust && (info.dct_cached || method_for(info) != Ok(Method::Jpeg))
-        };
-        let info = match self.inner.codec.probe_cached(&cover).filter(is_usable) {
+        let info = match self.inner.codec.cached_cover(&params, options) {
             Some(info) => info,
-            None => *probed.insert(self.probe(choice.cover.clone(), permit).await?).info(),
+            None => *probed.insert(self.probe(input.choice.cover.clone(), permit).await?).info(),
         };
-        let secret_bytes = request.secret.len() as u64;
-        let cost = if request.robust {
-            cost::robust_embed(&info, secret_bytes, request.report)
-        } else {
-            let bits = bits.unwrap_or(1);
-            cost::embed(&info, secret_bytes, method_for(&info)?, bits, encrypted, request.report)
-        };
-        let cost = cost::with_response(cost, &info, as_json);
+        let planned = Codec::plan(&params, options, &info)?;
+        let cost = with_response(planned.cost, &info, as_json);
         let codec = Arc::clone(&self.inner.codec);
         let input = Arc::clone(input);
-        let job = move |memory: Reservation| {
-            let EmbedInput { request, choice, body_bytes } = &*input;
-            let mut output =
-                embed_blocking(&codec, request, choice, probed.as_ref(), &seed, memory)?;
+        let job = move |mut memory: Reservation| {
+            let outcome = codec.run(planned, &input.params(probed.as_ref(), &seed))?;
             drop(probed);
-            let response_bytes = cost::response_bytes(output.stego.file.len() as u64, as_json);
-            output.memory.shrink(response_bytes + body_bytes);
-            Ok(output)
+            memory.shrink(
+                response_bytes(outcome.stego.file.len() as u64, as_json) + input.body_bytes,
+            );
+            Ok(EmbedOutput { outcome, memory })
         };
         let output = self.run_job(cost, permit.timeout(), job).await;
         self.update_cache_metrics();
@@ -310,43 +287,28 @@ fn has_same_cover(record: &Record, input: &EmbedInput) -> bool {
 
 /// Returns true if `record` is that of `output`.
 fn describes(record: &Record, input: &EmbedInput, output: &EmbedOutput) -> bool {
-    has_same_cover(record, input) && record.stego_sha256 == output.stego_sha256
+    has_same_cover(record, input) && record.stego_sha256 == output.outcome.sha256
 }
 
-/// Embeds the secret. `probed` is the chosen cover, if its header was read.
-fn embed_blocking(
-    codec: &Codec,
-    request: &EmbedRequest,
-    choice: &CoverChoice,
-    probed: Option<&ProbedFile>,
-    seed: &Seed,
-    memory: Reservation,
-) -> Result<EmbedOutput> {
-    let cover = match probed {
-        Some(file) => file.as_cover(choice.sha256),
-        None => CoverFile::with_digest(&choice.cover, choice.sha256),
-    };
-    let params = EmbedParams {
-        cover,
-        secret: &request.secret,
-        name: request.name.as_deref(),
-        passphrase: request.passphrase.as_ref(),
-        method: choice.method,
-        format: request.format,
-        bits: choice.bits,
-        seed: seed.as_bytes(),
-        metadata: request.metadata,
-        is_common: choice.is_common,
-    };
-    let stego = if request.robust {
-        stegcluster_stego::embed_robust(&params)
-    } else {
-        codec.embed_unpredictably(&params)
-    }?;
-    let stego_sha256 = Digest::sha256(&stego.file);
-    let payload_bits = request.secret.len() as u64 * 8;
-    // Measure the encoded file, so that the report describes exactly what the client receives.
-    let compare = || codec.compare(&cover, &stego.file, payload_bits);
-    let quality = request.report.then(compare).transpose()?;
-    Ok(EmbedOutput { stego, stego_sha256, quality, memory })
+impl EmbedInput {
+    /// Returns the parameters for the codec. `probed` is the chosen cover, if its header was read.
+    fn params<'a>(&'a self, probed: Option<&'a ProbedFile>, seed: &'a Seed) -> EmbedParams<'a> {
+        let Self { request, choice, .. } = self;
+        let cover = match probed {
+            Some(file) => file.as_cover(choice.sha256),
+            None => CoverFile::with_digest(&choice.cover, choice.sha256),
+        };
+        EmbedParams {
+            cover,
+            secret: &request.secret,
+            name: request.name.as_deref(),
+            passphrase: request.passphrase.as_ref(),
+            method: choice.method,
+            format: request.format,
+            bits: choice.bits,
+            seed: seed.as_bytes(),
+            metadata: request.metadata,
+            is_common: choice.is_common,
+        }
+    }
 }

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use stegcluster_stego::analysis::{self, ChangeMap};
-use stegcluster_stego::{ExtractWarning, Passphrase, Secret, StegoError};
+use stegcluster_stego::{ExtractWarning, Passphrase, Secret, StegoError, cost};
 
-use super::{Permit, Result, Service, cost};
+use super::response_memory::response_bytes;
+use super::{Permit, Result, Service};
 use crate::scheduler::pool::Reservation;
 
 /// An extracted secret. Does not implement `Debug`, which would leak it.
@@ -37,8 +38,7 @@ impl Service {
         mut permit: Permit,
     ) -> Result<ExtractResult> {
         let image = self.probe(image, &mut permit).await?;
-        let mut cost = cost::extract(image.info(), passphrase.is_some());
-        cost.work *= passphrase.as_ref().map_or(1, |it| it.readings().count() as u64);
+        let cost = cost::extract(image.info(), passphrase.as_ref());
         let codec = Arc::clone(&self.inner.codec);
         let job = move |mut memory: Reservation| {
             let mut reserve = |bytes| memory.try_grow(bytes);
@@ -48,7 +48,7 @@ impl Service {
             let mime = stegcluster_stego::sniff_mime(&secret);
             drop(image);
             // Keep memory for a JSON response, which holds the secret both raw and in base64.
-            memory.shrink(cost::response_bytes(secret.len() as u64, true));
+            memory.shrink(response_bytes(secret.len() as u64, true));
             Ok(ExtractResult { secret: secret.into(), name, mime, warning, memory })
         };
         self.run_job(cost, permit.timeout(), job).await?
@@ -71,7 +71,7 @@ impl Service {
             None => {
                 let default = self.deps().default_cover.clone();
                 // Opening the image may start a decoder process, so this is a job.
-                let cost = cost::probe(image.bytes());
+                let cost = stegcluster_imaging::cost::probe(image.bytes());
                 let find_steps = move |_| {
                     let shape = image.open()?.upright_shape();
                     Ok::<_, StegoError>((stegcluster_stego::steps_between(&default, shape)?, image))

@@ -18,15 +18,17 @@ use stegcluster_host::clock;
 use stegcluster_imaging::cache::CoverCache;
 use stegcluster_imaging::metadata::MetadataPolicy;
 use stegcluster_types::{Digest, Method, PdqHash, Robustness, RobustnessCheck};
+use stegcluster_watermark::cost::{self, JobCost};
 use stegcluster_watermark::{
     CopyIndex as _, CopyOptions, Embedder, HostImage, MarkedCopy, SuspectImage, WatermarkError,
 };
 
 use super::codecs::WatermarkCodec;
 use super::copies::LedgerCopies;
+use super::response_memory::{response_bytes, with_response};
 use super::upload::InspectedImage;
-use super::{Permit, Result, Service, ServiceError, cost};
-use crate::scheduler::pool::{JobCost, Reservation};
+use super::{Permit, Result, Service, ServiceError};
+use crate::scheduler::pool::Reservation;
 
 /// A request to watermark an image.
 pub struct MarkRequest {
@@ -371,7 +373,7 @@ impl WatermarkInput {
     /// Estimates the copy and its response. `is_cached` is true if the prepared image is cached.
     fn cost(&self, is_cached: bool) -> JobCost {
         let info = self.upload.file.info();
-        cost::with_response(cost::mark(info, &self.copy_options(), is_cached), info, self.as_json)
+        with_response(cost::mark(info, &self.copy_options(), is_cached), info, self.as_json)
     }
 
     /// Describes `copy` for its record, and releases the memory that the response does not need.
@@ -382,7 +384,7 @@ impl WatermarkInput {
         copy: MarkedCopy,
         mut memory: Reservation,
     ) -> WatermarkOutput {
-        memory.shrink(cost::response_bytes(copy.file.len() as u64, self.as_json));
+        memory.shrink(response_bytes(copy.file.len() as u64, self.as_json));
         let mark = Watermark {
             id: self.mark_id,
             recipient: Some(self.recipient),

@@ -8,7 +8,6 @@ pub mod admin;
 mod backup;
 mod codecs;
 mod copies;
-mod cost;
 mod covers;
 mod embed;
 mod erasure;
@@ -19,6 +18,7 @@ mod listing;
 mod mark;
 mod recipients;
 mod records;
+mod response_memory;
 mod seed;
 mod stats;
 mod status;
@@ -60,14 +60,15 @@ use stegcluster_host::observe::metrics::Metrics;
 use stegcluster_host::observe::traffic::TrafficCounters;
 use stegcluster_host::rt::ClientRt;
 use stegcluster_imaging::cache::CoverCache;
-use stegcluster_stego::Codec;
+use stegcluster_imaging::cost::JobCost;
+use stegcluster_stego::{Codec, cost};
 use stegcluster_types::{CapacityResponse, Digest, Method, RobustCapacity};
 
 use self::admin::{AdminHandle, AdminOp, AdminOutcome};
 use self::codecs::WatermarkCodecs;
 use crate::scheduler::admission::{AdmissionController, Requester};
 use crate::scheduler::fair_share::{ClientId, Ticket};
-use crate::scheduler::pool::{JobCost, Pool, PoolError, Reservation};
+use crate::scheduler::pool::{Pool, PoolError, Reservation};
 
 /// Files up to this size are hashed and probed on the async thread, which takes about 20 µs.
 const INLINE_BYTES_MAX: usize = 32 * 1024;

@@ -55,7 +55,7 @@ async fn embed_is_recorded_and_can_be_extracted() {
     with_passphrase.passphrase = Some(Passphrase::new("open".into()).unwrap());
     let embedded = service.embed(with_passphrase, admit(service).await).await.unwrap();
     assert_eq!(embedded.receipt.record.durability, Durability::Quorum);
-    let png = embedded.stego.file.clone();
+    let png = embedded.outcome.stego.file.clone();
     assert_eq!(embedded.receipt.record.stego_sha256, Digest::sha256(&png));
     assert_eq!(fixture.ledger.records(), std::slice::from_ref(&embedded.receipt.record));
 
@@ -82,7 +82,7 @@ async fn reused_or_public_cover_gets_a_warning_but_a_retry_does_not() {
         let passphrase = Some(Passphrase::new("open".into()).unwrap());
         let cover = Some(cover.clone());
         let request = EmbedRequest { cover, passphrase, method: None, ..request(Some(id), b"x") };
-        service.embed(request, admit(service).await).await.unwrap().stego.warnings
+        service.embed(request, admit(service).await).await.unwrap().outcome.stego.warnings
     };
     // A trailing byte makes it another file than the default cover.
     let own = Bytes::from([PHOTO, &[0]].concat());
@@ -112,18 +112,22 @@ async fn robust_embed_is_recorded_as_jpeg_and_a_retry_returns_the_same_image() {
     };
     let first = embed(b"attack at dawn").await.unwrap();
     assert_eq!(first.receipt.record.method, Method::Jpeg);
-    assert_eq!(embed(b"attack at dawn").await.unwrap().stego.file, first.stego.file);
+    assert_eq!(
+        embed(b"attack at dawn").await.unwrap().outcome.stego.file,
+        first.outcome.stego.file
+    );
     assert!(matches!(
         embed(b"attack at dusk").await,
         Err(ServiceError::IdempotencyConflict { .. })
     ));
     // An ordinary embed does not look for a robust secret, but the ledger knows the file.
-    let cover = Some(first.stego.file.clone());
+    let cover = Some(first.outcome.stego.file.clone());
     let again =
         EmbedRequest { cover, method: None, passphrase: passphrase(), ..request(None, b"x") };
-    let warnings = service.embed(again, admit(service).await).await.unwrap().stego.warnings;
+    let warnings = service.embed(again, admit(service).await).await.unwrap().outcome.stego.warnings;
     assert!(warnings.contains(&EmbedWarning::Risk(Risk::OverwrittenSecret)), "{warnings:?}");
-    let extracted = service.extract(first.stego.file, passphrase(), admit(service).await).await;
+    let extracted =
+        service.extract(first.outcome.stego.file, passphrase(), admit(service).await).await;
     assert_eq!(extracted.unwrap().secret, "attack at dawn");
 }
 
@@ -135,14 +139,14 @@ async fn report_is_returned_only_on_request() {
         let request = EmbedRequest { report, ..request(None, b"attack at dawn") };
         service.embed(request, admit(service).await).await
     };
-    assert_eq!(embed(false).await.unwrap().quality, None);
+    assert_eq!(embed(false).await.unwrap().outcome.quality, None);
     let embedded = embed(true).await.unwrap();
-    let quality = embedded.quality.unwrap();
+    let quality = embedded.outcome.quality.unwrap();
     // 16 bytes of header, 14 of secret and 16 of padding are 368 bits. About half of the samples
     // already have the right bit.
     assert!((120..250).contains(&quality.changed_samples), "{quality:?}");
     assert!(quality.psnr_db.unwrap() > 78.0, "{quality:?}");
-    let pixels = embedded.stego.cover_info.width * embedded.stego.cover_info.height;
+    let pixels = embedded.outcome.stego.cover_info.width * embedded.outcome.stego.cover_info.height;
     assert_eq!(quality.bits_per_pixel, 14.0 * 8.0 / f64::from(pixels));
 }
 
@@ -156,8 +160,8 @@ async fn the_same_id_gives_one_record_and_the_same_image() {
     let again = embed(b"secret").await.unwrap();
     assert_eq!((first.receipt.replayed, again.receipt.replayed), (false, true));
     assert_eq!(
-        (&first.stego.file, &first.receipt.record),
-        (&again.stego.file, &again.receipt.record)
+        (&first.outcome.stego.file, &first.receipt.record),
+        (&again.outcome.stego.file, &again.receipt.record)
     );
     // The second embed found the cover and its compressed rows in the cache.
     let lookups = &service.deps().metrics.cover_lookups_total;
@@ -271,7 +275,7 @@ async fn large_secret_enlarges_only_the_default_cover() {
     let mut large = request(None, b"");
     (large.secret, large.bits, large.method) = (secret.clone().into(), None, None);
     let embedded = service.embed(large, admit(service).await).await.unwrap();
-    let (image, permit) = (embedded.stego.file, admit(service).await);
+    let (image, permit) = (embedded.outcome.stego.file, admit(service).await);
     let changes = service.compare(None, image.clone(), permit).await.unwrap().0;
     assert!(changes.is_some(), "the enlarged cover is found again");
     let extracted = service.extract(image, None, admit(service).await).await.unwrap();

@@ -17,12 +17,12 @@ use stegcluster_report::{Report, summary};
 use stegcluster_types::Digest;
 use stegcluster_watermark::{
     CopyIndex as _, Effort, Findings, Geometry, LocatedImage, Original, Outcome, Query, Stray,
-    SuspectImage,
+    SuspectImage, cost,
 };
 
 use super::copies::{FAMILY_MAX, LedgerCopies};
 use super::upload::InspectedImage;
-use super::{Permit, Result, Service, ServiceError, cost};
+use super::{Permit, Result, Service, ServiceError};
 use crate::scheduler::pool::Reservation;
 
 /// The most similar images that a response lists.
@@ -102,7 +102,7 @@ impl Service {
             memory.shrink(page.capacity() as u64);
             (page, memory)
         };
-        self.run_job(cost::report(&infos), permit.timeout(), write).await
+        self.run_job(stegcluster_imaging::cost::previews(&infos), permit.timeout(), write).await
     }
 
     async fn trace_under(

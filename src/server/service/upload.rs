@@ -1,11 +1,11 @@
 //! Reads the header of an uploaded image, once for each request. Begin with [`Service::inspect`].
 
 use bytes::Bytes;
+use stegcluster_imaging::cost;
 use stegcluster_imaging::decode::{self, ProbedFile};
 use stegcluster_types::Digest;
 
-use super::{Permit, Result, Service, cost};
-use crate::scheduler::pool::JobCost;
+use super::{Permit, Result, Service};
 
 /// A larger file may have a header that takes over 0.1 s, so a codec thread reads it.
 const QUICK_FILE_BYTES_MAX: usize = 1 << 20;
@@ -42,12 +42,12 @@ impl Service {
     pub(super) async fn read_header(&self, image: Bytes) -> Result<ProbedFile> {
         let file_bytes = image.len();
         let child_bytes = decode::probe_bytes(&image);
+        let cost = cost::probe(&image);
         let probe = move || ProbedFile::new(image);
         if child_bytes.is_none() && file_bytes <= QUICK_FILE_BYTES_MAX {
             return Ok(self.offload_if_large(file_bytes, probe).await?);
         }
         // A child process counts against the memory limit.
-        let cost = JobCost { bytes: child_bytes.unwrap_or(0), work: cost::PROBE_WORK };
         Ok(self.run_job(cost, self.deps().queue_timeout, move |_| probe()).await??)
     }
 }

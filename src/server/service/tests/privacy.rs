@@ -83,7 +83,7 @@ async fn right_guess_does_not_reproduce_a_record_with_any_method() {
             let record = embedded.receipt.record;
             assert_ne!(record.stego_sha256, Digest::sha256(&public_image(&request())), "{method}");
             assert_eq!((record.secret_bytes, record.stego_bytes), (1024, 0));
-            let extracted = codec.extract(&embedded.stego.file, passphrase().as_ref());
+            let extracted = codec.extract(&embedded.outcome.stego.file, passphrase().as_ref());
             assert_eq!(extracted.unwrap().bytes, SECRET);
         }
     }
@@ -106,7 +106,7 @@ async fn image_depends_on_key_token_and_test_run_even_in_a_full_cover() {
             (&ours, EmbedRequest { test_run: "run".parse().ok(), ..request() }),
             (&other, request()),
         ] {
-            let image = embed(service, request).await.unwrap().stego.file;
+            let image = embed(service, request).await.unwrap().outcome.stego.file;
             assert!(!images.contains(&image), "{bytes} bytes, image {}", images.len());
             assert!(Codec::new(CoverCache::new(0)).extract(&image, None).unwrap().bytes == secret);
             images.push(image);
@@ -123,12 +123,12 @@ async fn retry_gives_the_same_image_after_key_rotations() {
     };
     let mut images = Vec::new();
     for number in 0..3 {
-        images.push(embed(&service, numbered(number)).await.unwrap().stego.file);
+        images.push(embed(&service, numbered(number)).await.unwrap().outcome.stego.file);
         service.rotate_key(None).await.unwrap();
     }
     for (number, image) in images.iter().enumerate() {
         let again = embed(&service, numbered(number)).await.unwrap();
-        assert!(again.receipt.replayed && again.stego.file == image, "{number}");
+        assert!(again.receipt.replayed && again.outcome.stego.file == image, "{number}");
         let other = EmbedRequest { secret: Bytes::from_static(b"4712"), ..numbered(number) };
         let rejected = embed(&service, other).await;
         assert!(matches!(rejected, Err(ServiceError::IdempotencyConflict { .. })));
@@ -150,7 +150,7 @@ async fn retry_gives_the_same_image_while_the_secret_is_replaced() {
     let first = embed(&ahead.service, request(Method::Lsb)).await.unwrap();
     behind.service.propose(vec![Command::Put { record: first.receipt.record }]).await.unwrap();
     let again = embed(&behind.service, request(Method::Lsb)).await.unwrap();
-    assert!(again.receipt.replayed && again.stego.file == first.stego.file);
+    assert!(again.receipt.replayed && again.outcome.stego.file == first.outcome.stego.file);
 }
 
 #[tokio::test]
@@ -175,7 +175,7 @@ async fn retry_of_a_record_with_a_public_seed_is_a_conflict() {
 async fn extracted_name_has_no_invisible_characters() {
     let service = TestService::new().service;
     let request = EmbedRequest { name: Some("a\u{202e}fdp.exe".into()), ..request(Method::Lsb) };
-    let image = embed(&service, request).await.unwrap().stego.file;
+    let image = embed(&service, request).await.unwrap().outcome.stego.file;
     let permit = service.admit(WorkKind::Codec, 0).await.unwrap();
     assert_eq!(service.extract(image, None, permit).await.unwrap().name.unwrap(), "afdp.exe");
 }

@@ -1,5 +1,5 @@
-//! Estimates the memory and CPU work of a job before it starts. The estimates use only image
-//! headers, and assume worst-case content.
+//! Estimates the memory and the work of this crate's jobs. Change an estimate together with the buffers
+//! that it counts. [`Codec::plan`](crate::Codec::plan) chooses the estimate for an embed.
 //!
 //! Measured peak memory for 3000x2000 RGB images, in bytes per pixel:
 //! - Embed into a PNG: 9 (`lsb`), 11 (`spread`), 20 (`adaptive`). A report adds 3.6, and a cover of
@@ -9,53 +9,31 @@
 //!
 //! Unlike the estimates, these peaks include freed pages that the allocator retains.
 
-use stegcluster_api::recipients::LIST_BYTES_MAX;
-use stegcluster_imaging::decode::{self, ImageInfo};
-use stegcluster_stego::limits::{ROBUST_KEY_BYTES, ROBUST_SIDE_PIXELS_MIN};
+use stegcluster_imaging::cost::BASE_WORK;
+pub use stegcluster_imaging::cost::JobCost;
+use stegcluster_imaging::decode::ImageInfo;
+use stegcluster_imaging::png::encoding_bytes;
 use stegcluster_types::Method;
-use stegcluster_watermark::CopyOptions;
 
-use crate::scheduler::pool::JobCost;
+use crate::enlarge::STEPS_PER_DOUBLING;
+use crate::limits::{ROBUST_KEY_BYTES, ROBUST_SIDE_PIXELS_MIN};
+use crate::payload::keys::{KEY_DERIVATION_BYTES, Passphrase};
 
-/// Fixed overhead of every job: digests, keys and the ledger record.
-const BASE_WORK: u64 = 20_000;
-/// Memory and work for watermark detection, excluding the image's decoding.
-const SEARCH_BYTES: u64 = 88 << 20;
-const SEARCH_PIXELS: u64 = 10_000_000;
-/// The most pixels that are kept of one original.
-const ORIGINAL_PIXELS_MAX: u64 = 1750 * 1750;
-/// Memory for the reduced chroma of one image.
-const CHROMA_BYTES: u64 = 1 << 20;
-/// Memory for one image in a report: its JPEG, and that in base64 in a growing page.
-const PREVIEW_BYTES_MAX: u64 = 8 << 20;
-/// Memory for calibrating a watermark, which uses at most 1800x1800 pixels.
-const PLANNING_BYTES_MAX: u64 = 17 * 1800 * 1800;
-/// Memory and work for checking a watermark, which uses at most 1024x1024 pixels. A page takes the
-/// most, because it is also read with its original.
-const CHECK_BYTES_PER_PIXEL: u64 = 36;
-const CHECK_BYTES_MAX: u64 = CHECK_BYTES_PER_PIXEL << 20;
-const CHECK_PIXELS: u64 = 2_000_000;
+/// The size of one DCT coefficient.
+const COEFFICIENT_BYTES: u64 = size_of::<i16>() as u64;
 /// Memory and work for a robust secret apart from its image, which is reduced to 1080x1080 at most.
 const ROBUST_BYTES: u64 = 28 << 20;
 const ROBUST_PIXELS: u64 = 10_000_000;
 /// Memory for the check with real encoders, which use at most 1600x1600 pixels.
 const ROBUST_CHECK_BYTES_MAX: u64 = 20 << 20;
-
 /// The work for each pixel of an embed, in sixteenths of a `JobCost::work` unit.
 const DECODING_WORK: u64 = 16;
 const REPORTING_WORK: u64 = 128;
 /// Memory for the pixels and blocks that decide a cover's safe size.
 const SAFETY_SAMPLE_BYTES: u64 = 4 << 20;
-/// The work of reading a header on a codec thread.
-pub(super) const PROBE_WORK: u64 = 100_000;
-
-/// Estimates the cost of reading the header of `file`.
-pub(super) fn probe(file: &[u8]) -> JobCost {
-    JobCost { bytes: decode::probe_bytes(file).unwrap_or(0), work: PROBE_WORK }
-}
 
 /// Estimates an embed of `secret_bytes` by `method`, which uses `bits` low bits of each sample.
-pub(super) fn embed(
+pub(crate) fn embed(
     cover: &ImageInfo,
     secret_bytes: u64,
     method: Method,
@@ -169,7 +147,7 @@ fn block_pixels(image: &ImageInfo) -> u64 {
 }
 
 /// Estimates the cost of computing the safe sizes.
-pub(super) fn capacity(image: &ImageInfo) -> JobCost {
+pub fn capacity(image: &ImageInfo) -> JobCost {
     if image.is_jpeg {
         return JobCost { bytes: image.decoding_bytes, work: BASE_WORK + image.pixels / 2 };
     }
@@ -179,14 +157,17 @@ pub(super) fn capacity(image: &ImageInfo) -> JobCost {
 }
 
 /// Estimates a robust embed. The job has phases, and needs the memory of the largest.
-pub(super) fn robust_embed(cover: &ImageInfo, secret_bytes: u64, report: bool) -> JobCost {
+pub(crate) fn robust_embed(cover: &ImageInfo, secret_bytes: u64, report: bool) -> JobCost {
     let pixels = block_pixels(cover);
     // A lossless cover gets no chroma subsampling. Even a JPEG may be compressed again.
-    let converted = pixels * if cover.is_lossy { 13 } else { 25 } / 4;
+    let luma_coefficients = COEFFICIENT_BYTES * pixels;
+    let chroma_coefficients = 2 * luma_coefficients / if cover.is_lossy { 4 } else { 1 };
+    let block_tables = pixels / 4;
+    let converted = luma_coefficients + chroma_coefficients + block_tables;
     let coefficients = converted.max(cover.coefficient_bytes.unwrap_or(0));
     // Writing copies the luma coefficients, and enlarges the change to the image's width.
     let enlarged = 4 * pixels.min(1080 * u64::from(cover.width.max(cover.height)));
-    let writing = coefficients + 2 * pixels + enlarged;
+    let writing = coefficients + luma_coefficients + enlarged;
     let compressing = cover.carriers + 5 * pixels;
     // The result is decoded for its check.
     let checking = if cover.is_jpeg { cover.decoding_bytes } else { coefficients } + pixels;
@@ -204,14 +185,21 @@ pub(super) fn robust_embed(cover: &ImageInfo, secret_bytes: u64, report: bool) -
 
 /// Estimates the test of a cover for a robust secret. Text takes several times as long as this, but
 /// a header does not reveal it.
-pub(super) fn robust_capacity(cover: &ImageInfo) -> JobCost {
+pub fn robust_capacity(cover: &ImageInfo) -> JobCost {
     let embed = robust_embed(cover, 0, false);
     JobCost { work: embed.work + 2 * ROBUST_PIXELS, ..embed }
 }
 
-/// Estimates an extraction that reads the whole image. With a passphrase, it may end with the search
+/// Estimates an extraction, which reads the whole image once for each reading of the `passphrase`.
+pub fn extract(image: &ImageInfo, passphrase: Option<&Passphrase>) -> JobCost {
+    let readings = passphrase.map_or(1, |it| it.readings().count() as u64);
+    let cost = reading(image, passphrase.is_some());
+    JobCost { work: readings * cost.work, ..cost }
+}
+
+/// Estimates one attempt at an extraction. With a passphrase, it may end with the search
 /// for a robust secret. That is rare, so it counts for the memory, but not for the work.
-pub(super) fn extract(image: &ImageInfo, encrypted: bool) -> JobCost {
+fn reading(image: &ImageInfo, encrypted: bool) -> JobCost {
     let reading = match image.coefficient_bytes {
         // The coefficients are freed before the pixels are decoded and copied for a robust secret.
         Some(coefficients) => {
@@ -230,136 +218,25 @@ pub(super) fn extract(image: &ImageInfo, encrypted: bool) -> JobCost {
     JobCost { bytes: bytes.max(robust_bytes), work: BASE_WORK + image.pixels }
 }
 
-/// What watermarking needs for one kind of image.
-struct MarkPhases {
-    /// Memory for the prepared image, which all phases after decoding hold.
-    host_bytes: u64,
-    decoding_bytes: u64,
-    /// Memory for encoding, decoding and checking one copy.
-    copying_bytes: u64,
-    work_per_pixel: u64,
-}
-
-/// Estimates the cost of watermarking, with the check of the copy. `is_cached` is true if the
-/// prepared image is cached. The job has phases, and needs the memory of the largest.
-pub(super) fn mark(image: &ImageInfo, options: &CopyOptions, is_cached: bool) -> JobCost {
-    let pixels = image.pixels;
-    let raster = image.raster_bytes;
-    let file = image.file_bytes;
-    // The two layers and the mask are interpolated to the image's width, for either orientation.
-    let rows = 4700 * u64::from(image.width.max(image.height));
-    let planning = 2 * pixels + (2 * pixels).max(PLANNING_BYTES_MAX.min(17 * pixels));
-    let checking = CHECK_BYTES_MAX.min(CHECK_BYTES_PER_PIXEL * pixels);
-    let phases = match image.coefficient_bytes {
-        // The copy's luma coefficients are freed before its samples are checked.
-        Some(coefficients) if options.keeps_jpeg() => MarkPhases {
-            host_bytes: coefficients + file,
-            decoding_bytes: coefficients + 4 * file,
-            copying_bytes: 2 * file + pixels + checking.max(2 * pixels),
-            work_per_pixel: 1,
-        },
-        _ => MarkPhases {
-            host_bytes: raster + file,
-            decoding_bytes: image.decoding_bytes.max(2 * raster),
-            copying_bytes: raster + encoding_bytes(raster).max(10 * pixels) + checking,
-            work_per_pixel: 4,
-        },
-    };
-    // The mask of a graphic has 2 bytes per pixel.
-    let copying = phases.copying_bytes + 2 * pixels;
-    let bytes = if is_cached {
-        copying
-    } else {
-        phases.decoding_bytes.max(phases.host_bytes + planning.max(copying))
-    };
-    let preparing_work = if is_cached { 0 } else { 2 * pixels + CHECK_PIXELS };
-    let work = BASE_WORK + pixels * phases.work_per_pixel + preparing_work;
-    JobCost { bytes: bytes + rows + image.metadata_bytes, work }
-}
-
-/// Estimates a trace with `keys` keys. The images are downscaled first, so most of the work is
-/// independent of their size. The `originals` are decoded one by one, before the image.
-pub(super) fn trace(image: &ImageInfo, originals: &[ImageInfo], keys: u64) -> JobCost {
-    let decoding = |image: &ImageInfo| {
-        let luma = 3 * image.pixels + 3 * image.file_bytes + 256 * u64::from(image.width);
-        match image.coefficient_bytes {
-            Some(_) if originals.is_empty() => luma,
-            // `luma` already has the luma's own coefficients.
-            Some(coefficients) => {
-                luma + coefficients.saturating_sub(2 * image.pixels) + CHROMA_BYTES
-            }
-            None => image.decoding_bytes.max(image.raster_bytes + image.pixels) + CHROMA_BYTES,
-        }
-    };
-    // A transparent original is kept on two backgrounds.
-    let layers = |it: &ImageInfo| if it.is_jpeg { 1 } else { 2 };
-    let kept = |it: &ImageInfo| it.pixels.min(ORIGINAL_PIXELS_MAX) * layers(it) + CHROMA_BYTES;
-    let phases = originals.iter().map(|original| decoding(original) + 4 * ORIGINAL_PIXELS_MAX);
-    let bytes = phases.fold(decoding(image).max(2 * image.pixels + SEARCH_BYTES), u64::max);
-    let searches = keys + originals.len() as u64;
-    let original_pixels: u64 = originals.iter().map(|it| it.pixels).sum();
-    JobCost {
-        bytes: bytes + originals.iter().map(kept).sum::<u64>(),
-        work: BASE_WORK + image.pixels + original_pixels + SEARCH_PIXELS * searches,
-    }
-}
-
-/// Estimates the page of a report, which decodes `images` one by one, and keeps a preview of each.
-pub(super) fn report(images: &[ImageInfo]) -> JobCost {
-    // A preview is made from an upright, opaque copy in 8-bit RGB.
-    let previewing = |it: &ImageInfo| it.decoding_bytes.max(2 * it.raster_bytes + 3 * it.pixels);
-    let kept = PREVIEW_BYTES_MAX * (images.len() as u64 + 1);
-    JobCost {
-        bytes: images.iter().map(previewing).max().unwrap_or(0) + kept,
-        work: BASE_WORK + 2 * images.iter().map(|it| it.pixels).sum::<u64>(),
-    }
-}
-
-/// Estimates the parsing of a list of recipients.
-pub(super) fn recipients(list_bytes: usize) -> JobCost {
-    /// A line of two bytes becomes an entry with a string of its own, in vectors that double.
-    const BYTES_PER_BYTE: u64 = 96;
-    let bytes = list_bytes.min(LIST_BYTES_MAX) as u64;
-    JobCost { bytes: BYTES_PER_BYTE * bytes, work: BASE_WORK + 16 * bytes }
-}
-
-/// Estimates one job that first does `search`, from [`trace`], and then `copy`, from [`mark`]. The
-/// decoded image stays in memory during the search.
-pub(super) fn search_and_copy(image: &ImageInfo, search: JobCost, copy: JobCost) -> JobCost {
-    let searching = image.raster_bytes + 2 * image.pixels + SEARCH_BYTES;
-    JobCost { bytes: searching.max(search.bytes).max(copy.bytes), work: search.work + copy.work }
-}
-
 /// Estimates a comparison of two images: both are decoded, and the map of changes has one byte
 /// per pixel.
-pub(super) fn compare(cover: &ImageInfo, image: &ImageInfo) -> JobCost {
+pub fn compare(cover: &ImageInfo, image: &ImageInfo) -> JobCost {
     let pixels = cover.pixels + image.pixels;
     let map_bytes = image.pixels + encoding_bytes(image.pixels);
     let bytes = cover.decoding_bytes + image.decoding_bytes + map_bytes;
     JobCost { bytes, work: BASE_WORK + pixels }
 }
 
-/// Returns the memory for key derivation (Argon2id uses 19 MiB).
+/// Estimates [`enlarge`](crate::enlarge()) with these `steps`.
+pub fn enlarge(cover: &ImageInfo, steps: u32) -> JobCost {
+    let doublings = steps.div_ceil(STEPS_PER_DOUBLING);
+    let raster_bytes = cover.raster_bytes << doublings;
+    JobCost { work: cover.pixels << doublings, bytes: raster_bytes + encoding_bytes(raster_bytes) }
+}
+
+/// Returns the memory for key derivation.
 fn key_bytes(encrypted: bool) -> u64 {
-    if encrypted { 20 << 20 } else { 0 }
-}
-
-/// Returns the memory for encoding a PNG, excluding its raster. For incompressible data, the `png`
-/// crate buffers both a deflate stream (up to 12 bits per byte) and an uncompressed fallback.
-pub(super) fn encoding_bytes(raster_bytes: u64) -> u64 {
-    raster_bytes * 5 / 2
-}
-
-/// Returns the memory for a response with a file of `file_bytes`. A JSON response also holds the
-/// file as base64 while it is written.
-pub(super) fn response_bytes(file_bytes: u64, as_json: bool) -> u64 {
-    if as_json { file_bytes + file_bytes / 3 * 4 + 4096 } else { file_bytes }
-}
-
-/// Raises `cost.bytes` to at least the memory that the response needs. Assumes an output file as
-/// large as the raster.
-pub(super) fn with_response(cost: JobCost, cover: &ImageInfo, as_json: bool) -> JobCost {
-    JobCost { bytes: cost.bytes.max(response_bytes(cover.raster_bytes, as_json)), ..cost }
+    if encrypted { KEY_DERIVATION_BYTES } else { 0 }
 }
 
 #[cfg(test)]
@@ -404,28 +281,16 @@ mod tests {
         for cover in [png, jpeg] {
             assert!(embed(&cover, 200_000, Method::Jpeg, 1, true, false).bytes < JOB_BYTES_MAX);
         }
-        assert!(extract(&jpeg, true).bytes < JOB_BYTES_MAX);
-        let full_chroma = ImageInfo { coefficient_bytes: Some(png.pixels * 25 / 4), ..jpeg };
-        assert!(mark(&full_chroma, &CopyOptions::default(), false).bytes < JOB_BYTES_MAX);
-        assert!(trace(&full_chroma, &[full_chroma], 1).bytes < JOB_BYTES_MAX);
-    }
-
-    #[test]
-    fn search_and_copy_in_one_job_also_holds_the_raster() {
-        let image = photo(false);
-        let search = trace(&image, &[], 1);
-        let copy = mark(&image, &CopyOptions::default(), false);
-        let both = search_and_copy(&image, search, copy);
-        assert!(both.bytes >= search.bytes + image.raster_bytes && both.bytes >= copy.bytes);
+        assert!(reading(&jpeg, true).bytes < JOB_BYTES_MAX);
     }
 
     #[test]
     fn robust_estimates_include_the_key() {
         let small = ImageInfo::new(&Shape::grey(200, 200), true);
-        assert!(extract(&small, true).bytes > ROBUST_KEY_BYTES);
+        assert!(reading(&small, true).bytes > ROBUST_KEY_BYTES);
         // The smallest node has 64 MiB for its requests.
-        assert!(extract(&photo(false), true).bytes < 60 << 20);
-        assert!(extract(&small, false).bytes < 1 << 20);
+        assert!(reading(&photo(false), true).bytes < 60 << 20);
+        assert!(reading(&small, false).bytes < 1 << 20);
         assert!(robust_embed(&small, 10, false).bytes > ROBUST_KEY_BYTES);
     }
 
@@ -441,7 +306,7 @@ mod tests {
             decoding_bytes: 120_000_000,
             ..ImageInfo::new(&shape, true)
         };
-        for cost in [robust_embed(&camera, 4096, false), extract(&camera, true)] {
+        for cost in [robust_embed(&camera, 4096, false), reading(&camera, true)] {
             assert!(cost.bytes + camera.file_bytes < 192 << 20, "{cost:?}");
         }
     }
@@ -455,6 +320,6 @@ mod tests {
             let estimate = embed(&huge, 64 << 20, method, 4, true, true);
             assert!(estimate.bytes < 1 << 36, "{estimate:?}");
         }
-        assert!(extract(&huge, true).bytes < 1 << 35);
+        assert!(reading(&huge, true).bytes < 1 << 35);
     }
 }

@@ -1,0 +1,153 @@
+//! An embed as one job: its method, its cost, its stego image and its report. Begin with [`Codec::plan`].
+
+use stegcluster_imaging::decode::ImageInfo;
+use stegcluster_types::analysis::StegoQuality;
+use stegcluster_types::{Digest, EmbedSummary, Format, Method, OutputFormat};
+
+use crate::cost::{self, JobCost};
+use crate::error::Result;
+use crate::{Codec, EmbedParams, StegoImage, defaults_to_jpeg, embed, embed_robust, method_for};
+
+/// The options of an embed that decide its method.
+#[derive(Debug, Clone, Copy)]
+pub struct MethodOptions {
+    /// See [`EmbedParams::method`].
+    pub method: Option<Method>,
+    /// See [`EmbedParams::bits`].
+    pub bits: Option<u8>,
+    /// See [`EmbedParams::format`].
+    pub format: OutputFormat,
+    /// True if there is a passphrase.
+    pub encrypted: bool,
+    /// True for [`embed_robust`].
+    pub robust: bool,
+}
+
+impl MethodOptions {
+    /// Returns the method for `cover`. `None` stands for a lossless cover. Without a passphrase, `jpeg`
+    /// may later fall back to a PNG: see [`EmbedWarning`](crate::EmbedWarning).
+    ///
+    /// # Errors
+    /// The method conflicts with the format.
+    pub fn method_for(&self, cover: Option<&ImageInfo>) -> Result<Method> {
+        if self.robust {
+            return Ok(Method::Jpeg);
+        }
+        let prefers_jpeg = cover.is_some_and(defaults_to_jpeg);
+        method_for(prefers_jpeg, self.method, self.bits, self.format, self.encrypted)
+    }
+}
+
+/// What a job does besides an ordinary embed.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct JobOptions {
+    /// True for [`embed_robust`].
+    pub robust: bool,
+    /// True if the job also measures its stego image.
+    pub report: bool,
+}
+
+impl JobOptions {
+    fn method_for(self, params: &EmbedParams<'_>, cover: &ImageInfo) -> Result<Method> {
+        let EmbedParams { method, bits, format, .. } = *params;
+        let encrypted = params.passphrase.is_some();
+        MethodOptions { method, bits, format, encrypted, robust: self.robust }
+            .method_for(Some(cover))
+    }
+}
+
+/// An embed whose method and cost are known. It borrows nothing, so it can wait in a queue.
+#[derive(Debug, Clone, Copy)]
+pub struct EmbedJob {
+    method: Method,
+    options: JobOptions,
+    /// What [`Codec::run`] needs.
+    pub cost: JobCost,
+}
+
+/// The result of an [`EmbedJob`].
+#[derive(Debug, Clone)]
+pub struct EmbedOutcome {
+    /// The stego image, and its warnings.
+    pub stego: StegoImage,
+    /// The digest of the stego image.
+    pub sha256: Digest,
+    /// Present if [`JobOptions::report`] was set.
+    pub quality: Option<StegoQuality>,
+    is_robust: bool,
+    secret_bytes: u64,
+}
+
+impl EmbedOutcome {
+    /// Describes the stego image for a client.
+    pub fn summary(&self) -> EmbedSummary {
+        let stego = &self.stego;
+        EmbedSummary {
+            method: stego.method,
+            robust: self.is_robust,
+            cover_info: stego.cover_info,
+            secret_size_bytes: self.secret_bytes,
+            format: Format::for_method(stego.method),
+            warnings: stego.warnings.iter().map(ToString::to_string).collect(),
+            payload_size_bytes: stego.file.len() as u64,
+            sha256: self.sha256,
+            quality: self.quality.clone(),
+        }
+    }
+}
+
+impl Codec {
+    /// Describes the cover for [`Self::plan`], if the cache has what this embed needs of it. Otherwise
+    /// the caller must read the cover's header.
+    pub fn cached_cover(&self, params: &EmbedParams<'_>, options: JobOptions) -> Option<ImageInfo> {
+        let cover = self.probe_cached(&params.cover)?;
+        // Cached pixels do not spare the method `jpeg` the decoding of the file. A robust embed uses
+        // no cache.
+        let is_jpeg = options.method_for(params, &cover) == Ok(Method::Jpeg);
+        if options.robust || is_jpeg && !cover.dct_cached { None } else { Some(cover) }
+    }
+
+    /// Chooses the method of an embed, and estimates its cost. `cover` describes `params.cover`.
+    ///
+    /// # Errors
+    /// The method conflicts with the format.
+    pub fn plan(
+        params: &EmbedParams<'_>,
+        options: JobOptions,
+        cover: &ImageInfo,
+    ) -> Result<EmbedJob> {
+        let method = options.method_for(params, cover)?;
+        let secret_bytes = params.secret.len() as u64;
+        let cost = if options.robust {
+            cost::robust_embed(cover, secret_bytes, options.report)
+        } else {
+            let encrypted = params.passphrase.is_some();
+            let bits = params.bits.unwrap_or(1);
+            cost::embed(cover, secret_bytes, method, bits, encrypted, options.report)
+        };
+        Ok(EmbedJob { method, options, cost })
+    }
+
+    /// Runs `job`, which was planned for these `params`.
+    ///
+    /// Unlike that of [`Self::embed`], the result depends on `params.seed` with every method: `lsb`
+    /// without a passphrase also writes 128 bits of padding. If the seed is secret, the result's hash
+    /// then confirms no guess about the other parameters.
+    ///
+    /// # Errors
+    /// See [`Self::embed`] and [`embed_robust`].
+    pub fn run(&self, job: EmbedJob, params: &EmbedParams<'_>) -> Result<EmbedOutcome> {
+        let stego = if job.options.robust {
+            embed_robust(params)?
+        } else {
+            self.embed_by(job.method, params, Some(&embed::padding(params.seed)))?
+                .with_position_warning(params.metadata)
+        };
+        let secret_bytes = params.secret.len() as u64;
+        // Measure the encoded file, so that the report describes exactly what the client receives.
+        let compare = || self.compare(&params.cover, &stego.file, 8 * secret_bytes);
+        let quality = job.options.report.then(compare).transpose()?;
+        let sha256 = Digest::sha256(&stego.file);
+        Ok(EmbedOutcome { stego, sha256, quality, is_robust: job.options.robust, secret_bytes })
+    }
+}

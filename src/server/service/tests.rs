@@ -1,5 +1,6 @@
 //! Tests of the use cases with a ledger in memory.
 
+mod jobs;
 mod privacy;
 
 use std::sync::atomic::Ordering;

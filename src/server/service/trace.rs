@@ -453,6 +453,16 @@ fn unproved(
             let message = "a fingerprint is so faint that somebody may have transferred it";
             Some((LeadKind::Unconfirmed, message.to_owned()))
         }
+        Outcome::UnmarkedDetail => {
+            let message = "a fingerprint is only in the coarse structure, and the fine detail has none; \
+                           somebody may have added a published thumbnail of that copy to the original";
+            Some((LeadKind::Unconfirmed, message.to_owned()))
+        }
+        Outcome::ForeignDetail => {
+            let message = "a fingerprint is in the coarse structure, but the fine detail comes from \
+                           another copy; somebody may have added a published thumbnail to that other copy";
+            Some((LeadKind::Unconfirmed, message.to_owned()))
+        }
         Outcome::Named { .. } | Outcome::Absent => None,
     }
 }

@@ -17,9 +17,7 @@ use crate::mark::graphic::{self, GraphicMask, GraphicStrength, Textured, is_grap
 use crate::mark::hidden::SHOWN_ALPHA_MIN;
 use crate::signal::demodulate::Aligner;
 use crate::signal::ecc::{PolarCode, correlation};
-use crate::signal::fingerprint::{
-    Band, Evidence, Fingerprints, LOW_CHIP_FACTOR, LOW_POWER_SHARE, POWER_SHARE,
-};
+use crate::signal::fingerprint::{Band, Evidence, Fingerprints, LOW_POWER_SHARE, POWER_SHARE};
 use crate::signal::fold::{FoldedSpectrum, prefilter};
 use crate::signal::frame::{Frame, SHORT_SIDE_MIN};
 use crate::signal::key::Key;
@@ -205,11 +203,11 @@ impl Embedder {
         let tile = self.pattern.tile(Some(&self.code.encode(id)));
         let tile = plan.lay_over(tile, |axis| LerpTaps::repeated(TILE, frame.pixels[axis], step));
         let fine_chips = frame.chips();
-        let band = |band, chip_factor: f64| {
-            let chips = fine_chips.map(|length| Plane::scaled_len(length, chip_factor));
+        let band = |band: Band| {
+            let chips = band.chips(frame);
             plan.lay_over(self.fingerprints.signal(id, band, chips), |axis| {
                 let length = frame.pixels[axis];
-                let chip_pixels = chip_factor * length as f64 / fine_chips[axis] as f64;
+                let chip_pixels = band.chip_factor() * length as f64 / fine_chips[axis] as f64;
                 LerpTaps::stretched(chips[axis], length, chip_pixels)
             })
         };
@@ -217,8 +215,8 @@ impl Embedder {
             plan,
             strength,
             tile,
-            fine_band: band(Band::Fine, 1.0),
-            low_band: band(Band::Low, LOW_CHIP_FACTOR),
+            fine_band: band(Band::Fine),
+            low_band: band(Band::Low),
             mask_row: vec![0.0; plan.width],
             low_row: vec![0.0; plan.width],
         }

@@ -19,6 +19,7 @@ use hmac::{Hmac, Mac};
 use sha2::Sha256;
 use wide::f32x8;
 
+use crate::signal::frame::Frame;
 use crate::signal::key::Key;
 use crate::vision::plane::Plane;
 
@@ -42,6 +43,21 @@ pub(crate) enum Band {
     Fine,
     /// A third of these frequencies. It survives in a thumbnail, and in most neural networks.
     Low,
+}
+
+impl Band {
+    /// Returns the side of a chip, in chips of the fine band.
+    pub fn chip_factor(self) -> f64 {
+        match self {
+            Self::Fine => 1.0,
+            Self::Low => LOW_CHIP_FACTOR,
+        }
+    }
+
+    /// Returns the columns and rows of this band's chips in `frame`.
+    pub fn chips(self, frame: Frame) -> [usize; 2] {
+        frame.chips().map(|length| Plane::scaled_len(length, self.chip_factor()))
+    }
 }
 
 /// One value for each tile, in row-major order.

@@ -32,12 +32,6 @@ const INFORMED_PATTERN_SHARE_MIN: f32 = 0.35;
 const BLIND_PATTERN_SHARE_MIN: f32 = 0.2;
 /// The same share for the low band, of which an estimated pattern holds even less.
 const LOW_PATTERN_SHARE_MIN: f32 = 0.5;
-/// If the low band names a copy, its fine band may be this much too faint, by chance.
-const FINE_BAND_SLACK: f32 = 3.0;
-/// With this [`Measurement::detail`], the fine detail of a leak comes from that copy.
-const DETAIL_MIN: f32 = 4.5;
-/// Beside such a copy, the low band of another one counts only if it has this share of that score.
-const DETAIL_SHARE_MIN: f32 = 0.5;
 /// A rectangle with less of the evidence's variance than this is not tested.
 const VARIANCE_MIN: f32 = 0.01;
 
@@ -63,11 +57,6 @@ impl Measurement {
     /// Returns the fine band's score in the whole image.
     fn fine(&self) -> f32 {
         self.tiles.iter().sum()
-    }
-
-    /// Returns one standard normal score for the fine band and the pattern.
-    fn detail(&self) -> f32 {
-        (self.fine() + self.pattern) / 2f32.sqrt()
     }
 }
 
@@ -107,6 +96,11 @@ pub enum Outcome {
     Unconfirmed,
     /// The fingerprint is no coincidence, but far weaker than that of another copy.
     Faint,
+    /// The fingerprint is only in the coarse structure, although the suspect has the image's fine
+    /// detail. Somebody may have added a thumbnail of this copy to the original.
+    UnmarkedDetail,
+    /// The fingerprint is in the coarse structure, but the fine detail comes from another copy.
+    ForeignDetail,
     /// The scores could be a coincidence.
     Absent,
 }
@@ -115,6 +109,11 @@ impl CopyScore {
     /// Returns true if the suspect was made from this copy.
     pub fn is_named(&self) -> bool {
         matches!(self.outcome, Outcome::Named { .. })
+    }
+
+    /// Returns true if the suspect was made from this copy, or from a thumbnail of it.
+    pub(crate) fn is_source(&self) -> bool {
+        self.is_named() || matches!(self.outcome, Outcome::UnmarkedDetail | Outcome::ForeignDetail)
     }
 }
 
@@ -127,6 +126,19 @@ pub struct Scores {
     pub threshold: f32,
     /// The fingerprint score that confirms a strong pattern.
     pub confirmation_threshold: f32,
+    /// The fingerprint of each named copy was found in detail that needs this many pixels on the
+    /// image's long side. So the suspect was not made from a smaller image. `None` if detection is
+    /// blind, or if the suspect has too little detail.
+    pub evidence_pixels: Option<u32>,
+}
+
+impl Scores {
+    /// Restores the order of [`Self::copies`].
+    pub(crate) fn sort(&mut self) {
+        self.copies.sort_by(|a, b| {
+            b.is_named().cmp(&a.is_named()).then(b.fingerprint.total_cmp(&a.fingerprint))
+        });
+    }
 }
 
 /// A rectangle of tiles, with the standard deviation and the highest value of its scores.
@@ -156,7 +168,6 @@ struct Judge {
     /// The highest score of a fine band in the whole image, and of a low band.
     strongest_fine: f32,
     strongest_low: f32,
-    strongest_detail: f32,
     pattern_share_min: f32,
     /// The number of hypotheses about a fingerprint in the whole image.
     fingerprint_hypotheses: f64,
@@ -180,7 +191,6 @@ impl Judge {
             parts: rectangles.filter_map(|tiles| Part::new(tiles, variances, copies)).collect(),
             strongest_fine: copies.iter().map(Measurement::fine).fold(0.0, f32::max),
             strongest_low: copies.iter().filter_map(|copy| copy.low).fold(0.0, f32::max),
-            strongest_detail: copies.iter().map(Measurement::detail).fold(0.0, f32::max),
             pattern_share_min: match mode {
                 Mode::Blind => BLIND_PATTERN_SHARE_MIN,
                 Mode::Informed => INFORMED_PATTERN_SHARE_MIN,
@@ -192,12 +202,7 @@ impl Judge {
     }
 
     fn judge(&self, copy: &Measurement) -> CopyScore {
-        // The lower score keeps the bound on the probability of a coincidence.
-        let whole = if self.has_foreign_detail(copy) {
-            copy.fingerprint.min(copy.fine())
-        } else {
-            copy.fingerprint
-        };
+        let whole = copy.fingerprint;
         let pattern = copy.pattern;
         let result =
             |fingerprint, outcome| CopyScore { id: copy.id, fingerprint, pattern, outcome };
@@ -227,23 +232,12 @@ impl Judge {
         }
     }
 
-    /// Returns true if the leak's fine detail comes from another copy. The low band of `copy` then
-    /// proves nothing, because a forger can take it from a thumbnail.
-    fn has_foreign_detail(&self, copy: &Measurement) -> bool {
-        let lacks_detail = self.strongest_detail >= DETAIL_MIN
-            && copy.detail() < DETAIL_SHARE_MIN * self.strongest_detail;
-        // A forged pattern raises that score, but not the fine band's.
-        let lacks_fine_band =
-            copy.fine() + FINE_BAND_SLACK < STRONGEST_SHARE_MIN * self.strongest_fine;
-        lacks_detail || lacks_fine_band
-    }
-
     /// Returns true if one band of `copy` is in proportion to its pattern and to the other copies.
     fn is_proportionate(&self, copy: &Measurement) -> bool {
         let low_min =
             (STRONGEST_SHARE_MIN * self.strongest_low).max(LOW_PATTERN_SHARE_MIN * copy.pattern);
         copy.fine() >= self.proportionate_min(copy, self.strongest_fine)
-            || (copy.low.is_some_and(|low| low >= low_min) && !self.has_foreign_detail(copy))
+            || copy.low.is_some_and(|low| low >= low_min)
     }
 
     /// Returns the fine band's lowest score that is in proportion to the pattern of `copy`, and to
@@ -270,15 +264,14 @@ pub(crate) fn accuse(
     mode: Mode,
 ) -> Scores {
     let judge = Judge::new(copies, variances, tested, mode);
-    let mut copies: Vec<CopyScore> = copies.iter().map(|copy| judge.judge(copy)).collect();
-    copies.sort_by(|a, b| {
-        b.is_named().cmp(&a.is_named()).then(b.fingerprint.total_cmp(&a.fingerprint))
-    });
-    Scores {
-        copies,
+    let mut scores = Scores {
+        copies: copies.iter().map(|copy| judge.judge(copy)).collect(),
         threshold: threshold(CHANCE_MAX / judge.fingerprint_hypotheses),
         confirmation_threshold: threshold(CHANCE_IF_FORGED_MAX / judge.forgery_hypotheses),
-    }
+        evidence_pixels: None,
+    };
+    scores.sort();
+    scores
 }
 
 #[cfg(test)]
@@ -316,30 +309,6 @@ mod tests {
     #[test]
     fn faint_fingerprint_beside_a_strong_one_names_nobody() {
         assert_eq!(outcome(&[(9.0, 0.0), (80.0, 25.0)], FIRST), Outcome::Faint);
-    }
-
-    #[test]
-    fn low_band_names_nobody_if_the_detail_is_from_another_copy() {
-        let copy = |id, fine: f32, low, pattern| {
-            Measurement::new(id, [fine * SHARE; TILES * TILES], Some(low), pattern)
-        };
-        let is_named_beside = |other| {
-            let copies = [copy(0, 2.5, 14.0, 2.0), other];
-            let scores = accuse(&copies, &[SHARE; TILES * TILES], FIRST, Mode::Informed);
-            scores.copies.iter().any(|copy| copy.id == 0 && copy.is_named())
-        };
-        assert!(!is_named_beside(copy(1, 9.0, 10.0, 8.0)), "a forger");
-        assert!(is_named_beside(copy(1, 3.0, 14.0, 4.0)), "a colluder");
-        assert!(is_named_beside(copy(1, 1.0, 0.0, 1.0)), "an uninvolved copy");
-    }
-
-    #[test]
-    fn forged_pattern_does_not_make_a_low_band_count() {
-        let victim = Measurement::new(0, [2.0 * SHARE; TILES * TILES], Some(20.0), 24.0);
-        let forger = Measurement::new(1, [40.0 * SHARE; TILES * TILES], Some(10.0), 0.0);
-        let scores = accuse(&[victim, forger], &[SHARE; TILES * TILES], FIRST, Mode::Informed);
-        let named = scores.copies.iter().filter(|copy| copy.is_named());
-        assert_eq!(named.map(|copy| copy.id).collect_vec(), [1]);
     }
 
     #[test]

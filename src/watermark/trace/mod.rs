@@ -1,7 +1,8 @@
 //! Traces a suspect image to the copies from which it was made. Begin with [`search`].
 //!
 //! The search looks up copies in an [`index`], and proposes positions. [`scorer`] measures each
-//! proposal, [`accuse`] decides who is named, and [`finding`] holds the result.
+//! proposal, [`accuse`] decides who is named, and [`thumbnail_check`] withdraws a name that rests only
+//! on a small image. [`finding`] holds the result.
 
 pub(crate) mod accuse;
 pub(crate) mod finding;
@@ -12,3 +13,4 @@ pub(crate) mod scorer;
 pub(crate) mod search;
 #[cfg(test)]
 mod tests;
+pub(crate) mod thumbnail_check;

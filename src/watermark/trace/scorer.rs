@@ -12,9 +12,10 @@ use crate::signal::fingerprint::{Band, Evidence};
 use crate::signal::frame::Frame;
 use crate::signal::pattern::SIDE;
 use crate::suspect::SuspectImage;
-use crate::trace::accuse::{Hypotheses, Measurement, Outcome, Scores, accuse};
+use crate::trace::accuse::{CopyScore, Hypotheses, Measurement, Outcome, Scores, accuse};
 use crate::trace::finding::{Findings, Geometry, LocatedImage, Stray};
 use crate::trace::index::{CopyIndex, RecordedCopy};
+use crate::trace::thumbnail_check;
 use crate::verify::observation::{Mode, Observation};
 use crate::verify::original::Original;
 use crate::verify::similarity::{CellFit, Verdict};
@@ -82,12 +83,12 @@ impl Proposal {
 pub(crate) struct Examination {
     /// Whether the suspect shows the proposed image.
     pub verdict: Verdict,
-    /// True if one of that image's copies was named.
-    pub is_named: bool,
+    /// True if the suspect was made from one of that image's copies, or from a thumbnail of it.
+    pub is_explained: bool,
 }
 
 impl Examination {
-    const INCONCLUSIVE: Self = Self { verdict: Verdict::Unknown, is_named: false };
+    const INCONCLUSIVE: Self = Self { verdict: Verdict::Unknown, is_explained: false };
 }
 
 /// A proposal that was examined.
@@ -101,7 +102,7 @@ struct Examined {
 impl Examined {
     /// Returns true if examining `original` at `outline` in this `mode` would show nothing new.
     fn covers(&self, original: Digest, outline: &Quad, mode: Mode) -> bool {
-        let tolerance_units = match (self.result.is_named, mode) {
+        let tolerance_units = match (self.result.is_explained, mode) {
             (true, _) => NAMED_TOLERANCE_UNITS,
             (false, Mode::Informed) => INFORMED_TOLERANCE_UNITS,
             (false, Mode::Blind) => BLIND_TOLERANCE_UNITS,
@@ -287,7 +288,8 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
         let Some(mut observation) = self.observe(proposal, informer) else {
             return Ok(Examination::INCONCLUSIVE);
         };
-        let mut result = Examination { verdict: observation.comparison.verdict, is_named: false };
+        let mut result =
+            Examination { verdict: observation.comparison.verdict, is_explained: false };
         if observation.is_shown() || observation.comparison.has_fragment {
             let mut family = self.index.family(original)?;
             if !family.iter().any(|member| member.id == copy.id) {
@@ -295,13 +297,14 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
             }
             let (copies, children): (Vec<_>, Vec<_>) =
                 family.into_iter().partition(|member| member.original == original);
-            let scores = self.measure(&mut observation, &copies, proposal.precision);
+            let mut scores = self.measure(&mut observation, &copies, proposal.precision);
             if let Some(doubt) = doubt(&observation) {
                 let present = scores.copies.iter().filter(|copy| copy.is_named());
                 self.findings.strays.extend(present.map(|copy| (copy.id, doubt)));
                 self.examined.push(Examined { original, mode, outline, result });
                 return Ok(result);
             }
+            self.check_for_thumbnails(&observation, &copies, &mut scores);
             relatives.extend(self.parents(proposal, &copies[0])?);
             relatives.extend(children_of(proposal, informer, &scores, children));
             let image = LocatedImage {
@@ -311,8 +314,9 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
                 geometry,
                 scores,
             };
-            result.is_named = image.named().next().is_some();
-            if result.is_named {
+            // Another alignment could only be worse, and must not restore a name that was withdrawn.
+            result.is_explained = image.scores.copies.iter().any(CopyScore::is_source);
+            if result.is_explained {
                 self.explain(&observation, to_suspect);
             }
             // A copy of a copy looks like its parent, which is the better lead.
@@ -394,6 +398,28 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
         }
         self.tested.scorings += 1;
         accuse(&measurements, &evidence.variances, self.tested, seen.mode())
+    }
+
+    /// Applies [`thumbnail_check`] to the named copies, if the original is known.
+    fn check_for_thumbnails(
+        &self,
+        seen: &Observation,
+        copies: &[RecordedCopy],
+        scores: &mut Scores,
+    ) {
+        if !scores.copies.iter().any(CopyScore::is_named) {
+            return;
+        }
+        let Some(detail) = seen.detail() else { return };
+        let mut measured = Vec::new();
+        for score in scores.copies.iter().filter(|score| score.outcome != Outcome::Absent) {
+            stegcluster_imaging::cancel::checkpoint();
+            let Some(copy) = copies.iter().find(|copy| copy.id == score.id) else { continue };
+            let fingerprints = &self.index.detector(copy.key).fingerprints;
+            let chips = |band: Band| fingerprints.signal(copy.id, band, band.chips(seen.frame));
+            measured.push((copy.id, detail.strengths(&chips(Band::Fine), &chips(Band::Low))));
+        }
+        thumbnail_check::apply(scores, &measured, seen.frame);
     }
 
     /// Scores the code word of each copy in a `residual` that covers `frame`.

@@ -16,7 +16,7 @@ use stegcluster_types::PdqHash;
 use crate::detect::detector::{Candidate, Detection, Region, Undecoded};
 use crate::detect::known_ids::best_ids;
 use crate::suspect::SuspectImage;
-use crate::trace::accuse::CHANCE_MAX;
+use crate::trace::accuse::{CHANCE_MAX, CopyScore};
 use crate::trace::finding::{Findings, LocatedImage, Stray};
 use crate::trace::index::{CopyIndex, RecordedCopy};
 use crate::trace::normal::tail;
@@ -184,8 +184,11 @@ impl<I: CopyIndex> Tracer<'_, I> {
         let mut features = None;
         for original in originals {
             // A named copy may hide another image, if that was pasted in before it was marked.
-            let is_named = |(_, image): (_, &LocatedImage)| image.original == original.sha256;
-            if self.is_done() && self.scorer.findings.named().any(is_named) {
+            let is_explained = |image: &LocatedImage| {
+                image.original == original.sha256
+                    && image.scores.copies.iter().any(CopyScore::is_source)
+            };
+            if self.is_done() && self.scorer.findings.images.iter().any(is_explained) {
                 continue;
             }
             let family = self.index.family(original.sha256)?;
@@ -420,7 +423,7 @@ impl<I: CopyIndex> Tracer<'_, I> {
         for to_suspect in positions {
             let result = self.scorer.score(Proposal::new(copy.clone(), to_suspect, precision))?;
             best = best.max(Some(result.verdict));
-            if result.is_named {
+            if result.is_explained {
                 break;
             }
         }

@@ -213,11 +213,44 @@ fn low_band_traces_a_thumbnail_only_if_the_record_has_it() {
 #[test]
 fn low_frequencies_from_the_victims_thumbnail_name_only_the_forger() {
     let (ledger, [anna, bob]) = marked();
-    let coarse = |image| scaled(&scaled(image, 110, 110), SIDE, SIDE);
-    let (own, framed) = (coarse(&anna), coarse(&bob));
-    let forged =
-        draw(SIDE, SIDE, |x, y| level(&anna, x, y) - level(&own, x, y) + level(&framed, x, y));
-    assert_named(&ledger, &forged, &[ANNA]);
+    assert_named(&ledger, &with_thumbnail(&anna, &bob, 110), &[ANNA]);
+}
+
+/// Gives `base` the low frequencies of a thumbnail of `victim`, which has `side` pixels.
+fn with_thumbnail(base: &GrayImage, victim: &GrayImage, side: u32) -> GrayImage {
+    let coarse = |image| scaled(&scaled(image, side, side), SIDE, SIDE);
+    let (own, framed) = (coarse(base), coarse(victim));
+    draw(SIDE, SIDE, |x, y| level(base, x, y) - level(&own, x, y) + level(&framed, x, y))
+}
+
+#[test]
+fn thumbnail_under_other_detail_is_only_a_lead() {
+    let (ledger, [anna, bob]) = marked();
+    let (own, framed) = (fold(&anna), fold(&bob));
+    let with_his_pattern = draw(SIDE, SIDE, |x, y| level(&anna, x, y) - own(x, y) + framed(x, y));
+    for (base, side, ids, outcome) in [
+        (&anna, 300, &[ANNA][..], Outcome::ForeignDetail),
+        (&with_his_pattern, 200, &[ANNA], Outcome::ForeignDetail),
+        (&original(), 200, &[], Outcome::UnmarkedDetail),
+    ] {
+        let findings = trace(&ledger, &with_thumbnail(base, &bob, side), Some(PHOTO));
+        let bob = findings.images[0].scores.copies.iter().find(|copy| copy.id == BOB).unwrap();
+        assert_eq!((&named(&findings)[..], bob.outcome), (ids, outcome), "{side}: {findings:?}");
+    }
+}
+
+#[test]
+fn evidence_reaches_only_as_far_as_the_leak() {
+    let (ledger, [anna]) = marked();
+    let pixels = |leak: &GrayImage, original| {
+        let findings = trace(&ledger, leak, original);
+        assert_eq!(named(&findings), [ANNA]);
+        findings.images[0].scores.evidence_pixels
+    };
+    assert_eq!(pixels(&anna, Some(PHOTO)), Some(360));
+    assert_eq!(pixels(&anna, None), None);
+    let enlarged = scaled(&scaled(&anna, 150, 150), SIDE, SIDE);
+    assert_eq!(pixels(&enlarged, Some(PHOTO)), None);
 }
 
 #[test]

@@ -9,6 +9,7 @@ use crate::signal::strokes::{Residuals, stroke_residual};
 use crate::signal::whiten::whitening_prefilter;
 use crate::suspect::SuspectImage;
 use crate::verify::colour::foreign_share;
+use crate::verify::detail::Detail;
 use crate::verify::displacement::Displacement;
 use crate::verify::original::{CELL_UNITS, Original, Reference};
 use crate::verify::similarity::{Comparison, Verdict};
@@ -160,6 +161,14 @@ impl Observation {
             return None;
         };
         Some(reference.low_residual(&rectified.luma, &self.valid(rectified)))
+    }
+
+    /// Prepares the measurement of watermarks in the suspect's detail. It needs the original.
+    pub fn detail(&self) -> Option<Detail> {
+        let Rectification::Informed { reference, rectified } = &self.rectification else {
+            return None;
+        };
+        Detail::new(reference, &rectified.luma, &self.valid(rectified))
     }
 
     /// Returns 1 where `rectified` shows the recorded image, and otherwise 0.

@@ -139,7 +139,7 @@ impl Reference {
         luma.downscale(CELL_UNITS / self.units_per_sample())
     }
 
-    fn units_per_sample(&self) -> f64 {
+    pub fn units_per_sample(&self) -> f64 {
         self.frame.extent()[0] / self.luma.width as f64
     }
 
@@ -166,8 +166,13 @@ impl Reference {
 
     /// Weights `rest`, which was downscaled by `factor`, by the perceptual mask.
     fn masked(&self, rest: Plane, factor: f64) -> Plane {
-        let mask = self.mask.get_or_init(|| perceptual_mask(&self.luma, self.units_per_sample()));
+        let mask = self.mask();
         rest.zip_upsampled(&mask.values, mask.factor / factor, |rest, mask| mask * rest)
+    }
+
+    /// Returns the relative strength of the watermark in each part of a copy.
+    pub fn mask(&self) -> &PerceptualMask {
+        self.mask.get_or_init(|| perceptual_mask(&self.luma, self.units_per_sample()))
     }
 
     /// Returns the relative strength of the signal in the weight of strokes.
@@ -181,9 +186,14 @@ impl Reference {
 /// Returns the high frequencies of `suspect` without those of `original`, after fitting their
 /// sharpness and their local contrast.
 fn subtract(original: &Plane, suspect: &Plane, valid: &Plane) -> Plane {
-    let mut rest = suspect.high_passed(HIGH_PASS_SIGMA).zip(valid, |v, valid| v * valid);
-    let model = match_sharpness(original.high_passed(HIGH_PASS_SIGMA), &rest, valid);
-    rest = rest.zip(&model, |rest, model| rest - model);
+    let detail = suspect.high_passed(HIGH_PASS_SIGMA).zip(valid, |v, valid| v * valid);
+    let model = match_sharpness(original.high_passed(HIGH_PASS_SIGMA), &detail, valid);
+    subtract_locally(detail, model)
+}
+
+/// Returns `suspect` without `model`, after fitting the model's local contrast and position.
+pub(crate) fn subtract_locally(suspect: Plane, model: Plane) -> Plane {
+    let mut rest = suspect.zip(&model, |rest, model| rest - model);
     // The derivatives absorb small errors of position.
     let [along_x, along_y] = model.gradient();
     for part in [model, along_x, along_y] {
@@ -204,7 +214,7 @@ fn over_noise(rest: Plane, floor: f32) -> Plane {
 }
 
 /// Applies to `original` the tone curve that best explains `suspect` where `valid` is 1.
-fn match_tones(original: &Plane, suspect: &Plane, valid: &Plane) -> Plane {
+pub(crate) fn match_tones(original: &Plane, suspect: &Plane, valid: &Plane) -> Plane {
     const KNOTS: usize = 9;
     // The integer part is the knot below a level, and the fraction is the next knot's weight.
     let position = |level: f32| (level / 255.0).clamp(0.0, 0.9999) * (KNOTS - 1) as f32;

@@ -2,6 +2,8 @@
 //!
 //! Sums run in a fixed order, so that results are identical on all CPUs.
 
+use std::f64::consts::{PI, TAU};
+
 use itertools::{iproduct, izip};
 use stegcluster_imaging::decode::{Image, Shape};
 use stegcluster_imaging::simd::vectorised;
@@ -267,9 +269,22 @@ impl Plane {
     /// Applies a Gaussian blur with replicated borders.
     pub fn blurred(&self, sigma: f64) -> Self {
         let radius = (3.0 * sigma).ceil() as usize;
-        let kernel: Vec<f64> = (0..=2 * radius)
-            .map(|i| (-0.5 * ((i as f64 - radius as f64) / sigma).powi(2)).exp())
-            .collect();
+        self.convolved(radius, |offset| (-0.5 * (offset / sigma).powi(2)).exp())
+    }
+
+    /// Removes the frequencies above `cutoff` cycles per value, along each axis. The filter is a sinc
+    /// under a Hann window, and falls from 1 to 0 within `1 / radius` on each side of the cutoff.
+    pub fn low_passed(&self, cutoff: f64, radius: usize) -> Self {
+        self.convolved(radius, |offset| {
+            let phase = TAU * cutoff * offset;
+            let sinc = if offset == 0.0 { 1.0 } else { phase.sin() / phase };
+            sinc * (1.0 + (PI * offset / (radius + 1) as f64).cos())
+        })
+    }
+
+    /// Convolves both axes with `weight`, which gets the offsets up to `radius` and is normalised.
+    fn convolved(&self, radius: usize, weight: impl Fn(f64) -> f64) -> Self {
+        let kernel: Vec<f64> = (0..=2 * radius).map(|i| weight(i as f64 - radius as f64)).collect();
         let total: f64 = kernel.iter().sum();
         let kernel: Vec<f32> = kernel.iter().map(|k| (k / total) as f32).collect();
         let mut out = Self::new(self.width, self.height);

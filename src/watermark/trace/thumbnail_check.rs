@@ -1,0 +1,149 @@
+//! Tests whether a named copy reached the suspect only through a small image, which anybody may have
+//! downloaded. Begin with [`apply`].
+//!
+//! The *share* of a copy is its strength in the suspect's detail, divided by its strength in the coarse
+//! band (see [`crate::verify::detail`]). A copy loses its name only if that share is certainly too low.
+//! A real thumbnail has no detail, so nothing is certain, and it keeps its name.
+//!
+//! The limits were chosen on ten photos of 1,920 pixels, on smaller and coarser JPEGs of them, and on six
+//! drawn graphics. docs/BENCHMARKS.md has the results for ten other photos.
+
+use crate::signal::frame::Frame;
+use crate::trace::accuse::{Outcome, Scores};
+use crate::verify::detail::{BAND_EDGES, BANDS, BandStrength, Estimate, Strengths};
+
+/// The lowest share of a real leak, over all detail from each band upwards. Forgeries from 400 pixels
+/// had about 0.25, 0.06 and 0.02.
+const SHARES_MIN: [f32; BANDS] = [0.0, 0.2, 0.1];
+/// The JPEG compression of a small original removes much of the watermark from its detail. Below this
+/// many pixels, squared, [`SHARES_MIN`] falls in proportion to the area.
+const FULL_SHARE_SIDE_PIXELS: f64 = 1000.0;
+/// All copies in a real mix have lost equally much. So none has less than this part of the highest share.
+const HIGHEST_SHARE_PART_MIN: f32 = 0.4;
+/// With a higher share in a band, the source of the suspect had that band. A lower share may have leaked
+/// through the filters.
+const REACHED_SHARE_MIN: f32 = 0.15;
+/// A difference of this many standard errors is certain.
+const CERTAIN_ERRORS: f32 = 2.5;
+
+/// Takes the name from each copy that fails the test, and sets [`Scores::evidence_pixels`]. `measured`
+/// has the id and the strengths of each copy whose scores are no coincidence.
+pub(crate) fn apply(scores: &mut Scores, measured: &[(u64, Strengths)], frame: Frame) {
+    let mut reaches = Vec::new();
+    for copy in scores.copies.iter_mut().filter(|copy| copy.is_named()) {
+        let Some((_, own)) = measured.iter().find(|(id, _)| *id == copy.id) else { continue };
+        let all: Vec<&Strengths> = measured.iter().map(|(_, strengths)| strengths).collect();
+        match objection(own, &all, frame) {
+            Some(outcome) => copy.outcome = outcome,
+            None => reaches.push(reach_pixels(own, frame)),
+        }
+    }
+    // `None` is the lowest value, so one copy without a known reach decides.
+    scores.evidence_pixels = reaches.into_iter().min().flatten();
+    scores.sort();
+}
+
+/// Returns why the copy with the strengths `own` is only a lead. `all` includes that copy.
+fn objection(own: &Strengths, all: &[&Strengths], frame: Frame) -> Option<Outcome> {
+    let area_pixels = frame.pixels[0] as f64 * frame.pixels[1] as f64;
+    let expected = (area_pixels / FULL_SHARE_SIDE_PIXELS.powi(2)).min(1.0) as f32;
+    let is_below = |first_band: usize, share: f32| {
+        let Some(strength) = pooled(&own[first_band..]) else { return false };
+        share > 0.0 && excess_errors(strength, share) < -CERTAIN_ERRORS
+    };
+    if (0..BANDS).any(|band| is_below(band, HIGHEST_SHARE_PART_MIN * highest_share(all, band))) {
+        Some(Outcome::ForeignDetail)
+    } else if (0..BANDS).any(|band| is_below(band, expected * SHARES_MIN[band])) {
+        Some(Outcome::UnmarkedDetail)
+    } else {
+        None
+    }
+}
+
+/// Returns a lower bound for the highest share among `all` copies, from `first_band` upwards. It is at
+/// most 1, although a forger's own copy may be missing from the coarse band.
+fn highest_share(all: &[&Strengths], first_band: usize) -> f32 {
+    let lower_bound = |BandStrength { detail, coarse }| {
+        let lowest_detail = detail.value - CERTAIN_ERRORS * detail.error;
+        lowest_detail / (coarse.value.max(0.0) + CERTAIN_ERRORS * coarse.error)
+    };
+    let pooled = all.iter().filter_map(|strengths| pooled(&strengths[first_band..]));
+    pooled.map(lower_bound).fold(0.0, f32::max).min(1.0)
+}
+
+/// Returns the long side of the smallest image that has the finest band in which the copy was found.
+fn reach_pixels(own: &Strengths, frame: Frame) -> Option<u32> {
+    let is_reached = |strength: BandStrength| {
+        let is_present = strength.detail.value > 2.0 * CERTAIN_ERRORS * strength.detail.error;
+        is_present && excess_errors(strength, REACHED_SHARE_MIN) > CERTAIN_ERRORS
+    };
+    let band = own.iter().rposition(|strength| strength.is_some_and(is_reached))?;
+    let [width, height] = frame.extent();
+    // One cycle needs two pixels. The result is rounded down to tens.
+    let pixels = (2.0 * BAND_EDGES[band] * width.max(height)) as u32 / 10 * 10;
+    Some(pixels.min(frame.pixels[0].max(frame.pixels[1]) as u32))
+}
+
+/// Returns by how many standard errors the share of `strength` exceeds `share`.
+fn excess_errors(BandStrength { detail, coarse }: BandStrength, share: f32) -> f32 {
+    (detail.value - share * coarse.value) / detail.error.hypot(share * coarse.error)
+}
+
+/// Returns the mean of these bands, weighted by their precision. Returns `None` if all are missing.
+fn pooled(bands: &[Option<BandStrength>]) -> Option<BandStrength> {
+    let present = || bands.iter().flatten();
+    present().next()?;
+    let weight = |band: &BandStrength| 1.0 / (band.detail.error.powi(2) + f32::EPSILON);
+    let total: f32 = present().map(weight).sum();
+    let mean = |value: fn(&BandStrength) -> f32| {
+        present().map(|band| weight(band) * value(band)).sum::<f32>() / total
+    };
+    Some(BandStrength {
+        detail: Estimate { value: mean(|it| it.detail.value), error: total.sqrt().recip() },
+        // All bands compare with the same coarse band, so this error does not shrink.
+        coarse: Estimate { value: mean(|it| it.coarse.value), error: mean(|it| it.coarse.error) },
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PHOTO: Frame = Frame { pixels: [1920, 1280] };
+
+    fn strengths(coarse: f32, details: [f32; BANDS], error: f32) -> Strengths {
+        let estimate = |value| Estimate { value, error };
+        details
+            .map(|detail| Some(BandStrength { detail: estimate(detail), coarse: estimate(coarse) }))
+    }
+
+    #[test]
+    fn only_a_certain_lack_of_the_watermark_is_an_objection() {
+        let alone = |own, frame| objection(&own, &[&own], frame);
+        let forged = |error| strengths(1.0, [0.4, 0.1, 0.0], error);
+        assert_eq!(alone(forged(0.02), PHOTO), Some(Outcome::UnmarkedDetail));
+        assert_eq!(alone(forged(0.2), PHOTO), None, "a coarse leak");
+        assert_eq!(alone([None; BANDS], PHOTO), None, "a thumbnail");
+        assert_eq!(alone(strengths(1.0, [0.6, 0.4, 0.25], 0.02), PHOTO), None, "a denoised leak");
+        assert_eq!(alone(forged(0.02), Frame { pixels: [450, 300] }), None, "a small JPEG");
+    }
+
+    #[test]
+    fn detail_of_another_copy_is_an_objection_but_a_mix_is_not() {
+        let victim = strengths(1.0, [0.1, 0.0, 0.0], 0.12);
+        let forger = strengths(0.0, [0.9, 1.0, 1.0], 0.12);
+        assert_eq!(objection(&victim, &[&victim], PHOTO), None);
+        assert_eq!(objection(&victim, &[&victim, &forger], PHOTO), Some(Outcome::ForeignDetail));
+        assert_eq!(objection(&forger, &[&victim, &forger], PHOTO), None);
+        let minor = strengths(0.1, [0.1; BANDS], 0.01);
+        assert_eq!(objection(&minor, &[&minor, &strengths(0.9, [0.9; BANDS], 0.01)], PHOTO), None);
+    }
+
+    #[test]
+    fn evidence_reaches_the_finest_band_with_the_watermark() {
+        let reach = |details| reach_pixels(&strengths(1.0, details, 0.05), PHOTO);
+        assert_eq!(reach([1.0, 1.0, 1.0]), Some(450));
+        assert_eq!(reach([1.0, 0.1, 0.0]), Some(220));
+        assert_eq!(reach([0.1, 0.0, 0.0]), None);
+    }
+}

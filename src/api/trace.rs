@@ -84,7 +84,8 @@ pub struct Lead {
 }
 
 /// What a lead is based on.
-/// - `unconfirmed`: The periodic pattern points at a copy, but the fingerprint does not confirm it.
+/// - `unconfirmed`: Something points at a copy, but too little confirms it. For example, the fingerprint is
+///   missing from the fine detail.
 /// - `forgery`: The watermark of a copy is in the wrong image.
 /// - `unrecorded`: The watermark is one of this cluster, but the ledger has no record of it.
 /// - `similar`: The file shows or resembles a recorded image, but has nobody's fingerprint.
@@ -138,6 +139,14 @@ pub struct TracedImage {
     pub threshold: f32,
     /// The lower score that is enough if the periodic pattern names the same copy.
     pub confirmation_threshold: f32,
+    /// The watermark of each named copy was found in detail that needs this many pixels, on the long side
+    /// of the whole image. So no smaller image was the source. Absent if nobody is named, if detection is
+    /// blind, or if the traced file has too little detail.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub evidence_pixels: Option<u32>,
+    /// What the names prove, for a person to read. Absent if nobody is named.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub proves: Option<String>,
     /// The best scores, best first.
     #[schema(max_items = 1000)]
     pub scores: Vec<CopyScore>,
@@ -148,6 +157,29 @@ impl TracedImage {
     pub fn named(&self) -> impl Iterator<Item = &CopyScore> {
         self.scores.iter().filter(|score| score.named)
     }
+}
+
+/// Returns what the names of `copies` copies of one image prove. See [`TracedImage::proves`].
+pub fn what_names_prove(
+    copies: usize,
+    detection: DetectionMode,
+    evidence_pixels: Option<u32>,
+) -> String {
+    let source = match copies {
+        1 => "this copy, or from a smaller image of it",
+        _ => "these copies, or from smaller images of them",
+    };
+    let limit = match (detection, evidence_pixels) {
+        (DetectionMode::Blind, _) => "only a trace with the original checks for forgery".to_owned(),
+        (DetectionMode::Informed, Some(pixels)) => {
+            format!("the evidence reaches up to {pixels} pixels, which rules out any smaller image")
+        }
+        (DetectionMode::Informed, None) => {
+            "the evidence is only in the coarse structure, so a thumbnail may have been enough"
+                .to_owned()
+        }
+    };
+    format!("the image was made from {source} that somebody published; {limit}")
 }
 
 /// How strongly one copy's watermark is present in the traced file.

@@ -5,4 +5,4 @@ mod page;
 mod text;
 
 pub use self::page::Report;
-pub use self::text::{ADD_ORIGINAL, summary};
+pub use self::text::{needs_original, summary};

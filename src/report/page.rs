@@ -34,8 +34,10 @@ const TABLE_SCORES: usize = 10;
 const POLICY: &str = "default-src 'none'; img-src data:; style-src 'unsafe-inline'";
 
 const LIMITS: [&str; 7] = [
-    "A match proves that the image was made from that copy. It does not prove who leaked it.",
-    "Anybody who has the recipient's copy, or a post of it, can pass it on.",
+    "A match proves that the image was made from that copy, or from a smaller image of it that somebody \
+     published. It does not prove who leaked it.",
+    "Anybody who has the recipient's copy, or a large post of it, can pass it on, and can make an image \
+     that names that recipient. No trace detects this.",
     "The content may have been changed, and only informed detection compares colours. A watermark \
      can also be moved into an image that looks alike. So compare the leak with the original \
      yourself.",

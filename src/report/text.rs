@@ -5,6 +5,7 @@ use itertools::Itertools as _;
 use stegcluster_api::codec::RecordView;
 use stegcluster_api::trace::{
     CopyScore, DetectionMode, Lead, LeadKind, MatchKind, TraceGeometry, TraceResponse, TracedImage,
+    what_names_prove,
 };
 
 /// Smaller probabilities are shown as this one.
@@ -13,8 +14,8 @@ const CHANCE_MIN: f64 = 1e-9;
 /// This is the lowest value that is rounded to 80 %.
 const SIMILARITY_SHOWN: f64 = 0.795;
 
-/// Each advice to use the original contains this. The command line then names its flag.
-pub const ADD_ORIGINAL: &str = "add the original";
+/// Each advice to use the original contains this.
+const ADD_ORIGINAL: &str = "add the original";
 /// A line of the summary begins with this if it is about an image for which nobody is named.
 pub(crate) const OTHER_IMAGE: &str = "for another image, ";
 
@@ -51,6 +52,15 @@ pub fn summary(response: &TraceResponse, has_originals: bool) -> Vec<String> {
         None => format!("this exact file was {}", describe(view)),
     }));
     lines
+}
+
+/// Returns true if a trace with the original could say more than the `summary` of `response` does.
+pub fn needs_original(response: &TraceResponse, summary: &[String]) -> bool {
+    let is_blind_name = |image: &TracedImage| {
+        image.detection == DetectionMode::Blind && image.named().next().is_some()
+    };
+    response.matched == MatchKind::Mark && response.images.iter().any(is_blind_name)
+        || summary.iter().any(|line| line.contains(ADD_ORIGINAL))
 }
 
 /// Groups the named records. A copy that was marked again stays with its parent.
@@ -116,6 +126,9 @@ impl Finding<'_> {
 
         let is_informed = self.image.is_some_and(|it| it.detection == DetectionMode::Informed);
         let is_blind = !is_informed && file.is_none();
+        if file.is_none() {
+            lines.push(format!("  {}", self.proves()));
+        }
         if is_blind && has_originals {
             lines.push("  not compared with its original, which was not among those given".into());
         } else if is_blind && partial.is_some() {
@@ -134,6 +147,13 @@ impl Finding<'_> {
             }
         }
         lines
+    }
+
+    /// Returns what the names prove. A node of version 0.2.0 does not say that itself.
+    fn proves(&self) -> String {
+        let detection = self.image.map_or(DetectionMode::Blind, |image| image.detection);
+        let copies = self.image.map_or(1, |image| image.named().count());
+        what_names_prove(copies, detection, self.image.and_then(|image| image.evidence_pixels))
     }
 
     /// Describes one of the copies. In a chain, its parent is the copy before it.
@@ -247,9 +267,16 @@ mod tests {
     use super::*;
     use stegcluster_fixtures::traces::{UNCHANGED, copy, lead, naming};
 
-    /// Returns the summary without its dates, and with the smallest odds shortened to `tiny`.
+    /// Returns the summary without the lines that say what a name proves.
+    fn findings_in(response: &TraceResponse, has_originals: bool) -> Vec<String> {
+        let mut lines = summary(response, has_originals);
+        lines.retain(|line| !line.starts_with("  the image was made from"));
+        lines
+    }
+
+    /// Returns those lines without their dates, and with the smallest odds shortened to `tiny`.
     fn text(response: &TraceResponse) -> String {
-        let text = summary(response, false).join("\n");
+        let text = findings_in(response, false).join("\n");
         text.replace(" on 1970-01-01", "").replace(&odds(0.0), "tiny")
     }
 
@@ -309,7 +336,7 @@ the copy made for carl (record carl); image: carl.jpg; scaled to 50 %; by chance
         response.images[0].detection = DetectionMode::Informed;
         let mut lines = |similarity| {
             response.images[0].similarity = similarity;
-            summary(&response, true)
+            findings_in(&response, true)
         };
         let partial = lines(0.794);
         assert!(partial[0].contains("; only 79 % of it matches"), "{partial:?}");
@@ -320,7 +347,7 @@ the copy made for carl (record carl); image: carl.jpg; scaled to 50 %; by chance
 
     #[test]
     fn name_without_its_original_says_so() {
-        let lines = summary(&naming(&[&[&copy("anna", "a")]]), true);
+        let lines = findings_in(&naming(&[&[&copy("anna", "a")]]), true);
         assert!(lines[1].contains("not compared with its original"), "{lines:?}");
     }
 
@@ -339,7 +366,7 @@ the copy made for carl (record carl); image: carl.jpg; scaled to 50 %; by chance
         let mut response = naming(&[&[&copy("anna", "a")]]);
         for (original, start) in [("a", "lead, not proof"), ("b", "for another image, lead")] {
             response.leads = lead(LeadKind::Unconfirmed, &copy("bob", original)).leads;
-            assert!(summary(&response, false)[1].starts_with(start), "{}", text(&response));
+            assert!(findings_in(&response, false)[1].starts_with(start), "{}", text(&response));
         }
     }
 
@@ -363,5 +390,25 @@ the copy made for carl (record carl); image: carl.jpg; scaled to 50 %; by chance
         assert_eq!(changes(&view).unwrap(), "cropped to 40 %, scaled to 50 %");
         let view = TraceGeometry { degrees: -90.2, mirrored: true, ..UNCHANGED };
         assert_eq!(changes(&view).unwrap(), "mirrored, rotated by -90°");
+    }
+
+    #[test]
+    fn each_name_says_what_it_proves() {
+        let mut response = naming(&[&[&copy("anna", "a")]]);
+        for (detection, pixels, limit) in [
+            (DetectionMode::Blind, None, "only a trace with the original checks for forgery"),
+            (DetectionMode::Informed, None, "a thumbnail may have been enough"),
+            (DetectionMode::Informed, Some(450), "reaches up to 450 pixels"),
+        ] {
+            response.images[0].detection = detection;
+            response.images[0].evidence_pixels = pixels;
+            let lines = summary(&response, false);
+            assert!(
+                lines[1].contains("from a smaller image of it that somebody published"),
+                "{lines:?}"
+            );
+            assert!(lines[1].contains(limit), "{lines:?}");
+            assert_eq!(needs_original(&response, &lines), detection == DetectionMode::Blind);
+        }
     }
 }

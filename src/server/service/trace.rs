@@ -9,6 +9,7 @@ use stegcluster_api::codec::Consistency;
 use stegcluster_api::record::{ChainHead, Record, Title, WatermarkId};
 use stegcluster_api::trace::{
     CopyScore, DetectionMode, Lead, LeadKind, MatchKind, TraceGeometry, TraceResponse, TracedImage,
+    what_names_prove,
 };
 use stegcluster_cluster::solo::KnownRecords;
 use stegcluster_host::clock;
@@ -408,18 +409,24 @@ fn describe_image(
         traced.warnings.push(warning);
     }
     let Geometry { outline, corners, part, scale, degrees, is_mirrored, aspect } = image.geometry;
+    let detection = if image.is_informed { DetectionMode::Informed } else { DetectionMode::Blind };
+    let evidence_pixels = image.scores.evidence_pixels;
+    let proves = is_anybody_named
+        .then(|| what_names_prove(image.named().count(), detection, evidence_pixels));
     traced.images.push(TracedImage {
         original_sha256: image.original,
         title: own_title.unwrap_or(mark.title),
         width: mark.width,
         height: mark.height,
-        detection: if image.is_informed { DetectionMode::Informed } else { DetectionMode::Blind },
+        detection,
         view: TraceGeometry { part, scale, degrees, mirrored: is_mirrored, aspect, corners },
         outline,
         similarity: image.similarity.into(),
         copies: image.scores.copies.len() as u64,
         threshold: image.scores.threshold,
         confirmation_threshold: image.scores.confirmation_threshold,
+        evidence_pixels,
+        proves,
         scores,
     });
     Ok(())

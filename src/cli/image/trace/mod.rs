@@ -9,7 +9,7 @@ use serde::Serialize;
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::trace::TraceResponse;
 use stegcluster_host::clock;
-use stegcluster_report::{ADD_ORIGINAL, Report, summary};
+use stegcluster_report::{Report, needs_original, summary};
 
 use self::originals::Originals;
 use super::batch::Batch;
@@ -108,7 +108,7 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
             serde_json::to_string(&TraceOutput { file, response: &response })? + "\n"
         } else {
             let text = summary.join("\n  ");
-            let hint = if text.contains(ADD_ORIGINAL) { ORIGINAL_HINT } else { "" };
+            let hint = if needs_original(&response, &summary) { ORIGINAL_HINT } else { "" };
             format!("{}: {text}{hint}\n", path.escaped())
         });
         response.warnings.iter().for_each(|warning| output::warn(path, warning));

@@ -174,6 +174,7 @@ function evidence({ images, records }, response) {
   return [
     facts,
     h("ul", { class: "copies" }, ...records.map((record) => recordItem(record, describe(record, records)))),
+    ...(isExact ? [] : [...new Set(images.flatMap((image) => image.proves ?? []))].map((text) => h("p", { class: "proves" }, sentence(text)))),
     ...(records.some(({ mark }) => mark) ? [] : [h("p", { class: "note" }, "Use Extract to recover its secret.")]),
     ...(isExact && records.length === 1 ? [] : images.flatMap(limits)),
   ];

@@ -2,10 +2,12 @@
 
 import collections
 import dataclasses
+import functools
 
 import numpy as np
 
 import costs
+import framing
 import leaks
 from trials import BASELINE_OF, UNSOLVED, is_baseline
 
@@ -16,6 +18,12 @@ TITLES = {
     "original": "with `--original`",
 }
 SIMPLE_PAIRS = ("chain: copy marked again", "chain: saved, marked again", "collage: halves")
+# With the original, at most this share of the forgeries from small images may name the victim.
+FRAMED_SHARE_MAX = 0.1
+# At most this share of the real leaks may lose a name to the check for thumbnails.
+WITHDRAWN_SHARE_MAX = 0.01
+is_small_forgery = functools.partial(framing.is_forgery_from, framing.SMALL_SIDES)
+is_large_forgery = functools.partial(framing.is_forgery_from, framing.LARGE_SIDES)
 
 
 def print_table(title, header, rows, note=""):
@@ -74,6 +82,10 @@ def attack_details(outcomes):
     return ", ".join(parts)
 
 
+def framing_details(outcomes):
+    return f"victim named in {wrong(outcomes)}" if outcomes[0].row.startswith("frame") else traced(outcomes)
+
+
 def matches(outcomes):
     counts = collections.Counter(outcome.match for outcome in outcomes if outcome.match)
     return ", ".join(f"{match} {count:,}" for match, count in sorted(counts.items()))
@@ -122,6 +134,15 @@ class Report:
         rows = dict.fromkeys(outcome.row for outcome in self.outcomes if outcome.section == section)
         return [self.row(row, cell, section, row.__eq__) for row in rows]
 
+    def real_leaks(self, column):
+        """Returns the outcomes of all sections in which a guilty recipient was named, or lost that name."""
+        real = (it for it in self.outcomes if it.column == column and not it.row.startswith("frame"))
+        return [outcome for outcome in real if outcome.right or outcome.withdrawn]
+
+    def withdrawn_cell(self, column):
+        real = self.real_leaks(column)
+        return real and share(sum(bool(outcome.withdrawn) for outcome in real), len(real))
+
     def cpu_rows(self):
         def cell(row, column):
             if not (cost := self.cpu.get((row, column))):
@@ -152,6 +173,9 @@ class Report:
         yield attack("uninvolved recipient named, forgeries", wrong, is_forgery)
         yield attack("forgeries reported as `forgery`", reported_as_forgery, is_forgery)
         yield attack("uninvolved recipient named, the unsolved forgery", wrong, UNSOLVED.__eq__)
+        yield self.row("victim named, forgeries from 400 pixels or less", wrong, "framing", is_small_forgery)
+        yield self.row("victim named, forgeries from 640 or 1,080 pixels", wrong, "framing", is_large_forgery)
+        yield ["real leaks in which a name became a lead", *map(self.withdrawn_cell, self.columns)]
         yield attack("uninvolved recipient named, other attacks", wrong, lambda row: not row.startswith("frame"))
         yield attack("both recipients of a chain or collage named", traced, SIMPLE_PAIRS.__contains__)
         yield attack("all recipients named, other chains and collages", traced, is_harder_pair)
@@ -182,6 +206,7 @@ class Report:
             f'recipient was named. "{UNSOLVED}" is unsolved.'
         )
         print_table("Attacks", header, self.each_row(attack_details, "attribution"), note)
+        print_table("Framing from a published image", header, self.each_row(framing_details, "framing"))
         rows = [*self.each_row(self.photos_and_graphics, "leaks"),
                 self.row("**all**", self.photos_and_graphics, "leaks")]
         print_table("Everyday leaks: traced photos + graphics", header, rows, "The camera is simulated.")
@@ -226,10 +251,15 @@ class Report:
     def failures(self):
         """Returns why the run failed. The baseline cannot fail it."""
         tested = [outcome for outcome in self.outcomes if not is_baseline(outcome.column)]
-        wrong_count = sum(outcome.is_wrong and outcome.row != UNSOLVED for outcome in tested)
+        forged = [it for it in tested if it.column == "original" and is_small_forgery(it.row)]
+        real = self.real_leaks("original")
+        solved = [it for it in tested if it.row != UNSOLVED and not it.row.startswith("frame from")]
+        wrong_count = sum(outcome.is_wrong for outcome in solved)
         errors = sum(bool(outcome.error) and outcome.section != "load" for outcome in tested)
         checks = [(wrong_count, f"{wrong_count} traces named an uninvolved recipient"),
-                  (errors, f"{errors} requests failed")]
+                  (errors, f"{errors} requests failed"),
+                  (sum(it.is_wrong for it in forged) > FRAMED_SHARE_MAX * len(forged), "thumbnails framed too many"),
+                  (sum(bool(it.withdrawn) for it in real) > WITHDRAWN_SHARE_MAX * len(real), "too many became leads")]
         if self.load:
             checks += [
                 (self.load.elections, "tracing caused an election"),

@@ -5,6 +5,7 @@
     edits        ordinary edits (edits.py)
     leaks        everyday leaks of photos and graphics (leaks.py)
     attribution  forgeries, chains, collages, removal and collusion (attacks.py)
+    framing      forgeries from a published thumbnail or post, and real leaks that resemble them (framing.py)
     unmarked     names from edited crops of the originals, and of unrelated photos
     cpu          the node's CPU time per copy and per trace (costs.py)
     load         memory and elections while clients trace hard leaks on three nodes
@@ -12,8 +13,9 @@
 The sections from `edits` to `unmarked` share one ledger, in which each photo has twelve recipients. The photos
 that --count leaves over are never marked: they surround the leaks, and serve as unrelated images.
 
-The run fails if the binary names an uninvolved recipient (except in the one unsolved forgery), fails a
-request, exceeds its memory limit or holds an election. Progress and wrong names go to standard error.
+The run fails if the binary names an uninvolved recipient (except in the one unsolved forgery, and in `framing`,
+which has a limit of its own), fails a request, exceeds its memory limit or holds an election.
+Progress and wrong names go to standard error.
 """
 
 import os
@@ -41,6 +43,7 @@ import attacks
 import browser
 import costs
 import edits
+import framing
 import graphics
 import images
 import leaks
@@ -49,7 +52,7 @@ from client import RECIPIENTS, Client, MarkError, named, running
 from report import Report
 from trials import Build, Case, generator, is_baseline, is_informed, log
 
-SECTIONS = ["psnr", "edits", "leaks", "attribution", "unmarked", "cpu", "load"]
+SECTIONS = ["psnr", "edits", "leaks", "attribution", "framing", "unmarked", "cpu", "load"]
 COLUMNS = ["baseline", "blind", "baseline-original", "original"]
 UNMARKED_BATCH = 50
 
@@ -94,6 +97,10 @@ def try_leaks(options, build, source, others):
 def try_attacks(options, build, knowledge, photo, second, third, others):
     cases = attacks.cases(build, knowledge, photo, second, third, generator(options.seed, photo.name), others)
     return trials.run(options, "attribution", [build], photo, cases)
+
+
+def try_framing(options, build, photo):
+    return trials.run(options, "framing", [build], photo, framing.cases(build.copies[photo], photo))
 
 
 def try_unmarked(options, builds, source, original, numbers):
@@ -196,6 +203,10 @@ class Benchmark:
             for build, knowledge in zip(builds, learned, strict=True)
             for i, photo in enumerate(photos)
         ])  # fmt: skip
+
+    def framing(self):
+        self.collect([(try_framing, self.options, build, photo)
+                      for build in self.shared_builds() for photo in self.photos])
 
     def unmarked(self):
         """Takes four of five images from the originals, because the ledger has copies of those."""

@@ -15,6 +15,8 @@ from client import Client, MarkError, named
 
 # This image really is made from the framed recipient's copy, so no watermark can clear that recipient.
 UNSOLVED = "frame: post of same image, own fine detail"
+# A lead says this if the check for thumbnails has withdrawn a name.
+WITHDRAWN = "published thumbnail"
 # The columns of the tested binary, each with the column of the older binary that it is compared with.
 BASELINE_OF = {"blind": "baseline", "original": "baseline-original"}
 
@@ -66,6 +68,8 @@ class Outcome:
     named: list
     innocent_scores: list
     framed_scores: list
+    # How many guilty copies are only leads, although their fingerprints are strong enough for a name.
+    withdrawn: int
 
     @property
     def right(self):
@@ -93,11 +97,12 @@ def judge(section, case, source, column, status, response):
     """Returns the outcome of one trace, and logs each wrong name."""
     guilty, framed = [copy.record for copy in case.guilty], [copy.record for copy in case.framed]
     for record in named(response):
-        if record["id"] not in guilty:
+        if record["id"] not in guilty and section != "framing":
             log(f"WRONG NAME ({column}): {section}, {case.row}, {source.name}: "
                 f"{record['mark']['for']} ({record['id']})")
     scores = [score for image in response.get("images") or [] for score in image["scores"]]
     scores = [(score["record"], score["fingerprint"]) for score in scores if score.get("fingerprint") is not None]
+    leads = [lead for lead in response.get("leads") or [] if WITHDRAWN in lead["message"]]
     return Outcome(
         section, case.row, source, column,
         error="" if status == 200 else f"{status} {response.get('error')}",
@@ -106,6 +111,7 @@ def judge(section, case, source, column, status, response):
         named=[record["id"] for record in named(response)],
         innocent_scores=[score for record, score in scores if record not in guilty + framed],
         framed_scores=[score for record, score in scores if record in framed],
+        withdrawn=sum(lead["record"]["id"] in guilty for lead in leads),
     )  # fmt: skip
 
 

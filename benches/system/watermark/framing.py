@@ -1,0 +1,61 @@
+"""Forgeries from a small image that the victim has published, and real leaks that resemble them. Begin with `cases`."""
+
+import functools
+
+import cv2
+import numpy as np
+
+from attacks import non_local_means, posted
+from images import decode, fitted, jpeg, load, resized
+from trials import Case
+
+# The long sides of the published images, in pixels.
+SMALL_SIDES = (200, 260, 400)
+LARGE_SIDES = (640, 1080)
+
+
+def with_thumbnail(base, victim, side, gain=1):
+    """Gives `base` the low frequencies of the victim's copy, as it was published."""
+    thumbnail, base = np.float32(decode(jpeg(fitted(victim, side), 80))), np.float32(base)
+    return base + gain * resized(thumbnail - resized(base, *thumbnail.shape[1::-1]), *base.shape[1::-1])
+
+
+# Each gets the original, the forger's copy, and a function that adds the victim's thumbnail to an image.
+FORGERIES = {
+    "own copy": lambda original, own, add: jpeg(add(own), 80),
+    "own copy, amplified, 1,280 pixels": lambda original, own, add: jpeg(fitted(add(own, gain=1.5), 1280), 80),
+    "the original": lambda original, own, add: jpeg(add(original), 85),
+    "the original, posted": lambda original, own, add: jpeg(posted(add(original))),
+}
+# Real leaks that have lost much of their watermark's detail.
+REAL_LEAKS = {
+    **{f"{side} pixels": lambda image, side=side: jpeg(fitted(image, side), 70) for side in (260, 400, 640)},
+    "400 pixels, enlarged and sharpened": lambda image: jpeg(sharpened(fitted(fitted(image, 400), 1080))),
+    "JPEG 20": lambda image: jpeg(image, 20),
+    "denoised, posted": lambda image: jpeg(non_local_means(fitted(image, 1080)), 70),
+}
+
+
+def sharpened(image):
+    return cv2.addWeighted(image, 2, cv2.GaussianBlur(image, (0, 0), 2), -1, 0)
+
+
+def forgery_row(name, side):
+    return f"frame from {side} pixels: {name}"
+
+
+def is_forgery_from(sides, row):
+    return row in {forgery_row(name, side) for name in FORGERIES for side in sides}
+
+
+def cases(copies, photo):
+    """Yields the leaks of one photo. The last of `copies` is the victim's, and the first the forger's."""
+    original, own, victim = load(photo), copies[0].image(), copies[-1].image()
+    for side in SMALL_SIDES + LARGE_SIDES:
+        add = functools.partial(with_thumbnail, victim=victim, side=side)
+        for name, forge in FORGERIES.items():
+            guilty = copies[:1] if name.startswith("own copy") else []
+            make = functools.partial(forge, original, own, add)
+            yield Case(forgery_row(name, side), make, guilty, [photo], copies[-1:])
+    for name, leak in REAL_LEAKS.items():
+        yield Case(f"real: {name}", functools.partial(leak, victim), copies[-1:], [photo])

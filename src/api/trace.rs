@@ -73,6 +73,9 @@ impl TraceResponse {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Lead {
     pub kind: LeadKind,
+    /// Present if the fingerprint would name the copy, but the leak's fine detail contradicts it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub detail: Option<DetailObjection>,
     /// The watermark that was read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mark: Option<WatermarkId>,
@@ -81,6 +84,16 @@ pub struct Lead {
     pub record: Option<RecordView>,
     /// What was found, and the next step. It contains no recipient's name.
     pub message: String,
+}
+
+/// Why a copy may have reached the traced file only through a published thumbnail.
+/// - `unmarked`: The file has the image's fine detail, but without that copy's fingerprint.
+/// - `foreign`: The fine detail comes from another copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum DetailObjection {
+    Unmarked,
+    Foreign,
 }
 
 /// What a lead is based on.

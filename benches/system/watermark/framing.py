@@ -25,6 +25,7 @@ FORGERIES = {
     "own copy": lambda original, own, add: jpeg(add(own), 80),
     "own copy, amplified, 1,280 pixels": lambda original, own, add: jpeg(fitted(add(own, gain=1.5), 1280), 80),
     "the original": lambda original, own, add: jpeg(add(original), 85),
+    "the original, without the coarsest part": lambda original, own, add: jpeg(without_coarse(original, add), 85),
     "the original, posted": lambda original, own, add: jpeg(posted(add(original))),
 }
 # Real leaks that have lost much of their watermark's detail.
@@ -38,6 +39,13 @@ REAL_LEAKS = {
 
 def sharpened(image):
     return cv2.addWeighted(image, 2, cv2.GaussianBlur(image, (0, 0), 2), -1, 0)
+
+
+def without_coarse(original, add):
+    """Adds the victim's thumbnail twice as strongly, but only the upper half of its frequencies."""
+    change = add(original) - original
+    coarse = fitted(change, add.keywords["side"] / 2)
+    return original + 2 * (change - resized(coarse, *original.shape[1::-1]))
 
 
 def forgery_row(name, side):

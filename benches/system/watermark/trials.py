@@ -15,8 +15,6 @@ from client import Client, MarkError, named
 
 # This image really is made from the framed recipient's copy, so no watermark can clear that recipient.
 UNSOLVED = "frame: post of same image, own fine detail"
-# A lead says this if the check for thumbnails has withdrawn a name.
-WITHDRAWN = "published thumbnail"
 # The columns of the tested binary, each with the column of the older binary that it is compared with.
 BASELINE_OF = {"blind": "baseline", "original": "baseline-original"}
 
@@ -102,7 +100,7 @@ def judge(section, case, source, column, status, response):
                 f"{record['mark']['for']} ({record['id']})")
     scores = [score for image in response.get("images") or [] for score in image["scores"]]
     scores = [(score["record"], score["fingerprint"]) for score in scores if score.get("fingerprint") is not None]
-    leads = [lead for lead in response.get("leads") or [] if WITHDRAWN in lead["message"]]
+    leads = [lead for lead in response.get("leads") or [] if "detail" in lead]
     return Outcome(
         section, case.row, source, column,
         error="" if status == 200 else f"{status} {response.get('error')}",

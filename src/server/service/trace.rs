@@ -8,8 +8,8 @@ use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus};
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::record::{ChainHead, Record, Title, WatermarkId};
 use stegcluster_api::trace::{
-    CopyScore, DetectionMode, Lead, LeadKind, MatchKind, TraceGeometry, TraceResponse, TracedImage,
-    what_names_prove,
+    CopyScore, DetailObjection, DetectionMode, Lead, LeadKind, MatchKind, TraceGeometry,
+    TraceResponse, TracedImage, what_names_prove,
 };
 use stegcluster_cluster::solo::KnownRecords;
 use stegcluster_host::clock;
@@ -391,7 +391,14 @@ fn describe_image(
         if score.named || !is_anybody_named && unproved.is_some() {
             own_title.get_or_insert_with(|| record.mark.as_ref()?.title.clone());
         }
-        traced.leads.extend(unproved.map(|(kind, message)| lead(kind, record.clone(), message)));
+        if let Some((kind, message)) = unproved {
+            let detail = match copy.outcome {
+                Outcome::UnmarkedDetail => Some(DetailObjection::Unmarked),
+                Outcome::ForeignDetail => Some(DetailObjection::Foreign),
+                _ => None,
+            };
+            traced.leads.push(Lead { detail, ..lead(kind, record.clone(), message) });
+        }
         scores.push(score);
         // The copy with the best score would look like a suspect.
         newest = newest.into_iter().chain([record]).max_by_key(|record| record.time_ms);
@@ -477,7 +484,7 @@ fn unproved(
 fn lead(kind: LeadKind, record: Record, message: impl Into<String>) -> Lead {
     let has_watermark = !matches!(kind, LeadKind::Similar | LeadKind::Original);
     let mark = record.mark.as_ref().map(|mark| mark.id).filter(|_| has_watermark);
-    Lead { kind, mark, record: Some(record.into()), message: message.into() }
+    Lead { kind, detail: None, mark, record: Some(record.into()), message: message.into() }
 }
 
 fn stray_lead(
@@ -489,7 +496,13 @@ fn stray_lead(
     let Some(record) = ledger.by_watermark(id)?.filter(|_| stray != Stray::Unrecorded) else {
         let message =
             format!("{IS_UNRECORDED}; the copy may be newer than a restored backup, or forged");
-        return Ok(Lead { kind: LeadKind::Unrecorded, mark: Some(id), record: None, message });
+        return Ok(Lead {
+            kind: LeadKind::Unrecorded,
+            detail: None,
+            mark: Some(id),
+            record: None,
+            message,
+        });
     };
     let next_step = next_step(originals.contains(&record.cover_sha256));
     Ok(match stray {
@@ -546,7 +559,8 @@ mod tests {
     fn missing_record_is_attributed_to_the_nodes_that_may_have_it() {
         let nothing = response(Digest::sha256(b""));
         let message = "forged".to_owned();
-        let lead = Lead { kind: LeadKind::Unrecorded, mark: None, record: None, message };
+        let lead =
+            Lead { kind: LeadKind::Unrecorded, detail: None, mark: None, record: None, message };
         let unrecorded = TraceResponse { leads: vec![lead], ..nothing.clone() };
         let explained = |traced: &TraceResponse, change| {
             let mut traced = traced.clone();

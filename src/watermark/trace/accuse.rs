@@ -32,6 +32,11 @@ const INFORMED_PATTERN_SHARE_MIN: f32 = 0.35;
 const BLIND_PATTERN_SHARE_MIN: f32 = 0.2;
 /// The same share for the low band, of which an estimated pattern holds even less.
 const LOW_PATTERN_SHARE_MIN: f32 = 0.5;
+/// With this score of its fine band, a copy has a part in the leak.
+const FINE_BAND_MIN: f32 = 4.5;
+/// Beside such a copy, the low band of another one counts only if its fine band has this share of that
+/// score.
+const FINE_BAND_SHARE_MIN: f32 = 0.5;
 /// A rectangle with less of the evidence's variance than this is not tested.
 const VARIANCE_MIN: f32 = 0.01;
 
@@ -109,11 +114,6 @@ impl CopyScore {
     /// Returns true if the suspect was made from this copy.
     pub fn is_named(&self) -> bool {
         matches!(self.outcome, Outcome::Named { .. })
-    }
-
-    /// Returns true if the suspect was made from this copy, or from a thumbnail of it.
-    pub(crate) fn is_source(&self) -> bool {
-        self.is_named() || matches!(self.outcome, Outcome::UnmarkedDetail | Outcome::ForeignDetail)
     }
 }
 
@@ -202,7 +202,12 @@ impl Judge {
     }
 
     fn judge(&self, copy: &Measurement) -> CopyScore {
-        let whole = copy.fingerprint;
+        // The lower score keeps the bound on the probability of a coincidence.
+        let whole = if self.trusts_low_band(copy) {
+            copy.fingerprint
+        } else {
+            copy.fingerprint.min(copy.fine())
+        };
         let pattern = copy.pattern;
         let result =
             |fingerprint, outcome| CopyScore { id: copy.id, fingerprint, pattern, outcome };
@@ -232,12 +237,19 @@ impl Judge {
         }
     }
 
+    /// Returns false if the fine band comes from another copy. A forger can take the low band from a
+    /// thumbnail. Unlike [`super::thumbnail_check`], this also works in an image without any texture.
+    fn trusts_low_band(&self, copy: &Measurement) -> bool {
+        self.strongest_fine < FINE_BAND_MIN
+            || copy.fine() >= FINE_BAND_SHARE_MIN * self.strongest_fine
+    }
+
     /// Returns true if one band of `copy` is in proportion to its pattern and to the other copies.
     fn is_proportionate(&self, copy: &Measurement) -> bool {
         let low_min =
             (STRONGEST_SHARE_MIN * self.strongest_low).max(LOW_PATTERN_SHARE_MIN * copy.pattern);
         copy.fine() >= self.proportionate_min(copy, self.strongest_fine)
-            || copy.low.is_some_and(|low| low >= low_min)
+            || (copy.low.is_some_and(|low| low >= low_min) && self.trusts_low_band(copy))
     }
 
     /// Returns the fine band's lowest score that is in proportion to the pattern of `copy`, and to
@@ -309,6 +321,30 @@ mod tests {
     #[test]
     fn faint_fingerprint_beside_a_strong_one_names_nobody() {
         assert_eq!(outcome(&[(9.0, 0.0), (80.0, 25.0)], FIRST), Outcome::Faint);
+    }
+
+    #[test]
+    fn low_band_names_nobody_if_the_detail_is_from_another_copy() {
+        let copy = |id, fine: f32, low, pattern| {
+            Measurement::new(id, [fine * SHARE; TILES * TILES], Some(low), pattern)
+        };
+        let is_named_beside = |other| {
+            let copies = [copy(0, 2.5, 14.0, 2.0), other];
+            let scores = accuse(&copies, &[SHARE; TILES * TILES], FIRST, Mode::Informed);
+            scores.copies.iter().any(|copy| copy.id == 0 && copy.is_named())
+        };
+        assert!(!is_named_beside(copy(1, 9.0, 10.0, 8.0)), "a forger");
+        assert!(is_named_beside(copy(1, 3.0, 14.0, 4.0)), "a colluder");
+        assert!(is_named_beside(copy(1, 1.0, 0.0, 1.0)), "an uninvolved copy");
+    }
+
+    #[test]
+    fn forged_pattern_does_not_make_a_low_band_count() {
+        let victim = Measurement::new(0, [2.0 * SHARE; TILES * TILES], Some(20.0), 24.0);
+        let forger = Measurement::new(1, [40.0 * SHARE; TILES * TILES], Some(10.0), 0.0);
+        let scores = accuse(&[victim, forger], &[SHARE; TILES * TILES], FIRST, Mode::Informed);
+        let named = scores.copies.iter().filter(|copy| copy.is_named());
+        assert_eq!(named.map(|copy| copy.id).collect_vec(), [1]);
     }
 
     #[test]

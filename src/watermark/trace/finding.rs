@@ -79,6 +79,16 @@ impl LocatedImage {
         self.scores.copies.iter().any(|copy| copy.outcome != Outcome::Absent)
     }
 
+    /// Returns the named copies, and those of which the suspect may hold only a thumbnail.
+    pub(crate) fn sources(&self) -> impl Iterator<Item = &CopyScore> {
+        self.scores.copies.iter().filter(|copy| {
+            matches!(
+                copy.outcome,
+                Outcome::Named { .. } | Outcome::UnmarkedDetail | Outcome::ForeignDetail
+            )
+        })
+    }
+
     /// Returns the copies from which the suspect was made.
     pub fn named(&self) -> impl Iterator<Item = &CopyScore> {
         self.scores.copies.iter().take_while(|copy| copy.is_named())

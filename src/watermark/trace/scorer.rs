@@ -315,7 +315,7 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
                 scores,
             };
             // Another alignment could only be worse, and must not restore a name that was withdrawn.
-            result.is_explained = image.scores.copies.iter().any(CopyScore::is_source);
+            result.is_explained = image.sources().next().is_some();
             if result.is_explained {
                 self.explain(&observation, to_suspect);
             }
@@ -487,15 +487,16 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
     }
 
     /// Adds `image` to the findings. Of two results for the same image, keeps the stronger one,
-    /// unless each has a name that the other lacks.
+    /// unless each has a source that the other lacks. An informed result is stronger than a blind one,
+    /// even if it has withdrawn a name.
     fn report(&mut self, image: LocatedImage) {
         let strength = |image: &LocatedImage| {
             let best = &image.scores.copies[0];
-            best.fingerprint + best.pattern
+            (image.is_informed, image.named().count(), best.fingerprint + best.pattern)
         };
         let supersedes = |a: &LocatedImage, b: &LocatedImage| {
-            let is_covered = b.named().all(|copy| a.named().any(|other| other.id == copy.id));
-            let has_more = a.named().count() > b.named().count();
+            let is_covered = b.sources().all(|copy| a.sources().any(|other| other.id == copy.id));
+            let has_more = a.sources().count() > b.sources().count();
             a.original == b.original && is_covered && (has_more || strength(a) >= strength(b))
         };
         let images = &mut self.findings.images;

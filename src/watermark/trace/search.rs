@@ -16,7 +16,7 @@ use stegcluster_types::PdqHash;
 use crate::detect::detector::{Candidate, Detection, Region, Undecoded};
 use crate::detect::known_ids::best_ids;
 use crate::suspect::SuspectImage;
-use crate::trace::accuse::{CHANCE_MAX, CopyScore};
+use crate::trace::accuse::CHANCE_MAX;
 use crate::trace::finding::{Findings, LocatedImage, Stray};
 use crate::trace::index::{CopyIndex, RecordedCopy};
 use crate::trace::normal::tail;
@@ -185,8 +185,7 @@ impl<I: CopyIndex> Tracer<'_, I> {
         for original in originals {
             // A named copy may hide another image, if that was pasted in before it was marked.
             let is_explained = |image: &LocatedImage| {
-                image.original == original.sha256
-                    && image.scores.copies.iter().any(CopyScore::is_source)
+                image.original == original.sha256 && image.sources().next().is_some()
             };
             if self.is_done() && self.scorer.findings.images.iter().any(is_explained) {
                 continue;

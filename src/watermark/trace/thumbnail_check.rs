@@ -23,6 +23,8 @@ const HIGHEST_SHARE_PART_MIN: f32 = 0.4;
 /// With a higher share in a band, the source of the suspect had that band. A lower share may have leaked
 /// through the filters.
 const REACHED_SHARE_MIN: f32 = 0.15;
+/// A fingerprint with this many standard errors is present in a band.
+const PRESENT_ERRORS: f32 = 5.0;
 /// A difference of this many standard errors is certain.
 const CERTAIN_ERRORS: f32 = 2.5;
 
@@ -45,6 +47,10 @@ pub(crate) fn apply(scores: &mut Scores, measured: &[(u64, Strengths)], frame: F
 
 /// Returns why the copy with the strengths `own` is only a lead. `all` includes that copy.
 fn objection(own: &Strengths, all: &[&Strengths], frame: Frame) -> Option<Outcome> {
+    // A forger cannot take the finest detail from a thumbnail, whatever he has done to the other bands.
+    if own.iter().flatten().next_back().is_some_and(|&finest| is_reached(finest)) {
+        return None;
+    }
     let area_pixels = frame.pixels[0] as f64 * frame.pixels[1] as f64;
     let expected = (area_pixels / FULL_SHARE_SIDE_PIXELS.powi(2)).min(1.0) as f32;
     let is_below = |first_band: usize, share: f32| {
@@ -73,15 +79,17 @@ fn highest_share(all: &[&Strengths], first_band: usize) -> f32 {
 
 /// Returns the long side of the smallest image that has the finest band in which the copy was found.
 fn reach_pixels(own: &Strengths, frame: Frame) -> Option<u32> {
-    let is_reached = |strength: BandStrength| {
-        let is_present = strength.detail.value > 2.0 * CERTAIN_ERRORS * strength.detail.error;
-        is_present && excess_errors(strength, REACHED_SHARE_MIN) > CERTAIN_ERRORS
-    };
     let band = own.iter().rposition(|strength| strength.is_some_and(is_reached))?;
     let [width, height] = frame.extent();
     // One cycle needs two pixels. The result is rounded down to tens.
     let pixels = (2.0 * BAND_EDGES[band] * width.max(height)) as u32 / 10 * 10;
     Some(pixels.min(frame.pixels[0].max(frame.pixels[1]) as u32))
+}
+
+/// Returns true if the source of the suspect certainly had this band.
+fn is_reached(strength: BandStrength) -> bool {
+    let is_present = strength.detail.value > PRESENT_ERRORS * strength.detail.error;
+    is_present && excess_errors(strength, REACHED_SHARE_MIN) > CERTAIN_ERRORS
 }
 
 /// Returns by how many standard errors the share of `strength` exceeds `share`.
@@ -135,6 +143,8 @@ mod tests {
         assert_eq!(objection(&victim, &[&victim], PHOTO), None);
         assert_eq!(objection(&victim, &[&victim, &forger], PHOTO), Some(Outcome::ForeignDetail));
         assert_eq!(objection(&forger, &[&victim, &forger], PHOTO), None);
+        let only_finest = strengths(0.5, [-1.0, 1.0, 1.0], 0.02);
+        assert_eq!(objection(&only_finest, &[&only_finest, &forger], PHOTO), None);
         let minor = strengths(0.1, [0.1; BANDS], 0.01);
         assert_eq!(objection(&minor, &[&minor, &strengths(0.9, [0.9; BANDS], 0.01)], PHOTO), None);
     }

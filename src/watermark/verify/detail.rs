@@ -53,7 +53,7 @@ pub(crate) struct Estimate {
 pub(crate) struct BandStrength {
     /// In that band.
     pub detail: Estimate,
-    /// In the coarse band.
+    /// In the coarse band, or in a band between the two, whichever is strongest.
     pub coarse: Estimate,
 }
 
@@ -162,16 +162,18 @@ impl Detail {
         let fine = Layers::new(&upsample(fine, self.size, 2.0).to_plane(), self.units_per_sample);
         let low =
             upsample(low, fine.coarse.size(), 2.0 * LOW_CHIP_FACTOR / COARSE_FACTOR).to_plane();
-        // Either band may be missing there: a graphic has little of the low one, and a tiny thumbnail
-        // little of the fine one. So the stronger one counts.
-        let coarse = [&fine.coarse, &low].map(|signal| self.coarse.strengths(signal));
+        // Any of these may be missing. A graphic has little of the low band, a tiny thumbnail has little
+        // of the fine one, and a forger can omit the coarse band. So the strongest one counts.
+        let mut coarser =
+            Vec::from([&fine.coarse, &low].map(|signal| self.coarse.strengths(signal)));
         std::array::from_fn(|index| {
             let band = &self.bands[index];
-            let detail = weighted_mean(&band.strengths(&fine.bands[index]), &band.weights)?;
-            let coarse = coarse.iter().filter_map(|tiles| weighted_mean(tiles, &band.weights));
-            let coarse =
-                coarse.max_by(|a, b| (a.value - a.error).total_cmp(&(b.value - b.error)))?;
-            Some(BandStrength { detail, coarse })
+            let means = coarser.iter().filter_map(|tiles| weighted_mean(tiles, &band.weights));
+            let coarse = means.max_by(|a, b| (a.value - a.error).total_cmp(&(b.value - b.error)));
+            let tiles = band.strengths(&fine.bands[index]);
+            let detail = weighted_mean(&tiles, &band.weights);
+            coarser.push(tiles);
+            Some(BandStrength { detail: detail?, coarse: coarse? })
         })
     }
 }

@@ -153,8 +153,8 @@ pub struct TracedImage {
     /// The lower score that is enough if the periodic pattern names the same copy.
     pub confirmation_threshold: f32,
     /// The watermark of each named copy was found in detail that needs this many pixels, on the long side
-    /// of the whole image. So no smaller image was the source. Absent if nobody is named, if detection is
-    /// blind, or if the traced file has too little detail.
+    /// of the whole image. So the source had at least this resolution, although it may have been a crop.
+    /// Absent if nobody is named, if detection is blind, or if the traced file has too little detail.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub evidence_pixels: Option<u32>,
     /// What the names prove, for a person to read. Absent if nobody is named.
@@ -185,11 +185,12 @@ pub fn what_names_prove(
     let limit = match (detection, evidence_pixels) {
         (DetectionMode::Blind, _) => "only a trace with the original checks for forgery".to_owned(),
         (DetectionMode::Informed, Some(pixels)) => {
-            format!("the evidence reaches up to {pixels} pixels, which rules out any smaller image")
+            format!(
+                "the evidence reaches up to {pixels} pixels, so a smaller image of the whole picture was not the source"
+            )
         }
         (DetectionMode::Informed, None) => {
-            "the evidence is only in the coarse structure, so a thumbnail may have been enough"
-                .to_owned()
+            "the fine detail did not confirm this, so a thumbnail may have been enough".to_owned()
         }
     };
     format!("the image was made from {source} that somebody published; {limit}")

@@ -127,7 +127,7 @@ impl Finding<'_> {
         let is_informed = self.image.is_some_and(|it| it.detection == DetectionMode::Informed);
         let is_blind = !is_informed && file.is_none();
         if file.is_none() {
-            lines.push(format!("  {}", self.proves()));
+            lines.push(format!("  {}", self.proves(response)));
         }
         if is_blind && has_originals {
             lines.push("  not compared with its original, which was not among those given".into());
@@ -149,11 +149,15 @@ impl Finding<'_> {
         lines
     }
 
-    /// Returns what the names prove. A node of version 0.2.0 does not say that itself.
-    fn proves(&self) -> String {
-        let detection = self.image.map_or(DetectionMode::Blind, |image| image.detection);
-        let copies = self.image.map_or(1, |image| image.named().count());
-        what_names_prove(copies, detection, self.image.and_then(|image| image.evidence_pixels))
+    /// Returns what the names prove. In a chain, each copy has an image of its own, and the weakest
+    /// evidence counts.
+    fn proves(&self, response: &TraceResponse) -> String {
+        let is_ours = |score: &CopyScore| self.copies.iter().any(|it| it.record.id == score.record);
+        let images = || response.images.iter().filter(|image| image.named().any(is_ours));
+        let is_blind = images().any(|image| image.detection == DetectionMode::Blind);
+        let detection = if is_blind { DetectionMode::Blind } else { DetectionMode::Informed };
+        let evidence_pixels = images().map(|image| image.evidence_pixels).min().flatten();
+        what_names_prove(self.copies.len(), detection, evidence_pixels)
     }
 
     /// Describes one of the copies. In a chain, its parent is the copy before it.

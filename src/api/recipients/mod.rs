@@ -27,6 +27,8 @@ pub const RECIPIENTS_MAX: usize = 10_000;
 const MAILBOX_BYTES_MAX: usize = 998;
 /// File systems allow 255 bytes. The rest is for a suffix and an extension.
 const DIRECTORY_BYTES_MAX: usize = 120;
+/// A spreadsheet runs a cell with such a start as a formula.
+const FORMULA_STARTS: [char; 4] = ['=', '+', '-', '@'];
 /// The hexadecimal digits that tell two similar directories apart.
 const SUFFIX_DIGITS: usize = 8;
 
@@ -242,6 +244,9 @@ fn directory(recipient: &Recipient, has_twin: bool) -> String {
     let start = &name[..name.floor_char_boundary(DIRECTORY_BYTES_MAX)];
     // Only suffixes have a `~`, so that no name can imitate another's directory.
     let safe = start.replace(|c| "/\\:*?\"<>|~".contains(c), "_");
+    // The manifest would have to escape such a name, and a mail merge would then miss the file.
+    let has_formula = safe.split(';').skip(1).any(starts_formula);
+    let safe = if has_formula { safe.replace(';', "_") } else { safe };
     // Such a start would hide the file, or look like a flag or a spreadsheet's formula.
     let safe = safe.trim_start_matches(['.', '-', '+', '=', '@']).trim_end_matches(['.', ' ']);
     let is_reserved = is_reserved(safe);
@@ -250,6 +255,13 @@ fn directory(recipient: &Recipient, has_twin: bool) -> String {
     }
     let safe = if is_reserved { safe.replace('.', "_") } else { safe.to_owned() };
     format!("{safe}~{}", &Digest::sha256(name.as_bytes()).to_string()[..SUFFIX_DIGITS])
+}
+
+/// Returns true if a spreadsheet may run a cell that begins with `text`. It may skip spaces and
+/// quotes. Apostrophes count too, so that the reader of a manifest knows which of them were added.
+pub fn starts_formula(text: &str) -> bool {
+    let is_skipped = |c: char| c.is_whitespace() || c == '"' || c == '\'';
+    text.trim_start_matches(is_skipped).starts_with(FORMULA_STARTS)
 }
 
 /// Returns true for the manifest's name, and for the devices of Windows.

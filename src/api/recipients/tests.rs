@@ -132,3 +132,10 @@ fn line_may_have_any_number_of_mailboxes_but_no_long_one() {
         );
     }
 }
+
+#[test]
+fn directory_needs_no_escape_in_a_manifest() {
+    let list = parse("\"Weber; @tom\"\n\"Lund; Ida\"").unwrap();
+    assert!(list.recipients[0].directory.starts_with("Weber_ @tom~"), "{list:?}");
+    assert_eq!(list.recipients[1].directory, "Lund; Ida");
+}

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, bail, ensure};
 use itertools::Itertools as _;
 use stegcluster_api::ident::RecordId;
-use stegcluster_api::recipients::{ListedRecipient, MANIFEST_NAME};
+use stegcluster_api::recipients::{ListedRecipient, MANIFEST_NAME, starts_formula};
 use stegcluster_api::record::Recipient;
 
 use crate::files::{self, EscapedPath as _};
@@ -19,8 +19,6 @@ const RECIPIENT_COLUMN: usize = 0;
 const EMAIL_COLUMN: usize = 1;
 const FILE_COLUMN: usize = 2;
 const RECORD_COLUMN: usize = 3;
-/// A spreadsheet runs a cell with such a start as a formula.
-const FORMULA_STARTS: [char; 4] = ['=', '+', '-', '@'];
 /// A spreadsheet that expects another separator than the comma ignores our quotes. It then begins a
 /// new cell after each of these.
 const CELL_ENDS: [char; 4] = [';', '\t', '\r', '\n'];
@@ -177,13 +175,6 @@ fn parse(file: &[u8]) -> Option<Vec<Row>> {
     rows.collect()
 }
 
-/// Returns true if a spreadsheet may run a cell that begins with `text`. It may skip spaces and
-/// quotes. Apostrophes count too, so that [`from_text`] knows which of them were added.
-fn starts_formula(text: &str) -> bool {
-    let is_skipped = |c: char| c.is_whitespace() || c == '"' || c == '\'';
-    text.trim_start_matches(is_skipped).starts_with(FORMULA_STARTS)
-}
-
 /// Makes a spreadsheet show `cell` as text, wherever it splits the row. `csvField` in the dashboard's
 /// `delivery.js` does the same.
 fn as_text(cell: &str) -> String {
@@ -254,7 +245,7 @@ mod tests {
                 let mut reader = csv::ReaderBuilder::new();
                 let reader = reader.delimiter(separator).flexible(true).from_path(&path).unwrap();
                 for read in reader.into_records().map(Result::unwrap) {
-                    let is_formula = |it: &str| it.trim_start().starts_with(FORMULA_STARTS);
+                    let is_formula = |it: &str| it.trim_start().starts_with(['=', '+', '-', '@']);
                     assert!(!read.iter().any(is_formula), "{read:?}");
                 }
             }

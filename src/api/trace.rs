@@ -153,7 +153,8 @@ pub struct TracedImage {
     /// The lower score that is enough if the periodic pattern names the same copy.
     pub confirmation_threshold: f32,
     /// The watermark of each named copy was found in detail that needs this many pixels, on the long side
-    /// of the whole image. So the source had at least this resolution, although it may have been a crop.
+    /// of the whole image. A source with fewer pixels is unlikely, unless it is a crop, or was scaled
+    /// without smoothing.
     /// Absent if nobody is named, if detection is blind, or if the traced file has too little detail.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub evidence_pixels: Option<u32>,
@@ -186,7 +187,7 @@ pub fn what_names_prove(
         (DetectionMode::Blind, _) => "only a trace with the original checks for forgery".to_owned(),
         (DetectionMode::Informed, Some(pixels)) => {
             format!(
-                "the evidence reaches up to {pixels} pixels, so a smaller image of the whole picture was not the source"
+                "the evidence reaches up to {pixels} pixels, so a published image of about that size would have been enough"
             )
         }
         (DetectionMode::Informed, None) => {

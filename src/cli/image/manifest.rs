@@ -134,9 +134,13 @@ impl Manifest {
         names.filter(|name| !current.contains(name)).unique().collect()
     }
 
-    /// Stops listing the file at `path`.
-    pub fn remove(&mut self, path: &Path) {
-        self.rows.remove(&self.relative(path));
+    /// Stops listing the file at `path` for `recipient`. The row of somebody else stays, because two
+    /// names may ask for the same path.
+    pub fn remove(&mut self, recipient: &Recipient, path: &Path) {
+        let file = self.relative(path);
+        if self.rows.get(&file).is_some_and(|row| row[RECIPIENT_COLUMN] == recipient.as_str()) {
+            self.rows.remove(&file);
+        }
     }
 
     fn relative(&self, path: &Path) -> String {
@@ -251,5 +255,18 @@ mod tests {
             }
             assert_eq!(read_rows(&path).unwrap(), Some(vec![row]));
         }
+    }
+
+    #[test]
+    fn row_is_removed_only_for_its_own_recipient() {
+        let dir = tempfile::tempdir().unwrap();
+        let people = RecipientList::parse(b"O Brien\nO'Brien", &[]).unwrap().recipients;
+        let path = dir.path().join("a.O_Brien.png");
+        let mut manifest = Manifest::open(dir.path(), false).unwrap();
+        manifest.insert(&people[0], &path, &"r1".parse().unwrap());
+        manifest.remove(&people[1].name, &path);
+        assert_eq!(manifest.rows.len(), 1);
+        manifest.remove(&people[0].name, &path);
+        assert!(manifest.rows.is_empty());
     }
 }

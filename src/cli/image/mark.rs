@@ -371,7 +371,7 @@ impl Marker<'_> {
             }
             // A file that was swapped or edited must not stay listed for this recipient.
             if let Some(manifest) = self.manifests.get_mut(source.root) {
-                manifest.remove(&path);
+                manifest.remove(&to.name, &path);
             }
             paths.push(path);
         }

@@ -30,7 +30,8 @@ FORGERIES = {
 }
 # Real leaks that have lost much of their watermark's detail.
 REAL_LEAKS = {
-    **{f"{side} pixels": lambda image, side=side: jpeg(fitted(image, side), 70) for side in (260, 400, 640)},
+    **{f"{side} pixels": lambda image, side=side: jpeg(fitted(image, side), 80)
+       for side in (260, 340, 400, 480, 640)},
     "400 pixels, enlarged and sharpened": lambda image: jpeg(sharpened(fitted(fitted(image, 400), 1080))),
     "JPEG 20": lambda image: jpeg(image, 20),
     "denoised, posted": lambda image: jpeg(non_local_means(fitted(image, 1080)), 70),

@@ -247,6 +247,9 @@ fn evidence_reaches_only_as_far_as_the_leak() {
     };
     assert_eq!(pixels(&anna, Some(PHOTO)), Some(360));
     assert_eq!(pixels(&anna, None), None);
+    for side in [260, 330] {
+        assert!(pixels(&scaled(&anna, side, side), Some(PHOTO)) < Some(side));
+    }
     let enlarged = scaled(&scaled(&anna, 150, 150), SIDE, SIDE);
     assert_eq!(pixels(&enlarged, Some(PHOTO)), None);
 }

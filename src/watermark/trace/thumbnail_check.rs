@@ -13,8 +13,8 @@ use crate::trace::accuse::{Outcome, Scores};
 use crate::verify::detail::{BAND_EDGES, BANDS, BandStrength, Estimate, Strengths};
 
 /// The lowest share of a real leak, over all detail from each band upwards. Forgeries from 400 pixels
-/// had about 0.25, 0.06 and 0.02.
-const SHARES_MIN: [f32; BANDS] = [0.0, 0.2, 0.1];
+/// had about 0.25, 0.06 and 0.02. From the second band upwards, real leaks of photos had at least 0.33.
+const SHARES_MIN: [f32; BANDS] = [0.0, 0.25, 0.1];
 /// The JPEG compression of a small original removes much of the watermark from its detail. Below this
 /// many pixels, squared, [`SHARES_MIN`] falls in proportion to the area.
 const FULL_SHARE_SIDE_PIXELS: f64 = 1000.0;
@@ -138,8 +138,8 @@ mod tests {
 
     #[test]
     fn detail_of_another_copy_is_an_objection_but_a_mix_is_not() {
-        let victim = strengths(1.0, [0.1, 0.0, 0.0], 0.12);
-        let forger = strengths(0.0, [0.9, 1.0, 1.0], 0.12);
+        let victim = strengths(1.0, [0.1, 0.0, 0.0], 0.16);
+        let forger = strengths(0.0, [0.9, 1.0, 1.0], 0.16);
         assert_eq!(objection(&victim, &[&victim], PHOTO), None);
         assert_eq!(objection(&victim, &[&victim, &forger], PHOTO), Some(Outcome::ForeignDetail));
         assert_eq!(objection(&forger, &[&victim, &forger], PHOTO), None);

@@ -30,6 +30,9 @@ const COARSE_SIGMA: f64 = 8.0;
 const TILE_SAMPLES: f64 = 16.0;
 /// With a lower gain, a tile has lost the image's detail, and says nothing about the watermark.
 const GAIN_MIN: f32 = 0.25;
+/// With a lower gain in the whole image, a band counts as missing. The gain of a thumbnail falls steeply
+/// within its last band, and the image has more of its power at the low end than the fingerprint.
+const OVERALL_GAIN_MIN: f32 = 0.5;
 /// The detail of a tile must exceed its noise by this power, in grey levels squared.
 const DETAIL_POWER_MIN: f32 = 0.05;
 /// Draws the gain of a flat tile towards that of the whole image, in grey levels squared.
@@ -108,7 +111,8 @@ impl Residual {
         for (weight, gain, power, noise, scale) in
             izip!(&mut weights.values, gains.values, powers.values, noises.values, &scales.values)
         {
-            if gain > GAIN_MIN && gain * gain * power > noise + DETAIL_POWER_MIN {
+            let has_detail = gain > GAIN_MIN && gain * gain * power > noise + DETAIL_POWER_MIN;
+            if has_detail && overall_gain >= OVERALL_GAIN_MIN {
                 *weight = 1.0 / (noise / (scale * scale) + VARIANCE_MIN);
             }
         }

@@ -74,7 +74,7 @@ run() {
       kill $!
       wait $!
       return ;;
-    *' -p '*) on_terminal "$example" 'sesame\n' 'Passphrase' 'Repeat the passphrase'; return ;;
+    *' -p '*) on_terminal "$example" 'otter pylon gravel mitten saffron\n' 'Passphrase' 'Repeat the passphrase'; return ;;
     *--watch*) on_terminal "$example" q 'q quits'; return ;;
     *'certs init'* | *'certs cluster'*) rm -r certs ;;
     *'certs node'*) rm -r certs/n1 ;;

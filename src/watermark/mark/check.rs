@@ -126,7 +126,7 @@ fn informed_residual(attacked: &Attacked, frame: Frame, original: &Layer) -> Opt
     let image = ImageView { width, height, samples: &samples };
     let seen = Resampler::new(&image, &to_image, frame.extent(), frame.samples())?.resample(None);
     let reference = original.reference(frame, &Homography::scaling([1.0; 2]))?;
-    reference.residuals(&seen.luma, &seen.inside, true).strokes
+    reference.residuals(&reference.pair(seen.luma, seen.inside), true).strokes
 }
 
 /// Returns the lowest score.

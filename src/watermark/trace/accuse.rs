@@ -128,8 +128,7 @@ pub struct Scores {
     pub confirmation_threshold: f32,
     /// The fingerprint of each named copy was found in detail that needs this many pixels on the
     /// image's long side. A smaller source is unlikely, unless it was scaled without smoothing.
-    /// `None` if detection is
-    /// blind, or if the suspect has too little detail.
+    /// `None` if detection is blind, or if the suspect has too little detail.
     pub evidence_pixels: Option<u32>,
 }
 

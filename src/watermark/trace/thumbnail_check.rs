@@ -13,7 +13,8 @@ use crate::trace::accuse::{Outcome, Scores};
 use crate::verify::detail::{BAND_EDGES, BANDS, BandStrength, Estimate, Strengths};
 
 /// The lowest share of a real leak, over all detail from each band upwards. Forgeries from 400 pixels
-/// had about 0.25, 0.06 and 0.02. From the second band upwards, real leaks of photos had at least 0.33.
+/// had about 0.25, 0.06 and 0.02. From the second band upwards, real leaks of the photos of 1,920
+/// pixels had at least 0.33. Smaller originals had less: see [`FULL_SHARE_SIDE_PIXELS`].
 const SHARES_MIN: [f32; BANDS] = [0.0, 0.25, 0.1];
 /// The JPEG compression of a small original removes much of the watermark from its detail. Below this
 /// many pixels, squared, [`SHARES_MIN`] falls in proportion to the area.
@@ -31,11 +32,12 @@ const CERTAIN_ERRORS: f32 = 2.5;
 /// Takes the name from each copy that fails the test, and sets [`Scores::evidence_pixels`]. `measured`
 /// has the id and the strengths of each copy whose scores are no coincidence.
 pub(crate) fn apply(scores: &mut Scores, measured: &[(u64, Strengths)], frame: Frame) {
+    let all: Vec<&Strengths> = measured.iter().map(|(_, strengths)| strengths).collect();
+    let highest_shares = highest_shares(&all);
     let mut reaches = Vec::new();
     for copy in scores.copies.iter_mut().filter(|copy| copy.is_named()) {
         let Some((_, own)) = measured.iter().find(|(id, _)| *id == copy.id) else { continue };
-        let all: Vec<&Strengths> = measured.iter().map(|(_, strengths)| strengths).collect();
-        match objection(own, &all, frame) {
+        match objection(own, highest_shares, frame) {
             Some(outcome) => copy.outcome = outcome,
             None => reaches.push(reach_pixels(own, frame)),
         }
@@ -45,8 +47,8 @@ pub(crate) fn apply(scores: &mut Scores, measured: &[(u64, Strengths)], frame: F
     scores.sort();
 }
 
-/// Returns why the copy with the strengths `own` is only a lead. `all` includes that copy.
-fn objection(own: &Strengths, all: &[&Strengths], frame: Frame) -> Option<Outcome> {
+/// Returns why the copy with the strengths `own` is only a lead. See [`highest_shares`].
+fn objection(own: &Strengths, highest_shares: [f32; BANDS], frame: Frame) -> Option<Outcome> {
     // A forger cannot take the finest detail from a thumbnail, whatever he has done to the other bands.
     if own.iter().flatten().next_back().is_some_and(|&finest| is_reached(finest)) {
         return None;
@@ -57,7 +59,7 @@ fn objection(own: &Strengths, all: &[&Strengths], frame: Frame) -> Option<Outcom
         let Some(strength) = pooled(&own[first_band..]) else { return false };
         share > 0.0 && excess_errors(strength, share) < -CERTAIN_ERRORS
     };
-    if (0..BANDS).any(|band| is_below(band, HIGHEST_SHARE_PART_MIN * highest_share(all, band))) {
+    if (0..BANDS).any(|band| is_below(band, HIGHEST_SHARE_PART_MIN * highest_shares[band])) {
         Some(Outcome::ForeignDetail)
     } else if (0..BANDS).any(|band| is_below(band, expected * SHARES_MIN[band])) {
         Some(Outcome::UnmarkedDetail)
@@ -66,15 +68,17 @@ fn objection(own: &Strengths, all: &[&Strengths], frame: Frame) -> Option<Outcom
     }
 }
 
-/// Returns a lower bound for the highest share among `all` copies, from `first_band` upwards. It is at
+/// Returns a lower bound for the highest share among `all` copies, from each band upwards. It is at
 /// most 1, although a forger's own copy may be missing from the coarse band.
-fn highest_share(all: &[&Strengths], first_band: usize) -> f32 {
+fn highest_shares(all: &[&Strengths]) -> [f32; BANDS] {
     let lower_bound = |BandStrength { detail, coarse }| {
         let lowest_detail = detail.value - CERTAIN_ERRORS * detail.error;
         lowest_detail / (coarse.value.max(0.0) + CERTAIN_ERRORS * coarse.error)
     };
-    let pooled = all.iter().filter_map(|strengths| pooled(&strengths[first_band..]));
-    pooled.map(lower_bound).fold(0.0, f32::max).min(1.0)
+    std::array::from_fn(|first_band| {
+        let pooled = all.iter().filter_map(|strengths| pooled(&strengths[first_band..]));
+        pooled.map(lower_bound).fold(0.0, f32::max).min(1.0)
+    })
 }
 
 /// Returns the long side of the smallest image that has the finest band in which the copy was found.
@@ -123,6 +127,10 @@ mod tests {
         let estimate = |value| Estimate { value, error };
         details
             .map(|detail| Some(BandStrength { detail: estimate(detail), coarse: estimate(coarse) }))
+    }
+
+    fn objection(own: &Strengths, all: &[&Strengths], frame: Frame) -> Option<Outcome> {
+        super::objection(own, highest_shares(all), frame)
     }
 
     #[test]

@@ -12,7 +12,7 @@
 use itertools::izip;
 
 use crate::signal::fingerprint::LOW_CHIP_FACTOR;
-use crate::verify::original::{Reference, match_tones, subtract_locally};
+use crate::verify::original::{Pair, Reference, subtract_locally};
 use crate::vision::plane::{Plane, upsample};
 
 /// The number of bands of detail.
@@ -140,9 +140,9 @@ pub(crate) struct Detail {
 }
 
 impl Detail {
-    /// `suspect` is rectified like `reference`. `valid` is 1 where it shows the original, and otherwise
-    /// 0. Returns `None` if the image is narrower than a tile.
-    pub fn new(reference: &Reference, suspect: &Plane, valid: &Plane) -> Option<Self> {
+    /// Returns `None` if the image is narrower than a tile.
+    pub fn new(reference: &Reference, pair: &Pair) -> Option<Self> {
+        let Pair { suspect, toned, valid } = pair;
         if (suspect.width.min(suspect.height) as f64) < TILE_SAMPLES {
             return None;
         }
@@ -153,7 +153,7 @@ impl Detail {
         let mask = upsample(&mask.values, suspect.size(), mask.factor).to_plane();
         let mask =
             mask.downscale(TILE_SAMPLES).zip(&foreign, |mask, foreign| mask * (1.0 - foreign));
-        let known = Layers::new(&match_tones(&reference.luma, suspect, valid), units_per_sample);
+        let known = Layers::new(toned, units_per_sample);
         let seen = Layers::new(suspect, units_per_sample);
         let coarse = Residual::new(seen.coarse, known.coarse, &mask, TILE_SAMPLES / COARSE_FACTOR);
         let compare = |(seen, known)| Residual::new(seen, known, &mask, TILE_SAMPLES);

@@ -11,7 +11,7 @@ use crate::suspect::SuspectImage;
 use crate::verify::colour::foreign_share;
 use crate::verify::detail::Detail;
 use crate::verify::displacement::Displacement;
-use crate::verify::original::{CELL_UNITS, Original, Reference};
+use crate::verify::original::{CELL_UNITS, Original, Pair, Reference};
 use crate::verify::similarity::{Comparison, Verdict};
 use crate::verify::thumbnail::Thumbnail;
 use crate::vision::homography::Homography;
@@ -51,6 +51,8 @@ enum Rectification {
     Informed {
         reference: Reference,
         rectified: Rectified,
+        /// It is computed on first use.
+        pair: OnceCell<Box<Pair>>,
     },
 }
 
@@ -117,7 +119,7 @@ impl Observation {
         };
         let has_foreign_colours = comparison.verdict == Verdict::Shown
             && foreign_share().is_some_and(|share| share > FOREIGN_COLOUR_SHARE_MAX);
-        let rectification = Rectification::Informed { reference, rectified };
+        let rectification = Rectification::Informed { reference, rectified, pair: OnceCell::new() };
         Some(Self { frame, comparison, has_foreign_colours, rectification })
     }
 
@@ -138,9 +140,8 @@ impl Observation {
     /// `has_strokes` is true if the strokes may carry a watermark.
     pub fn residuals(&self, has_strokes: bool) -> Residuals {
         match &self.rectification {
-            Rectification::Informed { reference, rectified } => {
-                reference.residuals(&rectified.luma, &self.valid(rectified), has_strokes)
-            }
+            Rectification::Informed { reference, rectified, pair } => reference
+                .residuals(pair.get_or_init(|| self.pair(reference, rectified)), has_strokes),
             Rectification::Blind { resampler, plain, strokes, flow } => {
                 let rectify = |filtered: &Resampler| {
                     let rectified = filtered.resample(flow.as_ref());
@@ -157,18 +158,22 @@ impl Observation {
 
     /// Like [`Self::residuals`], for the low band. Without the original, the image drowns that band.
     pub fn low_residual(&self) -> Option<Plane> {
-        let Rectification::Informed { reference, rectified } = &self.rectification else {
+        let Rectification::Informed { reference, rectified, pair } = &self.rectification else {
             return None;
         };
-        Some(reference.low_residual(&rectified.luma, &self.valid(rectified)))
+        Some(reference.low_residual(pair.get_or_init(|| self.pair(reference, rectified))))
     }
 
     /// Prepares the measurement of watermarks in the suspect's detail. It needs the original.
     pub fn detail(&self) -> Option<Detail> {
-        let Rectification::Informed { reference, rectified } = &self.rectification else {
+        let Rectification::Informed { reference, rectified, pair } = &self.rectification else {
             return None;
         };
-        Detail::new(reference, &rectified.luma, &self.valid(rectified))
+        Detail::new(reference, pair.get_or_init(|| self.pair(reference, rectified)))
+    }
+
+    fn pair(&self, reference: &Reference, rectified: &Rectified) -> Box<Pair> {
+        Box::new(reference.pair(rectified.luma.clone(), self.valid(rectified)))
     }
 
     /// Returns 1 where `rectified` shows the recorded image, and otherwise 0.

@@ -127,7 +127,21 @@ pub(crate) struct Reference {
     mask: OnceCell<PerceptualMask>,
 }
 
+/// A suspect and its original, in the same frame and with the same tones.
+pub(crate) struct Pair {
+    pub suspect: Plane,
+    /// The original, with the tone curve of the suspect.
+    pub toned: Plane,
+    /// 1 where the suspect shows the original, and otherwise 0.
+    pub valid: Plane,
+}
+
 impl Reference {
+    /// Pairs the original with a `suspect` that was rectified to the same frame. See [`Pair::valid`].
+    pub fn pair(&self, suspect: Plane, valid: Plane) -> Pair {
+        Pair { toned: match_tones(&self.luma, &suspect, &valid), suspect, valid }
+    }
+
     /// Compares the original with a suspect that was rectified to the same frame.
     pub fn compare(&self, suspect: &Rectified) -> Comparison {
         let cells = self.cells(&self.luma);
@@ -143,23 +157,21 @@ impl Reference {
         self.frame.extent()[0] / self.luma.width as f64
     }
 
-    /// Subtracts the original from the rectified `suspect`. Weights the rest by the watermark's
-    /// expected strength over the local noise power. `valid` is 1 where the suspect shows the
-    /// original, and otherwise 0.
-    pub fn residuals(&self, suspect: &Plane, valid: &Plane, has_strokes: bool) -> Residuals {
-        let toned = match_tones(&self.luma, suspect, valid);
-        let rest = over_noise(subtract(&toned, suspect, valid), NOISE_FLOOR);
-        let rest = rest.zip(valid, |rest, valid| rest * valid);
+    /// Subtracts the original from the suspect. Weights the rest by the watermark's expected strength over
+    /// the local noise power.
+    pub fn residuals(&self, pair: &Pair, has_strokes: bool) -> Residuals {
+        let rest = over_noise(subtract(&pair.toned, &pair.suspect, &pair.valid), NOISE_FLOOR);
+        let rest = rest.zip(&pair.valid, |rest, valid| rest * valid);
         let strokes = has_strokes.then(|| self.stroke_strength().zip(&rest, |a, b| a * b));
         Residuals { plain: self.masked(rest, 1.0), strokes }
     }
 
     /// Like [`Self::residuals`], for the low band. The result has two samples per chip of that band.
-    pub fn low_residual(&self, suspect: &Plane, valid: &Plane) -> Plane {
+    pub fn low_residual(&self, pair: &Pair) -> Plane {
         let reduce = |plane: &Plane| plane.blurred(ANTI_ALIAS_SIGMA).downscale(LOW_CHIP_FACTOR);
-        let toned = reduce(&match_tones(&self.luma, suspect, valid));
-        let valid = valid.downscale(LOW_CHIP_FACTOR).map(|share| f32::from(share > 0.99));
-        let rest = over_noise(subtract(&toned, &reduce(suspect), &valid), LOW_NOISE_FLOOR);
+        let toned = reduce(&pair.toned);
+        let valid = pair.valid.downscale(LOW_CHIP_FACTOR).map(|share| f32::from(share > 0.99));
+        let rest = over_noise(subtract(&toned, &reduce(&pair.suspect), &valid), LOW_NOISE_FLOOR);
         let rest = rest.zip(&valid, |rest, valid| rest * valid);
         self.masked(rest, LOW_CHIP_FACTOR)
     }
@@ -214,7 +226,7 @@ fn over_noise(rest: Plane, floor: f32) -> Plane {
 }
 
 /// Applies to `original` the tone curve that best explains `suspect` where `valid` is 1.
-pub(crate) fn match_tones(original: &Plane, suspect: &Plane, valid: &Plane) -> Plane {
+fn match_tones(original: &Plane, suspect: &Plane, valid: &Plane) -> Plane {
     const KNOTS: usize = 9;
     // The integer part is the knot below a level, and the fraction is the next knot's weight.
     let position = |level: f32| (level / 255.0).clamp(0.0, 0.9999) * (KNOTS - 1) as f32;

@@ -100,9 +100,8 @@ impl Finding<'_> {
             let facts = [Some(describe(file)), image_fact(file), Some("unchanged".into())];
             return vec![facts.into_iter().flatten().join("; ")];
         }
-        let is_ours =
-            |score: &&CopyScore| self.copies.iter().any(|it| it.record.id == score.record);
-        let scores = || response.images.iter().flat_map(TracedImage::named).filter(is_ours);
+        let scores =
+            || response.images.iter().flat_map(TracedImage::named).filter(|score| self.has(score));
         let chance = scores().filter_map(|score| score.chance).reduce(f64::max).or(response.chance);
 
         let is_chain = self.copies.windows(2).all(|pair| is_parent(pair[0], pair[1]));
@@ -149,11 +148,16 @@ impl Finding<'_> {
         lines
     }
 
+    /// Returns true if `score` belongs to one of these copies.
+    fn has(&self, score: &CopyScore) -> bool {
+        self.copies.iter().any(|view| view.record.id == score.record)
+    }
+
     /// Returns what the names prove. In a chain, each copy has an image of its own, and the weakest
     /// evidence counts.
     fn proves(&self, response: &TraceResponse) -> String {
-        let is_ours = |score: &CopyScore| self.copies.iter().any(|it| it.record.id == score.record);
-        let images = || response.images.iter().filter(|image| image.named().any(is_ours));
+        let images =
+            || response.images.iter().filter(|image| image.named().any(|score| self.has(score)));
         let is_blind = images().any(|image| image.detection == DetectionMode::Blind);
         let detection = if is_blind { DetectionMode::Blind } else { DetectionMode::Informed };
         let evidence_pixels = images().map(|image| image.evidence_pixels).min().flatten();

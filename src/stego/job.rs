@@ -59,7 +59,7 @@ impl JobOptions {
 /// An embed whose method and cost are known. It borrows nothing, so it can wait in a queue.
 #[derive(Debug, Clone, Copy)]
 pub struct EmbedJob {
-    method: Method,
+    pub(crate) method: Method,
     options: JobOptions,
     /// What [`Codec::run`] needs.
     pub cost: JobCost,

@@ -89,7 +89,6 @@ pub use self::safety::{NoSafeSize, Risk, report_public_cover};
 pub use self::warning::EmbedWarning;
 
 use stegcluster_imaging::decode::{ImageFile, Shape, is_jpeg};
-use stegcluster_imaging::format::sniff;
 use stegcluster_imaging::metadata::has_position;
 use stegcluster_types::analysis::StegoQuality;
 
@@ -195,11 +194,13 @@ impl Codec {
     /// # Errors
     /// If the cover is unreadable or too small, the secret is too large, or method, bits and format
     /// conflict. Except for `jpeg`, the capacity is checked before the cover is decoded.
+    #[cfg(feature = "native")]
     pub fn embed(&self, params: &EmbedParams<'_>) -> Result<StegoImage> {
-        let prefers_jpeg = self.prefers_jpeg(params)?;
-        let encrypted = params.passphrase.is_some();
-        let method =
-            method_for(prefers_jpeg, params.method, params.bits, params.format, encrypted)?;
+        let cover = match self.probe_cached(&params.cover) {
+            Some(cover) => cover,
+            None => params.cover.open()?.info(),
+        };
+        let method = Self::plan(params, JobOptions::default(), &cover)?.method;
         Ok(self.embed_by(method, params, None)?.with_position_warning(params.metadata))
     }
 
@@ -233,22 +234,6 @@ impl Codec {
         let mut stego = self.embed_in_pixels(params, &plan, padding)?;
         stego.warnings.insert(0, warning);
         Ok(stego)
-    }
-
-    /// Returns [`defaults_to_jpeg`] for the cover. Reads its header only if the answer matters.
-    fn prefers_jpeg(&self, params: &EmbedParams<'_>) -> Result<bool> {
-        let is_chosen = params.method.is_some() || params.format != OutputFormat::Auto;
-        if is_chosen || sniff(params.cover.bytes) == Ok(FileFormat::Png) {
-            return Ok(false);
-        }
-        if is_jpeg(params.cover.bytes) {
-            return Ok(true);
-        }
-        let info = match self.probe_cached(&params.cover) {
-            Some(info) => info,
-            None => params.cover.open()?.info(),
-        };
-        Ok(defaults_to_jpeg(&info))
     }
 
     fn embed_in_jpeg(&self, params: &EmbedParams<'_>, plan: &EmbedPlan) -> Result<StegoImage> {

@@ -98,6 +98,12 @@ pub const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// that is sent just as the node closes the connection is lost. So this is longer than clients and
 /// proxies usually keep an idle connection, which is up to two minutes.
 pub const CLIENT_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
+/// The kernel closes a connection between nodes if the other machine acknowledges nothing for this long.
+/// The kernel of a frozen node still acknowledges.
+pub const PEER_SILENCE_MAX: Duration = Duration::from_secs(10);
+/// Like [`PEER_SILENCE_MAX`], for a client's connection. Our commands also wait this long for the next
+/// bytes of a backup or an event stream.
+pub const CLIENT_SILENCE_MAX: Duration = Duration::from_secs(60);
 /// Timeout for a client's or peer's handshake, which needs two round trips and a few milliseconds
 /// of CPU time.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -12,6 +12,7 @@ use futures_util::StreamExt;
 use futures_util::future::try_join_all;
 use futures_util::stream::FuturesUnordered;
 use http_body_util::BodyExt;
+use hyper::body::Incoming;
 use stegcluster_api::ident::{RaftId, Term};
 use stegcluster_api::limits::HEADER_READ_TIMEOUT;
 use stegcluster_host::clock::{self, Instant};
@@ -48,6 +49,9 @@ const OPEN_TIMEOUT_FACTOR: u32 = 10;
 /// Delay between attempts to open the leader's keepalive stream, as a multiple of the probe
 /// interval.
 const REOPEN_INTERVALS: u32 = 4;
+/// The keepalive stream is reopened after this many times the silence that makes a leader dead. If the
+/// leader still leads then, only the stream is dead: a firewall may have forgotten its connection.
+const STREAM_SILENCE_FACTOR: u32 = 2;
 /// While keepalives arrive, only one probe is sent per this many keepalives. Keepalives test the
 /// path from the leader; probes also test the path to it.
 const KEEPALIVES_PER_PROBE: u32 = 10;
@@ -291,7 +295,7 @@ async fn run_watch(
             }
         };
         let event = match result {
-            Ok(mut body) => {
+            Ok(body) => {
                 attempts.clear();
                 opened = true;
                 refusals = 0;
@@ -299,12 +303,7 @@ async fn run_watch(
                 if events.send(Event::WatchOpened).await.is_err() {
                     return;
                 }
-                // Each frame is a keepalive. The body ends when the leader stops or exits.
-                while let Some(Ok(_)) = body.frame().await {
-                    if link.can_receive() {
-                        signals.keepalive.notify_one();
-                    }
-                }
+                read_keepalives(body, &link, timings, signals).await;
                 tracing::debug!(leader = %leader.name, "watch connection closed; probing");
                 Some(Event::WatchClosed { at: clock::now() })
             }
@@ -347,6 +346,24 @@ async fn run_watch(
             redial_interval(timings, refusals, resets)
         };
         signals.backoff(delay, opened && (1..timings.probe_misses).contains(&refusals)).await;
+    }
+}
+
+/// Reads the keepalive stream until it ends, because the leader stops or exits, or until it is silent.
+async fn read_keepalives(
+    mut body: Incoming,
+    link: &Link,
+    timings: &Timings,
+    signals: &WatchSignals,
+) {
+    loop {
+        let timeout = Timeouts::derive(timings, link.rto()).silence_max * STREAM_SILENCE_FACTOR;
+        let Ok(Some(Ok(_keepalive))) = tokio::time::timeout(timeout, body.frame()).await else {
+            return;
+        };
+        if link.can_receive() {
+            signals.keepalive.notify_one();
+        }
     }
 }
 

@@ -270,6 +270,11 @@ impl Link {
         self.links.idle.lock().get(&key)?.last()?.segment_bytes
     }
 
+    /// Closes the idle connections to this peer, on all lanes.
+    pub fn close_idle(&self) {
+        self.links.idle.lock().retain(|(addr, ..), _| *addr != self.addr);
+    }
+
     /// Returns this link with the member's latest address.
     pub fn refreshed(&self) -> Self {
         match self.to {

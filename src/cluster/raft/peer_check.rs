@@ -136,6 +136,11 @@ impl Consensus {
                 let padding =
                     link.segment_bytes().unwrap_or(0).clamp(PADDING_BYTES_MIN, PADDING_BYTES_MAX);
                 result = self.check(&link, member, padding as usize).await;
+                // A network that has dropped this connection has probably dropped the others too. An
+                // election must not be the first to find that out.
+                if matches!(result, Err(PeerError::Timeout { .. })) && !only_unpadded_ok {
+                    link.close_idle();
+                }
                 if result.is_ok() {
                     only_unpadded_ok = false;
                     let now = Some(clock::now());

@@ -14,6 +14,7 @@ use hyper::body::Frame;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
 use stegcluster_api::ident::NodeName;
+use stegcluster_api::limits::PEER_SILENCE_MAX;
 
 use super::TcpStream;
 use super::dns::{self, DnsError};
@@ -165,6 +166,7 @@ async fn http_once(
     expected: Option<&NodeName>,
 ) -> Result<Connection, DialError> {
     let (stream, remote) = connect(addr, timeout).await?;
+    super::limit_silence(&stream, PEER_SILENCE_MAX).map_err(DialError::Other)?;
     #[cfg(not(feature = "simulation"))]
     let segment_bytes = socket2::SockRef::from(&stream).tcp_mss().ok();
     #[cfg(feature = "simulation")]

@@ -26,10 +26,14 @@ pub use tokio::net::{TcpListener, TcpStream};
 
 use std::io;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 /// File descriptors that are reserved for uses other than connections, mostly the database.
 #[cfg(not(feature = "simulation"))]
 const RESERVED_FDS: u64 = 640;
+/// An idle connection is dead after this many TCP keepalives without a response.
+#[cfg(not(feature = "simulation"))]
+const TCP_KEEPALIVES_MAX: u32 = 4;
 
 /// Listens on `addr`. `role` is the port's name for error messages (`client port`, `Raft port`).
 ///
@@ -97,6 +101,28 @@ fn hint(error: &io::Error) -> String {
         }
         _ => error.to_string(),
     }
+}
+
+/// Makes the kernel close `stream` if the other machine acknowledges nothing for `silence_max`. An idle
+/// connection is tested with TCP keepalives (RFC 9293, section 3.8.4). Only Linux also limits how long
+/// data may stay unacknowledged (RFC 5482).
+#[cfg(not(feature = "simulation"))]
+fn limit_silence(stream: &TcpStream, silence_max: Duration) -> io::Result<()> {
+    let interval = silence_max / (TCP_KEEPALIVES_MAX + 1);
+    let keepalive = socket2::TcpKeepalive::new()
+        .with_time(interval)
+        .with_interval(interval)
+        .with_retries(TCP_KEEPALIVES_MAX);
+    let socket = socket2::SockRef::from(stream);
+    #[cfg(target_os = "linux")]
+    socket.set_tcp_user_timeout(Some(silence_max))?;
+    socket.set_tcp_keepalive(&keepalive)
+}
+
+/// The simulated network has no TCP keepalives.
+#[cfg(feature = "simulation")]
+fn limit_silence(_stream: &TcpStream, _silence_max: Duration) -> io::Result<()> {
+    Ok(())
 }
 
 async fn bind(addr: SocketAddr) -> io::Result<TcpListener> {

@@ -163,6 +163,9 @@ pub async fn serve<F, S, B>(
                 }
             };
             let Ok(local) = stream.local_addr() else { return };
+            if let Err(error) = super::limit_silence(&stream, acceptor.silence_max()) {
+                tracing::debug!(%client, cause = %error, "TCP keepalives cannot be turned on");
+            }
             let session = acceptor.handshake(stream, client, &entry, &closing).await;
             let Some(EstablishedConn { mut stream, cert_names, key }) = session else {
                 return;
@@ -303,6 +306,13 @@ impl Acceptor {
         let duration = if permit.is_some() { REJECTION_TIMEOUT } else { FAST_REJECTION_TIMEOUT };
         let bytes_max = self.security.discarded_bytes_max();
         let _ = timeout(duration, handshake::respond(stream, &head, &body, bytes_max)).await;
+    }
+
+    fn silence_max(&self) -> Duration {
+        match self.security {
+            PortSecurity::Clients(_) => limits::CLIENT_SILENCE_MAX,
+            PortSecurity::Peers(_) => limits::PEER_SILENCE_MAX,
+        }
     }
 
     /// Returns true if connections need no handshake.

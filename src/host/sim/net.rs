@@ -28,8 +28,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
 pub use self::faults::{
-    drop_large, heal, is_reachable, partition, power_off, power_on, set_default_quality,
-    set_quality, set_reset_rate,
+    drop_large, forget_connections, heal, is_reachable, partition, power_off, power_on,
+    set_default_quality, set_quality, set_reset_rate,
 };
 use super::{process, random};
 use crate::clock::{self, Instant};

@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use stegcluster_api::codec::{BUSY_MS, DURABILITY};
-use stegcluster_api::limits::BODY_BYTES_MAX;
+use stegcluster_api::limits::{BODY_BYTES_MAX, CLIENT_SILENCE_MAX};
 use stegcluster_api::record::Durability;
 use stegcluster_host::auth::tls_errors;
 use stegcluster_host::net::dial::DialError;
@@ -164,8 +164,8 @@ pub fn send_and_diagnose(
     }
 }
 
-/// Sends a GET, and returns the body of the response as a stream. Only the response's head must
-/// arrive within `timeout`. `token` overrides the agent's token.
+/// Sends a GET, and returns the body of the response as a stream. The response's head must arrive
+/// within `timeout`, and the body may pause for [`CLIENT_SILENCE_MAX`]. `token` overrides the agent's token.
 pub fn stream(
     agent: &Agent,
     server: &str,
@@ -181,7 +181,11 @@ pub fn stream(
     if let Some(token) = token {
         request = request.header("authorization", token.bearer());
     }
-    let request = request.config().timeout_recv_response(Some(timeout)).build();
+    let request = request
+        .config()
+        .timeout_recv_response(Some(timeout))
+        .timeout_per_read(Some(CLIENT_SILENCE_MAX.max(timeout)))
+        .build();
     Ok(check_status(server, request.call())?.into_body().into_reader())
 }
 

@@ -96,6 +96,19 @@ fn killed_leader_is_replaced_within_a_few_round_trips() {
 }
 
 #[test]
+fn forgotten_connections_of_a_follower_do_not_delay_a_later_failover() {
+    with_cluster(3, |cluster, leader| async move {
+        let before = agreed(&cluster);
+        net::forget_connections(cluster.hosts[(leader + 1) % 3].ip);
+        sim::advance(Duration::from_secs(3)).await;
+        ensure(&cluster, agreed(&cluster) == before, || "the leader has changed".to_owned());
+        Fault::Kill(leader).begin(&cluster).await;
+        let ms = failover_ms(&cluster, leader).await;
+        ensure(&cluster, ms <= 60.0, || format!("writes resumed {ms} ms after the kill"));
+    });
+}
+
+#[test]
 fn unresponsive_leader_is_replaced_within_a_few_probes() {
     for make in
         [Fault::PowerOff as fn(usize) -> Fault, Fault::Freeze, Fault::Isolate, Fault::BlockOutbound]

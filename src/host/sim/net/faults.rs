@@ -95,6 +95,15 @@ pub fn drop_large(from: IpAddr, to: IpAddr, drops: bool) {
     }
 }
 
+/// Silently drops all further segments of the open connections of `host`, as a firewall does that has
+/// forgotten them. New connections work.
+pub fn forget_connections(host: IpAddr) {
+    for pipe in with(|net| net.live_pipes()) {
+        let mut pipe = pipe.lock();
+        pipe.broken |= pipe.from.0 == host || pipe.to.0 == host;
+    }
+}
+
 /// Returns true if a segment that is sent now would arrive.
 pub fn is_reachable(from: IpAddr, to: IpAddr) -> bool {
     with(|net| net.is_reachable(from, to))

@@ -196,6 +196,17 @@ impl ServersArgs {
         Ok(connect_for_images(self.cluster()?.servers_for_uploads()))
     }
 
+    /// Like [`Self::image_client`], but also returns the indexes of the servers that share a batch.
+    ///
+    /// # Errors
+    /// See [`Self::client`].
+    pub fn batch_client(&self) -> anyhow::Result<(Client, Vec<usize>)> {
+        let cluster = self.cluster()?;
+        let client = connect_for_images(cluster.servers_for_uploads());
+        let servers = cluster.batch_servers(client.servers());
+        Ok((client, servers))
+    }
+
     /// Like [`Self::image_client`], but for requests with a passphrase or a secret file.
     ///
     /// # Errors

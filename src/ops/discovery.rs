@@ -434,16 +434,28 @@ impl Cluster {
     /// # Errors
     /// There is no such server.
     pub fn servers_for_secrets(&self) -> Result<Servers, DiscoveryError> {
-        let host = |server: &Server| split_addr(server.address()).0;
-        let is_named = |server: &Server| self.named.iter().any(|named| host(named) == host(server));
         let all = self.servers();
-        let allowed = all.iter().filter(|server| is_named(server) || !server.is_exposed());
+        let allowed = all.iter().filter(|server| self.is_named_or_private(server));
         match all.with_list(allowed.cloned()) {
             Some(allowed) => Ok(self.prefer_quorum(&allowed)),
             None => {
                 Err(DiscoveryError::WouldExposeSecret { server: all.nth(0).address().to_owned() })
             }
         }
+    }
+
+    /// Returns the indexes of those `servers` that share the work of a batch, and at least one. No image
+    /// crosses the network without TLS only to save time, unless the user has named its receiver.
+    pub fn batch_servers(&self, servers: &Servers) -> Vec<usize> {
+        let indexes =
+            servers.iter().positions(|server| self.is_named_or_private(server)).collect_vec();
+        if indexes.is_empty() { vec![0] } else { indexes }
+    }
+
+    /// Returns true if `server` has TLS, or runs on this host, or on one that the user has named.
+    fn is_named_or_private(&self, server: &Server) -> bool {
+        let host = |server: &Server| split_addr(server.address()).0;
+        self.named.iter().any(|named| host(named) == host(server)) || !server.is_exposed()
     }
 
     /// Drops the servers without a quorum, unless all lack one. A user who names only such servers
@@ -659,5 +671,17 @@ mod tests {
         assert_eq!(allowed(&[(REMOTE, true), (OTHER, true)], &[REMOTE]).unwrap(), REMOTE);
         let error = allowed(&[(REMOTE, true), (OTHER, true)], &[]).unwrap_err().to_string();
         assert!(error.ends_with("add --servers 203.0.113.2:8081"), "{error}");
+    }
+
+    #[test]
+    fn batch_uses_the_nodes_that_are_local_named_or_have_tls() {
+        let used = |nodes: &[&str], named| {
+            let cluster = cluster(&nodes.iter().map(|&url| (url, true)).collect_vec(), named);
+            cluster.batch_servers(&cluster.servers_for_uploads())
+        };
+        assert_eq!(used(&[LOCAL, REMOTE, SECURE], &[]), [0, 2]);
+        assert_eq!(used(&[REMOTE, OTHER], &[REMOTE, OTHER]), [0, 1]);
+        assert_eq!(used(&[REMOTE, OTHER], &[REMOTE]), [0]);
+        assert_eq!(used(&[REMOTE, OTHER], &[]), [0]);
     }
 }

@@ -1,10 +1,12 @@
 //! Tests the way from a list of recipients to a report, and the habits of the commands on that way.
 
+use std::collections::BTreeSet;
 use std::fs;
-use std::io::Write as _;
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
 use stegcluster_api::recipients::RecipientList;
 use stegcluster_stego::default_cover;
 
@@ -13,7 +15,7 @@ use crate::support::{BINARY, Cluster, TIMEOUT, command, poll};
 const PHOTO: &[u8] = include_bytes!("../../assets/dandelions.jpg");
 const MARK: &str = "$S mark kit --for-file list --out new/out";
 
-/// A node, and a directory in which `kit` has an image.
+/// A cluster, and a directory in which `kit` has an image.
 struct Office {
     cluster: Cluster,
     dir: tempfile::TempDir,
@@ -21,7 +23,12 @@ struct Office {
 
 impl Office {
     fn new() -> Self {
-        let office = Self { cluster: Cluster::formed(1, &[]), dir: tempfile::tempdir().unwrap() };
+        Self::with_nodes(1)
+    }
+
+    fn with_nodes(count: usize) -> Self {
+        let office =
+            Self { cluster: Cluster::formed(count, &[]), dir: tempfile::tempdir().unwrap() };
         fs::create_dir(office.dir.path().join("kit")).unwrap();
         fs::write(office.dir.path().join("kit/a.png"), default_cover()).unwrap();
         office
@@ -95,6 +102,58 @@ fn namesake_in_another_mailing_gets_another_copy() {
     office.expect(&mark("max <b@y.org>", "first"), 1, "address a@x.org, not b@y.org");
     office.expect(&mark(r"Max <a@x.org>\nMax <b@y.org>", "first"), 1, "would get its copies twice");
     assert_eq!(office.records(), 3);
+}
+
+/// Returns the text at the JSON `pointer` in each of the values in `output`.
+fn texts(output: &str, pointer: &str) -> Vec<String> {
+    let values = serde_json::Deserializer::from_str(output).into_iter::<Value>();
+    values
+        .map(|value| value.unwrap().pointer(pointer).unwrap().as_str().unwrap().to_owned())
+        .collect()
+}
+
+#[test]
+fn batch_uses_all_nodes_keeps_its_order_and_survives_a_crash() {
+    let mut office = Office::with_nodes(3);
+    // Bytes after its end make a file another image. All copies of these want the same name.
+    office.expect(
+        "for n in 1 2 3 4 5 6; do mkdir -p in/$n; (cat kit/a.png; echo $n) > in/$n/a.png; done",
+        0,
+        "",
+    );
+    let mark = |out: &str| {
+        format!("$S mark in/*/a.png --for ida --for tom --json --out {out} 2>/dev/null")
+    };
+    let expected_files = |out: &str| {
+        let names = ["a", "a-2", "a-3", "a-4", "a-5", "a-6"];
+        names.map(|name| ["ida", "tom"].map(|to| format!("{out}/{to}/{name}.png"))).concat()
+    };
+
+    let output = office.expect(&mark("first"), 0, "");
+    assert_eq!(texts(&output, "/file"), expected_files("first"));
+    let nodes = texts(&output, "/record/node");
+    assert_eq!(BTreeSet::from_iter(&nodes).len(), 3, "{nodes:?}");
+    assert!(nodes.chunks(2).all(|of_image| of_image[0] == of_image[1]), "{nodes:?}");
+    let traced = office.expect("$S trace --json first/ida/a-[234].png 2>/dev/null", 0, "");
+    assert_eq!(
+        texts(&traced, "/file"),
+        ["first/ida/a-2.png", "first/ida/a-3.png", "first/ida/a-4.png"]
+    );
+    let embedded = office.expect(
+        "touch 1 2 3; mkdir stego; $S embed 1 2 3 --json --out stego 2>/dev/null",
+        0,
+        "",
+    );
+    assert!(BTreeSet::from_iter(texts(&embedded, "/node")).len() > 1, "{embedded}");
+
+    let mut child = office.shell(&mark("second")).spawn().unwrap();
+    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap);
+    let mut output = lines.next().unwrap();
+    office.cluster.kill(1);
+    output.extend(lines);
+    assert!(child.wait().unwrap().success(), "{output}");
+    assert_eq!(texts(&output, "/file"), expected_files("second"));
+    assert_eq!(office.records(), 12 + 3 + 12);
 }
 
 #[test]

@@ -1,11 +1,11 @@
 //! Embeds and extracts, either in the cluster or in this process. Begin with [`Backend`].
 
-use std::cell::RefCell;
 use std::collections::HashSet;
 
 use anyhow::{Context as _, Result};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::{Value, json};
 use stegcluster_api::codec::ExtractResponse;
@@ -22,6 +22,7 @@ use stegcluster_stego::{
 };
 use stegcluster_types::{CapacityResponse, Digest, EmbedSummary};
 
+use super::dispatch::Worker;
 use crate::files::ReadError;
 use crate::servers::ServersArgs;
 use crate::{exit, output};
@@ -62,7 +63,7 @@ pub enum Backend {
 }
 
 /// The digests of the covers that this process has embedded in. Offline, no ledger knows them.
-type UsedCovers = RefCell<HashSet<Digest>>;
+type UsedCovers = Mutex<HashSet<Digest>>;
 
 /// A stego image, and the details to print about it.
 pub struct EmbedOutput {
@@ -101,12 +102,26 @@ impl Backend {
         }
     }
 
+    /// Returns the indexes of the servers that share a batch of secrets. Offline there is one worker.
+    pub fn batch_servers(&self) -> Vec<usize> {
+        match self {
+            // A client for secrets has only the servers that a batch may use.
+            Self::Cluster(client) => (0..client.servers().len()).collect(),
+            Self::Offline(..) => vec![0],
+        }
+    }
+
     /// Embeds `request.secret` in the cover. `id` is the record id, and offline the random seed.
     /// The same id gives the same image again, but another one offline than in the cluster.
     ///
     /// # Errors
     /// The cover is invalid or too small, or the request failed.
-    pub fn embed(&self, id: &RecordId, request: &EmbedRequest<'_>) -> Result<EmbedOutput> {
+    pub fn embed(
+        &self,
+        id: &RecordId,
+        request: &EmbedRequest<'_>,
+        worker: &Worker,
+    ) -> Result<EmbedOutput> {
         let client = match self {
             Self::Cluster(client) => client,
             Self::Offline(codec, used_covers) => {
@@ -133,15 +148,14 @@ impl Backend {
                     None => cover.open().map_err(StegoError::Image)?.info(),
                 };
                 let mut outcome = codec.run(Codec::plan(&params, options, &info)?, &params)?;
-                if !used_covers.borrow_mut().insert(cover.sha256) {
+                if !used_covers.lock().insert(cover.sha256) {
                     outcome.stego.add_cover_risk(Risk::ReusedCover);
                 }
                 return offline_output(outcome);
             }
         };
-        let reply = client.embed(client.pick_server(0), id, request)?;
-        let server = client.servers().nth(reply.server_index);
-        let mut response = reply.value;
+        let mut response = worker.send(|first| client.embed(first, id, request))?;
+        let server = client.servers().nth(worker.server());
         let image = response.stego_image_b64.take().context("the response has no image")?;
         let (image, json) = (decode_base64(&image)?, serde_json::to_value(&response)?);
         Ok(EmbedOutput {

@@ -3,12 +3,10 @@
 
 use std::path::{Path, PathBuf};
 
-use stegcluster_api::problem::Code;
-use stegcluster_ops::client::{ClientError, RetryError};
-
 use super::backend::report_error;
+use super::dispatch::{self, Worker};
 use crate::files::{EscapedPath as _, check_stdin, expand, is_image, list};
-use crate::{exit, interrupt, output};
+use crate::{exit, output};
 
 /// The images of one command.
 pub struct Batch {
@@ -29,6 +27,12 @@ pub struct BatchImage {
     pub path: PathBuf,
     /// The directory argument in which the image was found.
     pub root: Option<PathBuf>,
+}
+
+/// What became of an image without an error.
+pub enum Processed<T> {
+    Done(T),
+    Skipped { reason: &'static str },
 }
 
 impl Batch {
@@ -96,27 +100,34 @@ impl Batch {
         self.has_summary
     }
 
-    /// Calls `process` for each image, and reports its errors. Stops early only if an error would
-    /// repeat for all other images.
-    pub fn run(&mut self, mut process: impl FnMut(&mut Self, &BatchImage) -> anyhow::Result<()>) {
+    /// Processes the images on `servers`, as [`dispatch::run`] describes, and reports their errors.
+    /// Returns the results of the images that succeeded.
+    pub fn run<Plan, Done: Send>(
+        &mut self,
+        servers: &[usize],
+        plan: impl FnMut(&BatchImage, &Worker) -> anyhow::Result<Plan> + Send,
+        work: impl Fn(Plan, &Worker) -> anyhow::Result<Processed<Done>> + Sync,
+    ) -> Vec<Done> {
         let images = std::mem::take(&mut self.images);
         let progress = self.has_summary.then(|| output::progress_bar(images.len()));
-        for (index, image) in images.iter().enumerate() {
-            progress.inspect(|bar| bar.set_message(image.path.escaped()));
-            if let Err(error) = process(self, image) {
-                self.fail(&image.path.escaped(), &error);
-                if affects_all_images(&error) || interrupt::is_raised() {
-                    self.remaining = images.len() - index - 1;
-                    break;
-                }
+        let mut results = Vec::new();
+        self.remaining = dispatch::run(&images, servers, plan, work, |image, result| {
+            match result {
+                Ok(Processed::Done(done)) => results.push(done),
+                Ok(Processed::Skipped { reason }) => self.skip(&image.path, reason),
+                Err(error) => self.fail(&image.path.escaped(), &error),
             }
-            progress.inspect(|bar| bar.inc(1));
-        }
+            if let Some(bar) = progress {
+                bar.set_message(image.path.escaped());
+                bar.inc(1);
+            }
+        });
         progress.inspect(|bar| bar.finish_and_clear());
+        results
     }
 
     /// Reports a file that is left out on purpose.
-    pub fn skip(&mut self, path: &Path, reason: &str) {
+    fn skip(&mut self, path: &Path, reason: &str) {
         self.skipped += 1;
         output::warn(path, &format!("skipped, because {reason}"));
     }
@@ -139,14 +150,4 @@ impl Batch {
         }
         self.code
     }
-}
-
-/// Returns true if the cluster is unavailable, or rejects this client.
-fn affects_all_images(error: &anyhow::Error) -> bool {
-    error.downcast_ref::<RetryError>().is_some_and(|RetryError { last, .. }| match last {
-        ClientError::Rejected { code: Some(Code::Unauthorized | Code::Forbidden), .. } => true,
-        ClientError::NoQuorum { .. } | ClientError::Stopped => true,
-        ClientError::NotSent { .. } | ClientError::Untrusted { .. } => true,
-        other => other.suggests_no_quorum(),
-    })
 }

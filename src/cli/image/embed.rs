@@ -15,6 +15,7 @@ use stegcluster_types::{Method, OutputFormat};
 use super::analyze;
 use super::backend::{Backend, EmbedOutput, report_error};
 use super::directory;
+use super::dispatch::{self, Worker};
 use super::passphrase::PassphraseArgs;
 use crate::files::{self, EscapedPath as _, check_overwrite, expand, is_stdio, read, targets};
 use crate::servers::ServersArgs;
@@ -146,56 +147,117 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
     };
     let passphrase =
         source.map(|it| it.for_embedding(args.robust, &backend.stop_signal())).transpose()?;
-    let mut code = exit::OK;
-    let mut has_result = false;
-    for (secret, target) in secrets.iter().zip(&targets) {
+    let request = EmbedRequest {
+        secret: &[],
+        name: None,
+        cover: cover.as_deref(),
+        passphrase: passphrase.as_ref().map(Passphrase::as_str),
+        method: args.method,
+        format,
+        bits: args.bits,
+        keep_metadata: args.keep_metadata,
+        report: args.report,
+        robust: args.robust,
+    };
+    let to_secret = |(path, target)| {
         let id = args.id.clone().unwrap_or_else(|| clock::uuid_v7().into());
-        let is_directory = !is_stdio(secret) && secret.is_dir();
-        let name = match files::base_name(secret) {
-            name if is_directory => Some(format!("{name}.tar")),
-            name => (!is_stdio(secret)).then(|| name.into_owned()),
-        };
-        let embed = |bytes: Vec<u8>| {
-            let request = EmbedRequest {
-                secret: &bytes,
-                name: name.as_deref(),
-                cover: cover.as_deref(),
-                passphrase: passphrase.as_ref().map(Passphrase::as_str),
-                method: args.method,
-                format,
-                bits: args.bits,
-                keep_metadata: args.keep_metadata,
-                report: args.report,
-                robust: args.robust,
+        Secret { path, target, id }
+    };
+    let secrets: Vec<Secret> = secrets.into_iter().zip(targets).map(to_secret).collect();
+    Ok(Embedder { args: &args, backend, request, may_become_png }.embed_all(&secrets))
+}
+
+/// A file or directory to embed.
+struct Secret {
+    path: PathBuf,
+    /// The path of its stego image.
+    target: PathBuf,
+    id: RecordId,
+}
+
+/// What all secrets of one run have in common.
+struct Embedder<'a> {
+    args: &'a EmbedArgs,
+    backend: Backend,
+    /// It lacks the secret and its name.
+    request: EmbedRequest<'a>,
+    /// True if a target that ends with .jpg must be renamed for a PNG.
+    may_become_png: bool,
+}
+
+impl Embedder<'_> {
+    /// Embeds the secrets, reports their errors, and returns the exit code.
+    fn embed_all(&self, secrets: &[Secret]) -> exit::Code {
+        let mut code = exit::OK;
+        let mut has_result = false;
+        let finish = |secret: &Secret, result: Result<()>| {
+            let Err(error) = result else {
+                has_result = true;
+                return;
             };
-            let embedded = backend.embed(&id, &request)?;
-            let became_png = may_become_png && embedded.summary.method != Method::Jpeg;
-            let target = if became_png { &target.with_extension("png") } else { target };
-            files::write(target, &embedded.image, args.force)?;
-            has_result = true;
-            print_result(&args, &embedded, bytes.len(), target)
-        };
-        let bytes = if is_directory { directory::pack(secret) } else { read(secret) };
-        if let Err(error) = bytes.and_then(embed) {
             // Either file may be the cause.
-            let subject = match &args.cover {
-                Some(cover) => format!("{} with the cover {}", secret.escaped(), cover.escaped()),
-                None => secret.escaped(),
+            let subject = match &self.args.cover {
+                Some(cover) => {
+                    format!("{} with the cover {}", secret.path.escaped(), cover.escaped())
+                }
+                None => secret.path.escaped(),
             };
             code = report_error(&subject, &error);
+        };
+        let servers = self.backend.batch_servers();
+        // A node warns if another record has the cover of an encrypted secret. The first secret goes alone,
+        // so that the warnings do not depend on which node is faster.
+        let mut goes_alone = self.request.cover.is_some() && self.request.passphrase.is_some();
+        let plan = |secret, worker: &Worker| {
+            if std::mem::take(&mut goes_alone) {
+                self.embed(secret, worker)?;
+                return Ok(None);
+            }
+            Ok(Some(secret))
+        };
+        let work = |remaining: Option<&Secret>, worker: &Worker| {
+            remaining.map_or(Ok(()), |secret| self.embed(secret, worker))
+        };
+        let not_tried = dispatch::run(secrets, &servers, plan, work, finish);
+        if not_tried > 0 {
+            output::error(&format!(
+                "{} not tried",
+                output::count(not_tried, "secret was", "secrets were")
+            ));
+        }
+        if has_result && !self.args.robust {
+            output::eprint(SEND_AS_FILE);
+        }
+        code
+    }
+
+    /// Embeds one secret, and writes its stego image.
+    fn embed(&self, secret: &Secret, worker: &Worker) -> Result<()> {
+        let Secret { path, target, id } = secret;
+        let is_directory = !is_stdio(path) && path.is_dir();
+        let name = match files::base_name(path) {
+            name if is_directory => Some(format!("{name}.tar")),
+            name => (!is_stdio(path)).then(|| name.into_owned()),
+        };
+        let bytes = if is_directory { directory::pack(path)? } else { read(path)? };
+        let request = EmbedRequest { secret: &bytes, name: name.as_deref(), ..self.request };
+        let embedded = self.backend.embed(id, &request, worker).inspect_err(|error| {
             // A retry with another id could create a second record.
             if error.downcast_ref().is_some_and(|error: &RetryError| error.outcome_unknown) {
-                output::error(&format!("the record may exist already; repeat with --id {id}"));
+                worker.warn(path, &format!("the record may exist already; repeat with --id {id}"));
             }
-            if code == exit::INTERRUPTED {
-                break;
-            }
-        }
+        })?;
+        let became_png = self.may_become_png && embedded.summary.method != Method::Jpeg;
+        let target = if became_png { target.with_extension("png") } else { target.clone() };
+        files::write(&target, &embedded.image, self.args.force)?;
+        let text = describe(self.args, &embedded, bytes.len(), &target)?;
+        let warnings = embedded.summary.warnings;
+        worker.defer(move || {
+            output::print_summary(&target, &text);
+            warnings.iter().for_each(|warning| output::warn(&target, warning));
+        });
+        Ok(())
     }
-    if has_result && !args.robust {
-        output::eprint(SEND_AS_FILE);
-    }
-    Ok(code)
 }
 
 /// Returns `--format`, or else the format that the extension of `--out` names. Rejects an extension
@@ -215,12 +277,13 @@ fn output_format(args: &EmbedArgs) -> Result<OutputFormat> {
     Ok(named)
 }
 
-fn print_result(
+/// Returns the text or the JSON about a stego image. `size` is that of its secret, in bytes.
+fn describe(
     args: &EmbedArgs,
     embedded: &EmbedOutput,
     size: usize,
     target: &Path,
-) -> Result<()> {
+) -> Result<String> {
     let mut text = if args.json {
         output::json(&embedded.json)?
     } else {
@@ -235,11 +298,7 @@ fn print_result(
     if let (false, Some(quality)) = (args.json, &embedded.summary.quality) {
         text += &report(quality, embedded.summary.method == Method::Jpeg);
     }
-    output::print_summary(target, &text);
-    for warning in &embedded.summary.warnings {
-        output::warn(target, warning);
-    }
-    Ok(())
+    Ok(text)
 }
 
 /// Renders the quality report as text.

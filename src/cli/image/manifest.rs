@@ -12,7 +12,7 @@ use stegcluster_api::record::Recipient;
 
 use crate::files::{self, EscapedPath as _};
 
-/// The file that names the copy that was last requested. It stays behind if a run is interrupted.
+/// The file that names the copies that are being requested. It stays behind if a run is interrupted.
 const PENDING_NAME: &str = ".stegcluster-pending";
 const HEADER: [&str; 4] = ["recipient", "email", "file", "record"];
 const RECIPIENT_COLUMN: usize = 0;
@@ -32,6 +32,8 @@ pub struct Manifest {
     rows: BTreeMap<String, Row>,
     /// The copies that an earlier run has recorded or requested, but whose files are missing.
     missing: Vec<Row>,
+    /// The copies that this run has requested, but not written. By their paths, like `rows`.
+    pending: BTreeMap<String, Row>,
 }
 
 impl Manifest {
@@ -40,7 +42,12 @@ impl Manifest {
     /// # Errors
     /// It cannot be written, or another file has its name and `force` is not set.
     pub fn open(dir: &Path, force: bool) -> Result<Self> {
-        let mut manifest = Self { dir: dir.to_owned(), rows: BTreeMap::new(), missing: Vec::new() };
+        let mut manifest = Self {
+            dir: dir.to_owned(),
+            rows: BTreeMap::new(),
+            missing: Vec::new(),
+            pending: BTreeMap::new(),
+        };
         let path = manifest.path();
         let rows = read_rows(&path)?;
         if rows.is_none() {
@@ -89,14 +96,30 @@ impl Manifest {
     ///
     /// # Errors
     /// The directory cannot be written.
-    pub fn set_pending(&self, to: &ListedRecipient, path: &Path, record: &RecordId) -> Result<()> {
-        write_rows(&self.dir.join(PENDING_NAME), [&self.row(to, path, record)])
+    pub fn set_pending(
+        &mut self,
+        to: &ListedRecipient,
+        path: &Path,
+        record: &RecordId,
+    ) -> Result<()> {
+        self.pending.insert(self.relative(path), self.row(to, path, record));
+        self.save_pending()
     }
 
-    /// Ends [`Self::set_pending`], once the copy is written or rejected.
-    pub fn clear_pending(&self) {
-        // A file that stays behind does no harm.
-        let _ = std::fs::remove_file(self.dir.join(PENDING_NAME));
+    /// Ends [`Self::set_pending`] for `path`, once the copy is written or rejected.
+    pub fn clear_pending(&mut self, path: &Path) {
+        if self.pending.remove(&self.relative(path)).is_some() {
+            // A row that stays behind does no harm.
+            let _ = self.save_pending();
+        }
+    }
+
+    fn save_pending(&self) -> Result<()> {
+        let path = self.dir.join(PENDING_NAME);
+        if self.pending.is_empty() {
+            return Ok(std::fs::remove_file(path)?);
+        }
+        write_rows(&path, self.pending.values())
     }
 
     /// Checks that no recipient would inherit the copies of a namesake, or get a second set.

@@ -1,10 +1,14 @@
-//! `stegcluster mark`: creates a watermarked copy of an image for each recipient.
+//! `stegcluster mark`: creates a watermarked copy of an image for each recipient. Begin with [`run`].
+//!
+//! Several nodes work at once, each on one image. [`Marker::plan`] chooses the paths of the copies in the
+//! order of the images, so they do not depend on which node is faster.
 
 use std::collections::{BTreeMap, HashSet};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use itertools::Itertools as _;
+use parking_lot::Mutex;
 use serde::Serialize;
 use stegcluster_api::codec::{Consistency, MarkResponse, RecordView, copy_name, delivered_name};
 use stegcluster_api::filter::RecordFilter;
@@ -20,7 +24,8 @@ use stegcluster_ops::client::{Client, ClientError, MarkRequest, RetryError};
 use stegcluster_types::{Background, CopyFormat, Digest, Robustness};
 
 use super::backend::decode_base64;
-use super::batch::{Batch, BatchImage};
+use super::batch::{Batch, BatchImage, Processed};
+use super::dispatch::Worker;
 use super::manifest::Manifest;
 use super::names::NameAllocator;
 use crate::files::{self, EscapedPath as _, is_stdio, read};
@@ -36,6 +41,9 @@ use crate::{exit, output};
 /// directory, in which the copies keep their names; only a single --for without --out puts them
 /// beside the images. With directories or --for-file, manifest.csv lists recipient, address, file
 /// and record. Repeating a command makes only the missing copies.
+///
+/// Several images are shared among the nodes that you name in --servers, that run on this host, or
+/// that use TLS.
 ///
 /// The watermark is checked as a viewer shows it, after a typical upload, and after a change of
 /// brightness. A weak watermark gets a warning. If it is unreadable, no copy is made.
@@ -117,16 +125,34 @@ enum Layout {
 }
 
 /// An image that is being marked.
-struct Source<'a> {
-    path: &'a Path,
-    bytes: &'a [u8],
+struct Source {
+    path: PathBuf,
+    bytes: Vec<u8>,
     sha256: Digest,
     /// The directory with the manifest and the recipients' directories.
-    root: &'a Path,
+    root: PathBuf,
     /// The image's directory, relative to the directory argument.
-    subdirectory: &'a Path,
+    subdirectory: PathBuf,
     /// The media types that its copies may get.
     media_types: &'static [&'static str],
+}
+
+/// What to do with one image.
+enum ImagePlan {
+    /// The image is itself a watermarked copy.
+    Skip,
+    /// `copies` has one entry for each recipient.
+    Mark { source: Source, copies: Vec<CopyPlan> },
+}
+
+/// What to do about the copy of one image for one recipient.
+enum CopyPlan {
+    /// An earlier run made it.
+    Keep { path: PathBuf, record: Box<RecordView> },
+    /// Another file is in its way.
+    Blocked(anyhow::Error),
+    /// `paths` has one path for each of [`Source::media_types`].
+    Request { paths: Vec<PathBuf> },
 }
 
 /// What became of the copies of one image.
@@ -139,24 +165,31 @@ struct Outcome {
     blocked: Vec<String>,
 }
 
-/// The state of one run of the command.
+/// The state of one run of the command, which all workers share.
 struct Marker<'a> {
     args: &'a MarkArgs,
     client: Client,
     recipients: &'a [ListedRecipient],
     layout: Layout,
     /// By their directory.
-    manifests: BTreeMap<PathBuf, Manifest>,
-    names: NameAllocator,
+    manifests: Mutex<BTreeMap<PathBuf, Manifest>>,
+    names: Mutex<NameAllocator>,
     /// The canonical paths of all input files.
     inputs: HashSet<PathBuf>,
-    /// The number of images with a copy for every recipient.
-    marked: usize,
-    /// The robustness of each copy that was written.
-    copies: Vec<Robustness>,
-    /// The number of copies that an earlier run made.
+    counts: Mutex<CopyCounts>,
+    /// The digests of the copies of this run. Another node may not have their records yet.
+    new_copies: Mutex<HashSet<Digest>>,
+}
+
+/// The copies of one run.
+#[derive(Clone, Copy, Default)]
+struct CopyCounts {
+    written: usize,
+    /// How many of the written copies have a weak watermark.
+    weak: usize,
+    /// The copies that an earlier run made.
     existing: usize,
-    /// How many of those have a record without options.
+    /// How many of the existing copies have a record without options.
     unchecked: usize,
 }
 
@@ -170,26 +203,26 @@ pub fn run(args: &MarkArgs) -> anyhow::Result<exit::Code> {
     let recipients = recipients(args)?;
     let mut batch = Batch::new(&args.images, args.recursive)?;
     let layout = prepare_layout(args, &batch, recipients.len())?;
-    let mut marker = Marker {
+    let (client, servers) = args.servers.batch_client()?;
+    let marker = Marker {
         args,
-        client: args.servers.image_client()?,
+        client,
         recipients: &recipients,
         layout,
-        manifests: BTreeMap::new(),
-        names: NameAllocator::default(),
+        manifests: Mutex::default(),
+        names: Mutex::default(),
         inputs: batch.paths().filter_map(|path| path.canonicalize().ok()).collect(),
-        marked: 0,
-        copies: Vec::new(),
-        existing: 0,
-        unchecked: 0,
+        counts: Mutex::default(),
+        new_copies: Mutex::default(),
     };
-    batch.run(|batch, image| marker.mark(batch, image));
-    marker.print_notes();
-    let weak = marker.copies.iter().filter(|&&copy| copy == Robustness::Weak).count();
-    let copies = output::count(marker.copies.len(), "copy", "copies");
-    let results = format!("{} marked ({copies}, {weak} weak)", marker.marked);
-    let code = batch.finish(&results, args.json);
-    Ok(code.max(if marker.marked == 0 { exit::FAILED } else { exit::OK }))
+    let plan = |image: &BatchImage, worker: &Worker| marker.plan(image, worker);
+    let marked = batch.run(&servers, plan, |plan, worker| marker.mark(plan, worker)).len();
+    let counts = *marker.counts.lock();
+    marker.print_notes(counts);
+    let copies = output::count(counts.written, "copy", "copies");
+    let code =
+        batch.finish(&format!("{marked} marked ({copies}, {} weak)", counts.weak), args.json);
+    Ok(code.max(if marked == 0 { exit::FAILED } else { exit::OK }))
 }
 
 /// Chooses the layout, and checks that `--out` can take it.
@@ -215,38 +248,86 @@ fn prepare_layout(args: &MarkArgs, batch: &Batch, recipients: usize) -> anyhow::
 }
 
 impl Marker<'_> {
-    /// Watermarks one image for each recipient. Lists the copies that it wrote, also after an error.
-    fn mark(&mut self, batch: &mut Batch, image: &BatchImage) -> anyhow::Result<()> {
+    /// Reads an image, finds the copies of earlier runs, and chooses the paths of the missing ones.
+    fn plan(&self, image: &BatchImage, worker: &Worker) -> anyhow::Result<ImagePlan> {
         let bytes = read(&image.path)?;
-        if image.root.is_some() && self.record_of_copy(&bytes)?.is_some() {
-            batch.skip(&image.path, "it is a watermarked copy");
-            return Ok(());
+        let sha256 = Digest::sha256(&bytes);
+        if image.root.is_some() && self.is_copy(sha256, worker)? {
+            return Ok(ImagePlan::Skip);
         }
         let parent = image.path.parent().unwrap_or(Path::new(""));
         let input_root = image.root.as_deref().unwrap_or(parent);
         let source = Source {
-            path: &image.path,
-            bytes: &bytes,
-            sha256: Digest::sha256(&bytes),
-            root: self.args.out.as_deref().unwrap_or(input_root),
-            subdirectory: parent.strip_prefix(input_root).unwrap_or(Path::new("")),
+            path: image.path.clone(),
+            sha256,
+            root: self.args.out.as_deref().unwrap_or(input_root).to_owned(),
+            subdirectory: parent.strip_prefix(input_root).unwrap_or(Path::new("")).to_owned(),
             media_types: possible_media_types(&bytes, self.args.format),
+            bytes,
         };
-        if self.has_manifests() && !self.manifests.contains_key(source.root) {
-            let manifest = Manifest::open(source.root, self.args.force)?;
-            manifest.check_addresses(self.recipients)?;
-            self.manifests.insert(source.root.to_owned(), manifest);
+        self.open_manifest(&source.root)?;
+        let plan_copy = |(index, to)| {
+            self.plan_copy(&source, to, worker).with_context(|| self.no_copy_from(index))
+        };
+        match self.recipients.iter().enumerate().map(plan_copy).collect() {
+            Ok(copies) => Ok(ImagePlan::Mark { source, copies }),
+            Err(error) => {
+                self.save_manifest(&source)?;
+                Err(error)
+            }
         }
+    }
+
+    /// Makes the missing copies of one image. Lists the copies that it wrote, also after an error.
+    fn mark(&self, plan: ImagePlan, worker: &Worker) -> anyhow::Result<Processed<()>> {
+        let ImagePlan::Mark { source, copies } = plan else {
+            return Ok(Processed::Skipped { reason: "it is a watermarked copy" });
+        };
         let mut outcome = Outcome::default();
-        let result = self.write_copies(&source, &mut outcome);
+        let result = copies.into_iter().enumerate().try_for_each(|(index, copy)| {
+            let result =
+                self.carry_out(&source, &self.recipients[index], copy, &mut outcome, worker);
+            result.with_context(|| self.no_copy_from(index))
+        });
         if !self.args.json && !outcome.written.is_empty() {
-            output::print(&self.describe(&source, &outcome));
+            worker.print(self.describe(&source, &outcome));
         }
-        self.manifests.get(source.root).map_or(Ok(()), Manifest::save)?;
+        self.save_manifest(&source)?;
         result?;
         anyhow::ensure!(outcome.blocked.is_empty(), "{}", outcome.blocked.join("\n  "));
-        self.marked += 1;
+        Ok(Processed::Done(()))
+    }
+
+    /// Says that the recipients from `index` onwards get no copy.
+    fn no_copy_from(&self, index: usize) -> String {
+        let name = &self.recipients[index].name;
+        match self.recipients.len() - index - 1 {
+            0 => format!("no copy for {name}"),
+            more => format!("no copy for {name} and {more} more"),
+        }
+    }
+
+    fn open_manifest(&self, root: &Path) -> anyhow::Result<()> {
+        let mut manifests = self.manifests.lock();
+        if self.has_manifests() && !manifests.contains_key(root) {
+            let manifest = Manifest::open(root, self.args.force)?;
+            manifest.check_addresses(self.recipients)?;
+            manifests.insert(root.to_owned(), manifest);
+        }
         Ok(())
+    }
+
+    /// Calls `access` with the manifest that lists the copies of `source`, if there is one.
+    fn with_manifest<T>(
+        &self,
+        source: &Source,
+        access: impl FnOnce(&mut Manifest) -> T,
+    ) -> Option<T> {
+        self.manifests.lock().get_mut(&source.root).map(access)
+    }
+
+    fn save_manifest(&self, source: &Source) -> anyhow::Result<()> {
+        self.with_manifest(source, |manifest| manifest.save()).unwrap_or(Ok(()))
     }
 
     fn has_manifests(&self) -> bool {
@@ -258,7 +339,7 @@ impl Marker<'_> {
     }
 
     /// Returns the line about the new copies of an image.
-    fn describe(&self, source: &Source<'_>, outcome: &Outcome) -> String {
+    fn describe(&self, source: &Source, outcome: &Outcome) -> String {
         let robustness = if outcome.is_weak { Robustness::Weak } else { Robustness::Strong };
         if self.layout == Layout::ByRecipient {
             let copies = output::count(outcome.written.len(), "copy", "copies");
@@ -268,25 +349,25 @@ impl Marker<'_> {
         format!("{paths}: {robustness} watermark\n")
     }
 
-    fn print_notes(&self) {
+    fn print_notes(&self, counts: CopyCounts) {
         let print = |line: String| match self.args.json {
             true => output::progress(&line),
             false => output::print(&(line + "\n")),
         };
-        if self.existing > 0 {
+        if counts.existing > 0 {
             print(format!(
                 "kept {} of an earlier run",
-                output::count(self.existing, "copy", "copies")
+                output::count(counts.existing, "copy", "copies")
             ));
         }
-        if self.unchecked > 0 {
+        if counts.unchecked > 0 {
             output::eprint(&format!(
                 "warning: the ledger lacks the options of {}, which may differ from those of this \
                  run; --force makes all copies again",
-                output::count(self.unchecked, "older copy", "older copies")
+                output::count(counts.unchecked, "older copy", "older copies")
             ));
         }
-        for manifest in self.manifests.values() {
+        for manifest in self.manifests.lock().values() {
             print(format!("the copies are listed in {}", manifest.path().escaped()));
             let others = manifest.other_names(self.recipients).join("; ");
             if !others.is_empty() {
@@ -298,29 +379,32 @@ impl Marker<'_> {
         }
     }
 
-    /// Returns the newest record of a watermarked copy that matches `filter` and `is_wanted`.
-    fn find_record(
-        &self,
-        filter: &RecordFilter,
-        is_wanted: impl Fn(&Record) -> bool,
-    ) -> anyhow::Result<Option<RecordView>> {
-        let page = self.client.records(0, filter, None, RECORDS_PAGE, Consistency::Stale)?.value;
-        Ok(page.records.into_iter().find(|it| it.record.mark.is_some() && is_wanted(&it.record)))
+    /// Returns true if the file with this digest is a watermarked copy.
+    fn is_copy(&self, sha256: Digest, worker: &Worker) -> anyhow::Result<bool> {
+        let is_new = self.new_copies.lock().contains(&sha256);
+        Ok(is_new || self.record_of_copy(sha256, worker)?.is_some())
     }
 
-    /// Returns the record of `file`, if it is a watermarked copy.
-    fn record_of_copy(&self, file: &[u8]) -> anyhow::Result<Option<RecordView>> {
-        let sha256 = Digest::sha256(file);
+    /// Returns the record of the file with this digest, if it is a watermarked copy.
+    fn record_of_copy(
+        &self,
+        sha256: Digest,
+        worker: &Worker,
+    ) -> anyhow::Result<Option<RecordView>> {
         let filter = RecordFilter { image: Some(sha256), ..RecordFilter::default() };
-        self.find_record(&filter, |record| record.stego_sha256 == sha256)
+        let page = worker.send(|first| {
+            self.client.records(first, &filter, None, RECORDS_PAGE, Consistency::Stale)
+        })?;
+        let is_copy = |record: &Record| record.mark.is_some() && record.stego_sha256 == sha256;
+        Ok(page.records.into_iter().find(|view| is_copy(&view.record)))
     }
 
     /// Returns the path that a copy gets, unless another file needs it.
-    fn wanted_path(&self, source: &Source<'_>, to: &ListedRecipient, media_type: &str) -> PathBuf {
+    fn wanted_path(&self, source: &Source, to: &ListedRecipient, media_type: &str) -> PathBuf {
         let name = source.file_name().unwrap_or_else(|| "image".into());
-        let dir = |dir: &Path| dir.join(source.subdirectory);
+        let dir = |dir: &Path| dir.join(&source.subdirectory);
         match self.layout {
-            Layout::Flat => dir(source.root).join(copy_name(&name, &to.name, media_type)),
+            Layout::Flat => dir(&source.root).join(copy_name(&name, &to.name, media_type)),
             Layout::ByRecipient => {
                 dir(&source.root.join(&to.directory)).join(delivered_name(&name, media_type))
             }
@@ -330,97 +414,151 @@ impl Marker<'_> {
 
     /// Returns a path like `wanted` that no other copy has. Never returns the path of an original
     /// of this batch, which `--force` would overwrite.
-    fn free_path(&mut self, wanted: &Path) -> anyhow::Result<PathBuf> {
+    fn free_path(
+        &self,
+        wanted: &Path,
+        names: &mut NameAllocator,
+        worker: &Worker,
+    ) -> anyhow::Result<PathBuf> {
         loop {
-            let path = self.names.first_unused(wanted);
+            let path = names.first_unused(wanted);
             let is_input = path.canonicalize().is_ok_and(|path| self.inputs.contains(&path));
-            if !is_input || self.record_of_copy(&read(&path)?)?.is_some() {
+            if !is_input || self.is_copy(Digest::sha256(&read(&path)?), worker)? {
                 return Ok(path);
             }
-            self.names.allocate(wanted);
+            names.reserve(&path);
         }
     }
 
-    fn write_copies(&mut self, source: &Source<'_>, outcome: &mut Outcome) -> anyhow::Result<()> {
-        for (index, recipient) in self.recipients.iter().enumerate() {
-            let more = self.recipients.len() - index - 1;
-            let others = if more == 0 { String::new() } else { format!(" and {more} more") };
-            let result = self.write_copy(source, recipient, outcome);
-            result.with_context(|| format!("no copy for {}{others}", recipient.name))?;
+    /// Decides about one copy. Reserves a path for each media type that it may get, unless it is blocked.
+    fn plan_copy(
+        &self,
+        source: &Source,
+        to: &ListedRecipient,
+        worker: &Worker,
+    ) -> anyhow::Result<CopyPlan> {
+        let free_path = |media_type: &&str| {
+            self.free_path(
+                &self.wanted_path(source, to, media_type),
+                &mut self.names.lock(),
+                worker,
+            )
+        };
+        let paths: Vec<PathBuf> = source.media_types.iter().map(free_path).try_collect()?;
+        let reserve = || paths.iter().for_each(|path| self.names.lock().reserve(path));
+        for path in &paths {
+            if let Some(record) = self.existing_copy(source, &to.name, path, worker)? {
+                reserve();
+                self.check_options(&record.record, path)?;
+                self.with_manifest(source, |it| it.insert(to, path, &record.record.id));
+                return Ok(CopyPlan::Keep { path: path.clone(), record: Box::new(record) });
+            }
+            // A file that was swapped or edited must not stay listed for this recipient.
+            self.with_manifest(source, |manifest| manifest.remove(&to.name, path));
+        }
+        let is_free = |path: &PathBuf| files::check_overwrite(path, self.args.force);
+        if let Err(error) = paths.iter().try_for_each(is_free) {
+            return Ok(CopyPlan::Blocked(error));
+        }
+        reserve();
+        Ok(CopyPlan::Request { paths })
+    }
+
+    /// Does what `plan` says about the copy for `to`, and adds the result to `outcome`.
+    fn carry_out(
+        &self,
+        source: &Source,
+        to: &ListedRecipient,
+        plan: CopyPlan,
+        outcome: &mut Outcome,
+        worker: &Worker,
+    ) -> anyhow::Result<()> {
+        match plan {
+            CopyPlan::Keep { path, record } => {
+                self.counts.lock().existing += 1;
+                let file = path.display().to_string();
+                self.print_json(&ExistingOutput { file, record: &record, existed: true }, worker)?;
+            }
+            CopyPlan::Blocked(error) => outcome.blocked.push(format!("{error:#}")),
+            // Fail before the ledger records a copy that cannot be written.
+            CopyPlan::Request { paths } => {
+                match paths.iter().try_for_each(|path| check_writable(path)) {
+                    Ok(()) => self.write_copy(source, to, &paths, outcome, worker)?,
+                    Err(error) => outcome.blocked.push(format!("{error:#}")),
+                }
+            }
         }
         Ok(())
     }
 
+    /// Requests a copy, and writes it to one of `paths`.
     fn write_copy(
-        &mut self,
-        source: &Source<'_>,
+        &self,
+        source: &Source,
         to: &ListedRecipient,
+        paths: &[PathBuf],
         outcome: &mut Outcome,
+        worker: &Worker,
     ) -> anyhow::Result<()> {
-        let mut paths = Vec::new();
-        for media_type in source.media_types {
-            let wanted = self.wanted_path(source, to, media_type);
-            let path = self.free_path(&wanted)?;
-            if let Some(record) = self.existing_copy(source, &to.name, &path)? {
-                self.names.allocate(&wanted);
-                self.check_options(&record.record, &path)?;
-                self.existing += 1;
-                self.add_to_manifest(source, to, &path, &record.record.id);
-                let file = path.display().to_string();
-                return self.print_json(&ExistingOutput { file, record: &record, existed: true });
-            }
-            // A file that was swapped or edited must not stay listed for this recipient.
-            if let Some(manifest) = self.manifests.get_mut(source.root) {
-                manifest.remove(&to.name, &path);
-            }
-            paths.push(path);
-        }
-        // Fail before the ledger records a copy that cannot be written.
-        if let Err(error) = paths.iter().try_for_each(|path| check_writable(path, self.args.force))
+        let mut response = self.request_copy(source, to, paths, worker)?;
+        let copy = decode_base64(&std::mem::take(&mut response.image_b64))?;
+        let path = self.final_path(source, to, paths, &response.media_type, worker)?;
+        self.new_copies.lock().insert(response.record.record.stego_sha256);
+        files::write(&path, &copy, self.args.force)?;
+        self.with_manifest(source, |manifest| {
+            paths.iter().for_each(|path| manifest.clear_pending(path));
+            manifest.insert(to, &path, &response.record.record.id);
+        });
+
+        let is_weak = response.robustness == Robustness::Weak;
+        outcome.is_weak |= is_weak;
         {
-            outcome.blocked.push(format!("{error:#}"));
-            return Ok(());
+            let mut counts = self.counts.lock();
+            counts.written += 1;
+            counts.weak += usize::from(is_weak);
         }
-        let mut response = self.request_copy(source, to, &paths)?;
-        let path = self.save(&self.wanted_path(source, to, &response.media_type), &mut response)?;
-        if let Some(manifest) = self.manifests.get(source.root) {
-            manifest.clear_pending();
+        if response.durability == Durability::Local {
+            let node = &response.record.record.node;
+            response.warnings.push(format!("only {node} has the record until a quorum returns"));
         }
-        self.add_to_manifest(source, to, &path, &response.record.record.id);
+        self.print_json(
+            &MarkOutput { file: path.display().to_string(), response: &response },
+            worker,
+        )?;
         outcome.written.push(path);
-        outcome.is_weak |= response.robustness == Robustness::Weak;
         let new = response.warnings.iter().filter(|&it| outcome.warnings.insert(it.clone()));
-        new.for_each(|warning| output::warn(source.path, warning));
+        new.for_each(|warning| worker.warn(&source.path, warning));
         Ok(())
     }
 
     /// Returns the record of the file at `path`, if the ledger proves that it is the wanted copy.
     fn existing_copy(
         &self,
-        source: &Source<'_>,
+        source: &Source,
         recipient: &Recipient,
         path: &Path,
+        worker: &Worker,
     ) -> anyhow::Result<Option<RecordView>> {
         if self.args.force || is_stdio(path) || !path.is_file() {
             return Ok(None);
         }
-        let Some(view) = self.record_of_copy(&read(path)?)? else { return Ok(None) };
+        let Some(view) = self.record_of_copy(Digest::sha256(&read(path)?), worker)? else {
+            return Ok(None);
+        };
         if source.has_copy(&view.record, recipient) {
             return Ok(Some(view));
         }
         let owner = view.record.mark.as_ref().map_or("nobody", |mark| mark.display_recipient());
         if owner != recipient.as_str() {
-            output::warn(
-                path,
-                &format!("this is a copy for {owner}; do not send it to {recipient}"),
-            );
+            worker
+                .warn(path, &format!("this is a copy for {owner}; do not send it to {recipient}"));
         }
         Ok(None)
     }
 
     /// Fails if the copy at `path` was made with other options. It may have a GPS position, for
     /// example. If its `record` has no options, fails only if this run must remove all metadata.
-    fn check_options(&mut self, record: &Record, path: &Path) -> anyhow::Result<()> {
+    fn check_options(&self, record: &Record, path: &Path) -> anyhow::Result<()> {
         let MarkArgs { format, background, keep_metadata, .. } = *self.args;
         let wanted = MarkOptions { format, background, keep_metadata };
         let path = path.escaped();
@@ -434,29 +572,30 @@ impl Marker<'_> {
                 "{path} exists already, and its record is too old to show that it has no metadata; \
                  --force overwrites it"
             ),
-            None => self.unchecked += 1,
+            None => self.counts.lock().unchecked += 1,
         }
         Ok(())
     }
 
     fn send(
         &self,
-        source: &Source<'_>,
+        source: &Source,
         recipient: &Recipient,
         id: &RecordId,
+        worker: &Worker,
     ) -> Result<MarkResponse, RetryError> {
         let MarkArgs { format, background, keep_metadata, .. } = *self.args;
         let title = self.args.title.clone().or_else(|| Title::from_file_name(&source.file_name()?));
         let title = title.as_ref();
         let request = MarkRequest {
-            image: source.bytes,
+            image: &source.bytes,
             recipient,
             title,
             format,
             background,
             keep_metadata,
         };
-        Ok(self.client.mark(0, id, &request)?.value)
+        worker.send(|first| self.client.mark(first, id, &request))
     }
 
     /// Asks a node for the copy that will get one of `paths`. An earlier run may have been
@@ -464,24 +603,31 @@ impl Marker<'_> {
     /// file, and no second record.
     fn request_copy(
         &self,
-        source: &Source<'_>,
+        source: &Source,
         to: &ListedRecipient,
         paths: &[PathBuf],
+        worker: &Worker,
     ) -> anyhow::Result<MarkResponse> {
         let new_id = RecordId::from(clock::uuid_v7());
-        let Some((manifest, path)) = self.manifests.get(source.root).zip(paths.first()) else {
-            return Ok(self.send(source, &to.name, &new_id)?);
+        let Some(path) = paths.first() else {
+            return Ok(self.send(source, &to.name, &new_id, worker)?);
         };
         let send = |id: &RecordId| -> anyhow::Result<MarkResponse> {
-            manifest.set_pending(to, path, id)?;
-            let result = self.send(source, &to.name, id);
+            self.with_manifest(source, |manifest| manifest.set_pending(to, path, id))
+                .transpose()?;
+            let result = self.send(source, &to.name, id, worker);
             if result.as_ref().is_err_and(is_rejection) {
-                manifest.clear_pending();
+                self.with_manifest(source, |manifest| manifest.clear_pending(path));
             }
             Ok(result?)
         };
-        let earlier_id = paths.iter().find_map(|path| manifest.missing_record(to, path));
-        match earlier_id.filter(|_| !self.args.force).as_ref().map(send) {
+        if self.args.force {
+            return send(&new_id);
+        }
+        let earlier_id = self.with_manifest(source, |manifest| {
+            paths.iter().find_map(|path| manifest.missing_record(to, path))
+        });
+        match earlier_id.flatten().as_ref().map(send) {
             // That copy was made from another image, or with other options.
             Some(Err(error)) if error.downcast_ref().is_some_and(is_conflict) => send(&new_id),
             Some(result) => result,
@@ -489,51 +635,45 @@ impl Marker<'_> {
         }
     }
 
-    /// Moves the copy from `response` to a file like `wanted`, and returns its path.
-    fn save(&mut self, wanted: &Path, response: &mut MarkResponse) -> anyhow::Result<PathBuf> {
-        let copy = decode_base64(&std::mem::take(&mut response.image_b64))?;
-        // If the name is taken after all, try another: the ledger has already recorded the copy.
-        let path = loop {
-            self.free_path(wanted)?;
-            let path = self.names.allocate(wanted);
-            if files::check_overwrite(&path, self.args.force).is_ok() {
-                break path;
-            }
-        };
-        files::write(&path, &copy, self.args.force)?;
-        self.copies.push(response.robustness);
-        if response.durability == Durability::Local {
-            let node = &response.record.record.node;
-            response.warnings.push(format!("only {node} has the record until a quorum returns"));
-        }
-        self.print_json(&MarkOutput { file: path.display().to_string(), response })?;
-        Ok(path)
-    }
-
-    fn add_to_manifest(
-        &mut self,
-        source: &Source<'_>,
+    /// Returns the one of the `planned` paths that belongs to `media_type`. If there is none, or if a file
+    /// has appeared there, returns another path: the ledger has already recorded the copy.
+    fn final_path(
+        &self,
+        source: &Source,
         to: &ListedRecipient,
-        path: &Path,
-        record: &RecordId,
-    ) {
-        if let Some(manifest) = self.manifests.get_mut(source.root) {
-            manifest.insert(to, path, record);
+        planned: &[PathBuf],
+        media_type: &str,
+        worker: &Worker,
+    ) -> anyhow::Result<PathBuf> {
+        let is_free = |path: &Path| files::check_overwrite(path, self.args.force).is_ok();
+        if let Some(index) = source.media_types.iter().position(|it| *it == media_type)
+            && is_free(&planned[index])
+        {
+            return Ok(planned[index].clone());
+        }
+        let wanted = self.wanted_path(source, to, media_type);
+        let mut names = self.names.lock();
+        loop {
+            let path = self.free_path(&wanted, &mut names, worker)?;
+            names.reserve(&path);
+            if is_free(&path) {
+                return Ok(path);
+            }
         }
     }
 
-    fn print_json(&self, line: &impl Serialize) -> anyhow::Result<()> {
+    fn print_json(&self, line: &impl Serialize, worker: &Worker) -> anyhow::Result<()> {
         if self.args.json {
-            output::print(&(serde_json::to_string(line)? + "\n"));
+            worker.print(serde_json::to_string(line)? + "\n");
         }
         Ok(())
     }
 }
 
-impl Source<'_> {
+impl Source {
     /// Returns `None` for standard input.
     fn file_name(&self) -> Option<String> {
-        let name = self.path.file_name().filter(|_| !is_stdio(self.path))?;
+        let name = self.path.file_name().filter(|_| !is_stdio(&self.path))?;
         Some(name.to_string_lossy().into_owned())
     }
 
@@ -552,11 +692,10 @@ fn is_conflict(error: &RetryError) -> bool {
     matches!(error.last, ClientError::Rejected { code: Some(Code::IdempotencyConflict), .. })
 }
 
-fn check_writable(path: &Path, force: bool) -> anyhow::Result<()> {
+fn check_writable(path: &Path) -> anyhow::Result<()> {
     if is_stdio(path) {
         return Ok(());
     }
-    files::check_overwrite(path, force)?;
     let context = || format!("cannot write {}", path.escaped());
     files::temp_sibling(path, 0o600).map(drop).with_context(context)
 }
@@ -567,11 +706,11 @@ fn possible_media_types(image: &[u8], format: CopyFormat) -> &'static [&'static 
         CopyFormat::Jpeg => &["image/jpeg"],
         CopyFormat::Png => &["image/png"],
         CopyFormat::WebP => &["image/webp"],
-        CopyFormat::Auto => match ImageFile::open(image).map(|it| (it.format(), it.is_lossy())) {
-            Ok((_, false)) => &["image/png"],
-            Ok((FileFormat::Jpeg, _)) => &["image/jpeg"],
-            Ok((FileFormat::WebP, _)) => &["image/webp"],
-            Ok(_) => &["image/jpeg", "image/webp"],
+        CopyFormat::Auto => match ImageFile::open(image) {
+            Ok(file) if !file.is_lossy() => &["image/png"],
+            Ok(file) if file.format() == FileFormat::WebP => &["image/webp"],
+            Ok(file) if file.shape().alpha => &["image/jpeg", "image/webp"],
+            Ok(_) => &["image/jpeg"],
             // The node will explain the error.
             Err(_) => &[],
         },

@@ -7,6 +7,7 @@ mod backend;
 mod batch;
 pub mod capacity;
 mod directory;
+mod dispatch;
 pub mod embed;
 pub mod extract;
 mod manifest;

@@ -23,11 +23,9 @@ impl NameAllocator {
         (1..).map(numbered).find(is_new).unwrap_or_default()
     }
 
-    /// Like [`Self::first_unused`], and assigns the result.
-    pub fn allocate(&mut self, path: &Path) -> PathBuf {
-        let path = self.first_unused(path);
+    /// Assigns `path`, which [`Self::first_unused`] has returned.
+    pub fn reserve(&mut self, path: &Path) {
         self.used.insert(path.to_string_lossy().to_lowercase());
-        path
     }
 }
 
@@ -51,7 +49,9 @@ mod tests {
             ("photo.png", "Müller", "image/png", "photo.Müller.png"),
         ] {
             let name = copy_name(image, &recipient.parse().unwrap(), media_type);
-            assert_eq!(names.allocate(Path::new(&name)), Path::new(expected));
+            let path = names.first_unused(Path::new(&name));
+            assert_eq!(path, Path::new(expected));
+            names.reserve(&path);
         }
     }
 }

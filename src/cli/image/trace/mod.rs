@@ -12,7 +12,8 @@ use stegcluster_host::clock;
 use stegcluster_report::{Report, needs_original, summary};
 
 use self::originals::Originals;
-use super::batch::Batch;
+use super::batch::{Batch, Processed};
+use super::dispatch::Worker;
 use crate::files::{self, EscapedPath as _};
 use crate::servers::ServersArgs;
 use crate::{exit, output};
@@ -87,23 +88,23 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
     if args.report.is_some() && batch.paths().count() != 1 {
         return Ok(output::fail(exit::USAGE, &"--report needs exactly one image"));
     }
-    let client = args.servers.image_client()?;
+    let (client, servers) = args.servers.batch_client()?;
     let consistency = if args.stale { Consistency::Stale } else { Consistency::Linearizable };
     let originals = Originals::find(&client, &args.originals, args.recursive, consistency)?;
     if let Some(report) = &args.report {
         check_report(report, batch.paths().chain(originals.paths()), args.force)?;
         output::reserve_stdout_for(report);
     }
-    let mut traced = 0;
-    let mut untraced = 0;
-    batch.run(|_, image| {
-        let path = &image.path;
-        let file = files::read(&image.path)?;
+    let trace = |path: PathBuf, worker: &Worker| {
+        let file = files::read(&path)?;
+        for unused in originals.too_large(file.len() as u64) {
+            worker.warn(unused, "not used, because it does not fit into a request with the image");
+        }
         let response = originals.trace(file.len() as u64, |originals| {
-            Ok(client.trace(0, &file, originals, consistency)?.value)
+            Ok(worker.send(|first| client.trace(first, &file, originals, consistency))?)
         })?;
         let summary = summary(&response, !args.originals.is_empty());
-        output::print(&if args.json {
+        worker.print(if args.json {
             let file = &path.to_string_lossy();
             serde_json::to_string(&TraceOutput { file, response: &response })? + "\n"
         } else {
@@ -111,11 +112,11 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
             let hint = if needs_original(&response, &summary) { ORIGINAL_HINT } else { "" };
             format!("{}: {text}{hint}\n", path.escaped())
         });
-        response.warnings.iter().for_each(|warning| output::warn(path, warning));
+        response.warnings.iter().for_each(|warning| worker.warn(&path, warning));
         if let Some(target) = &args.report {
             let located = originals.read_located(&response)?;
             let page = Report {
-                name: &files::base_name(path),
+                name: &files::base_name(&path),
                 file: &file,
                 originals: &located.iter().map(|(sha256, file)| (*sha256, &**file)).collect(),
                 response: &response,
@@ -125,15 +126,17 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
             };
             files::write(target, page.html().as_bytes(), args.force)?;
             let written = format!("report written to {}", target.escaped());
-            if args.json { output::progress(&written) } else { output::print(&(written + "\n")) }
+            if args.json {
+                worker.defer(move || output::progress(&written))
+            } else {
+                worker.print(written + "\n")
+            }
         }
-        if response.is_traced() {
-            traced += 1;
-        } else {
-            untraced += 1;
-        }
-        Ok(())
-    });
+        Ok(Processed::Done(response.is_traced()))
+    };
+    let results = batch.run(&servers, |image, _| Ok(image.path.clone()), trace);
+    let traced = results.iter().filter(|&&is_traced| is_traced).count();
+    let untraced = results.len() - traced;
     let code = batch.finish(&format!("{traced} traced, {untraced} not traced"), args.json);
     Ok(code.max(if untraced > 0 { exit::FAILED } else { exit::OK }))
 }

@@ -107,6 +107,11 @@ impl Originals {
         self.0.iter().filter(is_located).map(|it| Ok((it.sha256, files::read(&it.path)?))).collect()
     }
 
+    /// Returns the originals that [`Self::trace`] cannot send with an image of `image_bytes`.
+    pub fn too_large(&self, image_bytes: u64) -> impl Iterator<Item = &Path> {
+        self.0.iter().filter(move |it| !it.fits(image_bytes)).map(|it| it.path.as_path())
+    }
+
     /// Traces an image of `image_bytes`. `send` makes one request with the given originals.
     ///
     /// If the originals do not fit into one request, traces without them first. Then sends them in
@@ -124,11 +129,7 @@ impl Originals {
             send(&batch.iter().map(|it| files::read(&it.path)).collect::<Result<Vec<_>>>()?)
         };
         let free_bytes = FILES_BYTES_MAX.saturating_sub(image_bytes);
-        let (mut queue, too_large): (Vec<_>, Vec<_>) =
-            self.0.iter().partition(|original| original.bytes <= free_bytes);
-        for Original { path, .. } in too_large {
-            output::warn(path, "not used, because it does not fit into a request with the image");
-        }
+        let mut queue = self.0.iter().filter(|original| original.fits(image_bytes)).collect_vec();
         if batch_length(&queue, free_bytes) == queue.len() {
             return request(&queue);
         }
@@ -164,6 +165,11 @@ impl Original {
         ensure!(!is_stream, "--original {} is not a regular file", path.escaped());
         let content = files::read(&path)?;
         Ok(Self { path, sha256: Digest::sha256(&content), bytes: content.len() as u64 })
+    }
+
+    /// Returns true if one request can hold this file and an image of `image_bytes`.
+    fn fits(&self, image_bytes: u64) -> bool {
+        self.bytes + image_bytes <= FILES_BYTES_MAX
     }
 
     /// Asks the ledger about this file. Embeds may use it too, so this may take several pages.

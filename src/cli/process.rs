@@ -136,12 +136,19 @@ pub fn disable_core_dumps() {
     }
 }
 
-/// Disables transparent huge pages, whatever the system's setting is. With them, one written byte
-/// can make 2 MiB resident, and the kernel fills freed gaps again. No limit could count that memory.
-pub fn disable_huge_pages() {
+/// Disables transparent huge pages, unless the system gives them only to memory that asks for them. Our
+/// allocator asks only for large buffers. Anywhere else, one written byte could make 2 MiB resident, and no
+/// limit could count that memory.
+pub fn restrict_huge_pages() {
     #[cfg(target_os = "linux")]
-    if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
-        tracing::warn!(cause = %error, "huge pages stay on, so this node may exceed memory_mib");
+    {
+        let setting = std::fs::read_to_string("/sys/kernel/mm/transparent_hugepage/enabled");
+        if setting.is_ok_and(|modes| modes.contains("[madvise]")) {
+            return;
+        }
+        if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
+            tracing::warn!(cause = %error, "huge pages stay on, so this node may exceed memory_mib");
+        }
     }
 }
 

@@ -388,9 +388,11 @@ fn large_images_stay_within_memory_and_do_not_block_small_requests() {
     let unexpected = counts.keys().find(|(_, status)| !matches!(status, 200 | 422 | 429 | 503));
     assert_eq!(unexpected, None, "{counts:?}");
     assert!(counts.get(&("large", 200)).is_some_and(|served| *served > 0), "{counts:?}");
-    // With huge pages, the peak would depend on the system's settings.
+    // With huge pages for all memory, the peak would depend on the system's settings.
     let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid())).unwrap();
-    assert!(!status.contains("THP_enabled:\t1"), "{status}");
+    let modes =
+        std::fs::read_to_string("/sys/kernel/mm/transparent_hugepage/enabled").unwrap_or_default();
+    assert!(modes.contains("[madvise]") || !status.contains("THP_enabled:\t1"), "{status}");
     let peak = node.peak_mib();
     assert!(peak <= MEMORY_MIB, "{peak} MiB: {counts:?}");
 }

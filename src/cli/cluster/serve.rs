@@ -284,7 +284,7 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<exit::Code> {
     if !config.security.core_dumps {
         process::disable_core_dumps();
     }
-    process::disable_huge_pages();
+    process::restrict_huge_pages();
     process::restrict_umask();
     process::raise_fd_limit();
     if config.supervise && !args.supervised {

@@ -27,7 +27,8 @@ pub(super) fn test_run_path(run: &RecordId) -> String {
 
 /// Builds a request that stores record `id` without an image.
 pub(super) fn commit(run: Option<&RecordId>, id: &RecordId) -> RawRequest {
-    identified(RawRequest::post("/api/commit", "application/json", b"{}".to_vec()), run, id)
+    // A body would go in a packet of its own.
+    identified(RawRequest::post("/api/commit", "application/json", Vec::new()), run, id)
 }
 
 pub(super) fn embed_form(

@@ -4,8 +4,7 @@
 Prints the medians of requests per second, of the nodes' CPU time per request, and of the failover
 time. Each build runs its own `bench` and `failover-drill`. Those write test records, which skip the
 hash chain and the indexes, so the workload `ledger` commits real records with wrk. `guide` is the
-deployment guide's load, from a client in Python. `upload` sends large files. `full-failover` kills a
-leader that has filled its cover cache. Needs Linux.
+deployment guide's load, from a client in Python. `upload` sends large files. Needs Linux.
 
     benches/system/paired.py old/stegcluster new/stegcluster
     benches/system/paired.py old/stegcluster new/stegcluster --only commit,guide --rounds 5
@@ -18,9 +17,8 @@ import pathlib
 import statistics
 import subprocess
 import tempfile
-import time
 
-from nodes import Cluster, cpu_s, fetch, post_form
+from nodes import Cluster, cpu_s, post_form
 from throughput import COMMIT, wrk
 
 ASSETS = pathlib.Path(__file__).resolve().parents[2] / "assets"
@@ -34,8 +32,6 @@ WORKLOADS = {
 }
 # The faults of `failover-drill`.
 FAILOVERS = {"failover": "crash", "silent-failover": "freeze"}
-# How many different covers of 768 KiB fill the default cover cache.
-CACHED_COVERS = 200
 UPLOAD_MIB = 20
 UPLOADS = 20
 
@@ -62,30 +58,6 @@ def guide(cluster):
     return json.loads(result.stdout)
 
 
-def resident_mib(node):
-    status = pathlib.Path(f"/proc/{node.process.pid}/status").read_text()
-    return int(status.split("VmRSS:")[1].split()[0]) / 1024
-
-
-def full_failover(cluster):
-    """Fills the leader's memory with covers, kills it, and times the next commit."""
-    leader = cluster.wait_healthy()
-    png = (ASSETS / "astronaut.png").read_bytes()
-    for number in range(CACHED_COVERS):
-        # Bytes after a PNG's end make it another cover.
-        status, body = post_form(leader, "embed", {"file": b"a secret", "cover": png + b"%d" % number}, "image/*")
-        if status != 200:
-            raise SystemExit(f"an embed failed: {status} {body[:200]}")
-    follower = next(node for node in cluster.nodes if node is not leader)
-    memory_mib = resident_mib(leader)
-    started = time.monotonic()
-    leader.process.kill()
-    status, body = fetch(f"{follower.url}/api/commit", b"")
-    if status != 200:
-        raise SystemExit(f"the commit failed: {status} {body[:200]}")
-    return {"ms to the first commit": 1000 * (time.monotonic() - started), "MiB in the leader": memory_mib}
-
-
 def upload(cluster):
     """Sends files that take long to receive, and no time to process."""
     padded = (ASSETS / "astronaut.png").read_bytes() + bytes(UPLOAD_MIB << 20)
@@ -108,8 +80,6 @@ def measure(binary, workload, directory):
         for node in cluster.nodes:
             cluster.start(node, binary)
         cluster.wait_healthy()
-        if workload == "full-failover":
-            return full_failover(cluster)
         if workload == "upload":
             return upload(cluster)
         (directory / "passphrase").write_text("a passphrase for the benchmark\n")
@@ -130,7 +100,7 @@ def measure(binary, workload, directory):
 
 
 def main():
-    workloads = [*FAILOVERS, "full-failover", "upload", "ledger", "guide", *WORKLOADS]
+    workloads = [*FAILOVERS, "upload", "ledger", "guide", *WORKLOADS]
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("binaries", nargs=2, type=os.path.abspath, metavar="BINARY")
     parser.add_argument("--only", default=",".join(workloads), help="default: %(default)s")

@@ -6,7 +6,7 @@ Every node runs in its own control group, which limits it to `--share` of a core
 cgroup v1, or cpu.max of v2; needs root). `bench` embeds through all nodes in turn. It runs outside
 of the groups, and needs enough CPU time of its own: on two cores, use at most 5 nodes of
 0.15. With `--unequal` the last node gets only a quarter of the share, which shows whether clients
-prefer the others.
+prefer the others. With `--mark DIR`, the load is one `mark` of the photos in that directory instead.
 
     benches/system/scaling.py --stegcluster target/release/stegcluster --nodes 1,3,5 --share 0.15
 """
@@ -51,8 +51,43 @@ class Group:
                 time.sleep(0.02)
 
 
+def bench(args, cluster, directory):
+    """Returns the requests per second of `bench`, and a description of its latencies."""
+    path = os.path.join(directory, "report.json")
+    load = [args.stegcluster, "bench", f"--servers={cluster.servers()}",
+            f"--mode={args.mode}", f"--clients={args.clients * len(cluster.nodes)}",
+            f"--duration={args.seconds}s", "--warm-up=2s", f"--json={path}",
+            f"--secret-bytes={args.secret_bytes}"]
+    if args.cover:
+        load.append(f"--cover={args.cover}")
+    run(load)
+    with open(path) as file:
+        report = json.load(file)
+    latency = report["latency_ms"]
+    description = f"p50 {latency['p50']:.0f} ms, p99 {latency['p99']:.0f} ms; failed {report['failed']}"
+    return report["throughput_rps"], description
+
+
+def mark(args, cluster, directory):
+    """Returns the copies per second of one `mark`, and a description of its work."""
+    started = time.monotonic()
+    output = run([args.stegcluster, "mark", args.mark, f"--servers={cluster.servers()}", "--json",
+                  "--for=anna", "--for=ben", f"--out={directory}/copies"])
+    seconds = time.monotonic() - started
+    copies = len(output.splitlines())
+    return copies / seconds, f"{copies} copies in {seconds:.1f} s"
+
+
+def run(command):
+    """Returns the standard output of a command that must succeed."""
+    result = subprocess.run(command, capture_output=True, text=True)
+    if result.returncode != 0:
+        raise SystemExit(result.stdout + result.stderr)
+    return result.stdout
+
+
 def measure(args, size):
-    """Returns the report of `bench`, and the CPU time of each node in seconds."""
+    """Returns the rate of the load, and a description with the CPU time of each node."""
     with tempfile.TemporaryDirectory(prefix="stegcluster-scaling-") as directory:
         cluster, groups = Cluster(directory, size), []
         try:
@@ -63,20 +98,10 @@ def measure(args, size):
                 last = args.unequal and number == size - 1
                 groups.append(Group(node.name, args.share / 4 if last else args.share))
                 groups[-1].put("cgroup.procs", node.process.pid)
-            report = os.path.join(directory, "report.json")
-            load = [args.stegcluster, "bench", f"--servers={cluster.servers()}",
-                    f"--mode={args.mode}", f"--clients={args.clients * size}",
-                    f"--duration={args.seconds}s", "--warm-up=2s", f"--json={report}",
-                    f"--secret-bytes={args.secret_bytes}"]
-            if args.cover:
-                load.append(f"--cover={args.cover}")
             before = [cpu_s(node.process.pid) for node in cluster.nodes]
-            result = subprocess.run(load, capture_output=True, text=True)
-            if result.returncode != 0:
-                raise SystemExit(result.stdout + result.stderr)
+            rate, description = (mark if args.mark else bench)(args, cluster, directory)
             used = [cpu_s(n.process.pid) - b for n, b in zip(cluster.nodes, before, strict=True)]
-            with open(report) as file:
-                return json.load(file), used
+            return rate, f"{description}; CPU time {' '.join(f'{s:.1f}' for s in used)} s"
         finally:
             cluster.stop()
             for group in groups:
@@ -93,17 +118,15 @@ def main():
     parser.add_argument("--seconds", type=int, default=8)
     parser.add_argument("--secret-bytes", type=int, default=50_000)
     parser.add_argument("--cover")
+    parser.add_argument("--mark", metavar="DIR", help="a directory of photos")
     parser.add_argument("--unequal", action="store_true")
     args = parser.parse_args()
     first = None
     for size in map(int, args.nodes.split(",")):
-        report, used = measure(args, size)
-        rate = report["throughput_rps"]
+        rate, description = measure(args, size)
         first = first or rate / size
-        latency = report["latency_ms"]
-        print(f"{size} nodes of {args.share} core: {rate:.1f}/s, {rate / size / first:.2f} of linear scaling; "
-              f"p50 {latency['p50']:.0f} ms, p99 {latency['p99']:.0f} ms; failed {report['failed']}; "
-              f"CPU time {' '.join(f'{s:.1f}' for s in used)} s", flush=True)
+        print(f"{size} nodes of {args.share} core: {rate:.2f}/s, {rate / size / first:.2f} of linear scaling; "
+              f"{description}", flush=True)
 
 
 if __name__ == "__main__":

@@ -7,8 +7,8 @@ The load goes to one cluster at a time, so that both have the same conditions.
   commit    Stores a record without an image, fsynced on a majority. The baseline is etcd: a PUT of
             a key of 36 bytes with a value of 300 (a record has about 330), through its HTTP-JSON
             gateway. wrk creates the load for both, because it favours neither. `stegcluster bench`
-            is measured too, because users have it. A single client uses the leader; more clients
-            are spread over all nodes.
+            is measured too, because users have it. With both, a single client uses the leader, and
+            more clients are spread over all nodes and stay there.
   embed     Embeds 50 kB in a photo of 1920x1080 that comes with each request, and then in the
             node's own cover. The response is a PNG. The baseline is a plain socket server that sends
             responses of the same size without any work.
@@ -257,7 +257,7 @@ def commits(args, directory, cluster, leader, rows):
             result = wrk(directory, at, clients, args.seconds, COMMIT)
             rows.append(show("commit: stegcluster", clients, result, baseline))
             servers = f"127.0.0.1:{leader.http_port}" if clients == 1 else cluster.servers()
-            result = bench(args.stegcluster, directory, servers, clients, args.seconds, ["--mode=commit"])
+            result = bench(args.stegcluster, directory, servers, clients, args.seconds, ["--mode=commit", "--sticky"])
             rows.append(show("commit: stegcluster bench", clients, result, baseline))
     finally:
         if etcd:

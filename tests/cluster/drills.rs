@@ -7,15 +7,15 @@ use serde_json::Value;
 use crate::support::{command, serial_lock};
 
 const FAULTS: [&str; 11] = [
+    "crash",
     "disk-full",
     "disk-slow",
+    "freeze",
     "isolate",
     "isolate-oneway",
     "kill-both-followers",
     "rolling-restart",
-    "sigkill",
-    "sigstop",
-    "sigterm",
+    "term",
     "transfer",
     "wipe",
 ];

@@ -130,7 +130,7 @@ pub fn run(args: FailoverDrillArgs) -> anyhow::Result<exit::Code> {
         }
     };
     let plan = args.plan();
-    let table = FaultTable::new(&plan, &target, name_width);
+    let table = FaultTable::new(&plan, name_width);
     let on_iteration = |number: u32, report: &IterationReport| {
         print(&table.row(number, report, args.verbose));
     };
@@ -285,8 +285,8 @@ impl FaultTable {
     const HEADER: [&str; 8] =
         ["#", "FAULT", "LEADER", "ELECT", "1ST COMMIT", "GAP", "REJOIN", "FAILED"];
 
-    fn new(plan: &DrillPlan, target: &DrillTarget, name_width: usize) -> Self {
-        let faults = plan.faults.iter().map(|fault| target.fault_name(*fault).len());
+    fn new(plan: &DrillPlan, name_width: usize) -> Self {
+        let faults = plan.faults.iter().map(|fault| fault.as_str().len());
         Self {
             number_width: plan.iterations.to_string().len(),
             fault_width: faults.fold("FAULT".len(), usize::max),

@@ -81,7 +81,7 @@ impl Drill<'_> {
             rejoin_ms: rejoin.map(|rejoin| millis(rejoin.caught_up - rejoin.since)),
             first_response_ms: history.first_response(timing.effective).map(|at| timing.ms(at)),
             caught_up_ms: rejoin.map(|rejoin| timing.ms(rejoin.caught_up)),
-            ..report(self.target.fault_name(kind), &old, timing, &observed)
+            ..report(kind.as_str(), &old, timing, &observed)
         };
         let report = report.with_counts(before, history.counts());
         let label = match (kind, direction) {

@@ -34,7 +34,7 @@ struct Baseline {
 impl Drill<'_> {
     fn baseline(&self, kind: FaultKind, status: &ClusterStatus) -> Result<Baseline> {
         Ok(Baseline {
-            fault: self.target.fault_name(kind),
+            fault: kind.as_str(),
             leader: self.leader(status)?,
             counts: self.history.counts(),
             term: status.term,

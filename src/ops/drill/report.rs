@@ -137,15 +137,14 @@ mod tests {
 
     #[test]
     fn summarises_per_fault_and_overall() {
-        let iterations =
-            [("sigkill", 4.0), ("sigstop", 200.0), ("sigkill", 6.0)].map(|(fault, ms)| {
-                IterationReport { fault, first_commit_ms: Some(ms), ..IterationReport::default() }
-            });
+        let iterations = [("crash", 4.0), ("freeze", 200.0), ("crash", 6.0)].map(|(fault, ms)| {
+            IterationReport { fault, first_commit_ms: Some(ms), ..IterationReport::default() }
+        });
         let by_fault = by_fault(&iterations);
-        assert_eq!(by_fault.keys().copied().collect::<Vec<_>>(), ["sigkill", "sigstop"]);
-        assert_eq!(by_fault["sigkill"].iterations, 2);
-        assert_eq!(by_fault["sigkill"].times["first_commit_ms"].max, Some(6.0));
-        let all = serde_json::to_value(&by_fault["sigstop"]).unwrap();
+        assert_eq!(by_fault.keys().copied().collect::<Vec<_>>(), ["crash", "freeze"]);
+        assert_eq!(by_fault["crash"].iterations, 2);
+        assert_eq!(by_fault["crash"].times["first_commit_ms"].max, Some(6.0));
+        let all = serde_json::to_value(&by_fault["freeze"]).unwrap();
         assert_eq!(all["first_commit_ms"]["p50"], 200.0);
         assert_eq!(times(iterations.iter())["first_commit_ms"].max, Some(200.0));
     }

@@ -100,16 +100,6 @@ impl DrillTarget {
         Client::new(self.servers().clone(), RetryPolicy::default(), stop.clone())
     }
 
-    /// Returns the name of the fault in the report.
-    pub fn fault_name(&self, kind: FaultKind) -> &'static str {
-        match (self, kind) {
-            (Self::Local(_), FaultKind::Crash) => "sigkill",
-            (Self::Local(_), FaultKind::Term) => "sigterm",
-            (Self::Local(_), FaultKind::Freeze) => "sigstop",
-            (_, kind) => kind.as_str(),
-        }
-    }
-
     /// Checks that this cluster supports each of the faults `kinds`.
     ///
     /// # Errors

@@ -219,14 +219,14 @@ mod tests {
     #[test]
     fn milestones_are_sorted_by_time() {
         let fault = clock::now();
-        let mut timeline = Timeline::new(fault, "sigkill of n1");
+        let mut timeline = Timeline::new(fault, "crash of n1");
         timeline.at(fault + Duration::from_millis(20), "first commit");
         timeline.after(Some(5.25), "n2 suspects");
         timeline.after(None, "nothing");
         let milestones = timeline.into_milestones();
         let labels: Vec<&str> =
             milestones.iter().map(|milestone| milestone.label.as_str()).collect();
-        assert_eq!(labels, ["sigkill of n1", "n2 suspects", "first commit"]);
+        assert_eq!(labels, ["crash of n1", "n2 suspects", "first commit"]);
     }
 
     fn received(fault: Instant, ms: u64, reporter: &str, change: EventKind) -> ReceivedEvent {

@@ -62,8 +62,7 @@ drill-all: $(STEGCLUSTER) ## Inject each fault 5 times, with 3 and 5 nodes; repo
 	@set -e; for nodes in 3 5; do \
 	  $(STEGCLUSTER) failover-drill --local $$nodes --faults all --rounds 5 \
 	    --slo 'lost<=0,duplicated<=0,spurious_elections<=0' --evidence $(DRILL_DIR) \
-	    --json $(DRILL_DIR)/drill-$$nodes.json --plot $(DRILL_DIR)/drill-$$nodes.svg \
-	    --html $(DRILL_DIR)/drill-$$nodes.html; \
+	    --report $(DRILL_DIR)/drill-$$nodes.html; \
 	done; echo "reports: $(DRILL_DIR)"
 
 $(TARGET_DIR)/release/stegcluster:

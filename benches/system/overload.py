@@ -77,11 +77,12 @@ def counters(cluster, name):
 
 def bench(binary, servers, directory, name, *more):
     report = directory / f"{name}.json"
-    command = [binary, "bench", "--servers", servers, *LOAD, "--json", str(report), *more]
+    command = [binary, "bench", "--servers", servers, *LOAD, "--json", *more]
     result = subprocess.run(command, capture_output=True, text=True)
-    if not report.exists() or report.stat().st_size == 0:
+    if not result.stdout:
         sys.exit(f"{' '.join(command)}:\n{result.stderr}")
-    return json.loads(report.read_text())
+    report.write_text(result.stdout)
+    return json.loads(result.stdout)
 
 
 def first_embed(port):

@@ -38,7 +38,7 @@ UPLOADS = 20
 
 def report(binary, arguments, directory):
     """Runs a command that must succeed, and returns its JSON report."""
-    command = [binary, *arguments, "--json", "-"]
+    command = [binary, *arguments, "--json"]
     result = subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=300)
     if result.returncode:
         raise SystemExit(f"{binary} {arguments[0]} failed:\n{result.stderr}")

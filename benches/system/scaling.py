@@ -53,16 +53,13 @@ class Group:
 
 def bench(args, cluster, directory):
     """Returns the requests per second of `bench`, and a description of its latencies."""
-    path = os.path.join(directory, "report.json")
     load = [args.stegcluster, "bench", f"--servers={cluster.servers()}",
             f"--mode={args.mode}", f"--clients={args.clients * len(cluster.nodes)}",
-            f"--duration={args.seconds}s", "--warm-up=2s", f"--json={path}",
+            f"--duration={args.seconds}s", "--warm-up=2s", "--json",
             f"--secret-bytes={args.secret_bytes}"]
     if args.cover:
         load.append(f"--cover={args.cover}")
-    run(load)
-    with open(path) as file:
-        report = json.load(file)
+    report = json.loads(run(load))
     latency = report["latency_ms"]
     description = f"p50 {latency['p50']:.0f} ms, p99 {latency['p99']:.0f} ms; failed {report['failed']}"
     return report["throughput_rps"], description

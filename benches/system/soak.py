@@ -250,11 +250,12 @@ def main():
             tracer = Tracer(cluster, args.stegcluster, directory)
             seconds = args.minutes * 60
             report = os.path.join(directory, "bench.json")
-            load = subprocess.Popen(
-                [args.stegcluster, "bench", f"--servers={cluster.servers()}", "--mode=embed",
-                 f"--rate={args.rate:g}", f"--duration={seconds:.0f}s", f"--json={report}"],
-                stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True,
-            )
+            with open(report, "w", encoding="utf-8") as file:
+                load = subprocess.Popen(
+                    [args.stegcluster, "bench", f"--servers={cluster.servers()}", "--mode=embed",
+                     f"--rate={args.rate:g}", f"--duration={seconds:.0f}s", "--json"],
+                    stdout=file, stderr=subprocess.PIPE, text=True,
+                )
             while soak.elapsed() < seconds:
                 soak.watch(soak.random.uniform(*FAULT_INTERVAL_S))
                 soak.inject_random_fault()

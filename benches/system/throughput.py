@@ -88,15 +88,10 @@ def wrk(directory, ports, clients, seconds, script):
     return report
 
 
-def bench(binary, directory, servers, clients, seconds, extra):
-    report = os.path.join(directory, "bench.json")
-    subprocess.run(
-        [binary, "bench", f"--servers={servers}", f"--clients={clients}",
-         f"--duration={seconds}s", "--warm-up=1s", f"--json={report}", *extra],
-        stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, check=False,
-    )
-    with open(report, encoding="utf-8") as file:
-        result = json.load(file)
+def bench(binary, servers, clients, seconds, extra):
+    command = [binary, "bench", f"--servers={servers}", f"--clients={clients}",
+               f"--duration={seconds}s", "--warm-up=1s", "--json", *extra]
+    result = json.loads(subprocess.run(command, capture_output=True, check=False).stdout)
     latency = result["latency_ms"]
     return {"rate": result["throughput_rps"], "p50": latency["p50"], "p99": latency["p99"],
             "failed": result["failed"]}
@@ -257,7 +252,7 @@ def commits(args, directory, cluster, leader, rows):
             result = wrk(directory, at, clients, args.seconds, COMMIT)
             rows.append(show("commit: stegcluster", clients, result, baseline))
             servers = f"127.0.0.1:{leader.http_port}" if clients == 1 else cluster.servers()
-            result = bench(args.stegcluster, directory, servers, clients, args.seconds, ["--mode=commit", "--sticky"])
+            result = bench(args.stegcluster, servers, clients, args.seconds, ["--mode=commit", "--sticky"])
             rows.append(show("commit: stegcluster bench", clients, result, baseline))
     finally:
         if etcd:

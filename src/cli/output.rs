@@ -146,19 +146,6 @@ pub fn emit<T: Serialize>(
     Ok(())
 }
 
-/// Writes `value` as JSON to `path`, or to standard output if `path` is `-`.
-///
-/// # Errors
-/// The file cannot be written.
-pub fn write_json(path: &Path, value: &impl Serialize) -> anyhow::Result<()> {
-    let text = json(value)?;
-    if files::is_stdio(path) {
-        print(&text);
-        return Ok(());
-    }
-    write(path, text)
-}
-
 /// Creates or overwrites a file. `-` is standard output.
 ///
 /// # Errors
@@ -170,14 +157,17 @@ pub fn write(path: &Path, bytes: impl AsRef<[u8]>) -> anyhow::Result<()> {
     std::fs::write(path, bytes).with_context(|| format!("cannot write {}", path.escaped()))
 }
 
-/// Parses the value of `--plot`.
+/// Parses the value of `--report`.
 ///
 /// # Errors
-/// The file name does not end with `.svg`.
-pub fn svg_path(text: &str) -> Result<PathBuf, &'static str> {
+/// The file name does not end with `.html`.
+pub fn html_path(text: &str) -> Result<PathBuf, &'static str> {
     let path = PathBuf::from(text);
-    let is_svg = path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("svg"));
-    is_svg.then_some(path).ok_or("charts are SVG files; use a name that ends with .svg")
+    if ["html", "htm"].contains(&files::extension(&path).as_str()) || files::is_stdio(&path) {
+        Ok(path)
+    } else {
+        Err("a report is a web page; use a name that ends with .html")
+    }
 }
 
 /// Formats a progress line, prefixed with the elapsed time in milliseconds.
@@ -253,7 +243,7 @@ mod tests {
 
     #[test]
     fn write_error_names_the_file() {
-        let error = write_json(Path::new("/nonexistent/report.json"), &1).unwrap_err();
+        let error = write(Path::new("/nonexistent/report.json"), "").unwrap_err();
         assert_eq!(error.to_string(), "cannot write /nonexistent/report.json");
     }
 }

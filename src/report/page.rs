@@ -31,6 +31,9 @@ const AXIS_CHARS_MAX: usize = 104;
 /// The table lists this many of the best scores, and every named copy.
 const TABLE_SCORES: usize = 10;
 
+/// The style sheet of this page. The reports of the drill and of `bench` share it.
+pub const STYLE: &str = include_str!("page.css");
+
 const POLICY: &str = "default-src 'none'; img-src data:; style-src 'unsafe-inline'";
 
 const LIMITS: [&str; 7] = [
@@ -79,7 +82,7 @@ impl Report<'_> {
                     meta http-equiv="Content-Security-Policy" content=(POLICY);
                     meta name="viewport" content="width=device-width, initial-scale=1";
                     title { "Trace of " (escape_invisible(self.name)) }
-                    style { (PreEscaped(include_str!("page.css"))) }
+                    style { (PreEscaped(STYLE)) }
                 }
                 body {
                     (self.header(&entries))

@@ -47,7 +47,7 @@ fn open_loop_shows_a_pause_of_one_second_in_the_percentiles() {
     let cluster = Cluster::formed(1, &[]);
     // The pause stalls only four in-flight requests, but delays 200 scheduled ones. Fewer clients
     // would clear that backlog so late on a slow disk that it reaches the median.
-    let args = "--mode commit --rate 200 --duration 5s --clients 4 --json -";
+    let args = "--mode commit --rate 200 --duration 5s --clients 4 --json";
     let child = bench(&cluster, args);
     freeze_under_load(&cluster, 100);
     let (report, _) = wait_for_report(child, 0);
@@ -75,19 +75,12 @@ fn a_mix_is_verified_and_its_files_agree_with_the_report() {
     std::fs::write(secrets.join("b.bin"), [7; 3000]).unwrap();
     let args = format!(
         "--mode embed=50,extract=30,roundtrip=10,commit=10 --clients 4 --reqs 15 --verify \
-         --secret {} --cover {} --json {} --plot {}",
+         --secret {} --cover {} --json --report {}",
         secrets.display(),
         Path::new(env!("CARGO_MANIFEST_DIR")).join("assets/astronaut.png").display(),
-        path("run.json").display(),
-        path("run.svg").display(),
+        path("run.html").display(),
     );
-    let (_, output) = wait_for_report(bench(&cluster, &args), 0);
-    let stdout = String::from_utf8_lossy(&output.stdout);
-    assert!(stdout.starts_with("closed loop: embed=50,extract=30"), "{stdout}");
-    assert!(stdout.contains("read back and compared: 60 right, 0 wrong"), "{stdout}");
-
-    let text = |name: &str| std::fs::read_to_string(path(name)).unwrap();
-    let report: Value = serde_json::from_str(&text("run.json")).unwrap();
+    let (report, _) = wait_for_report(bench(&cluster, &args), 0);
     assert_eq!((report["ok"].as_u64(), report["verified"].as_u64()), (Some(60), Some(60)));
     let modes = report["by_mode"].as_object().unwrap();
     let ok_count = |mode: &Value| mode["ok"].as_u64().unwrap_or_default();
@@ -97,14 +90,14 @@ fn a_mix_is_verified_and_its_files_agree_with_the_report() {
 
     let seconds = report["timeline"].as_array().unwrap();
     assert_eq!(seconds.iter().filter_map(|second| second["ok"].as_u64()).sum::<u64>(), 60);
-    let svg = text("run.svg");
-    assert!(svg.starts_with("<svg") && svg.contains("60 requests in"), "{svg}");
+    let page = std::fs::read_to_string(path("run.html")).unwrap();
+    assert!(page.contains("<svg") && page.contains("all 60 requests succeeded"), "{page}");
 }
 
 #[test]
 fn invalid_bench_fails_early_with_a_reason() {
     let table = [
-        ("--json /nonexistent/run.json", "cannot write /nonexistent/run.json"),
+        ("--report /nonexistent/run.html", "cannot write /nonexistent/run.html"),
         ("--secret /nonexistent/letter", "cannot read /nonexistent/letter"),
         ("--clients 2", "http://127.0.0.1:1: connection refused"),
     ];

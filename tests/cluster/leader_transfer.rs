@@ -173,7 +173,7 @@ fn invalid_transfer_requests_are_rejected_with_a_reason() {
 
     let servers = format!("--servers=127.0.0.1:{}", cluster.nodes[other].http_port);
     let output =
-        command(&["transfer-leader".to_owned(), servers, "--json=-".to_owned()]).output().unwrap();
+        command(&["transfer-leader".to_owned(), servers, "--json".to_owned()]).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(report["old_leader"], cluster.nodes[leader].name, "{report}");

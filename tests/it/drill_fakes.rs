@@ -15,6 +15,7 @@ use stegcluster_api::ident::RecordId;
 use stegcluster_api::record::Record;
 use stegcluster_host::clock::{self, Instant};
 use stegcluster_ops::client::{Interrupt, Servers, StopSignal};
+use stegcluster_ops::drill::report::Verdict;
 use stegcluster_ops::drill::timeline::IterationReport;
 use stegcluster_ops::drill::{
     self, DrillPlan, DrillReport, DrillTarget, FaultKind, ProgressHooks, artifacts,
@@ -226,7 +227,7 @@ fn report(bug: Bug) -> DrillReport {
 #[test]
 fn correct_nodes_pass_the_drill() {
     let report = report(Bug::None);
-    assert!(report.is_safe() && report.meets_slos(), "{:#?}", report.summary);
+    assert_eq!(report.verdict(), Verdict::Passed, "{:#?}", report.summary);
     assert!(report.summary.linearizable && report.summary.acked > 50, "{:#?}", report.summary);
 }
 
@@ -288,7 +289,11 @@ fn a_cluster_that_never_recovers_gets_a_report() {
     };
     let (outcome, _) = drill_with(Bug::Leaderless, plan);
     let (report, summary) = (&outcome.report, &outcome.report.summary);
-    assert_eq!((report.iterations.len(), report.meets_slos()), (1, false), "{summary:#?}");
+    assert_eq!(
+        (report.iterations.len(), report.verdict()),
+        (1, Verdict::Unfinished),
+        "{summary:#?}"
+    );
     let reason = summary.unfinished.as_ref().unwrap();
     assert!(reason.contains("iteration 2") && reason.contains("no record was checked"), "{reason}");
     assert!(summary.counts.ok > 0 && !outcome.operations.is_empty(), "{summary:#?}");
@@ -298,7 +303,7 @@ fn a_cluster_that_never_recovers_gets_a_report() {
 fn rolling_restart_waits_for_each_process_to_exit() {
     let plan = DrillPlan { faults: vec![FaultKind::RollingRestart], ..DrillPlan::default() };
     let (outcome, _) = drill_with(Bug::None, plan);
-    assert!(outcome.report.meets_slos(), "{:#?}", outcome.report.summary);
+    assert_eq!(outcome.report.verdict(), Verdict::Interrupted, "{:#?}", outcome.report.summary);
     for iteration in &outcome.report.iterations {
         let restarts_ms = iteration.caught_up_ms.unwrap();
         assert!(restarts_ms >= 3.0 * SHUTDOWN_DELAY.as_secs_f64() * 1e3, "{restarts_ms} ms");

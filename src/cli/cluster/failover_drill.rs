@@ -3,20 +3,20 @@
 use std::path::PathBuf;
 
 use anyhow::ensure;
-use maud::{DOCTYPE, PreEscaped, html};
 use stegcluster_api::cluster::NodeStatus;
 use stegcluster_ops::client::Interrupt;
 use stegcluster_ops::discovery::STATUS_TIMEOUT;
+use stegcluster_ops::drill::report::Verdict;
 use stegcluster_ops::drill::timeline::{IterationReport, Milestone, Quantiles, TimingStats};
 use stegcluster_ops::drill::{
     self, DrillPlan, DrillReport, DrillTarget, FaultKind, ProgressHooks, RestartCommand, Slo,
-    artifacts, chart,
+    artifacts,
 };
 use stegcluster_ops::health::address;
 use stegcluster_ops::units;
 
+use super::report::{self, ReportArgs};
 use crate::files::EscapedPath as _;
-use crate::files::{STDIO, is_stdio};
 use crate::interrupt;
 use crate::servers::{TargetArgs, in_test_run};
 use crate::{exit, output, term};
@@ -45,14 +45,15 @@ const WIDTH: usize = 80;
 /// directory). The last two need local nodes.
 ///
 /// During a leader fault, the drill also sends a probe write to each surviving node every 5 ms,
-/// without waiting for responses. In the report, 1ST COMMIT is the time until a write sent after
+/// without waiting for responses. In the table, 1ST COMMIT is the time until a write sent after
 /// the fault is acknowledged. GAP is the longest interval without a successful client write; with
-/// --load 0, it uses the probe writes. In the JSON report, view_ms is the time from the first
+/// --load 0, it uses the probe writes. REJOIN is the time that the node needed to catch up, once it
+/// ran again. In the JSON, view_ms is the time from the first
 /// commit until every surviving node reports the new leader.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster failover-drill --iterations 5
-  stegcluster failover-drill --local 5 --faults all --rounds 2 --html drill.html --plot gaps.svg
+  stegcluster failover-drill --local 5 --faults all --rounds 2 --report drill.html
   stegcluster failover-drill --faults crash,freeze --slo 'client_gap_ms.p99<250,failed<0.1%'
   stegcluster failover-drill --load 0 --iterations 100 --slo 'first_commit_ms<=60'
   stegcluster failover-drill --servers 10.0.0.1:8081,10.0.0.2:8081,10.0.0.3:8081 \\
@@ -100,15 +101,11 @@ pub struct FailoverDrillArgs {
     /// LIMIT, such as client_gap_ms.p99<250,failed<0.1%
     #[arg(long, value_name = "TARGETS", value_parser = Slo::parse_list)]
     slo: Option<std::vec::Vec<Slo>>,
-    /// Print JSON instead of text; with FILE, write the JSON there and still print the text
-    #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = STDIO)]
-    json: Option<PathBuf>,
-    /// Also draw an SVG chart of the gaps
-    #[arg(long, value_name = "FILE.svg", value_parser = output::svg_path)]
-    plot: Option<PathBuf>,
-    /// Also write the report as a single HTML file
-    #[arg(long, value_name = "FILE")]
-    html: Option<PathBuf>,
+    /// Print JSON instead of text
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    report: ReportArgs,
     /// Where to save the history, ledgers and logs after a safety violation
     #[arg(long, value_name = "DIR", default_value = ".")]
     evidence: PathBuf,
@@ -119,13 +116,12 @@ pub struct FailoverDrillArgs {
 /// # Errors
 /// None: failures are printed and mapped to the exit code.
 pub fn run(args: FailoverDrillArgs) -> anyhow::Result<exit::Code> {
-    args.html.as_deref().into_iter().for_each(output::reserve_stdout_for);
     let DrillSetup { mut target, interrupt, name_width } = match args.setup() {
         Ok(setup) => setup,
         Err(error) => return Ok(output::report(exit::COULD_NOT_RUN, "", &error)),
     };
     let print = |text: &str| {
-        if !args.is_json_on_stdout() {
+        if !args.json {
             output::print(text)
         }
     };
@@ -150,12 +146,12 @@ pub fn run(args: FailoverDrillArgs) -> anyhow::Result<exit::Code> {
     };
     let report = &outcome.report;
     print(&render(report, args.verbose));
-    let mut code = match (report.is_safe(), report.meets_slos()) {
-        (false, _) => exit::SAFETY_VIOLATED,
-        (true, false) => exit::TARGET_MISSED,
-        (true, true) => exit::OK,
+    let mut code = match report.verdict() {
+        Verdict::Unsafe => exit::SAFETY_VIOLATED,
+        Verdict::Unfinished | Verdict::TargetMissed => exit::TARGET_MISSED,
+        Verdict::Passed | Verdict::Interrupted => exit::OK,
     };
-    if !report.is_safe() || report.summary.unfinished.is_some() {
+    if matches!(report.verdict(), Verdict::Unsafe | Verdict::Unfinished) {
         match artifacts::save(&args.evidence, &outcome, &mut target) {
             Ok(dir) => output::eprint(&format!("the evidence is in {}", dir.escaped())),
             Err(error) => {
@@ -164,7 +160,7 @@ pub fn run(args: FailoverDrillArgs) -> anyhow::Result<exit::Code> {
             }
         }
     }
-    if let Err(error) = args.write(report, &table) {
+    if let Err(error) = args.write(report) {
         output::error(&format!("{error:#}"));
         // A safety violation takes precedence over the write error.
         code = if report.is_safe() { exit::COULD_NOT_RUN } else { exit::SAFETY_VIOLATED };
@@ -189,17 +185,14 @@ struct DrillSetup {
 }
 
 impl FailoverDrillArgs {
-    fn is_json_on_stdout(&self) -> bool {
-        self.json.as_deref().is_some_and(is_stdio)
-    }
-
     fn print_target(&self, target: &str) {
         let line = term::wrapped(&format!("target: {target}"), WIDTH, 2).join("\n");
-        if self.is_json_on_stdout() { output::eprint(&line) } else { output::print(&(line + "\n")) }
+        if self.json { output::eprint(&line) } else { output::print(&(line + "\n")) }
     }
 
     /// Selects and prints the drill target, and checks that it tolerates the faults.
     fn setup(&self) -> anyhow::Result<DrillSetup> {
+        self.report.prepare()?;
         if let Some(nodes) = self.target.local {
             return self.temporary(nodes, "--local");
         }
@@ -259,18 +252,12 @@ impl FailoverDrillArgs {
         }
     }
 
-    /// Writes the files for `--json`, `--plot` and `--html`.
-    fn write(&self, report: &DrillReport, table: &FaultTable) -> anyhow::Result<()> {
-        if let Some(path) = &self.json {
-            output::write_json(path, report)?;
+    /// Prints the JSON, and writes the report.
+    fn write(&self, drill: &DrillReport) -> anyhow::Result<()> {
+        if self.json {
+            output::print(&output::json(drill)?);
         }
-        if let Some(path) = &self.plot {
-            output::write(path, chart::gaps(report).svg())?;
-        }
-        if let Some(path) = &self.html {
-            output::write(path, html_page(report, table))?;
-        }
-        Ok(())
+        self.report.write(|| report::drill::html(drill))
     }
 }
 
@@ -328,28 +315,6 @@ impl FaultTable {
     }
 }
 
-/// Returns the whole report as one HTML page, for example to attach to a ticket.
-fn html_page(report: &DrillReport, table: &FaultTable) -> String {
-    let iterations = (1..).zip(&report.iterations);
-    let mut text: String = iterations.map(|(number, one)| table.row(number, one, true)).collect();
-    text += &render(report, true);
-    let page = html! {
-        (DOCTYPE)
-        html lang="en" {
-            head {
-                meta charset="utf-8";
-                title { "Failover drill" }
-            }
-            body {
-                // `plotters` escapes the text in a chart.
-                (PreEscaped(chart::gaps(report).svg()))
-                pre { (text) }
-            }
-        }
-    };
-    page.into_string() + "\n"
-}
-
 /// Renders the summary: any problems, followed by the verdict.
 fn render(report: &DrillReport, verbose: bool) -> String {
     let summary = &report.summary;
@@ -357,10 +322,10 @@ fn render(report: &DrillReport, verbose: bool) -> String {
     for problem in summary.examples.iter().chain(&summary.missed).chain(&summary.unfinished) {
         text += &format!("! {problem}\n");
     }
-    let verdict = match report.is_safe() && report.meets_slos() {
-        false => "FAIL",
-        true if summary.interrupted => "INTERRUPTED",
-        true => "PASS",
+    let verdict = match report.verdict() {
+        Verdict::Passed => "PASS",
+        Verdict::Interrupted => "INTERRUPTED",
+        Verdict::TargetMissed | Verdict::Unfinished | Verdict::Unsafe => "FAIL",
     };
     let done = report.iterations.len();
     let planned = report.config.plan.iterations;
@@ -394,7 +359,7 @@ fn details(report: &DrillReport) -> String {
         rows.push(row("all", report.iterations.len(), &summary.times, failed, unknown));
     }
     let mut text = "\n".to_owned() + &output::table(&header, &rows);
-    text += "times in ms from the fault: median/longest\n\n";
+    text += "times in ms, as median/longest; REJOIN counts from the node's return\n\n";
     for (fault, stats) in &summary.by_fault {
         text += &stages(fault, &stats.times);
     }

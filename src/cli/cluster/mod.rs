@@ -1,5 +1,5 @@
 //! The commands that run, inspect, change and test a cluster. Each has its own module.
-//! `status_table` renders the table of `status`.
+//! `status_table` renders the table of `status`, and `report` the web page of `bench` and the drill.
 
 pub mod bench;
 pub mod certs;
@@ -10,6 +10,7 @@ pub mod kill_leader;
 mod local_cluster;
 pub mod members;
 pub mod recover;
+mod report;
 pub mod serve;
 pub mod status;
 mod status_table;

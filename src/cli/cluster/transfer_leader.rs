@@ -1,6 +1,5 @@
 //! `stegcluster transfer-leader`: transfers leadership, and reports the elapsed time.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -8,7 +7,6 @@ use serde::Serialize;
 use stegcluster_api::admin::{TransferReport, TransferRequest};
 use stegcluster_api::ident::NodeName;
 
-use crate::files::{STDIO, is_stdio};
 use crate::servers::{ServersArgs, require_quorum};
 use crate::{exit, output};
 
@@ -28,9 +26,9 @@ pub struct TransferLeaderArgs {
     /// The new leader [default: the node with the newest log]
     #[arg(long, value_name = "NODE")]
     to: Option<NodeName>,
-    /// Print JSON instead of text; with FILE, write the JSON there and still print the text
-    #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = STDIO)]
-    json: Option<PathBuf>,
+    /// Print JSON instead of text
+    #[arg(long)]
+    json: bool,
 }
 
 /// The report that `--json` writes.
@@ -44,7 +42,7 @@ struct TransferOutput<'a> {
 /// Requests the transfer and reports the result.
 ///
 /// # Errors
-/// No server is reachable, the transfer failed, or the report cannot be written.
+/// No server is reachable, or the transfer failed.
 pub fn run(args: TransferLeaderArgs) -> anyhow::Result<exit::Code> {
     let (client, stop) = args.servers.admin_client(Duration::from_secs(10))?;
     require_quorum(client.servers(), &stop)?;
@@ -53,12 +51,7 @@ pub fn run(args: TransferLeaderArgs) -> anyhow::Result<exit::Code> {
     let transfer = response.transfer.as_ref().with_context(|| {
         format!("{} did not report the new leader: {}", response.node, response.done)
     })?;
-    if !args.json.as_deref().is_some_and(is_stdio) {
-        output::print(&summary(transfer));
-    }
-    if let Some(path) = &args.json {
-        output::write_json(path, &TransferOutput { schema: 1, transfer })?;
-    }
+    output::emit(args.json, &TransferOutput { schema: 1, transfer }, |_| summary(transfer))?;
     Ok(exit::OK)
 }
 

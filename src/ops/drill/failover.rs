@@ -76,6 +76,7 @@ impl Drill<'_> {
         let events = self.events.since(timing.at);
         let winner = observed.new_leader();
         let report = IterationReport {
+            t_s: history.seconds_until(timing.at),
             stages: FailoverStages::from_events(&events, timing.at, &old.name, winner),
             client_gap_ms: gap.or(observed.longest_gap()).map(millis),
             rejoin_ms: rejoin.map(|rejoin| millis(rejoin.caught_up - rejoin.since)),

@@ -72,6 +72,27 @@ impl FaultKind {
         }
     }
 
+    /// Explains the fault to the reader of a report.
+    pub fn description(self) -> &'static str {
+        match self {
+            Self::Crash => "The leader's process is killed without a warning.",
+            Self::Term => "The leader is told to stop. It first hands its role to another node.",
+            Self::Freeze => "The leader's process is suspended, as if its machine slept.",
+            Self::Isolate => "The leader's network connections to the other nodes are cut.",
+            Self::IsolateOneway => {
+                "The leader's connections to the other nodes are cut in one direction."
+            }
+            Self::DiskSlow => "Each write to the leader's disk takes most of a second.",
+            Self::DiskFull => "The leader's disk has no space left.",
+            Self::Transfer => "The leader hands its role to another node, and keeps running.",
+            Self::KillBothFollowers => {
+                "All nodes but the leader are killed, so it must work alone."
+            }
+            Self::RollingRestart => "Each node in turn is stopped and started again.",
+            Self::Wipe => "A node other than the leader is killed, and returns with an empty disk.",
+        }
+    }
+
     /// Returns true if requests to the node may hang instead of failing.
     pub fn is_silent(self) -> bool {
         matches!(self, Self::Freeze | Self::Isolate | Self::IsolateOneway)

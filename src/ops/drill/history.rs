@@ -10,8 +10,13 @@ use stegcluster_api::ledger_check::AckedWrite;
 use stegcluster_host::clock::{self, Instant};
 use stegcluster_types::Digest;
 
+use crate::load::timeline::{TimeBucket, TimeSeries};
+
 /// Number of recent ids that readers pick from. Small, so that new records are read often.
 const RECENT_MAX: usize = 24;
+/// The timeline of a drill has buckets of this length, or of a multiple if it would exceed [`BUCKETS_MAX`].
+const BUCKET: Duration = Duration::from_millis(100);
+const BUCKETS_MAX: usize = 1200;
 
 /// The kind of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -76,6 +81,25 @@ impl Operation {
     pub(super) fn is_acked_load(&self) -> bool {
         self.role == ClientRole::Load && matches!(self.result, OpResult::Ok { .. })
     }
+}
+
+/// Counts the writes among `operations` by the time of their completion. With `has_load`, counts only
+/// those of the load.
+pub(super) fn time_buckets(operations: &[Operation], has_load: bool) -> Vec<TimeBucket> {
+    let role = if has_load { ClientRole::Load } else { ClientRole::Probe };
+    let end = operations.iter().map(|op| op.completed).max().unwrap_or_default();
+    let multiple = 1 + end.div_duration_f64(BUCKET * BUCKETS_MAX as u32) as u32;
+    let mut series = TimeSeries::new(BUCKET * multiple, BUCKETS_MAX);
+    for op in operations.iter().filter(|op| op.role == role) {
+        series.advance(op.completed);
+        match op.result {
+            OpResult::Ok { .. } | OpResult::Found { .. } => {
+                series.success(op.completed - op.invoked)
+            }
+            OpResult::Failed { .. } | OpResult::Unknown { .. } => series.failure(),
+        }
+    }
+    series.rows()
 }
 
 fn micros<S: serde::Serializer>(time: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
@@ -177,6 +201,11 @@ impl History {
         let state = self.lock();
         let index = pick(state.recent.len() as u64) as usize;
         state.recent.get(index).cloned()
+    }
+
+    /// Returns the seconds from the start of the drill until `at`.
+    pub(super) fn seconds_until(&self, at: Instant) -> f64 {
+        at.saturating_duration_since(self.started).as_secs_f64()
     }
 
     /// Returns the outcome counts of the load writes so far.

@@ -4,7 +4,6 @@
 //! See [`run`]. `iteration` drives the faults; `ledger_check` and `linearizability` are the checkers.
 
 pub mod artifacts;
-pub mod chart;
 mod failover;
 mod faults;
 pub mod history;
@@ -102,11 +101,13 @@ pub fn run(
     if is_silent {
         load_client = load_client.with_attempt_timeout(SILENT_FAULT_TIMEOUT);
     }
+    let started_unix_ms = clock::unix_ms();
     let history = History::default();
     let leaders = LeaderHistory::default();
     let mut drill = Drill::new(target, plan, interrupt, &history, &leaders);
     (hooks.progress)("waiting for the cluster to stabilise");
     let first_term = drill.await_stable()?;
+    let nodes = drill.nodes().into_iter().map(|node| node.name.to_string()).collect();
     let load_stop = StopSignal::new();
     let on_interrupt = load_stop.clone();
     interrupt.graceful.on_trigger(move || on_interrupt.trigger());
@@ -162,7 +163,11 @@ pub fn run(
         examples: [drill.violations, conflicts, linear.examples, verdict.examples].concat(),
         ..DrillSummary::default()
     };
-    let report = DrillReport::new(plan, target, iterations, summary);
+    let report = DrillReport {
+        started_unix_ms,
+        timeline: history::time_buckets(&operations, plan.clients > 0),
+        ..DrillReport::new(plan, target, nodes, iterations, summary)
+    };
     Ok(DrillRun { report, operations, ledgers })
 }
 

@@ -53,6 +53,7 @@ impl Drill<'_> {
         let latest = statuses.iter().flatten().max_by_key(|status| status.term);
         let report = IterationReport {
             fault: baseline.fault,
+            t_s: self.history.seconds_until(timeline.fault),
             old_leader: baseline.leader.name.to_string(),
             new_leader: latest
                 .and_then(|status| status.leader_id.as_ref().map(ToString::to_string)),

@@ -8,6 +8,7 @@ use super::history::WriteCounts;
 use super::plan::DrillPlan;
 use super::target::DrillTarget;
 use super::timeline::{IterationReport, TimingStats, times};
+use crate::load::timeline::TimeBucket;
 
 /// Timing statistics for one kind of fault.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
@@ -67,6 +68,8 @@ pub struct DrillSummary {
 #[derive(Debug, Clone, Serialize)]
 pub struct DrillConfig {
     pub local: bool,
+    /// The names of the nodes, in the order of `servers`.
+    pub nodes: Vec<String>,
     pub servers: Vec<String>,
     #[serde(flatten)]
     pub plan: DrillPlan,
@@ -77,10 +80,28 @@ pub struct DrillConfig {
 #[derive(Debug, Clone, Serialize)]
 pub struct DrillReport {
     pub schema: u32,
+    /// When the drill began, in milliseconds since the Unix epoch. Times in seconds count from here.
+    pub started_unix_ms: u64,
     pub iterations: Vec<IterationReport>,
+    /// The writes of the load over time. Without load, these are the drill's own writes after each fault.
+    pub timeline: Vec<TimeBucket>,
     pub summary: DrillSummary,
     pub seed: u64,
     pub config: DrillConfig,
+}
+
+/// The result of a drill. Of several that apply, the last one counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Verdict {
+    Passed,
+    /// Ctrl-C ended the drill early.
+    Interrupted,
+    /// An SLO was missed.
+    TargetMissed,
+    /// The cluster did not recover from a fault, or its records could not be checked.
+    Unfinished,
+    /// See [`DrillReport::is_safe`].
+    Unsafe,
 }
 
 impl DrillReport {
@@ -88,6 +109,7 @@ impl DrillReport {
     pub(super) fn new(
         plan: &DrillPlan,
         target: &DrillTarget,
+        nodes: Vec<String>,
         iterations: Vec<IterationReport>,
         mut summary: DrillSummary,
     ) -> Self {
@@ -100,11 +122,20 @@ impl DrillReport {
         summary.missed = plan.slo.iter().filter_map(|slo| slo.violation(&measured)).collect();
         let config = DrillConfig {
             local: matches!(target, DrillTarget::Local(_)),
+            nodes,
             servers: target.servers().iter().map(|server| server.url().to_owned()).collect(),
             plan: plan.clone(),
             version: env!("CARGO_PKG_VERSION"),
         };
-        Self { schema: 1, iterations, summary, seed: plan.seed, config }
+        Self {
+            schema: 1,
+            started_unix_ms: 0,
+            iterations,
+            timeline: Vec::new(),
+            summary,
+            seed: plan.seed,
+            config,
+        }
     }
 
     /// Returns true if there was no safety violation, such as a lost or duplicated record, a
@@ -114,9 +145,19 @@ impl DrillReport {
         (*lost, *duplicated, *linearizable_missed, *violations) == (0, 0, 0, 0)
     }
 
-    /// Returns true if the cluster recovered from every fault and met all SLOs.
-    pub fn meets_slos(&self) -> bool {
-        self.summary.unfinished.is_none() && self.summary.missed.is_empty()
+    /// Returns the result of the whole drill.
+    pub fn verdict(&self) -> Verdict {
+        if !self.is_safe() {
+            Verdict::Unsafe
+        } else if self.summary.unfinished.is_some() {
+            Verdict::Unfinished
+        } else if !self.summary.missed.is_empty() {
+            Verdict::TargetMissed
+        } else if self.summary.interrupted {
+            Verdict::Interrupted
+        } else {
+            Verdict::Passed
+        }
     }
 }
 

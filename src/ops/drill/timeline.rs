@@ -14,6 +14,8 @@ use crate::client::events::ReceivedEvent;
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct IterationReport {
     pub fault: &'static str,
+    /// When the fault began, in seconds since the start of the drill.
+    pub t_s: f64,
     pub old_leader: String,
     /// Equal to `old_leader` if the fault leaves the leader in place.
     pub new_leader: Option<String>,
@@ -82,7 +84,7 @@ impl Quantiles {
 }
 
 /// Reads one duration metric from a report, in milliseconds.
-pub type MetricFn = fn(&IterationReport) -> Option<f64>;
+type MetricFn = fn(&IterationReport) -> Option<f64>;
 
 /// The duration metrics of an iteration, by name.
 pub const TIMES: [(&str, MetricFn); 12] = [
@@ -119,7 +121,7 @@ pub struct Milestone {
 /// Collects the milestones of one iteration.
 #[derive(Debug, Clone)]
 pub(super) struct Timeline {
-    fault: Instant,
+    pub fault: Instant,
     milestones: Vec<Milestone>,
 }
 

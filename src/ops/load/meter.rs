@@ -16,8 +16,8 @@ use super::timeline::{TimeBucket, TimeSeries};
 const FAILURE_KINDS_MAX: usize = 8;
 /// The timeline covers at most one day. Later requests count only in the totals.
 const TIMELINE_MAX: usize = 24 * 3600;
-/// Bucket width for charts of short runs. [`SLICES_MAX`] buckets cover two minutes.
-const SLICE: Duration = Duration::from_millis(100);
+/// Bucket width for charts of short runs. They cover at most two minutes.
+pub const SLICE: Duration = Duration::from_millis(100);
 const SLICES_MAX: usize = 1200;
 
 /// Counts for one kind of request or for one server.

@@ -54,6 +54,10 @@ pub struct BenchReport {
     pub secrets: usize,
     pub method: Option<String>,
     pub seed: u64,
+    /// True if the run had temporary nodes. [`Self::new`] leaves it false.
+    pub local: bool,
+    /// The names of the nodes, in the order of `servers`.
+    pub nodes: Vec<String>,
     pub servers: Vec<String>,
     /// True if Ctrl-C ended the run early.
     pub interrupted: bool,
@@ -129,6 +133,8 @@ impl BenchReport {
             secrets: plan.corpus.secrets.len(),
             method: plan.corpus.method.map(|method| method.to_string()),
             seed: plan.seed,
+            local: false,
+            nodes: (0..client.servers().len()).map(|server| monitor.name(client, server)).collect(),
             servers: client.servers().iter().map(|server| server.url().to_owned()).collect(),
             interrupted,
             failures: totals.failures.iter().cloned().collect(),

@@ -33,14 +33,14 @@ pub struct TimeSeries {
 
 impl TimeSeries {
     /// Creates a series that is truncated after `rows_max` buckets.
-    pub(super) fn new(interval: Duration, rows_max: usize) -> Self {
+    pub(crate) fn new(interval: Duration, rows_max: usize) -> Self {
         let latencies = LatencyHistogram::new(2);
         let open = TimeBucket::default();
         Self { interval, rows_max, closed: Vec::new(), open, latencies }
     }
 
     /// Closes the buckets that end at or before `elapsed`.
-    pub(super) fn advance(&mut self, elapsed: Duration) {
+    pub(crate) fn advance(&mut self, elapsed: Duration) {
         let current = (elapsed.as_nanos() / self.interval.as_nanos().max(1)) as usize;
         while self.closed.len() < current.min(self.rows_max) {
             self.closed.push(self.snapshot());
@@ -51,12 +51,12 @@ impl TimeSeries {
         }
     }
 
-    pub(super) fn success(&mut self, latency: Duration) {
+    pub(crate) fn success(&mut self, latency: Duration) {
         self.open.ok += 1;
         self.latencies.record(latency);
     }
 
-    pub(super) fn failure(&mut self) {
+    pub(crate) fn failure(&mut self) {
         self.open.failed += 1;
     }
 

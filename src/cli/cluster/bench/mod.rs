@@ -1,7 +1,6 @@
 //! `stegcluster bench`: load-tests the cluster. `files` loads the inputs, `progress` shows live
-//! statistics, and `text` and `chart` render the report.
+//! statistics, and `text` renders the result.
 
-mod chart;
 mod files;
 mod progress;
 mod text;
@@ -9,7 +8,6 @@ mod text;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::Context as _;
 use rustix::process::{Resource, getrlimit};
 use stegcluster_ops::client::{Client, Interrupt, RetryPolicy, StopSignal, TestRun};
 use stegcluster_ops::drill::DrillTarget;
@@ -20,8 +18,7 @@ use stegcluster_ops::load::{
 };
 use stegcluster_types::Method;
 
-use crate::files::EscapedPath as _;
-use crate::files::{STDIO, is_stdio};
+use super::report::{self, ReportArgs};
 use crate::interrupt;
 use crate::servers::{OUTAGE_TIMEOUT, TargetArgs, in_test_run, note_exposure};
 use crate::{exit, output, process};
@@ -56,7 +53,7 @@ const RESERVED_FDS: u64 = 128;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster bench --local 3 --clients 20 --reqs 200
-  stegcluster bench --rate 500 --duration 60s --warm-up 5s --plot run.svg --json run.json
+  stegcluster bench --rate 500 --duration 60s --warm-up 5s --report run.html
   stegcluster bench --mode embed=70,extract=30 --cover photos/ --secret letters/ --verify")]
 #[command(mut_arg("servers", |arg| arg.visible_alias("server-list")))]
 pub struct BenchArgs {
@@ -108,12 +105,11 @@ pub struct BenchArgs {
     /// Seed for the random secrets
     #[arg(long, value_name = "SEED", default_value_t = 0)]
     seed: u64,
-    /// Print JSON instead of text; with FILE, write the JSON there and still print the text
-    #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = STDIO)]
-    json: Option<PathBuf>,
-    /// Also write an SVG chart of throughput, latency and leader changes over time
-    #[arg(long, value_name = "FILE.svg", value_parser = output::svg_path)]
-    plot: Option<PathBuf>,
+    /// Print JSON instead of text
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    report: ReportArgs,
 }
 
 fn parse_rate(text: &str) -> Result<f64, String> {
@@ -136,37 +132,14 @@ pub fn run(args: BenchArgs) -> anyhow::Result<exit::Code> {
 
 fn load(args: &BenchArgs) -> anyhow::Result<exit::Code> {
     let interrupt = interrupt::take_over();
-    // Fail early if an output file is not writable, instead of after the run.
-    args.check_outputs()?;
+    args.report.prepare()?;
     let (report, totals) = measure(args, &interrupt)?;
-    if !args.json.as_deref().is_some_and(is_stdio) {
-        output::print(&text::render(&report));
-    }
-    args.write_outputs(&report, &totals)?;
+    let report = BenchReport { local: args.target.local.is_some(), ..report };
+    output::emit(args.json, &report, text::render)?;
+    args.report.write(|| report::bench::html(&report, &totals.slices.rows()))?;
     let code =
         if report.counts.failed > 0 || report.counts.ok == 0 { exit::FAILED } else { exit::OK };
     Ok(code)
-}
-
-impl BenchArgs {
-    fn check_outputs(&self) -> anyhow::Result<()> {
-        let all = [&self.json, &self.plot];
-        for path in all.into_iter().flatten().filter(|path| !is_stdio(path)) {
-            let opened = std::fs::File::options().append(true).create(true).open(path);
-            opened.with_context(|| format!("cannot write {}", path.escaped()))?;
-        }
-        Ok(())
-    }
-
-    fn write_outputs(&self, report: &BenchReport, totals: &LoadStats) -> anyhow::Result<()> {
-        if let Some(path) = &self.json {
-            output::write_json(path, report)?;
-        }
-        if let Some(path) = &self.plot {
-            output::write(path, chart::figure(report, &totals.slices.rows()).svg())?;
-        }
-        Ok(())
-    }
 }
 
 fn measure(args: &BenchArgs, interrupt: &Interrupt) -> anyhow::Result<(BenchReport, LoadStats)> {
@@ -320,7 +293,7 @@ mod tests {
             ("--rate 5 --duration 1s --reqs 2", "cannot be used with"),
             ("--duration 0s", "longer than 0 s"),
             ("--duration 5", "time unit"),
-            ("--plot run.png", "charts are SVG files"),
+            ("--report run.png", "a report is a web page"),
             ("--clients 0", "1..=10000"),
             ("--mode embed=1,embed=2", "given twice"),
             ("--secret x --secret-bytes 9", "cannot be used with"),

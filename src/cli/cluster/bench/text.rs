@@ -47,7 +47,7 @@ pub(super) fn render(report: &BenchReport) -> String {
 }
 
 /// Describes the workload: loop type, request mix and number of clients.
-pub(super) fn title(report: &BenchReport) -> String {
+fn title(report: &BenchReport) -> String {
     let mode = &report.mode;
     let clients = match report.clients {
         1 => "1 client".to_owned(),
@@ -121,6 +121,9 @@ mod tests {
             BenchReport { mode: "embed".into(), clients: 20, latency_ms, ..Default::default() };
         let text = render(&closed);
         assert!(text.starts_with("closed loop: embed by 20 clients; latency from when"), "{text}");
+        let mut verified = closed.clone();
+        verified.counts.verified = 60;
+        assert!(render(&verified).contains("read back and compared: 60 right, 0 wrong"));
         assert!(text.contains("was sent\n") && !text.contains("service time ms"), "{text}");
         let open = BenchReport {
             mode: "embed=70,extract=30".into(),

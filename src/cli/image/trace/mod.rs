@@ -51,7 +51,7 @@ pub struct TraceArgs {
     ///
     /// The page shows the image, the scores with the recipients' names, and the records. With
     /// --original, it also contains a small version of the original, which has no watermark.
-    #[arg(long, value_name = "FILE.html", value_parser = html_path)]
+    #[arg(long, value_name = "FILE.html", value_parser = output::html_path)]
     report: Option<PathBuf>,
     /// Overwrite an existing report
     #[arg(long, short, requires = "report")]
@@ -69,14 +69,6 @@ struct TraceOutput<'a> {
     file: &'a str,
     #[serde(flatten)]
     response: &'a TraceResponse,
-}
-
-fn html_path(text: &str) -> Result<PathBuf, &'static str> {
-    let path = PathBuf::from(text);
-    let is_html = ["html", "htm"].contains(&files::extension(&path).as_str());
-    (is_html || files::is_stdio(&path))
-        .then_some(path)
-        .ok_or("a report is a web page; use a name that ends with .html")
 }
 
 /// Traces each image. A failure does not stop the rest.

@@ -1,0 +1,212 @@
+//! The report of `failover-drill` and of `bench`: one HTML file for a reader who did not see the terminal.
+//! Begin with [`Page`], which has what both reports share.
+
+pub mod bench;
+mod chart;
+pub mod drill;
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
+
+use anyhow::Context as _;
+use maud::{DOCTYPE, Markup, PreEscaped, html};
+use stegcluster_report::STYLE;
+
+use self::chart::Chart;
+use crate::files::{EscapedPath as _, is_stdio};
+use crate::output;
+
+/// The deployment guide's criteria: under this share of the requests may fail, and a new leader must be
+/// elected within this time.
+const FAILED_PERCENT_MAX: f64 = 1.0;
+const ELECTION_MS_MAX: f64 = 100.0;
+
+const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'";
+
+/// The flag that asks for a report.
+#[derive(Debug, clap::Args)]
+pub struct ReportArgs {
+    /// Also write a report with a chart, as one web page that prints well
+    #[arg(long, alias = "html", value_name = "FILE.html", value_parser = output::html_path)]
+    report: Option<PathBuf>,
+}
+
+impl ReportArgs {
+    /// Checks before the run that the report can be written.
+    ///
+    /// # Errors
+    /// It cannot.
+    pub fn prepare(&self) -> anyhow::Result<()> {
+        let Some(path) = self.report.as_deref() else { return Ok(()) };
+        output::reserve_stdout_for(path);
+        if is_stdio(path) { Ok(()) } else { check_writable(path) }
+    }
+
+    /// Writes the page that `html` returns, if a report is wanted.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn write(&self, html: impl FnOnce() -> String) -> anyhow::Result<()> {
+        let Some(path) = &self.report else { return Ok(()) };
+        output::write(path, html())?;
+        output::progress(&format!("report written to {}", path.escaped()));
+        Ok(())
+    }
+}
+
+/// Leaves an existing file as it is, and creates none.
+fn check_writable(path: &Path) -> anyhow::Result<()> {
+    let result = if path.exists() {
+        std::fs::File::options().append(true).open(path).map(drop)
+    } else {
+        tempfile::tempfile_in(path.with_file_name(".")).map(drop)
+    };
+    result.with_context(|| format!("cannot write {}", path.escaped()))
+}
+
+/// A report.
+struct Page<'a> {
+    /// The kind of run, such as `Failover drill`.
+    title: &'a str,
+    is_passed: bool,
+    /// The result in a few words.
+    verdict: String,
+    /// The sentences below the verdict.
+    findings: Vec<String>,
+    run: Run<'a>,
+    criteria: Vec<Criterion>,
+    chart: Chart<'a>,
+    /// The sections that only this kind of run has.
+    details: Markup,
+}
+
+/// When, where and how a run took place.
+struct Run<'a> {
+    started_unix_ms: u64,
+    version: &'a str,
+    is_temporary: bool,
+    /// The name of each node, in the order of `servers`.
+    nodes: &'a [String],
+    servers: &'a [String],
+    /// Describes the requests.
+    load: String,
+}
+
+/// One of the deployment guide's criteria.
+struct Criterion {
+    goal: String,
+    measured: String,
+    /// `None` if the run did not test it.
+    is_met: Option<bool>,
+}
+
+impl Criterion {
+    fn failed_requests(failed: u64, requests: u64) -> Self {
+        let goal = format!("Under {FAILED_PERCENT_MAX} % of the requests fail");
+        if requests == 0 {
+            return Self { goal, measured: "the run had no load".to_owned(), is_met: None };
+        }
+        let percent = 100.0 * failed as f64 / requests as f64;
+        let measured = format!("{failed} of {requests} failed ({percent:.2} %)");
+        Self { goal, measured, is_met: Some(percent < FAILED_PERCENT_MAX) }
+    }
+
+    fn election(measured: String, is_met: Option<bool>) -> Self {
+        Self {
+            goal: format!("A new leader is elected within {ELECTION_MS_MAX} ms"),
+            measured,
+            is_met,
+        }
+    }
+
+    fn row(&self) -> Vec<String> {
+        let result = match self.is_met {
+            Some(true) => "met",
+            Some(false) => "NOT MET",
+            None => "not tested",
+        };
+        vec![self.goal.clone(), self.measured.clone(), result.to_owned()]
+    }
+}
+
+impl Page<'_> {
+    fn html(&self) -> String {
+        let page = html! {
+            (DOCTYPE)
+            html lang="en" {
+                head {
+                    meta charset="utf-8";
+                    meta http-equiv="Content-Security-Policy" content=(POLICY);
+                    meta name="viewport" content="width=device-width, initial-scale=1";
+                    title { (self.title) ", " (self.run.date()) }
+                    style { (PreEscaped(STYLE)) }
+                }
+                body {
+                    header class=[self.is_passed.then_some("good")] {
+                        h1 { (self.title) ": " (self.verdict) }
+                        @for finding in &self.findings { p { (finding) } }
+                    }
+                    main {
+                        h2 { "What was tested" }
+                        (self.run.table())
+                        h2 { "The criteria of the deployment guide" }
+                        (table(&["Criterion", "Measured", "Result"], self.criteria.iter().map(Criterion::row)))
+                        p class="quiet" { "These criteria change neither the verdict nor the exit code." }
+                        figure { (PreEscaped(self.chart.svg())) }
+                        (self.details)
+                    }
+                }
+            }
+        };
+        page.into_string() + "\n"
+    }
+}
+
+impl Run<'_> {
+    fn date(&self) -> String {
+        let started = UNIX_EPOCH + Duration::from_millis(self.started_unix_ms);
+        humantime::format_rfc3339_seconds(started)
+            .to_string()
+            .replace('T', " ")
+            .replace('Z', " UTC")
+    }
+
+    fn table(&self) -> Markup {
+        let count = output::count(self.servers.len(), "node", "nodes");
+        let target = if self.is_temporary {
+            format!("Temporary: the command started {count} on one machine, only for this run.")
+        } else {
+            format!("A running cluster, of which {count} took part.")
+        };
+        let nodes =
+            self.nodes.iter().zip(self.servers).map(|(name, url)| format!("{name} at {url}"));
+        definitions([
+            ("Date", self.date()),
+            ("Program", format!("stegcluster {}", self.version)),
+            ("Cluster", target),
+            ("Nodes", nodes.collect::<Vec<_>>().join(", ")),
+            ("Load", self.load.clone()),
+        ])
+    }
+}
+
+fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> Markup {
+    html! {
+        table class="long" {
+            thead { tr { @for name in header { th { (name) } } } }
+            @for row in rows { tr { @for cell in row { td { (cell) } } } }
+        }
+    }
+}
+
+/// Returns a table of terms, each with its text.
+fn definitions<'a>(rows: impl IntoIterator<Item = (&'a str, impl AsRef<str>)>) -> Markup {
+    html! {
+        table { @for (term, text) in rows { tr { th scope="row" { (term) } td { (text.as_ref()) } } } }
+    }
+}
+
+/// Formats milliseconds with their unit.
+fn milliseconds(value: impl Into<Option<f64>>) -> String {
+    value.into().map_or("-".to_owned(), |value| format!("{} ms", output::ms(value)))
+}

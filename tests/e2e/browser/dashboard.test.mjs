@@ -334,6 +334,37 @@ describe("three nodes", () => {
     });
   });
 
+  test("hidden tabs close their streams, and reopen them when they are shown", async () => {
+    const setHidden = (tab, value) => tab.evaluate((value) => {
+      Object.defineProperty(document, "hidden", { value, configurable: true });
+      document.dispatchEvent(new Event("visibilitychange"));
+    }, value);
+    await withPage(cluster.url("n1"), {}, async (first) => {
+      let shown = first;
+      // A browser opens six connections to a host.
+      for (let tabs = 1; tabs < 7; tabs += 1) {
+        await textIs(shown, "#live", /^live from n1$/);
+        await setHidden(shown, true);
+        shown = await first.context().newPage();
+        await shown.goto(cluster.url("n1"));
+      }
+      await textIs(shown, "#live", /^live from n1$/);
+      const reopened = first.waitForResponse(/cluster\/events/);
+      await setHidden(first, false);
+      await reopened;
+      await textIs(first, "#banner", /^All 3 nodes healthy/);
+    });
+  });
+
+  test("the charts are saved as an image, and the page names the command for a report", async () => {
+    await withPage(cluster.url("n1"), {}, async (page) => {
+      await show(page, "load");
+      await textIs(page, "#drill-command", /^stegcluster failover-drill .*--report drill\.html$/);
+      const [download] = await Promise.all([page.waitForEvent("download"), page.click("#charts-save")]);
+      assert.equal((await readFile(await download.path())).subarray(1, 4).toString(), "PNG");
+    });
+  });
+
   test("a retry has the same id, unless another file was dropped", async () => {
     await withPage(cluster.url("n1"), {}, async (page) => {
       await textIs(page, "#live", /^live from n1$/);
@@ -469,10 +500,10 @@ describe("three nodes", () => {
       await textIs(page, "#banner", /^All 3 nodes healthy/);
       await show(page, "load");
       // If the user cancels, nothing may happen.
-      await page.click('[aria-label="Pause n2"]');
+      await page.click('[aria-label="Isolate n2"]');
       await page.click("#confirm-no");
       // Confirm, but with a wrong token.
-      await page.click('[aria-label="Pause n2"]');
+      await page.click('[aria-label="Isolate n2"]');
       await page.selectOption("#confirm-select", "");
       await page.click("#confirm-yes");
       await textIs(page, "#token-why", /n\d requires its admin token/);
@@ -484,7 +515,7 @@ describe("three nodes", () => {
       await page.keyboard.press("Enter");
       await textIs(page, "#drill-message", /n2/);
       await textIs(page, "#banner", /Fault injected: n2/);
-      assert.equal((await fetch(`${cluster.url("n2")}/api/capacity`)).status, 503);
+      assert.equal((await cluster.status("n2")).nodes.find(({ id }) => id === "n2").mode, "faulted");
       await page.click('[aria-label="Restore n2"]');
       await textIs(page, "#banner", /^All 3 nodes healthy/);
 
@@ -985,7 +1016,7 @@ describe("batches and formats", () => {
     const flag = /(^|[\s(`])--[a-z]/;
     await withPage(cluster.url("n1"), {}, async (page) => {
       await textIs(page, "#banner", /^One node, healthy/);
-      assert.doesNotMatch(await page.$$eval("body *", (all) => all.map((element) => element.textContent).join("\n")), flag);
+      assert.doesNotMatch(await page.$$eval("body *", (all) => all.map((element) => element.textContent.replace(document.getElementById("drill-command").textContent, "")).join("\n")), flag);
       const reworded = await page.evaluate(async (messages) => messages.map((await import("./page/wording.js")).reword), messages);
       assert.deepEqual(reworded.filter((message) => flag.test(message)), []);
     });

@@ -6,7 +6,7 @@ import { adminTokenFor, promptToken, forgetToken, tokenFor } from "./access.js";
 import { h } from "./dom.js";
 import { sha256 } from "./sha256.js";
 import { state } from "./state.js";
-import { baseUrl, isGone, reachable } from "./streams.js";
+import { baseUrl, isGone, reachable, withStreams } from "./streams.js";
 import { bytes, sentence } from "./format.js";
 import { reword } from "./wording.js";
 
@@ -35,11 +35,10 @@ const ADVICE = {
   unreachable: "Try again. The request has an id, so it cannot take effect twice.",
   unreadable: "It was changed, moved or deleted. Choose it again.",
   busy: "The node is busy. Try again in a second.",
-  not_ready: "The node has no leader yet. Try again in a second, or check the Cluster view.",
+  not_ready: "The Cluster view shows which nodes are up, and which one leads.",
   no_quorum: "A majority of the nodes must reach each other. The Cluster view shows which are missing.",
   faulted: "Restore the node under Load and drill, or use another node.",
   not_an_image: "Choose a PNG, JPEG, WebP, GIF, TIFF, BMP, AVIF, HEIC or JPEG XL file.",
-  no_payload: "Check the passphrase, and use the original file. A copy that was scaled, cropped or saved again has lost the embedded file.",
   too_large: "Choose a smaller file.",
   bad_request: "",
   idempotency_conflict: "Press the button once more: it uses a new id.",
@@ -116,7 +115,8 @@ export async function request(path, options = {}) {
   let lastError;
   for (const candidate of candidates) {
     try {
-      return await requestNode(candidate, path, init);
+      const send = () => requestNode(candidate, path, init);
+      return await (init.method === "POST" ? withStreams(send) : send());
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;
       lastError = error;

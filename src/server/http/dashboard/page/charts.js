@@ -2,6 +2,12 @@
 // shown.
 
 import { cssColor } from "./dom.js";
+import { saveBlob } from "./image.js";
+
+// The layout of the saved image, in CSS pixels.
+const MARGIN = 16;
+const HEADING_HEIGHT = 30;
+const LEGEND_GAP = 18;
 
 let library = null;
 const charts = new Set();
@@ -109,6 +115,33 @@ export class TimeChart {
     }
     ctx.restore();
   }
+}
+
+/** Saves charts as one PNG file, one below the other. `titled` has pairs of a title and a chart. */
+export async function saveCharts(titled, fileName) {
+  await Promise.all(titled.map(([, chart]) => chart.show()));
+  const width = Math.max(...titled.map(([, chart]) => chart.plot.width)) + 2 * MARGIN;
+  const height = titled.reduce((sum, [, chart]) => sum + HEADING_HEIGHT + chart.height, 2 * MARGIN);
+  const canvas = new OffscreenCanvas(width * devicePixelRatio, height * devicePixelRatio);
+  const context = canvas.getContext("2d");
+  context.scale(devicePixelRatio, devicePixelRatio);
+  context.fillStyle = cssColor("--card");
+  context.fillRect(0, 0, width, height);
+  context.font = "600 13px system-ui, sans-serif";
+  context.textBaseline = "middle";
+  let top = MARGIN;
+  for (const [title, chart] of titled) {
+    // The legend on the page is HTML, so it is not in the chart's canvas.
+    let left = MARGIN;
+    for (const { label, color } of [{ label: title, color: "--text" }, ...chart.lines]) {
+      context.fillStyle = cssColor(color);
+      context.fillText(label, left, top + HEADING_HEIGHT / 2);
+      left += context.measureText(label).width + LEGEND_GAP;
+    }
+    context.drawImage(chart.plot.ctx.canvas, MARGIN, top + HEADING_HEIGHT, chart.plot.width, chart.height);
+    top += HEADING_HEIGHT + chart.height;
+  }
+  saveBlob(await canvas.convertToBlob(), fileName);
 }
 
 function fit() {

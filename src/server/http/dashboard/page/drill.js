@@ -23,11 +23,6 @@ const FAULTS = {
     text: (node) => `The process of ${node} is suspended, as by SIGSTOP, and resumes automatically. Its connections stay open.`,
     choice: { label: "For", options: durations([2, 5, 10]) },
   },
-  pause: {
-    name: "Pause",
-    text: (node) => `${node} responds to clients with 503. It stays part of the cluster.`,
-    choice: { label: "For", options: durations([10, 30, 0]) },
-  },
   isolate: {
     name: "Isolate",
     text: (node) => `${node} is partitioned from the other nodes, as if its cable were pulled.`,

@@ -3,7 +3,7 @@
 // cluster does so if the page was closed.
 
 import { request, newId, showError } from "./api.js";
-import { TimeChart } from "./charts.js";
+import { TimeChart, saveCharts } from "./charts.js";
 import { announce, byId, setDetails, setText } from "./dom.js";
 import { onShown } from "./router.js";
 import { nodes, on, state } from "./state.js";
@@ -165,6 +165,10 @@ export function startLoad() {
   charts.rate = new TimeChart(byId("chart-rate"), { unit: "", lines: [{ label: "ok/s", color: "--c1", fill: true }, { label: "failed/s", color: "--bad" }] });
   charts.latency = new TimeChart(byId("chart-latency"), { unit: " ms", lines: [{ label: "p50", color: "--c2" }, { label: "p95", color: "--c3" }, { label: "p99", color: "--c4" }] });
   charts.nodes = new TimeChart(byId("chart-nodes"), { unit: "", lines: [{ label: "node", color: "--c1" }] });
+  byId("charts-save").addEventListener("click", () => {
+    const titled = Object.values(charts).map((chart) => [chart.container.previousElementSibling.textContent, chart]);
+    saveCharts(titled, "stegcluster-load.png");
+  });
   form.addEventListener("submit", start);
   byId("bench-cancel").addEventListener("click", () => load?.cancel());
   form.elements.unit.addEventListener("change", () => {

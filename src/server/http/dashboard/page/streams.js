@@ -3,6 +3,8 @@
 //
 // This module uses `fetch` instead of `EventSource`, because `fetch` can send an access token in a
 // header, and lets us notice a silent stream.
+//
+// A browser opens only six connections to a host, for all of its tabs. So a hidden tab closes its streams.
 
 import { waitForToken, onTokenChange, tokenFor } from "./access.js";
 import { emit, isProxied, nodeAddress, state, applyChange, applyStatus } from "./state.js";
@@ -16,9 +18,14 @@ const BACKOFF_MS = [200, 400, 800, 1500, 2000];
 const RETRY_UNREACHED_MS = 10_000;
 // If a node's stream has been broken for this long while another node responds, requests to it fail.
 const GONE_MS = 10_000;
+// A hidden tab keeps its streams for this long after a write, because a batch or a load needs them.
+const AFTER_WRITE_MS = 2000;
 const HISTORY = 300;
 // The base URL of the node that served this page. It is relative, because a proxy may add a path.
 const HOME = ".";
+
+let isSuspended = false;
+const writes = { pending: 0, endedAt: -Infinity };
 
 class Stream {
   /** @param {string} base the node's base URL. */
@@ -49,8 +56,13 @@ class Stream {
 
   async run() {
     while (!this.stopped) {
+      if (isSuspended) {
+        await new Promise((resume) => (this.wake = resume));
+        continue;
+      }
       const status = await this.follow().catch(() => 0);
       this.abort = null;
+      if (isSuspended) continue;
       this.setBroken();
       if (this.stopped) return;
       // Only the home stream prompts for a token, because one token is valid for all nodes.
@@ -222,9 +234,34 @@ export function isGone(node) {
   return stream?.state === "broken" && performance.now() - stream.brokenAt > GONE_MS && reachable().length > 0;
 }
 
+/** Runs `write`, and keeps the streams open meanwhile, even in a hidden tab. */
+export async function withStreams(write) {
+  writes.pending += 1;
+  try {
+    return await write();
+  } finally {
+    writes.pending -= 1;
+    writes.endedAt = performance.now();
+  }
+}
+
+function suspendOrResume() {
+  const isWriting = writes.pending > 0 || performance.now() - writes.endedAt < AFTER_WRITE_MS;
+  const shouldSuspend = document.hidden && !isWriting;
+  if (shouldSuspend === isSuspended) return;
+  isSuspended = shouldSuspend;
+  for (const stream of all) {
+    if (isSuspended) stream.abort?.abort();
+    else stream.wake?.();
+  }
+}
+
 export function startStreams() {
+  suspendOrResume();
   all.add(new Stream(HOME));
+  document.addEventListener("visibilitychange", suspendOrResume);
   setInterval(() => {
+    suspendOrResume();
     for (const stream of all) {
       if (!stream.abort || performance.now() - stream.receivedAt < IDLE_TIMEOUT_MS) continue;
       // Mark the stream as broken first. After the abort, `follow` fails a moment later.

@@ -172,7 +172,7 @@ def overview(binary):
         node.make_leak()
         verdict = html.escape(node.run("trace", "leak.jpg").stdout)
         verdict = verdict.replace("the copy made for press", "<b>the copy made for press</b>")
-        verdict = verdict.replace("; ", ";<br>").replace(", ", ",<br>")
+        verdict = verdict.replace("\n", "<br>")
         file = node.directory / "overview.html"
         file.write_text(OVERVIEW.format(verdict=verdict), encoding="utf-8")
         with open_page(file.as_uri(), 1400, 460) as page:

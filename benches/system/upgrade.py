@@ -158,7 +158,7 @@ class Upgrade:
 
     def trace(self, version, node, recipient, copy):
         verdict = self.command(version, node, "trace", copy).decode()
-        if f"the copy made for {recipient} " not in verdict:
+        if not re.search(rf"the copy made for {recipient}[ ,\n]", verdict):
             raise SystemExit(f"FAILED: {node.name} does not name {recipient}: {verdict}")
 
     def read(self, version, node, result):

@@ -5,4 +5,4 @@ mod page;
 mod text;
 
 pub use self::page::{Report, STYLE};
-pub use self::text::{needs_original, summary};
+pub use self::text::{Entry, Summary, summary};

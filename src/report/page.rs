@@ -19,7 +19,7 @@ use stegcluster_imaging::preview::Preview;
 use stegcluster_plot::{Axis, Figure, Panel, Series, SeriesStyle, colours};
 use stegcluster_types::Digest;
 
-use super::text::{OTHER_IMAGE, changes, odds, percent, recipient};
+use super::text::{Entry, Summary, changes, odds, percent, recipient};
 
 const LEAK_SIDE_PIXELS_MAX: u32 = 1600;
 /// An original has no watermark, so the page shows it no larger than necessary.
@@ -59,8 +59,7 @@ pub struct Report<'a> {
     /// The originals that the user passed, by their digest.
     pub originals: &'a BTreeMap<Digest, &'a [u8]>,
     pub response: &'a TraceResponse,
-    /// The lines from [`summary`](crate::summary).
-    pub summary: &'a [String],
+    pub summary: &'a Summary,
     /// True if the ledger was read without a quorum check.
     pub is_stale: bool,
     /// The time of the trace, in milliseconds since 1970.
@@ -71,9 +70,8 @@ impl Report<'_> {
     /// Returns the page. An image that cannot be decoded is replaced by a note.
     pub fn html(&self) -> String {
         let response = self.response;
-        let entries = self.summary.chunk_by(|_, next| next.starts_with(' '));
         let (other_images, entries): (Vec<_>, Vec<_>) =
-            entries.partition(|lines| lines[0].starts_with(OTHER_IMAGE));
+            self.summary.entries.iter().partition(|entry| entry.is_other_image);
         let page = html! {
             (DOCTYPE)
             html lang="en" {
@@ -116,7 +114,7 @@ impl Report<'_> {
     }
 
     /// Returns the verdict, with the `entries` of the summary that bear on it.
-    fn header(&self, entries: &[&[String]]) -> Markup {
+    fn header(&self, entries: &[&Entry]) -> Markup {
         let response = self.response;
         let copies = response.records.iter().filter(|view| view.record.mark.is_some());
         let names = copies.map(recipient).collect_vec();
@@ -432,14 +430,11 @@ fn facts(caption: Option<&str>, rows: &[(&str, String)]) -> Markup {
 }
 
 /// Returns entries of the summary. Each is a line, followed by its details.
-fn paragraphs(entries: &[&[String]]) -> Markup {
+fn paragraphs(entries: &[&Entry]) -> Markup {
     html! {
-        @for line in entries.iter().copied().flatten() {
-            @if let Some(detail) = line.strip_prefix("  ") {
-                p class="detail" { (escape_invisible(detail)) }
-            } @else {
-                p { (escape_invisible(line)) }
-            }
+        @for entry in entries {
+            p { (escape_invisible(&entry.headline)) }
+            @for detail in &entry.details { p class="detail" { (escape_invisible(detail)) } }
         }
     }
 }

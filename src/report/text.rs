@@ -14,10 +14,42 @@ const CHANCE_MIN: f64 = 1e-9;
 /// This is the lowest value that is rounded to 80 %.
 const SIMILARITY_SHOWN: f64 = 0.795;
 
-/// Each advice to use the original contains this.
-const ADD_ORIGINAL: &str = "add the original";
-/// A line of the summary begins with this if it is about an image for which nobody is named.
-pub(crate) const OTHER_IMAGE: &str = "for another image, ";
+/// The result of a trace, in words.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Summary {
+    /// The first one has the names, if there are any.
+    pub entries: Vec<Entry>,
+    /// True if a trace with the original could say more.
+    pub needs_original: bool,
+}
+
+/// One statement about the traced file.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Entry {
+    pub headline: String,
+    pub details: Vec<String>,
+    /// True if somebody is named, but not for the image that this entry is about.
+    pub is_other_image: bool,
+}
+
+impl Entry {
+    fn new(headline: impl Into<String>) -> Self {
+        Self { headline: headline.into(), ..Self::default() }
+    }
+}
+
+impl Summary {
+    /// Returns the lines for a terminal. The details are indented, except for those of the first entry.
+    pub fn lines(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        for (index, entry) in self.entries.iter().enumerate() {
+            let indent = if index == 0 { "" } else { "  " };
+            lines.push(entry.headline.clone());
+            lines.extend(entry.details.iter().map(|detail| format!("{indent}{detail}")));
+        }
+        lines
+    }
+}
 
 /// The named copies of one image in the file, and the copies that were made from them.
 struct Finding<'a> {
@@ -25,42 +57,56 @@ struct Finding<'a> {
     copies: Vec<&'a RecordView>,
 }
 
-/// Returns the result as lines. A line that begins with spaces belongs to the one before it.
-/// `has_originals` is true if the user passed originals.
-pub fn summary(response: &TraceResponse, has_originals: bool) -> Vec<String> {
+/// Words `response`. `has_originals` is true if the user passed originals.
+pub fn summary(response: &TraceResponse, has_originals: bool) -> Summary {
     let findings = findings(response);
-    let mut lines = Vec::new();
+    let mut entries = Vec::new();
     if findings.len() > 1 {
-        let advice = if has_originals { "" } else { "; add the originals to find more" };
-        lines.push(format!("shows {} marked images{advice}", findings.len()));
+        let copies = findings.iter().flat_map(|finding| &finding.copies);
+        let names = copies.map(|view| recipient(view)).unique().join(", ");
+        let mut entry = Entry::new(format!("shows {} marked images, for {names}", findings.len()));
+        if !has_originals {
+            entry.details.push("add the originals to find more".to_owned());
+        }
+        entries.push(entry);
     }
-    lines.extend(findings.iter().flat_map(|finding| finding.lines(response, has_originals)));
-    lines.extend(response.leads.iter().flat_map(|lead| lead_lines(lead, response)));
-    if lines.is_empty() {
-        let line = match (response.ledger_empty, has_originals) {
+    entries.extend(findings.iter().map(|finding| finding.entry(response, has_originals)));
+    entries.extend(response.leads.iter().map(|lead| lead_entry(lead, response)));
+    if entries.is_empty() {
+        entries.push(Entry::new(match (response.ledger_empty, has_originals) {
             (true, _) => {
                 "the ledger is empty; check that this is the right cluster and data directory, or \
                  restore a backup"
             }
             (false, false) => "no marked image found; add the original, or crop to the image",
             (false, true) => "no marked image found; crop to the image, or try a better version",
-        };
-        lines.push(line.to_owned());
+        }));
     }
-    lines.extend(response.file_record.iter().map(|view| match view.record.mark {
-        Some(_) => format!("not proof: another record claims this exact file: {}", describe(view)),
-        None => format!("this exact file was {}", describe(view)),
+    entries.extend(response.file_record.iter().map(|view| {
+        Entry::new(match view.record.mark {
+            Some(_) => {
+                format!("not proof: another record claims this exact file: {}", describe(view))
+            }
+            None => format!("this exact file was {}", describe(view)),
+        })
     }));
-    lines
+    Summary { entries, needs_original: needs_original(response, has_originals) }
 }
 
-/// Returns true if a trace with the original could say more than the `summary` of `response` does.
-pub fn needs_original(response: &TraceResponse, summary: &[String]) -> bool {
+fn needs_original(response: &TraceResponse, has_originals: bool) -> bool {
     let is_blind_name = |image: &TracedImage| {
         image.detection == DetectionMode::Blind && image.named().next().is_some()
     };
-    response.matched == MatchKind::Mark && response.images.iter().any(is_blind_name)
-        || summary.iter().any(|line| line.contains(ADD_ORIGINAL))
+    if response.matched == MatchKind::Mark && response.images.iter().any(is_blind_name) {
+        return true;
+    }
+    let is_open = |lead: &Lead| match lead.kind {
+        LeadKind::Unconfirmed | LeadKind::Similar | LeadKind::Forgery => true,
+        LeadKind::Unrecorded | LeadKind::Original => false,
+    };
+    let found_nothing =
+        !response.is_traced() && response.leads.is_empty() && !response.ledger_empty;
+    !has_originals && (found_nothing || response.leads.iter().any(is_open))
 }
 
 /// Groups the named records. A copy that was marked again stays with its parent.
@@ -91,26 +137,23 @@ fn is_parent(parent: &RecordView, child: &RecordView) -> bool {
 }
 
 impl Finding<'_> {
-    fn lines(&self, response: &TraceResponse, has_originals: bool) -> Vec<String> {
+    fn entry(&self, response: &TraceResponse, has_originals: bool) -> Entry {
         let is_file = |view: &&RecordView| {
             response.matched == MatchKind::Exact && view.record.stego_sha256 == response.sha256
         };
         let file = self.copies.iter().copied().find(is_file);
         if let (Some(file), 1) = (file, self.copies.len()) {
-            let facts = [Some(describe(file)), image_fact(file), Some("unchanged".into())];
-            return vec![facts.into_iter().flatten().join("; ")];
+            let headline = format!("{}, unchanged", subject(file));
+            let details = [Some(origin(file)), image_fact(file)].into_iter().flatten().collect();
+            return Entry { details, ..Entry::new(headline) };
         }
         let scores =
             || response.images.iter().flat_map(TracedImage::named).filter(|score| self.has(score));
         let chance = scores().filter_map(|score| score.chance).reduce(f64::max).or(response.chance);
 
-        let is_chain = self.copies.windows(2).all(|pair| is_parent(pair[0], pair[1]));
-        let mut copies = self.copies.iter().map(|view| self.describe(view, is_chain));
-        let subject =
-            if is_chain { copies.join(", ") } else { "the image combines several copies".into() };
+        let Entry { headline, mut details, .. } = self.names();
         let partial = self.image.filter(|image| image.similarity < SIMILARITY_SHOWN);
         let facts = [
-            Some(subject),
             self.copies.first().copied().and_then(image_fact),
             file.map(|file| format!("this exact file is the copy for {}", recipient(file))),
             self.image.and_then(|image| changes(&image.view)),
@@ -119,21 +162,19 @@ impl Finding<'_> {
             }),
             chance.map(|chance| format!("by chance: {}", odds(chance))),
         ];
-        let mut lines = vec![facts.into_iter().flatten().join("; ")];
-        // The line of a chain has used up `copies`.
-        lines.extend(copies.map(|copy| format!("  {copy}")));
+        details.extend(facts.into_iter().flatten());
 
         let is_informed = self.image.is_some_and(|it| it.detection == DetectionMode::Informed);
         let is_blind = !is_informed && file.is_none();
         if file.is_none() {
-            lines.push(format!("  {}", self.proves(response)));
+            details.push(self.proves(response));
         }
         if is_blind && has_originals {
-            lines.push("  not compared with its original, which was not among those given".into());
+            details.push("not compared with its original, which was not among those given".into());
         } else if is_blind && partial.is_some() {
-            lines.push("  add the original to confirm this before you act on it".into());
+            details.push("add the original to confirm this before you act on it".into());
         } else if is_informed && partial.is_some() {
-            lines.push("  the name holds only for that part; the rest was changed or added".into());
+            details.push("the name holds only for that part; the rest was changed or added".into());
         }
         let advice = if is_informed { "" } else { "; add the original for stronger evidence" };
         for view in &self.copies {
@@ -142,10 +183,25 @@ impl Finding<'_> {
             if let Some(chance) = chance.filter(|it| *it > CHANCE_MIN && !is_file(view)) {
                 let name = recipient(view);
                 let odds = odds(chance);
-                lines.push(format!("  for {name}, if the pattern was forged: {odds}{advice}"));
+                details.push(format!("for {name}, if the pattern was forged: {odds}{advice}"));
             }
         }
-        lines
+        Entry { headline, details, is_other_image: false }
+    }
+
+    /// Returns an entry with the recipients, and below them the date and the record of each copy.
+    fn names(&self) -> Entry {
+        let is_chain = self.copies.windows(2).all(|pair| is_parent(pair[0], pair[1]));
+        let names = || self.copies.iter().map(|view| recipient(view));
+        let headline = match self.copies[..] {
+            [only] => return Entry { details: vec![origin(only)], ..Entry::new(subject(only)) },
+            _ if is_chain => format!("the copy made for {}", names().join(", marked again for ")),
+            _ => format!("the image combines several copies, for {}", names().join(", ")),
+        };
+        Entry {
+            details: self.copies.iter().map(|view| self.describe(view)).collect(),
+            ..Entry::new(headline)
+        }
     }
 
     /// Returns true if `score` belongs to one of these copies.
@@ -164,12 +220,11 @@ impl Finding<'_> {
         what_names_prove(self.copies.len(), detection, evidence_pixels)
     }
 
-    /// Describes one of the copies. In a chain, its parent is the copy before it.
-    fn describe(&self, view: &RecordView, is_chain: bool) -> String {
+    /// Describes one of the copies, with its parents.
+    fn describe(&self, view: &RecordView) -> String {
         let parents = self.copies.iter().filter(|parent| is_parent(parent, view));
         match parents.map(|parent| recipient(parent)).join(" and ").as_str() {
             "" => describe(view),
-            _ if is_chain => format!("marked again for {} {}", recipient(view), origin(view)),
             parents => format!(
                 "the copy for {parents}, marked again for {} {}",
                 recipient(view),
@@ -180,13 +235,13 @@ impl Finding<'_> {
 }
 
 /// Returns a lead with its label, and below it what it refers to.
-fn lead_lines(lead: &Lead, response: &TraceResponse) -> Vec<String> {
+fn lead_entry(lead: &Lead, response: &TraceResponse) -> Entry {
     let has_name = |view: &RecordView| {
         response.records.iter().any(|named| named.record.cover_sha256 == view.record.cover_sha256)
     };
     let is_other_image =
         response.is_traced() && lead.record.as_ref().is_some_and(|it| !has_name(it));
-    let scope = if is_other_image { OTHER_IMAGE } else { "" };
+    let scope = if is_other_image { "for another image, " } else { "" };
     let label = match lead.kind {
         LeadKind::Unconfirmed | LeadKind::Unrecorded | LeadKind::Similar => "lead, not proof",
         LeadKind::Forgery => "probable forgery",
@@ -207,8 +262,8 @@ fn lead_lines(lead: &Lead, response: &TraceResponse) -> Vec<String> {
         (_, Some(view)) => Some(format!("image: as in record {}", view.record.id)),
         (_, None) => lead.mark.map(|id| format!("watermark {id}")),
     };
-    let subject = subject.map(|subject| format!("  {subject}"));
-    [format!("{scope}{label}: {}", lead.message)].into_iter().chain(subject).collect()
+    let headline = format!("{scope}{label}: {}", lead.message);
+    Entry { headline, details: subject.into_iter().collect(), is_other_image }
 }
 
 /// Returns the recipient of a copy, or `nobody` for a record without a watermark.
@@ -218,11 +273,14 @@ pub fn recipient(view: &RecordView) -> &str {
 
 /// Describes a record by its recipient or method, its date and its id.
 fn describe(view: &RecordView) -> String {
+    format!("{} {}", subject(view), origin(view))
+}
+
+/// Describes a record by its recipient or method.
+fn subject(view: &RecordView) -> String {
     match view.record.mark {
-        Some(_) => format!("the copy made for {} {}", recipient(view), origin(view)),
-        None => {
-            format!("made by {} with {} {}", view.record.node, view.record.method, origin(view))
-        }
+        Some(_) => format!("the copy made for {}", recipient(view)),
+        None => format!("made by {} with {}", view.record.node, view.record.method),
     }
 }
 
@@ -277,30 +335,33 @@ mod tests {
 
     /// Returns the summary without the lines that say what a name proves.
     fn findings_in(response: &TraceResponse, has_originals: bool) -> Vec<String> {
-        let mut lines = summary(response, has_originals);
-        lines.retain(|line| !line.starts_with("  the image was made from"));
+        let mut lines = summary(response, has_originals).lines();
+        lines.retain(|line| !line.trim_start().starts_with("the image was made from"));
         lines
     }
 
     /// Returns those lines without their dates, and with the smallest odds shortened to `tiny`.
     fn text(response: &TraceResponse) -> String {
         let text = findings_in(response, false).join("\n");
-        text.replace(" on 1970-01-01", "").replace(&odds(0.0), "tiny")
+        text.replace(" on 1970-01-01", "").replace("on 1970-01-01 ", "").replace(&odds(0.0), "tiny")
     }
 
     #[test]
     fn chain_is_one_line_in_order() {
         let anna = copy("anna", "a");
         let bob = child_record("bob", "bob", &anna);
-        let chain = "the copy made for anna (record anna), marked again for bob (record bob); \
-                     image: anna.jpg; ";
+        let chain = "the copy made for anna, marked again for bob
+the copy made for anna (record anna)
+the copy for anna, marked again for bob (record bob)
+image: anna.jpg
+";
         assert_eq!(text(&naming(&[&[&anna, &bob]])), format!("{chain}by chance: tiny"));
         let mut exact = naming(&[&[&anna], &[&bob]]);
         (exact.matched, exact.sha256) = (MatchKind::Exact, bob.stego_sha256);
-        let expected = format!("{chain}this exact file is the copy for bob; by chance: tiny");
+        let expected = format!("{chain}this exact file is the copy for bob\nby chance: tiny");
         assert_eq!(text(&exact), expected);
         exact.records.remove(0);
-        assert_eq!(text(&exact), "the copy made for bob (record bob); image: bob.jpg; unchanged");
+        assert_eq!(text(&exact), "the copy made for bob, unchanged\n(record bob)\nimage: bob.jpg");
     }
 
     #[test]
@@ -309,11 +370,18 @@ mod tests {
         let mut response = naming(&[&[&anna, &bob], &[&carl]]);
         response.images[1].view.scale = 0.5;
         response.images[1].scores[0].chance_if_forged = Some(1e-4);
-        let expected = "shows 2 marked images; add the originals to find more
-the image combines several copies; image: anna.jpg; by chance: tiny
+        let expected = "shows 2 marked images, for anna, bob, carl
+add the originals to find more
+the image combines several copies, for anna, bob
   the copy made for anna (record anna)
   the copy made for bob (record bob)
-the copy made for carl (record carl); image: carl.jpg; scaled to 50 %; by chance: tiny
+  image: anna.jpg
+  by chance: tiny
+the copy made for carl
+  (record carl)
+  image: carl.jpg
+  scaled to 50 %
+  by chance: tiny
   for carl, if the pattern was forged: less than 1 in 10,000; add the original for stronger evidence";
         assert_eq!(text(&response), expected);
     }
@@ -325,8 +393,11 @@ the copy made for carl (record carl); image: carl.jpg; scaled to 50 %; by chance
         let second = child_record("carl", "carl", &bob).parents()[0];
         carl.mark.as_mut().unwrap().parents.push(second);
         let text = text(&naming(&[&[&anna], &[&bob], &[&carl]]));
-        assert!(text.starts_with("the image combines several copies; "), "{text}");
-        assert!(text.ends_with("for anna and bob, marked again for carl (record carl)"), "{text}");
+        assert!(
+            text.starts_with("the image combines several copies, for anna, bob, carl\n"),
+            "{text}"
+        );
+        assert!(text.contains("for anna and bob, marked again for carl (record carl)"), "{text}");
     }
 
     #[test]
@@ -334,7 +405,7 @@ the copy made for carl (record carl); image: carl.jpg; scaled to 50 %; by chance
         let mut response = naming(&[&[&copy("anna", "a")]]);
         response.images[0].similarity = 0.4;
         let text = text(&response);
-        assert!(text.contains("; only 40 % of it matches the recorded image; "), "{text}");
+        assert!(text.contains("\nonly 40 % of it matches the recorded image\n"), "{text}");
         assert!(text.ends_with("add the original to confirm this before you act on it"), "{text}");
     }
 
@@ -344,28 +415,28 @@ the copy made for carl (record carl); image: carl.jpg; scaled to 50 %; by chance
         response.images[0].detection = DetectionMode::Informed;
         let mut lines = |similarity| {
             response.images[0].similarity = similarity;
-            findings_in(&response, true)
+            findings_in(&response, true).join("\n")
         };
         let partial = lines(0.794);
-        assert!(partial[0].contains("; only 79 % of it matches"), "{partial:?}");
-        assert!(partial[1].contains("the name holds only for that part"), "{partial:?}");
+        assert!(partial.contains("\nonly 79 % of it matches"), "{partial}");
+        assert!(partial.contains("the name holds only for that part"), "{partial}");
         let whole = lines(0.796);
-        assert!(whole.len() == 1 && !whole[0].contains("only"), "{whole:?}");
+        assert!(!whole.contains("only"), "{whole}");
     }
 
     #[test]
     fn name_without_its_original_says_so() {
         let lines = findings_in(&naming(&[&[&copy("anna", "a")]]), true);
-        assert!(lines[1].contains("not compared with its original"), "{lines:?}");
+        assert!(lines.last().unwrap().contains("not compared with its original"), "{lines:?}");
     }
 
     #[test]
     fn leads_are_labelled_and_accuse_nobody() {
         let record = stegcluster_fixtures::records::mark_record("r1", "anna");
         let text = |kind| text(&lead(kind, &record));
-        assert!(text(LeadKind::Unconfirmed).starts_with("lead, not proof: MESSAGE\n  unconfirmed"));
-        assert!(text(LeadKind::Forgery).starts_with("probable forgery: MESSAGE\n  no evidence"));
-        let similar = "lead, not proof: MESSAGE\n  image: r1.jpg";
+        assert!(text(LeadKind::Unconfirmed).starts_with("lead, not proof: MESSAGE\nunconfirmed"));
+        assert!(text(LeadKind::Forgery).starts_with("probable forgery: MESSAGE\nno evidence"));
+        let similar = "lead, not proof: MESSAGE\nimage: r1.jpg";
         assert_eq!(text(LeadKind::Similar), similar);
     }
 
@@ -374,14 +445,17 @@ the copy made for carl (record carl); image: carl.jpg; scaled to 50 %; by chance
         let mut response = naming(&[&[&copy("anna", "a")]]);
         for (original, start) in [("a", "lead, not proof"), ("b", "for another image, lead")] {
             response.leads = lead(LeadKind::Unconfirmed, &copy("bob", original)).leads;
-            assert!(findings_in(&response, false)[1].starts_with(start), "{}", text(&response));
+            let entry = &summary(&response, false).entries[1];
+            assert!(entry.headline.starts_with(start), "{entry:?}");
+            assert_eq!(entry.is_other_image, original == "b");
         }
     }
 
     #[test]
     fn no_match_gives_the_next_step() {
         assert!(text(&naming(&[])).ends_with("add the original, or crop to the image"));
-        assert!(!summary(&naming(&[]), true)[0].contains(ADD_ORIGINAL));
+        assert!(summary(&naming(&[]), false).needs_original);
+        assert!(!summary(&naming(&[]), true).needs_original);
     }
 
     #[test]
@@ -410,13 +484,14 @@ the copy made for carl (record carl); image: carl.jpg; scaled to 50 %; by chance
         ] {
             response.images[0].detection = detection;
             response.images[0].evidence_pixels = pixels;
-            let lines = summary(&response, false);
+            let summary = summary(&response, false);
+            let proves = summary.entries[0].details.last().unwrap();
             assert!(
-                lines[1].contains("from a smaller image of it that somebody published"),
-                "{lines:?}"
+                proves.contains("from a smaller image of it that somebody published"),
+                "{proves}"
             );
-            assert!(lines[1].contains(limit), "{lines:?}");
-            assert_eq!(needs_original(&response, &lines), detection == DetectionMode::Blind);
+            assert!(proves.contains(limit), "{proves}");
+            assert_eq!(summary.needs_original, detection == DetectionMode::Blind);
         }
     }
 }

@@ -9,7 +9,7 @@ use serde::Serialize;
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::trace::TraceResponse;
 use stegcluster_host::clock;
-use stegcluster_report::{Report, needs_original, summary};
+use stegcluster_report::{Report, summary};
 
 use self::originals::Originals;
 use super::batch::{Batch, Processed};
@@ -100,8 +100,8 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
             let file = &path.to_string_lossy();
             serde_json::to_string(&TraceOutput { file, response: &response })? + "\n"
         } else {
-            let text = summary.join("\n  ");
-            let hint = if needs_original(&response, &summary) { ORIGINAL_HINT } else { "" };
+            let text = summary.lines().join("\n  ");
+            let hint = if summary.needs_original { ORIGINAL_HINT } else { "" };
             format!("{}: {text}{hint}\n", path.escaped())
         });
         response.warnings.iter().for_each(|warning| worker.warn(&path, warning));

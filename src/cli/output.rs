@@ -5,6 +5,7 @@ use std::io::{IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use anyhow::Context as _;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -12,7 +13,7 @@ use itertools::Itertools as _;
 use serde::Serialize;
 use stegcluster_api::record::{MarkOptions, is_invisible};
 use stegcluster_host::observe::log::{self, escape_controls};
-use stegcluster_ops::client::{ClientError, RetryError};
+use stegcluster_ops::client::{ClientError, RetryError, StopSignal};
 use stegcluster_ops::discovery::DiscoveryError;
 
 use super::files::{self, EscapedPath as _};
@@ -20,6 +21,9 @@ use super::{exit, interrupt};
 
 /// The bar that [`progress_bar`] created. Other output is printed above it.
 static PROGRESS_BAR: OnceLock<ProgressBar> = OnceLock::new();
+
+/// How often a progress bar or a spinner is drawn again.
+const TICK: Duration = Duration::from_millis(100);
 
 /// True if standard output carries a file.
 static STDOUT_HAS_FILE: AtomicBool = AtomicBool::new(false);
@@ -31,9 +35,26 @@ pub fn reserve_stdout_for(file: &Path) {
 
 /// Shows a progress bar of `length` steps, if stderr is a terminal. A process has only one.
 pub fn progress_bar(length: usize) -> &'static ProgressBar {
-    let style = ProgressStyle::with_template("{bar:30} {pos}/{len} {wide_msg}");
+    let style = ProgressStyle::with_template("{bar:30} {pos}/{len} {elapsed} {wide_msg}");
     let style = style.expect("the template is valid");
     PROGRESS_BAR.get_or_init(|| ProgressBar::new(length as u64).with_style(style))
+}
+
+/// Says why a slow request is being retried. Until it is `done`, shows its time on a terminal, and leaves
+/// nothing behind.
+pub fn show_slow_request(retry_reason: Option<&str>, done: &StopSignal) {
+    if let Some(reason) = retry_reason {
+        eprint(reason);
+    }
+    let style = ProgressStyle::with_template("{spinner} working, {elapsed}");
+    let spinner = ProgressBar::new_spinner().with_style(style.expect("the template is valid"));
+    let shown = PROGRESS_BAR.get().unwrap_or(&spinner);
+    while !shown.is_hidden() && !done.wait(TICK) {
+        shown.tick();
+    }
+    if PROGRESS_BAR.get().is_none() {
+        spinner.finish_and_clear();
+    }
 }
 
 /// Calls `write` while the progress bar is hidden. Ignores its error.

@@ -233,7 +233,7 @@ pub fn connect(servers: Servers, timeout: Duration) -> (Client, StopSignal) {
         ..RetryPolicy::default()
     };
     let client = Client::new(servers, policy, stop.clone());
-    (client.on_slow_request(output::eprint), stop)
+    (client.on_slow_request(output::show_slow_request), stop)
 }
 
 /// Calls [`quorum::require`], and prints a note if the check is slow.
@@ -241,7 +241,7 @@ pub fn connect(servers: Servers, timeout: Duration) -> (Client, StopSignal) {
 /// # Errors
 /// [`ClientError::NoQuorum`].
 pub fn require_quorum(servers: &Servers, stop: &StopSignal) -> Result<(), ClientError> {
-    quorum::require(servers, stop, output::eprint)
+    quorum::require(servers, stop, output::show_slow_request)
 }
 
 /// Returns true once a node confirms that the cluster has at least the format `needed`, and false

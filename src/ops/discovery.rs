@@ -14,8 +14,8 @@ use stegcluster_host::local_node::{self, LocalNode};
 use stegcluster_host::rt::sleep_blocking;
 
 use crate::client::{
-    AdminRelay, Client, ClientError, RetryPolicy, SLOW_ROUND_TRIP, Server, Servers, StopSignal,
-    Token, TransportError,
+    AdminRelay, Client, ClientError, RetryPolicy, SLOW_ROUND_TRIP, Server, Servers,
+    SlowRequestHook, StopSignal, Token, TransportError,
 };
 use crate::health::{self, Health, HealthReport, StatusResult};
 use crate::quorum;
@@ -505,7 +505,12 @@ impl Cluster {
 
     /// Combines the responses of all servers into one report.
     pub fn health_report(&self) -> HealthReport {
-        let failures = self.failures.iter().map(|(_, error)| Err(error.clone()));
+        // The status already says why these members are down.
+        let members = self.best().into_iter().flat_map(|best| &best.nodes);
+        let down = members.filter(|node| !node.responds && node.last_error.is_some());
+        let explained = down.filter_map(|node| self.address(node)).collect_vec();
+        let failures = self.failures.iter().filter(|(server, _)| !explained.contains(server));
+        let failures = failures.map(|(_, error)| Err(error.clone()));
         let results: Vec<StatusResult> = self.statuses().cloned().map(Ok).chain(failures).collect();
         let mut report = health::assess(&results);
         if self.is_absent() {
@@ -547,11 +552,14 @@ impl Cluster {
     }
 
     /// Refreshes the cluster before fault injection. Waits briefly for voters that are catching up.
-    /// `on_slow_request` gets a progress message if the quorum check is slow.
+    /// `on_slow_request` is called if the quorum check is slow.
     ///
     /// # Errors
     /// The cluster does not respond, or has no quorum.
-    pub fn ready_for_faults(&self, on_slow_request: fn(&str)) -> Result<Self, DiscoveryError> {
+    pub fn ready_for_faults(
+        &self,
+        on_slow_request: SlowRequestHook,
+    ) -> Result<Self, DiscoveryError> {
         self.status()?;
         quorum::require(&self.servers(), &StopSignal::new(), on_slow_request)?;
         let started = clock::now();
@@ -683,5 +691,20 @@ mod tests {
         assert_eq!(used(&[REMOTE, OTHER], &[REMOTE, OTHER]), [0, 1]);
         assert_eq!(used(&[REMOTE, OTHER], &[REMOTE]), [0]);
         assert_eq!(used(&[REMOTE, OTHER], &[]), [0]);
+    }
+
+    #[test]
+    fn error_of_a_member_is_left_out_if_the_status_explains_it() {
+        let mut cluster = cluster(&[(LOCAL, true)], &[]);
+        let mut down =
+            NodeStatus::unknown("n2".parse().unwrap(), REMOTE.trim_start_matches("http://"), "");
+        down.last_error = Some("refused".into());
+        cluster.nodes[0].1.nodes.push(down);
+        for url in [REMOTE, OTHER] {
+            let error =
+                ClientError::NotSent { server: url.to_owned(), cause: TransportError::Refused };
+            cluster.failures.push((url.parse().unwrap(), error));
+        }
+        assert_eq!(cluster.health_report().errors, [format!("{OTHER}: connection refused")]);
     }
 }

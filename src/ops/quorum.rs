@@ -6,20 +6,20 @@ use stegcluster_api::codec::Consistency;
 use stegcluster_api::filter::RecordFilter;
 use stegcluster_api::limits::READ_TIMEOUT;
 
-use crate::client::{Client, ClientError, RetryPolicy, Servers, StopSignal};
+use crate::client::{Client, ClientError, RetryPolicy, Servers, SlowRequestHook, StopSignal};
 
 /// Total timeout of [`require`]. Long enough for two attempts that each wait for a leader.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(12);
 
-/// Checks for a quorum with a linearizable read. Ignores all other errors. `on_slow_request` gets
-/// a progress message if the read is slow.
+/// Checks for a quorum with a linearizable read. Ignores all other errors. `on_slow_request` is
+/// called if the read is slow.
 ///
 /// # Errors
 /// [`ClientError::NoQuorum`].
 pub fn require(
     servers: &Servers,
     stop: &StopSignal,
-    on_slow_request: fn(&str),
+    on_slow_request: SlowRequestHook,
 ) -> Result<(), ClientError> {
     let policy = RetryPolicy {
         total_timeout: QUORUM_TIMEOUT,

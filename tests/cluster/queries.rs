@@ -20,7 +20,7 @@ fn copies_are_listed_by_recipient_image_and_time() {
     let photo = write_image(&cluster, "photo.png");
     expect_output(&cluster, &["records", "list", "--image", &photo], 0, "stegcluster trace");
     expect_output(&cluster, &["mark", &photo, "--for=Zoë & Co"], 0, "");
-    cluster.wait("the status", |it| run(it, &["status"]).1.contains(": 1 record,").then_some(()));
+    cluster.wait("the status", |it| run(it, &["status"]).1.contains(": 1 record\n").then_some(()));
     expect_output(&cluster, &["mark", &photo, "--for=bob", "--title=Launch"], 0, "");
     // The newest record has the smallest id.
     let fields = [("file", "in/upload.png", default_cover()), ("for", "", b"Bob")];

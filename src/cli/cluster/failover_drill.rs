@@ -211,7 +211,7 @@ impl FailoverDrillArgs {
             nodes.len()
         );
         let keeps_all_nodes = self.faults.iter().all(|fault| *fault == FaultKind::Transfer);
-        let ready = cluster.ready_for_faults(output::eprint)?;
+        let ready = cluster.ready_for_faults(output::show_slow_request)?;
         let servers = ready.fault_targets(self.force || keeps_all_nodes)?;
         let target = DrillTarget::Remote(servers, self.restart_cmd.clone().map(RestartCommand));
         target.check_supported(&self.faults)?;

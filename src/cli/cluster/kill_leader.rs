@@ -94,7 +94,7 @@ struct TimelineStep {
 /// There is no leader, the fault cannot be injected, or the failover times out.
 pub fn run(args: KillLeaderArgs) -> anyhow::Result<exit::Code> {
     let cluster = args.servers.seeds()?.discover(STATUS_TIMEOUT);
-    let cluster = cluster.ready_for_faults(output::eprint)?;
+    let cluster = cluster.ready_for_faults(output::show_slow_request)?;
     let status = cluster.status()?;
     let servers = cluster.fault_targets(args.force)?;
     let stop = interrupt::take_over().graceful;

@@ -7,7 +7,7 @@ use stegcluster_ops::client::StopSignal;
 use stegcluster_ops::discovery::Cluster;
 use stegcluster_ops::health::{Health, HealthReport};
 
-use super::status_table::{StyledLine, render};
+use super::status_table::{StyledLine, WIDE, render};
 use crate::interrupt;
 use crate::servers::ServersArgs;
 use crate::term::{Screen, Style};
@@ -36,7 +36,7 @@ pub struct StatusArgs {
     /// With --watch: refresh interval in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 500, requires = "watch")]
     interval_ms: u64,
-    /// Show all columns, however wide the table gets
+    /// Show all columns, however wide the table gets, and the head of the ledger's hash chain
     #[arg(long, conflicts_with = "json")]
     wide: bool,
     /// Print JSON instead of the table
@@ -83,7 +83,7 @@ pub fn run(args: StatusArgs) -> anyhow::Result<exit::Code> {
 
 impl StatusArgs {
     fn width(&self) -> usize {
-        if self.wide { usize::MAX } else { term::columns().unwrap_or(WIDTH).min(WIDTH) }
+        if self.wide { WIDE } else { term::columns().unwrap_or(WIDTH).min(WIDTH) }
     }
 }
 
@@ -249,6 +249,20 @@ mod tests {
         assert!(text.starts_with("DEGRADED: cluster test, leader n1, term 3, can lose 1 more\n"));
         assert!(text.contains("n2    127.0.0.1:1  Follower  DOWN   yes"), "{text}");
         assert!(text.ends_with("\nn2 is down: 127.0.0.1:2 refused the connection\n"), "{text}");
+    }
+
+    #[test]
+    fn head_is_shown_only_wide_and_only_if_there_are_records() {
+        let has_head = |records, width| {
+            let mut status = status("n1", Role::Leader, 3);
+            status.nodes[0].ledger_head = Some(stegcluster_types::Digest::default());
+            status.nodes[0].records = records;
+            text(&[Ok(status)], width).contains("head")
+        };
+        assert_eq!(
+            [has_head(1, WIDE), has_head(1, WIDTH), has_head(0, WIDE)],
+            [true, false, false]
+        );
     }
 
     #[test]

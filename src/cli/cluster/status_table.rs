@@ -9,6 +9,9 @@ use stegcluster_ops::units::duration;
 
 use crate::term::{Style, wrapped};
 
+/// The width of `--wide`, which has all columns and the head of the ledger.
+pub(super) const WIDE: usize = usize::MAX;
+
 /// A line of text and its style.
 pub(super) type StyledLine = (String, Style);
 
@@ -104,7 +107,10 @@ pub(super) fn render(report: &HealthReport, width: usize) -> Vec<StyledLine> {
         && let Some(head) = node.ledger_head
     {
         lines.push((String::new(), Style::Plain));
-        let ledger = format!("ledger: {}, head {head}", counted(node.records, "record"));
+        let mut ledger = format!("ledger: {}", counted(node.records, "record"));
+        if width == WIDE && node.records > 0 {
+            ledger += &format!(", head {head}");
+        }
         lines.extend(wrap(&ledger, Style::Faint));
     }
     let notes: Vec<StyledLine> = notes(report, status);

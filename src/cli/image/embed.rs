@@ -190,7 +190,9 @@ impl Embedder<'_> {
     fn embed_all(&self, secrets: &[Secret]) -> exit::Code {
         let mut code = exit::OK;
         let mut has_result = false;
+        let progress = (secrets.len() > 1).then(|| output::progress_bar(secrets.len()));
         let finish = |secret: &Secret, result: Result<()>| {
+            progress.inspect(|bar| bar.inc(1));
             let Err(error) = result else {
                 has_result = true;
                 return;
@@ -219,6 +221,7 @@ impl Embedder<'_> {
             remaining.map_or(Ok(()), |secret| self.embed(secret, worker))
         };
         let not_tried = dispatch::run(secrets, &servers, plan, work, finish);
+        progress.inspect(|bar| bar.finish_and_clear());
         if not_tried > 0 {
             output::error(&format!(
                 "{} not tried",

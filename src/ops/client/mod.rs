@@ -29,6 +29,7 @@ pub use servers::{AdminRelay, ParseServerError, Server, Servers};
 pub use stop::{Interrupt, StopGuard, StopSignal};
 pub use test_run::TestRun;
 pub use token::{InvalidToken, Token};
+pub use watchdog::SlowRequestHook;
 
 use bodies::{MultipartForm, commit, embed_form, image_form, page, record};
 use parking_lot::{Mutex, MutexGuard};
@@ -46,7 +47,7 @@ use stegcluster_host::auth::SecretText;
 use stegcluster_host::clock::{self, Instant};
 use stegcluster_types::{Background, CapacityResponse, CopyFormat, Method, OutputFormat};
 use transport::{RawRequest, RawResponse};
-use watchdog::{SlowRequestHook, Watchdog};
+use watchdog::Watchdog;
 
 /// How long an unreachable server is deprioritised, so that a dead host does not cost a connect
 /// timeout on every request.
@@ -197,9 +198,9 @@ impl Client {
         self
     }
 
-    /// Calls `on_slow` with a progress message when a request takes longer than a second.
-    pub fn on_slow_request(self, on_slow: impl Fn(&str) + Send + Sync + 'static) -> Self {
-        Self { on_slow: Some(Arc::new(on_slow)), ..self }
+    /// Calls `on_slow` when a request takes longer than a second.
+    pub fn on_slow_request(self, on_slow: SlowRequestHook) -> Self {
+        Self { on_slow: Some(on_slow), ..self }
     }
 
     /// Calls `on_exposed` before each upload of a file that crosses a network without TLS.
@@ -478,7 +479,7 @@ impl Client {
         let mut outcome_unknown = false;
         let mut last = ClientError::Stopped;
         let mut refused_since = started;
-        let watchdog = self.on_slow.clone().map(Watchdog::start);
+        let watchdog = self.on_slow.map(Watchdog::start);
         while !self.stop.is_triggered()
             && attempts < self.policy.attempts_max
             && self.outage().is_none()
@@ -499,9 +500,6 @@ impl Client {
             let server_index = choice.server;
             self.report_exposure(self.servers.nth(server_index), request);
             let server = self.servers.nth(server_index).url();
-            if let Some(watchdog) = watchdog.as_ref().filter(|_| attempts == 0) {
-                watchdog.set_message(format!("waiting for {server}"));
-            }
             attempts += 1;
             let timeout = self.policy.attempt_timeout.min(remaining);
             let response = match timeout > self.slow_file_after {
@@ -533,7 +531,7 @@ impl Client {
             }
             let refused = matches!(error, ClientError::NotSent { .. });
             if let Some(watchdog) = &watchdog {
-                watchdog.set_message(error.retry_message());
+                watchdog.set_retry_reason(error.retry_message());
             }
             if !refused {
                 refused_since = clock::now();

@@ -8,14 +8,15 @@ use parking_lot::Mutex;
 
 use super::StopSignal;
 
-/// Receives the progress message of a slow request.
-pub(crate) type SlowRequestHook = Arc<dyn Fn(&str) + Send + Sync>;
+/// Runs on a thread of its own once a request is slow. It gets the reason if the request is being
+/// retried, and a signal for the end of the request. It may block until that signal.
+pub type SlowRequestHook = fn(retry_reason: Option<&str>, done: &StopSignal);
 
 const SLOW_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// Monitors one in-flight request until dropped.
 pub(crate) struct Watchdog {
-    message: Arc<Mutex<String>>,
+    retry_reason: Arc<Mutex<Option<String>>>,
     done: StopSignal,
     thread: Option<JoinHandle<()>>,
 }
@@ -23,21 +24,22 @@ pub(crate) struct Watchdog {
 impl Watchdog {
     /// Spawns a thread that calls `hook` after [`SLOW_THRESHOLD`]. Ignores a failure to spawn.
     pub fn start(hook: SlowRequestHook) -> Self {
-        let message = Arc::<Mutex<String>>::default();
+        let retry_reason = Arc::<Mutex<Option<String>>>::default();
         let done = StopSignal::new();
-        let shared = Arc::clone(&message);
+        let shared = Arc::clone(&retry_reason);
         let stop = done.clone();
         let thread = std::thread::Builder::new().name("watchdog".into()).spawn(move || {
             if !stop.wait(SLOW_THRESHOLD) {
-                hook(&shared.lock());
+                let reason = shared.lock().clone();
+                hook(reason.as_deref(), &stop);
             }
         });
-        Self { message, done, thread: thread.ok() }
+        Self { retry_reason, done, thread: thread.ok() }
     }
 
-    /// Sets the message to report if the request is slow.
-    pub fn set_message(&self, message: String) {
-        *self.message.lock() = message;
+    /// Says why the request is being retried.
+    pub fn set_retry_reason(&self, reason: String) {
+        *self.retry_reason.lock() = Some(reason);
     }
 }
 
@@ -52,22 +54,26 @@ impl Drop for Watchdog {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::LazyLock;
+
     use super::*;
 
+    static REASONS: Mutex<Vec<Option<String>>> = Mutex::new(Vec::new());
+    static CALLED: LazyLock<StopSignal> = LazyLock::new(StopSignal::new);
+
+    fn hook(reason: Option<&str>, done: &StopSignal) {
+        REASONS.lock().push(reason.map(str::to_owned));
+        CALLED.trigger();
+        done.wait(Duration::from_secs(600));
+    }
+
     #[test]
-    fn only_slow_requests_are_reported() {
-        let messages = Arc::new(Mutex::new(Vec::new()));
-        let sink = Arc::clone(&messages);
-        let hook: SlowRequestHook = Arc::new(move |text: &str| sink.lock().push(text.to_owned()));
-        drop(Watchdog::start(Arc::clone(&hook)));
-        assert!(messages.lock().is_empty());
+    fn only_a_slow_request_is_reported_and_its_end_releases_the_hook() {
+        drop(Watchdog::start(hook));
         let watchdog = Watchdog::start(hook);
-        watchdog.set_message("waiting for http://a:1".into());
-        let deadline = stegcluster_host::clock::now() + Duration::from_secs(20);
-        while messages.lock().is_empty() && stegcluster_host::clock::now() < deadline {
-            std::thread::yield_now();
-        }
+        watchdog.set_retry_reason("a:1 has no quorum".into());
+        assert!(CALLED.wait(Duration::from_secs(60)));
         drop(watchdog);
-        assert_eq!(*messages.lock(), ["waiting for http://a:1"]);
+        assert_eq!(*REASONS.lock(), [Some("a:1 has no quorum".to_owned())]);
     }
 }

@@ -190,12 +190,13 @@ fn send_load(
     let mut monitor = LeaderMonitor::default();
     monitor.poll(client);
     anyhow::ensure!(monitor.first_term.is_some(), "no server responded: {}", client.servers());
+    let total = plan.requests.map(|each| each.saturating_mul(plan.clients as u64));
     let meter = LoadMeter::start();
     let done = StopSignal::new();
     std::thread::scope(|scope| -> Result<(), LoadError> {
         let _guard = done.drop_guard();
         scope.spawn(|| monitor.watch(client, &meter, &done));
-        scope.spawn(|| progress::show(&meter, &done));
+        scope.spawn(|| progress::show(&meter, total, &done));
         generator::run(client, plan, &interrupt.graceful, &meter)
     })?;
     monitor.poll(client);

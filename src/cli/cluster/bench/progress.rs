@@ -12,30 +12,30 @@ use crate::output;
 const INTERVAL: Duration = Duration::from_millis(200);
 
 /// Shows live statistics on stderr, and blocks until `stop` is triggered. Returns immediately if
-/// stderr is not a terminal.
-pub(super) fn show(meter: &LoadMeter, stop: &StopSignal) {
+/// stderr is not a terminal. `total` is the number of planned requests, if that is known.
+pub(super) fn show(meter: &LoadMeter, total: Option<u64>, stop: &StopSignal) {
     let spinner = ProgressBar::new_spinner();
     while !spinner.is_hidden() && !stop.wait(INTERVAL) {
-        spinner.set_message(message(&meter.live()));
+        spinner.set_message(message(&meter.live(), total));
         spinner.tick();
     }
     spinner.finish_and_clear();
 }
 
-fn message(live: &LiveStats) -> String {
+fn message(live: &LiveStats, total: Option<u64>) -> String {
     if live.elapsed.is_zero() {
         return "warming up".to_owned();
     }
     let failed = live.failed;
-    let stats = match &live.last {
-        None => format!("{} done", live.ok),
-        Some(second) => {
-            let p50 = output::ms(second.p50_ms);
-            let p99 = output::ms(second.p99_ms);
-            format!("{}/s, p50 {p50} ms, p99 {p99} ms", second.ok)
-        }
-    };
-    format!("{} s: {stats}, {failed} failed", live.elapsed.as_secs())
+    let done = live.ok + failed;
+    let of_total = total.map(|total| format!(" of {total}")).unwrap_or_default();
+    let mut text = format!("{} s: {done}{of_total} done, {failed} failed", live.elapsed.as_secs());
+    if let Some(second) = &live.last {
+        let p50 = output::ms(second.p50_ms);
+        let p99 = output::ms(second.p99_ms);
+        text += &format!("; {}/s, p50 {p50} ms, p99 {p99} ms", second.ok);
+    }
+    text
 }
 
 #[cfg(test)]
@@ -54,9 +54,12 @@ mod tests {
         };
         let elapsed = Duration::from_secs(3);
         let live = LiveStats { ok: 99_999, failed: 1234, last: Some(last), elapsed };
-        assert_eq!(message(&live), "3 s: 12345/s, p50 123 ms, p99 12346 ms, 1234 failed");
+        assert_eq!(
+            message(&live, None),
+            "3 s: 101233 done, 1234 failed; 12345/s, p50 123 ms, p99 12346 ms"
+        );
         let first = LiveStats { last: None, ..live };
-        assert_eq!(message(&first), "3 s: 99999 done, 1234 failed");
-        assert_eq!(message(&LiveStats::default()), "warming up");
+        assert_eq!(message(&first, Some(200_000)), "3 s: 101233 of 200000 done, 1234 failed");
+        assert_eq!(message(&LiveStats::default(), None), "warming up");
     }
 }

@@ -352,7 +352,11 @@ impl StatusPublisher {
             Some(cause) => tracing::warn!(%peer, %cause, "the node is unhealthy"),
             None => tracing::warn!(%peer, cause = %node.mode, "the node is unhealthy"),
         }
-        self.replica.emit(EventKind::HealthChanged { node: peer.clone(), healthy: node.healthy });
+        // "n2 is down, reported by n2" would help nobody. The other nodes report this one.
+        if *peer != self.replica.config.id {
+            self.replica
+                .emit(EventKind::HealthChanged { node: peer.clone(), healthy: node.healthy });
+        }
     }
 
     /// Marks the leader as dead if the failure detector says so, even if the leader responded to

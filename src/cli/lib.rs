@@ -40,7 +40,7 @@ use self::ledger::{backup, drain, keys, records, restore, verify};
 #[command(
     name = "stegcluster",
     version,
-    max_term_width = 100,
+    max_term_width = 80,
     after_help = "Examples:
   stegcluster serve
   stegcluster mark photo.jpg --for press --for legal
@@ -85,6 +85,8 @@ enum Command {
 enum HiddenCommand {
     #[command(hide = true)]
     Generate(reference::GenerateArgs),
+    #[command(hide = true)]
+    Version,
     #[command(name = "_thaw", hide = true)]
     Thaw(process::ThawArgs),
     #[command(name = "_restart", hide = true)]
@@ -117,11 +119,21 @@ pub fn run() -> ExitCode {
         return ExitCode::FAILURE;
     }
     // Clap handles --help, --version and usage errors (exit code 2).
-    let command =
-        HiddenCommand::augment_subcommands(help::grouped(Cli::command()).version(version()));
+    let mut command = help::grouped(Cli::command()).version(version());
+    // Clap would suggest a hidden command for a mistyped one.
+    if std::env::args_os()
+        .nth(1)
+        .is_some_and(|name| HiddenCommand::has_subcommand(&name.to_string_lossy()))
+    {
+        command = HiddenCommand::augment_subcommands(command);
+    }
     let matches = command.get_matches();
     let result = match HiddenCommand::from_arg_matches(&matches) {
         Ok(HiddenCommand::Generate(args)) => reference::generate(&args),
+        Ok(HiddenCommand::Version) => {
+            output::print(&format!("stegcluster {}\n", version()));
+            Ok(exit::OK)
+        }
         Ok(HiddenCommand::Thaw(args)) => process::thaw(&args),
         Ok(HiddenCommand::Restart(args)) => process::restart(args),
         Err(_) => {

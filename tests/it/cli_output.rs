@@ -52,6 +52,10 @@ fn help_matches_snapshots() {
         let output = stegcluster(&args, &[]);
         assert!(output.status.success(), "{path:?}: {}", stderr(&output));
         let help = stdout(&output);
+        let short = stdout(&stegcluster(&[&args[..args.len() - 1], &["-h"]].concat(), &[]));
+        for line in help.lines().chain(short.lines()) {
+            assert!(line.chars().count() <= 80, "{path:?} has a line of over 80 columns: {line}");
+        }
         for command in commands(&help) {
             todo.push([path.clone(), vec![command]].concat());
         }
@@ -64,6 +68,12 @@ fn help_matches_snapshots() {
         let name = entry.unwrap().file_name().into_string().unwrap();
         assert!(files.contains(&name), "no command uses {name}, so remove it");
     }
+}
+
+#[test]
+fn mistyped_command_gets_no_hidden_suggestion() {
+    assert!(!stderr(&stegcluster(&["start"], &[])).contains("_restart"));
+    assert_eq!(stegcluster(&["version"], &[]).stdout, stegcluster(&["--version"], &[]).stdout);
 }
 
 /// Points the client at a port on which nothing listens.

@@ -50,7 +50,7 @@ enum CertsCommand {
     /// token for commands, and a cluster.yaml.
     Cluster {
         /// All nodes and their client addresses, as in serve --peers
-        #[arg(long, value_name = "NAME=HOST[:PORT][/RAFT_PORT],...")]
+        #[arg(long, value_name = "NAME=HOST[:PORT],...")]
         peers: String,
         /// The directory to create, with the CA and one subdirectory for each node
         #[arg(long, value_name = "DIR", default_value = DEFAULT_DIR)]

@@ -22,7 +22,7 @@ use crate::servers::{self, ServersArgs};
 use crate::term::{self, Style};
 use crate::{exit, output};
 
-/// Diagnose problems on this host and in the cluster, and suggest fixes
+/// Diagnose this host and the cluster, and suggest fixes
 ///
 /// First checks whether a node with the same flags can run on this host: ports, data directory,
 /// disk and limits. Then queries every node, and compares connectivity, clocks, versions, settings

@@ -53,10 +53,10 @@ const WIDTH: usize = 80;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster failover-drill --iterations 5
-  stegcluster failover-drill --local 5 --faults all --rounds 2 --report drill.html
-  stegcluster failover-drill --faults crash,freeze --slo 'client_gap_ms.p99<250,failed<0.1%'
-  stegcluster failover-drill --load 0 --iterations 100 --slo 'first_commit_ms<=60'
-  stegcluster failover-drill --servers 10.0.0.1:8081,10.0.0.2:8081,10.0.0.3:8081 \\
+  stegcluster failover-drill --local 5 --faults all --report drill.html
+  stegcluster failover-drill --slo 'client_gap_ms.p99<250,failed<0.1%'
+  stegcluster failover-drill --load 0 --iterations 100 --faults crash,freeze
+  stegcluster failover-drill --servers 10.0.0.1:8081 \\
       --restart-cmd 'ssh $STEGCLUSTER_HOST systemctl start stegcluster'")]
 pub struct FailoverDrillArgs {
     #[command(flatten)]

@@ -29,7 +29,7 @@ const NO_QUORUM_TIMEOUT_MS: u64 = 3000;
 #[command(after_help = "Examples:
   stegcluster kill-leader
   stegcluster kill-leader --signal stop --wait
-  stegcluster kill-leader --servers 10.0.0.1:8081,10.0.0.2:8081,10.0.0.3:8081 --timeout-ms 5000")]
+  stegcluster kill-leader --servers 10.0.0.1:8081 --timeout-ms 5000")]
 pub struct KillLeaderArgs {
     #[command(flatten)]
     servers: ServersArgs,

@@ -19,7 +19,7 @@ use crate::files::EscapedPath as _;
 use crate::servers::{AuthArgs, ServersArgs};
 use crate::{exit, output, process, term};
 
-/// Create a new cluster from one surviving node after permanent quorum loss
+/// Make a new cluster from one node, if the quorum is lost
 ///
 /// Use this only if more than half of the voters are lost, including their disks. If nodes are
 /// merely stopped, start them. Stop the surviving node first. Without --majority-is-lost, this
@@ -31,7 +31,7 @@ use crate::{exit, output, process, term};
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster recover --data-dir data/n1 --dry-run
-  stegcluster recover --data-dir data/n1 --majority-is-lost --ca ca.pem --token-file token
+  stegcluster recover --data-dir data/n1 --majority-is-lost
   stegcluster recover --data-dir data/n1 --accept-corruption")]
 pub struct RecoverArgs {
     /// The surviving node's data directory; if several survive, choose the one with the newest log

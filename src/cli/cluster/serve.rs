@@ -92,7 +92,7 @@ fn set_flags(layer: &mut Layer, flags: &[Flag<'_>]) -> Result<(), ConfigError> {
   stegcluster serve --local 3
   stegcluster serve --init
   stegcluster serve --id n1 --peers n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3
-  stegcluster serve --id n2 --config cluster.yaml --data-dir /var/lib/stegcluster/n2
+  stegcluster serve --id n2 --config cluster.yaml --data-dir data/n2
   stegcluster serve --config cluster.yaml --print-config")]
 pub struct ServeArgs {
     #[command(flatten)]

@@ -16,7 +16,7 @@ use crate::{exit, output, term};
 /// The width of the output without `--wide`, in columns.
 const WIDTH: usize = 80;
 
-/// Show the leader, each node's state, and how many failures the cluster tolerates
+/// Show the leader, each node's state, and the fault tolerance
 ///
 /// Discovers the members and queries each, waiting at most --timeout-ms. A node's row is
 /// self-reported if the node responds. Disagreements between nodes are listed below the table. The

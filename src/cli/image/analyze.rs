@@ -22,7 +22,7 @@ use crate::{exit, files, output};
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster analyze holiday.png
-  stegcluster analyze --json *.png | jq '.[] | select(.estimates.verdict == \"found\").file'")]
+  stegcluster analyze --json *.png | jq '.[].estimates.verdict'")]
 pub struct AnalyzeArgs {
     /// The images: PNG, JPEG, WebP or BMP
     #[arg(value_name = "FILE", required = true)]

@@ -24,19 +24,19 @@ use crate::{exit, output, process};
 const SEND_AS_FILE: &str =
     "Send the image as a file. A messenger recompresses photos, which destroys the secret.";
 
-/// Embed a file in a cover image (steganography), and record it in the ledger
+/// Hide a file in a cover image (steganography)
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster embed letter.pdf --out holiday.png
   stegcluster embed letter.pdf --cover photo.jpg -p --out holiday.jpg
-  stegcluster embed letter.pdf --cover photo.jpg --passphrase-file key.txt --out holiday.jpg
-  stegcluster embed letter.pdf --cover phone.heic --passphrase-file key.txt --out holiday.jpg
+  stegcluster embed letter.pdf --passphrase-file key.txt --out holiday.png
+  stegcluster embed letter.pdf --cover phone.heic --out holiday.jpg
   stegcluster embed note.txt --cover photo.jpg --robust -p --out holiday.jpg
   stegcluster embed letter.pdf --method lsb --bits 2 --out holiday.png
   stegcluster embed letter.pdf --cover photo.jpg --report --out holiday.jpg
   stegcluster embed --offline 'letters/*.pdf' --out images/
   stegcluster embed letters/ --cover photo.jpg --out holiday.jpg
-  echo 'meet at noon' | stegcluster embed - --cover photo.jpg --out - > holiday.jpg")]
+  echo 'meet at noon' | stegcluster embed - --out - > holiday.png")]
 pub struct EmbedArgs {
     #[command(flatten)]
     servers: ServersArgs,

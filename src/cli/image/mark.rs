@@ -32,7 +32,7 @@ use crate::files::{self, EscapedPath as _, is_stdio, read};
 use crate::servers::ServersArgs;
 use crate::{exit, output};
 
-/// Watermark a copy of an image for each recipient, so that leaks can be traced
+/// Watermark a copy of an image for each recipient
 ///
 /// Each copy gets an invisible watermark, and a ledger record that names the recipient. If a copy
 /// leaks, `stegcluster trace` finds the record, even after scaling, cropping or a screenshot.

@@ -24,7 +24,7 @@ use crate::files::EscapedPath as _;
 use crate::servers::{ServersArgs, confirm_format, connect, require_quorum};
 use crate::{exit, interrupt, output};
 
-/// Add a stopped node's journal and watermark key to a running cluster
+/// Add a stopped node's journal and key to a running cluster
 ///
 /// Records that a node acknowledged in solo mode are only in its data directory, and those at the
 /// end of its Raft log may be. Run this command before you give that directory up. It works for a

@@ -21,7 +21,7 @@ use crate::files::EscapedPath as _;
 use crate::servers::ServersArgs;
 use crate::{exit, files, output};
 
-/// List, show or export the records in the ledger, or erase a name
+/// List, show or export the ledger's records, or erase a name
 #[derive(Debug, clap::Args)]
 #[command(
     mut_args(|arg| arg.global(true)),

@@ -39,7 +39,7 @@ const ROUND_ROBIN_MAX: usize = 64;
 /// File descriptors reserved for other uses, such as the logs and pipes of local nodes.
 const RESERVED_FDS: u64 = 128;
 
-/// Load-test the cluster, and report latency, errors and the longest gap
+/// Load-test the cluster, and report latency and errors
 ///
 /// The default is a closed loop: each client waits for a response before it sends the next request,
 /// and latency is measured from the send time. --rate selects an open loop: requests are scheduled
@@ -54,7 +54,7 @@ const RESERVED_FDS: u64 = 128;
 #[command(after_help = "Examples:
   stegcluster bench --local 3 --clients 20 --reqs 200
   stegcluster bench --rate 500 --duration 60s --warm-up 5s --report run.html
-  stegcluster bench --mode embed=70,extract=30 --cover photos/ --secret letters/ --verify")]
+  stegcluster bench --mode embed=70,extract=30 --cover photos/ --verify")]
 #[command(mut_arg("servers", |arg| arg.visible_alias("server-list")))]
 pub struct BenchArgs {
     #[command(flatten)]

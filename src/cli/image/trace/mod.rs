@@ -20,7 +20,7 @@ use crate::{exit, output};
 
 const ORIGINAL_HINT: &str = "\n  to add an original, pass --original FILE";
 
-/// Trace a watermarked image to its recipient, even from a crop or a screenshot
+/// Trace a leaked image, or a crop of it, to its recipient
 ///
 /// Locates marked images in the file, and scores all their copies. Names every recipient whose
 /// copy is proved to be in the file. Anything less is labelled as a lead, and is not proof.

@@ -1,5 +1,7 @@
-//! The exit codes of every subcommand. The man pages print [`codes`].
+//! The exit codes. All commands but `serve` and `healthcheck` share one table, from [`OK`] to
+//! [`NO_QUORUM`]. The man pages print [`codes`].
 
+use stegcluster_api::problem::Code as ProblemCode;
 use stegcluster_cluster::replica::NodeError;
 use stegcluster_host::config::raw::ConfigError;
 use stegcluster_ops::client::{ClientError, RetryError};
@@ -11,26 +13,22 @@ pub type Code = u8;
 /// An exit code and its description for the man page.
 pub type CodeDoc = (Code, &'static str);
 
-/// Invalid flags or configuration. Clap uses the same code.
-pub const USAGE: Code = 2;
 /// Success.
 pub const OK: Code = 0;
 /// The command failed, or succeeded only in part.
 pub const FAILED: Code = 1;
-/// `bench` and `failover-drill`: the measurement itself could not run.
-pub const COULD_NOT_RUN: Code = 3;
-/// No server responded.
+/// Invalid flags or configuration. Clap uses the same code.
+pub const USAGE: Code = 2;
+/// The command did its work, and the answer is negative: the cluster is degraded, nobody is named, an
+/// image has a payload, or a target was missed.
+pub const NEGATIVE: Code = 3;
+/// No node responded.
 pub const UNREACHABLE: Code = 4;
+/// Nodes respond, but they have no quorum, or contradict each other.
+pub const NO_QUORUM: Code = 5;
 
 /// Ctrl-C or another signal ended the command. A shell uses the same code for SIGINT.
 pub const INTERRUPTED: Code = 130;
-
-/// `status`: a node is down, but the cluster is available.
-pub const DEGRADED: Code = 1;
-/// `status`: nodes respond, but there is no quorum. Shares its value with [`USAGE`].
-pub const NO_QUORUM: Code = 2;
-/// `status`: two leaders of one term, or nodes of different clusters.
-pub const CONFLICT: Code = 3;
 
 /// `serve`: a disk write exceeded `fsync_exit_ms`.
 pub const DISK_STUCK: Code = 5;
@@ -46,19 +44,11 @@ pub const REMOVED: Code = 7;
 /// keeps recurring. A restart would not help.
 pub const CORRUPT: Code = 8;
 
-/// `failover-drill`: an acknowledged record was lost, duplicated or modified, a linearizable read
-/// was stale, or a term had two leaders.
-pub const SAFETY_VIOLATED: Code = 1;
-/// `failover-drill`: nothing was lost, but an SLO was missed or the cluster did not recover.
-pub const TARGET_MISSED: Code = 2;
-
-/// `doctor`: some checks produced warnings.
-pub const WARNINGS: Code = 1;
-/// `doctor`: some checks failed.
-pub const PROBLEMS: Code = 3;
-
-/// `analyze`: every image was read, and at least one contains a payload.
-pub const PAYLOAD_FOUND: Code = 3;
+/// Returns the code for two results. Any failure outweighs a negative answer, because that answer is then
+/// incomplete.
+pub fn worst(first: Code, second: Code) -> Code {
+    std::cmp::max_by_key(first, second, |&code| (!matches!(code, OK | NEGATIVE), code))
+}
 
 /// Returns the code that reports a child's death by `signal`, as a shell does: 137 for SIGKILL.
 pub fn from_signal(signal: i32) -> Code {
@@ -68,7 +58,15 @@ pub fn from_signal(signal: i32) -> Code {
 /// Maps a command's error to its exit code.
 pub fn from_error(error: &anyhow::Error) -> Code {
     if let Some(error) = client_error(error) {
-        return if error.is_unreachable() { UNREACHABLE } else { FAILED };
+        return match error {
+            ClientError::NoQuorum { .. }
+            | ClientError::Rejected { code: Some(ProblemCode::NoQuorum), .. } => NO_QUORUM,
+            _ if error.is_unreachable() => UNREACHABLE,
+            _ => FAILED,
+        };
+    }
+    if let Some(DiscoveryError::DifferentClusters { .. }) = error.downcast_ref() {
+        return NO_QUORUM;
     }
     match error.downcast_ref::<NodeError>() {
         Some(error) if error.is_usage() => USAGE,
@@ -98,7 +96,8 @@ fn client_error(error: &anyhow::Error) -> Option<&ClientError> {
 }
 
 const USAGE_ERROR: CodeDoc = (USAGE, "usage error");
-const NO_SERVER: CodeDoc = (UNREACHABLE, "no server could be reached");
+const NO_SERVER: CodeDoc = (UNREACHABLE, "no node responds");
+const OUTAGE: CodeDoc = (NO_QUORUM, "the nodes have no quorum, or belong to different clusters");
 
 /// Returns the exit codes of a subcommand, in ascending order.
 pub fn codes(command: &str) -> Vec<CodeDoc> {
@@ -119,44 +118,57 @@ fn own_codes(command: &str) -> &'static [CodeDoc] {
         ],
         "status" => &[
             (OK, "healthy"),
-            (DEGRADED, "degraded: a node is down, the cluster serves"),
-            (NO_QUORUM, "no quorum (or usage error)"),
-            (CONFLICT, "conflict: two leaders of one term, or different clusters"),
+            (FAILED, "the configuration or the terminal failed"),
+            USAGE_ERROR,
+            (NEGATIVE, "degraded: a node is down, but the cluster serves"),
             NO_SERVER,
+            (NO_QUORUM, "no quorum, two leaders of one term, or different clusters"),
         ],
         "healthcheck" => &[(OK, "the node serves requests"), (FAILED, "it does not"), USAGE_ERROR],
         "doctor" => &[
             (OK, "nothing to do"),
-            (WARNINGS, "something needs attention"),
+            (FAILED, "the checks could not run"),
             USAGE_ERROR,
-            (PROBLEMS, "something does not work"),
+            (NEGATIVE, "something needs attention, or does not work"),
             NO_SERVER,
+            (NO_QUORUM, "the nodes have no quorum, or contradict each other"),
         ],
         "kill-leader" => &[
             (OK, "a new leader took over"),
             (FAILED, "no new leader in time, none to kill, or the quorum would be lost"),
             USAGE_ERROR,
             NO_SERVER,
+            OUTAGE,
         ],
         "transfer-leader" => &[
             (OK, "leadership was transferred, or the node given with --to leads already"),
             (FAILED, "leadership was not transferred, or not to the node given with --to"),
             USAGE_ERROR,
             NO_SERVER,
+            OUTAGE,
         ],
         "bench" => &[
             (OK, "every request succeeded"),
-            (FAILED, "some requests failed"),
+            (FAILED, "could not run, or could not write its report"),
             USAGE_ERROR,
-            (COULD_NOT_RUN, "could not run, or could not write a report"),
+            (NEGATIVE, "some requests failed"),
+            NO_SERVER,
+            OUTAGE,
         ],
         "failover-drill" => &[
             (OK, "nothing lost, nothing duplicated"),
-            (SAFETY_VIOLATED, "a lost, duplicated, changed or stale record, or split brain"),
-            (TARGET_MISSED, "a target was missed, or the cluster did not recover (or usage error)"),
-            (COULD_NOT_RUN, "the drill itself failed, or its report could not be written"),
+            (
+                FAILED,
+                "a lost, duplicated, changed or stale record, or split brain; or the drill could not run",
+            ),
+            USAGE_ERROR,
+            (NEGATIVE, "nothing was lost, but a target was missed, or the cluster did not recover"),
+            NO_SERVER,
+            OUTAGE,
         ],
-        "members" => &[(OK, "done"), (FAILED, "rejected or timed out"), USAGE_ERROR, NO_SERVER],
+        "members" => {
+            &[(OK, "done"), (FAILED, "rejected or timed out"), USAGE_ERROR, NO_SERVER, OUTAGE]
+        }
         "recover" => &[
             (OK, "recovered; with --dry-run: a recovery is possible"),
             (FAILED, "nothing was changed, or the disk failed"),
@@ -167,12 +179,15 @@ fn own_codes(command: &str) -> &'static [CodeDoc] {
             (FAILED, "an image could not be read, marked or written, or there was none"),
             USAGE_ERROR,
             NO_SERVER,
+            OUTAGE,
         ],
         "trace" => &[
             (OK, "every image is proved to come from a record"),
-            (FAILED, "an image has only a lead or no match, or a file could not be used"),
+            (FAILED, "a file could not be used"),
             USAGE_ERROR,
+            (NEGATIVE, "an image has only a lead, or no match"),
             NO_SERVER,
+            OUTAGE,
         ],
         "verify" => &[
             (OK, "every backup is unchanged"),
@@ -184,12 +199,14 @@ fn own_codes(command: &str) -> &'static [CodeDoc] {
             (FAILED, "the backup is corrupt, or the ledger has other contents for a record"),
             USAGE_ERROR,
             NO_SERVER,
+            OUTAGE,
         ],
         "drain" => &[
             (OK, "the cluster needs nothing more from the directory"),
             (FAILED, "keep the directory: the cluster may lack some of its records or keys"),
             USAGE_ERROR,
             NO_SERVER,
+            OUTAGE,
         ],
         "certs" => &[
             (OK, "done"),
@@ -200,9 +217,9 @@ fn own_codes(command: &str) -> &'static [CodeDoc] {
             (OK, "no payload was found in any image"),
             (FAILED, "an image could not be read; the others were analyzed"),
             USAGE_ERROR,
-            (PAYLOAD_FOUND, "a payload was found in an image"),
+            (NEGATIVE, "a payload was found in an image"),
         ],
-        _ => &[(OK, "done"), (FAILED, "rejected or failed"), USAGE_ERROR, NO_SERVER],
+        _ => &[(OK, "done"), (FAILED, "rejected or failed"), USAGE_ERROR, NO_SERVER, OUTAGE],
     }
 }
 
@@ -219,6 +236,21 @@ mod tests {
             let codes = codes(command.get_name());
             assert!(codes.is_sorted_by(|a, b| a.0 < b.0), "{}", command.get_name());
             assert_eq!(codes[0].0, OK, "{}", command.get_name());
+        }
+    }
+
+    #[test]
+    fn failure_outweighs_a_negative_answer() {
+        assert_eq!([worst(OK, NEGATIVE), worst(NEGATIVE, FAILED)], [NEGATIVE, FAILED]);
+        assert_eq!(worst(UNREACHABLE, FAILED), UNREACHABLE);
+    }
+
+    #[test]
+    fn code_2_is_a_usage_error_in_every_command() {
+        let root = public_command();
+        for name in root.get_subcommands().map(clap::Command::get_name).filter(|it| *it != "serve")
+        {
+            assert!(codes(name).contains(&USAGE_ERROR), "{name}");
         }
     }
 

@@ -155,7 +155,7 @@ impl Command {
         let is_drill = matches!(self, Self::FailoverDrill(_));
         Ok(match self.dispatch() {
             // A lost record matters more than the interruption.
-            Ok(exit::SAFETY_VIOLATED) if is_drill => exit::SAFETY_VIOLATED,
+            Ok(exit::FAILED) if is_drill => exit::FAILED,
             Ok(code) if interrupt::is_raised() && code != exit::INTERRUPTED => interrupt::report(),
             result => result?,
         })
@@ -171,7 +171,7 @@ impl Command {
             Self::Members(args) => members::run(args),
             Self::Recover(args) => recover::run(&args),
             Self::TransferLeader(args) => transfer_leader::run(args),
-            Self::Bench(args) => bench::run(args),
+            Self::Bench(args) => bench::run(&args),
             Self::FailoverDrill(args) => failover_drill::run(args),
             Self::Embed(args) => embed::run(args),
             Self::Extract(args) => extract::run(args),

@@ -139,7 +139,7 @@ fn members_are_added_and_removed_safely() {
     cluster.kill(down);
     let name = cluster.nodes[up].name.clone();
     let rejected = run(&cluster, &["members", "remove", &name]);
-    assert_eq!(rejected.status.code(), Some(1), "{}", output_text(&rejected));
+    assert_eq!(rejected.status.code(), Some(5), "{}", output_text(&rejected));
     cluster.start(down);
     cluster.wait_healthy();
 
@@ -175,7 +175,7 @@ fn bootstrap_waits_for_all_nodes_or_members_form() {
         });
         cluster.wait_for_log(index, missing);
     }
-    check(&run(&cluster, &["status"]), 2, &["NO QUORUM", "members form --without n3"]);
+    check(&run(&cluster, &["status"]), 5, &["NO QUORUM", "members form --without n3"]);
     let form = |cluster: &Cluster, missing: &str| {
         run(cluster, &["members", "form", &format!("--without={missing}")])
     };
@@ -267,7 +267,7 @@ fn doctor_and_status_report_problems_and_fixes() {
     };
     let report = doctor(&cluster, 0);
     let text = output_text(&report);
-    assert!(matches!(report.status.code(), Some(0 | 1)), "{text}");
+    assert!(matches!(report.status.code(), Some(0 | 3)) && !text.contains("FIX"), "{text}");
     let sandbox = "decoder sandbox of n2: ";
     for part in ["listens here (process", "clocks: within", "settings: consistent", sandbox] {
         assert!(text.contains(part), "no {part:?} in:\n{text}");
@@ -282,7 +282,7 @@ fn doctor_and_status_report_problems_and_fixes() {
     });
     let name = cluster.nodes[dead].name.clone();
     let down = format!("{name} is down: ");
-    check(&run(&cluster, &["status"]), 1, &["DEGRADED", "can lose 0 more", &down]);
+    check(&run(&cluster, &["status"]), 3, &["DEGRADED", "can lose 0 more", &down]);
     let unreached = format!("Raft port of {name}");
     check(&doctor(&cluster, leader), 3, &[&unreached, "not reached by", "start that node"]);
     // Run `doctor` as the stopped node: its ports are free and its directory is unlocked.
@@ -293,8 +293,8 @@ fn doctor_and_status_report_problems_and_fixes() {
         let status = cluster.nodes[survivor].client.status()?;
         (!status.quorum).then_some(())
     });
-    check(&run(&cluster, &["status"]), 2, &["NO QUORUM"]);
-    check(&doctor(&cluster, survivor), 3, &["no quorum: 1 of 3 voters respond, 2 are needed"]);
+    check(&run(&cluster, &["status"]), 5, &["NO QUORUM"]);
+    check(&doctor(&cluster, survivor), 5, &["no quorum: 1 of 3 voters respond, 2 are needed"]);
     cluster.kill(survivor);
     check(&run(&cluster, &["status"]), 4, &["UNREACHABLE", "connection refused"]);
     check(&doctor(&cluster, survivor), 4, &["no node responds", "nothing is listening"]);

@@ -97,16 +97,16 @@ fn a_mix_is_verified_and_its_files_agree_with_the_report() {
 #[test]
 fn invalid_bench_fails_early_with_a_reason() {
     let table = [
-        ("--report /nonexistent/run.html", "cannot write /nonexistent/run.html"),
-        ("--secret /nonexistent/letter", "cannot read /nonexistent/letter"),
-        ("--clients 2", "http://127.0.0.1:1: connection refused"),
+        ("--report /nonexistent/run.html", 1, "cannot write /nonexistent/run.html"),
+        ("--secret /nonexistent/letter", 1, "cannot read /nonexistent/letter"),
+        ("--clients 2", 4, "http://127.0.0.1:1: connection refused"),
     ];
-    for (args, expected) in table {
+    for (args, code, expected) in table {
         let args = format!("bench --servers 127.0.0.1:1 {args}");
         let args: Vec<String> = args.split_whitespace().map(str::to_owned).collect();
         let output = command(&args).output().unwrap();
         let stderr = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(3), "{stderr}");
+        assert_eq!(output.status.code(), Some(code), "{stderr}");
         assert!(stderr.contains(expected) && stderr.lines().count() == 1, "{stderr}");
     }
 }

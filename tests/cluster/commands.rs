@@ -194,14 +194,14 @@ fn deployment_guide_passes_its_four_tests() {
         // Test 2: the nodes form a cluster. Two of them wait for the third.
         hosts.start(1, &serve(1));
         let waiting = ["not formed yet, waiting for n3", "8081 Leader solo", "8082 Candidate solo"];
-        assert_80_cols(&hosts.wait(1, "stegcluster status", 2, &waiting));
+        assert_80_cols(&hosts.wait(1, "stegcluster status", 5, &waiting));
         hosts.start(2, &serve(2));
         for host in 0..3 {
             assert_80_cols(&hosts.wait(host, "stegcluster status", 0, &["healthy", "can lose 1"]));
             assert_eq!(leaders(&hosts.wait_healthy(host)).len(), 1);
             hosts.check(
                 host,
-                "cd / && stegcluster doctor; test $? -le 1",
+                "cd / && stegcluster doctor || test $? = 3",
                 0,
                 &["runs on this host"],
             );
@@ -234,8 +234,8 @@ fn deployment_guide_passes_its_four_tests() {
         );
 
         // Discovery still works on the dead node's host. Breaking the quorum needs `--force`.
-        assert_80_cols(&hosts.check(old, "cd / && stegcluster status", 1, &["DEGRADED", "DOWN"]));
-        hosts.check(old, "stegcluster failover-drill", 3, &["target: cluster", "--force"]);
+        assert_80_cols(&hosts.check(old, "cd / && stegcluster status", 3, &["DEGRADED", "DOWN"]));
+        hosts.check(old, "stegcluster failover-drill", 1, &["target: cluster", "--force"]);
         hosts.check(follower, "stegcluster kill-leader", 1, &["lose its quorum", "--force"]);
         hosts.start(old, &serve(old));
 
@@ -266,7 +266,7 @@ fn only_root_and_the_nodes_user_may_administer_and_drills_leave_all_nodes_runnin
         hosts.start(2, &format!("{AS_NOBODY} stegcluster serve --data-dir other"));
         hosts.wait(2, "curl -sf localhost:8081/readyz", 0, &[]);
         hosts.wait(2, &format!("{AS_NOBODY} stegcluster status"), 0, &["can lose 1"]);
-        hosts.check(2, "stegcluster kill-leader", 1, &["different clusters", "--servers"]);
+        hosts.check(2, "stegcluster kill-leader", 5, &["different clusters", "--servers"]);
         hosts.check(2, "stegcluster kill-leader --servers localhost:8081", 1, &["--force"]);
         // This is how nginx forwards a request by default.
         hosts.check(2, "curl -s --http1.0 -d {} localhost:8081/admin/restore", 0, &["forbidden"]);
@@ -291,7 +291,7 @@ fn only_root_and_the_nodes_user_may_administer_and_drills_leave_all_nodes_runnin
 
         let term = hosts.wait_healthy(0).term;
         let on_terminal = "echo n | script -qec 'stegcluster failover-drill' /dev/null";
-        hosts.check(0, on_terminal, 3, &["[y/N]", "cancelled"]);
+        hosts.check(0, on_terminal, 1, &["[y/N]", "cancelled"]);
         assert_eq!(hosts.wait_healthy(0).term, term);
         let drill = "stegcluster failover-drill --load 1 --faults term,freeze,isolate --rounds 1";
         hosts.check(0, drill, 0, &["PASS"]);
@@ -321,16 +321,17 @@ fn commands_report_lost_quorum_within_15_s_despite_unreachable_hosts() {
         (1..3).for_each(|step| hosts.lan.set_link((last + step) % 3, "down"));
         let (hosts, started) = (&*hosts, clock::now());
         std::thread::scope(|scope| {
-            for (command, code) in [
-                ("embed x --out b.png", 1),
-                ("mark a.png --for a --for b --for c", 1),
-                ("trace a.png", 1),
-                ("backup --out backup", 1),
-                ("members remove n2", 1),
-                ("transfer-leader", 1),
-                ("kill-leader", 1),
-                ("failover-drill", 3),
-                ("bench --clients 20 --reqs 200", 1),
+            let code = 5;
+            for command in [
+                "embed x --out b.png",
+                "mark a.png --for a --for b --for c",
+                "trace a.png",
+                "backup --out backup",
+                "members remove n2",
+                "transfer-leader",
+                "kill-leader",
+                "failover-drill",
+                "bench --clients 20 --reqs 200",
             ] {
                 let parts = ["no quorum: 1 of 3 voters respond", "Start or reconnect n"];
                 scope.spawn(move || {
@@ -349,14 +350,14 @@ fn drill_starts_temporary_nodes_only_if_no_cluster_is_configured_or_running() {
         hosts.check(0, drill, 0, &["target: 3 temporary nodes", "PASS"]);
         let configured =
             format!("echo 'nodes: {{n1: \"127.0.0.1:1\"}}' > c; STEGCLUSTER_CONFIG=c {drill}");
-        hosts.check(0, &configured, 3, &["cannot reach the cluster"]);
+        hosts.check(0, &configured, 4, &["cannot reach the cluster"]);
 
         // A member has run on this host, and now no node responds.
         let member = hosts.start(1, &serve(1));
-        hosts.wait(1, "stegcluster status", 2, &["waiting for"]);
+        hosts.wait(1, "stegcluster status", 5, &["waiting for"]);
         hosts.processes[member].kill().unwrap();
         hosts.processes[member].wait().unwrap();
-        hosts.check(1, drill, 3, &["cannot reach the cluster"]);
+        hosts.check(1, drill, 4, &["cannot reach the cluster"]);
 
         // Five nodes tolerate the loss of the leader while another node is down.
         let peers = [1, 2, 3, 4, 5].map(|n| format!("n{n}=127.0.0.1:900{n}")).join(",");
@@ -367,7 +368,7 @@ fn drill_starts_temporary_nodes_only_if_no_cluster_is_configured_or_running() {
         hosts.check(0, "stegcluster kill-leader", 0, &["writes resume"]);
         hosts.check(0, drill, 0, &["target: cluster", "PASS", "on 4 nodes"]);
         hosts.check(0, "stegcluster kill-leader", 0, &["writes resume"]);
-        hosts.check(0, drill, 3, &["--force"]);
+        hosts.check(0, drill, 1, &["--force"]);
         hosts.check(0, &format!("{drill} --force"), 0, &["PASS", "on 3 nodes"]);
         hosts.check(0, "stegcluster kill-leader --force", 1, &["there is no quorum without"]);
     });
@@ -400,7 +401,7 @@ fn bench_fails_without_a_quorum() {
         hosts.wait(0, "echo x > x && stegcluster embed x --out a.png", 0, &[]);
         for mode in ["commit", "embed"] {
             let bench = format!("stegcluster bench --mode {mode} --clients 2 --reqs 2");
-            hosts.check(0, &bench, 1, &["ok 0, failed 4", "no quorum"]);
+            hosts.check(0, &bench, 3, &["ok 0, failed 4", "no quorum"]);
         }
     });
 }
@@ -490,7 +491,7 @@ fn status_and_doctor_name_new_addresses_and_their_advice_works() {
         hosts.set_address(1, &spare);
         let moved = format!("n2 has moved from {second} to {spare}");
         for host in [1, 0] {
-            hosts.wait(host, "stegcluster status", 1, &[&moved]);
+            hosts.wait(host, "stegcluster status", 3, &[&moved]);
             let report = hosts.wait(host, "stegcluster doctor", 3, &[&moved, "1 to fix"]);
             assert!(!report.contains("start that node"), "{report}");
         }

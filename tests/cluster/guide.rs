@@ -180,8 +180,8 @@ pub fn run(
 ) -> String {
     let line = block.line;
     let mut printed = String::new();
-    // Exit codes 1 to 3 report on the cluster.
-    let lenient = "set +e; trap '[ $? -le 3 ] || exit' ERR\n";
+    // Exit codes 3 and 5 report on the cluster.
+    let lenient = "set +e; trap '[[ $? = [35] ]] || exit' ERR\n";
     let script = format!("{}{}", if block.is("diagnoses") { lenient } else { "" }, block.text);
     if block.is("joins") {
         machines.join();

@@ -93,11 +93,11 @@ run() {
       rm letter.pdf ;;
     *' extract '*) rm -r letter.pdf letters ;;
     # The verdict and the objectives depend on the images and the machine.
-    *' analyze '* | *--slo*) bash -c "$example" || [[ $? = [23] ]]; return ;;
+    *' analyze '* | *--slo*) bash -c "$example" || [ $? = 3 ]; return ;;
     # A debug build in a temporary directory gets warnings.
     # This checks a machine before its node starts, and so finds that node missing.
     *' doctor --id'*) start_members n1 n3; bash -c "$example" | grep 'this machine, as n2'; return ;;
-    *' doctor'*) bash -c "$example" || [ $? = 1 ]; return ;;
+    *' doctor'*) bash -c "$example" || [ $? = 3 ]; return ;;
   esac
   bash -o pipefail -ec "$example"
 }

@@ -79,7 +79,7 @@ fn reads_without_a_quorum_name_the_stale_flag_and_work_with_it() {
         for (args, answer) in commands {
             scope.spawn(move || {
                 let started = stegcluster_host::clock::now();
-                let text = expect_output(cluster, args, 1, "--stale");
+                let text = expect_output(cluster, args, 5, "--stale");
                 assert!(started.elapsed() < Duration::from_secs(15), "{args:?}");
                 assert!(!text.contains("consistency="), "{text}");
                 expect_output(cluster, &[args, &["--stale"]].concat(), 0, answer);
@@ -102,9 +102,9 @@ fn trace_fails_on_an_empty_ledger_and_on_a_watermark_without_a_record() {
         std::fs::copy(old.nodes[0].data_dir.join("cluster.secret"), &secret).unwrap();
     }
     let new = Cluster::formed(1, &[]);
-    expect_output(&new, &["trace", &copy], 1, "the ledger is empty");
+    expect_output(&new, &["trace", &copy], 3, "the ledger is empty");
     expect_output(&new, &["restore", &backup, "--secret-file", &secret], 0, "");
-    expect_output(&new, &["trace", &copy], 1, "lead, not proof");
+    expect_output(&new, &["trace", &copy], 3, "lead, not proof");
 }
 
 #[test]

@@ -80,6 +80,27 @@ fn mistyped_command_gets_no_hidden_suggestion() {
 const NO_SERVER: &str = "--servers=127.0.0.1:1";
 
 #[test]
+fn every_command_exits_with_4_if_no_node_responds() {
+    for command in [
+        "status",
+        "doctor",
+        "kill-leader",
+        "transfer-leader",
+        "bench",
+        "failover-drill",
+        "members list",
+        "records list",
+        "keys list",
+        "backup --out -",
+        "trace -",
+        "mark - --for anna",
+    ] {
+        let args: Vec<&str> = command.split(' ').chain([NO_SERVER]).collect();
+        assert_eq!(stegcluster(&args, &[]).status.code(), Some(4), "{command}");
+    }
+}
+
+#[test]
 fn common_errors_match_snapshot() {
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();

@@ -16,6 +16,7 @@ use stegcluster_ops::client::{Client, RetryPolicy, StopSignal};
 use stegcluster_ops::discovery::SeedServers;
 use stegcluster_ops::doctor::findings::{Finding, Findings, Severity};
 use stegcluster_ops::doctor::{address, cluster, host, probe};
+use stegcluster_ops::health::Health;
 
 use super::serve::{NodeArgs, environment};
 use crate::servers::{self, ServersArgs};
@@ -111,11 +112,11 @@ pub fn run(args: DoctorArgs) -> anyhow::Result<exit::Code> {
     } else {
         print(&report, &title, &format!("cluster at {}", client.servers()));
     }
-    Ok(match level {
+    Ok(match (discovered.health_report().health, level) {
         _ if all_failed => exit::UNREACHABLE,
-        Severity::Ok => exit::OK,
-        Severity::Warning => exit::WARNINGS,
-        Severity::Problem => exit::PROBLEMS,
+        (Health::NoQuorum | Health::Conflict, _) => exit::NO_QUORUM,
+        (_, Severity::Ok) => exit::OK,
+        (_, Severity::Warning | Severity::Problem) => exit::NEGATIVE,
     })
 }
 

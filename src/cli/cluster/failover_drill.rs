@@ -97,7 +97,7 @@ pub struct FailoverDrillArgs {
     /// STEGCLUSTER_NODE, STEGCLUSTER_HOST and STEGCLUSTER_PORT identify the node
     #[arg(long, value_name = "COMMAND", conflicts_with = "local")]
     restart_cmd: Option<String>,
-    /// Exit with 2 if an SLO is missed. Takes a comma-separated list of MEASURE[.p50|.p99|.max] <
+    /// Exit with 3 if an SLO is missed. Takes a comma-separated list of MEASURE[.p50|.p99|.max] <
     /// LIMIT, such as client_gap_ms.p99<250,failed<0.1%
     #[arg(long, value_name = "TARGETS", value_parser = Slo::parse_list)]
     slo: Option<std::vec::Vec<Slo>>,
@@ -114,12 +114,9 @@ pub struct FailoverDrillArgs {
 /// Runs the drill and reports the result.
 ///
 /// # Errors
-/// None: failures are printed and mapped to the exit code.
+/// The cluster cannot be drilled, or a fault cannot be injected.
 pub fn run(args: FailoverDrillArgs) -> anyhow::Result<exit::Code> {
-    let DrillSetup { mut target, interrupt, name_width } = match args.setup() {
-        Ok(setup) => setup,
-        Err(error) => return Ok(output::report(exit::COULD_NOT_RUN, "", &error)),
-    };
+    let DrillSetup { mut target, interrupt, name_width } = args.setup()?;
     let print = |text: &str| {
         if !args.json {
             output::print(text)
@@ -141,14 +138,14 @@ pub fn run(args: FailoverDrillArgs) -> anyhow::Result<exit::Code> {
         Ok(outcome) => outcome,
         Err(error) => {
             keep_nodes(&mut target);
-            return Ok(output::fail(exit::COULD_NOT_RUN, &error));
+            return Err(error.into());
         }
     };
     let report = &outcome.report;
     print(&render(report, args.verbose));
     let mut code = match report.verdict() {
-        Verdict::Unsafe => exit::SAFETY_VIOLATED,
-        Verdict::Unfinished | Verdict::TargetMissed => exit::TARGET_MISSED,
+        Verdict::Unsafe => exit::FAILED,
+        Verdict::Unfinished | Verdict::TargetMissed => exit::NEGATIVE,
         Verdict::Passed | Verdict::Interrupted => exit::OK,
     };
     if matches!(report.verdict(), Verdict::Unsafe | Verdict::Unfinished) {
@@ -161,9 +158,7 @@ pub fn run(args: FailoverDrillArgs) -> anyhow::Result<exit::Code> {
         }
     }
     if let Err(error) = args.write(report) {
-        output::error(&format!("{error:#}"));
-        // A safety violation takes precedence over the write error.
-        code = if report.is_safe() { exit::COULD_NOT_RUN } else { exit::SAFETY_VIOLATED };
+        code = output::fail(exit::FAILED, &format!("{error:#}"));
     }
     Ok(code)
 }

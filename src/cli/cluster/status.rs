@@ -90,9 +90,8 @@ impl StatusArgs {
 fn code(health: Health) -> exit::Code {
     match health {
         Health::Healthy => exit::OK,
-        Health::Degraded => exit::DEGRADED,
-        Health::NoQuorum => exit::NO_QUORUM,
-        Health::Conflict => exit::CONFLICT,
+        Health::Degraded => exit::NEGATIVE,
+        Health::NoQuorum | Health::Conflict => exit::NO_QUORUM,
         Health::Unreachable => exit::UNREACHABLE,
     }
 }

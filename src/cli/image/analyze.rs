@@ -56,8 +56,8 @@ pub fn run(args: &AnalyzeArgs) -> anyhow::Result<exit::Code> {
         match analyze(file) {
             Ok((analysis, is_lossy)) => {
                 let is_found = analysis.estimates.verdict == Verdict::Found;
-                if is_found && code == exit::OK {
-                    code = exit::PAYLOAD_FOUND;
+                if is_found {
+                    code = exit::worst(code, exit::NEGATIVE);
                 }
                 let caveat = (!is_lossy && !is_found).then_some(analysis::NEGATIVE_RESULT_CAVEAT);
                 results.push(FileAnalysis {

@@ -125,12 +125,8 @@ fn nonzero_duration(text: &str) -> Result<Duration, String> {
 /// Runs the benchmark and prints its report.
 ///
 /// # Errors
-/// None: failures are printed and mapped to the exit code.
-pub fn run(args: BenchArgs) -> anyhow::Result<exit::Code> {
-    Ok(load(&args).unwrap_or_else(|error| output::report(exit::COULD_NOT_RUN, "", &error)))
-}
-
-fn load(args: &BenchArgs) -> anyhow::Result<exit::Code> {
+/// An input cannot be read, no node responds, or the report cannot be written.
+pub fn run(args: &BenchArgs) -> anyhow::Result<exit::Code> {
     let interrupt = interrupt::take_over();
     args.report.prepare()?;
     let (report, totals) = measure(args, &interrupt)?;
@@ -138,7 +134,7 @@ fn load(args: &BenchArgs) -> anyhow::Result<exit::Code> {
     output::emit(args.json, &report, text::render)?;
     args.report.write(|| report::bench::html(&report, &totals.slices.rows()))?;
     let code =
-        if report.counts.failed > 0 || report.counts.ok == 0 { exit::FAILED } else { exit::OK };
+        if report.counts.failed > 0 || report.counts.ok == 0 { exit::NEGATIVE } else { exit::OK };
     Ok(code)
 }
 

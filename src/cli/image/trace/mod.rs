@@ -130,7 +130,7 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
     let traced = results.iter().filter(|&&is_traced| is_traced).count();
     let untraced = results.len() - traced;
     let code = batch.finish(&format!("{traced} traced, {untraced} not traced"), args.json);
-    Ok(code.max(if untraced > 0 { exit::FAILED } else { exit::OK }))
+    Ok(exit::worst(code, if untraced > 0 { exit::NEGATIVE } else { exit::OK }))
 }
 
 /// Fails if the report would overwrite an input, or without `force` any file.

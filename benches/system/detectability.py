@@ -286,7 +286,7 @@ def analyze(args, images):
                               stdout=subprocess.PIPE)
     if process.returncode not in (0, 3):
         sys.exit("stegcluster analyze failed")
-    return [line["estimates"] for line in json.loads(process.stdout)]
+    return [json.loads(line)["estimates"] for line in process.stdout.splitlines()]
 
 
 def agree_with_sealwatch(args, photos):

@@ -154,6 +154,21 @@ pub fn json(value: &impl Serialize) -> anyhow::Result<String> {
     Ok(serde_json::to_string_pretty(value)? + "\n")
 }
 
+/// Returns the line of JSON about one file of a batch. It has the field `file`, and those of `fields`.
+///
+/// # Errors
+/// The fields cannot be serialized to JSON.
+pub fn json_line(file: Option<&Path>, fields: &impl Serialize) -> anyhow::Result<String> {
+    #[derive(Serialize)]
+    struct Line<'a, Fields> {
+        file: Option<String>,
+        #[serde(flatten)]
+        fields: &'a Fields,
+    }
+    let file = file.map(|file| file.to_string_lossy().into_owned());
+    Ok(serde_json::to_string(&Line { file, fields })? + "\n")
+}
+
 /// Prints `value`: as JSON if `as_json` is set, otherwise as the text that `render` returns.
 ///
 /// # Errors

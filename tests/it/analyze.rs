@@ -124,8 +124,8 @@ fn json_has_every_estimate_of_every_channel() {
     let images = TestImages::new();
     let output = images.analyze(&["--json", "top.png", "grey.png"]);
     assert_eq!(output.status.code(), Some(3));
-    let json: Value = serde_json::from_str(&stdout(&output)).unwrap();
-    let [top, grey] = json.as_array().unwrap().as_slice() else { panic!("{json}") };
+    let lines: Vec<Value> = stdout(&output).lines().map(|line| line.parse().unwrap()).collect();
+    let [top, grey] = &lines[..] else { panic!("{lines:?}") };
     assert!(top["file"].as_str().unwrap().ends_with("top.png"));
     assert_eq!((&top["width"], &top["channels"]), (&512.into(), &3.into()));
     assert_eq!((&grey["bits_per_sample"], &grey["channels"]), (&8.into(), &1.into()));
@@ -158,5 +158,5 @@ fn a_jpeg_gets_no_verdict() {
     assert!(!table.contains("nothing") && !table.contains('%'), "{table}");
     let json: Value =
         serde_json::from_str(&stdout(&images.analyze(&["--json", "clean.jpg"]))).unwrap();
-    assert_eq!(json[0]["estimates"]["verdict"], "unknown");
+    assert_eq!(json["estimates"]["verdict"], "unknown");
 }

@@ -21,7 +21,7 @@ fn a_directory_comes_back_as_one_archive_that_is_not_executable() {
     assert_eq!(dir.ok("cd out; stat -c '%n %a' $(ls -A)"), "letters.tar 600\n");
     dir.ok("tar xf out/letters.tar -C out; diff -r letters out/letters; test -x out/letters/.hidden/run");
     let json = dir.ok("$EXTRACT a.png --out new/ --json");
-    assert!(json.contains(r#""file": "new/letters.tar""#), "{json}");
+    assert!(json.contains(r#""file":"new/letters.tar""#), "{json}");
 }
 
 /// `testdata/make.py` made the image. It holds an executable `bin/ls`.

@@ -53,3 +53,27 @@ fn several_results_say_once_how_to_send_them() {
     assert_eq!(stderr(&output).matches("Send the image as a file").count(), 1);
     assert!(!stderr(&dir.run("$EMBED missing --out a.png")).contains("as a file"));
 }
+
+#[test]
+fn each_file_of_a_batch_gets_one_line_of_json_even_if_it_fails() {
+    let dir = Workspace::new();
+    for (script, done, failed, code) in [
+        ("$EMBED note.txt absent --out stego/", "stego/note.txt.png", "absent", "unreadable"),
+        (
+            "$EXTRACT stego/note.txt.png cover.png --out new/",
+            "new/note.txt",
+            "cover.png",
+            "no_payload",
+        ),
+        ("$CAPACITY --cover cover.png note.txt", "cover.png", "note.txt", "failed"),
+    ] {
+        let output = dir.run(&format!("{script} --json"));
+        let text = String::from_utf8_lossy(&output.stdout);
+        let lines: Vec<serde_json::Value> =
+            text.lines().map(|line| line.parse().unwrap()).collect();
+        let fields: Vec<_> =
+            lines.iter().map(|line| (line["file"].as_str(), line["code"].as_str())).collect();
+        assert_eq!(fields, [(Some(done), None), (Some(failed), Some(code))], "{script}");
+        assert_eq!(output.status.code(), Some(1), "{script}");
+    }
+}

@@ -8,7 +8,7 @@ use stegcluster_imaging::decode::probe;
 use stegcluster_stego::analysis;
 use stegcluster_types::analysis::{Analysis, RateEstimates, Verdict};
 
-use crate::files::EscapedPath as _;
+use super::failure;
 use crate::{exit, files, output};
 
 /// Run steganalysis on images, and estimate their LSB payload
@@ -22,18 +22,19 @@ use crate::{exit, files, output};
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster analyze holiday.png
-  stegcluster analyze --json *.png | jq '.[].estimates.verdict'")]
+  stegcluster analyze --json *.png | jq .estimates.verdict")]
 pub struct AnalyzeArgs {
     /// The images: PNG, JPEG, WebP or BMP
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
-    /// Print JSON instead of a table, with the estimates of each colour channel
+    /// Print a line of JSON for each image, with the estimates of each colour channel
     #[arg(long)]
     json: bool,
 }
 
 #[derive(Serialize)]
 struct FileAnalysis {
+    #[serde(skip)]
     file: String,
     #[serde(flatten)]
     analysis: Analysis,
@@ -60,22 +61,18 @@ pub fn run(args: &AnalyzeArgs) -> anyhow::Result<exit::Code> {
                     code = exit::worst(code, exit::NEGATIVE);
                 }
                 let caveat = (!is_lossy && !is_found).then_some(analysis::NEGATIVE_RESULT_CAVEAT);
-                results.push(FileAnalysis {
-                    file: file.display().to_string(),
-                    analysis,
-                    is_lossy,
-                    caveat,
-                });
+                let result =
+                    FileAnalysis { file: file.display().to_string(), analysis, is_lossy, caveat };
+                if args.json {
+                    output::print(&output::json_line(Some(file), &result)?);
+                } else {
+                    results.push(result);
+                }
             }
-            Err(error) => {
-                output::error(&format!("{error:#}"));
-                code = exit::FAILED;
-            }
+            Err(error) => code = failure::report(file, &error, args.json),
         }
     }
-    if args.json {
-        output::print(&output::json(&results)?);
-    } else if !results.is_empty() {
+    if !results.is_empty() {
         output::print(&table(&results));
         if let Some(caveat) = results.iter().find_map(|result| result.caveat) {
             output::print(&format!("\n{caveat}\n"));
@@ -86,9 +83,8 @@ pub fn run(args: &AnalyzeArgs) -> anyhow::Result<exit::Code> {
 
 /// Returns the analysis, and whether the image is lossy.
 fn analyze(file: &Path) -> anyhow::Result<(Analysis, bool)> {
-    use anyhow::Context as _;
     let bytes = files::read(file)?;
-    let analysis = analysis::analyze(&bytes).with_context(|| file.escaped())?;
+    let analysis = analysis::analyze(&bytes)?;
     Ok((analysis, probe(&bytes)?.is_lossy))
 }
 

@@ -23,9 +23,7 @@ use stegcluster_stego::{
 use stegcluster_types::{CapacityResponse, Digest, EmbedSummary};
 
 use super::dispatch::Worker;
-use crate::files::ReadError;
 use crate::servers::ServersArgs;
-use crate::{exit, output};
 
 /// The flags of a command that records nothing. It works locally, unless they name a server.
 #[derive(Debug, Clone, clap::Args)]
@@ -271,13 +269,6 @@ pub fn is_no_payload(error: &anyhow::Error) -> bool {
     let rejection = error.downcast_ref().map(|error: &RetryError| &error.last);
     matches!(rejection, Some(ClientError::Rejected { code: Some(Code::NoPayload), .. }))
         || error.downcast_ref() == Some(&StegoError::NoPayload)
-}
-
-/// Prints the error for `file`, and returns its exit code.
-pub fn report_error(file: &str, error: &anyhow::Error) -> exit::Code {
-    // A `ReadError` already names the file.
-    let prefix = if error.is::<ReadError>() { String::new() } else { format!("{file}: ") };
-    output::report(exit::from_error(error), &prefix, error)
 }
 
 /// Decodes a base64 field of a response.

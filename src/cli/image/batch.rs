@@ -3,8 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
-use super::backend::report_error;
 use super::dispatch::{self, Worker};
+use super::failure;
 use crate::files::{EscapedPath as _, check_stdin, expand, is_image, list};
 use crate::{exit, output};
 
@@ -20,6 +20,8 @@ pub struct Batch {
     code: exit::Code,
     /// True if the user named more than one image file.
     has_summary: bool,
+    /// True for `--json`.
+    is_json: bool,
 }
 
 /// One input of a [`Batch`].
@@ -41,7 +43,7 @@ impl Batch {
     ///
     /// # Errors
     /// A pattern is invalid or matches nothing.
-    pub fn new(args: &[PathBuf], recursive: bool) -> anyhow::Result<Self> {
+    pub fn new(args: &[PathBuf], recursive: bool, is_json: bool) -> anyhow::Result<Self> {
         let paths = expand(args)?;
         check_stdin(&[("an image", &paths)])?;
         let mut batch = Self {
@@ -51,6 +53,7 @@ impl Batch {
             remaining: 0,
             code: exit::OK,
             has_summary: paths.len() > 1 || paths.iter().any(|path| path.is_dir()),
+            is_json,
         };
         for path in paths {
             if !path.is_dir() {
@@ -60,7 +63,7 @@ impl Batch {
             let before = (batch.images.len(), batch.failed);
             batch.add_directory(&path, &path, recursive);
             if before == (batch.images.len(), batch.failed) {
-                batch.fail(&path.escaped(), &anyhow::anyhow!("the directory has no images"));
+                batch.fail(&path, &anyhow::anyhow!("the directory has no images"));
             }
         }
         Ok(batch)
@@ -74,7 +77,7 @@ impl Batch {
     fn add_directory(&mut self, root: &Path, dir: &Path, recursive: bool) {
         let entries = match list(dir) {
             Ok(entries) => entries,
-            Err(error) => return self.fail(&dir.escaped(), &error),
+            Err(error) => return self.fail(dir, &error),
         };
         for path in entries {
             let reason = match (path.is_dir(), path.is_symlink()) {
@@ -115,7 +118,7 @@ impl Batch {
             match result {
                 Ok(Processed::Done(done)) => results.push(done),
                 Ok(Processed::Skipped { reason }) => self.skip(&image.path, reason),
-                Err(error) => self.fail(&image.path.escaped(), &error),
+                Err(error) => self.fail(&image.path, &error),
             }
             if let Some(bar) = progress {
                 bar.set_message(image.path.escaped());
@@ -132,21 +135,21 @@ impl Batch {
         output::warn(path, &format!("skipped, because {reason}"));
     }
 
-    fn fail(&mut self, subject: &str, error: &anyhow::Error) {
+    fn fail(&mut self, path: &Path, error: &anyhow::Error) {
         self.failed += 1;
-        self.code = self.code.max(report_error(subject, error));
+        self.code = self.code.max(failure::report(path, error, self.is_json));
     }
 
     /// Prints the summary, which begins with `results`, and returns the exit code for the errors.
-    /// With `json`, the summary goes to standard error, and only if that is a terminal.
-    pub fn finish(self, results: &str, json: bool) -> exit::Code {
+    /// With `--json`, the summary goes to standard error, and only if that is a terminal.
+    pub fn finish(self, results: &str) -> exit::Code {
         if self.has_summary {
             let counts =
                 [(self.failed, "failed"), (self.remaining, "not tried"), (self.skipped, "skipped")];
             let counts = counts.iter().filter(|(count, _)| *count > 0);
             let counts: String = counts.map(|(count, what)| format!(", {count} {what}")).collect();
             let summary = format!("{results}{counts}");
-            if json { output::progress(&summary) } else { output::print(&(summary + "\n")) }
+            if self.is_json { output::progress(&summary) } else { output::print(&(summary + "\n")) }
         }
         self.code
     }

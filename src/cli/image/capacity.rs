@@ -1,11 +1,12 @@
 //! `stegcluster capacity`: shows the steganographic capacity of cover images.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use stegcluster_stego::default_method;
 use stegcluster_types::{CapacityResponse, Method, MethodCapacity, RobustCapacity};
 
-use super::backend::{LocalFirstArgs, report_error};
+use super::backend::LocalFirstArgs;
+use super::failure;
 use crate::files::{EscapedPath as _, expand, read};
 use crate::servers::ServersArgs;
 use crate::{exit, output};
@@ -31,7 +32,7 @@ pub struct CapacityArgs {
     /// Also test how much the cover holds with `embed --robust`; takes about a second
     #[arg(long)]
     robust: bool,
-    /// Print JSON, with the capacity of every method
+    /// Print a line of JSON for each cover, with the capacity of every method
     #[arg(long)]
     json: bool,
 }
@@ -39,25 +40,30 @@ pub struct CapacityArgs {
 /// Prints the capacity of each cover.
 ///
 /// # Errors
-/// A cover cannot be read, or the backend cannot be opened.
+/// A pattern matches nothing, or the backend cannot be opened.
 pub fn run(args: CapacityArgs) -> anyhow::Result<exit::Code> {
     let backend = args.backend.open(ServersArgs::image_client)?;
     let covers = expand(&args.cover)?;
     // `None` selects the default cover.
-    let covers: Vec<Option<&PathBuf>> =
-        if covers.is_empty() { vec![None] } else { covers.iter().map(Some).collect() };
+    let print_capacity = |cover: Option<&Path>| -> anyhow::Result<()> {
+        let bytes = cover.map(read).transpose()?;
+        let response = backend.capacity(bytes.as_deref(), args.passphrase, args.robust)?;
+        output::print(&match cover {
+            _ if args.json => output::json_line(cover, &response)?,
+            Some(cover) if covers.len() > 1 => {
+                format!("{}: {}", cover.escaped(), summary(&response))
+            }
+            _ => summary(&response),
+        });
+        Ok(())
+    };
+    if covers.is_empty() {
+        print_capacity(None)?;
+    }
     let mut code = exit::OK;
     for cover in &covers {
-        let bytes = cover.map(|cover| read(cover)).transpose()?;
-        let name = cover.map_or("the default cover".into(), |cover| cover.escaped());
-        match backend.capacity(bytes.as_deref(), args.passphrase, args.robust) {
-            Ok(response) => {
-                if covers.len() > 1 && !args.json {
-                    output::print(&format!("{name}: "));
-                }
-                output::emit(args.json, &response, summary)?;
-            }
-            Err(error) => code = report_error(&name, &error),
+        if let Err(error) = print_capacity(Some(cover)) {
+            code = code.max(failure::report(cover, &error, args.json));
         }
     }
     Ok(code)

@@ -13,11 +13,14 @@ use stegcluster_types::analysis::StegoQuality;
 use stegcluster_types::{Method, OutputFormat};
 
 use super::analyze;
-use super::backend::{Backend, EmbedOutput, report_error};
+use super::backend::{Backend, EmbedOutput};
 use super::directory;
 use super::dispatch::{self, Worker};
+use super::failure;
 use super::passphrase::PassphraseArgs;
-use crate::files::{self, EscapedPath as _, check_overwrite, expand, is_stdio, read, targets};
+use crate::files::{
+    self, EscapedPath as _, ReadError, check_overwrite, expand, is_stdio, read, targets,
+};
 use crate::servers::ServersArgs;
 use crate::{exit, output, process};
 
@@ -85,7 +88,7 @@ pub struct EmbedArgs {
     /// Also report distortion and steganalysis estimates
     #[arg(long)]
     report: bool,
-    /// Print the response as JSON, without the image
+    /// Print a line of JSON for each secret
     #[arg(long)]
     json: bool,
 }
@@ -198,13 +201,13 @@ impl Embedder<'_> {
                 return;
             };
             // Either file may be the cause.
-            let subject = match &self.args.cover {
-                Some(cover) => {
-                    format!("{} with the cover {}", secret.path.escaped(), cover.escaped())
+            let error = match &self.args.cover {
+                Some(cover) if !error.is::<ReadError>() => {
+                    error.context(format!("with the cover {}", cover.escaped()))
                 }
-                None => secret.path.escaped(),
+                _ => error,
             };
-            code = report_error(&subject, &error);
+            code = code.max(failure::report(&secret.path, &error, self.args.json));
         };
         let servers = self.backend.batch_servers();
         // A node warns if another record has the cover of an encrypted secret. The first secret goes alone,
@@ -288,7 +291,7 @@ fn describe(
     target: &Path,
 ) -> Result<String> {
     let mut text = if args.json {
-        output::json(&embedded.json)?
+        output::json_line(Some(target), &embedded.json)?
     } else {
         format!(
             "{size} bytes embedded by {} in {} ({} bytes); {}\n",

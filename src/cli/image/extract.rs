@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{FileType, fstat};
 use stegcluster_stego::{Passphrase, output_name};
 
-use super::backend::{Backend, ExtractOutput, LocalFirstArgs, is_no_payload, report_error};
+use super::backend::{Backend, ExtractOutput, LocalFirstArgs, is_no_payload};
+use super::failure;
 use super::passphrase::{self, PassphraseArgs};
 use super::prompt::{self, Terminal};
 use crate::files::{self, EscapedPath as _, base_name, check_overwrite, expand, read};
@@ -40,7 +41,7 @@ pub struct ExtractArgs {
     force: bool,
     #[command(flatten)]
     passphrase: PassphraseArgs,
-    /// Print the response as JSON, without the file
+    /// Print a line of JSON for each image
     #[arg(long)]
     json: bool,
 }
@@ -88,7 +89,7 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
     let mut written = Vec::new();
     for image in &images {
         let extract = |bytes: Vec<u8>| {
-            let mut extracted = extractor.extract(&bytes, image)?;
+            let extracted = extractor.extract(&bytes, image)?;
             let target = match dir {
                 Some(dir) => dir.join(output_name(extracted.name.as_deref(), &base_name(image))),
                 None => args.out.clone().unwrap_or_default(),
@@ -99,9 +100,8 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
                 target.escaped()
             );
             files::write_private(&target, &extracted.secret, args.force)?;
-            extracted.json["file"] = target.to_string_lossy().into();
             let text = if args.json {
-                output::json(&extracted.json)?
+                output::json_line(Some(&target), &extracted.json)?
             } else {
                 summary(&extracted, &target)
             };
@@ -111,7 +111,7 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
             Ok(())
         };
         if let Err(error) = read(image).and_then(extract) {
-            code = report_error(&image.escaped(), &error);
+            code = code.max(failure::report(image, &error, args.json));
         }
         if code == exit::INTERRUPTED {
             break;

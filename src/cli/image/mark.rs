@@ -98,17 +98,9 @@ pub struct MarkArgs {
     json: bool,
 }
 
-#[derive(Serialize)]
-struct MarkOutput<'a> {
-    file: String,
-    #[serde(flatten)]
-    response: &'a MarkResponse,
-}
-
 /// The JSON for a copy that an earlier run made.
 #[derive(Serialize)]
 struct ExistingOutput<'a> {
-    file: String,
     record: &'a RecordView,
     existed: bool,
 }
@@ -201,7 +193,7 @@ struct CopyCounts {
 pub fn run(args: &MarkArgs) -> anyhow::Result<exit::Code> {
     files::check_stdin(&[("the list", args.for_file.as_slice()), ("an image", &args.images)])?;
     let recipients = recipients(args)?;
-    let mut batch = Batch::new(&args.images, args.recursive)?;
+    let mut batch = Batch::new(&args.images, args.recursive, args.json)?;
     let layout = prepare_layout(args, &batch, recipients.len())?;
     let (client, servers) = args.servers.batch_client()?;
     let marker = Marker {
@@ -220,8 +212,7 @@ pub fn run(args: &MarkArgs) -> anyhow::Result<exit::Code> {
     let counts = *marker.counts.lock();
     marker.print_notes(counts);
     let copies = output::count(counts.written, "copy", "copies");
-    let code =
-        batch.finish(&format!("{marked} marked ({copies}, {} weak)", counts.weak), args.json);
+    let code = batch.finish(&format!("{marked} marked ({copies}, {} weak)", counts.weak));
     Ok(code.max(if marked == 0 { exit::FAILED } else { exit::OK }))
 }
 
@@ -476,8 +467,7 @@ impl Marker<'_> {
         match plan {
             CopyPlan::Keep { path, record } => {
                 self.counts.lock().existing += 1;
-                let file = path.display().to_string();
-                self.print_json(&ExistingOutput { file, record: &record, existed: true }, worker)?;
+                self.print_json(&path, &ExistingOutput { record: &record, existed: true }, worker)?;
             }
             CopyPlan::Blocked(error) => outcome.blocked.push(format!("{error:#}")),
             // Fail before the ledger records a copy that cannot be written.
@@ -521,10 +511,7 @@ impl Marker<'_> {
             let node = &response.record.record.node;
             response.warnings.push(format!("only {node} has the record until a quorum returns"));
         }
-        self.print_json(
-            &MarkOutput { file: path.display().to_string(), response: &response },
-            worker,
-        )?;
+        self.print_json(&path, &response, worker)?;
         outcome.written.push(path);
         let new = response.warnings.iter().filter(|&it| outcome.warnings.insert(it.clone()));
         new.for_each(|warning| worker.warn(&source.path, warning));
@@ -662,9 +649,14 @@ impl Marker<'_> {
         }
     }
 
-    fn print_json(&self, line: &impl Serialize, worker: &Worker) -> anyhow::Result<()> {
+    fn print_json(
+        &self,
+        copy: &Path,
+        fields: &impl Serialize,
+        worker: &Worker,
+    ) -> anyhow::Result<()> {
         if self.args.json {
-            worker.print(serde_json::to_string(line)? + "\n");
+            worker.print(output::json_line(Some(copy), fields)?);
         }
         Ok(())
     }

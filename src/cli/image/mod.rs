@@ -10,6 +10,7 @@ mod directory;
 mod dispatch;
 pub mod embed;
 pub mod extract;
+mod failure;
 mod manifest;
 pub mod mark;
 mod names;

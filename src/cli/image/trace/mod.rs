@@ -5,9 +5,7 @@ mod originals;
 
 use std::path::{Path, PathBuf};
 
-use serde::Serialize;
 use stegcluster_api::codec::Consistency;
-use stegcluster_api::trace::TraceResponse;
 use stegcluster_host::clock;
 use stegcluster_report::{Report, summary};
 
@@ -64,19 +62,12 @@ pub struct TraceArgs {
     json: bool,
 }
 
-#[derive(Serialize)]
-struct TraceOutput<'a> {
-    file: &'a str,
-    #[serde(flatten)]
-    response: &'a TraceResponse,
-}
-
 /// Traces each image. A failure does not stop the rest.
 ///
 /// # Errors
 /// A pattern matches nothing, an original is unknown, or the report would overwrite a file.
 pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
-    let mut batch = Batch::new(&args.files, args.recursive)?;
+    let mut batch = Batch::new(&args.files, args.recursive, args.json)?;
     if args.report.is_some() && batch.paths().count() != 1 {
         return Ok(output::fail(exit::USAGE, &"--report needs exactly one image"));
     }
@@ -97,8 +88,7 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
         })?;
         let summary = summary(&response, !args.originals.is_empty());
         worker.print(if args.json {
-            let file = &path.to_string_lossy();
-            serde_json::to_string(&TraceOutput { file, response: &response })? + "\n"
+            output::json_line(Some(&path), &response)?
         } else {
             let text = summary.lines().join("\n  ");
             let hint = if summary.needs_original { ORIGINAL_HINT } else { "" };
@@ -129,7 +119,7 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
     let results = batch.run(&servers, |image, _| Ok(image.path.clone()), trace);
     let traced = results.iter().filter(|&&is_traced| is_traced).count();
     let untraced = results.len() - traced;
-    let code = batch.finish(&format!("{traced} traced, {untraced} not traced"), args.json);
+    let code = batch.finish(&format!("{traced} traced, {untraced} not traced"));
     Ok(exit::worst(code, if untraced > 0 { exit::NEGATIVE } else { exit::OK }))
 }
 

@@ -216,7 +216,8 @@ fn plan(args: &BenchArgs) -> anyhow::Result<LoadPlan> {
         duration: args.duration,
         warm_up: args.warm_up,
         rate_rps: args.rate,
-        sticky: clients > ROUND_ROBIN_MAX,
+        // Commits wait in no queue of jobs, so a client gains nothing by changing its server.
+        sticky: clients > ROUND_ROBIN_MAX || args.mode.modes().eq([LoadMode::Commit]),
         verify: args.verify,
         secret_bytes: args.secret_bytes,
         corpus: files::load_corpus(args)?,
@@ -267,6 +268,7 @@ mod tests {
         assert_eq!(timed.warm_up, Duration::from_secs(2));
         assert_eq!(plan_for("--duration 30s --reqs 7").requests, Some(7));
         assert!(plan_for("--clients 2000").sticky && !plain.sticky);
+        assert!(plan_for("--mode commit").sticky && !plan_for("--mode commit=1,embed=1").sticky);
     }
 
     #[test]

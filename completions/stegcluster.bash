@@ -205,7 +205,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__bench)
-            opts="-h --token-file --ca --local --tls --keep --num-clients --clients --reqs-per-client --reqs --rate --duration --warm-up --mode --no-retry --verify --cover --secret --secret-bytes --method --bits --passphrase-file --seed --json --plot --server-list --servers --help"
+            opts="-h --token-file --ca --local --tls --keep --num-clients --clients --reqs-per-client --reqs --rate --duration --warm-up --mode --no-retry --verify --cover --secret --secret-bytes --method --bits --passphrase-file --seed --json --report --server-list --servers --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -283,11 +283,7 @@ _stegcluster() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
-                --json)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --plot)
+                --report)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -657,7 +653,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__failover__subcmd__drill)
-            opts="-y -v -h --servers --token-file --ca --local --tls --keep --yes --force --verbose --iterations --rounds --faults --clients --load --pace-ms --secret-bytes --seed --restart-cmd --slo --json --plot --html --evidence --help"
+            opts="-y -v -h --servers --token-file --ca --local --tls --keep --yes --force --verbose --iterations --rounds --faults --clients --load --pace-ms --secret-bytes --seed --restart-cmd --slo --json --report --evidence --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -719,15 +715,7 @@ _stegcluster() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
-                --json)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --plot)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --html)
+                --report)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -1584,10 +1572,6 @@ _stegcluster() {
                     return 0
                     ;;
                 --to)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --json)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;

@@ -27,26 +27,26 @@ end
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -s V -l version -d 'Print version'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "serve" -d 'Run a node'
-complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "status" -d 'Show the leader, each node\'s state, and how many failures the cluster tolerates'
-complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "doctor" -d 'Diagnose problems on this host and in the cluster, and suggest fixes'
+complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "status" -d 'Show the leader, each node\'s state, and the fault tolerance'
+complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "doctor" -d 'Diagnose this host and the cluster, and suggest fixes'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "healthcheck" -d 'Check that the node on this host serves requests'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "kill-leader" -d 'Kill the leader, and show a timeline of the failover'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "members" -d 'List, invite, add, remove or replace members of the cluster'
-complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "recover" -d 'Create a new cluster from one surviving node after permanent quorum loss'
+complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "recover" -d 'Make a new cluster from one node, if the quorum is lost'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "transfer-leader" -d 'Transfer leadership to another node without failing requests'
-complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "bench" -d 'Load-test the cluster, and report latency, errors and the longest gap'
+complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "bench" -d 'Load-test the cluster, and report latency and errors'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "failover-drill" -d 'Inject faults under load, and verify that no record is lost'
-complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "embed" -d 'Embed a file in a cover image (steganography), and record it in the ledger'
+complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "embed" -d 'Hide a file in a cover image (steganography)'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "extract" -d 'Extract the embedded file from a stego image'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "capacity" -d 'Show how much a cover image can hide'
-complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "mark" -d 'Watermark a copy of an image for each recipient, so that leaks can be traced'
-complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "trace" -d 'Trace a watermarked image to its recipient, even from a crop or a screenshot'
+complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "mark" -d 'Watermark a copy of an image for each recipient'
+complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "trace" -d 'Trace a leaked image, or a crop of it, to its recipient'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "verify" -d 'Verify that a backup is unchanged and can be restored'
-complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "records" -d 'List, show or export the records in the ledger, or erase a name'
+complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "records" -d 'List, show or export the ledger\'s records, or erase a name'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "keys" -d 'List or rotate the watermark keys'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "backup" -d 'Back up the ledger and the watermark keys to a file'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "restore" -d 'Restore keys and records from a backup into a running cluster'
-complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "drain" -d 'Add a stopped node\'s journal and watermark key to a running cluster'
+complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "drain" -d 'Add a stopped node\'s journal and key to a running cluster'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "certs" -d 'Create a CA and issue TLS certificates'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "analyze" -d 'Run steganalysis on images, and estimate their LSB payload'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l id -d 'This node\'s name [default: n1]' -r
@@ -89,7 +89,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l ca -d
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l interval-ms -d 'With --watch: refresh interval in milliseconds' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l timeout-ms -d 'Milliseconds to wait for each server' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -s w -l watch -d 'Keep showing the status until q or Ctrl-C is pressed'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l wide -d 'Show all columns, however wide the table gets'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l wide -d 'Show all columns, however wide the table gets, and the head of the ledger\'s hash chain'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l json -d 'Print JSON instead of the table'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l servers -d 'Comma-separated seed nodes, as HOST, HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
@@ -179,7 +179,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader"
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l to -d 'The new leader [default: the node with the newest log]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l json -d 'Print JSON instead of text; with FILE, write the JSON there and still print the text' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
@@ -197,13 +197,13 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l method
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l bits -d 'Payload bits per sample, 1 to 4; only lsb supports more than 1' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l passphrase-file -d 'Encrypt with the passphrase in this file, or `-` for standard input' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l seed -d 'Seed for the random secrets' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l json -d 'Print JSON instead of text; with FILE, write the JSON there and still print the text' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l plot -d 'Also write an SVG chart of throughput, latency and leader changes over time' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l report -d 'Also write a report with a chart, as one web page that prints well' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l servers -l server-list -d 'Comma-separated seed nodes, as HOST, HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l tls -d 'Enable TLS on the local nodes, with temporary certificates'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l keep -d 'Keep the data and logs of the local nodes, and print their directory'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l no-retry -d 'Do not retry; count every rejection or timeout as a failure'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l verify -d 'Verify each result by reading it back from another node; excluded from latency'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l servers -d 'Comma-separated seed nodes, as HOST, HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
@@ -217,16 +217,15 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" 
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l secret-bytes -d 'Size of each secret' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l seed -d 'Seed for the secrets, the pauses and the order of faults' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l restart-cmd -d 'Let the process exit on crash and term, and restart it with this shell command. STEGCLUSTER_NODE, STEGCLUSTER_HOST and STEGCLUSTER_PORT identify the node' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l slo -d 'Exit with 2 if an SLO is missed. Takes a comma-separated list of MEASURE[.p50|.p99|.max] < LIMIT, such as client_gap_ms.p99<250,failed<0.1%' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l json -d 'Print JSON instead of text; with FILE, write the JSON there and still print the text' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l plot -d 'Also draw an SVG chart of the gaps' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l html -d 'Also write the report as a single HTML file' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l slo -d 'Exit with 3 if an SLO is missed. Takes a comma-separated list of MEASURE[.p50|.p99|.max] < LIMIT, such as client_gap_ms.p99<250,failed<0.1%' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l report -d 'Also write a report with a chart, as one web page that prints well' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l evidence -d 'Where to save the history, ledgers and logs after a safety violation' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l tls -d 'Enable TLS on the local nodes, with temporary certificates'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l keep -d 'Keep the data and logs of the local nodes, and print their directory'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -s y -l yes -d 'Skip the confirmation prompt'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l force -d 'Proceed even if losing the leader breaks the quorum'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -s v -l verbose -d 'Also show the stages of each failover, the medians, and the checks'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l servers -d 'Comma-separated seed nodes, as HOST, HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
@@ -245,7 +244,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -s f -l f
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l robust -d 'Make a secret of up to 4 KiB survive scaling and recompression, as by a messenger, but not cropping. Needs a strong passphrase, gives a JPEG, and is detectable'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -s p -l passphrase -d 'Ask for the passphrase on the terminal'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l report -d 'Also report distortion and steganalysis estimates'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l json -d 'Print the response as JSON, without the image'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l json -d 'Print a line of JSON for each secret'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -s h -l help -d 'Print help'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
@@ -255,7 +254,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l pass
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l offline -d 'Work locally even if STEGCLUSTER_SERVERS is set'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -s f -l force -d 'Overwrite existing files'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -s p -l passphrase -d 'Ask for the passphrase on the terminal'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l json -d 'Print the response as JSON, without the file'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l json -d 'Print a line of JSON for each image'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
@@ -264,7 +263,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l cov
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l offline -d 'Work locally even if STEGCLUSTER_SERVERS is set'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -s p -l passphrase -d 'Show the capacity for a file that is encrypted with a passphrase'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l robust -d 'Also test how much the cover holds with `embed --robust`; takes about a second'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l json -d 'Print JSON, with the capacity of every method'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l json -d 'Print a line of JSON for each cover, with the capacity of every method'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l servers -d 'Comma-separated seed nodes, as HOST, HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
@@ -291,7 +290,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -s f -l f
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l stale -d 'Allow a stale read from the first node that responds, even without a quorum'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l json -d 'Print a line of JSON for each image'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand verify" -l head -d 'Also check that the file includes this head. The head from `backup` covers records and keys, that from `status` only records' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand verify" -l head -d 'Also check that the file includes this head. The head from `backup` covers records and keys, that from `status --wide` only records' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand verify" -l secret-file -d 'Also check that this secret decrypts the watermark keys' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand verify" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get export forget" -l servers -d 'Comma-separated seed nodes, as HOST, HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
@@ -396,5 +395,5 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fis
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from host" -l days -d 'How long the certificate is valid' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from host" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from show" -s h -l help -d 'Print help'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand analyze" -l json -d 'Print JSON instead of a table, with the estimates of each colour channel'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand analyze" -l json -d 'Print a line of JSON for each image, with the estimates of each colour channel'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand analyze" -s h -l help -d 'Print help (see more with \'--help\')'

@@ -99,7 +99,7 @@ pub const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// proxies usually keep an idle connection, which is up to two minutes.
 pub const CLIENT_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// The kernel closes a connection between nodes if the other machine acknowledges nothing for this long.
-/// The kernel of a frozen node still acknowledges.
+/// The kernel of a frozen node still acknowledges, until its buffer for that connection is full.
 pub const PEER_SILENCE_MAX: Duration = Duration::from_secs(10);
 /// Like [`PEER_SILENCE_MAX`], for a client's connection. Our commands also wait this long for the next
 /// bytes of a backup or an event stream.

@@ -447,8 +447,10 @@ impl Cluster {
     /// Returns the indexes of those `servers` that share the work of a batch, and at least one. No image
     /// crosses the network without TLS only to save time, unless the user has named its receiver.
     pub fn batch_servers(&self, servers: &Servers) -> Vec<usize> {
-        let indexes =
-            servers.iter().positions(|server| self.is_named_or_private(server)).collect_vec();
+        // Without a quorum, each node has a journal of its own, and a rerun would miss the others' copies.
+        let may_share =
+            |server: &Server| self.has_quorum(server) && self.is_named_or_private(server);
+        let indexes = servers.iter().positions(may_share).collect_vec();
         if indexes.is_empty() { vec![0] } else { indexes }
     }
 
@@ -458,11 +460,14 @@ impl Cluster {
         self.named.iter().any(|named| host(named) == host(server)) || !server.is_exposed()
     }
 
+    fn has_quorum(&self, server: &Server) -> bool {
+        self.nodes.iter().any(|(it, status)| it == server && status.quorum)
+    }
+
     /// Drops the servers without a quorum, unless all lack one. A user who names only such servers
     /// means them.
     fn prefer_quorum(&self, servers: &Servers) -> Servers {
-        let has_quorum =
-            |server: &Server| self.nodes.iter().any(|(it, status)| it == server && status.quorum);
+        let has_quorum = |server: &Server| self.has_quorum(server);
         if self.named.is_empty() || self.named.iter().any(has_quorum) {
             servers.filter(has_quorum)
         } else {
@@ -691,6 +696,8 @@ mod tests {
         assert_eq!(used(&[REMOTE, OTHER], &[REMOTE, OTHER]), [0, 1]);
         assert_eq!(used(&[REMOTE, OTHER], &[REMOTE]), [0]);
         assert_eq!(used(&[REMOTE, OTHER], &[]), [0]);
+        let solo = cluster(&[(LOCAL, false), (SECURE, false)], &[]);
+        assert_eq!(solo.batch_servers(&solo.servers_for_uploads()), [0]);
     }
 
     #[test]

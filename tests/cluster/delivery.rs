@@ -115,17 +115,17 @@ fn texts(output: &str, pointer: &str) -> Vec<String> {
 #[test]
 fn batch_uses_all_nodes_keeps_its_order_and_survives_a_crash() {
     let mut office = Office::with_nodes(3);
-    // Bytes after its end make a file another image. All copies of these want the same name.
+    // Bytes after its end make a file another image. Two images each want the same names.
     office.expect(
-        "for n in 1 2 3 4 5 6; do mkdir -p in/$n; (cat kit/a.png; echo $n) > in/$n/a.png; done",
+        "for n in 1/a 1/b 1/c 2/a 2/b 2/c; do mkdir -p in/${n%/?}; (cat kit/a.png; echo $n) > in/$n.png; done",
         0,
         "",
     );
     let mark = |out: &str| {
-        format!("$S mark in/*/a.png --for ida --for tom --json --out {out} 2>/dev/null")
+        format!("$S mark in/*/*.png --for ida --for tom --json --out {out} 2>/dev/null")
     };
     let expected_files = |out: &str| {
-        let names = ["a", "a-2", "a-3", "a-4", "a-5", "a-6"];
+        let names = ["a", "b", "c", "a-2", "b-2", "c-2"];
         names.map(|name| ["ida", "tom"].map(|to| format!("{out}/{to}/{name}.png"))).concat()
     };
 
@@ -134,11 +134,8 @@ fn batch_uses_all_nodes_keeps_its_order_and_survives_a_crash() {
     let nodes = texts(&output, "/record/node");
     assert_eq!(BTreeSet::from_iter(&nodes).len(), 3, "{nodes:?}");
     assert!(nodes.chunks(2).all(|of_image| of_image[0] == of_image[1]), "{nodes:?}");
-    let traced = office.expect("$S trace --json first/ida/a-[234].png 2>/dev/null", 0, "");
-    assert_eq!(
-        texts(&traced, "/file"),
-        ["first/ida/a-2.png", "first/ida/a-3.png", "first/ida/a-4.png"]
-    );
+    let traced = office.expect("$S trace --json first/ida/?.png 2>/dev/null", 0, "");
+    assert_eq!(texts(&traced, "/file"), ["first/ida/a.png", "first/ida/b.png", "first/ida/c.png"]);
     let embedded = office.expect(
         "touch 1 2 3; mkdir stego; $S embed 1 2 3 --json --out stego 2>/dev/null",
         0,

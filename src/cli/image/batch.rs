@@ -105,16 +105,16 @@ impl Batch {
 
     /// Processes the images on `servers`, as [`dispatch::run`] describes, and reports their errors.
     /// Returns the results of the images that succeeded.
-    pub fn run<Plan, Done: Send>(
+    pub fn run<Prepared, Done: Send>(
         &mut self,
         servers: &[usize],
-        plan: impl FnMut(&BatchImage, &Worker) -> anyhow::Result<Plan> + Send,
-        work: impl Fn(Plan, &Worker) -> anyhow::Result<Processed<Done>> + Sync,
+        prepare: impl FnMut(&BatchImage) -> Prepared + Send,
+        work: impl Fn(Prepared, &Worker) -> anyhow::Result<Processed<Done>> + Sync,
     ) -> Vec<Done> {
         let images = std::mem::take(&mut self.images);
         let progress = self.has_summary.then(|| output::progress_bar(images.len()));
         let mut results = Vec::new();
-        self.remaining = dispatch::run(&images, servers, plan, work, |image, result| {
+        self.remaining = dispatch::run(&images, servers, prepare, work, |image, result| {
             match result {
                 Ok(Processed::Done(done)) => results.push(done),
                 Ok(Processed::Skipped { reason }) => self.skip(&image.path, reason),

@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver, SyncSender};
+use std::time::Duration;
 
 use anyhow::Result;
 use parking_lot::Mutex;
@@ -17,24 +18,32 @@ const ITEMS_AHEAD_MAX: usize = 256;
 /// An item that has this much to print waits until the earlier items are finished.
 const PRINTS_WAITING_MAX: usize = 1024;
 
+/// A worker gives up its node if a request took this long, and another node had to answer it.
+const LOST_TIME_MAX: Duration = Duration::from_secs(10);
+
 type Print = Box<dyn FnOnce() + Send>;
 
 /// The thread that works on an item, and the node that it uses.
 pub struct Worker {
     /// An index into the client's servers.
     server: Cell<usize>,
+    /// See [`LOST_TIME_MAX`].
+    has_lost_time: Cell<bool>,
     prints: SyncSender<Print>,
 }
 
 impl Worker {
-    /// Calls `request` with the server to try first. Later requests go to the server that responded, so
-    /// the copies of an image stay on one node, and a dead node is not tried for each of them.
+    /// Calls `request` with the server to try first. Later requests for this item go to the server that
+    /// responded, so the copies of an image stay on one node, and a dead node is not tried for each of them.
     ///
     /// # Errors
     /// That of `request`.
     pub fn send<T>(&self, request: impl FnOnce(usize) -> RetryResult<T>) -> Result<T, RetryError> {
         let response = request(self.server.get())?;
-        self.server.set(response.server_index);
+        let has_moved = self.server.replace(response.server_index) != response.server_index;
+        if has_moved && response.elapsed >= LOST_TIME_MAX {
+            self.has_lost_time.set(true);
+        }
         Ok(response.value)
     }
 
@@ -66,67 +75,75 @@ impl Worker {
 struct BegunItem<'a, Item, Done> {
     item: &'a Item,
     prints: Receiver<Print>,
-    result: Receiver<Result<Done>>,
+    outcome: Receiver<Outcome<Done>>,
+}
+
+struct Outcome<Done> {
+    result: Result<Done>,
+    /// See [`affects_all_items`].
+    stops_batch: bool,
 }
 
 /// Processes `items`, with one [`Worker`] for each of `servers`. Each item passes three steps:
 ///
-/// 1. `plan` runs for one item at a time, in the order of `items`. It decides whatever depends on earlier
-///    items, such as the names of files.
+/// 1. `prepare` runs for one item at a time, in the order of `items`. It may wait for earlier items.
 /// 2. `work` runs for several items at once.
 /// 3. `finish` gets the results in the order of `items`, on the calling thread.
 ///
 /// Stops at the first error that would repeat for all other items, and returns the number of items that
 /// were not tried. They include those that were under way and met such an error too.
-pub fn run<'a, Item: Sync, Plan, Done: Send>(
+pub fn run<'a, Item: Sync, Prepared, Done: Send>(
     items: &'a [Item],
     servers: &[usize],
-    plan: impl FnMut(&'a Item, &Worker) -> Result<Plan> + Send,
-    work: impl Fn(Plan, &Worker) -> Result<Done> + Sync,
+    prepare: impl FnMut(&'a Item) -> Prepared + Send,
+    work: impl Fn(Prepared, &Worker) -> Result<Done> + Sync,
     mut finish: impl FnMut(&'a Item, Result<Done>),
 ) -> usize {
-    let queue = Mutex::new((items.iter(), plan));
+    let queue = Mutex::new((items.iter(), prepare));
     let is_stopped = AtomicBool::new(false);
-    let run_worker = |mut server: usize, begun: SyncSender<BegunItem<'a, Item, Done>>| loop {
+    // `own` is an index into `servers`.
+    let run_worker = |mut own: usize, begun: SyncSender<BegunItem<'a, Item, Done>>| loop {
         let mut queue = queue.lock();
-        let (items, plan) = &mut *queue;
+        let (items, prepare) = &mut *queue;
         let Some(item) = items.next() else { return };
-        if is_stopped.load(Ordering::Relaxed) {
-            return;
-        }
+        let prepared = prepare(item);
         let (print_sender, prints) = mpsc::sync_channel(PRINTS_WAITING_MAX);
-        let (result_sender, result) = mpsc::sync_channel(1);
-        if begun.send(BegunItem { item, prints, result }).is_err() {
+        let (outcome_sender, outcome) = mpsc::sync_channel(1);
+        if is_stopped.load(Ordering::Relaxed)
+            || begun.send(BegunItem { item, prints, outcome }).is_err()
+        {
             return;
         }
-        let worker = Worker { server: Cell::new(server), prints: print_sender };
-        let planned = plan(item, &worker);
         drop(queue);
-        let result = planned.and_then(|planned| work(planned, &worker));
-        is_stopped.fetch_or(result.as_ref().is_err_and(affects_all_items), Ordering::Relaxed);
-        server = worker.server();
+        let server = Cell::new(servers[own]);
+        let worker = Worker { server, has_lost_time: Cell::new(false), prints: print_sender };
+        let result = work(prepared, &worker);
+        let stops_batch = result.as_ref().is_err_and(affects_all_items);
+        is_stopped.fetch_or(stops_batch, Ordering::Relaxed);
+        if worker.has_lost_time.get() {
+            own = (own + 1) % servers.len();
+        }
         // An error means that the main thread has panicked.
-        let _ = result_sender.send(result);
+        let _ = outcome_sender.send(Outcome { result, stops_batch });
     };
     std::thread::scope(|scope| {
         let (begun, in_order) = mpsc::sync_channel(ITEMS_AHEAD_MAX);
-        for &server in servers.iter().take(items.len()) {
+        for own in 0..servers.len().min(items.len()) {
             let begun = begun.clone();
-            scope.spawn(move || run_worker(server, begun));
+            scope.spawn(move || run_worker(own, begun));
         }
         drop(begun);
         let mut finished = 0;
         let mut has_reported_stop = false;
-        for BegunItem { item, prints, result } in in_order {
+        for BegunItem { item, prints, outcome } in in_order {
             prints.into_iter().for_each(|print| print());
             // Without a result, the worker has panicked. The end of the scope passes that on.
-            let Ok(result) = result.recv() else { continue };
-            let is_stop = result.as_ref().is_err_and(affects_all_items);
-            if !(is_stop && has_reported_stop) {
+            let Ok(Outcome { result, stops_batch }) = outcome.recv() else { continue };
+            if !(stops_batch && has_reported_stop) {
                 finish(item, result);
                 finished += 1;
             }
-            has_reported_stop |= is_stop;
+            has_reported_stop |= stops_batch;
         }
         items.len() - finished
     })
@@ -149,7 +166,6 @@ fn affects_all_items(error: &anyhow::Error) -> bool {
 #[cfg(test)]
 mod tests {
     use std::sync::{Arc, Barrier};
-    use std::time::Duration;
 
     use stegcluster_ops::client::Response;
 
@@ -163,9 +179,9 @@ mod tests {
         let (last_is_done, wait_for_last) = mpsc::sync_channel(1);
         let wait_for_last = Mutex::new(wait_for_last);
         let mut planned = Vec::new();
-        let plan = |&item: &u8, _: &Worker| {
+        let plan = |&item: &u8| {
             planned.push(item);
-            Ok(item)
+            item
         };
         let work = |item, worker: &Worker| {
             if item == 0 {
@@ -199,19 +215,36 @@ mod tests {
         };
         let mut reported = Vec::new();
         let not_tried =
-            run(&[0, 1, 2, 3, 4], &SERVERS, |_, _| Ok(()), work, |&item, _| reported.push(item));
+            run(&[0, 1, 2, 3, 4], &SERVERS, |_| (), work, |&item, _| reported.push(item));
         assert_eq!((reported, not_tried), (vec![0], 4));
     }
 
     #[test]
-    fn a_worker_stays_with_the_server_that_responded() {
-        let respond = |first| {
-            let elapsed = Duration::ZERO;
-            Ok(Response { value: first, server_index: 2, attempts: 2, elapsed, durability: None })
-        };
-        let work = |(), worker: &Worker| Ok([worker.send(respond)?, worker.send(respond)?]);
-        let mut asked = Vec::new();
-        run(&[(), ()], &[1], |(), _| Ok(()), work, |(), result| asked.extend(result.unwrap()));
-        assert_eq!(asked, [1, 2, 2, 2]);
+    fn a_worker_moves_for_one_item_and_gives_up_only_a_node_that_costs_time() {
+        let asked = Mutex::new(Vec::new());
+        for (elapsed, later) in [(Duration::ZERO, 0), (LOST_TIME_MAX, 1)] {
+            // The second worker is kept busy, so the first one gets the third item.
+            let third_is_done = Barrier::new(2);
+            let second_has_begun = Barrier::new(2);
+            let respond = |first| {
+                asked.lock().push(first);
+                Ok(Response { value: (), server_index: 2, attempts: 2, elapsed, durability: None })
+            };
+            let work = |item: u8, worker: &Worker| {
+                if item < 2 {
+                    second_has_begun.wait();
+                }
+                if item == 2 || worker.server() == 0 {
+                    worker.send(respond)?;
+                    worker.send(respond)?;
+                }
+                if item == 2 || worker.server() == 1 {
+                    third_is_done.wait();
+                }
+                Ok(())
+            };
+            run(&[0, 1, 2], &[0, 1], |&item| item, work, |_, result| result.unwrap());
+            assert_eq!(std::mem::take(&mut *asked.lock()), [0, 2, later, 2]);
+        }
     }
 }

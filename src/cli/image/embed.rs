@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
+use parking_lot::Mutex;
 use stegcluster_api::ident::RecordId;
 use stegcluster_host::clock;
 use stegcluster_imaging::decode::probe;
@@ -213,17 +214,13 @@ impl Embedder<'_> {
         // A node warns if another record has the cover of an encrypted secret. The first secret goes alone,
         // so that the warnings do not depend on which node is faster.
         let mut goes_alone = self.request.cover.is_some() && self.request.passphrase.is_some();
-        let plan = |secret, worker: &Worker| {
-            if std::mem::take(&mut goes_alone) {
-                self.embed(secret, worker)?;
-                return Ok(None);
-            }
-            Ok(Some(secret))
+        let turn = Mutex::new(());
+        let wait_for_first = |secret| {
+            let turn = turn.lock();
+            (secret, std::mem::take(&mut goes_alone).then_some(turn))
         };
-        let work = |remaining: Option<&Secret>, worker: &Worker| {
-            remaining.map_or(Ok(()), |secret| self.embed(secret, worker))
-        };
-        let not_tried = dispatch::run(secrets, &servers, plan, work, finish);
+        let embed = |(secret, _turn), worker: &Worker| self.embed(secret, worker);
+        let not_tried = dispatch::run(secrets, &servers, wait_for_first, embed, finish);
         progress.inspect(|bar| bar.finish_and_clear());
         if not_tried > 0 {
             output::error(&format!(

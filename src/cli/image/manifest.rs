@@ -32,7 +32,7 @@ pub struct Manifest {
     rows: BTreeMap<String, Row>,
     /// The copies that an earlier run has recorded or requested, but whose files are missing.
     missing: Vec<Row>,
-    /// The copies that this run has requested, but not written. By their paths, like `rows`.
+    /// The copies that a run has requested, but not written. By their paths, like `rows`.
     pending: BTreeMap<String, Row>,
 }
 
@@ -60,7 +60,10 @@ impl Manifest {
                 manifest.missing.push(row);
             }
         }
-        manifest.missing.extend(read_rows(&dir.join(PENDING_NAME))?.unwrap_or_default());
+        for row in read_rows(&dir.join(PENDING_NAME))?.unwrap_or_default() {
+            manifest.pending.insert(row[FILE_COLUMN].clone(), row.clone());
+            manifest.missing.push(row);
+        }
         manifest.save()?;
         Ok(manifest)
     }
@@ -106,9 +109,9 @@ impl Manifest {
         self.save_pending()
     }
 
-    /// Ends [`Self::set_pending`] for `path`, once the copy is written or rejected.
-    pub fn clear_pending(&mut self, path: &Path) {
-        if self.pending.remove(&self.relative(path)).is_some() {
+    /// Ends [`Self::set_pending`] for `record`, once its copy is written or rejected.
+    pub fn clear_pending(&mut self, record: &RecordId) {
+        if self.pending.extract_if(.., |_, row| row[RECORD_COLUMN] == record.as_str()).count() > 0 {
             // A row that stays behind does no harm.
             let _ = self.save_pending();
         }
@@ -237,6 +240,21 @@ mod tests {
         Manifest::open(dir.path(), false).unwrap();
         let expected = "recipient,email,file,record\n\"'=1,2\",a@x.org,'-kept,r1\n";
         assert_eq!(std::fs::read_to_string(manifest.path()).unwrap(), expected);
+    }
+
+    #[test]
+    fn pending_ids_survive_a_second_interruption() {
+        let dir = tempfile::tempdir().unwrap();
+        let list = RecipientList::parse(b"ida", &[]).unwrap();
+        let ida = &list.recipients[0];
+        let open = || Manifest::open(dir.path(), false).unwrap();
+        let id = |name: &str| name.parse::<RecordId>().unwrap();
+        for name in ["a", "b"] {
+            open().set_pending(ida, &dir.path().join(name), &id(name)).unwrap();
+        }
+        open().clear_pending(&id("b"));
+        let missing = ["a", "b"].map(|name| open().missing_record(ida, &dir.path().join(name)));
+        assert_eq!(missing, [Some(id("a")), None]);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! `stegcluster mark`: creates a watermarked copy of an image for each recipient. Begin with [`run`].
 //!
-//! Several nodes work at once, each on one image. [`Marker::plan`] chooses the paths of the copies in the
-//! order of the images, so they do not depend on which node is faster.
+//! Several nodes work at once, each on one image. An image waits for the earlier ones that may want its
+//! names, so the names do not depend on which node is faster.
 
 use std::collections::{BTreeMap, HashSet};
 use std::path::{Path, PathBuf};
@@ -27,7 +27,7 @@ use super::backend::decode_base64;
 use super::batch::{Batch, BatchImage, Processed};
 use super::dispatch::Worker;
 use super::manifest::Manifest;
-use super::names::NameAllocator;
+use super::names::{Claim, NameAllocator, NameClaims};
 use crate::files::{self, EscapedPath as _, is_stdio, read};
 use crate::servers::ServersArgs;
 use crate::{exit, output};
@@ -118,33 +118,22 @@ enum Layout {
 
 /// An image that is being marked.
 struct Source {
-    path: PathBuf,
+    place: Place,
     bytes: Vec<u8>,
     sha256: Digest,
-    /// The directory with the manifest and the recipients' directories.
-    root: PathBuf,
-    /// The image's directory, relative to the directory argument.
-    subdirectory: PathBuf,
     /// The media types that its copies may get.
     media_types: &'static [&'static str],
 }
 
-/// What to do with one image.
-enum ImagePlan {
-    /// The image is itself a watermarked copy.
-    Skip,
-    /// `copies` has one entry for each recipient.
-    Mark { source: Source, copies: Vec<CopyPlan> },
-}
-
-/// What to do about the copy of one image for one recipient.
-enum CopyPlan {
-    /// An earlier run made it.
-    Keep { path: PathBuf, record: Box<RecordView> },
-    /// Another file is in its way.
-    Blocked(anyhow::Error),
-    /// `paths` has one path for each of [`Source::media_types`].
-    Request { paths: Vec<PathBuf> },
+/// Where an image is, and where its copies go.
+struct Place {
+    path: PathBuf,
+    /// True if the image was found in a directory, and not named by the user.
+    is_in_directory: bool,
+    /// The directory with the manifest and the recipients' directories.
+    root: PathBuf,
+    /// The image's directory, relative to the directory argument.
+    subdirectory: PathBuf,
 }
 
 /// What became of the copies of one image.
@@ -161,16 +150,17 @@ struct Outcome {
 struct Marker<'a> {
     args: &'a MarkArgs,
     client: Client,
+    /// For lookups. If several nodes work, one of them may not have the records of another yet.
+    consistency: Consistency,
     recipients: &'a [ListedRecipient],
     layout: Layout,
     /// By their directory.
     manifests: Mutex<BTreeMap<PathBuf, Manifest>>,
     names: Mutex<NameAllocator>,
+    claims: NameClaims,
     /// The canonical paths of all input files.
     inputs: HashSet<PathBuf>,
     counts: Mutex<CopyCounts>,
-    /// The digests of the copies of this run. Another node may not have their records yet.
-    new_copies: Mutex<HashSet<Digest>>,
 }
 
 /// The copies of one run.
@@ -199,16 +189,18 @@ pub fn run(args: &MarkArgs) -> anyhow::Result<exit::Code> {
     let marker = Marker {
         args,
         client,
+        consistency: if servers.len() > 1 { Consistency::Linearizable } else { Consistency::Stale },
         recipients: &recipients,
         layout,
         manifests: Mutex::default(),
         names: Mutex::default(),
         inputs: batch.paths().filter_map(|path| path.canonicalize().ok()).collect(),
         counts: Mutex::default(),
-        new_copies: Mutex::default(),
+        claims: NameClaims::default(),
     };
-    let plan = |image: &BatchImage, worker: &Worker| marker.plan(image, worker);
-    let marked = batch.run(&servers, plan, |plan, worker| marker.mark(plan, worker)).len();
+    let claim = |image: &BatchImage| marker.claim(image);
+    let marked =
+        batch.run(&servers, claim, |(place, _claim), worker| marker.mark(place, worker)).len();
     let counts = *marker.counts.lock();
     marker.print_notes(counts);
     let copies = output::count(counts.written, "copy", "copies");
@@ -239,51 +231,41 @@ fn prepare_layout(args: &MarkArgs, batch: &Batch, recipients: usize) -> anyhow::
 }
 
 impl Marker<'_> {
-    /// Reads an image, finds the copies of earlier runs, and chooses the paths of the missing ones.
-    fn plan(&self, image: &BatchImage, worker: &Worker) -> anyhow::Result<ImagePlan> {
-        let bytes = read(&image.path)?;
-        let sha256 = Digest::sha256(&bytes);
-        if image.root.is_some() && self.is_copy(sha256, worker)? {
-            return Ok(ImagePlan::Skip);
-        }
+    /// Decides where the copies of `image` go, and waits until no earlier image competes for their names.
+    fn claim(&self, image: &BatchImage) -> (Place, Claim<'_>) {
         let parent = image.path.parent().unwrap_or(Path::new(""));
         let input_root = image.root.as_deref().unwrap_or(parent);
-        let source = Source {
+        let place = Place {
             path: image.path.clone(),
-            sha256,
+            is_in_directory: image.root.is_some(),
             root: self.args.out.as_deref().unwrap_or(input_root).to_owned(),
             subdirectory: parent.strip_prefix(input_root).unwrap_or(Path::new("")).to_owned(),
-            media_types: possible_media_types(&bytes, self.args.format),
-            bytes,
         };
-        self.open_manifest(&source.root)?;
-        let plan_copy = |(index, to)| {
-            self.plan_copy(&source, to, worker).with_context(|| self.no_copy_from(index))
-        };
-        match self.recipients.iter().enumerate().map(plan_copy).collect() {
-            Ok(copies) => Ok(ImagePlan::Mark { source, copies }),
-            Err(error) => {
-                self.save_manifest(&source)?;
-                Err(error)
-            }
-        }
+        // A claim covers all extensions.
+        let wanted = self.recipients.iter().map(|to| self.wanted_path(&place, to, "image/png"));
+        let claim = self.claims.claim(wanted);
+        (place, claim)
     }
 
     /// Makes the missing copies of one image. Lists the copies that it wrote, also after an error.
-    fn mark(&self, plan: ImagePlan, worker: &Worker) -> anyhow::Result<Processed<()>> {
-        let ImagePlan::Mark { source, copies } = plan else {
+    fn mark(&self, place: Place, worker: &Worker) -> anyhow::Result<Processed<()>> {
+        let bytes = read(&place.path)?;
+        let sha256 = Digest::sha256(&bytes);
+        if place.is_in_directory && self.record_of_copy(sha256, worker)?.is_some() {
             return Ok(Processed::Skipped { reason: "it is a watermarked copy" });
-        };
+        }
+        self.open_manifest(&place.root)?;
+        let media_types = possible_media_types(&bytes, self.args.format);
+        let source = Source { place, bytes, sha256, media_types };
         let mut outcome = Outcome::default();
-        let result = copies.into_iter().enumerate().try_for_each(|(index, copy)| {
-            let result =
-                self.carry_out(&source, &self.recipients[index], copy, &mut outcome, worker);
-            result.with_context(|| self.no_copy_from(index))
+        let result = self.recipients.iter().enumerate().try_for_each(|(index, to)| {
+            self.provide_copy(&source, to, &mut outcome, worker)
+                .with_context(|| self.no_copy_from(index))
         });
         if !self.args.json && !outcome.written.is_empty() {
             worker.print(self.describe(&source, &outcome));
         }
-        self.save_manifest(&source)?;
+        self.with_manifest(&source, |manifest| manifest.save()).transpose()?;
         result?;
         anyhow::ensure!(outcome.blocked.is_empty(), "{}", outcome.blocked.join("\n  "));
         Ok(Processed::Done(()))
@@ -314,11 +296,7 @@ impl Marker<'_> {
         source: &Source,
         access: impl FnOnce(&mut Manifest) -> T,
     ) -> Option<T> {
-        self.manifests.lock().get_mut(&source.root).map(access)
-    }
-
-    fn save_manifest(&self, source: &Source) -> anyhow::Result<()> {
-        self.with_manifest(source, |manifest| manifest.save()).unwrap_or(Ok(()))
+        self.manifests.lock().get_mut(&source.place.root).map(access)
     }
 
     fn has_manifests(&self) -> bool {
@@ -334,7 +312,7 @@ impl Marker<'_> {
         let robustness = if outcome.is_weak { Robustness::Weak } else { Robustness::Strong };
         if self.layout == Layout::ByRecipient {
             let copies = output::count(outcome.written.len(), "copy", "copies");
-            return format!("{}: {copies}, {robustness} watermark\n", source.path.escaped());
+            return format!("{}: {copies}, {robustness} watermark\n", source.place.path.escaped());
         }
         let paths = outcome.written.iter().map(|path| path.escaped()).join(", ");
         format!("{paths}: {robustness} watermark\n")
@@ -370,12 +348,6 @@ impl Marker<'_> {
         }
     }
 
-    /// Returns true if the file with this digest is a watermarked copy.
-    fn is_copy(&self, sha256: Digest, worker: &Worker) -> anyhow::Result<bool> {
-        let is_new = self.new_copies.lock().contains(&sha256);
-        Ok(is_new || self.record_of_copy(sha256, worker)?.is_some())
-    }
-
     /// Returns the record of the file with this digest, if it is a watermarked copy.
     fn record_of_copy(
         &self,
@@ -384,20 +356,20 @@ impl Marker<'_> {
     ) -> anyhow::Result<Option<RecordView>> {
         let filter = RecordFilter { image: Some(sha256), ..RecordFilter::default() };
         let page = worker.send(|first| {
-            self.client.records(first, &filter, None, RECORDS_PAGE, Consistency::Stale)
+            self.client.records(first, &filter, None, RECORDS_PAGE, self.consistency)
         })?;
         let is_copy = |record: &Record| record.mark.is_some() && record.stego_sha256 == sha256;
         Ok(page.records.into_iter().find(|view| is_copy(&view.record)))
     }
 
     /// Returns the path that a copy gets, unless another file needs it.
-    fn wanted_path(&self, source: &Source, to: &ListedRecipient, media_type: &str) -> PathBuf {
-        let name = source.file_name().unwrap_or_else(|| "image".into());
-        let dir = |dir: &Path| dir.join(&source.subdirectory);
+    fn wanted_path(&self, place: &Place, to: &ListedRecipient, media_type: &str) -> PathBuf {
+        let name = place.file_name().unwrap_or_else(|| "image".into());
+        let dir = |dir: &Path| dir.join(&place.subdirectory);
         match self.layout {
-            Layout::Flat => dir(&source.root).join(copy_name(&name, &to.name, media_type)),
+            Layout::Flat => dir(&place.root).join(copy_name(&name, &to.name, media_type)),
             Layout::ByRecipient => {
-                dir(&source.root.join(&to.directory)).join(delivered_name(&name, media_type))
+                dir(&place.root.join(&to.directory)).join(delivered_name(&name, media_type))
             }
             Layout::Stdout => files::STDIO.into(),
         }
@@ -405,80 +377,63 @@ impl Marker<'_> {
 
     /// Returns a path like `wanted` that no other copy has. Never returns the path of an original
     /// of this batch, which `--force` would overwrite.
-    fn free_path(
-        &self,
-        wanted: &Path,
-        names: &mut NameAllocator,
-        worker: &Worker,
-    ) -> anyhow::Result<PathBuf> {
+    fn free_path(&self, wanted: &Path, worker: &Worker) -> anyhow::Result<PathBuf> {
         loop {
-            let path = names.first_unused(wanted);
+            let path = self.names.lock().first_unused(wanted);
             let is_input = path.canonicalize().is_ok_and(|path| self.inputs.contains(&path));
-            if !is_input || self.is_copy(Digest::sha256(&read(&path)?), worker)? {
+            if !is_input || self.record_of_copy(Digest::sha256(&read(&path)?), worker)?.is_some() {
                 return Ok(path);
             }
-            names.reserve(&path);
+            self.names.lock().reserve(&path);
         }
     }
 
-    /// Decides about one copy. Reserves a path for each media type that it may get, unless it is blocked.
-    fn plan_copy(
+    /// Keeps the copy for `to` that an earlier run has made, or else makes it. Adds the result to `outcome`.
+    fn provide_copy(
         &self,
         source: &Source,
         to: &ListedRecipient,
-        worker: &Worker,
-    ) -> anyhow::Result<CopyPlan> {
-        let free_path = |media_type: &&str| {
-            self.free_path(
-                &self.wanted_path(source, to, media_type),
-                &mut self.names.lock(),
-                worker,
-            )
-        };
-        let paths: Vec<PathBuf> = source.media_types.iter().map(free_path).try_collect()?;
-        let reserve = || paths.iter().for_each(|path| self.names.lock().reserve(path));
-        for path in &paths {
-            if let Some(record) = self.existing_copy(source, &to.name, path, worker)? {
-                reserve();
-                self.check_options(&record.record, path)?;
-                self.with_manifest(source, |it| it.insert(to, path, &record.record.id));
-                return Ok(CopyPlan::Keep { path: path.clone(), record: Box::new(record) });
-            }
-            // A file that was swapped or edited must not stay listed for this recipient.
-            self.with_manifest(source, |manifest| manifest.remove(&to.name, path));
-        }
-        let is_free = |path: &PathBuf| files::check_overwrite(path, self.args.force);
-        if let Err(error) = paths.iter().try_for_each(is_free) {
-            return Ok(CopyPlan::Blocked(error));
-        }
-        reserve();
-        Ok(CopyPlan::Request { paths })
-    }
-
-    /// Does what `plan` says about the copy for `to`, and adds the result to `outcome`.
-    fn carry_out(
-        &self,
-        source: &Source,
-        to: &ListedRecipient,
-        plan: CopyPlan,
         outcome: &mut Outcome,
         worker: &Worker,
     ) -> anyhow::Result<()> {
-        match plan {
-            CopyPlan::Keep { path, record } => {
+        let mut paths = Vec::new();
+        for media_type in source.media_types {
+            let path = self.free_path(&self.wanted_path(&source.place, to, media_type), worker)?;
+            if let Some(record) = self.existing_copy(source, &to.name, &path, worker)? {
+                self.names.lock().reserve(&path);
+                self.check_options(&record.record, &path)?;
                 self.counts.lock().existing += 1;
-                self.print_json(&path, &ExistingOutput { record: &record, existed: true }, worker)?;
+                self.add_to_manifest(source, to, &path, &record.record.id);
+                return self.print_json(
+                    &path,
+                    &ExistingOutput { record: &record, existed: true },
+                    worker,
+                );
             }
-            CopyPlan::Blocked(error) => outcome.blocked.push(format!("{error:#}")),
-            // Fail before the ledger records a copy that cannot be written.
-            CopyPlan::Request { paths } => {
-                match paths.iter().try_for_each(|path| check_writable(path)) {
-                    Ok(()) => self.write_copy(source, to, &paths, outcome, worker)?,
-                    Err(error) => outcome.blocked.push(format!("{error:#}")),
-                }
-            }
+            // A file that was swapped or edited must not stay listed for this recipient.
+            self.with_manifest(source, |manifest| manifest.remove(&to.name, &path));
+            paths.push(path);
         }
-        Ok(())
+        // Fail before the ledger records a copy that cannot be written.
+        if let Err(error) = paths.iter().try_for_each(|path| check_writable(path, self.args.force))
+        {
+            outcome.blocked.push(format!("{error:#}"));
+            return Ok(());
+        }
+        self.write_copy(source, to, &paths, outcome, worker)
+    }
+
+    fn add_to_manifest(
+        &self,
+        source: &Source,
+        to: &ListedRecipient,
+        path: &Path,
+        record: &RecordId,
+    ) {
+        self.with_manifest(source, |manifest| {
+            manifest.clear_pending(record);
+            manifest.insert(to, path, record);
+        });
     }
 
     /// Requests a copy, and writes it to one of `paths`.
@@ -492,13 +447,10 @@ impl Marker<'_> {
     ) -> anyhow::Result<()> {
         let mut response = self.request_copy(source, to, paths, worker)?;
         let copy = decode_base64(&std::mem::take(&mut response.image_b64))?;
-        let path = self.final_path(source, to, paths, &response.media_type, worker)?;
-        self.new_copies.lock().insert(response.record.record.stego_sha256);
+        let path =
+            self.final_path(&self.wanted_path(&source.place, to, &response.media_type), worker)?;
         files::write(&path, &copy, self.args.force)?;
-        self.with_manifest(source, |manifest| {
-            paths.iter().for_each(|path| manifest.clear_pending(path));
-            manifest.insert(to, &path, &response.record.record.id);
-        });
+        self.add_to_manifest(source, to, &path, &response.record.record.id);
 
         let is_weak = response.robustness == Robustness::Weak;
         outcome.is_weak |= is_weak;
@@ -514,7 +466,7 @@ impl Marker<'_> {
         self.print_json(&path, &response, worker)?;
         outcome.written.push(path);
         let new = response.warnings.iter().filter(|&it| outcome.warnings.insert(it.clone()));
-        new.for_each(|warning| worker.warn(&source.path, warning));
+        new.for_each(|warning| worker.warn(&source.place.path, warning));
         Ok(())
     }
 
@@ -572,7 +524,8 @@ impl Marker<'_> {
         worker: &Worker,
     ) -> Result<MarkResponse, RetryError> {
         let MarkArgs { format, background, keep_metadata, .. } = *self.args;
-        let title = self.args.title.clone().or_else(|| Title::from_file_name(&source.file_name()?));
+        let title =
+            self.args.title.clone().or_else(|| Title::from_file_name(&source.place.file_name()?));
         let title = title.as_ref();
         let request = MarkRequest {
             image: &source.bytes,
@@ -604,7 +557,7 @@ impl Marker<'_> {
                 .transpose()?;
             let result = self.send(source, &to.name, id, worker);
             if result.as_ref().is_err_and(is_rejection) {
-                self.with_manifest(source, |manifest| manifest.clear_pending(path));
+                self.with_manifest(source, |manifest| manifest.clear_pending(id));
             }
             Ok(result?)
         };
@@ -622,28 +575,13 @@ impl Marker<'_> {
         }
     }
 
-    /// Returns the one of the `planned` paths that belongs to `media_type`. If there is none, or if a file
-    /// has appeared there, returns another path: the ledger has already recorded the copy.
-    fn final_path(
-        &self,
-        source: &Source,
-        to: &ListedRecipient,
-        planned: &[PathBuf],
-        media_type: &str,
-        worker: &Worker,
-    ) -> anyhow::Result<PathBuf> {
-        let is_free = |path: &Path| files::check_overwrite(path, self.args.force).is_ok();
-        if let Some(index) = source.media_types.iter().position(|it| *it == media_type)
-            && is_free(&planned[index])
-        {
-            return Ok(planned[index].clone());
-        }
-        let wanted = self.wanted_path(source, to, media_type);
-        let mut names = self.names.lock();
+    /// Reserves a path like `wanted` for a new copy. If the name is taken after all, tries another: the
+    /// ledger has already recorded the copy.
+    fn final_path(&self, wanted: &Path, worker: &Worker) -> anyhow::Result<PathBuf> {
         loop {
-            let path = self.free_path(&wanted, &mut names, worker)?;
-            names.reserve(&path);
-            if is_free(&path) {
+            let path = self.free_path(wanted, worker)?;
+            let is_new = self.names.lock().reserve(&path);
+            if is_new && files::check_overwrite(&path, self.args.force).is_ok() {
                 return Ok(path);
             }
         }
@@ -662,13 +600,15 @@ impl Marker<'_> {
     }
 }
 
-impl Source {
+impl Place {
     /// Returns `None` for standard input.
     fn file_name(&self) -> Option<String> {
         let name = self.path.file_name().filter(|_| !is_stdio(&self.path))?;
         Some(name.to_string_lossy().into_owned())
     }
+}
 
+impl Source {
     /// Returns true if `record` is that of a copy of this image for `recipient`.
     fn has_copy(&self, record: &Record, recipient: &Recipient) -> bool {
         let recorded = record.mark.as_ref().and_then(|mark| mark.recipient.as_ref());
@@ -684,10 +624,11 @@ fn is_conflict(error: &RetryError) -> bool {
     matches!(error.last, ClientError::Rejected { code: Some(Code::IdempotencyConflict), .. })
 }
 
-fn check_writable(path: &Path) -> anyhow::Result<()> {
+fn check_writable(path: &Path, force: bool) -> anyhow::Result<()> {
     if is_stdio(path) {
         return Ok(());
     }
+    files::check_overwrite(path, force)?;
     let context = || format!("cannot write {}", path.escaped());
     files::temp_sibling(path, 0o600).map(drop).with_context(context)
 }
@@ -701,8 +642,8 @@ fn possible_media_types(image: &[u8], format: CopyFormat) -> &'static [&'static 
         CopyFormat::Auto => match ImageFile::open(image) {
             Ok(file) if !file.is_lossy() => &["image/png"],
             Ok(file) if file.format() == FileFormat::WebP => &["image/webp"],
-            Ok(file) if file.shape().alpha => &["image/jpeg", "image/webp"],
-            Ok(_) => &["image/jpeg"],
+            Ok(file) if file.format() == FileFormat::Jpeg => &["image/jpeg"],
+            Ok(_) => &["image/jpeg", "image/webp"],
             // The node will explain the error.
             Err(_) => &[],
         },

@@ -1,7 +1,10 @@
 //! Keeps the copies of one run from overwriting each other. Begin with [`NameAllocator`].
+//! [`NameClaims`] gives the same names if several images are marked at once.
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
+
+use parking_lot::{Condvar, Mutex};
 
 /// Assigns a unique file name to each copy.
 #[derive(Default)]
@@ -23,13 +26,58 @@ impl NameAllocator {
         (1..).map(numbered).find(is_new).unwrap_or_default()
     }
 
-    /// Assigns `path`, which [`Self::first_unused`] has returned.
-    pub fn reserve(&mut self, path: &Path) {
-        self.used.insert(path.to_string_lossy().to_lowercase());
+    /// Assigns `path`, which [`Self::first_unused`] has returned. Returns false if it was assigned
+    /// meanwhile.
+    pub fn reserve(&mut self, path: &Path) -> bool {
+        self.used.insert(path.to_string_lossy().to_lowercase())
+    }
+}
+
+/// The names that the images in progress may take. Images that could compete for a name take turns.
+#[derive(Default)]
+pub struct NameClaims {
+    /// Lowercased paths without their extensions.
+    stems: Mutex<HashSet<String>>,
+    released: Condvar,
+}
+
+/// Keeps later namesakes waiting until it is dropped.
+pub struct Claim<'a> {
+    claims: &'a NameClaims,
+    stems: HashSet<String>,
+}
+
+impl NameClaims {
+    /// Waits until no other claim competes for one of the `wanted` paths, with any extension or number.
+    pub fn claim(&self, wanted: impl Iterator<Item = PathBuf>) -> Claim<'_> {
+        let stems =
+            wanted.map(|path| path.with_extension("").to_string_lossy().to_lowercase()).collect();
+        let mut claimed = self.stems.lock();
+        self.released.wait_while(&mut claimed, |claimed| {
+            may_take(claimed, &stems) || may_take(&stems, claimed)
+        });
+        claimed.extend(stems.iter().cloned());
+        Claim { claims: self, stems }
+    }
+}
+
+/// Returns true if a copy that wants one of `stems` may get one of `others`.
+fn may_take(stems: &HashSet<String>, others: &HashSet<String>) -> bool {
+    others.iter().any(|other| match other.rsplit_once('-') {
+        Some((stem, number)) if number.parse::<u32>().is_ok() && stems.contains(stem) => true,
+        _ => stems.contains(other),
+    })
+}
+
+impl Drop for Claim<'_> {
+    fn drop(&mut self) {
+        self.claims.stems.lock().retain(|stem| !self.stems.contains(stem));
+        self.claims.released.notify_all();
     }
 }
 
 #[cfg(test)]
+
 mod tests {
     use stegcluster_api::codec::copy_name;
 
@@ -53,5 +101,17 @@ mod tests {
             assert_eq!(path, Path::new(expected));
             names.reserve(&path);
         }
+    }
+
+    #[test]
+    fn only_a_namesake_or_its_numbered_form_competes() {
+        let may_take =
+            |stem: &str, other: &str| may_take(&[stem.into()].into(), &[other.into()].into());
+        assert!(may_take("ida/a", "ida/a") && may_take("ida/a", "ida/a-2"));
+        assert!(
+            !may_take("ida/a-1", "ida/a-2")
+                && !may_take("ida/a", "ida/a-b")
+                && !may_take("ida/a", "tom/a")
+        );
     }
 }

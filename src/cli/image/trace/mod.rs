@@ -116,7 +116,7 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
         }
         Ok(Processed::Done(response.is_traced()))
     };
-    let results = batch.run(&servers, |image, _| Ok(image.path.clone()), trace);
+    let results = batch.run(&servers, |image| image.path.clone(), trace);
     let traced = results.iter().filter(|&&is_traced| is_traced).count();
     let untraced = results.len() - traced;
     let code = batch.finish(&format!("{traced} traced, {untraced} not traced"));

@@ -2,7 +2,8 @@
 """Kills a leader with SIGKILL, and times the next commit through a follower.
 
     fresh      The leader has done no work.
-    loaded     The leader has embedded in 30 photos, and still embeds when it is killed.
+    loaded     The leader has embedded in 30 photos.
+    busy       The same, and it still embeds in further photos when it is killed.
     forgotten  A follower slept for three seconds, and a firewall has forgotten its connections.
 
 Each failover has a new cluster of three nodes. The situations, and the binaries, take turns. Needs Linux,
@@ -49,23 +50,26 @@ def fresh(leader, follower):
     pass
 
 
+def embed(node, number):
+    # Bytes after its end make a file another cover.
+    fields = {"file": b"a secret", "cover": PHOTO.read_bytes() + b"%d" % number}
+    status, body = post_form(node, "embed", fields, "image/*")
+    if status != 200:
+        raise SystemExit(f"an embed failed: {status} {body[:200]}")
+
+
 def loaded(leader, follower):
-    photo = PHOTO.read_bytes()
+    for number in range(PHOTOS):
+        embed(leader, number)
 
-    def embed(number):
-        # Bytes after its end make a file another cover.
-        fields = {"file": b"a secret", "cover": photo + b"%d" % number}
-        status, body = post_form(leader, "embed", fields, "image/*")
-        if status != 200:
-            raise SystemExit(f"an embed failed: {status} {body[:200]}")
 
+def busy(leader, follower):
     def embed_until_killed():
         with contextlib.suppress(OSError, http.client.HTTPException):
             for number in itertools.count(PHOTOS):
-                embed(number)
+                embed(leader, number)
 
-    for number in range(PHOTOS):
-        embed(number)
+    loaded(leader, follower)
     threading.Thread(target=embed_until_killed).start()
 
 
@@ -83,7 +87,7 @@ def forgotten(leader, follower):
     time.sleep(AWAKE_S - SETTLE_S)
 
 
-SITUATIONS = {"fresh": fresh, "loaded": loaded, "forgotten": forgotten}
+SITUATIONS = {"fresh": fresh, "loaded": loaded, "busy": busy, "forgotten": forgotten}
 Failover = collections.namedtuple("Failover", "ms leader_mib")
 
 

@@ -252,7 +252,7 @@ def commits(args, directory, cluster, leader, rows):
             result = wrk(directory, at, clients, args.seconds, COMMIT)
             rows.append(show("commit: stegcluster", clients, result, baseline))
             servers = f"127.0.0.1:{leader.http_port}" if clients == 1 else cluster.servers()
-            result = bench(args.stegcluster, servers, clients, args.seconds, ["--mode=commit", "--sticky"])
+            result = bench(args.stegcluster, servers, clients, args.seconds, ["--mode=commit"])
             rows.append(show("commit: stegcluster bench", clients, result, baseline))
     finally:
         if etcd:

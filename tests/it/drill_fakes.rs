@@ -303,7 +303,7 @@ fn a_cluster_that_never_recovers_gets_a_report() {
 fn rolling_restart_waits_for_each_process_to_exit() {
     let plan = DrillPlan { faults: vec![FaultKind::RollingRestart], ..DrillPlan::default() };
     let (outcome, _) = drill_with(Bug::None, plan);
-    assert_eq!(outcome.report.verdict(), Verdict::Interrupted, "{:#?}", outcome.report.summary);
+    assert_eq!(outcome.report.verdict(), Verdict::Passed, "{:#?}", outcome.report.summary);
     for iteration in &outcome.report.iterations {
         let restarts_ms = iteration.caught_up_ms.unwrap();
         assert!(restarts_ms >= 3.0 * SHUTDOWN_DELAY.as_secs_f64() * 1e3, "{restarts_ms} ms");

@@ -163,11 +163,9 @@ pub fn run(
         examples: [drill.violations, conflicts, linear.examples, verdict.examples].concat(),
         ..DrillSummary::default()
     };
-    let report = DrillReport {
-        started_unix_ms,
-        timeline: history::time_buckets(&operations, plan.clients > 0),
-        ..DrillReport::new(plan, target, nodes, iterations, summary)
-    };
+    let timeline = history::time_buckets(&operations, plan.clients > 0);
+    let report =
+        DrillReport::new(plan, target, nodes, iterations, summary, started_unix_ms, timeline);
     Ok(DrillRun { report, operations, ledgers })
 }
 

@@ -112,6 +112,8 @@ impl DrillReport {
         nodes: Vec<String>,
         iterations: Vec<IterationReport>,
         mut summary: DrillSummary,
+        started_unix_ms: u64,
+        timeline: Vec<TimeBucket>,
     ) -> Self {
         summary.times = times(iterations.iter());
         summary.by_fault = by_fault(&iterations);
@@ -127,15 +129,7 @@ impl DrillReport {
             plan: plan.clone(),
             version: env!("CARGO_PKG_VERSION"),
         };
-        Self {
-            schema: 1,
-            started_unix_ms: 0,
-            iterations,
-            timeline: Vec::new(),
-            summary,
-            seed: plan.seed,
-            config,
-        }
+        Self { schema: 1, started_unix_ms, iterations, timeline, summary, seed: plan.seed, config }
     }
 
     /// Returns true if there was no safety violation, such as a lost or duplicated record, a

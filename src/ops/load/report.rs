@@ -54,13 +54,15 @@ pub struct BenchReport {
     pub secrets: usize,
     pub method: Option<String>,
     pub seed: u64,
-    /// True if the run had temporary nodes. [`Self::new`] leaves it false.
+    /// True if the run had temporary nodes.
     pub local: bool,
     /// The names of the nodes, in the order of `servers`.
     pub nodes: Vec<String>,
     pub servers: Vec<String>,
     /// True if Ctrl-C ended the run early.
     pub interrupted: bool,
+    /// Why the run ended early, if the cluster was unreachable or had no quorum.
+    pub outage: Option<String>,
     /// The first few distinct failures, and how often each occurred.
     pub failures: BTreeMap<String, u64>,
 }
@@ -96,6 +98,7 @@ impl BenchReport {
         totals: &LoadStats,
         monitor: &LeaderMonitor,
         interrupted: bool,
+        local: bool,
     ) -> Self {
         let named =
             |(server, stats): (&usize, &GroupStats)| (monitor.name(client, *server), stats.into());
@@ -133,10 +136,11 @@ impl BenchReport {
             secrets: plan.corpus.secrets.len(),
             method: plan.corpus.method.map(|method| method.to_string()),
             seed: plan.seed,
-            local: false,
+            local,
             nodes: (0..client.servers().len()).map(|server| monitor.name(client, server)).collect(),
             servers: client.servers().iter().map(|server| server.url().to_owned()).collect(),
             interrupted,
+            outage: client.outage().map(ToString::to_string),
             failures: totals.failures.iter().cloned().collect(),
         }
     }

@@ -8,8 +8,9 @@ mod text;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use anyhow::Context as _;
 use rustix::process::{Resource, getrlimit};
-use stegcluster_ops::client::{Client, Interrupt, RetryPolicy, StopSignal, TestRun};
+use stegcluster_ops::client::{Client, ClientError, Interrupt, RetryPolicy, StopSignal, TestRun};
 use stegcluster_ops::drill::DrillTarget;
 use stegcluster_ops::load::meter::LoadStats;
 use stegcluster_ops::load::{
@@ -129,16 +130,25 @@ fn nonzero_duration(text: &str) -> Result<Duration, String> {
 pub fn run(args: &BenchArgs) -> anyhow::Result<exit::Code> {
     let interrupt = interrupt::take_over();
     args.report.prepare()?;
-    let (report, totals) = measure(args, &interrupt)?;
-    let report = BenchReport { local: args.target.local.is_some(), ..report };
+    let Measurement { report, totals, outage } = measure(args, &interrupt)?;
     output::emit(args.json, &report, text::render)?;
     args.report.write(|| report::bench::html(&report, &totals.slices.rows()))?;
+    if let Some(outage) = outage {
+        return Err(outage).context("the load ended early");
+    }
     let code =
         if report.counts.failed > 0 || report.counts.ok == 0 { exit::NEGATIVE } else { exit::OK };
     Ok(code)
 }
 
-fn measure(args: &BenchArgs, interrupt: &Interrupt) -> anyhow::Result<(BenchReport, LoadStats)> {
+struct Measurement {
+    report: BenchReport,
+    totals: LoadStats,
+    /// The error that ended the load early, if any.
+    outage: Option<ClientError>,
+}
+
+fn measure(args: &BenchArgs, interrupt: &Interrupt) -> anyhow::Result<Measurement> {
     let plan = plan(args)?;
     // Keep `target` until the load is over: dropping it stops the local nodes.
     let mut target = match args.target.local {
@@ -175,14 +185,17 @@ fn measure(args: &BenchArgs, interrupt: &Interrupt) -> anyhow::Result<(BenchRepo
     let client = Client::new(target.servers().clone(), policy, interrupt.forced.clone());
     let run = TestRun::generate();
     let client = client.with_test_run(&run);
-    in_test_run(&run, &mut target, |_| send_load(&client, &plan, interrupt))
+    in_test_run(&run, &mut target, |_| {
+        send_load(&client, &plan, interrupt, args.target.local.is_some())
+    })
 }
 
 fn send_load(
     client: &Client,
     plan: &LoadPlan,
     interrupt: &Interrupt,
-) -> anyhow::Result<(BenchReport, LoadStats)> {
+    is_local: bool,
+) -> anyhow::Result<Measurement> {
     let mut monitor = LeaderMonitor::default();
     monitor.poll(client);
     anyhow::ensure!(monitor.first_term.is_some(), "no server responded: {}", client.servers());
@@ -196,13 +209,10 @@ fn send_load(
         generator::run(client, plan, &interrupt.graceful, &meter)
     })?;
     monitor.poll(client);
-    if let Some(outage) = client.outage() {
-        output::error(&format!("the load ended early: {outage}"));
-    }
     let interrupted = interrupt.graceful.is_triggered();
     let totals = meter.totals();
-    let report = BenchReport::new(client, plan, &totals, &monitor, interrupted);
-    Ok((report, totals))
+    let report = BenchReport::new(client, plan, &totals, &monitor, interrupted, is_local);
+    Ok(Measurement { report, totals, outage: client.outage().cloned() })
 }
 
 fn plan(args: &BenchArgs) -> anyhow::Result<LoadPlan> {

@@ -41,6 +41,7 @@ pub fn html(report: &BenchReport, slices: &[TimeBucket]) -> String {
     if report.interrupted {
         findings.push("The run was interrupted, so it is shorter than planned.".to_owned());
     }
+    findings.extend(report.outage.iter().map(|cause| format!("The run ended early: {cause}")));
     let page = Page {
         title: "Load test",
         is_passed: failed == 0 && report.requests > 0,

@@ -35,7 +35,7 @@ impl Chart<'_> {
     pub fn svg(&self) -> String {
         let figure = Figure {
             title: "Requests over time".to_owned(),
-            subtitle: "A dashed line marks each fault (red) and each new leader (purple)."
+            subtitle: "A dashed line marks each fault (red) and each elected leader (purple)."
                 .to_owned(),
             footer: String::new(),
             x: Axis { label: "Seconds since the start".to_owned(), ..Axis::default() },

@@ -29,6 +29,10 @@ pub fn html(report: &DrillReport) -> String {
     let counts = report.summary.counts;
     let failed = counts.failed + counts.unknown;
     let verdict = match report.verdict() {
+        Verdict::Passed if report.summary.acked == 0 => "passed, but no record was checked",
+        Verdict::Interrupted if report.summary.acked == 0 => {
+            "interrupted, and no record was checked"
+        }
         Verdict::Passed => "passed, and no record was lost",
         Verdict::Interrupted => "interrupted, and no record was lost",
         Verdict::TargetMissed => "failed, because a target was missed",
@@ -66,10 +70,20 @@ fn findings(report: &DrillReport) -> Vec<String> {
     let mut findings = Vec::new();
     if !report.iterations.is_empty() {
         findings.push(format!(
-            "The drill caused {} on purpose: {}. The longest pause without a successful write was {}.",
+            "The drill caused {} on purpose: {}.",
             count(report.iterations.len(), "fault", "faults"),
-            kinds.format(", "),
-            milliseconds(summary.times["client_gap_ms"].max)
+            kinds.format(", ")
+        ));
+    }
+    // After Ctrl-C, the load ends before the drill does.
+    let pause_ms = match summary.times["client_gap_ms"].max {
+        Some(_) if !summary.interrupted => Some(summary.max_gap_ms),
+        around_faults => around_faults,
+    };
+    if pause_ms.is_some() {
+        findings.push(format!(
+            "The longest pause without a successful write was {}.",
+            milliseconds(pause_ms)
         ));
     }
     findings.push(match summary.acked {
@@ -102,7 +116,7 @@ fn election_criterion(iterations: &[IterationReport]) -> Criterion {
     let elections = iterations.iter().filter(|it| it.elect_ms.is_some() || it.new_leader.is_none());
     let times_ms = elections.map(elected_ms).collect_vec();
     if times_ms.is_empty() {
-        return Criterion::election("no fault needed an election".to_owned(), None);
+        return Criterion::election("no election was timed".to_owned(), None);
     }
     let in_time = times_ms.iter().flatten().filter(|&&ms| ms <= ELECTION_MS_MAX).count();
     let slowest = if times_ms.contains(&None) {
@@ -192,21 +206,24 @@ fn timeline(number: u32, iteration: &IterationReport) -> Markup {
 
 fn checks(report: &DrillReport) -> Markup {
     let summary = &report.summary;
-    let acknowledged = format!("of {} acknowledged records", summary.acked);
-    let stale = format!("in {} reads", summary.linearizable_reads);
+    let found = |found: u64, among: u64, what: &str| match among {
+        0 => "not checked".to_owned(),
+        _ => format!("{found}, among {among} {what}"),
+    };
     let rows = [
-        ("Records that a node lacks", summary.lost, acknowledged.clone()),
-        ("Records that a node has twice", summary.duplicated, acknowledged),
-        ("Records that a read returned outdated or changed", summary.linearizable_missed, stale),
+        ("Records that a node lacks", found(summary.lost, summary.acked, "acknowledged records")),
         (
-            "Terms with two leaders",
-            summary.terms_conflicting,
-            format!("of {} terms", summary.terms_led),
+            "Records that a node has twice",
+            found(summary.duplicated, summary.acked, "acknowledged records"),
         ),
-        ("Elections that no fault caused", summary.spurious_elections, String::new()),
+        (
+            "Records that a read returned outdated or changed",
+            found(summary.linearizable_missed, summary.linearizable_reads, "reads"),
+        ),
+        ("Terms with two leaders", found(summary.terms_conflicting, summary.terms_led, "terms")),
+        ("Elections that no fault caused", summary.spurious_elections.to_string()),
     ];
-    let rows = rows.map(|(check, found, scope)| vec![check.to_owned(), format!("{found} {scope}")]);
-    table(&["Check", "Found"], rows)
+    table(&["Check", "Found"], rows.map(|(check, found)| vec![check.to_owned(), found]))
 }
 
 #[cfg(test)]
@@ -274,6 +291,9 @@ mod tests {
 
         let mut slow = report(vec![failover(Some(130.0))], true);
         assert!(html(&slow).contains("<h1>Failover drill: passed"));
+        let mut unchecked = slow.clone();
+        unchecked.summary.acked = 0;
+        assert!(!html(&unchecked).contains("no record was lost"));
         slow.summary.lost = 1;
         assert!(
             html(&slow).contains("<h1>Failover drill: failed")

@@ -111,6 +111,7 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
     ])?;
     let cover = args.cover.as_deref().map(read).transpose()?;
     files::check_not_terminal(&args.out)?;
+    output::reserve_stdout_for(&args.out);
     if files::is_out_dir(&args.out, secrets.len()) {
         files::create_dir(&args.out)?;
     }

@@ -78,6 +78,7 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
             None
         }
     };
+    args.out.as_deref().into_iter().for_each(output::reserve_stdout_for);
     let backend = args.backend.open(ServersArgs::secret_client)?;
     let key = match source {
         Some(source) => Key::Given(source.for_extracting(&backend.stop_signal())?),

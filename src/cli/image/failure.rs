@@ -8,7 +8,7 @@ use stegcluster_ops::client::{ClientError, RetryError};
 
 use super::backend::is_no_payload;
 use crate::files::{EscapedPath as _, ReadError};
-use crate::{exit, output};
+use crate::{exit, interrupt, output};
 
 /// Prints the `error` of the input `file`, and returns its exit code. With `as_json`, also prints a line
 /// with `file`, `error` and `code`.
@@ -31,6 +31,7 @@ fn code(error: &anyhow::Error) -> String {
         return code.to_string();
     }
     match exit::from_error(error) {
+        _ if interrupt::is_raised() => "interrupted".to_owned(),
         exit::UNREACHABLE => "unreachable".to_owned(),
         exit::NO_QUORUM => Code::NoQuorum.to_string(),
         _ if is_no_payload(error) => Code::NoPayload.to_string(),

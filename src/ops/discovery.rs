@@ -448,9 +448,11 @@ impl Cluster {
     /// crosses the network without TLS only to save time, unless the user has named its receiver.
     pub fn batch_servers(&self, servers: &Servers) -> Vec<usize> {
         // Without a quorum, each node has a journal of its own, and a rerun would miss the others' copies.
-        let may_share =
-            |server: &Server| self.has_quorum(server) && self.is_named_or_private(server);
-        let indexes = servers.iter().positions(may_share).collect_vec();
+        // Such a node is among `servers` only if the user means it, or if there is no other.
+        if !servers.iter().all(|server| self.has_quorum(server)) {
+            return vec![0];
+        }
+        let indexes = servers.iter().positions(|it| self.is_named_or_private(it)).collect_vec();
         if indexes.is_empty() { vec![0] } else { indexes }
     }
 
@@ -698,6 +700,8 @@ mod tests {
         assert_eq!(used(&[REMOTE, OTHER], &[]), [0]);
         let solo = cluster(&[(LOCAL, false), (SECURE, false)], &[]);
         assert_eq!(solo.batch_servers(&solo.servers_for_uploads()), [0]);
+        let named_solo = cluster(&[(LOCAL, false), (SECURE, true)], &[LOCAL]);
+        assert_eq!(named_solo.batch_servers(&named_solo.servers_for_uploads()), [0]);
     }
 
     #[test]

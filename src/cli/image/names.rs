@@ -77,7 +77,6 @@ impl Drop for Claim<'_> {
 }
 
 #[cfg(test)]
-
 mod tests {
     use stegcluster_api::codec::copy_name;
 

@@ -501,14 +501,14 @@ fn status_and_doctor_name_new_addresses_and_their_advice_works() {
         hosts.set_address(1, &third);
         let swapped =
             format!("from {second} to {third}, and n3 has moved from {third} to {second}");
-        hosts.wait(0, "! stegcluster status", 0, &[&swapped]);
+        hosts.wait(0, "stegcluster status", 3, &[&swapped, "can lose 1 more"]);
         hosts.wait(0, "stegcluster doctor", 3, &[&swapped, "1 to fix"]);
 
         // The advice also reaches the owner of a stopped node.
         hosts.stop(nodes[0]);
         hosts.set_address(0, &spare);
         let doctor = serve(0, [&first, &second, &third]).replace("serve", "doctor");
-        hosts.check(0, &doctor, 3, &[&format!("this machine has {spare}, not {first}")]);
+        hosts.wait(0, &doctor, 3, &[&format!("this machine has {spare}, not {first}")]);
         hosts.set_address(0, &first);
         hosts.start(0, &serve(0, [&first, &second, &third]));
 

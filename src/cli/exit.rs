@@ -19,7 +19,7 @@ pub const OK: Code = 0;
 pub const FAILED: Code = 1;
 /// Invalid flags or configuration. Clap uses the same code.
 pub const USAGE: Code = 2;
-/// The command did its work, and the answer is negative: the cluster is degraded, nobody is named, an
+/// The command did its work, and the result is negative: the cluster is degraded, nobody is named, an
 /// image has a payload, or a target was missed.
 pub const NEGATIVE: Code = 3;
 /// No node responded.
@@ -44,7 +44,7 @@ pub const REMOVED: Code = 7;
 /// keeps recurring. A restart would not help.
 pub const CORRUPT: Code = 8;
 
-/// Returns the code for two results. Any failure outweighs a negative answer, because that answer is then
+/// Returns the code for two results. Any failure outweighs a negative result, because that result is then
 /// incomplete.
 pub fn worst(first: Code, second: Code) -> Code {
     std::cmp::max_by_key(first, second, |&code| (!matches!(code, OK | NEGATIVE), code))
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn failure_outweighs_a_negative_answer() {
+    fn failure_outweighs_a_negative_result() {
         assert_eq!([worst(OK, NEGATIVE), worst(NEGATIVE, FAILED)], [NEGATIVE, FAILED]);
         assert_eq!(worst(UNREACHABLE, FAILED), UNREACHABLE);
     }

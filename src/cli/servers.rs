@@ -192,19 +192,9 @@ impl ServersArgs {
     ///
     /// # Errors
     /// See [`Self::client`].
-    pub fn image_client(&self) -> anyhow::Result<Client> {
-        Ok(connect_for_images(self.cluster()?.servers_for_uploads()))
-    }
-
-    /// Like [`Self::image_client`], but also returns the indexes of the servers that share a batch.
-    ///
-    /// # Errors
-    /// See [`Self::client`].
-    pub fn batch_client(&self) -> anyhow::Result<(Client, Vec<usize>)> {
+    pub fn image_client(&self) -> anyhow::Result<ImageClient> {
         let cluster = self.cluster()?;
-        let client = connect_for_images(cluster.servers_for_uploads());
-        let servers = cluster.batch_servers(client.servers());
-        Ok((client, servers))
+        Ok(ImageClient::new(&cluster, cluster.servers_for_uploads()))
     }
 
     /// Like [`Self::image_client`], but for requests with a passphrase or a secret file.
@@ -212,16 +202,32 @@ impl ServersArgs {
     /// # Errors
     /// See [`Self::client`]. Or the secret would go without TLS to a host that the user did not
     /// name.
-    pub fn secret_client(&self) -> anyhow::Result<Client> {
-        Ok(connect_for_images(self.cluster()?.servers_for_secrets()?))
+    pub fn secret_client(&self) -> anyhow::Result<ImageClient> {
+        let cluster = self.cluster()?;
+        Ok(ImageClient::new(&cluster, cluster.servers_for_secrets()?))
     }
 }
 
-/// Like [`connect`], but with the longer timeouts for image requests.
-fn connect_for_images(servers: Servers) -> Client {
-    let RetryPolicy { attempt_timeout, total_timeout, .. } = RetryPolicy::for_images();
-    let (client, _) = connect(servers, total_timeout);
-    client.with_attempt_timeout(attempt_timeout).on_exposed_upload(note_exposure)
+/// A client with the longer timeouts of image requests.
+pub struct ImageClient {
+    pub client: Client,
+    /// The indexes of the client's servers that share a batch.
+    pub batch_servers: Vec<usize>,
+    /// True if the cluster has only one node.
+    pub is_single_node: bool,
+}
+
+impl ImageClient {
+    fn new(cluster: &Cluster, servers: Servers) -> Self {
+        let batch_servers = cluster.batch_servers(&servers);
+        let RetryPolicy { attempt_timeout, total_timeout, .. } = RetryPolicy::for_images();
+        let (client, _) = connect(servers, total_timeout);
+        Self {
+            client: client.with_attempt_timeout(attempt_timeout).on_exposed_upload(note_exposure),
+            batch_servers,
+            is_single_node: cluster.best().is_some_and(|status| status.nodes.len() == 1),
+        }
+    }
 }
 
 /// Returns a client of `servers` that Ctrl-C cancels, and its stop signal.

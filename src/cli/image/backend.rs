@@ -16,14 +16,13 @@ use stegcluster_imaging::cache::CoverCache;
 use stegcluster_imaging::decode::{CoverFile, ImageFile};
 use stegcluster_imaging::metadata::MetadataPolicy;
 use stegcluster_ops::client::{Client, ClientError, EmbedRequest, RetryError, StopSignal};
-use stegcluster_ops::discovery::STATUS_TIMEOUT;
 use stegcluster_stego::{
     Codec, CoverNeeds, EmbedOutcome, EmbedParams, JobOptions, Passphrase, Risk, StegoError,
 };
 use stegcluster_types::{CapacityResponse, Digest, EmbedSummary};
 
 use super::dispatch::Worker;
-use crate::servers::ServersArgs;
+use crate::servers::{ImageClient, ServersArgs};
 
 /// The flags of a command that records nothing. It works locally, unless they name a server.
 #[derive(Debug, Clone, clap::Args)]
@@ -44,7 +43,7 @@ impl LocalFirstArgs {
     ///
     /// # Errors
     /// Those of `connect`.
-    pub fn open(&self, connect: fn(&ServersArgs) -> Result<Client>) -> Result<Backend> {
+    pub fn open(&self, connect: fn(&ServersArgs) -> Result<ImageClient>) -> Result<Backend> {
         if self.offline || self.servers.servers.is_none() {
             return Ok(Backend::offline());
         }
@@ -56,7 +55,7 @@ const COVER_CACHE_BYTES: u64 = 256 * 1024 * 1024;
 
 /// Embeds and extracts, in the cluster or in this process.
 pub enum Backend {
-    Cluster(Box<Client>),
+    Cluster(Box<ImageClient>),
     Offline(Codec, UsedCovers),
 }
 
@@ -95,7 +94,7 @@ impl Backend {
     /// Returns what Ctrl-C and SIGTERM trigger. Offline they end the process instead.
     pub fn stop_signal(&self) -> StopSignal {
         match self {
-            Self::Cluster(client) => client.stop_signal().clone(),
+            Self::Cluster(nodes) => nodes.client.stop_signal().clone(),
             Self::Offline(..) => StopSignal::new(),
         }
     }
@@ -103,8 +102,7 @@ impl Backend {
     /// Returns the indexes of the servers that share a batch of secrets. Offline there is one worker.
     pub fn batch_servers(&self) -> Vec<usize> {
         match self {
-            // A client for secrets has only the servers that a batch may use.
-            Self::Cluster(client) => (0..client.servers().len()).collect(),
+            Self::Cluster(nodes) => nodes.batch_servers.clone(),
             Self::Offline(..) => vec![0],
         }
     }
@@ -120,8 +118,8 @@ impl Backend {
         request: &EmbedRequest<'_>,
         worker: &Worker,
     ) -> Result<EmbedOutput> {
-        let client = match self {
-            Self::Cluster(client) => client,
+        let nodes = match self {
+            Self::Cluster(nodes) => nodes,
             Self::Offline(codec, used_covers) => {
                 let passphrase = parse_passphrase(request.passphrase)?;
                 // A robust secret gains nothing from an enlarged default cover.
@@ -152,17 +150,14 @@ impl Backend {
                 return offline_output(outcome);
             }
         };
-        let mut response = worker.send(|first| client.embed(first, id, request))?;
-        let server = client.servers().nth(worker.server());
+        let mut response = worker.send(|first| nodes.client.embed(first, id, request))?;
         let image = response.stego_image_b64.take().context("the response has no image")?;
         let (image, json) = (decode_base64(&image)?, serde_json::to_value(&response)?);
         Ok(EmbedOutput {
             image,
             record_note: match response.durability {
                 Durability::Quorum => {
-                    let status = client.status(server, STATUS_TIMEOUT);
-                    let is_single = status.is_ok_and(|status| status.nodes.len() == 1);
-                    let location = if is_single { "the only node" } else { "a quorum" };
+                    let location = if nodes.is_single_node { "the only node" } else { "a quorum" };
                     format!("record {}, stored on {location}", response.request_id)
                 }
                 Durability::Local => format!(
@@ -182,8 +177,8 @@ impl Backend {
     pub fn extract(&self, image: &[u8], passphrase: Option<&Passphrase>) -> Result<ExtractOutput> {
         let mut request_id = None;
         let mut output = match self {
-            Self::Cluster(client) => {
-                let response = extract_in_cluster(client, image, passphrase)?;
+            Self::Cluster(nodes) => {
+                let response = extract_in_cluster(&nodes.client, image, passphrase)?;
                 request_id = Some(response.request_id);
                 ExtractOutput {
                     secret: decode_base64(&response.recovered_b64)?,
@@ -229,7 +224,7 @@ impl Backend {
         robust: bool,
     ) -> Result<CapacityResponse> {
         match self {
-            Self::Cluster(client) => Ok(client.capacity(0, cover, encrypted, robust)?.value),
+            Self::Cluster(nodes) => Ok(nodes.client.capacity(0, cover, encrypted, robust)?.value),
             Self::Offline(..) => {
                 let cover = cover.unwrap_or_else(|| stegcluster_stego::default_cover());
                 let mut response = stegcluster_stego::safe_capacity(cover, None, None, encrypted)?;

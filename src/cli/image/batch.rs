@@ -137,7 +137,7 @@ impl Batch {
 
     fn fail(&mut self, path: &Path, error: &anyhow::Error) {
         self.failed += 1;
-        self.code = self.code.max(failure::report(path, error, self.is_json));
+        self.code = exit::worst(self.code, failure::report(path, error, self.is_json));
     }
 
     /// Prints the summary, which begins with `results`, and returns the exit code for the errors.

@@ -63,7 +63,7 @@ pub fn run(args: CapacityArgs) -> anyhow::Result<exit::Code> {
     let mut code = exit::OK;
     for cover in &covers {
         if let Err(error) = print_capacity(Some(cover)) {
-            code = code.max(failure::report(cover, &error, args.json));
+            code = exit::worst(code, failure::report(cover, &error, args.json));
         }
     }
     Ok(code)

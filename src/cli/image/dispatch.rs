@@ -18,7 +18,7 @@ const ITEMS_AHEAD_MAX: usize = 256;
 /// An item that has this much to print waits until the earlier items are finished.
 const PRINTS_WAITING_MAX: usize = 1024;
 
-/// A worker gives up its node if a request took this long, and another node had to answer it.
+/// A worker gives up its node if a request took this long, and another node had to respond to it.
 const LOST_TIME_MAX: Duration = Duration::from_secs(10);
 
 type Print = Box<dyn FnOnce() + Send>;
@@ -45,11 +45,6 @@ impl Worker {
             self.has_lost_time.set(true);
         }
         Ok(response.value)
-    }
-
-    /// Returns the server that responded last, as an index into the client's servers.
-    pub fn server(&self) -> usize {
-        self.server.get()
     }
 
     /// Calls `print` once all earlier items have printed their output.
@@ -234,11 +229,11 @@ mod tests {
                 if item < 2 {
                     second_has_begun.wait();
                 }
-                if item == 2 || worker.server() == 0 {
+                if item == 2 || worker.server.get() == 0 {
                     worker.send(respond)?;
                     worker.send(respond)?;
                 }
-                if item == 2 || worker.server() == 1 {
+                if item == 2 || worker.server.get() == 1 {
                     third_is_done.wait();
                 }
                 Ok(())

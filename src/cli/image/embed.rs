@@ -142,7 +142,7 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
         Backend::offline()
     } else {
         match args.servers.secret_client() {
-            Ok(client) => Backend::Cluster(Box::new(client)),
+            Ok(nodes) => Backend::Cluster(Box::new(nodes)),
             Err(error) if exit::from_error(&error) == exit::UNREACHABLE => {
                 let message = format!("{error:#}. To embed without a node, add --offline");
                 return Ok(output::fail(exit::UNREACHABLE, &message));
@@ -209,7 +209,7 @@ impl Embedder<'_> {
                 }
                 _ => error,
             };
-            code = code.max(failure::report(&secret.path, &error, self.args.json));
+            code = exit::worst(code, failure::report(&secret.path, &error, self.args.json));
         };
         let servers = self.backend.batch_servers();
         // A node warns if another record has the cover of an encrypted secret. The first secret goes alone,

@@ -112,7 +112,7 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
             Ok(())
         };
         if let Err(error) = read(image).and_then(extract) {
-            code = code.max(failure::report(image, &error, args.json));
+            code = exit::worst(code, failure::report(image, &error, args.json));
         }
         if code == exit::INTERRUPTED {
             break;

@@ -29,7 +29,7 @@ use super::dispatch::Worker;
 use super::manifest::Manifest;
 use super::names::{Claim, NameAllocator, NameClaims};
 use crate::files::{self, EscapedPath as _, is_stdio, read};
-use crate::servers::ServersArgs;
+use crate::servers::{ImageClient, ServersArgs};
 use crate::{exit, output};
 
 /// Watermark a copy of an image for each recipient
@@ -185,7 +185,7 @@ pub fn run(args: &MarkArgs) -> anyhow::Result<exit::Code> {
     let recipients = recipients(args)?;
     let mut batch = Batch::new(&args.images, args.recursive, args.json)?;
     let layout = prepare_layout(args, &batch, recipients.len())?;
-    let (client, servers) = args.servers.batch_client()?;
+    let ImageClient { client, batch_servers: servers, .. } = args.servers.image_client()?;
     let marker = Marker {
         args,
         client,
@@ -205,7 +205,7 @@ pub fn run(args: &MarkArgs) -> anyhow::Result<exit::Code> {
     marker.print_notes(counts);
     let copies = output::count(counts.written, "copy", "copies");
     let code = batch.finish(&format!("{marked} marked ({copies}, {} weak)", counts.weak));
-    Ok(code.max(if marked == 0 { exit::FAILED } else { exit::OK }))
+    Ok(exit::worst(code, if marked == 0 { exit::FAILED } else { exit::OK }))
 }
 
 /// Chooses the layout, and checks that `--out` can take it.

@@ -13,7 +13,7 @@ use self::originals::Originals;
 use super::batch::{Batch, Processed};
 use super::dispatch::Worker;
 use crate::files::{self, EscapedPath as _};
-use crate::servers::ServersArgs;
+use crate::servers::{ImageClient, ServersArgs};
 use crate::{exit, output};
 
 const ORIGINAL_HINT: &str = "\n  to add an original, pass --original FILE";
@@ -71,7 +71,7 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
     if args.report.is_some() && batch.paths().count() != 1 {
         return Ok(output::fail(exit::USAGE, &"--report needs exactly one image"));
     }
-    let (client, servers) = args.servers.batch_client()?;
+    let ImageClient { client, batch_servers: servers, .. } = args.servers.image_client()?;
     let consistency = if args.stale { Consistency::Stale } else { Consistency::Linearizable };
     let originals = Originals::find(&client, &args.originals, args.recursive, consistency)?;
     if let Some(report) = &args.report {

@@ -15,6 +15,7 @@ use stegcluster_api::record::{MarkOptions, is_invisible};
 use stegcluster_host::observe::log::{self, escape_controls};
 use stegcluster_ops::client::{ClientError, RetryError, StopSignal};
 use stegcluster_ops::discovery::DiscoveryError;
+use stegcluster_types::Metadata;
 
 use super::files::{self, EscapedPath as _};
 use super::{exit, interrupt};
@@ -254,7 +255,9 @@ pub fn eprint(text: &str) {
 pub fn mark_flags(options: MarkOptions) -> String {
     let mut flags = vec![format!("--format {}", options.format)];
     flags.extend(options.background.map(|colour| format!("--background {colour}")));
-    flags.extend(options.keep_metadata.map(|keep| format!("--keep-metadata={keep}")));
+    flags.extend(
+        options.keep_metadata.map(|keep| format!("--metadata {}", Metadata::from_keep(keep))),
+    );
     flags.join(" ")
 }
 

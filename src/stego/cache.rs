@@ -126,7 +126,7 @@ impl PixelCover {
     /// Returns the cover as an ordinary PNG, with `top` in place of its first rows.
     pub fn encode(&self, top: Vec<u8>, metadata: MetadataPolicy) -> Bytes {
         let image = self.extend(top, self.image.shape.height);
-        png::encode_with(&image, Filter::Adaptive, self.ancillary.chunks(metadata))
+        png::encode_with(&image, Filter::Adaptive, self.ancillary.for_stego(metadata).chunks())
     }
 
     /// A faster [`Self::encode`], whose PNG structure may reveal that stegcluster wrote the file.
@@ -138,7 +138,8 @@ impl PixelCover {
         cache: &CoverCache,
     ) -> Bytes {
         let shape = self.image.shape;
-        let chunks = self.ancillary.chunks(metadata);
+        let ancillary = self.ancillary.for_stego(metadata);
+        let chunks = ancillary.chunks();
         // The unchanged lower rows are cached in compressed form. Round up the number of top rows,
         // so that payloads of similar size share a cache entry.
         let rows = ((top.len() / shape.row_bytes()) as u32).next_power_of_two();

@@ -14,7 +14,9 @@ pub use self::embedding::{
     CapacityResponse, CoverInfo, EmbedSummary, Format, Method, MethodCapacity, OutputFormat,
     RobustCapacity,
 };
-pub use self::marking::{Attack, Background, CopyFormat, Robustness, RobustnessCheck, Signal};
+pub use self::marking::{
+    Attack, Background, CopyFormat, Metadata, Robustness, RobustnessCheck, Signal,
+};
 pub use self::text::is_invisible;
 
 /// Implements `Display` for a type that is a single string or number in JSON.

@@ -45,6 +45,44 @@ impl Background {
     }
 }
 
+/// Which metadata of its input an image keeps. Colours and orientation are always kept.
+/// - `all`: Also the GPS position.
+/// - `no-location`: Credit, caption, dates and camera settings, but not the GPS position.
+/// - `none`: No text, date or camera data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Metadata {
+    All,
+    NoLocation,
+    None,
+}
+
+impl Metadata {
+    /// Converts the older boolean `keep_metadata`.
+    pub fn from_keep(keep: bool) -> Self {
+        if keep { Self::All } else { Self::None }
+    }
+
+    /// Returns `keep_metadata` for the record of a watermarked copy, whose default is `no-location`.
+    pub fn to_keep(self) -> Option<bool> {
+        match self {
+            Self::All => Some(true),
+            Self::NoLocation => None,
+            Self::None => Some(false),
+        }
+    }
+}
+
+display_as_json!(Metadata);
+
+impl FromStr for Metadata {
+    type Err = serde::de::value::Error;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        Self::deserialize(text.into_deserializer())
+    }
+}
+
 impl FromStr for CopyFormat {
     type Err = serde::de::value::Error;
 

@@ -171,11 +171,11 @@ fn existing_copy_with_unwanted_metadata_is_not_kept() {
     let commented = [start, b"\xff\xfe\0\x06note", rest].concat();
     fs::write(office.dir.path().join("b.jpg"), commented).unwrap();
     office.expect("$S mark b.jpg --for ida; $S mark b.jpg --for ida", 0, "kept 1 copy");
-    office.expect("$S mark b.jpg --for ida --keep-metadata=false", 1, "from other options");
+    office.expect("$S mark b.jpg --for ida --metadata none", 1, "from other options");
 
     // Each copy is checked, not only the first one.
-    office.expect("$S mark b.jpg --for eva --keep-metadata", 0, "");
-    let options = "from other options (--format auto --keep-metadata=true)";
+    office.expect("$S mark b.jpg --for eva --metadata all", 0, "");
+    let options = "from other options (--format auto --metadata all)";
     office.expect("$S mark b.jpg --for ida --for eva", 1, options);
     assert_eq!(office.records(), 2);
 }

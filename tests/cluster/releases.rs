@@ -134,7 +134,7 @@ fn check_backup(release: &Release) {
     let out = cluster.dir().display().to_string();
     let mark = ["mark", &release.file("original.jpg"), "--for", "anna", "--out", &out];
     expect_output(&cluster, &mark, 0, "the ledger lacks the options of 1 older copy");
-    let without_metadata = [&mark[..], &["--keep-metadata=false"]].concat();
+    let without_metadata = [&mark[..], &["--metadata=none"]].concat();
     expect_output(&cluster, &without_metadata, 1, "its record is too old");
     assert_eq!(record_count(&cluster, 0), Some(BACKUP_RECORDS));
 }

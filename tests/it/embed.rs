@@ -28,11 +28,13 @@ fn a_gps_position_is_either_removed_or_named() {
     for (quality, flags, out, is_kept) in [
         (90, "", "a.jpg", true),
         (90, "", "a.png", false),
-        (90, "--keep-metadata", "a.png", true),
-        (90, "--keep-metadata=false", "a.jpg", false),
+        (90, "--metadata all", "a.png", true),
+        (90, "--metadata none", "a.jpg", false),
+        (90, "--metadata no-location", "a.jpg", false),
+        (90, "--metadata no-location", "a.png", false),
         (90, "--robust", "a.jpg", false),
         (60, "--robust", "a.jpg", false),
-        (90, "--robust --keep-metadata", "a.jpg", true),
+        (90, "--robust --metadata all", "a.jpg", true),
     ] {
         dir.write("cover.png", located_photo(quality));
         let output =
@@ -41,7 +43,7 @@ fn a_gps_position_is_either_removed_or_named() {
         assert!(output.status.success(), "{said}");
         let file = std::fs::read(dir.path(out)).unwrap();
         assert_eq!(file.windows(LATITUDE.len()).any(|it| it == LATITUDE), is_kept, "{flags} {out}");
-        assert_eq!(said.contains("--keep-metadata=false removes it"), is_kept, "{flags}: {said}");
+        assert_eq!(said.contains("--metadata no-location removes it"), is_kept, "{flags}: {said}");
         assert_eq!(said.contains("as a file"), !flags.contains("--robust"), "{flags}: {said}");
     }
 }
@@ -65,7 +67,7 @@ fn each_file_of_a_batch_gets_one_line_of_json_even_if_it_fails() {
             "cover.png",
             "no_payload",
         ),
-        ("$CAPACITY --cover cover.png note.txt", "cover.png", "note.txt", "failed"),
+        ("$CAPACITY cover.png note.txt", "cover.png", "note.txt", "not_an_image"),
     ] {
         let output = dir.run(&format!("{script} --json"));
         let text = String::from_utf8_lossy(&output.stdout);

@@ -14,7 +14,6 @@ use stegcluster_api::problem::Code;
 use stegcluster_api::record::Durability;
 use stegcluster_imaging::cache::CoverCache;
 use stegcluster_imaging::decode::{CoverFile, ImageFile};
-use stegcluster_imaging::metadata::MetadataPolicy;
 use stegcluster_ops::client::{Client, ClientError, EmbedRequest, RetryError, StopSignal};
 use stegcluster_stego::{
     Codec, CoverNeeds, EmbedOutcome, EmbedParams, JobOptions, Passphrase, Risk, StegoError,
@@ -135,7 +134,7 @@ impl Backend {
                     format: request.format,
                     bits: chosen.bits,
                     seed: id.as_str().as_bytes(),
-                    metadata: MetadataPolicy::from_keep(request.keep_metadata),
+                    metadata: request.metadata.into(),
                     is_common: chosen.is_common,
                 };
                 let options = JobOptions { robust: request.robust, report: request.report };

@@ -11,7 +11,7 @@ use stegcluster_ops::client::{EmbedRequest, RetryError};
 use stegcluster_stego::MethodOptions;
 use stegcluster_stego::Passphrase;
 use stegcluster_types::analysis::StegoQuality;
-use stegcluster_types::{Method, OutputFormat};
+use stegcluster_types::{Metadata, Method, OutputFormat};
 
 use super::analyze;
 use super::backend::{Backend, EmbedOutput};
@@ -82,10 +82,10 @@ pub struct EmbedArgs {
     /// Id of the new record. Reuse an id to retry an embed whose outcome is unknown
     #[arg(long, value_name = "ID")]
     id: Option<RecordId>,
-    /// Keep the cover's metadata: text, Exif (including the location) and timestamps [default: true
-    /// if cover and result are JPEGs, otherwise false; --robust removes the location]
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    keep_metadata: Option<bool>,
+    /// The cover's metadata to keep: all, no-location or none [default: all if cover and result are
+    /// JPEGs, so that the file looks untouched, but no-location with --robust; otherwise none]
+    #[arg(long, value_name = "WHICH")]
+    metadata: Option<Metadata>,
     /// Also report distortion and steganalysis estimates
     #[arg(long)]
     report: bool,
@@ -160,7 +160,7 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
         method: args.method,
         format,
         bits: args.bits,
-        keep_metadata: args.keep_metadata,
+        metadata: args.metadata,
         report: args.report,
         robust: args.robust,
     };

@@ -21,7 +21,7 @@ use stegcluster_host::clock;
 use stegcluster_imaging::decode::ImageFile;
 use stegcluster_imaging::format::FileFormat;
 use stegcluster_ops::client::{Client, ClientError, MarkRequest, RetryError};
-use stegcluster_types::{Background, CopyFormat, Digest, Robustness};
+use stegcluster_types::{Background, CopyFormat, Digest, Metadata, Robustness};
 
 use super::backend::decode_base64;
 use super::batch::{Batch, BatchImage, Processed};
@@ -86,10 +86,10 @@ pub struct MarkArgs {
     /// Fill transparent areas: white or black
     #[arg(long, value_name = "COLOUR")]
     background: Option<Background>,
-    /// true also keeps the GPS position; false keeps only colour profile and orientation. Previews
-    /// are always removed
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    keep_metadata: Option<bool>,
+    /// The image's metadata to keep: all, no-location or none. Previews are always removed [default:
+    /// no-location]
+    #[arg(long, value_name = "WHICH")]
+    metadata: Option<Metadata>,
     /// Make all copies again, and overwrite existing files
     #[arg(long, short)]
     force: bool,
@@ -498,7 +498,8 @@ impl Marker<'_> {
     /// Fails if the copy at `path` was made with other options. It may have a GPS position, for
     /// example. If its `record` has no options, fails only if this run must remove all metadata.
     fn check_options(&self, record: &Record, path: &Path) -> anyhow::Result<()> {
-        let MarkArgs { format, background, keep_metadata, .. } = *self.args;
+        let MarkArgs { format, background, metadata, .. } = *self.args;
+        let keep_metadata = metadata.and_then(Metadata::to_keep);
         let wanted = MarkOptions { format, background, keep_metadata };
         let path = path.escaped();
         match record.mark.as_ref().and_then(|mark| mark.options) {
@@ -523,18 +524,12 @@ impl Marker<'_> {
         id: &RecordId,
         worker: &Worker,
     ) -> Result<MarkResponse, RetryError> {
-        let MarkArgs { format, background, keep_metadata, .. } = *self.args;
+        let MarkArgs { format, background, metadata, .. } = *self.args;
         let title =
             self.args.title.clone().or_else(|| Title::from_file_name(&source.place.file_name()?));
         let title = title.as_ref();
-        let request = MarkRequest {
-            image: &source.bytes,
-            recipient,
-            title,
-            format,
-            background,
-            keep_metadata,
-        };
+        let request =
+            MarkRequest { image: &source.bytes, recipient, title, format, background, metadata };
         worker.send(|first| self.client.mark(first, id, &request))
     }
 

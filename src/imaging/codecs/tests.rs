@@ -55,7 +55,7 @@ fn centre(image: &Image, quadrant: u32) -> Vec<u8> {
 /// Returns the content of the ancillary PNG chunk of this kind.
 fn chunk(file: &[u8], kind: &[u8; 4]) -> Option<Vec<u8>> {
     let ancillary = ImageFile::open(file).unwrap().ancillary();
-    let found = ancillary.chunks(MetadataPolicy::Keep).find(|chunk| chunk.kind == *kind);
+    let found = ancillary.chunks().find(|chunk| chunk.kind == *kind);
     found.map(|chunk| chunk.content.to_vec())
 }
 
@@ -107,7 +107,7 @@ fn credit_is_kept_without_a_second_rotation() {
 fn tiff_keeps_iptc_credit_camera_settings_and_resolution() {
     let file = testdata!("credit.tif");
     let (kept, losses) = ImageFile::open(file).unwrap().ancillary().filtered(MetadataPolicy::Auto);
-    let contents: Vec<&[u8]> = kept.chunks(MetadataPolicy::Keep).map(|it| it.content).collect();
+    let contents: Vec<&[u8]> = kept.chunks().map(|it| it.content).collect();
     for text in ["Iris Iptc", "Long Lens"] {
         assert!(memchr::memmem::find(&contents.concat(), text.as_bytes()).is_some(), "{text}");
     }

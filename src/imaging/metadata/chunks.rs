@@ -90,13 +90,21 @@ impl AncillaryChunks {
         chunks
     }
 
-    /// Returns the chunks to write under the `metadata` policy, in file order.
-    pub fn chunks(&self, metadata: MetadataPolicy) -> impl Iterator<Item = Chunk<'_>> {
+    /// Returns the chunks in file order.
+    pub fn chunks(&self) -> impl Iterator<Item = Chunk<'_>> {
         let mut colour: Vec<_> = ChunkIter::new(&self.colour).collect();
         colour.sort_by_key(|chunk| COLOUR.iter().position(|(kind, _)| **kind == chunk.kind));
-        let identifying =
-            if metadata == MetadataPolicy::Keep { &self.identifying[..] } else { &[] };
-        colour.into_iter().chain(ChunkIter::new(identifying))
+        colour.into_iter().chain(ChunkIter::new(&self.identifying))
+    }
+
+    /// Returns the chunks of a stego PNG under `policy`.
+    pub fn for_stego(&self, policy: MetadataPolicy) -> Self {
+        let identifying = match policy {
+            MetadataPolicy::Auto | MetadataPolicy::Drop => Vec::new(),
+            MetadataPolicy::Keep => self.identifying.clone(),
+            MetadataPolicy::NoLocation => self.filtered(policy).0.identifying,
+        };
+        Self { colour: self.colour.clone(), identifying }
     }
 
     /// Returns the total size of the chunks in bytes.

@@ -147,7 +147,7 @@ impl AncillaryChunks {
     }
 
     /// Returns the chunks that `policy` allows in a watermarked copy, and the losses to report. The
-    /// result has no orientation and no dimensions. Write it with [`MetadataPolicy::Keep`].
+    /// result has no orientation and no dimensions.
     pub fn filtered(&self, policy: MetadataPolicy) -> (Self, Vec<Loss>) {
         let mut filter = Filter::new(policy);
         let (metadata, texts) = self.read(&mut filter);

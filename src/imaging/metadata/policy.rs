@@ -2,6 +2,7 @@
 
 use memchr::memmem;
 use serde::{Deserialize, Serialize};
+use stegcluster_types::Metadata;
 
 use super::geotag::has_geotag;
 use crate::loss::Loss;
@@ -31,15 +32,17 @@ pub enum MetadataPolicy {
     /// A stego image keeps the metadata in both formats. A watermarked copy keeps the allow-listed
     /// metadata and the GPS position.
     Keep,
+    /// Every image keeps the allow-listed metadata, without the GPS position.
+    NoLocation,
 }
 
-impl MetadataPolicy {
-    /// Converts a client's optional choice to keep or drop metadata.
-    pub fn from_keep(keep: Option<bool>) -> Self {
-        match keep {
+impl From<Option<Metadata>> for MetadataPolicy {
+    fn from(choice: Option<Metadata>) -> Self {
+        match choice {
             None => Self::Auto,
-            Some(false) => Self::Drop,
-            Some(true) => Self::Keep,
+            Some(Metadata::All) => Self::Keep,
+            Some(Metadata::NoLocation) => Self::NoLocation,
+            Some(Metadata::None) => Self::Drop,
         }
     }
 }

@@ -160,7 +160,7 @@ fn png(chunks: &[(&[u8; 4], &[u8])]) -> Vec<u8> {
 }
 
 fn contents(chunks: &AncillaryChunks) -> Vec<u8> {
-    chunks.chunks(Keep).flat_map(|chunk| chunk.content.to_vec()).collect()
+    chunks.chunks().flat_map(|chunk| chunk.content.to_vec()).collect()
 }
 
 /// Returns a JPEG with each kind of metadata.

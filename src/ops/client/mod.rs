@@ -45,7 +45,7 @@ use stegcluster_api::record::{Durability, Recipient, Record, Title};
 use stegcluster_api::trace::TraceResponse;
 use stegcluster_host::auth::SecretText;
 use stegcluster_host::clock::{self, Instant};
-use stegcluster_types::{Background, CapacityResponse, CopyFormat, Method, OutputFormat};
+use stegcluster_types::{Background, CapacityResponse, CopyFormat, Metadata, Method, OutputFormat};
 use transport::{RawRequest, RawResponse};
 use watchdog::Watchdog;
 
@@ -126,9 +126,8 @@ pub struct EmbedRequest<'a> {
     /// LSBs to use per colour sample, or `None` to let the node choose.
     pub bits: Option<u8>,
     pub format: OutputFormat,
-    /// Whether to keep the cover's metadata, which can reveal its origin. Defaults to true for JPEG
-    /// and false for PNG.
-    pub keep_metadata: Option<bool>,
+    /// The metadata to keep, or `None` to let the node choose.
+    pub metadata: Option<Metadata>,
     /// Requests a quality report. Not supported by [`Client::embed_image`].
     pub report: bool,
     /// Makes a small secret survive scaling and recompression. Needs a passphrase.
@@ -144,8 +143,8 @@ pub struct MarkRequest<'a> {
     pub title: Option<&'a Title>,
     pub format: CopyFormat,
     pub background: Option<Background>,
-    /// True also keeps the GPS position. False keeps only colour profile and orientation.
-    pub keep_metadata: Option<bool>,
+    /// The metadata to keep, or `None` for the default.
+    pub metadata: Option<Metadata>,
 }
 
 /// A blocking API client. Clones share their connection pool and per-server state.
@@ -318,7 +317,7 @@ impl Client {
             .text("title", request.title)
             .text("format", Some(request.format))
             .text("background", request.background)
-            .text("keep_metadata", request.keep_metadata)
+            .text("metadata", request.metadata)
             // A file name would become the default title.
             .named_file("file", "", request.image);
         let request = form.post("/api/mark").header(IDEMPOTENCY_KEY, id.as_str());

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use stegcluster_api::record::{Recipient, Title};
-use stegcluster_types::{Background, CopyFormat, Method, OutputFormat};
+use stegcluster_types::{Background, CopyFormat, Metadata, Method, OutputFormat};
 use utoipa::ToSchema;
 use utoipa::openapi::{ObjectBuilder, RefOr, Schema, Type};
 
@@ -54,8 +54,12 @@ pub struct EmbedForm {
     /// the default cover if the secret needs them.
     #[schema(minimum = 1, maximum = 4)]
     bits: Option<u8>,
-    /// Whether to keep the cover's text, camera data (such as the location) and dates. Default:
-    /// true if cover and result are JPEGs, otherwise false. A retry must send the same value.
+    /// Default: `all` if cover and result are JPEGs, so that the file looks untouched; `no-location` for a
+    /// robust secret in a JPEG; otherwise `none`. A retry must send the same value.
+    #[schema(nullable = false)]
+    metadata: Option<Metadata>,
+    /// The older form of `metadata`: true is `all`, and false is `none`.
+    #[schema(deprecated)]
     keep_metadata: Option<bool>,
     /// Also report the changes, and what steganalysis would find (`quality`). Needs a JSON
     /// response. This takes about as long as decoding and encoding both images.
@@ -91,9 +95,11 @@ pub struct MarkForm {
     /// Fills transparent areas. By default they stay transparent.
     #[schema(nullable = false)]
     background: Option<Background>,
-    /// By default a copy keeps colour profile, orientation, credit, caption and camera settings.
-    /// True also keeps the GPS position. False keeps only colour profile and orientation. Previews
-    /// are always removed.
+    /// Default: `no-location`. Previews are always removed.
+    #[schema(nullable = false)]
+    metadata: Option<Metadata>,
+    /// The older form of `metadata`: true is `all`, and false is `none`.
+    #[schema(deprecated)]
     keep_metadata: Option<bool>,
 }
 

@@ -14,10 +14,9 @@ use stegcluster_api::record::{Durability, MarkOptions, Title};
 use stegcluster_api::trace::TraceResponse;
 use stegcluster_cluster::submit::Receipt;
 use stegcluster_host::clock;
-use stegcluster_imaging::metadata::MetadataPolicy;
 use stegcluster_stego::{Passphrase, PassphraseKind, StegoImage, sniff_mime};
 use stegcluster_types::{
-    CapacityResponse, CopyFormat, Digest, Format, Method, OutputFormat, Robustness,
+    CapacityResponse, CopyFormat, Digest, Format, Metadata, Method, OutputFormat, Robustness,
 };
 use utoipa::{IntoParams, ToSchema};
 
@@ -86,6 +85,16 @@ fn passphrase(fields: &mut Fields) -> Result<Option<Passphrase>, HttpError> {
         return Err(HttpError::BadRequest(cause.into()));
     }
     Ok(Some(passphrase))
+}
+
+/// Reads the field `metadata`, or its older form `keep_metadata`.
+fn metadata(fields: &mut Fields) -> Result<Option<Metadata>, HttpError> {
+    match (fields.parsed("metadata")?, fields.flag("keep_metadata")?) {
+        (Some(_), Some(_)) => {
+            Err(HttpError::BadRequest("send `metadata` without `keep_metadata`".into()))
+        }
+        (metadata, keep) => Ok(metadata.or(keep.map(Metadata::from_keep))),
+    }
 }
 
 /// Returns a `Content-Disposition` value with `filename*` (RFC 6266, section 4.1). Plain ASCII
@@ -165,7 +174,7 @@ pub async fn embed(
         method: fields.parsed("method")?,
         format: representation.format(fields.parsed("format")?),
         bits: fields.parsed("bits")?,
-        metadata: MetadataPolicy::from_keep(fields.flag("keep_metadata")?),
+        metadata: metadata(&mut fields)?.into(),
         min_durability,
         report: fields.flag("report")?.unwrap_or(false),
         robust,
@@ -316,7 +325,7 @@ pub async fn mark(
     let options = MarkOptions {
         format: representation.format(fields.parsed("format")?),
         background: fields.parsed("background")?,
-        keep_metadata: fields.flag("keep_metadata")?,
+        keep_metadata: metadata(&mut fields)?.and_then(Metadata::to_keep),
     };
     let request = MarkRequest { id, image, recipient, title, options, min_durability, as_json, by };
     let MarkResult { receipt, file, robustness, checks, warnings, memory } =

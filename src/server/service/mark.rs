@@ -16,7 +16,7 @@ use stegcluster_cluster::submit::{Receipt, SubmitError};
 use stegcluster_host::auth::WatermarkKey;
 use stegcluster_host::clock;
 use stegcluster_imaging::cache::CoverCache;
-use stegcluster_imaging::metadata::MetadataPolicy;
+use stegcluster_types::Metadata;
 use stegcluster_types::{Digest, Method, PdqHash, Robustness, RobustnessCheck};
 use stegcluster_watermark::cost::{self, JobCost};
 use stegcluster_watermark::{
@@ -359,7 +359,7 @@ impl CopyJob {
 impl WatermarkInput {
     fn copy_options(&self) -> CopyOptions {
         let MarkOptions { format, background, keep_metadata } = self.options;
-        CopyOptions { format, background, metadata: MetadataPolicy::from_keep(keep_metadata) }
+        CopyOptions { format, background, metadata: keep_metadata.map(Metadata::from_keep).into() }
     }
 
     /// Returns the key of the prepared image in the cover cache.

@@ -154,7 +154,7 @@ pub(crate) fn keep_metadata(
     policy: MetadataPolicy,
 ) -> (Vec<u8>, Vec<Loss>) {
     match policy {
-        MetadataPolicy::Drop => metadata::filter_jpeg(&stego, MetadataPolicy::Drop),
+        MetadataPolicy::Drop | MetadataPolicy::NoLocation => metadata::filter_jpeg(&stego, policy),
         MetadataPolicy::Auto | MetadataPolicy::Keep => metadata::repair_after_embed(cover, stego),
     }
 }

@@ -358,7 +358,7 @@ impl HostImage {
                 if let Some(encoder) = encoder {
                     return Ok(encoder.encode(&marked, metadata)?.into());
                 }
-                let chunks = metadata.chunks(MetadataPolicy::Keep);
+                let chunks = metadata.chunks();
                 if self.plan.is_graphic() {
                     Ok(png::encode_graphic(&marked, chunks))
                 } else {

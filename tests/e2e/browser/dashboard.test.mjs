@@ -276,7 +276,6 @@ describe("three nodes", () => {
       await page.setInputFiles("#embed-secret input", { name: "map.png", mimeType: "image/png", buffer: Buffer.from(small) });
       await textIs(page, "#capacity-text", /KiB/);
       await page.selectOption("#embed-method", "lsb");
-      await page.selectOption("#embed-bits", "4");
       await page.click("#embed-form button[type=submit]");
       await page.waitForSelector("#embed-result:not([hidden]) #embed-details dd");
       await page.waitForSelector("#shown-before");
@@ -883,9 +882,9 @@ describe("batches and formats", () => {
       assert.ok(await page.isHidden("#mark-zip"));
       await page.selectOption("#mark-format", "webp");
       await page.selectOption("#mark-background", "white");
-      await page.check("[name=keep_metadata]");
+      await page.selectOption("#mark-metadata", "all");
       await mark(page, /^Marked 1 of 1 copy\./);
-      assert.equal(await page.evaluate(() => fields), "for,anna format,webp background,white keep_metadata,true");
+      assert.equal(await page.evaluate(() => fields), "for,anna format,webp background,white metadata,all");
       assert.equal((await download(page, "#mark-copies li > button")).name, "photo.anna.webp");
       assert.equal(await total(), before + 2);
     });

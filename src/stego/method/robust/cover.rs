@@ -92,7 +92,7 @@ impl<'a> RobustCover<'a> {
             Source::Original { file, has_stray_data } => {
                 let (stego, mut losses) = match policy {
                     MetadataPolicy::Keep => metadata::repair_after_embed(file, stego),
-                    MetadataPolicy::Auto | MetadataPolicy::Drop => {
+                    MetadataPolicy::Auto | MetadataPolicy::Drop | MetadataPolicy::NoLocation => {
                         metadata::filter_jpeg(&stego, policy)
                     }
                 };

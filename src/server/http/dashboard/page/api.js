@@ -47,14 +47,15 @@ const ADVICE = {
   journal_full: "The node's solo journal is full. Bring the other nodes back.",
 };
 
+/** Returns true if the Embed view has this method. */
+export const isOffered = ({ method, bits }) => method !== "spread" && bits === 1;
+
 function advice(error) {
   const { problem, code } = error;
   if (code === "cover_too_small") {
     const remedies = [];
-    if (problem.fits?.length) {
-      const [best] = problem.fits;
-      remedies.push(`choose the method ${best.method}${best.method === "lsb" ? ` with ${best.bits} bits` : ""}, which holds ${bytes(best.capacity_bytes)}`);
-    }
+    const best = problem.fits?.find(isOffered);
+    if (best) remedies.push(`choose the method ${best.method}, which holds ${bytes(best.capacity_bytes)}`);
     if (problem.cover_size_needed) {
       const { width, height } = problem.cover_size_needed;
       remedies.push(`use a cover of ${width} × ${height} pixels or more`);

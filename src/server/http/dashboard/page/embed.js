@@ -1,7 +1,7 @@
 // The Embed view: embeds a file in a cover image. Shows the capacity before the upload, and the
 // stego image, the cover and their differences afterwards.
 
-import { requestJson, request, newId, showBusy, showMissing, showError, warningNotes } from "./api.js";
+import { isOffered, requestJson, request, newId, showBusy, showMissing, showError, warningNotes } from "./api.js";
 import { byId, code, setDetails, h, setAttr, setText, withLocked } from "./dom.js";
 import { dropZone } from "./drop.js";
 import { drawChanges, fromBase64, showBlob, showImage } from "./image.js";
@@ -93,8 +93,7 @@ const defaultMethod = () => capacities[capacityKey()]?.method ?? (isEncrypted() 
 
 function selectedMethod(capacity) {
   const method = form.elements.method.value || capacity.method;
-  const bits = method === "lsb" ? Number(form.elements.bits.value) || 1 : 1;
-  return capacity.methods.find((one) => one.method === method && one.bits === bits) ?? capacity.methods[0];
+  return capacity.methods.find((one) => one.method === method && one.bits === 1) ?? capacity.methods[0];
 }
 
 /** Returns a sentence on how much is hard to detect, with a leading space. */
@@ -108,7 +107,6 @@ const robustRisk = ({ invisible_bytes }) => ` More than ${bytes(invisible_bytes)
 
 function showCapacity() {
   const capacity = capacities[capacityKey()];
-  byId("bits-field").hidden = (form.elements.method.value || defaultMethod()) !== "lsb";
   setText(byId("method-auto"), `Automatic: ${defaultMethod()}`);
   const [meter, text] = [byId("capacity-meter"), byId("capacity-text")];
   if (!capacity) {
@@ -130,8 +128,8 @@ function showCapacity() {
   else if (grows) setText(text, `${bytes(size)}: the node enlarges its default cover to fit.`);
   else if (part <= 1) setText(text, `${bytes(size)} of ${bytes(capacity_bytes)}, ${(part * 100).toFixed(part < 0.1 ? 1 : 0)} % of the capacity.${risk}`);
   else {
-    const other = !capacity.robust && capacity.methods.find((one) => one.capacity_bytes >= size);
-    const hint = other ? ` The method ${other.method}${other.method === "lsb" ? ` with ${plural(other.bits, "bit")}` : ""} holds ${bytes(other.capacity_bytes)}.` : capacity.robust ? " Shorten the secret, or use another method." : " Use a larger cover.";
+    const other = !capacity.robust && capacity.methods.find((one) => isOffered(one) && one.capacity_bytes >= size);
+    const hint = other ? ` The method ${other.method} holds ${bytes(other.capacity_bytes)}.` : capacity.robust ? " Shorten the secret, or use another method." : " Use a larger cover.";
     setText(text, `${bytes(size)} exceed the capacity of ${bytes(capacity_bytes)}, unless they compress well.${hint}`);
   }
   setAttr(meter, "aria-valuetext", text.textContent);
@@ -198,10 +196,7 @@ async function send(submit) {
   const method = form.elements.method.value;
   if (isRobust()) data.set("robust", "true");
   else if (method) data.set("method", method);
-  // Without `bits`, the node uses one bit, or more if its default cover needs them.
-  const bits = form.elements.bits.value;
-  if (bits > 1 && (method || defaultMethod()) === "lsb") data.set("bits", bits);
-  if (form.elements.drop_metadata.checked) data.set("keep_metadata", "false");
+  if (form.elements.metadata.value) data.set("metadata", form.elements.metadata.value);
   // The estimators of the report cannot detect a robust secret, although others can.
   if (form.elements.report.checked && !isRobust()) data.set("report", "true");
   delete message.dataset.about;

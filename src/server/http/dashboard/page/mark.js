@@ -66,8 +66,8 @@ async function mark(submit) {
 
 /** Parses the list, makes the missing copies, and shows the error that ends the batch early. */
 async function runBatch(signals) {
-  const { title, format, background, keep_metadata } = form.elements;
-  const options = { title: title.value.trim(), format: format.value, background: background.value, keep_metadata: keep_metadata.checked };
+  const { title, format, background, metadata } = form.elements;
+  const options = { title: title.value.trim(), format: format.value, background: background.value, metadata: metadata.value };
   let action = "read the list of recipients";
   try {
     showProgress("Reading the list…", null);

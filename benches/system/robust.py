@@ -224,7 +224,7 @@ class Offline:
         """Writes `stego`. Returns the warnings, or None if the cover was rejected."""
         flags = ["--robust", "--cover", cover, "--out", self.stego, "--force", "--json", "--id", "benchmark"]
         response = self.run("embed", "-", *flags, stdin=secret)
-        return response and json.loads(response)["warnings"]
+        return response and [warning["message"] for warning in json.loads(response)["warnings"]]
 
     def extract(self, image):
         return self.run("extract", image, "--out", "-")

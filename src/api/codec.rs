@@ -1,7 +1,9 @@
 //! Requests and responses for embed, extract, mark, capacity and records.
 
 use serde::{Deserialize, Serialize};
-use stegcluster_types::{EmbedSummary, Robustness, RobustnessCheck, Signal, display_as_json};
+use stegcluster_types::{
+    EmbedSummary, Robustness, RobustnessCheck, Signal, Warning, display_as_json,
+};
 use utoipa::ToSchema;
 
 use crate::ident::{NodeName, RecordId};
@@ -56,7 +58,7 @@ pub struct ExtractResponse {
     pub recovered_name: Option<String>,
     /// What the user should know about the image.
     #[serde(default)]
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Warning>,
     /// The secret in standard base64.
     // The server adds this field after it has serialized the others.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -75,6 +77,14 @@ pub struct RecordView {
     /// What the watermark consists of. Absent if the image has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signal: Option<Signal>,
+}
+
+impl RecordView {
+    /// Returns true if `child` is a copy that was made from this copy.
+    pub fn is_parent_of(&self, child: &Self) -> bool {
+        let id = self.record.mark.as_ref().map(|mark| mark.id);
+        child.record.parents().iter().any(|parent| Some(parent.id) == id)
+    }
 }
 
 impl From<Record> for RecordView {
@@ -126,7 +136,7 @@ pub struct MarkResponse {
     /// margin, further copies repeat its results.
     pub checks: Vec<RobustnessCheck>,
     /// Why the watermark is weak, and what the copy lacks.
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Warning>,
     /// The watermarked image in standard base64.
     // The server adds this field after it has serialized the others.
     #[serde(default, skip_serializing_if = "String::is_empty")]

@@ -1,11 +1,10 @@
 //! The body of error responses: a message, a stable code, and optional details.
 
 use serde::{Deserialize, Serialize};
-use stegcluster_types::display_as_json;
+use stegcluster_types::{MethodCapacity, Remedy, display_as_json};
 use utoipa::ToSchema;
 
 use crate::ident::NodeName;
-use stegcluster_types::MethodCapacity;
 
 /// Stable, machine-readable error codes.
 // Only the server's `http::error` maps them to HTTP statuses.
@@ -53,6 +52,9 @@ pub struct Problem {
     /// A human-readable message: what failed, and what to do.
     pub error: String,
     pub code: Code,
+    /// Present if the request succeeds with another option.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remedy: Option<Remedy>,
     /// With status 413: the size that the request needs, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub needed_bytes: Option<u64>,

@@ -74,7 +74,7 @@ pub enum ImageError {
         limit_s: u64,
     },
     /// A lossy output format cannot store this image.
-    #[error("the image cannot be saved as {format}, because {cause}; use --format png")]
+    #[error("the image cannot be saved as {format}, because {cause}")]
     Encoding {
         /// The name of the output format.
         format: String,

@@ -1,6 +1,7 @@
 //! What an output image lacks, compared with its input. Each loss becomes a warning for the user.
 
 use serde::{Deserialize, Serialize};
+use stegcluster_types::{Remedy, Warning};
 
 /// A part of the input that a user would miss in the output. Thumbnails, previews and maker notes
 /// are not reported.
@@ -30,7 +31,7 @@ pub enum Loss {
     #[display("the C2PA manifest was removed, because it no longer validates; sign the result")]
     C2pa,
     /// The GPS position.
-    #[display("the GPS position was removed; --keep-metadata keeps it")]
+    #[display("the GPS position was removed")]
     Gps,
     /// Unused data in a JPEG's scans, which suggests corruption.
     #[display("the JPEG has unused image data, so a part of it may be corrupt; look at the result")]
@@ -38,7 +39,7 @@ pub enum Loss {
     /// The agreement between the file and a length or an offset that the camera wrote into it.
     #[display(
         "the camera data state a length that is no longer true, which shows that the file \
-         was changed; --keep-metadata=false removes them"
+         was changed"
     )]
     CameraNumbers,
     /// A depth map.
@@ -62,4 +63,25 @@ pub enum Loss {
     /// The low byte of 16-bit samples.
     #[display("the samples were reduced from 16 to 8 bits, because a JPEG has no more")]
     BitDepth,
+}
+
+impl From<&Loss> for Warning {
+    fn from(loss: &Loss) -> Self {
+        let (code, remedy) = match loss {
+            Loss::Frames => ("frames_ignored", None),
+            Loss::Cmyk | Loss::WideGamut => ("converted_to_srgb", None),
+            Loss::Hdr | Loss::GainMap => ("hdr_removed", None),
+            Loss::Video => ("video_removed", None),
+            Loss::C2pa => ("c2pa_removed", None),
+            Loss::Gps => ("location_removed", Some(Remedy::KeepLocation)),
+            Loss::StrayData => ("stray_data", None),
+            Loss::CameraNumbers => ("camera_data_outdated", Some(Remedy::RemoveMetadata)),
+            Loss::DepthMap => ("depth_map_removed", None),
+            Loss::Caption => ("caption_removed", None),
+            Loss::ColourProfile | Loss::ColourSpace => ("colour_space_lost", None),
+            Loss::Transparency => ("transparency_removed", None),
+            Loss::BitDepth => ("bit_depth_reduced", None),
+        };
+        Self { remedy, ..Self::new(code, loss) }
+    }
 }

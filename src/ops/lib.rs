@@ -1,6 +1,7 @@
 //! Operates a cluster from outside: an HTTP client, discovery, health checks, local clusters, load
 //! tests, fault drills and charts. This crate prints nothing, and parses no flags.
 
+pub mod advice;
 pub mod client;
 pub mod discovery;
 pub mod doctor;

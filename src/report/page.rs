@@ -100,7 +100,7 @@ impl Report<'_> {
                         }
                         @if !response.warnings.is_empty() {
                             h2 { "Warnings" }
-                            (list(&response.warnings))
+                            (list(&response.warnings.iter().map(|it| &it.message).collect::<Vec<_>>()))
                         }
                         h2 { "This trace" }
                         (self.provenance())
@@ -454,7 +454,7 @@ mod tests {
 
     fn html(name: &str, file: &[u8], response: &TraceResponse) -> String {
         let originals = &BTreeMap::from([(Digest::sha256(b"a"), PHOTO)]);
-        let summary = &summary(response, true);
+        let summary = &summary(&response.clone().with_findings(true), true);
         Report { name, file, originals, response, summary, is_stale: false, time_ms: 0 }.html()
     }
 
@@ -467,7 +467,9 @@ mod tests {
         let mut response = naming(&[&[&record]]);
         response.leads = lead(LeadKind::Forgery, &record).leads;
         response.leads[0].message = format!("{HOSTILE}\u{202e}");
-        response.warnings.push(format!("{HOSTILE}\u{202e}"));
+        response
+            .warnings
+            .push(stegcluster_types::Warning::new("hostile", format!("{HOSTILE}\u{202e}")));
         let page = html(&format!("{HOSTILE}\u{202e}"), PHOTO, &response);
         assert!(!page.contains("<script") && !page.contains('\u{202e}'));
         assert!(page.contains("<h1>Made from the copy for &quot;&gt;&lt;script&gt;&amp;</h1>"));

@@ -4,9 +4,10 @@
 use itertools::Itertools as _;
 use stegcluster_api::codec::RecordView;
 use stegcluster_api::trace::{
-    CopyScore, DetectionMode, Lead, LeadKind, MatchKind, TraceGeometry, TraceResponse, TracedImage,
-    what_names_prove,
+    CopyScore, DetectionMode, Finding, Lead, LeadKind, MatchKind, TraceGeometry, TraceResponse,
+    TracedImage, what_names_prove,
 };
+use stegcluster_types::Remedy;
 
 /// Smaller probabilities are shown as this one.
 const CHANCE_MIN: f64 = 1e-9;
@@ -19,8 +20,8 @@ const SIMILARITY_SHOWN: f64 = 0.795;
 pub struct Summary {
     /// The first one has the names, if there are any.
     pub entries: Vec<Entry>,
-    /// True if a trace with the original could say more.
-    pub needs_original: bool,
+    /// Present if another trace could say more.
+    pub remedy: Option<Remedy>,
 }
 
 /// One statement about the traced file.
@@ -52,14 +53,14 @@ impl Summary {
 }
 
 /// The named copies of one image in the file, and the copies that were made from them.
-struct Finding<'a> {
+struct ProvedFinding<'a> {
     image: Option<&'a TracedImage>,
     copies: Vec<&'a RecordView>,
 }
 
 /// Words `response`. `has_originals` is true if the user passed originals.
 pub fn summary(response: &TraceResponse, has_originals: bool) -> Summary {
-    let findings = findings(response);
+    let findings = proved_findings(response);
     let mut entries = Vec::new();
     if findings.len() > 1 {
         let copies = findings.iter().flat_map(|finding| &finding.copies);
@@ -71,7 +72,12 @@ pub fn summary(response: &TraceResponse, has_originals: bool) -> Summary {
         entries.push(entry);
     }
     entries.extend(findings.iter().map(|finding| finding.entry(response, has_originals)));
-    entries.extend(response.leads.iter().map(|lead| lead_entry(lead, response)));
+    for finding in &response.findings {
+        let is_unproved_image = response.is_traced() && finding.records.is_empty();
+        let leads = finding.leads.iter().filter_map(|&lead| response.leads.get(lead));
+        entries
+            .extend(leads.map(|lead| lead_entry(lead, is_unproved_image && lead.record.is_some())));
+    }
     if entries.is_empty() {
         entries.push(Entry::new(match (response.ledger_empty, has_originals) {
             (true, _) => {
@@ -90,53 +96,22 @@ pub fn summary(response: &TraceResponse, has_originals: bool) -> Summary {
             None => format!("this exact file was {}", describe(view)),
         })
     }));
-    Summary { entries, needs_original: needs_original(response, has_originals) }
+    Summary { entries, remedy: response.remedy }
 }
 
-fn needs_original(response: &TraceResponse, has_originals: bool) -> bool {
-    let is_blind_name = |image: &TracedImage| {
-        image.detection == DetectionMode::Blind && image.named().next().is_some()
-    };
-    if response.matched == MatchKind::Mark && response.images.iter().any(is_blind_name) {
-        return true;
+/// Returns the findings that have a proved copy.
+fn proved_findings(response: &TraceResponse) -> Vec<ProvedFinding<'_>> {
+    if !response.is_traced() {
+        return Vec::new();
     }
-    let is_open = |lead: &Lead| match lead.kind {
-        LeadKind::Unconfirmed | LeadKind::Similar | LeadKind::Forgery => true,
-        LeadKind::Unrecorded | LeadKind::Original => false,
+    let resolve = |finding: &Finding| ProvedFinding {
+        image: finding.images.first().and_then(|&image| response.images.get(image)),
+        copies: finding.records.iter().filter_map(|&record| response.records.get(record)).collect(),
     };
-    let found_nothing =
-        !response.is_traced() && response.leads.is_empty() && !response.ledger_empty;
-    !has_originals && (found_nothing || response.leads.iter().any(is_open))
+    response.findings.iter().map(resolve).filter(|finding| !finding.copies.is_empty()).collect()
 }
 
-/// Groups the named records. A copy that was marked again stays with its parent.
-fn findings(response: &TraceResponse) -> Vec<Finding<'_>> {
-    let mut findings: Vec<Finding<'_>> = Vec::new();
-    for view in response.records.iter().filter(|_| response.is_traced()) {
-        let names_it = |image: &&TracedImage| image.named().any(|it| it.record == view.record.id);
-        let image = response.images.iter().find(names_it);
-        let has_parent = |it: &Finding<'_>| it.copies.iter().any(|copy| is_parent(copy, view));
-        let has_image = |it: &Finding<'_>| image.is_some() && it.image == image;
-        let has_parents = findings.iter().any(has_parent);
-        let is_related =
-            |it: &Finding<'_>| if has_parents { has_parent(it) } else { has_image(it) };
-        let position = findings.iter().position(is_related).unwrap_or(findings.len());
-        // A collage that was marked again joins the findings of all its parents.
-        let related = findings.extract_if(.., |it| is_related(it)).collect_vec();
-        let mut images = related.iter().map(|it| it.image).chain([image]).flatten();
-        let image = if related.len() > 1 { image } else { images.next() };
-        let copies = related.into_iter().flat_map(|it| it.copies).chain([view]).collect();
-        findings.insert(position, Finding { image, copies });
-    }
-    findings
-}
-
-fn is_parent(parent: &RecordView, child: &RecordView) -> bool {
-    let id = parent.record.mark.as_ref().map(|mark| mark.id);
-    child.record.parents().iter().any(|it| Some(it.id) == id)
-}
-
-impl Finding<'_> {
+impl ProvedFinding<'_> {
     fn entry(&self, response: &TraceResponse, has_originals: bool) -> Entry {
         let is_file = |view: &&RecordView| {
             response.matched == MatchKind::Exact && view.record.stego_sha256 == response.sha256
@@ -191,7 +166,7 @@ impl Finding<'_> {
 
     /// Returns an entry with the recipients, and below them the date and the record of each copy.
     fn names(&self) -> Entry {
-        let is_chain = self.copies.windows(2).all(|pair| is_parent(pair[0], pair[1]));
+        let is_chain = self.copies.windows(2).all(|pair| pair[0].is_parent_of(pair[1]));
         let names = || self.copies.iter().map(|view| recipient(view));
         let headline = match self.copies[..] {
             [only] => return Entry { details: vec![origin(only)], ..Entry::new(subject(only)) },
@@ -222,7 +197,7 @@ impl Finding<'_> {
 
     /// Describes one of the copies, with its parents.
     fn describe(&self, view: &RecordView) -> String {
-        let parents = self.copies.iter().filter(|parent| is_parent(parent, view));
+        let parents = self.copies.iter().filter(|parent| parent.is_parent_of(view));
         match parents.map(|parent| recipient(parent)).join(" and ").as_str() {
             "" => describe(view),
             parents => format!(
@@ -235,12 +210,7 @@ impl Finding<'_> {
 }
 
 /// Returns a lead with its label, and below it what it refers to.
-fn lead_entry(lead: &Lead, response: &TraceResponse) -> Entry {
-    let has_name = |view: &RecordView| {
-        response.records.iter().any(|named| named.record.cover_sha256 == view.record.cover_sha256)
-    };
-    let is_other_image =
-        response.is_traced() && lead.record.as_ref().is_some_and(|it| !has_name(it));
+fn lead_entry(lead: &Lead, is_other_image: bool) -> Entry {
     let scope = if is_other_image { "for another image, " } else { "" };
     let label = match lead.kind {
         LeadKind::Unconfirmed | LeadKind::Unrecorded | LeadKind::Similar => "lead, not proof",
@@ -332,6 +302,11 @@ mod tests {
 
     use super::*;
     use stegcluster_fixtures::traces::{UNCHANGED, copy, lead, naming};
+
+    /// Words `response` with the findings that a node would add.
+    fn summary(response: &TraceResponse, has_originals: bool) -> Summary {
+        super::summary(&response.clone().with_findings(has_originals), has_originals)
+    }
 
     /// Returns the summary without the lines that say what a name proves.
     fn findings_in(response: &TraceResponse, has_originals: bool) -> Vec<String> {
@@ -454,8 +429,8 @@ the copy made for carl
     #[test]
     fn no_match_gives_the_next_step() {
         assert!(text(&naming(&[])).ends_with("add the original, or crop to the image"));
-        assert!(summary(&naming(&[]), false).needs_original);
-        assert!(!summary(&naming(&[]), true).needs_original);
+        assert_eq!(summary(&naming(&[]), false).remedy, Some(Remedy::AddOriginal));
+        assert_eq!(summary(&naming(&[]), true).remedy, None);
     }
 
     #[test]
@@ -491,7 +466,34 @@ the copy made for carl
                 "{proves}"
             );
             assert!(proves.contains(limit), "{proves}");
-            assert_eq!(summary.needs_original, detection == DetectionMode::Blind);
+            assert_eq!(summary.remedy.is_some(), detection == DetectionMode::Blind);
         }
+    }
+
+    #[test]
+    fn each_image_is_a_finding_and_a_lead_stays_with_its_image() {
+        let [anna, bob, carl, dora] = [("anna", "a"), ("bob", "b"), ("carl", "c"), ("dora", "a")]
+            .map(|(name, image)| copy(name, image));
+        let mut response = naming(&[&[&bob], &[&anna]]);
+        response.images[0].scores[0].named = false;
+        response.records.remove(0);
+        for record in [&carl, &bob, &dora] {
+            response.leads.extend(lead(LeadKind::Unconfirmed, record).leads);
+        }
+        let groups = |finding: Finding| [finding.records, finding.images, finding.leads];
+        let findings = response.with_findings(false).findings.into_iter().map(groups).collect_vec();
+        let expected: [[&[usize]; 3]; 3] =
+            [[&[0], &[1], &[2]], [&[], &[0], &[1]], [&[], &[], &[0]]];
+        assert_eq!(findings, expected);
+    }
+
+    #[test]
+    fn lead_stays_with_its_own_copy_if_the_file_shows_an_image_twice() {
+        let [anna, bob, carl] = ["anna", "bob", "carl"].map(|name| copy(name, "a"));
+        let mut response = naming(&[&[&anna], &[&bob]]);
+        response.leads = lead(LeadKind::Unconfirmed, &carl).leads;
+        response.leads[0].image = Some(0);
+        let findings = response.with_findings(false).findings;
+        assert_eq!(findings.iter().map(|finding| finding.leads.len()).collect_vec(), [1, 0]);
     }
 }

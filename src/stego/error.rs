@@ -58,7 +58,7 @@ pub enum StegoError {
     /// No acceptable change of the cover made the secret survive the simulated messenger.
     #[error(
         "{needed_bytes} bytes would not survive a messenger in this cover; shorten the secret, or use \
-         a larger photo with more texture (`capacity --robust` tests a cover)"
+         a larger photo with more texture"
     )]
     RobustTooWeak {
         /// The size of the secret after compression.
@@ -125,7 +125,7 @@ pub enum StegoError {
     #[error("this node has no memory left for the secret in this image; try again shortly")]
     OutOfMemory,
     /// The method is `mark`, `none` or `erasure`.
-    #[error("this is not an embedding method; choose lsb, spread, adaptive or jpeg")]
+    #[error("this is not an embedding method; choose lsb, adaptive or jpeg")]
     UnsupportedMethod,
     /// Only `lsb` supports more than one bit per sample.
     #[error("{method} uses one bit of a sample, not {bits}; omit the bits, or choose lsb")]

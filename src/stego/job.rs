@@ -88,7 +88,7 @@ impl EmbedOutcome {
             cover_info: stego.cover_info,
             secret_size_bytes: self.secret_bytes,
             format: Format::for_method(stego.method),
-            warnings: stego.warnings.iter().map(ToString::to_string).collect(),
+            warnings: stego.warnings.iter().map(Into::into).collect(),
             payload_size_bytes: stego.file.len() as u64,
             sha256: self.sha256,
             quality: self.quality.clone(),

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use stegcluster_imaging::loss::Loss;
+use stegcluster_types::{Remedy, Warning};
 
 use super::safety::Risk;
 
@@ -33,7 +34,9 @@ impl fmt::Display for EmbedWarning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Loss(loss) => loss.fmt(f),
-            Self::Position => f.write_str("the image has the GPS position where the photo was taken; --keep-metadata=false removes it"),
+            Self::Position => {
+                f.write_str("the image has the GPS position where the photo was taken")
+            }
             Self::Visible => f.write_str(
                 "sky, skin and other flat areas may look mottled; look at the result, and use a \
                  shorter secret or a photo with more texture",
@@ -47,6 +50,25 @@ impl fmt::Display for EmbedWarning {
             }
             Self::Risk(risk) => risk.fmt(f),
         }
+    }
+}
+
+impl From<&EmbedWarning> for Warning {
+    fn from(warning: &EmbedWarning) -> Self {
+        let (code, remedy) = match warning {
+            EmbedWarning::Loss(loss) => return loss.into(),
+            EmbedWarning::Position => ("location_kept", Some(Remedy::RemoveLocation)),
+            EmbedWarning::Visible => ("visible", None),
+            EmbedWarning::JpegTooSmall { .. } | EmbedWarning::JpegUnsuitable { .. } => {
+                ("became_png", None)
+            }
+            EmbedWarning::Risk(Risk::NoPassphrase) => ("no_passphrase", None),
+            EmbedWarning::Risk(Risk::NoSafeSize(_)) => ("no_safe_size", None),
+            EmbedWarning::Risk(Risk::AboveSafeSize { .. }) => ("above_safe_size", None),
+            EmbedWarning::Risk(Risk::ReusedCover) => ("cover_reused", None),
+            EmbedWarning::Risk(Risk::OverwrittenSecret) => ("secret_overwritten", None),
+        };
+        Self { remedy, ..Self::new(code, warning) }
     }
 }
 

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::analysis::StegoQuality;
-use crate::{Digest, display_as_json};
+use crate::{Digest, Warning, display_as_json};
 
 /// The embedding method.
 /// - `lsb`: Replaces the least significant bits, in order.
@@ -169,7 +169,7 @@ pub struct EmbedSummary {
     /// The format of the stego image.
     pub format: Format,
     /// Risks of detection, and how the stego image differs from the cover in format or content.
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Warning>,
     /// Size of the stego image.
     pub payload_size_bytes: u64,
     /// SHA-256 of the stego image.

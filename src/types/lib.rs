@@ -3,12 +3,14 @@
 //! This crate keeps the two apart: image code needs no API type, and the cluster needs no image
 //! code. The doc comments of these types are also their OpenAPI descriptions.
 
+mod advice;
 pub mod analysis;
 mod digest;
 mod embedding;
 mod marking;
 mod text;
 
+pub use self::advice::{Remedy, Warning};
 pub use self::digest::{Digest, DigestError, PdqHash};
 pub use self::embedding::{
     CapacityResponse, CoverInfo, EmbedSummary, Format, Method, MethodCapacity, OutputFormat,

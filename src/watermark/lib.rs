@@ -90,7 +90,7 @@ pub use trace::search::{Effort, Query, trace};
 pub use verify::original::Original;
 pub use verify::thumbnail::Thumbnail;
 pub use vision::homography::{Point, Quad};
-pub use warning::{Remedy, Warning};
+pub use warning::{Improvement, WatermarkWarning};
 
 // The types of other crates that appear in this one's API.
 pub use bytes::Bytes;

@@ -11,7 +11,7 @@ use stegcluster_imaging::{ImageError, jpeg};
 
 use crate::vision::chroma::Chroma;
 use crate::vision::plane::ImageView;
-use crate::warning::Warning;
+use crate::warning::WatermarkWarning;
 
 /// An image as a viewer shows it: upright, and over a contrasting background.
 pub struct SuspectImage {
@@ -20,7 +20,7 @@ pub struct SuspectImage {
     pub(crate) chroma: Option<Chroma>,
     pdq: OnceLock<DihedralHashes>,
     /// The parts of the file that were left out.
-    pub warnings: Vec<Warning>,
+    pub warnings: Vec<WatermarkWarning>,
 }
 
 impl SuspectImage {
@@ -38,7 +38,7 @@ impl SuspectImage {
     /// The image cannot be decoded.
     pub fn from_file(source: ImageFile<'_>) -> Result<Self, ImageError> {
         let (image, chroma, mut warnings) = decode_with_chroma(source)?;
-        warnings.extend(chroma.is_none().then_some(Warning::ColoursNotCompared));
+        warnings.extend(chroma.is_none().then_some(WatermarkWarning::ColoursNotCompared));
         Ok(Self { chroma, warnings, ..Self::from_luma(shown_luma(image)) })
     }
 
@@ -91,7 +91,7 @@ fn shown_luma(image: Image) -> Image {
 /// The image cannot be decoded.
 pub(crate) fn decode_with_chroma(
     source: ImageFile<'_>,
-) -> Result<(Image, Option<Chroma>, Vec<Warning>), ImageError> {
+) -> Result<(Image, Option<Chroma>, Vec<WatermarkWarning>), ImageError> {
     let file = source.bytes();
     if jpeg::coefficient_bytes(file).is_none() {
         let (image, warnings) = decode_for_detection(source)?;
@@ -105,8 +105,8 @@ pub(crate) fn decode_with_chroma(
     Ok((luma, chroma, partly_searched(skipped_error)))
 }
 
-fn partly_searched(skipped_error: Option<jpeg::JpegError>) -> Vec<Warning> {
-    skipped_error.iter().map(|error| Warning::PartlySearched(error.to_string())).collect()
+fn partly_searched(skipped_error: Option<jpeg::JpegError>) -> Vec<WatermarkWarning> {
+    skipped_error.iter().map(|error| WatermarkWarning::PartlySearched(error.to_string())).collect()
 }
 
 /// Like [`decode_for_detection`], for a copy that this process has just encoded.
@@ -118,13 +118,15 @@ pub(crate) fn decode_own_copy(file: &[u8]) -> Result<Image, ImageError> {
 ///
 /// # Errors
 /// The image cannot be decoded.
-fn decode_for_detection(source: ImageFile<'_>) -> Result<(Image, Vec<Warning>), ImageError> {
+fn decode_for_detection(
+    source: ImageFile<'_>,
+) -> Result<(Image, Vec<WatermarkWarning>), ImageError> {
     let file = source.bytes();
     if jpeg::coefficient_bytes(file).is_some() {
         let (luma, error) = jpeg::decode_luma(file, COVER_PIXELS_MAX)?;
         return Ok((apply_orientation(luma, source.orientation()), partly_searched(error)));
     }
     let frames = source.losses().into_iter().filter(|loss| *loss == Loss::Frames);
-    let warnings = frames.map(Warning::Loss).collect();
+    let warnings = frames.map(WatermarkWarning::Loss).collect();
     Ok((source.decode_upright()?, warnings))
 }

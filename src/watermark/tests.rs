@@ -267,7 +267,7 @@ mod files {
     fn coarse_jpeg_is_rejected_with_a_remedy_that_works() {
         let file = jpeg(&load(PHOTO), 3, &[]);
         let error = mark_with(&file, CopyOptions::default()).unwrap_err();
-        assert_eq!(error, WatermarkError::Unreadable { remedy: Remedy::Lossless });
+        assert_eq!(error, WatermarkError::Unreadable { improvement: Improvement::Lossless });
         let options = CopyOptions { format: CopyFormat::Png, ..CopyOptions::default() };
         assert!(trace(&file, &mark_with(&file, options).unwrap().file).is_some());
     }
@@ -318,7 +318,7 @@ mod files {
             let options = CopyOptions { format, background: None, metadata: MetadataPolicy::Keep };
             let copy = mark_with(&file.concat(), options).unwrap();
             assert_eq!(memchr::memmem::find(&copy.file, &preview[preview.len() - 64..]), None);
-            assert!(copy.warnings.contains(&Warning::Loss(Loss::Video)), "{format}");
+            assert!(copy.warnings.contains(&WatermarkWarning::Loss(Loss::Video)), "{format}");
         }
     }
 
@@ -333,11 +333,11 @@ mod files {
         assert!(trace(&original, cut).is_some());
         assert!(matches!(
             SuspectImage::open(cut).unwrap().warnings[..],
-            [Warning::PartlySearched(_), Warning::ColoursNotCompared]
+            [WatermarkWarning::PartlySearched(_), WatermarkWarning::ColoursNotCompared]
         ));
         let (start, end) = original.split_at(original.len() - 2);
         let stray = mark(&[start, b"unused", end].concat());
-        assert_eq!(stray.warnings, [Warning::Loss(Loss::StrayData)]);
+        assert_eq!(stray.warnings, [WatermarkWarning::Loss(Loss::StrayData)]);
     }
 
     #[test]
@@ -404,7 +404,10 @@ mod files {
         let margin = load(&copy.file).crop_imm(0, 0, 905, 80).into_luma8();
         assert!(margin.iter().all(|&level| level >= 253));
         assert_eq!(copy.robustness, Robustness::Strong, "{:?}", copy.checks);
-        assert!(copy.warnings.contains(&Warning::NeedsOriginal(vec![Attack::BlackAndWhiteUpload])));
+        assert!(
+            copy.warnings
+                .contains(&WatermarkWarning::NeedsOriginal(vec![Attack::BlackAndWhiteUpload]))
+        );
         let mut ledger = Ledger::new();
         assert_eq!(ledger.record(&original, [ID]).signal(), Signal::Strokes);
         let brighter = posted(&copy, |level| level.saturating_add(level / 10));
@@ -427,7 +430,7 @@ mod files {
     fn line_art_is_traced_on_white_and_keeps_its_alpha() {
         let original = line_art(text(3));
         let copy = mark(&original);
-        assert!(copy.warnings.contains(&Warning::UnmarkedAlpha));
+        assert!(copy.warnings.contains(&WatermarkWarning::UnmarkedAlpha));
         let marked = load(&copy.file).into_luma_alpha8();
         let original = load(&original).into_luma_alpha8();
         assert!(marked.pixels().zip(original.pixels()).all(|(a, b)| a[1] == b[1]));
@@ -444,9 +447,9 @@ mod files {
     #[test]
     fn sparse_line_art_needs_a_background() {
         let file = line_art(|x, y| x < 30 && y == 9);
-        let remedy = Remedy::Background(Background::White);
+        let improvement = Improvement::Background(Background::White);
         let error = mark_with(&file, CopyOptions::default()).unwrap_err();
-        assert_eq!(error, WatermarkError::Unreadable { remedy });
+        assert_eq!(error, WatermarkError::Unreadable { improvement });
         let options = CopyOptions { format: CopyFormat::Jpeg, ..CopyOptions::default() };
         assert_eq!(mark_with(&file, options), Err(WatermarkError::TransparentJpeg));
         let options = CopyOptions { background: Some(Background::White), ..options };
@@ -458,8 +461,11 @@ mod files {
         let tile = load(PHOTO).into_luma8();
         let banner = GrayImage::from_fn(9000, 100, |x, y| tile[(x % 512, y + x / 512 * 20)]);
         let copy = mark(&png(banner));
-        let weak =
-            Warning::Weak { attack: Attack::Upload, background: None, remedy: Remedy::Split };
+        let weak = WatermarkWarning::Weak {
+            attack: Attack::Upload,
+            background: None,
+            improvement: Improvement::Split,
+        };
         assert_eq!((copy.robustness, copy.warnings), (Robustness::Weak, vec![weak]));
     }
 

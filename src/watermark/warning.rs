@@ -3,11 +3,11 @@
 use derive_more::Display;
 use itertools::Itertools as _;
 use stegcluster_imaging::loss::Loss;
-use stegcluster_types::{Attack, Background};
+use stegcluster_types::{Attack, Background, Remedy, Warning};
 
 /// A warning about a successful result. It displays as a sentence for the user.
 #[derive(Debug, Clone, PartialEq, Eq, Display)]
-pub enum Warning {
+pub enum WatermarkWarning {
     /// A part of the file was left out or converted.
     Loss(Loss),
     /// The image's long side has fewer than 512 pixels.
@@ -21,14 +21,14 @@ pub enum Warning {
         height: u32,
     },
     /// The first check that failed.
-    #[display("the watermark is weak: it {}; {remedy}", describe(*attack, *background))]
+    #[display("the watermark is weak: it {}; {improvement}", describe(*attack, *background))]
     Weak {
         /// The attack that the watermark did not survive.
         attack: Attack,
         /// The background on which a transparent image was checked.
         background: Option<Background>,
         /// What would give a stronger watermark.
-        remedy: Remedy,
+        improvement: Improvement,
     },
     /// A page survives these attacks, but a trace may find that only with the original.
     #[display(
@@ -38,9 +38,8 @@ pub enum Warning {
     NeedsOriginal(Vec<Attack>),
     /// The copy's file is much larger than the original's.
     #[display(
-        "the copy is {:.1} times as large as the original{}",
-        *copy_bytes as f64 / *original_bytes as f64,
-        if *is_png { "; --format webp or --format jpeg gives a smaller file" } else { "" }
+        "the copy is {:.1} times as large as the original",
+        *copy_bytes as f64 / *original_bytes as f64
     )]
     Growth {
         /// The size of the original's file.
@@ -51,9 +50,7 @@ pub enum Warning {
         is_png: bool,
     },
     /// The alpha channel shows the image by itself, and has no watermark.
-    #[display(
-        "the alpha channel alone shows the image, and has no watermark; --background removes it"
-    )]
+    #[display("the alpha channel alone shows the image, and has no watermark")]
     UnmarkedAlpha,
     /// The suspect is a corrupt JPEG. The text describes the corruption.
     #[display("{_0}, so only its intact part was searched")]
@@ -65,12 +62,12 @@ pub enum Warning {
 
 /// What would give a stronger watermark.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Display)]
-pub enum Remedy {
+pub enum Improvement {
     /// Set [`CopyOptions::background`](crate::CopyOptions::background) to this colour.
-    #[display("add --background {_0} to fill the transparent area")]
+    #[display("the transparent area cannot carry it")]
     Background(Background),
     /// Make PNG copies, or use an original with less compression.
-    #[display("use --format png, or an original with less compression")]
+    #[display("the compression of the original is too strong")]
     Lossless,
     /// Split a long image into parts.
     #[display("split the image into parts that are less long")]
@@ -81,6 +78,37 @@ pub enum Remedy {
     /// Use a larger image, or one with less noise.
     #[display("use a larger image, or one with less noise")]
     OtherImage,
+}
+
+impl Improvement {
+    /// Returns the option that brings this improvement, if there is one.
+    pub fn remedy(self) -> Option<Remedy> {
+        match self {
+            Self::Background(Background::White) => Some(Remedy::FillWhite),
+            Self::Background(Background::Black) => Some(Remedy::FillBlack),
+            Self::Lossless => Some(Remedy::UsePng),
+            Self::Split | Self::MoreText | Self::OtherImage => None,
+        }
+    }
+}
+
+impl From<&WatermarkWarning> for Warning {
+    fn from(warning: &WatermarkWarning) -> Self {
+        let (code, remedy) = match warning {
+            WatermarkWarning::Loss(loss) => return loss.into(),
+            WatermarkWarning::Small { .. } => ("small_image", None),
+            WatermarkWarning::Weak { improvement, .. } => ("weak_watermark", improvement.remedy()),
+            WatermarkWarning::NeedsOriginal(_) => ("trace_needs_original", None),
+            WatermarkWarning::Growth { is_png: true, .. } => {
+                ("large_copy", Some(Remedy::UseLossyFormat))
+            }
+            WatermarkWarning::Growth { is_png: false, .. } => ("large_copy", None),
+            WatermarkWarning::UnmarkedAlpha => ("unmarked_alpha", Some(Remedy::Fill)),
+            WatermarkWarning::PartlySearched(_) => ("partly_searched", None),
+            WatermarkWarning::ColoursNotCompared => ("colours_not_compared", None),
+        };
+        Self { remedy, ..Self::new(code, warning) }
+    }
 }
 
 fn describe(attack: Attack, background: Option<Background>) -> String {

@@ -18,7 +18,7 @@ use stegcluster_ops::client::{Client, ClientError, EmbedRequest, RetryError, Sto
 use stegcluster_stego::{
     Codec, CoverNeeds, EmbedOutcome, EmbedParams, JobOptions, Passphrase, Risk, StegoError,
 };
-use stegcluster_types::{CapacityResponse, Digest, EmbedSummary};
+use stegcluster_types::{CapacityResponse, Digest, EmbedSummary, Warning};
 
 use super::dispatch::Worker;
 use crate::servers::{ImageClient, ServersArgs};
@@ -79,7 +79,7 @@ pub struct ExtractOutput {
     pub name: Option<String>,
     /// True if the passphrase has authenticated the secret.
     pub is_encrypted: bool,
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Warning>,
     pub json: Value,
 }
 
@@ -195,7 +195,7 @@ impl Backend {
                     secret: secret.bytes,
                     name: secret.name,
                     is_encrypted: passphrase.is_some(),
-                    warnings: secret.warning.iter().map(ToString::to_string).collect(),
+                    warnings: secret.warning.iter().map(Warning::from).collect(),
                     json: Value::Null,
                 }
             }
@@ -252,7 +252,7 @@ fn extract_in_cluster(
         if !result.as_ref().is_err_and(is_no_payload) {
             break;
         }
-        let warnings = warning.iter().map(ToString::to_string).collect();
+        let warnings = warning.iter().map(Warning::from).collect();
         result = request(Some(reading)).map(|response| ExtractResponse { warnings, ..response });
     }
     result

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use stegcluster_api::ident::RecordId;
 use stegcluster_host::clock;
 use stegcluster_imaging::decode::probe;
+use stegcluster_ops::advice::warning_text;
 use stegcluster_ops::client::{EmbedRequest, RetryError};
 use stegcluster_stego::MethodOptions;
 use stegcluster_stego::Passphrase;
@@ -258,7 +259,7 @@ impl Embedder<'_> {
         let warnings = embedded.summary.warnings;
         worker.defer(move || {
             output::print_summary(&target, &text);
-            warnings.iter().for_each(|warning| output::warn(&target, warning));
+            warnings.iter().for_each(|warning| output::warn(&target, &warning_text(warning)));
         });
         Ok(())
     }

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{FileType, fstat};
+use stegcluster_ops::advice::warning_text;
 use stegcluster_stego::{Passphrase, output_name};
 
 use super::backend::{Backend, ExtractOutput, LocalFirstArgs, is_no_payload};
@@ -107,7 +108,10 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
                 summary(&extracted, &target)
             };
             output::print_summary(&target, &text);
-            extracted.warnings.iter().for_each(|warning| output::warn(image, warning));
+            extracted
+                .warnings
+                .iter()
+                .for_each(|warning| output::warn(image, &warning_text(warning)));
             written.push(target);
             Ok(())
         };

@@ -20,8 +20,9 @@ use stegcluster_api::record::{Durability, MarkOptions, Recipient, Record, Title}
 use stegcluster_host::clock;
 use stegcluster_imaging::decode::ImageFile;
 use stegcluster_imaging::format::FileFormat;
+use stegcluster_ops::advice::warning_text;
 use stegcluster_ops::client::{Client, ClientError, MarkRequest, RetryError};
-use stegcluster_types::{Background, CopyFormat, Digest, Metadata, Robustness};
+use stegcluster_types::{Background, CopyFormat, Digest, Metadata, Robustness, Warning};
 
 use super::backend::decode_base64;
 use super::batch::{Batch, BatchImage, Processed};
@@ -141,7 +142,7 @@ struct Place {
 struct Outcome {
     written: Vec<PathBuf>,
     is_weak: bool,
-    warnings: HashSet<String>,
+    warnings: HashSet<Warning>,
     /// The errors of the copies whose files cannot be written.
     blocked: Vec<String>,
 }
@@ -461,12 +462,13 @@ impl Marker<'_> {
         }
         if response.durability == Durability::Local {
             let node = &response.record.record.node;
-            response.warnings.push(format!("only {node} has the record until a quorum returns"));
+            let message = format!("only {node} has the record until a quorum returns");
+            response.warnings.push(Warning::new("not_replicated", message));
         }
         self.print_json(&path, &response, worker)?;
         outcome.written.push(path);
         let new = response.warnings.iter().filter(|&it| outcome.warnings.insert(it.clone()));
-        new.for_each(|warning| worker.warn(&source.place.path, warning));
+        new.for_each(|warning| worker.warn(&source.place.path, &warning_text(warning)));
         Ok(())
     }
 

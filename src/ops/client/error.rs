@@ -7,6 +7,8 @@ use stegcluster_api::machine::{LEFTOVER_ADVICE, has_leftover_cluster};
 use stegcluster_api::problem::{Code, Problem};
 use stegcluster_host::clock;
 
+use crate::advice::with_remedy;
+
 /// One request to one server failed.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 pub enum ClientError {
@@ -106,7 +108,7 @@ impl ClientError {
     pub fn rejected(server: &str, status: u16, retry_after: Option<Duration>, body: &[u8]) -> Self {
         let problem: Option<Problem> = serde_json::from_slice(body).ok();
         let (code, message) = match problem {
-            Some(problem) => (Some(problem.code), problem.error),
+            Some(problem) => (Some(problem.code), with_remedy(&problem.error, problem.remedy)),
             None => {
                 let text = String::from_utf8_lossy(&body[..body.len().min(200)]);
                 let line = text.lines().next().unwrap_or_default().trim().to_owned();

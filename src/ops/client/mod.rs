@@ -317,7 +317,8 @@ impl Client {
             .text("title", request.title)
             .text("format", Some(request.format))
             .text("background", request.background)
-            .text("metadata", request.metadata)
+            // A node of version 0.2.0 does not know `metadata`.
+            .text("keep_metadata", request.metadata.and_then(Metadata::to_keep))
             // A file name would become the default title.
             .named_file("file", "", request.image);
         let request = form.post("/api/mark").header(IDEMPOTENCY_KEY, id.as_str());
@@ -335,7 +336,15 @@ impl Client {
         let path = format!("/api/trace?consistency={consistency}");
         let form = MultipartForm::new().file("file", image);
         let form = originals.iter().fold(form, |form, original| form.file("original", original));
-        self.send(first, &form.post(&path), RawResponse::json)
+        self.send(first, &form.post(&path), |response| {
+            let traced: TraceResponse = response.json()?;
+            // A node of version 0.2.0 sends no findings.
+            Ok(if traced.findings.is_empty() {
+                traced.with_findings(!originals.is_empty())
+            } else {
+                traced
+            })
+        })
     }
 
     /// Stores a record without an image: the smallest possible write.

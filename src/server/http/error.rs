@@ -295,6 +295,7 @@ pub fn respond(error: &HttpError, queue: Duration) -> Response {
         HttpError::Service(ServiceError::Submit(SubmitError::NoQuorum { leader, .. })) => {
             problem.current_leader.clone_from(leader);
         }
+        HttpError::Service(ServiceError::Watermark(error)) => problem.remedy = error.remedy(),
         HttpError::NotLeader { leader, address, redirect } => {
             problem.current_leader.clone_from(leader);
             problem.leader_address.clone_from(address);

@@ -1,8 +1,6 @@
 //! Handlers for embed, extract, mark, trace, capacity, compare and commit, and for the built-in
 //! images.
 
-use std::fmt::Display;
-
 use http::{HeaderMap, StatusCode};
 use itertools::Itertools as _;
 use serde::{Deserialize, Serialize};
@@ -16,7 +14,8 @@ use stegcluster_cluster::submit::Receipt;
 use stegcluster_host::clock;
 use stegcluster_stego::{Passphrase, PassphraseKind, StegoImage, sniff_mime};
 use stegcluster_types::{
-    CapacityResponse, CopyFormat, Digest, Format, Metadata, Method, OutputFormat, Robustness,
+    CapacityResponse, CopyFormat, Digest, EmbedSummary, Format, Metadata, Method, OutputFormat,
+    Robustness, Warning,
 };
 use utoipa::{IntoParams, ToSchema};
 
@@ -114,11 +113,15 @@ fn record_headers(response: &mut Response, service: &Service, receipt: &Receipt)
     reply::header(response, "x-replayed", receipt.replayed);
 }
 
-fn warning_header(response: &mut Response, warnings: &[impl Display]) {
+fn warning_header(response: &mut Response, warnings: &[Warning]) {
     if !warnings.is_empty() {
+        let text = warnings.iter().map(|warning| &warning.message).join("; ");
         // Headers are ASCII.
-        let text = warnings.iter().join("; ").replace(|c: char| !(' '..='~').contains(&c), "?");
-        reply::header(response, "x-warning", text);
+        reply::header(
+            response,
+            "x-warning",
+            text.replace(|c: char| !(' '..='~').contains(&c), "?"),
+        );
     }
 }
 
@@ -206,8 +209,8 @@ pub async fn embed(
 
 fn image_response(service: &Service, embedded: EmbedResult) -> Response {
     let EmbedResult { receipt, outcome, memory } = embedded;
-    let secret_bytes = outcome.summary().secret_size_bytes;
-    let StegoImage { file, warnings, cover_info, .. } = outcome.stego;
+    let EmbedSummary { secret_size_bytes: secret_bytes, warnings, .. } = outcome.summary();
+    let StegoImage { file, cover_info, .. } = outcome.stego;
     let media_type = Format::for_method(receipt.record.method).media_type();
     let mut response = reply::bytes(StatusCode::OK, media_type, reply::with_guard(file, memory));
     warning_header(&mut response, &warnings);
@@ -248,13 +251,14 @@ pub async fn extract(service: Service, headers: HeaderMap, form: Form) -> HttpRe
     let passphrase = passphrase(&mut fields)?;
     let extracted = service.extract(image, passphrase, permit).await?;
     let ExtractResult { secret, name, mime, warning, memory } = extracted;
+    let warnings: Vec<Warning> = warning.iter().map(Warning::from).collect();
     let request_id: RecordId = clock::uuid_v7().into();
     if let Representation::Raw(_) = negotiate::<Format>(&headers, &[]) {
         let secret = reply::with_guard(secret, memory);
         let mut response = reply::bytes(StatusCode::OK, "application/octet-stream", secret);
         reply::header(&mut response, "x-request-id", request_id);
         reply::header(&mut response, "x-recovered-mime", mime);
-        warning_header(&mut response, warning.as_slice());
+        warning_header(&mut response, &warnings);
         // Force a download, so that browsers never render extracted HTML under our origin.
         let disposition = name.as_deref().map_or_else(|| "attachment".to_owned(), attachment);
         reply::header(&mut response, "content-disposition", disposition);
@@ -265,7 +269,7 @@ pub async fn extract(service: Service, headers: HeaderMap, form: Form) -> HttpRe
         recovered_size_bytes: secret.len() as u64,
         recovered_mime: mime.to_owned(),
         recovered_name: name,
-        warnings: warning.iter().map(ToString::to_string).collect(),
+        warnings,
         recovered_b64: String::new(),
     };
     let body = service.blocking(move || reply::json_with_base64(&body, "recovered_b64", &secret));

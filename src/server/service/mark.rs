@@ -16,8 +16,8 @@ use stegcluster_cluster::submit::{Receipt, SubmitError};
 use stegcluster_host::auth::WatermarkKey;
 use stegcluster_host::clock;
 use stegcluster_imaging::cache::CoverCache;
-use stegcluster_types::Metadata;
 use stegcluster_types::{Digest, Method, PdqHash, Robustness, RobustnessCheck};
+use stegcluster_types::{Metadata, Warning};
 use stegcluster_watermark::cost::{self, JobCost};
 use stegcluster_watermark::{
     CopyIndex as _, CopyOptions, Embedder, HostImage, MarkedCopy, SuspectImage, WatermarkError,
@@ -55,7 +55,7 @@ pub struct MarkResult {
     pub robustness: Robustness,
     pub checks: Vec<RobustnessCheck>,
     /// Why the watermark is weak, and what the copy lacks.
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Warning>,
     /// The memory reserved for the response.
     pub memory: Reservation,
 }
@@ -146,10 +146,10 @@ impl Service {
                 self.repeat_copy(&receipt.record, input, &permit).await?;
         }
         let MarkedCopy { file, robustness, checks, warnings } = copy;
-        let mut warnings: Vec<String> =
-            parent_warnings.into_iter().chain(warnings.iter().map(ToString::to_string)).collect();
-        warnings
-            .extend(self.status().own().and_then(|it| clock_warning(&it.id, it.clock_error_ms)));
+        let clock = self.status().own().and_then(|it| clock_warning(&it.id, it.clock_error_ms));
+        let mut warnings: Vec<Warning> =
+            parent_warnings.into_iter().chain(warnings.iter().map(Warning::from)).collect();
+        warnings.extend(clock.map(|message| Warning::new("wrong_clock", message)));
         Ok(MarkResult { receipt, file, robustness, checks, warnings, memory })
     }
 
@@ -236,14 +236,14 @@ impl Service {
         &self,
         ancestry: Ancestry,
         index: Arc<LedgerCopies>,
-    ) -> Result<(Vec<Parent>, Vec<String>)> {
+    ) -> Result<(Vec<Parent>, Vec<Warning>)> {
         let parents = match ancestry {
             Ancestry::Known(parents) if parents.is_empty() => return Ok((parents, Vec::new())),
             Ancestry::Known(parents) => parents,
             Ancestry::NotSearched(error) => {
                 let warning =
                     format!("the image was not searched for an earlier watermark: {error}");
-                return Ok((Vec::new(), vec![warning]));
+                return Ok((Vec::new(), vec![Warning::new("parents_unchecked", warning)]));
             }
         };
         let ids: Vec<WatermarkId> = parents.iter().map(|parent| parent.id).collect();
@@ -251,10 +251,11 @@ impl Service {
         let records: Result<Vec<Option<Record>>, StoreError> = self.blocking(load).await;
         let warnings = records?.into_iter().filter_map(|record| record?.mark).map(|mark| {
             let recipient = mark.display_recipient();
-            format!(
+            let message = format!(
                 "this image was made from the copy for {recipient}, so a leak of the new copy \
                  also names {recipient}; mark the original to avoid that"
-            )
+            );
+            Warning::new("copy_of_a_copy", message)
         });
         Ok((parents, warnings.collect()))
     }
@@ -512,7 +513,7 @@ mod tests {
         assert_eq!(fixture.ledger.records().len(), 2);
 
         let marked_twice = mark(&fixture, "c", &press.file, "staff").await.unwrap();
-        assert!(marked_twice.warnings[0].contains("the copy for press"));
+        assert!(marked_twice.warnings[0].message.contains("the copy for press"));
 
         let trace = async |image: &Bytes| {
             let permit = fixture.service.admit(WorkKind::Codec, 0).await.unwrap();

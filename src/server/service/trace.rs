@@ -15,7 +15,7 @@ use stegcluster_cluster::solo::KnownRecords;
 use stegcluster_host::clock;
 use stegcluster_imaging::ImageError;
 use stegcluster_report::{Report, summary};
-use stegcluster_types::Digest;
+use stegcluster_types::{Digest, Warning};
 use stegcluster_watermark::{
     CopyIndex as _, Effort, Findings, Geometry, LocatedImage, Original, Outcome, Query, Stray,
     SuspectImage, cost,
@@ -112,6 +112,7 @@ impl Service {
         permit: &mut Permit,
     ) -> Result<TraceResponse> {
         let TraceRequest { image, originals, consistency } = request;
+        let has_originals = !originals.is_empty();
         let sha256 = self.digest(&image).await;
         let mut hashed = Vec::new();
         for bytes in originals {
@@ -142,14 +143,15 @@ impl Service {
                 with_exact_record(response(sha256), record, is_trusted)
             }
             (Some(record), Err(error @ ServiceError::MemoryLimit { .. })) if is_trusted => {
-                let warnings = vec![format!("the file was not searched for watermarks: {error}")];
+                let message = format!("the file was not searched for watermarks: {error}");
+                let warnings = vec![Warning::new("not_searched", message)];
                 with_exact_record(TraceResponse { warnings, ..response(sha256) }, record, true)
             }
             (_, Err(error)) => return Err(error),
         };
-        traced.warnings.extend(unknown.iter().map(ToString::to_string));
+        traced.warnings.extend(unknown.iter().map(|error| Warning::new("unknown_original", error)));
         mention_unread_nodes(&mut traced, &self.status());
-        Ok(TraceResponse { head, ..traced })
+        Ok(TraceResponse { head, ..traced }.with_findings(has_originals))
     }
 
     /// Searches the image on a codec thread. `exact` is the watermark of the record of this file.
@@ -233,6 +235,8 @@ fn response(sha256: Digest) -> TraceResponse {
         chance: None,
         leads: Vec::new(),
         images: Vec::new(),
+        findings: Vec::new(),
+        remedy: None,
         file_record: None,
         size: None,
         head: ChainHead::default(),
@@ -258,7 +262,7 @@ fn mention_unread_nodes(traced: &mut TraceResponse, status: &ClusterStatus) {
     );
     let is_unrecorded = |lead: &Lead| lead.kind == LeadKind::Unrecorded;
     if !traced.is_traced() && !traced.leads.iter().any(is_unrecorded) {
-        traced.warnings.push(hint.clone());
+        traced.warnings.push(Warning::new("nodes_not_read", &hint));
     }
     for lead in traced.leads.iter_mut().filter(|lead| is_unrecorded(lead)) {
         lead.message = format!("{IS_UNRECORDED}; {hint}");
@@ -294,11 +298,11 @@ fn describe(
     index: &LedgerCopies,
 ) -> Result<TraceResponse> {
     let ledger = &index.ledger;
-    let warnings = suspect.warnings.iter().map(ToString::to_string).collect();
+    let warnings = suspect.warnings.iter().map(Warning::from).collect();
     let mut traced = TraceResponse { size: Some(suspect.size()), warnings, ..response(sha256) };
     if findings.is_incomplete {
         let warning = "the search stopped at its limit; crop the file, and trace each part";
-        traced.warnings.push(warning.to_owned());
+        traced.warnings.push(Warning::new("search_incomplete", warning));
     }
     let mut named = Vec::new();
     for image in &findings.images {
@@ -411,9 +415,12 @@ fn describe_image(
             format!("the file shows a recorded image, but nobody's fingerprint; {next_step}");
         traced.leads.push(lead(LeadKind::Similar, newest, message));
     }
+    for lead in &mut traced.leads[leads_before..] {
+        lead.image = Some(traced.images.len());
+    }
     if image.scores.copies.len() >= FAMILY_MAX {
         let warning = format!("only the newest {FAMILY_MAX} copies of an image were scored");
-        traced.warnings.push(warning);
+        traced.warnings.push(Warning::new("too_many_copies", warning));
     }
     let Geometry { outline, corners, part, scale, degrees, is_mirrored, aspect } = image.geometry;
     let detection = if image.is_informed { DetectionMode::Informed } else { DetectionMode::Blind };
@@ -484,7 +491,14 @@ fn unproved(
 fn lead(kind: LeadKind, record: Record, message: impl Into<String>) -> Lead {
     let has_watermark = !matches!(kind, LeadKind::Similar | LeadKind::Original);
     let mark = record.mark.as_ref().map(|mark| mark.id).filter(|_| has_watermark);
-    Lead { kind, detail: None, mark, record: Some(record.into()), message: message.into() }
+    Lead {
+        kind,
+        image: None,
+        detail: None,
+        mark,
+        record: Some(record.into()),
+        message: message.into(),
+    }
 }
 
 fn stray_lead(
@@ -498,6 +512,7 @@ fn stray_lead(
             format!("{IS_UNRECORDED}; the copy may be newer than a restored backup, or forged");
         return Ok(Lead {
             kind: LeadKind::Unrecorded,
+            image: None,
             detail: None,
             mark: Some(id),
             record: None,
@@ -559,8 +574,14 @@ mod tests {
     fn missing_record_is_attributed_to_the_nodes_that_may_have_it() {
         let nothing = response(Digest::sha256(b""));
         let message = "forged".to_owned();
-        let lead =
-            Lead { kind: LeadKind::Unrecorded, detail: None, mark: None, record: None, message };
+        let lead = Lead {
+            kind: LeadKind::Unrecorded,
+            image: None,
+            detail: None,
+            mark: None,
+            record: None,
+            message,
+        };
         let unrecorded = TraceResponse { leads: vec![lead], ..nothing.clone() };
         let explained = |traced: &TraceResponse, change| {
             let mut traced = traced.clone();
@@ -575,7 +596,7 @@ mod tests {
         for change in changes {
             let message = &explained(&unrecorded, change).leads[0].message;
             assert!(message.contains("only on n2 (") && !message.contains("forged"), "{message}");
-            assert!(explained(&nothing, change).warnings[0].contains("only on n2 ("));
+            assert!(explained(&nothing, change).warnings[0].message.contains("only on n2 ("));
         }
         assert_eq!(explained(&unrecorded, |_| {}), unrecorded);
         assert_eq!(explained(&nothing, |_| {}), nothing);

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use stegcluster_types::Warning;
+
 /// A warning about a successful extraction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExtractWarning {
@@ -35,5 +37,17 @@ impl fmt::Display for ExtractWarning {
                  encrypt"
             }
         })
+    }
+}
+
+impl From<&ExtractWarning> for Warning {
+    fn from(warning: &ExtractWarning) -> Self {
+        let code = match warning {
+            ExtractWarning::FirstLineOnly => "key_first_line_only",
+            ExtractWarning::NotNormalised => "key_not_normalised",
+            ExtractWarning::KeyChecksum => "key_is_checksum",
+            ExtractWarning::Phase1 => "phase1_format",
+        };
+        Self::new(code, warning)
     }
 }

@@ -36,7 +36,7 @@ use crate::suspect::decode_own_copy;
 use crate::verify::original::Layer;
 use crate::verify::thumbnail::Thumbnail;
 use crate::vision::plane::{ImageView, Plane};
-use crate::warning::{Remedy, Warning};
+use crate::warning::{Improvement, WatermarkWarning};
 
 /// Maximum gain that compensates for JPEG quantisation.
 const GAIN_MAX: f32 = 4.0;
@@ -83,7 +83,7 @@ pub struct HostImage {
     /// The luma of a page of text, for the checks with the original. `None` for any other image.
     page: Option<Layer>,
     /// The warnings that apply to all copies.
-    warnings: Vec<Warning>,
+    warnings: Vec<WatermarkWarning>,
     /// The checks of the first copy that reached [`AMPLE_SCORE`].
     ample_checks: OnceLock<Vec<RobustnessCheck>>,
     file_bytes: u64,
@@ -152,7 +152,7 @@ pub struct MarkedCopy {
     /// passed with a wide margin, later copies of the same [`HostImage`] repeat its results.
     pub checks: Vec<RobustnessCheck>,
     /// What the user should know about this copy.
-    pub warnings: Vec<Warning>,
+    pub warnings: Vec<WatermarkWarning>,
 }
 
 impl HostImage {
@@ -243,20 +243,20 @@ impl HostImage {
             }
         };
         if !checks[0].detected {
-            return Err(WatermarkError::Unreadable { remedy: self.remedy(&checks) });
+            return Err(WatermarkError::Unreadable { improvement: self.improvement(&checks) });
         }
         if lowest_score(&checks) >= AMPLE_SCORE {
             self.ample_checks.get_or_init(|| checks.clone());
         }
         let Self { width, height, .. } = *self;
         let weakness = if width.max(height) < LONG_SIDE_ROBUST {
-            Some(Warning::Small { width, height })
+            Some(WatermarkWarning::Small { width, height })
         } else {
             let failed = checks.iter().find(|check| !check.detected);
-            failed.map(|&RobustnessCheck { attack, background, .. }| Warning::Weak {
+            failed.map(|&RobustnessCheck { attack, background, .. }| WatermarkWarning::Weak {
                 attack,
                 background,
-                remedy: self.remedy(&checks),
+                improvement: self.improvement(&checks),
             })
         };
         let informed = checks.iter().filter(|check| check.with_original && check.detected);
@@ -264,7 +264,7 @@ impl HostImage {
         let is_strong =
             weakness.is_none() && informed.iter().all(|&it| it == Attack::BlackAndWhiteUpload);
         let robustness = if is_strong { Robustness::Strong } else { Robustness::Weak };
-        let note = (!informed.is_empty()).then_some(Warning::NeedsOriginal(informed));
+        let note = (!informed.is_empty()).then_some(WatermarkWarning::NeedsOriginal(informed));
         let warnings = weakness.into_iter().chain(note).chain(self.warnings.clone());
         let warnings = warnings.chain(self.growth(&file));
         Ok(MarkedCopy { robustness, warnings: warnings.collect(), checks, file })
@@ -375,25 +375,25 @@ impl HostImage {
         }
     }
 
-    fn remedy(&self, checks: &[RobustnessCheck]) -> Remedy {
+    fn improvement(&self, checks: &[RobustnessCheck]) -> Improvement {
         let is_long = self.width.max(self.height) > 3 * self.width.min(self.height);
         let is_coarse = self.encoder().is_some() || self.strength.boost > GAIN_MAX / 2.0;
         match checks[0].background {
-            Some(background) => Remedy::Background(background),
-            None if is_long && checks[0].detected => Remedy::Split,
-            None if is_coarse => Remedy::Lossless,
-            None if self.page.is_some() => Remedy::MoreText,
-            None => Remedy::OtherImage,
+            Some(background) => Improvement::Background(background),
+            None if is_long && checks[0].detected => Improvement::Split,
+            None if is_coarse => Improvement::Lossless,
+            None if self.page.is_some() => Improvement::MoreText,
+            None => Improvement::OtherImage,
         }
     }
 
-    fn growth(&self, copy: &[u8]) -> Option<Warning> {
+    fn growth(&self, copy: &[u8]) -> Option<WatermarkWarning> {
         let original_bytes = self.file_bytes;
         let copy_bytes = copy.len() as u64;
         let is_png = matches!(self.data, HostData::Raster(Raster { encoder: None, .. }));
         let stays_lossy = self.is_lossy && !is_png;
         let factor_max = if stays_lossy { LOSSY_GROWTH_MAX } else { LOSSLESS_GROWTH_MAX };
-        let warning = Warning::Growth { original_bytes, copy_bytes, is_png };
+        let warning = WatermarkWarning::Growth { original_bytes, copy_bytes, is_png };
         (copy_bytes > factor_max * original_bytes).then_some(warning)
     }
 }
@@ -421,25 +421,25 @@ fn is_page(luma: &Image) -> bool {
 fn open_jpeg(
     file: &[u8],
     policy: MetadataPolicy,
-    warnings: &mut Vec<Warning>,
+    warnings: &mut Vec<WatermarkWarning>,
 ) -> Result<Jpeg, ImageError> {
     let (filtered, losses) = metadata::filter_jpeg(file, policy);
     let jpeg = Jpeg::read(&filtered, COVER_PIXELS_MAX)?;
     if jpeg.has_stray_data() {
-        warnings.push(Warning::Loss(Loss::StrayData));
+        warnings.push(WatermarkWarning::Loss(Loss::StrayData));
     }
-    warnings.extend(losses.into_iter().map(Warning::Loss));
+    warnings.extend(losses.into_iter().map(WatermarkWarning::Loss));
     Ok(jpeg)
 }
 
 fn open_raster(
     mut source: ImageFile<'_>,
     options: CopyOptions,
-    warnings: &mut Vec<Warning>,
+    warnings: &mut Vec<WatermarkWarning>,
 ) -> Result<Raster, WatermarkError> {
     let (metadata, losses) = source.ancillary().filtered(options.metadata);
     let losses = source.conversion_losses().into_iter().chain(losses);
-    warnings.extend(losses.unique().map(Warning::Loss));
+    warnings.extend(losses.unique().map(WatermarkWarning::Loss));
     let is_lossy = source.is_lossy();
     let is_webp = source.format() == FileFormat::WebP;
     let mut image = source.decode_upright()?;
@@ -462,7 +462,7 @@ fn open_raster(
         check_format(format, &image.shape, &metadata)?;
     }
     if is_transparent && is_stencil(&image) {
-        warnings.push(Warning::UnmarkedAlpha);
+        warnings.push(WatermarkWarning::UnmarkedAlpha);
     }
     if options.background.is_some() || (format.is_some() && !is_transparent) {
         image = flatten(image, options.background.unwrap_or(Background::White));

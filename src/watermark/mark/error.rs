@@ -1,8 +1,9 @@
 //! The errors of marking.
 
 use stegcluster_imaging::ImageError;
+use stegcluster_types::Remedy;
 
-use crate::warning::Remedy;
+use crate::warning::Improvement;
 
 /// Why an image cannot be watermarked.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -22,12 +23,24 @@ pub enum WatermarkError {
         height: usize,
     },
     /// The check of the copy failed.
-    #[error("the watermark cannot be read from the copy, so none was made; {remedy}")]
+    #[error("the watermark cannot be read from the copy, so none was made; {improvement}")]
     Unreadable {
         /// What would give a readable watermark.
-        remedy: Remedy,
+        improvement: Improvement,
     },
     /// A JPEG was requested for a transparent image, without a background.
-    #[error("a JPEG cannot be transparent; add --background white, or use --format webp")]
+    #[error("a JPEG cannot be transparent")]
     TransparentJpeg,
+}
+
+impl WatermarkError {
+    /// Returns the option with which the image can be marked, if there is one.
+    pub fn remedy(&self) -> Option<Remedy> {
+        match self {
+            Self::Image(ImageError::Encoding { .. }) => Some(Remedy::UsePng),
+            Self::Image(_) | Self::TooSmall { .. } => None,
+            Self::Unreadable { improvement } => improvement.remedy(),
+            Self::TransparentJpeg => Some(Remedy::FillOrUseWebp),
+        }
+    }
 }

@@ -890,16 +890,18 @@ describe("batches and formats", () => {
     });
   });
 
+  const finding = (records, images, leads) => ({ records, images, leads });
+
   test("warnings are shown, also if the browser cannot show the original", async () => {
     const form = new FormData();
     form.set("file", new Blob([PNG_COVER]));
     form.set("for", "anna");
     const marked = await (await fetch(`${cluster.url("n1")}/api/mark`, { method: "POST", body: form, headers: { Accept: "application/json" } })).json();
     const { record } = marked;
-    const traced = { match: "mark", sha256: "0".repeat(64), records: [record], leads: [], images: [], file_record: { ...record, mark: undefined, method: "lsb" }, warnings: ["only one frame was searched"] };
+    const traced = { match: "mark", sha256: "0".repeat(64), records: [record], leads: [], images: [], file_record: { ...record, mark: undefined, method: "lsb" }, findings: [finding([0], [], [])], warnings: [{ code: "frames_ignored", message: "only one frame was searched" }] };
     const heic = { name: "phone.heic", mimeType: "image/heic", buffer: SECRET };
     await withPage(cluster.url("n1"), {}, async (page) => {
-      await page.route("**/api/mark", (route) => route.fulfill({ json: { ...marked, robustness: "weak", warnings: ["the watermark is weak; use --format png"] } }));
+      await page.route("**/api/mark", (route) => route.fulfill({ json: { ...marked, robustness: "weak", warnings: [{ code: "weak_watermark", message: "the watermark is weak", remedy: "use_png" }] } }));
       await page.route("**/api/trace*", (route) => route.fulfill({ json: traced }));
       assert.equal(await page.locator("input[accept]").count(), 0);
       await show(page, "mark");
@@ -927,8 +929,8 @@ describe("batches and formats", () => {
     const forgery = { kind: "forgery", record: copy("dora"), message: "the watermark is in the wrong image" };
     const nothing = { sha256: "0".repeat(64), records: [], leads: [forgery], images: [], warnings: [] };
     const responses = [
-      { ...nothing, match: "mark", chance: 1e-12, records: [copy("anna"), copy("<b>bob", [{ id: "anna-mark" }])], images: [image] },
-      { ...nothing, match: "forgery" },
+      { ...nothing, match: "mark", chance: 1e-12, records: [copy("anna"), copy("<b>bob", [{ id: "anna-mark" }])], images: [image], findings: [finding([0, 1], [0], [0])] },
+      { ...nothing, match: "forgery", findings: [finding([], [], [0])] },
     ];
     await withPage(cluster.url("n1"), { width: 400 }, async (page) => {
       await page.route("**/api/trace*", (route) => route.fulfill({ json: responses.shift() }));
@@ -964,17 +966,18 @@ describe("batches and formats", () => {
     return { original_sha256: cover_sha256, title: mark.title, detection: "informed", view, similarity: 1, copies: 1, threshold: 6, confirmation_threshold: 3, scores };
   }
 
-  const NOT_FOUND = { match: "none", sha256: "0".repeat(64), records: [], leads: [], images: [], warnings: [] };
+  const NOT_FOUND = { match: "none", sha256: "0".repeat(64), records: [], leads: [], images: [], findings: [], warnings: [] };
 
   test("each image has its own card, and a lead stays with its image", async () => {
     const anna = recordOf("a.jpg", "anna");
     const bob = recordOf("b.jpg", "bob");
     const leads = [
       { kind: "unconfirmed", record: recordOf("c.jpg", "carl"), message: "too little matches" },
-      { kind: "similar", record: bob, message: "nobody's fingerprint; pass --original, or crop to the image" },
+      { kind: "similar", record: bob, message: "nobody's fingerprint; add the original, or crop to the image" },
     ];
+    const findings = [finding([0], [1], []), finding([], [0], [1]), finding([], [], [0])];
     await withPage(cluster.url("n1"), {}, async (page) => {
-      await page.route("**/api/trace*", (route) => route.fulfill({ json: { ...NOT_FOUND, match: "mark", records: [anna], images: [located(bob, false), located(anna, true)], leads } }));
+      await page.route("**/api/trace*", (route) => route.fulfill({ json: { ...NOT_FOUND, match: "mark", records: [anna], images: [located(bob, false), located(anna, true)], leads, findings } }));
       await show(page, "trace");
       await page.setInputFiles("#trace-image input", png);
       await textIs(page, "#trace-verdict", /^1 image traced, 2 other findings$/);
@@ -997,7 +1000,7 @@ describe("batches and formats", () => {
       await page.route("**/api/records?*", (route) => route.fulfill({ json: { records: [{ ...anna, cover_sha256: new URL(route.request().url()).searchParams.get("image") }] } }));
       await page.route("**/api/trace*", (route) => {
         batches.push(originalsIn(route));
-        return route.fulfill({ json: batches.at(-1).includes("20.jpg") ? { ...NOT_FOUND, match: "mark", records: [anna], images: [located(anna, true)] } : NOT_FOUND });
+        return route.fulfill({ json: batches.at(-1).includes("20.jpg") ? { ...NOT_FOUND, match: "mark", records: [anna], images: [located(anna, true)], findings: [finding([0], [0], [])] } : NOT_FOUND });
       });
       await page.route("**/api/report*", (route) => route.fulfill({ contentType: "text/html", body: originalsIn(route).join() }));
       await show(page, "trace");
@@ -1009,15 +1012,16 @@ describe("batches and formats", () => {
     });
   });
 
-  test("no view and no message of a node shows a command-line flag", async () => {
-    const sources = ["server", "watermark", "imaging", "stego", "cluster", "api"].map((name) => new URL(`../../../src/${name}`, import.meta.url).pathname);
-    const messages = execFileSync("grep", ["-rhE", "--include=*.rs", "[ (]--[a-z]", ...sources], { encoding: "utf8" }).trim().split("\n");
+  test("no view shows a command-line flag, and each remedy has words", async () => {
+    const { components } = await (await fetch(`${cluster.url("n1")}/openapi.json`)).json();
+    // The Trace view has a field for the original, and its own sentences about it.
+    const remedies = components.schemas.Remedy.enum.filter((remedy) => remedy !== "add_original");
     const flag = /(^|[\s(`])--[a-z]/;
     await withPage(cluster.url("n1"), {}, async (page) => {
       await textIs(page, "#banner", /^One node, healthy/);
       assert.doesNotMatch(await page.$$eval("body *", (all) => all.map((element) => element.textContent.replace(document.getElementById("drill-command").textContent, "")).join("\n")), flag);
-      const reworded = await page.evaluate(async (messages) => messages.map((await import("./page/wording.js")).reword), messages);
-      assert.deepEqual(reworded.filter((message) => flag.test(message)), []);
+      const texts = await page.evaluate(async (all) => all.map((remedy) => ({ message: "fact", remedy })).map((await import("./page/api.js")).warningText), remedies);
+      for (const text of texts) assert.match(text, /^Fact; [^-]+$/);
     });
   });
 

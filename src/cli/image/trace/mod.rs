@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use stegcluster_api::codec::Consistency;
 use stegcluster_host::clock;
+use stegcluster_ops::advice;
 use stegcluster_report::{Report, summary};
 
 use self::originals::Originals;
@@ -15,8 +16,6 @@ use super::dispatch::Worker;
 use crate::files::{self, EscapedPath as _};
 use crate::servers::{ImageClient, ServersArgs};
 use crate::{exit, output};
-
-const ORIGINAL_HINT: &str = "\n  to add an original, pass --original FILE";
 
 /// Trace a leaked image, or a crop of it, to its recipient
 ///
@@ -90,11 +89,14 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
         worker.print(if args.json {
             output::json_line(Some(&path), &response)?
         } else {
-            let text = summary.lines().join("\n  ");
-            let hint = if summary.needs_original { ORIGINAL_HINT } else { "" };
-            format!("{}: {text}{hint}\n", path.escaped())
+            let mut lines = summary.lines();
+            lines.extend(summary.remedy.map(|remedy| advice::describe(remedy).to_owned()));
+            format!("{}: {}\n", path.escaped(), lines.join("\n  "))
         });
-        response.warnings.iter().for_each(|warning| worker.warn(&path, warning));
+        response
+            .warnings
+            .iter()
+            .for_each(|warning| worker.warn(&path, &advice::warning_text(warning)));
         if let Some(target) = &args.report {
             let located = originals.read_located(&response)?;
             let page = Report {

@@ -8,11 +8,28 @@ import { sha256 } from "./sha256.js";
 import { state } from "./state.js";
 import { baseUrl, isGone, reachable, withStreams } from "./streams.js";
 import { bytes, sentence } from "./format.js";
-import { reword } from "./wording.js";
+
+/** The words for each remedy that a warning or an error may have. They name the controls of this page. */
+const REMEDIES = {
+  keep_location: "set Metadata to All to keep it",
+  remove_location: "set Metadata to “No location” to remove it",
+  remove_metadata: "set Metadata to None to remove them",
+  fill_white: "set Background to “Fill with white”",
+  fill_black: "set Background to “Fill with black”",
+  fill: "a filled Background removes it",
+  fill_or_use_webp: "set Background to “Fill with white”, or Format to WebP",
+  use_png: "set Format to PNG",
+  use_lossy_format: "the Format WebP or JPEG gives a smaller file",
+};
+
+const withRemedy = (message, remedy) => (remedy in REMEDIES ? `${message}; ${REMEDIES[remedy]}` : message);
+
+/** Returns a warning as a sentence. A warning without a code is only its message. */
+export const warningText = (warning) => sentence(withRemedy(warning.message ?? warning, warning.remedy));
 
 export class ApiError extends Error {
   constructor(node, problem, status) {
-    super(reword(problem.error ?? `status ${status}`));
+    super(withRemedy(problem.error ?? `status ${status}`, problem.remedy));
     this.node = node;
     this.problem = problem;
     this.status = status;
@@ -95,7 +112,7 @@ function showText(box, kind, text) {
 export const showBusy = (box, text) => showText(box, "busy", text);
 
 /** Returns a paragraph for each warning of a response. */
-export const warningNotes = (warnings) => warnings.map((warning) => h("p", { class: "message warn" }, sentence(reword(warning))));
+export const warningNotes = (warnings) => warnings.map((warning) => h("p", { class: "message warn" }, warningText(warning)));
 
 /** Shows in `box` what is missing in a form, and focuses the input for it. */
 export function showMissing(box, text, input) {

@@ -3,7 +3,6 @@
 import { announce, byId, h, setAttr, setClass, setText, svg } from "./dom.js";
 import { isProxied, nodeAddress, nodes, on, state } from "./state.js";
 import { NONE, clockTime, duration, list, millis, number, plural, rate, sentence } from "./format.js";
-import { reword } from "./wording.js";
 
 const COLUMNS = [
   ["Role", (node) => node.role],
@@ -147,7 +146,7 @@ function fillRow(row, node) {
 
 function detailOf(node) {
   if (node.isSelfReported) return "self-reported";
-  if (!node.healthy) return reword(node.last_error ?? "");
+  if (!node.healthy) return node.last_error ?? "";
   if (node.transferring) return "transferring leadership";
   if (node.journal) return `${plural(node.journal, "record")} pending`;
   return node.role === "Leader" ? "" : node.detector;
@@ -175,7 +174,7 @@ function showTable(all) {
 function summary(all) {
   const { status } = state;
   const me = status.nodes.find((node) => node.id === status.node);
-  const warnings = (status.warnings ?? []).map(reword).map(sentence).join(" ");
+  const warnings = (status.warnings ?? []).map(sentence).join(" ");
   if (silent) return ["bad", `No node responds. This page shows the state at ${silentSince}; retrying.`];
   if (["stuck runtime", "missing files"].includes(me?.condition) || me?.mode === "rejected") return ["bad", warnings];
   if (!status.cluster_uuid && warnings) return ["warn", warnings];

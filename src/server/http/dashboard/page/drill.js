@@ -7,7 +7,6 @@ import { confirm } from "./confirm.js";
 import { announce, byId, h, setClass, setText } from "./dom.js";
 import { nodes, on, state } from "./state.js";
 import { reachable } from "./streams.js";
-import { reword } from "./wording.js";
 
 const message = byId("drill-message");
 
@@ -53,7 +52,7 @@ async function sendAdmin(action, path, body, target) {
       admin: true,
       why: `To ${action}, ${node} requires its admin token.`,
     });
-    message.textContent = `${response.node ?? node}: ${reword(response.done ?? "done")}`;
+    message.textContent = `${response.node ?? node}: ${response.done ?? "done"}`;
     message.className = "message good";
     announce(message.textContent);
   } catch (error) {

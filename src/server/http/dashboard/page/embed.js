@@ -7,7 +7,6 @@ import { dropZone } from "./drop.js";
 import { drawChanges, fromBase64, showBlob, showImage } from "./image.js";
 import { onShown } from "./router.js";
 import { bytes, number, plural } from "./format.js";
-import { reword } from "./wording.js";
 
 const BUILT_IN = 50;
 const OFFERED = 6;
@@ -98,7 +97,7 @@ function selectedMethod(capacity) {
 
 /** Returns a sentence on how much is hard to detect, with a leading space. */
 function safety(safe_bytes, no_safe_size) {
-  if (no_safe_size) return ` No size is safe: ${reword(no_safe_size)}.`;
+  if (no_safe_size) return ` No size is safe: ${no_safe_size}.`;
   if (!safe_bytes) return "";
   return ` Up to ${bytes(safe_bytes)} are hard to detect${isEncrypted() ? "" : " with a passphrase"}.`;
 }
@@ -230,9 +229,7 @@ async function show(body, original, elapsed_ms) {
   showBlob(link, stego);
   link.setAttribute("download", resultName(original?.name ?? "image", body.format));
   byId("embed-advice").hidden = body.robust;
-  // This view has no control that keeps the position in a robust result.
-  const warnings = body.warnings.map((warning) => warning.replace("; --keep-metadata keeps it", ""));
-  byId("embed-warnings").replaceChildren(...warningNotes(warnings));
+  byId("embed-warnings").replaceChildren(...warningNotes(body.warnings));
   result.hidden = false;
   byId("embed-empty").hidden = true;
   const { changed, psnr } = (await difference(original, own, stego)) ?? {};

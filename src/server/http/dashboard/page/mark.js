@@ -1,7 +1,7 @@
 // The Mark view: runs a batch (`batch.js`), shows a row for each recipient, and offers the downloads
 // (`delivery.js`). Start at `mark`.
 
-import { showBusy, showMissing, showError } from "./api.js";
+import { showBusy, showMissing, showError, warningText } from "./api.js";
 import { Batch } from "./batch.js";
 import { batchFile, deliveries, manifestFile, recipientFile } from "./delivery.js";
 import { byId, h, setAttr, setText, withLocked } from "./dom.js";
@@ -10,8 +10,7 @@ import { saveBlob, showBlob, showImage } from "./image.js";
 import { addressNote, hasRecipients, readRecipients, startRecipients } from "./recipients.js";
 import { recordLine } from "./records.js";
 import { cleanStorage, loadCopy } from "./storage.js";
-import { bytes, number, plural, sentence, shortList } from "./format.js";
-import { reword } from "./wording.js";
+import { bytes, number, plural, shortList } from "./format.js";
 
 /** After Stop, the current copy may take this long. Its record may exist already, so it is worth a wait. */
 const STOP_GRACE_MS = 3000;
@@ -171,9 +170,9 @@ function failureItem({ file, names, error }) {
 function warningItems(copies) {
   const originals = new Map();
   for (const { original, warnings } of copies) {
-    for (const warning of warnings) originals.set(warning, (originals.get(warning) ?? new Set()).add(original));
+    for (const warning of warnings.map(warningText)) originals.set(warning, (originals.get(warning) ?? new Set()).add(original));
   }
-  return [...originals].map(([warning, names]) => h("li", { class: "message warn" }, h("strong", {}, `${shortList([...names])}: `), sentence(reword(warning))));
+  return [...originals].map(([warning, names]) => h("li", { class: "message warn" }, h("strong", {}, `${shortList([...names])}: `), warning));
 }
 
 function showSummary(copies) {

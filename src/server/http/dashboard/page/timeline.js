@@ -4,7 +4,6 @@
 import { byId, h, setText } from "./dom.js";
 import { on } from "./state.js";
 import { clockTime, describe, FAMILIES } from "./format.js";
-import { reword } from "./wording.js";
 
 const LINES_MAX = 400;
 // Reports of the same change may differ by this much, because nodes notice it at different times
@@ -44,7 +43,7 @@ function addEvent(change) {
     { class: `event ${tone}`, "data-family": family, "data-kind": change.kind, hidden: hiddenFamilies.has(family) },
     line.time,
     h("i", { class: "mark", "aria-hidden": "true" }),
-    h("span", { class: "text" }, reword(text)),
+    h("span", { class: "text" }, text),
     line.reporters,
   );
   showTime(line);

@@ -4,13 +4,11 @@
 import { request, showBusy, showError, warningNotes } from "./api.js";
 import { byId, code, setDetails, h, setText, svg } from "./dom.js";
 import { dropZone } from "./drop.js";
-import { findings, isParent } from "./findings.js";
 import { saveBlob, showImage } from "./image.js";
 import { traceRequest, traceWithOriginals } from "./originals.js";
 import { recordDetails, recordLine } from "./records.js";
 import { mustReadStale } from "./state.js";
 import { list, number, plural, sentence } from "./format.js";
-import { reword } from "./wording.js";
 
 /**
  * A screenshot can show more than the marked image. At most this much is drawn on each side of
@@ -91,6 +89,15 @@ const nameOf = (copy) => copy.for ?? "an erased recipient";
 const percent = (share) => `${Math.round(share * 100)} %`;
 const namesIn = ({ records }) => [...new Set(records.filter(({ mark }) => mark).map(({ mark }) => nameOf(mark)))];
 const warning = (text) => h("p", { class: "message warn" }, text);
+
+const isParent = (parent, child) => child.mark?.parents?.some(({ id }) => id === parent.mark?.id) ?? false;
+
+/** Returns the findings of a response, with the `records`, `images` and `leads` that their indexes stand for. */
+function findings(response) {
+  if (!response.findings) throw Object.assign(new Error("the node that responded runs an older version"), { advice: "Open the dashboard of that node, or upgrade it." });
+  const resolve = (finding, field) => finding[field].map((index) => response[field][index]);
+  return response.findings.map((finding) => ({ records: resolve(finding, "records"), images: resolve(finding, "images"), leads: resolve(finding, "leads") }));
+}
 
 /** Returns the `heading` and the `explanation` above the cards. They name nobody: the cards do that. */
 function overview(all, { ledger_empty }) {
@@ -211,7 +218,7 @@ function recordItem(record, what) {
 
 /** @param {boolean} isBesideName true if somebody is named for the same image. */
 function leadItem({ kind, message, mark, record }, isBesideName) {
-  const explanation = h("p", { class: "note" }, sentence(reword(message)), ...(mark && !record ? [" Watermark ", code(mark)] : []));
+  const explanation = h("p", { class: "note" }, sentence(message), ...(mark && !record ? [" Watermark ", code(mark)] : []));
   const label = `${isBesideName ? "Also in this image. " : ""}${kind === "forgery" ? "Probable forgery" : "Lead, not proof"}`;
   // The record of a similar image stands only for that image, so its recipient is not shown.
   if (kind !== "unconfirmed" && kind !== "forgery") return h("li", {}, h("div", {}, isBesideName ? h("strong", {}, label) : null, explanation));

@@ -1,8 +1,10 @@
 //! The result of a trace. It keeps what is proved (`records`) apart from what is not (`leads`).
 //! Begin with [`TraceResponse`].
 
+mod findings;
+
 use serde::{Deserialize, Serialize};
-use stegcluster_types::Digest;
+use stegcluster_types::{Digest, Remedy, Warning};
 use utoipa::ToSchema;
 
 use super::codec::RecordView;
@@ -46,6 +48,11 @@ pub struct TraceResponse {
     pub leads: Vec<Lead>,
     /// Each recorded image that was located in the file and scored.
     pub images: Vec<TracedImage>,
+    /// Groups `records`, `images` and `leads` by the image that they are about. Findings with a name come
+    /// first.
+    #[serde(default)]
+    #[schema(required)]
+    pub findings: Vec<Finding>,
     /// The record with this file's digest, if it is not in `records`. It is a stego image that was
     /// made from a marked copy, or a restored record that the watermark contradicts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -59,7 +66,7 @@ pub struct TraceResponse {
     /// True if nothing matched, and the ledger has no records at all.
     pub ledger_empty: bool,
     /// What was not searched, such as corrupt data, further frames or an unknown original.
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Warning>,
 }
 
 impl TraceResponse {
@@ -69,7 +76,23 @@ impl TraceResponse {
     }
 }
 
-/// A finding that proves nothing about a recipient.
+/// What a trace found out about one image in the traced file.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Finding {
+    /// The proved copies, as indexes into the response's `records`. A copy that was marked again follows
+    /// its parent.
+    pub records: Vec<usize>,
+    /// Indexes into `images`. There is usually one, none if only a record or a lead is known, and several
+    /// if a copy was marked again.
+    pub images: Vec<usize>,
+    /// What is not proved about this image, as indexes into `leads`.
+    pub leads: Vec<usize>,
+    /// Present if another trace could say more.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remedy: Option<Remedy>,
+}
+
+/// An observation that proves nothing about a recipient.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Lead {
     pub kind: LeadKind,

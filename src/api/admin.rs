@@ -52,7 +52,7 @@ pub enum Direction {
     Both,
 }
 
-/// Body of `POST /admin/fail`.
+/// Body of `POST /admin/faults`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FailRequest {
@@ -61,7 +61,7 @@ pub struct FailRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<NodeName>,
     /// How long the fault lasts, in milliseconds. Default: 2000 for `freeze`, 5000 for `disk-full`,
-    /// and until `/admin/restore` for `pause`, `isolate`, `deafen`, `disk-stall` and `disk-slow`.
+    /// and until `/admin/faults/end` for `pause`, `isolate`, `deafen`, `disk-stall` and `disk-slow`.
     /// All active network faults end together, at the time set by the latest one. The same holds
     /// for disk faults.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -98,7 +98,7 @@ impl FailRequest {
     }
 }
 
-/// Body of `POST /admin/restore`.
+/// Body of `POST /admin/faults/end`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RestoreRequest {
@@ -157,7 +157,7 @@ pub struct FormClusterRequest {
     pub without: BTreeSet<NodeName>,
 }
 
-/// Response to `POST /admin/records`.
+/// Response to `POST /admin/backup/restore`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RestoreResponse {
     /// Number of records that were added to the ledger.
@@ -174,7 +174,7 @@ pub struct RestoreResponse {
     pub head: Digest,
 }
 
-/// Body of `POST /admin/mark-keys`: the watermark keys from a backup.
+/// Body of `POST /admin/keys/restore`: the watermark keys from a backup.
 // No `Debug`: it would leak the keys.
 #[derive(Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]

@@ -31,7 +31,7 @@ display_as_json!(Role);
 /// - `leaving`: Being removed. It drains its journal, and rejects writes.
 /// - `rejected`: Its peers refuse it, so it rejects writes. Its `warnings` say why.
 /// - `failed`: Its disk has failed, or its files are missing; see `condition`.
-/// - `faulted`: Isolated or paused by `/admin/fail`.
+/// - `faulted`: Isolated or paused by `/admin/faults`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum NodeMode {

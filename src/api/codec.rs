@@ -24,7 +24,7 @@ pub const BACKUP_SECRET: &str = "x-backup-secret";
 /// in milliseconds. Sent with successful embed, extract, mark and trace responses.
 pub const BUSY_MS: &str = "x-busy-ms";
 
-/// Response to `POST /api/embed`.
+/// Response to `POST /api/v1/embed`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct EmbedResponse {
     /// The record's id.
@@ -43,7 +43,7 @@ pub struct EmbedResponse {
     pub replayed: bool,
 }
 
-/// Response to `POST /api/extract`.
+/// Response to `POST /api/v1/extract`.
 // No `Debug`: it would leak the secret.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ExtractResponse {
@@ -120,7 +120,7 @@ pub struct EndTestRunResponse {
     pub deleted: u64,
 }
 
-/// JSON response to `POST /api/mark`.
+/// JSON response to `POST /api/v1/mark`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct MarkResponse {
     pub record: RecordView,
@@ -175,7 +175,7 @@ fn stem_and_extension<'a>(file_name: &'a str, media_type: &str) -> (&'a str, &'a
     (stem, if is_suitable { extension } else { suitable[0] })
 }
 
-/// Response to `GET /api/records`.
+/// Response to `GET /api/v1/records`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RecordsResponse {
     /// Newest first. Records with the same time are in descending order of id.

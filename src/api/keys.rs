@@ -16,14 +16,14 @@ pub struct KeyInfo {
     pub active: bool,
 }
 
-/// Response to `GET /api/keys` and `POST /admin/rotate-key`.
+/// Response to `GET /api/keys` and `POST /admin/keys/rotate`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct KeysResponse {
     /// The active key, then the retired keys, newest first. Empty before the first mark.
     pub keys: Vec<KeyInfo>,
 }
 
-/// Body of `POST /admin/rotate-key`.
+/// Body of `POST /admin/keys/rotate`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RotateKeyRequest {

@@ -33,7 +33,7 @@ pub const INTERRUPTED: Code = 130;
 /// `serve`: a disk write exceeded `fsync_exit_ms`.
 pub const DISK_STUCK: Code = 5;
 
-/// `serve`: a drill stopped the node with `/admin/fail`. The supervisor should restart it.
+/// `serve`: a drill stopped the node with `/admin/faults`. The supervisor should restart it.
 pub const RESTART: Code = 6;
 
 /// `serve`: the node was removed or replaced, or a running member has its name. The supervisor must

@@ -173,7 +173,7 @@ pub struct ThawArgs {
     ms: u64,
 }
 
-/// Sends SIGCONT to a frozen node after a delay. `/admin/fail` spawns this as a separate process,
+/// Sends SIGCONT to a frozen node after a delay. `/admin/faults` spawns this as a separate process,
 /// because a stopped process cannot resume itself.
 ///
 /// # Errors

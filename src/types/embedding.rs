@@ -15,7 +15,7 @@ use crate::{Digest, Warning, display_as_json};
 /// - `adaptive`: Concentrates changes in textured regions (syndrome-trellis codes with HILL costs).
 /// - `jpeg`: Changes DCT coefficients, and returns a JPEG (syndrome-trellis codes with J-UNIWARD
 ///   costs, or SI-UNIWARD for a cover in another format).
-/// - `mark`: A watermarked copy without a secret. Only `/api/mark` makes it.
+/// - `mark`: A watermarked copy without a secret. Only `/api/v1/mark` makes it.
 /// - `none`: A record without an image, for benchmarks and drills. Only `/api/commit` makes it.
 /// - `erasure`: Records that names were erased. Only `/admin/forget` makes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -128,7 +128,7 @@ pub struct MethodCapacity {
     pub no_safe_size: Option<String>,
 }
 
-/// Response to `GET` and `POST /api/capacity`.
+/// Response to `GET` and `POST /api/v1/capacity`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CapacityResponse {
     /// Capacity with the requested method and bits.

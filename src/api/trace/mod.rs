@@ -29,7 +29,7 @@ pub enum MatchKind {
     None,
 }
 
-/// Response to `POST /api/trace`.
+/// Response to `POST /api/v1/trace`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct TraceResponse {
     /// SHA-256 of the traced file.
@@ -53,6 +53,13 @@ pub struct TraceResponse {
     #[serde(default)]
     #[schema(required)]
     pub findings: Vec<Finding>,
+    /// Present if another trace could say more, about a finding or about a file without any.
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "Remedy::deserialize_known"
+    )]
+    pub remedy: Option<Remedy>,
     /// The record with this file's digest, if it is not in `records`. It is a stego image that was
     /// made from a marked copy, or a restored record that the watermark contradicts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -88,7 +95,11 @@ pub struct Finding {
     /// What is not proved about this image, as indexes into `leads`.
     pub leads: Vec<usize>,
     /// Present if another trace could say more.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "Remedy::deserialize_known"
+    )]
     pub remedy: Option<Remedy>,
 }
 
@@ -96,6 +107,9 @@ pub struct Finding {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Lead {
     pub kind: LeadKind,
+    /// The index in `images` of the image whose scores gave this lead, if there is one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image: Option<usize>,
     /// Present if the fingerprint would name the copy, but the leak's fine detail contradicts it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<DetailObjection>,

@@ -22,10 +22,10 @@ use crate::service::{ServiceError, WorkKind};
 ///
 /// Adds the records that the ledger lacks, in order. Skips a record that would change whom a copy
 /// traces to. Adds nothing if a record is invalid. Safe to repeat. The body has at most 1000
-/// records, as JSON lines in the format of `GET /api/ledger`. A record from solo mode counts as
+/// records, as JSON lines in the format of `GET /admin/backup`. A record from solo mode counts as
 /// present if the ledger has a retry of its request.
 #[utoipa::path(
-    post, path = "/admin/records", operation_id = "restore_records", tag = "Admin",
+    post, path = "/admin/backup/restore", operation_id = "restore_records", tag = "Admin",
     request_body(content((Binary = "application/octet-stream"))),
     responses(
         (status = 200, description = "The counts and conflicts.", body = RestoreResponse),
@@ -56,7 +56,7 @@ pub async fn records(admin: AdminRequest, upload: Upload) -> HttpResult {
 /// The watermarks of the backup can then be traced. New watermarks never use a restored
 /// key. Safe to repeat.
 #[utoipa::path(
-    post, path = "/admin/mark-keys", tag = "Admin", request_body = WatermarkKeysRequest,
+    post, path = "/admin/keys/restore", tag = "Admin", request_body = WatermarkKeysRequest,
     responses((status = 200, description = "Done.", body = AdminResponse), (status = 500)),
 )]
 pub async fn watermark_keys(admin: AdminRequest, upload: Upload) -> HttpResult {
@@ -90,7 +90,7 @@ pub async fn forget(admin: AdminRequest, request: ForgetRequest) -> HttpResult {
 ///
 /// A request that targets another node is forwarded.
 #[utoipa::path(
-    post, path = "/admin/fail", tag = "Admin", request_body = FailRequest,
+    post, path = "/admin/faults", tag = "Admin", request_body = FailRequest,
     responses((status = 200, description = "Done.", body = AdminResponse)),
 )]
 pub async fn fail(admin: AdminRequest, request: FailRequest) -> HttpResult {
@@ -101,7 +101,7 @@ pub async fn fail(admin: AdminRequest, request: FailRequest) -> HttpResult {
 ///
 /// A request that targets another node is forwarded.
 #[utoipa::path(
-    post, path = "/admin/restore", tag = "Admin", request_body = Option<RestoreRequest>,
+    post, path = "/admin/faults/end", tag = "Admin", request_body = Option<RestoreRequest>,
     responses((status = 200, description = "Done.", body = AdminResponse)),
 )]
 pub async fn restore(admin: AdminRequest, request: RestoreRequest) -> HttpResult {

@@ -42,14 +42,26 @@ impl Exposure {
 }
 
 /// The routes below `/api` that neither reveal nor record a name. Any other one is private.
-const NAMELESS_ROUTES: [&str; 8] =
-    ["capacity", "commit", "compare", "cover", "dataset", "embed", "extract", "test-runs"];
+const NAMELESS_ROUTES: [&str; 9] = [
+    "capacity",
+    "commit",
+    "compare",
+    "cover",
+    "dataset",
+    "embed",
+    "extract",
+    "status",
+    "test-runs",
+];
 
-/// Returns the first two segments of `path`. Skips empty ones, so that extra slashes cannot bypass
-/// a check.
+/// Returns the first two segments of `path`, without the version of the API. Skips empty ones, so that
+/// extra slashes cannot bypass a check.
 fn segments(path: &str) -> (Option<&str>, Option<&str>) {
     let mut parts = path.split('/').filter(|part| !part.is_empty());
-    (parts.next(), parts.next())
+    match (parts.next(), parts.next()) {
+        (Some("api"), Some("v1")) => (Some("api"), parts.next()),
+        first_two => first_two,
+    }
 }
 
 /// Returns true if a node without tokens serves `path` only to local clients and members.
@@ -62,8 +74,8 @@ pub(super) fn is_private(path: &str) -> bool {
 pub(super) fn required_role(method: &Method, path: &str) -> Option<Role> {
     let is_read = method == Method::GET || method == Method::HEAD;
     match segments(path) {
-        // Only a backup has thumbnails and sealed keys.
-        (Some("admin"), _) | (Some("api"), Some("ledger")) => Some(Role::Admin),
+        (Some("admin"), _) => Some(Role::Admin),
+        (Some("api"), Some("status")) => Some(Role::Monitor),
         (Some("api"), Some("capacity" | "trace" | "report" | "recipients")) => Some(Role::Read),
         (Some("api"), _) => Some(if is_read { Role::Read } else { Role::Embed }),
         (Some("cluster" | "metrics"), _) => Some(Role::Monitor),

@@ -46,8 +46,10 @@ struct Leadership {
 }
 
 /// Returns the state of the cluster, as this node sees it.
+///
+/// `/cluster/status` is the same route.
 #[utoipa::path(
-    method(get, head), path = "/cluster/status", tag = "Cluster",
+    method(get, head), path = "/api/v1/status", tag = "Cluster",
     responses(
         (status = 200, description = "At most two seconds old. If the Raft runtime is stuck, the status says only that.", body = ClusterStatus),
     ),
@@ -59,7 +61,7 @@ pub async fn status(service: Service) -> HttpResult {
 
 /// Returns this node's settings and the resources of its machine.
 #[utoipa::path(
-    method(get, head), path = "/cluster/node", tag = "Cluster",
+    method(get, head), path = "/cluster/node", tag = "Internal",
     responses((status = 200, description = "The node's report.", body = NodeReport)),
 )]
 pub async fn node(service: Service) -> HttpResult {

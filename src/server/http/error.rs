@@ -84,7 +84,9 @@ pub enum HttpError {
          --tokens, any name is accepted. Behind a proxy, set public_url"
     )]
     UnknownHost { host: String },
-    #[error("this node was paused by POST /admin/fail; use another node, or POST /admin/restore")]
+    #[error(
+        "this node was paused by POST /admin/faults; use another node, or POST /admin/faults/end"
+    )]
     Faulted,
     #[error("unknown path; GET /openapi.json lists the routes")]
     NoSuchPath,
@@ -371,7 +373,7 @@ mod tests {
             (HttpError::Faulted, 503, true),
             (NotReady::Solo.into(), 503, true),
             (HttpError::Stuck, 503, true),
-            (not_leader(Some("http://127.0.0.1:8082/admin/restore")), 307, false),
+            (not_leader(Some("http://127.0.0.1:8082/admin/faults/end")), 307, false),
             (not_leader(None), 503, true),
         ] {
             assert_eq!(status_and_retry(&error), (status, retry), "{error:?}");

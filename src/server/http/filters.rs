@@ -42,8 +42,8 @@ pub struct WriteOptions {
     /// With `quorum`, a node in solo mode responds with 503 instead of acknowledging locally.
     #[param(rename = "X-Durability", required = false, default = "local")]
     pub min_durability: Durability,
-    /// Makes the record a test record of this run: see `/api/test-runs/{run}/end`. Choose a random
-    /// id for each run. `/api/mark` rejects this header.
+    /// Makes the record a test record of this run, which listings and backups leave out. The cluster
+    /// deletes a run 40 seconds after its last record. `/api/v1/mark` rejects this header.
     #[param(rename = "X-Test-Run", nullable = false)]
     pub test_run: Option<RecordId>,
     /// The name of the request's token.

@@ -135,7 +135,7 @@ fn warning_header(response: &mut Response, warnings: &[Warning]) {
 ///
 /// Responds once the record is on disk: on a quorum, or on this node if the durability is `local`.
 #[utoipa::path(
-    post, path = "/api/embed", tag = "Images", params(WriteOptions),
+    post, path = "/api/v1/embed", tag = "Images", params(WriteOptions),
     request_body(content = inline(EmbedForm), content_type = "multipart/form-data"),
     responses(
         (status = 200, description = "The stego image. JSON has fields instead of headers.",
@@ -231,7 +231,7 @@ fn image_response(service: &Service, embedded: EmbedResult) -> Response {
 /// passphrase are deliberately indistinguishable. Send `Accept: application/octet-stream` to get
 /// the raw secret. A directory comes as a tar archive.
 #[utoipa::path(
-    post, path = "/api/extract", tag = "Images",
+    post, path = "/api/v1/extract", tag = "Images",
     request_body(content = inline(ExtractForm), content_type = "multipart/form-data"),
     responses(
         (status = 200, description = "The secret. JSON has fields instead of headers.",
@@ -278,7 +278,7 @@ pub async fn extract(service: Service, headers: HeaderMap, form: Form) -> HttpRe
 
 /// Creates a watermarked copy of an image for one recipient.
 ///
-/// `POST /api/trace` identifies the copy even after scaling, cropping or a screenshot. Send
+/// `POST /api/v1/trace` identifies the copy even after scaling, cropping or a screenshot. Send
 /// `Accept: image/*` to get the raw image, with the metadata in headers. A client that accepts only
 /// `image/png` gets a PNG. Further copies of the same image are faster. Watermarks are not secret:
 /// comparing copies reveals their differences. After 503 `no_quorum` the outcome is unknown: retry
@@ -288,7 +288,7 @@ pub async fn extract(service: Service, headers: HeaderMap, form: Form) -> HttpRe
 /// The node checks the watermark first, and responds with 422 `cannot_mark` if it is unreadable. A
 /// JPEG keeps its format and quality.
 #[utoipa::path(
-    post, path = "/api/mark", tag = "Images", params(WriteOptions),
+    post, path = "/api/v1/mark", tag = "Images", params(WriteOptions),
     request_body(content = inline(MarkForm), content_type = "multipart/form-data"),
     responses(
         (status = 200, description = "The copy. JSON has fields instead of headers.",
@@ -369,7 +369,7 @@ pub async fn mark(
 /// scaling, cropping, rotation, recompression and screenshots.
 ///
 /// Add the original to trace a small, photographed or attacked leak:
-/// `curl -F file=@leaked.png -F original=@photo.jpg http://127.0.0.1:8081/api/trace`. The node
+/// `curl -F file=@leaked.png -F original=@photo.jpg http://127.0.0.1:8081/api/v1/trace`. The node
 /// responds with 422 `unknown_original` if no copy was marked from any of the originals.
 ///
 /// Without originals, the body may also be the image itself instead of a form.
@@ -377,7 +377,7 @@ pub async fn mark(
 /// The search is linearizable by default. With `consistency=stale` it reads only this node's
 /// records, and also works in solo mode.
 #[utoipa::path(
-    post, path = "/api/trace", tag = "Images", params(ReadQuery),
+    post, path = "/api/v1/trace", tag = "Images", params(ReadQuery),
     request_body(content = inline(TraceForm), content_type = "multipart/form-data"),
     responses(
         (status = 200, description = "The verdict, with its evidence.", body = TraceResponse),
@@ -403,7 +403,7 @@ pub async fn trace(service: Service, query: ReadQuery, upload: Upload) -> HttpRe
 /// The page is that of `stegcluster trace --report`. It has the recipients' names, and a small
 /// version of each original that was used.
 #[utoipa::path(
-    post, path = "/api/report", tag = "Images", params(ReadQuery),
+    post, path = "/api/v1/report", tag = "Images", params(ReadQuery),
     request_body(content = inline(TraceForm), content_type = "multipart/form-data"),
     responses(
         (status = 200, description = "The report.", content((String = "text/html"))),
@@ -426,7 +426,7 @@ pub async fn report(service: Service, query: ReadQuery, (mut fields, permit): Fo
 
 /// Returns the capacity of the default cover.
 #[utoipa::path(
-    get, path = "/api/capacity", tag = "Images", params(CapacityQuery),
+    get, path = "/api/v1/capacity", tag = "Images", params(CapacityQuery),
     responses((status = 200, description = "The capacity by method.", body = CapacityResponse)),
 )]
 pub async fn default_capacity(service: Service, query: CapacityQuery) -> HttpResult {
@@ -440,7 +440,7 @@ pub async fn default_capacity(service: Service, query: CapacityQuery) -> HttpRes
 
 /// Returns the capacity of a cover.
 #[utoipa::path(
-    post, path = "/api/capacity", tag = "Images",
+    post, path = "/api/v1/capacity", tag = "Images",
     request_body(content = inline(CapacityForm), content_type = "multipart/form-data"),
     responses((status = 200, description = "The capacity by method.", body = CapacityResponse)),
 )]
@@ -463,7 +463,7 @@ pub async fn capacity(service: Service, (mut fields, mut permit): Form) -> HttpR
 ///
 /// Each pixel of the result is the largest change of its colour samples, at most 255.
 #[utoipa::path(
-    post, path = "/api/compare", tag = "Images",
+    post, path = "/api/compare", tag = "Internal",
     request_body(content = inline(CompareForm), content_type = "multipart/form-data"),
     responses(
         (status = 200, description = "A grey image of the same size.",
@@ -493,7 +493,7 @@ pub async fn compare(service: Service, (mut fields, permit): Form) -> HttpResult
 ///
 /// Benchmarks and drills use this route with `X-Test-Run`. The request's body is ignored.
 #[utoipa::path(
-    post, path = "/api/commit", tag = "Ledger", params(WriteOptions),
+    post, path = "/api/commit", tag = "Internal", params(WriteOptions),
     responses(
         (status = 200, description = "The record, after it was acknowledged.",
             body = CommitResponse),
@@ -512,7 +512,7 @@ pub async fn commit(service: Service, options: WriteOptions) -> HttpResult {
 
 /// Returns the default cover, which is used for requests without a cover.
 #[utoipa::path(
-    get, path = "/api/cover", tag = "Images",
+    get, path = "/api/cover", tag = "Internal",
     responses((status = 200, description = "The file, unchanged.", content((Binary = "image/*")))),
 )]
 pub async fn cover(service: Service) -> HttpResult {
@@ -526,7 +526,7 @@ pub async fn cover(service: Service) -> HttpResult {
 
 /// Returns a built-in test image.
 #[utoipa::path(
-    get, path = "/api/dataset/{index}", tag = "Images", params(("index" = u8, Path, maximum = 49)),
+    get, path = "/api/dataset/{index}", tag = "Internal", params(("index" = u8, Path, maximum = 49)),
     responses((status = 200, description = "The image.", content((Binary = "image/png")))),
 )]
 pub async fn dataset(index: String, service: Service) -> HttpResult {

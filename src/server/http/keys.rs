@@ -10,18 +10,27 @@ use crate::service::Service;
 
 /// Lists the watermark keys, without their key material.
 #[utoipa::path(
-    get, path = "/api/keys", operation_id = "list_keys", tag = "Ledger", params(ReadQuery),
-    responses((status = 200, description = "The keys.", body = KeysResponse)),
+    get, path = "/admin/keys", operation_id = "list_keys", tag = "Admin", params(ReadQuery),
+    responses((status = 200, description = "The keys.", body = KeysResponse), (status = 500)),
 )]
 pub async fn list(service: Service, query: ReadQuery) -> HttpResult {
     Ok(reply::ok(&service.keys(query.consistency).await?))
+}
+
+/// Lists the watermark keys for `stegcluster keys list`, which needs no admin rights.
+#[utoipa::path(
+    get, path = "/api/keys", tag = "Internal", params(ReadQuery),
+    responses((status = 200, description = "The keys.", body = KeysResponse)),
+)]
+pub async fn list_for_readers(service: Service, query: ReadQuery) -> HttpResult {
+    list(service, query).await
 }
 
 /// Replaces the active watermark key.
 ///
 /// After the response, every node with a quorum marks with the new key. Old copies stay traceable.
 #[utoipa::path(
-    post, path = "/admin/rotate-key", operation_id = "rotate_key", tag = "Admin",
+    post, path = "/admin/keys/rotate", operation_id = "rotate_key", tag = "Admin",
     request_body = Option<RotateKeyRequest>,
     responses((status = 200, description = "The keys.", body = KeysResponse), (status = 500)),
 )]

@@ -4,6 +4,7 @@
 //! within their limits, `error` maps errors to HTTP statuses, and `openapi` describes the API.
 
 mod admin;
+mod aliases;
 mod auth;
 mod auth_limit;
 mod body;
@@ -179,12 +180,16 @@ impl ClientService {
         // Close the connection after a chunked request, to prevent request smuggling through a
         // proxy that used `Content-Length` instead (RFC 9112, section 6.1).
         let is_chunked = request.headers().contains_key(TRANSFER_ENCODING);
-        let (head, body) = request.into_parts();
+        let (mut head, body) = request.into_parts();
+        let too_long = oversized(&head.uri);
+        if let Some(current) = aliases::current_uri(&head.uri) {
+            head.uri = current;
+        }
         let upload = Upload::new(&head.headers, body, self.limits);
         let handle = head.extensions.get::<RequestHandle>().cloned();
         let is_public = head.method == Method::OPTIONS
             || auth::required_role(&head.method, head.uri.path()).is_none();
-        let mut response = match oversized(&head.uri) {
+        let mut response = match too_long {
             Some(error) => error::respond(&error, Duration::ZERO),
             None => self.dispatch(head, upload.clone()).await,
         };

@@ -7,6 +7,7 @@ use std::sync::LazyLock;
 
 use http::{HeaderMap, Method};
 use itertools::Itertools as _;
+use serde::Deserialize;
 use serde_json::{Value, json};
 use stegcluster_api::cluster::TrafficReport;
 use stegcluster_api::codec::BUSY_MS;
@@ -14,7 +15,7 @@ use stegcluster_api::limits::RETRY_AFTER_S_MAX;
 use stegcluster_api::problem::{Code, Problem};
 use stegcluster_host::auth::access::Role;
 use stegcluster_host::observe::events::Event;
-use utoipa::{OpenApi, ToSchema};
+use utoipa::{IntoParams, OpenApi, ToSchema};
 
 use super::dashboard::{self, Asset};
 use super::error::{CHALLENGE, HttpError};
@@ -33,18 +34,19 @@ use crate::service::Service;
         prefers raw bytes. The body of an error is a `Problem`. An unknown path gets 404. \
         An unsupported method gets 405, and `Allow` lists the supported ones. A node that was \
         paused on purpose responds with 503, except on `/admin`, `/healthz`, `/metrics`, \
-        `/cluster/node` and `/cluster/status`. Invalid HTTP and contradictory lengths get 400, and \
+        `/cluster/node` and `/api/v1/status`. Invalid HTTP and contradictory lengths get 400, and \
         a head of more than 16 KiB or 100 fields gets 431. Both have no body, and close the \
         connection. If too many connections are open, a new one gets 503, or 429 if its address \
         has too many."),
     servers((url = ".")),
     tags(
-        (name = "Images", description = "Embed, extract, mark, trace, compare and measure."),
+        (name = "Images", description = "Embed, extract, mark, trace and measure."),
         (name = "Ledger", description = "The ledger's records."),
         (name = "Cluster", description = "The state of the cluster and its nodes."),
         (name = "Health", description = "For load balancers and monitoring."),
         (name = "Admin", description = "Needs a token, except for local non-browser clients."),
         (name = "Dashboard", description = "The dashboard and this description."),
+        (name = "Internal", description = "For our own commands and the dashboard. Any release may change these."),
     ),
     paths(
         images::embed, images::extract, images::mark, images::trace, images::report,
@@ -54,7 +56,7 @@ use crate::service::Service;
         cluster::status, cluster::node, cluster::healthz, cluster::readyz, cluster::leaderz,
         cluster::metrics, admin::fail, admin::restore, admin::form, admin::forget, admin::members,
         admin::invite, admin::transfer_leader, admin::records, admin::watermark_keys,
-        keys::list, keys::rotate,
+        keys::list, keys::list_for_readers, keys::rotate,
         dashboard::index, dashboard::file, openapi,
         test_runs::test_records, test_runs::test_record, test_runs::end_test_run,
     ),
@@ -62,6 +64,7 @@ use crate::service::Service;
 )]
 struct ApiDoc;
 
+const INTERNAL_TAG: &str = "Internal";
 const TOKEN: &str = "A token from the file given with `--tokens`. Without such a file, admin routes \
     take the token in `admin.token` in the node's data directory. So do the routes with `x-private`, \
     from an address that is neither local nor a member's. `x-role` is the role that a route \
@@ -69,25 +72,78 @@ const TOKEN: &str = "A token from the file given with `--tokens`. Without such a
 const BUSY: &str = "How many milliseconds a large job would now wait for a codec thread. Also sent \
     with JSON. A client that knows several nodes can choose the least busy one.";
 
-/// Returns this description.
-#[utoipa::path(
-    method(get, head), path = "/openapi.json", tag = "Dashboard",
-    responses((status = 200, description = "OpenAPI 3.1.", body = Object), (status = 304)),
-)]
-pub async fn openapi(service: Service, headers: HeaderMap) -> HttpResult {
-    static GZIP: LazyLock<Vec<u8>> = LazyLock::new(|| {
-        let text = format!("{:#}", description());
-        let mut gzip = Vec::new();
-        let mut encoder = flate2::read::GzEncoder::new(text.as_bytes(), Default::default());
-        encoder.read_to_end(&mut gzip).expect("reading from memory cannot fail");
-        gzip
-    });
-    static FILE: LazyLock<Asset> = LazyLock::new(|| Asset::new("openapi.json", &GZIP));
-    let policy = origin::content_security_policy(&service.status(), service.scheme());
-    dashboard::serve(&FILE, &dashboard::etag(std::slice::from_ref(&*FILE)), &headers, policy)
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct DescriptionQuery {
+    /// Also describe the internal routes, which any release may change.
+    #[serde(default)]
+    internal: bool,
 }
 
-/// Returns the whole description as JSON.
+/// Returns this description.
+#[utoipa::path(
+    method(get, head), path = "/openapi.json", tag = "Dashboard", params(DescriptionQuery),
+    responses((status = 200, description = "OpenAPI 3.1.", body = Object), (status = 304)),
+)]
+pub async fn openapi(service: Service, headers: HeaderMap, query: DescriptionQuery) -> HttpResult {
+    static FULL_GZIP: LazyLock<Vec<u8>> = LazyLock::new(|| gzip(&description()));
+    static FULL: LazyLock<Asset> = LazyLock::new(|| Asset::new("openapi.json", &FULL_GZIP));
+    static PUBLIC_GZIP: LazyLock<Vec<u8>> = LazyLock::new(|| gzip(&public_description()));
+    static PUBLIC: LazyLock<Asset> = LazyLock::new(|| Asset::new("openapi.json", &PUBLIC_GZIP));
+    let file: &Asset = if query.internal { &FULL } else { &PUBLIC };
+    let policy = origin::content_security_policy(&service.status(), service.scheme());
+    dashboard::serve(file, &dashboard::etag(std::slice::from_ref(file)), &headers, policy)
+}
+
+fn gzip(description: &Value) -> Vec<u8> {
+    let text = format!("{description:#}");
+    let mut gzip = Vec::new();
+    let mut encoder = flate2::read::GzEncoder::new(text.as_bytes(), Default::default());
+    encoder.read_to_end(&mut gzip).expect("reading from memory cannot fail");
+    gzip
+}
+
+/// Returns the description without the internal routes, and without the schemas that only they use.
+pub fn public_description() -> Value {
+    let mut api = description();
+    if let Some(tags) = api["tags"].as_array_mut() {
+        tags.retain(|tag| tag["name"] != INTERNAL_TAG);
+    }
+    if let Some(paths) = api["paths"].as_object_mut() {
+        paths.retain(|_, path| {
+            entries(path).all(|(_, operation)| operation["tags"][0] != INTERNAL_TAG)
+        });
+    }
+    let schemas = api["components"]["schemas"].take();
+    let mut used = json!({});
+    // The event stream is text, so only its description names these.
+    let mut wanted = vec![Event::name().into_owned(), TrafficReport::name().into_owned()];
+    collect_schema_names(&api, &mut wanted);
+    while let Some(name) = wanted.pop() {
+        if used.get(&name).is_none() {
+            collect_schema_names(&schemas[&name], &mut wanted);
+            used[&name] = schemas[&name].clone();
+        }
+    }
+    api["components"]["schemas"] = used;
+    api
+}
+
+/// Adds the name of each schema that `value` refers to.
+fn collect_schema_names(value: &Value, names: &mut Vec<String>) {
+    match value {
+        Value::String(text) => {
+            names.extend(text.strip_prefix("#/components/schemas/").map(str::to_owned))
+        }
+        Value::Array(items) => items.iter().for_each(|item| collect_schema_names(item, names)),
+        Value::Object(fields) => {
+            fields.values().for_each(|field| collect_schema_names(field, names))
+        }
+        Value::Null | Value::Bool(_) | Value::Number(_) => {}
+    }
+}
+
+/// Returns the description of all routes as JSON.
 pub fn description() -> Value {
     let mut api = json!(ApiDoc::openapi());
     for (path, operations) in entries(&mut api["paths"]) {
@@ -137,8 +193,8 @@ fn complete(operation: &mut Value, method: &Method, path: &str) {
         (operation.get("requestBody").is_some(), &[400, 408, 413]),
         (has_form, &[415]),
         (path.contains('{'), &[404]),
-        (path.starts_with("/api/"), &[500]),
-        (!["/cluster/node", "/cluster/status"].contains(&path), &[503]),
+        (path.starts_with("/api/") && path != "/api/v1/status", &[500]),
+        (!["/cluster/node", "/api/v1/status"].contains(&path), &[503]),
     ];
     let responses = &mut operation["responses"];
     for status in rules.iter().filter(|(applies, _)| *applies).flat_map(|(_, statuses)| *statuses) {
@@ -147,7 +203,7 @@ fn complete(operation: &mut Value, method: &Method, path: &str) {
     for (status, response) in entries(responses).filter(|(status, _)| *status != "200") {
         *response = json!({ "$ref": format!("#/components/responses/{status}") });
     }
-    if CODEC_ROUTES.contains(&path.replace("/api/", "api_").as_str()) {
+    if CODEC_ROUTES.contains(&path.replace("/api/v1/", "api_").as_str()) {
         responses["200"]["headers"][BUSY_MS] =
             json!({ "description": BUSY, "schema": { "type": "integer", "minimum": 0 } });
     }

@@ -13,7 +13,7 @@ use crate::service::Service;
 /// The list has one name on each line, or is CSV with a header, or has addresses from a mail
 /// program. An ambiguous list gets 400, with the number of the line. Nothing is stored.
 #[utoipa::path(
-    post, path = "/api/recipients", tag = "Images",
+    post, path = "/api/recipients", tag = "Internal",
     request_body(content = inline(RecipientsForm), content_type = "multipart/form-data"),
     responses((status = 200, description = "The recipients.", body = RecipientList)),
 )]

@@ -66,7 +66,7 @@ pub struct ReadQuery {
 ///
 /// A record must match all given filters.
 #[utoipa::path(
-    get, path = "/api/records", tag = "Ledger", params(PageQuery),
+    get, path = "/api/v1/records", tag = "Ledger", params(PageQuery),
     responses((status = 200, description = "The page.", body = RecordsResponse), (status = 404)),
 )]
 pub async fn page(service: Service, query: PageQuery) -> HttpResult {
@@ -107,9 +107,9 @@ fn parse<T: FromStr<Err: Display>>(
 /// A node whose files are missing may have lost the cluster's secret too. It then seals the keys
 /// with `X-Backup-Secret`, if that has at least 16 bytes. All other nodes ignore the header.
 #[utoipa::path(
-    get, path = "/api/ledger", tag = "Ledger",
+    get, path = "/admin/backup", tag = "Admin",
     params(ReadQuery, ("X-Backup-Secret" = Option<String>, Header, nullable = false)),
-    responses((status = 200, description = "The ledger.", content((String = "application/jsonl")))),
+    responses((status = 200, description = "The ledger.", content((String = "application/jsonl"))), (status = 500)),
 )]
 pub async fn export(
     service: Service,
@@ -128,7 +128,7 @@ pub async fn export(
 
 /// Returns one record.
 #[utoipa::path(
-    get, path = "/api/records/{id}", tag = "Ledger", params(("id" = RecordId, Path), ReadQuery),
+    get, path = "/api/v1/records/{id}", tag = "Ledger", params(("id" = RecordId, Path), ReadQuery),
     responses((status = 200, description = "The record.", body = RecordView)),
 )]
 pub async fn record(id: String, service: Service, query: ReadQuery) -> HttpResult {

@@ -57,34 +57,32 @@ fn api_routes() -> Vec<Route> {
     let default_capacity = warp::get().and(unpaused_service()).and(query()).then(default_capacity);
     let capacity = warp::post().and(unpaused_service()).and(form::<CapacityForm>()).then(capacity);
     let capacity = allow("GET, POST").and(default_capacity.or(capacity).unify());
-    let record = path!("api" / "records" / String).and(get()).and(query());
-    // A backup is an admin request, so it works on a paused node.
-    let export = allow("GET")
-        .and(service())
-        .and(headers())
-        .and(query())
-        .and(stream_permit())
-        .then(records::export);
+    let record = path!("api" / "v1" / "records" / String).and(get()).and(query());
     let run = || path!("api" / "test-runs" / String / ..).boxed();
     vec![
         route("api_commit", path!("api" / "commit").and(write()).then(commit)),
-        route("api_embed", path!("api" / "embed").and(embed)),
-        route("api_extract", path!("api" / "extract").and(extract)),
-        route("api_mark", path!("api" / "mark").and(mark)),
-        route("api_trace", path!("api" / "trace").and(trace)),
-        route("api_report", path!("api" / "report").and(report)),
+        route("api_embed", path!("api" / "v1" / "embed").and(embed)),
+        route("api_extract", path!("api" / "v1" / "extract").and(extract)),
+        route("api_mark", path!("api" / "v1" / "mark").and(mark)),
+        route("api_trace", path!("api" / "v1" / "trace").and(trace)),
+        route("api_report", path!("api" / "v1" / "report").and(report)),
         route("api_recipients", path!("api" / "recipients").and(recipients)),
-        route("api_capacity", path!("api" / "capacity").and(capacity)),
+        route("api_capacity", path!("api" / "v1" / "capacity").and(capacity)),
         route("api_compare", path!("api" / "compare").and(compare)),
         route("api_cover", path!("api" / "cover").and(get()).then(images::cover)),
         route("api_dataset", path!("api" / "dataset" / String).and(get()).then(images::dataset)),
-        route("api_keys", path!("api" / "keys").and(get()).and(query()).then(keys::list)),
-        route("api_records", path!("api" / "records").and(get()).and(query()).then(records::page)),
+        route(
+            "api_keys",
+            path!("api" / "keys").and(get()).and(query()).then(keys::list_for_readers),
+        ),
+        route(
+            "api_records",
+            path!("api" / "v1" / "records").and(get()).and(query()).then(records::page),
+        ),
         route("api_record", record.then(records::record)),
         route("test_run", run().and(path!("records")).and(get()).and(query()).then(test_records)),
         route("test_run", run().and(path!("records" / String)).and(get()).then(test_record)),
         route("test_run", run().and(path!("end")).and(post()).then(end_test_run)),
-        route("ledger", path!("api" / "ledger").and(export)),
     ]
 }
 
@@ -96,33 +94,49 @@ fn node_routes() -> Vec<Route> {
     vec![
         route("events", path!("cluster" / "events").and(events)),
         route("node", path!("cluster" / "node").and(even_if_paused()).then(cluster::node)),
-        route("status", path!("cluster" / "status").and(even_if_paused()).then(cluster::status)),
+        route("status", path!("api" / "v1" / "status").and(even_if_paused()).then(cluster::status)),
         route("healthz", path!("healthz").and(even_if_paused()).then(cluster::healthz)),
         route("readyz", path!("readyz").and(get()).and(query()).then(cluster::readyz)),
         route("leaderz", path!("leaderz").and(get()).then(cluster::leaderz)),
         route("metrics", path!("metrics").and(even_if_paused()).then(cluster::metrics)),
         route("dashboard", path::end().and(with_headers()).then(dashboard::index)),
         route("dashboard", path!("page" / String).and(with_headers()).then(dashboard::file)),
-        route("dashboard", path!("openapi.json").and(with_headers()).then(openapi::openapi)),
+        route(
+            "dashboard",
+            path!("openapi.json").and(with_headers()).and(query()).then(openapi::openapi),
+        ),
     ]
 }
 
 fn admin_routes() -> Vec<Route> {
-    let post = |name: &'static str| {
-        let path = path("admin").and(path(name)).and(path::end());
-        path.and(allow("POST")).and(admin_request()).boxed()
-    };
+    let get = || allow("GET").and(service()).boxed();
+    let post = || allow("POST").and(admin_request()).boxed();
+    let under = |name: &'static str| path("admin").and(path(name)).boxed();
+    let at = |name| under(name).and(path::end()).boxed();
+    let below = |name, action: &'static str| under(name).and(path(action)).and(path::end()).boxed();
+    let export = get().and(headers()).and(query()).and(stream_permit()).then(records::export);
     vec![
-        route("admin", post("fail").and(json()).then(admin::fail)),
-        route("admin", post("forget").and(json()).then(admin::forget)),
-        route("admin", post("form").and(json()).then(admin::form)),
-        route("admin", post("invite").and(json()).then(admin::invite)),
-        route("admin", post("mark-keys").and(upload()).then(admin::watermark_keys)),
-        route("admin", post("members").and(json()).then(admin::members)),
-        route("admin", post("records").and(upload()).then(admin::records)),
-        route("admin", post("restore").and(optional_json()).then(admin::restore)),
-        route("admin", post("rotate-key").and(optional_json()).then(keys::rotate)),
-        route("admin", post("transfer-leader").and(optional_json()).then(admin::transfer_leader)),
+        route("ledger", at("backup").and(export)),
+        route("admin", below("backup", "restore").and(post()).and(upload()).then(admin::records)),
+        route("admin", at("faults").and(post()).and(json()).then(admin::fail)),
+        route(
+            "admin",
+            below("faults", "end").and(post()).and(optional_json()).then(admin::restore),
+        ),
+        route("admin", at("forget").and(post()).and(json()).then(admin::forget)),
+        route("admin", at("form").and(post()).and(json()).then(admin::form)),
+        route("admin", at("invite").and(post()).and(json()).then(admin::invite)),
+        route("admin", at("keys").and(get()).and(query()).then(keys::list)),
+        route(
+            "admin",
+            below("keys", "restore").and(post()).and(upload()).then(admin::watermark_keys),
+        ),
+        route("admin", below("keys", "rotate").and(post()).and(optional_json()).then(keys::rotate)),
+        route("admin", at("members").and(post()).and(json()).then(admin::members)),
+        route(
+            "admin",
+            at("transfer-leader").and(post()).and(optional_json()).then(admin::transfer_leader),
+        ),
     ]
 }
 

@@ -27,7 +27,7 @@ fn parse_id(segment: &str) -> HttpResult<RecordId> {
 ///
 /// The read is linearizable, and uses this node's copy.
 #[utoipa::path(
-    get, path = "/api/test-runs/{run}/records", tag = "Ledger",
+    get, path = "/api/test-runs/{run}/records", tag = "Internal",
     params(("run" = RecordId, Path), TestPageQuery),
     responses((status = 200, description = "The page.", body = TestRecordsResponse)),
 )]
@@ -41,7 +41,7 @@ pub async fn test_records(run: String, service: Service, query: TestPageQuery) -
 
 /// Returns one record of a test run. The read is linearizable.
 #[utoipa::path(
-    get, path = "/api/test-runs/{run}/records/{id}", tag = "Ledger",
+    get, path = "/api/test-runs/{run}/records/{id}", tag = "Internal",
     params(("run" = RecordId, Path), ("id" = RecordId, Path)),
     responses((status = 200, description = "The record.", body = RecordView)),
 )]
@@ -56,7 +56,7 @@ pub async fn test_record(run: String, id: String, service: Service) -> HttpResul
 /// but is not in listings, traces, backups or the hash chain. The cluster also deletes a run that
 /// got no new record for 40 seconds with a quorum. Safe to repeat.
 #[utoipa::path(
-    post, path = "/api/test-runs/{run}/end", tag = "Ledger", params(("run" = RecordId, Path)),
+    post, path = "/api/test-runs/{run}/end", tag = "Internal", params(("run" = RecordId, Path)),
     responses((status = 200, description = "Done.", body = EndTestRunResponse)),
 )]
 pub async fn end_test_run(run: String, service: Service) -> HttpResult {

@@ -188,6 +188,38 @@ async fn the_description_lists_every_route_and_no_other() {
 }
 
 #[test]
+fn every_public_route_below_api_has_a_version() {
+    let api = openapi::public_description();
+    let paths = api["paths"].as_object().unwrap().keys();
+    let promised: Vec<_> = paths.filter_map(|path| path.strip_prefix("/api/")).collect();
+    let expected = "v1/capacity v1/embed v1/extract v1/mark v1/records v1/records/{id} v1/report v1/status v1/trace";
+    assert_eq!(promised.join(" "), expected);
+    assert!(api["components"]["schemas"].get("CommitResponse").is_none());
+}
+
+#[tokio::test]
+async fn old_paths_respond_like_the_current_ones() {
+    let routes = router(&PauseGate::default());
+    let described: BTreeSet<_> = described().into_iter().map(|(path, _)| path).collect();
+    for (old, current) in aliases::ALIASES {
+        assert!(described.contains(current), "{current}");
+        for client in [routes.client, "192.0.2.9:9".parse().unwrap()] {
+            for (method, rest) in [("get", ""), ("post", ""), ("get", "/"), ("get", "?limit=0")] {
+                let status = async |path| {
+                    send_from(&routes, method, &format!("{path}{rest}"), &[], client).await.status()
+                };
+                assert_eq!(
+                    status(old).await,
+                    status(current).await,
+                    "{method} {old}{rest} from {client}"
+                );
+            }
+        }
+    }
+    assert_eq!(status_of(&routes, "get", "/api/marks").await, StatusCode::NOT_FOUND);
+}
+
+#[test]
 fn operation_ids_are_unique() {
     let mut ids = BTreeSet::new();
     for operation in described().iter().flat_map(|(_, operations)| operations.values()) {
@@ -210,8 +242,9 @@ fn every_reference_in_the_description_resolves() {
             _ => {}
         }
     }
-    let description = description();
-    check(&description, &description);
+    for description in [description(), openapi::public_description()] {
+        check(&description, &description);
+    }
 }
 
 /// `tests/e2e/clients` runs real generators. This test finds their known obstacles much sooner.
@@ -265,7 +298,7 @@ async fn described_routes_exist_and_reject_other_methods() {
             );
         }
     }
-    for unknown in ["/api", "/api/embed/x", "/cluster", "/index.html", "/healthz/x"] {
+    for unknown in ["/api", "/api/v1/embed/x", "/cluster", "/index.html", "/healthz/x"] {
         assert_eq!(status_of(&routes, "get", unknown).await, StatusCode::NOT_FOUND, "{unknown}");
     }
 }
@@ -274,12 +307,12 @@ async fn described_routes_exist_and_reject_other_methods() {
 async fn bad_requests_get_400_on_paths_with_several_methods() {
     let routes = router(&PauseGate::default());
     for (method, target) in [
-        ("post", "/api/capacity"),
-        ("get", "/api/capacity?bits=many"),
-        ("get", "/api/capacity?unknown=1"),
-        ("get", "/api/records?limit=0"),
-        ("get", "/api/records?consistency=maybe"),
-        ("post", "/api/embed"),
+        ("post", "/api/v1/capacity"),
+        ("get", "/api/v1/capacity?bits=many"),
+        ("get", "/api/v1/capacity?unknown=1"),
+        ("get", "/api/v1/records?limit=0"),
+        ("get", "/api/v1/records?consistency=maybe"),
+        ("post", "/api/v1/embed"),
     ] {
         let status = status_of(&routes, method, target).await;
         assert_eq!(status, StatusCode::BAD_REQUEST, "{method} {target}");
@@ -300,9 +333,9 @@ async fn admin_routes_are_local_only() {
         ("[2001:db8::1]:9".to_owned(), 403),
     ] {
         let response =
-            send_from(&routes, "post", "/admin/restore", &[], client.parse().unwrap()).await;
+            send_from(&routes, "post", "/admin/faults/end", &[], client.parse().unwrap()).await;
         assert_eq!(response.status(), expected, "{client}");
-        let backup = send_from(&routes, "get", "/api/ledger", &[], client.parse().unwrap()).await;
+        let backup = send_from(&routes, "get", "/admin/backup", &[], client.parse().unwrap()).await;
         assert_eq!(backup.status(), expected, "{client}");
     }
 }
@@ -325,8 +358,8 @@ async fn forbidden_paths(routes: &ClientService, client: &str, headers: &[(&str,
 
 #[tokio::test]
 async fn routes_with_names_are_only_for_local_clients_and_members() {
-    let private = "/api/keys /api/mark /api/recipients /api/records /api/records/{id} /api/report \
-                   /api/trace";
+    let private = "/api/keys /api/recipients /api/v1/mark /api/v1/records /api/v1/records/{id} \
+                   /api/v1/report /api/v1/trace";
     let proxied = &[("x-forwarded-for", "192.0.2.9")][..];
     let routes = router(&PauseGate::default());
     for (client, headers, expected) in [
@@ -363,7 +396,7 @@ async fn remote_admin_accepts_only_non_browser_clients() {
         (&[foreign], StatusCode::FORBIDDEN),
     ] {
         let client = "192.0.2.1:9".parse().unwrap();
-        let response = send_from(&routes, "post", "/admin/restore", headers, client).await;
+        let response = send_from(&routes, "post", "/admin/faults/end", headers, client).await;
         assert_eq!(response.status(), expected, "{headers:?}");
     }
 }
@@ -395,7 +428,7 @@ async fn admin_requests_from_pages_need_the_nodes_token() {
         let mut headers = vec![("host", "127.0.0.1:8081")];
         headers.extend(origin.map(|origin| ("origin", origin)));
         headers.extend(token.map(|token| ("authorization", token)));
-        let response = send_from(&routes, "post", "/admin/restore", &headers, client).await;
+        let response = send_from(&routes, "post", "/admin/faults/end", &headers, client).await;
         assert_eq!(response.status(), expected, "{origin:?} {token:?} {client}");
         let challenged = response.headers().contains_key("www-authenticate");
         assert_eq!(challenged, expected == 401);
@@ -413,7 +446,7 @@ async fn browsers_need_the_nodes_token_even_without_an_origin() {
             (&[("sec-fetch-mode", "cors"), ("accept-language", "*")], false),
             (&[], false),
         ] {
-            let response = send_from(&routes, "get", "/api/ledger", headers, routes.client).await;
+            let response = send_from(&routes, "get", "/admin/backup", headers, routes.client).await;
             assert_eq!(response.status() == StatusCode::UNAUTHORIZED, needs_token, "{headers:?}");
         }
     }
@@ -427,13 +460,13 @@ async fn only_pages_of_members_may_read_responses() {
     let preflight = ("access-control-request-method", "POST");
     for (method, target, origin, expected, is_allowed) in [
         ("get", "/cluster/status", member, 200, true),
-        ("get", "/api/records?limit=0", member, 400, true),
+        ("get", "/api/v1/records?limit=0", member, 400, true),
         ("post", "/api/commit", member, 200, true),
-        ("options", "/api/embed", member, 204, true),
-        ("options", "/admin/fail", member, 204, true),
+        ("options", "/api/v1/embed", member, 204, true),
+        ("options", "/admin/faults", member, 204, true),
         ("get", "/cluster/status", "http://evil.example", 200, false),
         ("post", "/api/commit", "http://evil.example", 403, false),
-        ("options", "/api/embed", "http://evil.example", 403, false),
+        ("options", "/api/v1/embed", "http://evil.example", 403, false),
     ] {
         let headers = [("host", "127.0.0.1:8081"), ("origin", origin), preflight];
         let response = send_from(&routes, method, target, &headers, local).await;
@@ -461,21 +494,21 @@ async fn only_pages_of_members_may_read_responses() {
 /// The roles in ascending order, and the routes that each one adds. The first row is public.
 const ROLES: [(&str, &str); 5] = [
     ("", "/ /page/main.js /openapi.json /healthz /readyz /leaderz"),
-    ("monitor", "/metrics /cluster/status /cluster/node /cluster/events"),
+    ("monitor", "/metrics /api/v1/status /cluster/node /cluster/events"),
     (
         "read",
-        "/api/records /api/records/some-record /api/trace /api/capacity /api/cover /api/dataset/0 \
+        "/api/v1/records /api/v1/records/some-record /api/v1/trace /api/v1/capacity /api/cover /api/dataset/0 \
          /api/keys /api/test-runs/some-run/records /api/test-runs/some-run/records/some-record \
-         /api/report /api/recipients",
+         /api/v1/report /api/recipients",
     ),
     (
         "embed",
-        "/api/embed /api/extract /api/mark /api/compare /api/commit /api/test-runs/some-run/end",
+        "/api/v1/embed /api/v1/extract /api/v1/mark /api/compare /api/commit /api/test-runs/some-run/end",
     ),
     (
         "admin",
-        "/api/ledger /admin/records /admin/mark-keys /admin/rotate-key /admin/forget /admin/fail \
-         /admin/restore /admin/form /admin/invite /admin/members /admin/transfer-leader",
+        "/admin/backup /admin/keys /admin/backup/restore /admin/keys/restore /admin/keys/rotate /admin/forget /admin/faults \
+         /admin/faults/end /admin/form /admin/invite /admin/members /admin/transfer-leader",
     ),
 ];
 
@@ -508,12 +541,20 @@ async fn with_tokens_each_route_needs_its_role() {
             }
         }
     }
-    for target in ["/api/ledger/", "//api//ledger", "/api/%6cedger", "/cluster/../api/ledger"] {
+    for target in [
+        "/api/ledger",
+        "/api/ledger/",
+        "//api//ledger",
+        "/api/v1/ledger",
+        "/api/%6cedger",
+        "/cluster/../api/ledger",
+        "//admin//backup",
+    ] {
         assert!([403, 404].contains(&status_as("embed", "get", target).await), "{target}");
     }
     let own = format!("Bearer {}", own.trim());
     let headers = [("authorization", &*own)];
-    let response = send_from(&routes, "post", "/admin/restore", &headers, local).await;
+    let response = send_from(&routes, "post", "/admin/faults/end", &headers, local).await;
     assert_eq!(response.status(), 401, "a token file disables the admin token");
 }
 
@@ -682,7 +723,7 @@ fn form(fields: &[Field<'_>]) -> Vec<u8> {
 async fn embed_and_extract_round_trip() {
     let fixture = Fixture::new();
     let fields: &[Field<'_>] = &[("file", b"hidden"), ("passphrase", b"open")];
-    let embedded = fixture.form("/api/embed", &[("idempotency-key", "k1")], fields).await;
+    let embedded = fixture.form("/api/v1/embed", &[("idempotency-key", "k1")], fields).await;
     let json = embedded.json();
     assert_eq!(embedded.status(), 200, "{json}");
     assert_eq!(
@@ -696,7 +737,7 @@ async fn embed_and_extract_round_trip() {
     assert_eq!(json["cover_info"]["width"], 320);
 
     let headers = [("idempotency-key", "k1"), ("accept", "image/png")];
-    let again = fixture.form("/api/embed", &headers, fields).await;
+    let again = fixture.form("/api/v1/embed", &headers, fields).await;
     assert_eq!((again.header(CONTENT_TYPE), again.header("x-request-id")), ("image/png", "k1"));
     assert_eq!((again.header("x-durability"), again.header("x-replayed")), ("quorum", "true"));
     assert_eq!(again.header("x-cover-width"), "320");
@@ -706,20 +747,20 @@ async fn embed_and_extract_round_trip() {
 
     let fields: &[Field<'_>] = &[("file", &again.body), ("passphrase", b"open")];
     let found =
-        fixture.form("/api/extract", &[("accept", "application/octet-stream")], fields).await;
+        fixture.form("/api/v1/extract", &[("accept", "application/octet-stream")], fields).await;
     assert_eq!((found.status(), &found.body[..]), (200, &b"hidden"[..]));
     assert_eq!(found.header("content-disposition"), "attachment");
-    let found = fixture.form("/api/extract", &[], fields).await.json();
+    let found = fixture.form("/api/v1/extract", &[], fields).await.json();
     assert_eq!(found["recovered_b64"], BASE64_STANDARD.encode(b"hidden"));
     let wrong: &[Field<'_>] = &[("file", &again.body), ("passphrase", b"wrong")];
-    let rejected = fixture.form("/api/extract", &[], wrong).await.problem();
+    let rejected = fixture.form("/api/v1/extract", &[], wrong).await.problem();
     assert_eq!((rejected.0, &*rejected.1), (422, "no_payload"));
 
-    let by_form = fixture.form("/api/trace", &[], &[("file", &again.body)]).await.json();
-    let by_body = fixture.request("POST", "/api/trace", &[], &again.body).await.json();
+    let by_form = fixture.form("/api/v1/trace", &[], &[("file", &again.body)]).await.json();
+    let by_body = fixture.request("POST", "/api/v1/trace", &[], &again.body).await.json();
     assert_eq!(by_form, by_body);
     assert_eq!((&by_form["match"], &by_form["records"][0]["id"]), (&"exact".into(), &"k1".into()));
-    let rejected = fixture.request("POST", "/api/trace", &[], b"something else").await.problem();
+    let rejected = fixture.request("POST", "/api/v1/trace", &[], b"something else").await.problem();
     assert_eq!((rejected.0, &*rejected.1), (415, "not_an_image"));
 }
 
@@ -729,12 +770,12 @@ async fn mark_returns_an_image_or_json() {
     let image = stegcluster_stego::default_cover();
     let fields: &[Field<'_>] = &[("file", image), ("for", "Die Zeit é".as_bytes())];
     let headers = [("idempotency-key", "m1"), ("accept", "image/*")];
-    let copy = fixture.form("/api/mark", &headers, fields).await;
+    let copy = fixture.form("/api/v1/mark", &headers, fields).await;
     assert_eq!((copy.status(), copy.header(CONTENT_TYPE)), (200, "image/png"));
     assert_eq!((copy.header("x-request-id"), copy.header("x-replayed")), ("m1", "false"));
 
     let headers = [("idempotency-key", "m1"), ("accept", "application/json")];
-    let json = fixture.form("/api/mark", &headers, fields).await.json();
+    let json = fixture.form("/api/v1/mark", &headers, fields).await.json();
     assert_eq!(json["image_b64"], BASE64_STANDARD.encode(&copy.body));
     assert_eq!(
         (&json["replayed"], &json["record"]["mark"]["for"]),
@@ -743,20 +784,20 @@ async fn mark_returns_an_image_or_json() {
 
     let small = fixture.get("/api/dataset/0").await.body;
     let fields: &[Field<'_>] = &[("file", &copy.body), ("original", &small), ("original", image)];
-    let traced = fixture.form("/api/trace", &[], fields).await.json();
+    let traced = fixture.form("/api/v1/trace", &[], fields).await.json();
     assert_eq!(traced["records"][0]["id"], "m1");
     assert_eq!(traced["warnings"].as_array().unwrap().len(), 1, "one original is unknown");
-    let unknown = fixture.form("/api/trace", &[], &fields[..2]).await.problem();
+    let unknown = fixture.form("/api/v1/trace", &[], &fields[..2]).await.problem();
     assert_eq!((unknown.0, &*unknown.1), (422, "unknown_original"));
 
-    let nobody = fixture.form("/api/mark", &[], &[("file", image)]).await.problem();
+    let nobody = fixture.form("/api/v1/mark", &[], &[("file", image)]).await.problem();
     assert_eq!((nobody.0, nobody.2.contains("`for`")), (400, true));
-    let two_lines = fixture.form("/api/mark", &[], &[("file", image), ("for", b"a\nb")]).await;
+    let two_lines = fixture.form("/api/v1/mark", &[], &[("file", image), ("for", b"a\nb")]).await;
     assert_eq!(two_lines.problem().0, 400);
     let mut tiny = std::io::Cursor::new(Vec::new());
     let pixels = image::load_from_memory(&small).unwrap().crop_imm(0, 0, 200, 100);
     pixels.write_to(&mut tiny, image::ImageFormat::Png).unwrap();
-    let tiny = fixture.form("/api/mark", &[], &[("file", tiny.get_ref()), ("for", b"a")]).await;
+    let tiny = fixture.form("/api/v1/mark", &[], &[("file", tiny.get_ref()), ("for", b"a")]).await;
     assert_eq!((tiny.problem().0, &*tiny.problem().1), (422, "image_too_small"));
 }
 
@@ -767,7 +808,7 @@ async fn all_routes_negotiate_alike() {
     let fixture = Fixture::new();
     let photo = jpeg_photo();
     let embed: &[Field<'_>] = &[("file", b"hidden"), ("cover", &photo)];
-    let stego = fixture.form("/api/embed", &[("accept", "image/*")], embed).await.body;
+    let stego = fixture.form("/api/v1/embed", &[("accept", "image/*")], embed).await.body;
     let extract: &[Field<'_>] = &[("file", &stego)];
     let mark: &[Field<'_>] = &[("file", &photo), ("for", b"anna")];
     for (accept, of_image, of_secret) in [
@@ -781,9 +822,9 @@ async fn all_routes_negotiate_alike() {
     ] {
         let headers = Vec::from_iter(accept.map(|accept| ("accept", accept)));
         for (path, fields, expected) in [
-            ("/api/embed", embed, of_image),
-            ("/api/mark", mark, of_image),
-            ("/api/extract", extract, of_secret),
+            ("/api/v1/embed", embed, of_image),
+            ("/api/v1/mark", mark, of_image),
+            ("/api/v1/extract", extract, of_secret),
         ] {
             let response = fixture.form(path, &headers, fields).await;
             let actual =
@@ -799,10 +840,11 @@ async fn only_a_backup_has_thumbnails_and_monitoring_has_no_record() {
     let image = fixture.get("/api/cover").await.body;
     let fields: &[Field<'_>] = &[("file", &image), ("for", b"anna b"), ("title", b"plan b")];
     let headers = [("idempotency-key", "some-record"), ("accept", "application/json")];
-    let marked = fixture.form("/api/mark", &headers, fields).await;
+    let marked = fixture.form("/api/v1/mark", &headers, fields).await;
     let copy = BASE64_STANDARD.decode(marked.json()["image_b64"].as_str().unwrap()).unwrap();
-    let traced = fixture.request("POST", "/api/trace", &[], &copy).await;
-    let mut responses = vec![("/api/mark".to_owned(), marked), ("/api/trace".to_owned(), traced)];
+    let traced = fixture.request("POST", "/api/v1/trace", &[], &copy).await;
+    let mut responses =
+        vec![("/api/v1/mark".to_owned(), marked), ("/api/v1/trace".to_owned(), traced)];
     // The event stream never ends.
     for (target, _) in described().into_iter().filter(|(target, _)| target != "/cluster/events") {
         responses.push((target.clone(), fixture.get(&target).await));
@@ -814,11 +856,14 @@ async fn only_a_backup_has_thumbnails_and_monitoring_has_no_record() {
     };
     let thumbnail = fixture.node.ledger.records().remove(0).mark.unwrap().thumbnail;
     for text in [thumbnail.as_str(), r#""salt""#, r#""watermark_keys":["#] {
-        assert_eq!(routes_with(text), ["/api/ledger"], "{text}");
+        assert_eq!(routes_with(text), ["/admin/backup"], "{text}");
     }
     for text in ["anna b", "plan b", "some-record"] {
         let routes = routes_with(text);
-        assert!(routes.len() >= 5 && routes.iter().all(|it| it.starts_with("/api/")), "{routes:?}");
+        let may_have_names = |path: &&str| {
+            *path != "/api/v1/status" && (path.starts_with("/api/") || *path == "/admin/backup")
+        };
+        assert!(routes.len() >= 5 && routes.iter().all(may_have_names), "{routes:?}");
     }
 }
 
@@ -835,7 +880,7 @@ async fn cover_metadata_is_kept_only_if_requested() {
     for (keep, kept) in [(None, false), (Some("false"), false), (Some("true"), true)] {
         let mut fields: Vec<Field<'_>> = vec![("file", b"hidden"), ("cover", &cover)];
         fields.extend(keep.map(|keep| ("keep_metadata", keep.as_bytes())));
-        let response = fixture.form("/api/embed", &[("accept", "image/png")], &fields).await;
+        let response = fixture.form("/api/v1/embed", &[("accept", "image/png")], &fields).await;
         let found = response.body.windows(14).any(|bytes| bytes == b"somebody known");
         assert_eq!(found, kept, "{keep:?}");
     }
@@ -854,7 +899,7 @@ async fn a_jpeg_cover_gives_a_jpeg() {
     let fixture = Fixture::new();
     let photo = jpeg_photo();
     let fields: &[Field<'_>] = &[("file", b"hidden"), ("cover", &photo)];
-    let json = fixture.form("/api/embed", &[("idempotency-key", "k1")], fields).await.json();
+    let json = fixture.form("/api/v1/embed", &[("idempotency-key", "k1")], fields).await.json();
     assert_eq!((&json["format"], &json["method"]), (&"jpeg".into(), &"jpeg".into()), "{json}");
     let image = BASE64_STANDARD.decode(json["stego_image_b64"].as_str().unwrap()).unwrap();
     assert!(image.starts_with(b"\xff\xd8\xff"));
@@ -865,24 +910,24 @@ async fn a_jpeg_cover_gives_a_jpeg() {
         ("application/octet-stream", "image/jpeg"),
         ("image/png", "image/png"),
     ] {
-        let response = fixture.form("/api/embed", &[("accept", accept)], fields).await;
+        let response = fixture.form("/api/v1/embed", &[("accept", accept)], fields).await;
         assert_eq!(
             (response.status(), response.header(CONTENT_TYPE)),
             (200, content_type),
             "{accept}"
         );
-        let found = fixture.form("/api/extract", &[], &[("file", &response.body)]).await.json();
+        let found = fixture.form("/api/v1/extract", &[], &[("file", &response.body)]).await.json();
         assert_eq!(found["recovered_b64"], BASE64_STANDARD.encode(b"hidden"), "{accept}");
     }
     let again = [("idempotency-key", "k1"), ("accept", "image/*")];
-    assert!(fixture.form("/api/embed", &again, fields).await.body == image);
+    assert!(fixture.form("/api/v1/embed", &again, fields).await.body == image);
 
     let large: Vec<u8> = (0..3000_u32).map(|at| (at.wrapping_mul(at) >> 5) as u8).collect();
     let fields: &[Field<'_>] = &[("file", &large), ("cover", &photo), ("passphrase", b"open")];
-    let json = fixture.form("/api/embed", &[], &fields[..2]).await.json();
+    let json = fixture.form("/api/v1/embed", &[], &fields[..2]).await.json();
     assert_eq!((&json["format"], &json["method"]), (&"png".into(), &"lsb".into()));
-    assert!(json["warnings"][0].as_str().unwrap().starts_with("the result is a PNG"), "{json}");
-    let (status, code, error) = fixture.form("/api/embed", &[], fields).await.problem();
+    assert_eq!(json["warnings"][0]["code"], "became_png", "{json}");
+    let (status, code, error) = fixture.form("/api/v1/embed", &[], fields).await.problem();
     assert_eq!((status, &*code), (413, "cover_too_small"));
     assert!(error.contains("reveals that it was changed"), "{error}");
 
@@ -890,13 +935,13 @@ async fn a_jpeg_cover_gives_a_jpeg() {
     let secret = stegcluster_fixtures::images::noise(2, 6000);
     let fields: &[Field<'_>] = &[("file", &secret), ("format", b"jpeg")];
     for (accept, fields) in [("image/*", fields), ("image/jpeg", &fields[..1])] {
-        let response = fixture.form("/api/embed", &[("accept", accept)], fields).await;
+        let response = fixture.form("/api/v1/embed", &[("accept", accept)], fields).await;
         assert_eq!(response.header(CONTENT_TYPE), "image/jpeg", "{accept}");
-        let found = fixture.form("/api/extract", &[], &[("file", &response.body)]).await.json();
+        let found = fixture.form("/api/v1/extract", &[], &[("file", &response.body)]).await.json();
         assert_eq!(found["recovered_b64"], BASE64_STANDARD.encode(&secret), "{accept}");
     }
     let fields: &[Field<'_>] = &[("cover", &photo), ("encrypted", b"true")];
-    let json = fixture.form("/api/capacity", &[], fields).await.json();
+    let json = fixture.form("/api/v1/capacity", &[], fields).await.json();
     assert_eq!((&json["method"], &json["methods"][0]["method"]), (&"jpeg".into(), &"jpeg".into()));
     let expected = stegcluster_stego::safe_capacity(&photo, None, None, true).unwrap();
     assert_eq!(json, serde_json::to_value(expected).unwrap());
@@ -906,7 +951,7 @@ async fn a_jpeg_cover_gives_a_jpeg() {
 async fn json_contains_a_report_if_requested() {
     let fixture = Fixture::new();
     let fields: &[Field<'_>] = &[("file", b"hidden"), ("method", b"lsb"), ("report", b"true")];
-    let quality = fixture.form("/api/embed", &[], fields).await.json()["quality"].take();
+    let quality = fixture.form("/api/v1/embed", &[], fields).await.json()["quality"].take();
     assert!(quality["changed_samples"].as_u64().unwrap() > 0, "{quality}");
     assert!(quality["psnr_db"].as_f64().unwrap() > 60.0, "{quality}");
     assert!(quality["advice"][0].as_str().unwrap().contains("comparing the two"), "{quality}");
@@ -915,9 +960,9 @@ async fn json_contains_a_report_if_requested() {
             assert!(quality[image][name]["rate"].is_f64(), "{image} {name}: {quality}");
         }
     }
-    let without = fixture.form("/api/embed", &[], &fields[..2]).await.json();
+    let without = fixture.form("/api/v1/embed", &[], &fields[..2]).await.json();
     assert_eq!(without.get("quality"), None);
-    let as_png = fixture.form("/api/embed", &[("accept", "image/png")], fields).await.problem();
+    let as_png = fixture.form("/api/v1/embed", &[("accept", "image/png")], fields).await.problem();
     assert_eq!(as_png.0, 400, "{}", as_png.2);
     assert!(as_png.2.contains("a report requires JSON"), "{}", as_png.2);
 }
@@ -936,28 +981,29 @@ async fn the_ledger_is_read_in_pages_and_by_id() {
     let again =
         fixture.request("POST", "/api/commit", &[("idempotency-key", "a")], b"").await.json();
     assert_eq!((&again["replayed"], &again["method"]), (&true.into(), &"none".into()));
-    let page = fixture.get("/api/records?limit=2").await.json();
+    let page = fixture.get("/api/v1/records?limit=2").await.json();
     assert_eq!((&page["next"], &page["total"]), (&"b:1".into(), &3.into()));
     assert_eq!(page["consistency"], "linearizable");
-    let page = fixture.get("/api/records?limit=2&after=b%3A1&consistency=stale").await.json();
+    let page = fixture.get("/api/v1/records?limit=2&after=b%3A1&consistency=stale").await.json();
     assert_eq!(page["records"][0]["id"], "a");
     assert_eq!(page.get("next"), None);
-    assert_eq!(fixture.get("/api/records/b%3A1").await.json()["id"], "b:1");
-    assert_eq!(fixture.get("/api/records/zzz").await.problem().0, 404);
-    assert_eq!(fixture.get("/api/records?after=zzz").await.problem().0, 404);
+    assert_eq!(fixture.get("/api/v1/records/b%3A1").await.json()["id"], "b:1");
+    assert_eq!(fixture.get("/api/v1/records/zzz").await.problem().0, 404);
+    assert_eq!(fixture.get("/api/v1/records?after=zzz").await.problem().0, 404);
     for (name, value) in [("for", ""), ("image", "a.jpg"), ("since", "soon")] {
-        let problem = fixture.get(&format!("/api/records?{name}={value}")).await.problem();
+        let problem = fixture.get(&format!("/api/v1/records?{name}={value}")).await.problem();
         assert!(problem.0 == 400 && problem.2.contains(name), "{problem:?}");
     }
     for bad in ["?limit=0", "?limit=1001", "?limit=x", "?consistency=soon", "?afer=a", "?after="] {
-        let problem = fixture.get(&format!("/api/records{bad}")).await.problem();
+        let problem = fixture.get(&format!("/api/v1/records{bad}")).await.problem();
         assert_eq!((problem.0, &*problem.1), (400, "bad_request"), "{bad}: {}", problem.2);
     }
 }
 
 #[tokio::test]
 async fn bad_record_of_a_backup_is_named_by_its_line() {
-    let rejected = Fixture::new().request("POST", "/admin/records", &[], b"\n\nx").await.problem();
+    let rejected =
+        Fixture::new().request("POST", "/admin/backup/restore", &[], b"\n\nx").await.problem();
     assert_eq!((rejected.0, rejected.2.contains("line 3: ")), (400, true), "{}", rejected.2);
 }
 
@@ -978,28 +1024,29 @@ async fn form_errors_name_the_field() {
         (&[file, ("passphrase", b"\xff")], "UTF-8"),
     ];
     for (fields, expected) in table {
-        let (status, code, message) = fixture.form("/api/embed", &[], fields).await.problem();
+        let (status, code, message) = fixture.form("/api/v1/embed", &[], fields).await.problem();
         assert_eq!((status, &*code), (400, "bad_request"), "{expected}");
         assert!(message.contains(expected), "{message:?} lacks {expected:?}");
     }
-    let not_an_image = fixture.form("/api/embed", &[], &[file, ("cover", b"text")]).await;
+    let not_an_image = fixture.form("/api/v1/embed", &[], &[file, ("cover", b"text")]).await;
     assert_eq!(
         (not_an_image.status(), not_an_image.json()["code"].as_str()),
         (415, Some("not_an_image"))
     );
     let no_form =
-        fixture.request("POST", "/api/embed", &[("content-type", "text/plain")], b"x").await;
+        fixture.request("POST", "/api/v1/embed", &[("content-type", "text/plain")], b"x").await;
     assert_eq!(no_form.problem().0, 400);
-    assert_eq!(fixture.request("POST", "/api/embed", &[], b"x").await.problem().0, 400);
+    assert_eq!(fixture.request("POST", "/api/v1/embed", &[], b"x").await.problem().0, 400);
     for header in [("idempotency-key", "a b"), ("x-durability", "maybe")] {
-        let problem = fixture.form("/api/embed", &[header], &[file]).await.problem();
+        let problem = fixture.form("/api/v1/embed", &[header], &[file]).await.problem();
         assert_eq!(problem.0, 400, "{}", problem.2);
     }
     let mut truncated = form(&[file]);
     truncated.truncate(truncated.len() - 12);
     let content_type = format!("multipart/form-data; boundary={BOUNDARY}");
-    let truncated =
-        fixture.request("POST", "/api/embed", &[("content-type", &content_type)], &truncated).await;
+    let truncated = fixture
+        .request("POST", "/api/v1/embed", &[("content-type", &content_type)], &truncated)
+        .await;
     assert_eq!(truncated.problem().0, 400);
     assert!(fixture.node.ledger.records().is_empty());
 }
@@ -1044,7 +1091,7 @@ async fn send_in_chunks(fixture: &Fixture, body: &[u8]) -> (TestResponse, usize,
     let content_type = format!("multipart/form-data; boundary={BOUNDARY}");
     let headers = [("content-type", &*content_type)];
     let body = BoxBody::new(StreamBody::new(frames));
-    let response = fixture.send(request("POST", "/api/embed", &headers, body)).await;
+    let response = fixture.send(request("POST", "/api/v1/embed", &headers, body)).await;
     (response, read_count.load(Ordering::SeqCst), count)
 }
 
@@ -1052,10 +1099,10 @@ async fn send_in_chunks(fixture: &Fixture, body: &[u8]) -> (TestResponse, usize,
 async fn only_uploads_wait_for_memory() {
     let fixture = Fixture::new();
     let all = fixture.node.service.admit(WorkKind::Other, 64 << 20).await.unwrap();
-    let mut waiting = std::pin::pin!(fixture.form("/api/embed", &[], &[("file", b"x")]));
+    let mut waiting = std::pin::pin!(fixture.form("/api/v1/embed", &[], &[("file", b"x")]));
     let timeout = Duration::from_millis(50);
     assert!(tokio::time::timeout(timeout, waiting.as_mut()).await.is_err(), "it did not wait");
-    for path in ["/api/records", "/api/capacity", "/healthz", "/metrics"] {
+    for path in ["/api/v1/records", "/api/v1/capacity", "/healthz", "/metrics"] {
         assert_eq!(fixture.get(path).await.status(), 200, "{path}");
     }
     drop(all);
@@ -1076,7 +1123,7 @@ async fn empty_cover_is_an_error_only_with_a_file_name() {
     let headers = [("content-type", &*content_type)];
     for (file_name, status) in [("", 200), ("photo.jpg", 400)] {
         let body = Full::new(Bytes::from(body(file_name))).map_err(|never| match never {}).boxed();
-        let response = fixture.send(request("POST", "/api/embed", &headers, body)).await;
+        let response = fixture.send(request("POST", "/api/v1/embed", &headers, body)).await;
         assert_eq!(response.status(), status, "{file_name:?}");
     }
 }
@@ -1196,7 +1243,7 @@ async fn read_that_times_out_counts_as_rejected() {
         let client = crate::scheduler::fair_share::ClientId::Address([10, 0, 0, host as u8].into());
         permits.push(service.for_request(client).page_permit().await.unwrap());
     }
-    assert_eq!(fixture.get("/api/records").await.status(), 503);
+    assert_eq!(fixture.get("/api/v1/records").await.status(), 503);
     let rejected = &service.deps().metrics.requests_rejected_total;
     assert_eq!(rejected.with_label_values(&["timeout"]).get(), 1);
 }
@@ -1205,7 +1252,7 @@ async fn read_that_times_out_counts_as_rejected() {
 async fn temporary_errors_are_503_with_retry_after() {
     let fixture = Fixture::new();
     fixture.node.pool.shutdown();
-    let response = fixture.form("/api/embed", &[], &[("file", b"x")]).await;
+    let response = fixture.form("/api/v1/embed", &[], &[("file", b"x")]).await;
     assert_eq!((response.status(), response.header(RETRY_AFTER)), (503, "1"));
     let metrics = &fixture.node.service.deps().metrics;
     assert_eq!(metrics.http_in_progress.get(), 0);

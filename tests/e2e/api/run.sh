@@ -23,14 +23,14 @@ reason=$(tests/python.sh "$venv" "$wanted") || skip "$reason"
 . tests/e2e/node.sh "$binary"
 
 # Excluded, with the reasons:
-# - POST /admin/fail injects faults; tests/cluster tests it.
+# - POST /admin/faults injects faults; tests/cluster tests it.
 # - GET /cluster/events never ends; src/server/http/tests.rs reads it.
 # - positive_data_acceptance: a valid request can still fail because of its content (a broken
 #   image, an unknown record), which a schema cannot express.
 # - negative_data_rejection: all form fields are texts, so a number instead of a text is no visible
 #   error. And unknown query parameters are ignored on purpose, because some proxies add them.
 status=0
-timeout "${API_TEST_SECONDS:-300}" "$venv/bin/st" --config-file tests/e2e/api/schemathesis.toml run "$url/openapi.json" \
+timeout "${API_TEST_SECONDS:-300}" "$venv/bin/st" --config-file tests/e2e/api/schemathesis.toml run "$url/openapi.json?internal=true" \
   --wait-for-schema 20 --request-timeout 20 --no-color --seed 1 \
   --max-examples "${API_TEST_EXAMPLES:-60}" --continue-on-failure --no-shrink \
   --exclude-path /cluster/events --exclude-operation-id fail \

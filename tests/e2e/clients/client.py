@@ -9,15 +9,14 @@ import pathlib
 import sys
 
 from stegcluster_client import Client, models
-from stegcluster_client.api.admin import restore_records
+from stegcluster_client.api.admin import export, restore_records
 from stegcluster_client.api.cluster import status
-from stegcluster_client.api.images import capacity, compare, dataset, embed, extract, mark, trace
-from stegcluster_client.api.ledger import export, page
+from stegcluster_client.api.images import capacity, embed, extract, mark, trace
+from stegcluster_client.api.ledger import page
 from stegcluster_client.types import File
 
 SECRET = b"meet at noon \xff\x00"
 JPEG_MAGIC = b"\xff\xd8\xff"
-PNG_MAGIC = b"\x89PNG"
 
 
 def file(data, name="photo.jpg"):
@@ -31,7 +30,9 @@ def expect(model, response):
 
 def embed_and_extract(client):
     body = models.EmbedBody(file=file(SECRET, "note.bin"))
-    stego = base64.b64decode(expect(models.EmbedResponse, embed.sync(client=client, body=body)).stego_image_b64)
+    embedded = expect(models.EmbedResponse, embed.sync(client=client, body=body))
+    assert [warning.code for warning in embedded.warnings] == ["no_passphrase"], embedded.warnings
+    stego = base64.b64decode(embedded.stego_image_b64)
     extracted = expect(models.ExtractResponse, extract.sync(client=client, body=models.ExtractBody(file=file(stego))))
     assert (base64.b64decode(extracted.recovered_b64), extracted.recovered_name) == (SECRET, "note.bin"), extracted
 
@@ -48,16 +49,14 @@ def mark_and_trace(client, photo):
         assert [len(corner) for corner in traced.images[0].outline] == [2] * 4, traced
 
 
-def options_and_errors(client):
-    cover = expect(File, dataset.sync(0, client=client)).payload.read()
+def options_and_errors(client, cover):
     body = models.CapacityBody(cover=file(cover), encrypted=True)
     assert expect(models.CapacityResponse, capacity.sync(client=client, body=body)).encrypted
-    body = models.EmbedBody(file=file(SECRET), cover=file(cover), passphrase="open", keep_metadata=None, report=True)
+    body = models.EmbedBody(file=file(SECRET), cover=file(cover), passphrase="open", report=True)
+    body.metadata = models.Metadata.NO_LOCATION
     embedded = expect(models.EmbedResponse, embed.sync(client=client, body=body))
     assert embedded.quality.changed_samples > 0, embedded.quality
     stego = base64.b64decode(embedded.stego_image_b64)
-    changes = compare.sync(client=client, body=models.CompareBody(file=file(stego), cover=file(cover)))
-    assert expect(File, changes).payload.read().startswith(PNG_MAGIC)
     problem = extract.sync(client=client, body=models.ExtractBody(file=file(stego), passphrase="wrong"))
     assert expect(models.Problem, problem).code == models.Code.NO_PAYLOAD, problem
 
@@ -76,7 +75,7 @@ def main():
     client = Client(url, raise_on_unexpected_status=True)
     embed_and_extract(client)
     mark_and_trace(client, pathlib.Path(photo).read_bytes())
-    options_and_errors(client)
+    options_and_errors(client, pathlib.Path(photo).read_bytes())
     ledger_and_status(client)
     print("the Python client works")
 

@@ -34,6 +34,7 @@ async function markAndTrace() {
   for (const body of [{ file: leak }, { file: leak, original: [photo] }]) {
     const traced = succeeded(await trace({ body }));
     assert.deepEqual(traced.records.map((record) => record.mark?.for), ["Weber, Tom"]);
+    assert.deepEqual(traced.findings.map((finding) => finding.records), [[0]]);
   }
 }
 

@@ -85,7 +85,7 @@ pub async fn index(service: Service, headers: HeaderMap) -> HttpResult {
 
 /// Returns a file of the dashboard: a script or a style sheet.
 #[utoipa::path(
-    method(get, head), path = "/page/{name}", tag = "Dashboard",
+    method(get, head), path = "/page/{name}", tag = "Internal",
     params(("name" = String, Path, example = "main.js")),
     responses(
         (status = 200, description = "The file.",

@@ -6,7 +6,8 @@ use utoipa::ToSchema;
 
 use crate::ident::NodeName;
 
-/// Stable, machine-readable error codes.
+/// Stable, machine-readable error codes. `not_ready` passes by itself, so retry. With `unavailable`, a node
+/// needs its operator, so use another node.
 // Only the server's `http::error` maps them to HTTP statuses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
@@ -27,6 +28,7 @@ pub enum Code {
     NoPayload,
     Busy,
     NotReady,
+    Unavailable,
     NoQuorum,
     JournalFull,
     NotLeader,
@@ -53,7 +55,11 @@ pub struct Problem {
     pub error: String,
     pub code: Code,
     /// Present if the request succeeds with another option.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "Remedy::deserialize_known"
+    )]
     pub remedy: Option<Remedy>,
     /// With status 413: the size that the request needs, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -166,7 +166,7 @@ fn invalid_transfer_requests_are_rejected_with_a_reason() {
     let reply = client.post("/admin/transfer-leader", &[], body.as_bytes()).unwrap();
     assert_eq!(reply.status, 503, "{}", reply.text());
     let problem: Problem = reply.json();
-    assert_eq!(problem.code, Code::NotReady);
+    assert_eq!(problem.code, Code::Unavailable);
     assert!(problem.error.contains("cannot lead now"), "{}", problem.error);
     // The rejected transfer must not have affected the leader.
     commit_all(&[client], "after", 5);

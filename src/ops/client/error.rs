@@ -170,7 +170,10 @@ impl ClientError {
     pub fn suggests_no_quorum(&self) -> bool {
         matches!(
             self,
-            Self::Rejected { code: Some(Code::NoQuorum | Code::NotReady | Code::JournalFull), .. }
+            Self::Rejected {
+                code: Some(Code::NoQuorum | Code::NotReady | Code::Unavailable | Code::JournalFull),
+                ..
+            }
         )
     }
 

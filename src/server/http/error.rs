@@ -148,7 +148,14 @@ fn classify(error: &HttpError) -> (StatusCode, Code) {
         HttpError::NotMultipart => (S::BAD_REQUEST, Code::BadRequest),
         HttpError::NotLeader { redirect: Some(_), .. } => (S::TEMPORARY_REDIRECT, Code::NotLeader),
         HttpError::NotLeader { redirect: None, .. } => (S::SERVICE_UNAVAILABLE, Code::NotLeader),
-        HttpError::NotReady(_) | HttpError::Stuck => (S::SERVICE_UNAVAILABLE, Code::NotReady),
+        HttpError::NotReady(NotReady::Joining | NotReady::Behind) => {
+            (S::SERVICE_UNAVAILABLE, Code::NotReady)
+        }
+        HttpError::NotReady(NotReady::Solo | NotReady::NoQuorum) => {
+            (S::SERVICE_UNAVAILABLE, Code::NoQuorum)
+        }
+        HttpError::NotReady(NotReady::Unhealthy(_) | NotReady::Leaving | NotReady::Rejected)
+        | HttpError::Stuck => (S::SERVICE_UNAVAILABLE, Code::Unavailable),
     }
 }
 
@@ -186,15 +193,17 @@ fn classify_service(error: &ServiceError) -> (StatusCode, Code) {
         ServiceError::Panicked => (S::INTERNAL_SERVER_ERROR, Code::Internal),
         ServiceError::Stopping
         | ServiceError::Submit(
-            SubmitError::NotReady
-            | SubmitError::Stopped
-            | SubmitError::Draining { .. }
-            | SubmitError::Rejected(_)
-            | SubmitError::Journal(JournalError::Closed),
+            SubmitError::NotReady | SubmitError::Stopped | SubmitError::Draining { .. },
         )
-        | ServiceError::Admin(
-            AdminError::Unavailable(_) | AdminError::Unconfirmed(_) | AdminError::Stopped,
-        ) => (S::SERVICE_UNAVAILABLE, Code::NotReady),
+        | ServiceError::Admin(AdminError::NotReady(_) | AdminError::Stopped) => {
+            (S::SERVICE_UNAVAILABLE, Code::NotReady)
+        }
+        ServiceError::Submit(
+            SubmitError::Rejected(_) | SubmitError::Journal(JournalError::Closed),
+        )
+        | ServiceError::Admin(AdminError::Unavailable(_) | AdminError::Unconfirmed(_)) => {
+            (S::SERVICE_UNAVAILABLE, Code::Unavailable)
+        }
         ServiceError::Submit(SubmitError::Journal(JournalError::Full { .. })) => {
             (S::SERVICE_UNAVAILABLE, Code::JournalFull)
         }
@@ -211,7 +220,7 @@ fn classify_service(error: &ServiceError) -> (StatusCode, Code) {
 
 fn classify_store(error: &StoreError) -> (StatusCode, Code) {
     match error {
-        StoreError::Missing { .. } => (StatusCode::SERVICE_UNAVAILABLE, Code::NotReady),
+        StoreError::Missing { .. } => (StatusCode::SERVICE_UNAVAILABLE, Code::Unavailable),
         StoreError::Io(_)
         | StoreError::Full(_)
         | StoreError::Locked(_)
@@ -472,5 +481,19 @@ mod tests {
         let problem = problem(error).await;
         assert_eq!(problem.current_leader, Some("n2".parse().unwrap()));
         assert_eq!(problem.leader_address.as_deref(), Some("127.0.0.1:8082"));
+    }
+
+    #[test]
+    fn only_what_passes_by_itself_is_not_ready() {
+        let service = |error: ServiceError| HttpError::Service(error);
+        for (error, code) in [
+            (NotReady::Behind.into(), Code::NotReady),
+            (service(SubmitError::Draining { records: 1 }.into()), Code::NotReady),
+            (NotReady::Rejected.into(), Code::Unavailable),
+            (HttpError::Stuck, Code::Unavailable),
+            (service(AdminError::Unavailable("n2 is down".into()).into()), Code::Unavailable),
+        ] {
+            assert_eq!(classify(&error).1, code, "{error}");
+        }
     }
 }

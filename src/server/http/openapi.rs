@@ -249,7 +249,11 @@ fn shared_responses() -> Value {
         (422, &[NoPayload, ImageTooSmall, CannotMark, UnknownOriginal], "the image is unsuitable"),
         (429, &[Busy], "too many streams, connections or wrong tokens came from this client"),
         (500, &[Internal], "a bug, or a disk that cannot be read"),
-        (503, &[Busy, NotReady, NoQuorum, JournalFull, NotLeader, Faulted], "retry later"),
+        (
+            503,
+            &[Busy, NotReady, Unavailable, NoQuorum, JournalFull, NotLeader, Faulted],
+            "try another node, or retry later",
+        ),
     ];
     let mut responses = json!({ "304": { "description": "`If-None-Match` has the current tag." } });
     for (status, codes, cause) in errors {

@@ -46,13 +46,14 @@ const UNREACHABLE = {
 const PROXY_ERRORS = { 413: { error: "the proxy rejects an upload of this size", code: "too_large" }, 502: UNREACHABLE, 504: UNREACHABLE };
 
 /** Error codes after which another node should be tried. */
-const RETRYABLE = ["faulted", "not_ready", "busy"];
+const RETRYABLE = ["faulted", "not_ready", "unavailable", "busy"];
 
 const ADVICE = {
   unreachable: "Try again. The request has an id, so it cannot take effect twice.",
   unreadable: "It was changed, moved or deleted. Choose it again.",
   busy: "The node is busy. Try again in a second.",
-  not_ready: "The Cluster view shows which nodes are up, and which one leads.",
+  not_ready: "Try again in a moment.",
+  unavailable: "The Cluster view shows which nodes are up, and which one leads.",
   no_quorum: "A majority of the nodes must reach each other. The Cluster view shows which are missing.",
   faulted: "Restore the node under Load and drill, or use another node.",
   not_an_image: "Choose a PNG, JPEG, WebP, GIF, TIFF, BMP, AVIF, HEIC or JPEG XL file.",

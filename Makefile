@@ -60,7 +60,7 @@ DRILL_DIR ?= $(TARGET_DIR)/drill
 drill-all: $(STEGCLUSTER) ## Inject each fault 5 times, with 3 and 5 nodes; reports in target/drill
 	@mkdir -p $(DRILL_DIR)
 	@set -e; for nodes in 3 5; do \
-	  $(STEGCLUSTER) failover-drill --local $$nodes --faults all --rounds 5 \
+	  $(STEGCLUSTER) failover-drill --local $$nodes --faults all --iterations 55 \
 	    --slo 'lost<=0,duplicated<=0,spurious_elections<=0' --evidence $(DRILL_DIR) \
 	    --report $(DRILL_DIR)/drill-$$nodes.html; \
 	done; echo "reports: $(DRILL_DIR)"

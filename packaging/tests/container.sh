@@ -63,9 +63,9 @@ node=$(node_pid alone)
 expect "the node's user" "$(status_field "$node" Uid)" 65532
 mark_copy alone --servers "$(address n1)"
 trace_copy alone --servers "$(address n1)"
-podman exec alone /stegcluster backup --out - >backup.jsonl || fail "backup failed"
+podman exec alone /stegcluster backup create --out - >backup.jsonl || fail "backup failed"
 grep -q '"alone"' backup.jsonl || fail "the backup lacks the copy's record"
-podman exec --interactive alone /stegcluster restore - <backup.jsonl || fail "restore failed"
+podman exec --interactive alone /stegcluster backup restore - <backup.jsonl || fail "restore failed"
 kill -STOP "$node"
 code=0
 podman healthcheck run alone || code=$?
@@ -101,13 +101,13 @@ leader=$(cluster_status .leader_id)
 started=$(inspect "$(container "$leader")" .State.StartedAt)
 # A command in the leader's container would end with that container.
 follower=$(cluster_status 'first(.nodes[] | select(.role == "Follower") | .id)')
-inside "$follower" kill-leader --wait --timeout-ms $((AWAIT_S * 1000)) || fail "kill-leader failed"
+inside "$follower" kill-leader --wait --timeout "${AWAIT_S}s" || fail "kill-leader failed"
 [ "$(inspect "$(container "$leader")" .State.StartedAt)" != "$started" ] \
   || fail "the container of $leader did not restart"
 
 step "5/7 Run the drill"
 await "the cluster is healthy" is_healthy
-inside n1 failover-drill --yes --faults crash,term,freeze,isolate --rounds 1 \
+inside n1 failover-drill --yes --faults crash,term,freeze,isolate --iterations 4 \
   || fail "the drill failed"
 
 step "6/7 Remove the containers and create them again: the data stays"

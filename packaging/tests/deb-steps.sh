@@ -127,7 +127,7 @@ check_hardening n2
 trace_copy legal
 stegcluster extract stego.png --out extracted.txt
 cmp plan.txt extracted.txt || fail "the extracted file differs from plan.txt"
-stegcluster failover-drill --yes --faults crash,term,freeze --rounds 1 || fail "the drill failed"
+stegcluster failover-drill --yes --faults crash,term,freeze --iterations 3 || fail "the drill failed"
 
 step "7/8 Remove the package and install it again: data and configuration stay"
 # Between two restarts, a unit is not active. Its long delay keeps this one in that state.

@@ -441,7 +441,7 @@ pub fn secret_mismatch<'a>(nodes: impl IntoIterator<Item = &'a NodeStatus>) -> O
     (groups.len() > 1).then(|| {
         format!(
             "the nodes have different secrets ({}), so one secret does not open all backups; \
-             restart them with the same --secret-file",
+             restart them with the same --cluster-secret-file",
             groups.join("; ")
         )
     })

@@ -189,14 +189,9 @@ fn own_codes(command: &str) -> &'static [CodeDoc] {
             NO_SERVER,
             OUTAGE,
         ],
-        "verify" => &[
-            (OK, "every backup is unchanged"),
-            (FAILED, "a backup was changed, or could not be read"),
-            USAGE_ERROR,
-        ],
-        "restore" => &[
-            (OK, "every record is in the ledger"),
-            (FAILED, "the backup is corrupt, or the ledger has other contents for a record"),
+        "backup" => &[
+            (OK, "the backup is complete, is unchanged, or was restored in full"),
+            (FAILED, "it is incomplete, changed or unreadable, or a record was not restored"),
             USAGE_ERROR,
             NO_SERVER,
             OUTAGE,

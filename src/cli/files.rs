@@ -316,18 +316,6 @@ pub fn persist(temporary: NamedTempFile, path: &Path, force: bool) -> io::Result
     result.map(drop).map_err(|error| error.error)
 }
 
-/// Creates a file for streaming output.
-///
-/// # Errors
-/// The file cannot be written, or it exists and `force` is not set.
-pub fn create(path: &Path, force: bool) -> Result<fs::File> {
-    check_overwrite(path, force)?;
-    create_dir(parent_dir(path))?;
-    let mut options = OpenOptions::new();
-    options.write(true).create(true).truncate(true).create_new(!force);
-    options.open(path).with_context(|| format!("cannot write {}", path.escaped()))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

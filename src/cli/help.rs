@@ -7,7 +7,8 @@ use clap::Command;
 /// The heading of the flags that say which nodes to use, and how to authenticate.
 pub const CONNECTION: &str = "Connection options";
 
-/// The heading of each group, and its commands in the order of the help.
+/// The heading of each group, and its commands in the order of the help. `healthcheck` is for containers,
+/// so only the manual and the help of `status` name it.
 const GROUPS: [(&str, &[&str]); 3] = [
     (
         "Cluster",
@@ -18,7 +19,6 @@ const GROUPS: [(&str, &[&str]); 3] = [
             "bench",
             "failover-drill",
             "doctor",
-            "healthcheck",
             "members",
             "transfer-leader",
             "recover",
@@ -26,7 +26,7 @@ const GROUPS: [(&str, &[&str]); 3] = [
         ],
     ),
     ("Image", &["embed", "extract", "capacity", "analyze", "mark", "trace"]),
-    ("Ledger", &["records", "keys", "backup", "verify", "restore", "drain"]),
+    ("Ledger", &["records", "keys", "backup", "drain"]),
 ];
 
 /// Replaces the list of subcommands in the help of `root`. Clap itself has only one heading for
@@ -59,7 +59,8 @@ mod tests {
     fn every_command_is_in_one_group() {
         let root = public_command();
         let commands = root.get_subcommands().map(Command::get_name).sorted().collect_vec();
-        let listed = GROUPS.iter().flat_map(|(_, names)| names.iter().copied());
+        let listed =
+            GROUPS.iter().flat_map(|(_, names)| names.iter().copied()).chain(["healthcheck"]);
         assert_eq!(listed.sorted().collect_vec(), commands);
     }
 }

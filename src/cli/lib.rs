@@ -7,6 +7,7 @@
 #![allow(rustdoc::bare_urls, reason = "some doc comments are also help texts")]
 
 mod cluster;
+mod duration;
 pub mod exit;
 mod files;
 mod help;
@@ -18,6 +19,7 @@ mod output;
 mod process;
 pub mod reference;
 mod servers;
+mod spellings;
 mod term;
 
 use std::process::ExitCode;
@@ -30,12 +32,15 @@ use self::cluster::{
     status, transfer_leader,
 };
 use self::image::{analyze, capacity, embed, extract, mark, trace};
-use self::ledger::{backup, drain, keys, records, restore, verify};
+use self::ledger::{backup, drain, keys, records};
 
 /// A fault-tolerant steganography and watermarking service on Raft
 ///
 /// `serve` runs a node, standalone or in a cluster of three or five. `embed` and `extract` hide
 /// files in images. `mark` and `trace` watermark images and trace leaks.
+///
+/// Every command that uses a cluster takes --servers, --config, --token-file and --ca, before or after
+/// its name.
 #[derive(Debug, Parser)]
 #[command(
     name = "stegcluster",
@@ -69,11 +74,9 @@ enum Command {
     Capacity(capacity::CapacityArgs),
     Mark(mark::MarkArgs),
     Trace(trace::TraceArgs),
-    Verify(verify::VerifyArgs),
     Records(records::RecordsArgs),
     Keys(keys::KeysArgs),
     Backup(backup::BackupArgs),
-    Restore(restore::RestoreArgs),
     Drain(drain::DrainArgs),
     Certs(certs::CertsArgs),
     Analyze(analyze::AnalyzeArgs),
@@ -120,14 +123,16 @@ pub fn run() -> ExitCode {
     }
     // Clap handles --help, --version and usage errors (exit code 2).
     let mut command = help::grouped(Cli::command()).version(version());
+    let mut args = std::env::args_os();
+    let program = args.next().unwrap_or_default();
+    let mut args: Vec<_> = args.collect();
     // Clap would suggest a hidden command for a mistyped one.
-    if std::env::args_os()
-        .nth(1)
-        .is_some_and(|name| HiddenCommand::has_subcommand(&name.to_string_lossy()))
-    {
+    if args.first().is_some_and(|name| HiddenCommand::has_subcommand(&name.to_string_lossy())) {
         command = HiddenCommand::augment_subcommands(command);
+    } else {
+        args = spellings::normalise(args);
     }
-    let matches = command.get_matches();
+    let matches = command.get_matches_from(std::iter::once(program).chain(args));
     let result = match HiddenCommand::from_arg_matches(&matches) {
         Ok(HiddenCommand::Generate(args)) => reference::generate(&args),
         Ok(HiddenCommand::Version) => {
@@ -154,7 +159,7 @@ impl Command {
         interrupt::install()?;
         let is_drill = matches!(self, Self::FailoverDrill(_));
         Ok(match self.dispatch() {
-            // A lost record matters more than the interruption.
+            // A lost record, or a lost report, matters more than the interruption.
             Ok(exit::FAILED) if is_drill => exit::FAILED,
             Ok(code) if interrupt::is_raised() && code != exit::INTERRUPTED => interrupt::report(),
             result => result?,
@@ -178,11 +183,9 @@ impl Command {
             Self::Capacity(args) => capacity::run(args),
             Self::Mark(args) => mark::run(&args),
             Self::Trace(args) => trace::run(&args),
-            Self::Verify(args) => verify::run(&args),
             Self::Records(args) => records::run(args),
             Self::Keys(args) => keys::run(&args),
             Self::Backup(args) => backup::run(&args),
-            Self::Restore(args) => restore::run(&args),
             Self::Drain(args) => drain::run(&args),
             Self::Certs(args) => certs::run(&args),
             Self::Analyze(args) => analyze::run(&args),

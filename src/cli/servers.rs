@@ -35,12 +35,14 @@ const FORMAT_POLL: Duration = Duration::from_millis(100);
 /// Which servers to use, and how to authenticate.
 #[derive(Debug, Clone, clap::Args)]
 pub struct ServersArgs {
-    /// Comma-separated seed nodes, as HOST, HOST:PORT or URLs; the other members are discovered
-    /// [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the
-    /// node on this host]
-    #[arg(long, value_name = "LIST", env = "STEGCLUSTER_SERVERS", hide_env_values = true)]
-    #[arg(help_heading = CONNECTION)]
-    pub servers: Option<Servers>,
+    /// Some nodes of the cluster, separated by commas: HOST[:PORT], URLs, or the list of `serve --peers`.
+    /// The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS,
+    /// STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]
+    #[arg(long, value_name = "LIST", help_heading = CONNECTION)]
+    servers: Option<Servers>,
+    /// A cluster.yaml, which lists the nodes and may name their CA
+    #[arg(long, value_name = "FILE", help_heading = CONNECTION)]
+    pub config: Option<PathBuf>,
     #[command(flatten)]
     pub auth: AuthArgs,
 }
@@ -72,8 +74,16 @@ fn read_token(path: &str) -> Result<Token, String> {
     line.parse::<Token>().map_err(|error| error.to_string())
 }
 
+/// The environment variable that names the servers if no flag does.
+pub const SERVERS_VARIABLE: &str = "STEGCLUSTER_SERVERS";
 /// The environment variable that supplies the token if there is no token file.
-const TOKEN_VARIABLE: &str = "STEGCLUSTER_TOKEN";
+pub const TOKEN_VARIABLE: &str = "STEGCLUSTER_TOKEN";
+
+impl From<AuthArgs> for ServersArgs {
+    fn from(auth: AuthArgs) -> Self {
+        Self { servers: None, config: None, auth }
+    }
+}
 
 impl AuthArgs {
     /// Combines the `configured` addresses with the token and CA from these flags.
@@ -120,23 +130,26 @@ pub fn note_exposure(server: &Server) {
 
 /// The system-wide config file. `./cluster.yaml` is deliberately ignored, because an attacker could
 /// plant one to capture tokens, secrets and passphrases.
-pub const SYSTEM_CONFIG: &str = "/etc/stegcluster/cluster.yaml";
+const SYSTEM_CONFIG: &str = "/etc/stegcluster/cluster.yaml";
 
-/// Returns the nodes listed in the config file, if any.
-fn configured() -> anyhow::Result<Option<Servers>> {
-    let from_env = std::env::var_os(CONFIG_VARIABLE).filter(|path| !path.is_empty());
-    let file = match &from_env {
-        Some(path) => Path::new(path),
-        None if File::open(SYSTEM_CONFIG).is_ok() => Path::new(SYSTEM_CONFIG),
-        None => return Ok(None),
-    };
-    let layer = Layer::from_file(file)?;
-    let addresses = layer.client_addresses();
-    if addresses.is_empty() {
-        return Ok(None);
+/// Returns the path of the config file: `flag`, or else the default one, if there is one.
+pub fn config_file(flag: Option<&Path>) -> Option<PathBuf> {
+    match (flag, std::env::var_os(CONFIG_VARIABLE)) {
+        (Some(flag), _) => Some(flag.to_owned()),
+        (None, Some(path)) if !path.is_empty() => Some(path.into()),
+        (None, _) if File::open(SYSTEM_CONFIG).is_ok() => Some(SYSTEM_CONFIG.into()),
+        (None, _) => None,
     }
-    let servers = addresses.join(",").parse::<Servers>();
-    let servers = servers.with_context(|| format!("{}: nodes", file.escaped()))?;
+}
+
+/// Returns `named`, or else the nodes that the config `file` lists, with the CA of that file.
+fn configured(file: &Path, named: Option<Servers>) -> anyhow::Result<Option<Servers>> {
+    let layer = Layer::from_file(file)?;
+    let servers = match (named, layer.client_addresses().join(",")) {
+        (Some(named), _) => named,
+        (None, list) if list.is_empty() => return Ok(None),
+        (None, list) => list.parse().with_context(|| format!("{}: nodes", file.escaped()))?,
+    };
     let dir = layer.text(key::TLS_DIR).map(|dir| Path::new(dir).join(CA_CERT));
     // Skip a path that contains `{id}`, because a client has no node id to substitute.
     let ca = layer.text(key::TLS_CA).map(PathBuf::from).or(dir);
@@ -154,12 +167,40 @@ pub fn with_ca(servers: Servers, ca: Option<&Path>) -> anyhow::Result<Servers> {
 }
 
 impl ServersArgs {
+    /// Returns the servers of `--servers`, or else of its variable. `--config` overrides that variable.
+    ///
+    /// # Errors
+    /// The variable is invalid.
+    pub fn named(&self) -> anyhow::Result<Option<Servers>> {
+        if self.servers.is_some() || self.config.is_some() {
+            return Ok(self.servers.clone());
+        }
+        match std::env::var_os(SERVERS_VARIABLE) {
+            Some(list) if !list.is_empty() => {
+                Ok(Some(list.to_string_lossy().parse().context(SERVERS_VARIABLE)?))
+            }
+            Some(_) | None => Ok(None),
+        }
+    }
+
+    /// Returns true if [`Self::named`] uses `--servers` or its variable, even with an invalid value.
+    pub fn names_servers(&self) -> bool {
+        !matches!(self.named(), Ok(None))
+    }
+
     /// Returns the seeds from the flags, the environment or the config file.
     ///
     /// # Errors
     /// The configuration file, the CA or the token cannot be read, or an address is invalid.
     pub fn seeds(&self) -> anyhow::Result<SeedServers> {
-        self.auth.seeds(if self.servers.is_some() { self.servers.clone() } else { configured()? })
+        let named = self.named()?;
+        // A default file may describe another cluster than the one that the user has named.
+        let file =
+            if named.is_some() { self.config.clone() } else { config_file(self.config.as_deref()) };
+        self.auth.seeds(match file {
+            Some(file) => configured(&file, named)?,
+            None => named,
+        })
     }
 
     /// Discovers the cluster. Waits briefly for a node that is starting.

@@ -133,7 +133,7 @@ pub enum DataDirError {
     LessProtection { path: PathBuf, missing: Vec<Protection> },
     #[error(
         "the node in {path} is a member of a cluster, but has neither certificates nor a secret. \
-         It would trust any stranger, so it does not start. Add the --tls-dir or --secret-file \
+         It would trust any stranger, so it does not start. Add the --tls-dir or --cluster-secret-file \
          that it had, or copy {SECRET_FILE} from another member into {path}. If no member has \
          that file, make one for all of them: openssl rand -hex 32 > {path}/{SECRET_FILE}",
         path = path.display()

@@ -47,7 +47,9 @@ pub enum DiscoveryError {
     /// A request failed, or there was no server to ask.
     #[error(transparent)]
     Request(#[from] ClientError),
-    #[error("the cluster would lose its quorum without its leader; {advice}, or use --force")]
+    #[error(
+        "the cluster would lose its quorum without its leader; {advice}, or use --allow-outage"
+    )]
     WouldLoseQuorum { advice: String },
     /// The only servers that respond are on other hosts, have no TLS, and were not named by the
     /// user.
@@ -588,12 +590,12 @@ impl Cluster {
     /// Returns the healthy voters, which `kill-leader` and `failover-drill` must observe.
     ///
     /// # Errors
-    /// The cluster would lose its quorum and `force` is false, or this host cannot reach a voter.
-    pub fn fault_targets(&self, force: bool) -> Result<Servers, DiscoveryError> {
+    /// The cluster would lose its quorum and `allow_outage` is false, or this host cannot reach a voter.
+    pub fn fault_targets(&self, allow_outage: bool) -> Result<Servers, DiscoveryError> {
         let status = self.status()?;
         let voters = status.nodes.iter().filter(|node| node.voter);
         let (healthy, unhealthy): (Vec<_>, Vec<_>) = voters.partition(|node| node.healthy);
-        if status.can_lose == 0 && !force {
+        if status.can_lose == 0 && !allow_outage {
             let names: Vec<&str> = unhealthy.iter().map(|node| node.id.as_str()).collect();
             let advice = match names.is_empty() {
                 true if healthy.len() > 2 => "fix what `stegcluster status` reports".to_owned(),

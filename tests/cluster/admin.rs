@@ -150,9 +150,9 @@ fn members_are_added_and_removed_safely() {
     check(&run(&cluster, &["members", "add", &new]), 0, &[&format!("{removed} is a voter")]);
     check(&run(&cluster, &["members", "remove", "n9"]), 1, &["n9 is not a member"]);
     check(&run(&cluster, &["members", "remove", "n9", "--force"]), 1, &["n9 is not a member"]);
-    let list = run(&cluster, &["members", "list", "--json"]);
+    let list = run(&cluster, &["status", "--json"]);
     let list: Value = serde_json::from_slice(&list.stdout).unwrap();
-    let voters = list.as_array().unwrap().iter().filter(|node| node["voter"] == true);
+    let voters = list["nodes"].as_array().unwrap().iter().filter(|node| node["voter"] == true);
     assert_eq!(voters.count(), 3, "{list:#}");
 
     // The cluster still has a quorum, but would lose it without the follower that runs.
@@ -204,33 +204,49 @@ fn backup_restores_into_another_cluster_idempotently() {
         let clients: Vec<_> = cluster.nodes.iter().map(|node| &node.client).collect();
         let ids = commit_all(&clients, "kept", 40);
         let out = format!("--out={}", path_str(&file));
-        check(&run(&cluster, &["backup", &out]), 0, &["40 records"]);
-        check(&run(&cluster, &["backup", &out]), 1, &["exists already; --force overwrites it"]);
-        let jsonl = dir.path().join("records.jsonl");
-        let out = format!("--out={}", path_str(&jsonl));
-        check(&run(&cluster, &["records", "export", &out]), 0, &["40 records written"]);
-        let lines = std::fs::read_to_string(&jsonl).unwrap();
+        check(&run(&cluster, &["backup", "create", &out]), 0, &["40 records"]);
+        check(
+            &run(&cluster, &["backup", "create", &out]),
+            1,
+            &["exists already; --force overwrites it"],
+        );
+        let lines =
+            String::from_utf8(run(&cluster, &["records", "list", "--all", "--json"]).stdout)
+                .unwrap();
         let first: Value = serde_json::from_str(lines.lines().next().unwrap()).unwrap();
-        assert_eq!((lines.lines().count(), first["id"].as_str()), (40, Some("kept-0039")));
+        assert_eq!(
+            (lines.lines().count(), first["record"]["id"].as_str()),
+            (40, Some("kept-0039"))
+        );
         ids
     };
     let cluster = Cluster::formed(1, &[]);
-    check(&run(&cluster, &["restore", path_str(&file)]), 0, &["40 added, 0 already there"]);
-    check(&run(&cluster, &["restore", path_str(&file)]), 0, &["0 added, 40 already there"]);
+    check(
+        &run(&cluster, &["backup", "restore", path_str(&file)]),
+        0,
+        &["40 added, 0 already there"],
+    );
+    check(
+        &run(&cluster, &["backup", "restore", path_str(&file)]),
+        0,
+        &["0 added, 40 already there"],
+    );
     assert_eq!(cluster.caught_up(0), ids);
 
     let bytes = std::fs::read(&file).unwrap();
     let truncated = dir.path().join("cut.jsonl");
     std::fs::write(&truncated, &bytes[..bytes.len() - 20]).unwrap();
-    check(&run(&cluster, &["restore", path_str(&truncated)]), 1, &["it is truncated"]);
+    check(&run(&cluster, &["backup", "restore", path_str(&truncated)]), 1, &["it is truncated"]);
 }
 
 #[test]
 fn kill_leader_reports_each_step() {
     let mut cluster = Cluster::formed(3, &[]);
     let old = cluster.wait_healthy();
-    let stopped =
-        run(&cluster, &["kill-leader", "--signal=stop", "--stop-ms=800", "--wait", "--json"]);
+    let stopped = run(
+        &cluster,
+        &["kill-leader", "--signal=freeze", "--freeze-for=800ms", "--wait", "--json"],
+    );
     assert_eq!(stopped.status.code(), Some(0), "{}", output_text(&stopped));
     let report: Value = serde_json::from_slice(&stopped.stdout).unwrap();
     assert_eq!(report["old_leader"], cluster.nodes[old].name.as_str());
@@ -311,7 +327,7 @@ fn doctor_names_the_process_that_holds_a_port() {
         format!("--raft-listen=127.0.0.1:{}", free_port()),
         format!("--data-dir={}", dir.path().join("n1").display()),
         format!("--servers=127.0.0.1:{}", free_port()),
-        "--timeout-ms=200".to_owned(),
+        "--timeout=200ms".to_owned(),
     ];
     let owner = format!("(process {})", std::process::id());
     check(&output(&args), 4, &[&format!("client port {address}: held by"), &owner]);

@@ -76,21 +76,41 @@ fn backup_saves_the_own_journal_and_fails_for_another() {
     cluster.nodes[0].client.fail(r#"{"action":"isolate"}"#);
     cluster.wait("solo mode", |it| it.own_status(0).filter(|own| own.mode == NodeMode::Solo));
     let copy = mark(&cluster.nodes[0].client, "solo", "anna");
-    expect_output(&cluster, &["backup", "--out", &file], 1, "1 record from the journal of n1");
+    expect_output(
+        &cluster,
+        &["backup", "create", "--out", &file],
+        1,
+        "1 record from the journal of n1",
+    );
     assert!(!fs::exists(&file).unwrap() && fs::exists(format!("{file}.incomplete")).unwrap());
     cluster.kill(2);
-    expect_output(&cluster, &["backup", "--stale", "--out", &file], 0, "n3 does not respond");
+    expect_output(
+        &cluster,
+        &["backup", "create", "--stale", "--out", &file],
+        0,
+        "n3 does not respond",
+    );
     drop(cluster);
 
     let cluster = Cluster::formed(1, &[]);
-    expect_output(&cluster, &["restore", &file], 1, "--secret-file");
+    expect_output(&cluster, &["backup", "restore", &file], 1, "--cluster-secret-file");
     assert!(cluster.caught_up(0).is_empty());
-    expect_output(&cluster, &["restore", &file, "--partial"], 1, "1 added");
-    expect_output(&cluster, &["restore", &file, "--secret-file", &secret], 0, "as in the backup");
+    expect_output(&cluster, &["backup", "restore", &file, "--partial"], 1, "1 added");
+    expect_output(
+        &cluster,
+        &["backup", "restore", &file, "--cluster-secret-file", &secret],
+        0,
+        "as in the backup",
+    );
     assert_eq!(recipient(&cluster.nodes[0].client, &copy).unwrap(), "anna");
     // The file that an operator would keep is no longer the node's secret.
     fs::copy(&secret, cluster.nodes[0].data_dir.join("cluster.secret")).unwrap();
-    expect_output(&cluster, &["backup", "--force", "--out", &file], 1, "put the file back");
+    expect_output(
+        &cluster,
+        &["backup", "create", "--force", "--out", &file],
+        1,
+        "put the file back",
+    );
 }
 
 #[test]
@@ -112,7 +132,8 @@ fn stale_backup_of_a_named_node_never_comes_from_another() {
         stream.peek(&mut [0]).unwrap();
     }
     assert_eq!(node.client.get("/api/ledger").unwrap().status, 429);
-    let args = ["backup", "--stale", "--servers", &address, "--out", &file].map(str::to_owned);
+    let args =
+        ["backup", "create", "--stale", "--servers", &address, "--out", &file].map(str::to_owned);
     let output = crate::support::command(&args).output().unwrap();
     assert!(!output.status.success() && !fs::exists(&file).unwrap(), "{output:?}");
 }
@@ -123,7 +144,7 @@ fn resumed_restore_through_a_follower_keeps_the_head_across_a_failover() {
     let records: Vec<_> = (0..4000).rev().map(|id| blank(&id.to_string())).collect();
     let cluster = Cluster::formed(1, &[]);
     records.chunks(1000).for_each(|page| drop(import(&cluster.nodes[0].client, page.to_vec())));
-    expect_output(&cluster, &["backup", "--out", &file], 0, "4000 records");
+    expect_output(&cluster, &["backup", "create", "--out", &file], 0, "4000 records");
     drop(cluster);
 
     let cluster = Cluster::formed(3, &[]);
@@ -133,7 +154,9 @@ fn resumed_restore_through_a_follower_keeps_the_head_across_a_failover() {
     assert_eq!(follower.post("/admin/records", &[], &invalid).unwrap().status, 400);
     import(follower, records[..700].to_vec());
     std::thread::scope(|scope| {
-        scope.spawn(|| expect_output(&cluster, &["restore", &file], 0, "as in the backup"));
+        scope.spawn(|| {
+            expect_output(&cluster, &["backup", "restore", &file], 0, "as in the backup")
+        });
         let path = format!("/api/records/{}", records[700].id);
         cluster
             .wait("the restore runs", |_| follower.get(&path).ok().filter(|it| it.status == 200));
@@ -149,18 +172,23 @@ fn restored_erasure_spares_another_record_with_the_same_id() {
     let anna = mark(client, "order-1", "anna");
     let head = import(client, []).head.to_string();
     expect_output(&cluster, &["records", "forget", "--for=anna"], 0, "recipients 1");
-    expect_output(&cluster, &["backup", "--out", &file], 0, "cluster.secret on n1 (fingerprint");
+    expect_output(
+        &cluster,
+        &["backup", "create", "--out", &file],
+        0,
+        "cluster.secret on n1 (fingerprint",
+    );
     fs::copy(cluster.nodes[0].data_dir.join("cluster.secret"), &secret).unwrap();
     drop(cluster);
 
     for (flag, value, code, expected) in [
         ("--head", &head, 0, "1 later record, erasing a recipient or title in 1 covered"),
         ("--head", &head, 0, "not checked: that the watermark keys decrypt"),
-        ("--secret-file", &secret, 0, "1 watermark key decrypted"),
-        ("--secret-file", &file, 1, "it is not the secret"),
+        ("--cluster-secret-file", &secret, 0, "1 watermark key decrypted"),
+        ("--cluster-secret-file", &file, 1, "it is not the secret"),
     ] {
         let mut verify = std::process::Command::new(crate::support::BINARY);
-        let output = verify.args(["verify", &file, flag, value]).output().unwrap();
+        let output = verify.args(["backup", "verify", &file, flag, value]).output().unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert!(output.status.code() == Some(code) && text.contains(expected), "{text}");
     }
@@ -169,7 +197,12 @@ fn restored_erasure_spares_another_record_with_the_same_id() {
     let client = &cluster.nodes[0].client;
     let bob = mark(client, "order-1", "bob");
     for expected in ["the ledger was not empty", "0 added, 2 already there"] {
-        expect_output(&cluster, &["restore", &file, "--secret-file", &secret], 0, expected);
+        expect_output(
+            &cluster,
+            &["backup", "restore", &file, "--cluster-secret-file", &secret],
+            0,
+            expected,
+        );
     }
     assert_eq!([&anna, &bob].map(|copy| recipient(client, copy)), [None, Some("bob".into())]);
 }
@@ -192,7 +225,12 @@ fn forged_record_does_not_turn_the_original_into_a_copy() {
 fn backup_does_not_overwrite_the_secret() {
     let cluster = Cluster::formed(1, &[]);
     let secret = cluster.nodes[0].data_dir.join("cluster.secret").display().to_string();
-    expect_output(&cluster, &["backup", "--force", "--out", &secret], 1, "is the cluster's secret");
+    expect_output(
+        &cluster,
+        &["backup", "create", "--force", "--out", &secret],
+        1,
+        "is the cluster's secret",
+    );
 }
 
 #[test]
@@ -219,10 +257,10 @@ fn missing_or_different_secrets_are_reported_with_certificates() {
         let warns = |it: &Cluster| run(it, &[command, &ca]).1.contains("on n2; none on n1, n3");
         cluster.wait("the command warns", |it| warns(it).then_some(()));
     }
-    expect_output(&cluster, &["backup", &ca, "--out", &file], 1, "different secrets");
+    expect_output(&cluster, &["backup", "create", &ca, "--out", &file], 1, "different secrets");
     let image = dir.path().join("image.png");
     fs::write(&image, stegcluster_stego::default_cover()).unwrap();
     let out = format!("--out={}", dir.path().display());
     expect_output(&cluster, &["mark", image.to_str().unwrap(), "--for=anna", &out, &ca], 0, "anna");
-    expect_output(&cluster, &["backup", &ca, "--out", &file], 1, "no secret to seal");
+    expect_output(&cluster, &["backup", "create", &ca, "--out", &file], 1, "no secret to seal");
 }

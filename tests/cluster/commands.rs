@@ -233,10 +233,10 @@ fn deployment_guide_passes_its_four_tests() {
             "{report}"
         );
 
-        // Discovery still works on the dead node's host. Breaking the quorum needs `--force`.
+        // Discovery still works on the dead node's host. Breaking the quorum needs `--allow-outage`.
         assert_80_cols(&hosts.check(old, "cd / && stegcluster status", 3, &["DEGRADED", "DOWN"]));
-        hosts.check(old, "stegcluster failover-drill", 1, &["target: cluster", "--force"]);
-        hosts.check(follower, "stegcluster kill-leader", 1, &["lose its quorum", "--force"]);
+        hosts.check(old, "stegcluster failover-drill", 1, &["target: cluster", "--allow-outage"]);
+        hosts.check(follower, "stegcluster kill-leader", 1, &["lose its quorum", "--allow-outage"]);
         hosts.start(old, &serve(old));
 
         // Test 4: five failovers. The first one hits the node on the command's own host.
@@ -267,13 +267,13 @@ fn only_root_and_the_nodes_user_may_administer_and_drills_leave_all_nodes_runnin
         hosts.wait(2, "curl -sf localhost:8081/readyz", 0, &[]);
         hosts.wait(2, &format!("{AS_NOBODY} stegcluster status"), 0, &["can lose 1"]);
         hosts.check(2, "stegcluster kill-leader", 5, &["different clusters", "--servers"]);
-        hosts.check(2, "stegcluster kill-leader --servers localhost:8081", 1, &["--force"]);
+        hosts.check(2, "stegcluster kill-leader --servers localhost:8081", 1, &["--allow-outage"]);
         // This is how nginx forwards a request by default.
         hosts.check(2, "curl -s --http1.0 -d {} localhost:8081/admin/restore", 0, &["forbidden"]);
 
         let seeds = format!("--servers {}:1,{}:9100", address(0), address(1));
         hosts.wait(0, &format!("stegcluster status {seeds}"), 0, &["can lose 1"]);
-        let backup = "stegcluster backup --force --out backup";
+        let backup = "stegcluster backup create --force --out backup";
         hosts.check(0, &format!("{AS_OTHER} {backup}"), 1, &["403", "as root"]);
         hosts.check(0, &format!("{backup} {seeds}"), 0, &["0 records"]);
         // A stale backup comes from the named node, and not from the one on this host.
@@ -293,7 +293,8 @@ fn only_root_and_the_nodes_user_may_administer_and_drills_leave_all_nodes_runnin
         let on_terminal = "echo n | script -qec 'stegcluster failover-drill' /dev/null";
         hosts.check(0, on_terminal, 1, &["[y/N]", "cancelled"]);
         assert_eq!(hosts.wait_healthy(0).term, term);
-        let drill = "stegcluster failover-drill --load 1 --faults term,freeze,isolate --rounds 1";
+        let drill =
+            "stegcluster failover-drill --load 1 --faults term,freeze,isolate --iterations 3";
         hosts.check(0, drill, 0, &["PASS"]);
 
         let drill = "exec stegcluster failover-drill --iterations 99";
@@ -326,7 +327,7 @@ fn commands_report_lost_quorum_within_15_s_despite_unreachable_hosts() {
                 "embed x --out b.png",
                 "mark a.png --for a --for b --for c",
                 "trace a.png",
-                "backup --out backup",
+                "backup create --out backup",
                 "members remove n2",
                 "transfer-leader",
                 "kill-leader",
@@ -368,9 +369,14 @@ fn drill_starts_temporary_nodes_only_if_no_cluster_is_configured_or_running() {
         hosts.check(0, "stegcluster kill-leader", 0, &["writes resume"]);
         hosts.check(0, drill, 0, &["target: cluster", "PASS", "on 4 nodes"]);
         hosts.check(0, "stegcluster kill-leader", 0, &["writes resume"]);
-        hosts.check(0, drill, 1, &["--force"]);
-        hosts.check(0, &format!("{drill} --force"), 0, &["PASS", "on 3 nodes"]);
-        hosts.check(0, "stegcluster kill-leader --force", 1, &["there is no quorum without"]);
+        hosts.check(0, drill, 1, &["--allow-outage"]);
+        hosts.check(0, &format!("{drill} --allow-outage"), 0, &["PASS", "on 3 nodes"]);
+        hosts.check(
+            0,
+            "stegcluster kill-leader --allow-outage",
+            1,
+            &["there is no quorum without"],
+        );
     });
 }
 

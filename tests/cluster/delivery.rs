@@ -213,7 +213,11 @@ fn commands_use_pipes_and_spare_the_terminal() {
         0,
         "<h1>Made from the copy for anna",
     );
-    office.expect("$S backup --out - > backup; $S restore - < backup", 0, "1 already there");
+    office.expect(
+        "$S backup create --out - > backup; $S backup restore - < backup",
+        0,
+        "1 already there",
+    );
     let short =
         office.cluster.nodes[0].client.record_ids().unwrap().pop_first().unwrap().split_off(24);
     office.expect(&format!("$S records get …{short}"), 0, "anna");

@@ -95,7 +95,7 @@ fn directory_of_an_old_release_is_complete_only_once_the_cluster_has_its_ledger(
 
     let backup = format!("{RELEASE}/backup.jsonl");
     let secret = format!("{RELEASE}/cluster.secret");
-    expect(&cluster, 0, &["restore", &backup, "--secret-file", &secret]);
+    expect(&cluster, 0, &["backup", "restore", &backup, "--cluster-secret-file", &secret]);
     expect_output(&cluster, &drain, 0, DONE);
 }
 

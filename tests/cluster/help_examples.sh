@@ -50,7 +50,7 @@ on_terminal() {
 # The examples that start, change or destroy a cluster. The others share one.
 has_own_nodes() {
   case $1 in
-    *--print-config | *'members list'*) false ;;
+    *--print-config) false ;;
     *' serve'* | *' members '* | *' recover '* | *' drain '* | *' certs '* | *' doctor --id'* | *--ca\ * | *--local\ *) true ;;
     *) false ;;
   esac
@@ -85,8 +85,8 @@ run() {
     *'members invite') start_cluster; example+=' n4' ;;
     *'members remove'* | *'members invite'*) start_cluster ;;
     *'members add'* | *'members replace'*) start_cluster; start_n4 ;;
-    *'records get'*) example="${example% *} $(stegcluster records export | jq -rs '.[0].id')" ;;
-    *'backup '* | *'embed '*) rm -r ledger.jsonl holiday.png images ;;
+    *'records get'*) example="${example% *} $(stegcluster records list --limit 1 --json | jq -r .record.id)" ;;
+    *'backup create'* | *'embed '*) rm -r ledger.jsonl holiday.png images ;;
     *--head*) example=${example/5f0c.../$(grep -oE '[0-9a-f]{64}' backup.log | head -1)} ;;
     *' extract '*--passphrase-file*)
       stegcluster embed letter.pdf --passphrase-file key.txt --force --out holiday.png
@@ -140,7 +140,7 @@ make_results() {
   stegcluster embed letter.pdf --out holiday.png
   stegcluster embed letters/ --out letters.png
   stegcluster embed 'letters/*.pdf' --out images
-  stegcluster backup --out ledger.jsonl > backup.log
+  stegcluster backup create --out ledger.jsonl > backup.log
   for copy in kept/secret old/cluster.secret; do cp "$HOME/data/n1/cluster.secret" $copy; done
 }
 

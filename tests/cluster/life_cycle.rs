@@ -45,7 +45,11 @@ impl Scenario {
     }
 
     fn back_up(&mut self, cluster: &Cluster, options: &[&str]) {
-        expect(cluster, 0, &[&["backup", "--force", "--out", &self.backup], options].concat());
+        expect(
+            cluster,
+            0,
+            &[&["backup", "create", "--force", "--out", &self.backup], options].concat(),
+        );
         self.backed_up.clone_from(&self.leaks);
     }
 
@@ -116,10 +120,15 @@ fn every_copy_from_before_a_backup_traces_after_a_total_loss() {
 
         std::fs::copy(cluster.nodes[0].data_dir.join("cluster.secret"), &secret).unwrap();
         drop(cluster);
-        let verified = command(&["verify".into(), scenario.backup.clone()]).output().unwrap();
+        let verified =
+            command(&["backup".into(), "verify".into(), scenario.backup.clone()]).output().unwrap();
         assert!(verified.status.success(), "{verified:?}");
         cluster = new_cluster();
-        expect(&cluster, 0, &["restore", &scenario.backup, "--secret-file", &secret]);
+        expect(
+            &cluster,
+            0,
+            &["backup", "restore", &scenario.backup, "--cluster-secret-file", &secret],
+        );
         scenario.leaks.clone_from(&scenario.backed_up);
         scenario.assert_traces(&cluster);
         eprintln!("{} copies traced after the restore", scenario.leaks.len());

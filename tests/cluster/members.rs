@@ -210,7 +210,7 @@ fn five_of_seven_nodes_vote_and_the_first_three_survive_the_others() {
         non_voter.get("/readyz").ok().filter(|it| it.status == 200)
     });
     let mut acknowledged = commit_all(&[&non_voter], "non-voter", 3);
-    expect_output(&cluster, &["members", "list"], 0, "non-voting");
+    expect_output(&cluster, &["status"], 0, "non-voting");
 
     (3..7).for_each(|index| cluster.kill(index));
     acknowledged.extend(commit_all(&[&cluster.nodes[0].client], "first-three", 3));

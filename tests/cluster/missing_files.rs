@@ -41,11 +41,11 @@ fn backup_saves_the_marks_of_a_cluster_whose_directories_are_all_deleted() {
     }
 
     let file = backup_file(&cluster);
-    expect_output(&cluster, &["backup", "--out", &file], 0, "sealed with a new secret");
+    expect_output(&cluster, &["backup", "create", "--out", &file], 0, "sealed with a new secret");
     (0..3).for_each(|index| assert_eq!(cluster.terminate(index), Some(0)));
     (0..3).for_each(|index| cluster.start(index));
     cluster.wait_healthy();
-    expect(&cluster, 0, &["restore", &file]);
+    expect(&cluster, 0, &["backup", "restore", &file]);
     let trace: TraceResponse = client.post("/api/trace", &[], &copy).unwrap().ok();
     assert_eq!(trace.matched, MatchKind::Mark, "{trace:?}");
 }
@@ -92,12 +92,12 @@ fn backup_saves_the_journal_of_a_solo_node_whose_store_is_deleted() {
     wait_missing(&cluster, 0);
 
     let file = backup_file(&cluster);
-    expect_output(&cluster, &["backup", "--out", &file], 0, "3 records");
+    expect_output(&cluster, &["backup", "create", "--out", &file], 0, "3 records");
     assert_eq!(cluster.terminate(0), Some(0));
     fs::remove_dir_all(&cluster.nodes[0].data_dir).unwrap();
     (0..3).for_each(|index| cluster.start(index));
     cluster.wait_healthy();
-    expect(&cluster, 0, &["restore", &file]);
+    expect(&cluster, 0, &["backup", "restore", &file]);
     cluster.assert_replicated(&acknowledged);
 }
 
@@ -126,7 +126,7 @@ fn idle_single_node_notices_a_missing_identity_and_continues_once_it_is_back() {
     let moved = cluster.dir().join("moved");
     fs::rename(&identity, &moved).unwrap();
     wait_missing(&cluster, 0);
-    expect_output(&cluster, &["backup", "--out", &backup_file(&cluster)], 0, "3 records");
+    expect_output(&cluster, &["backup", "create", "--out", &backup_file(&cluster)], 0, "3 records");
     assert_eq!(cluster.terminate(0), Some(0));
     fs::rename(&moved, &identity).unwrap();
     cluster.start(0);

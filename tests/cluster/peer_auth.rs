@@ -388,7 +388,7 @@ fn cluster_with_a_secret_admits_only_nodes_that_know_it() {
     let (ours, theirs) = (dir.path().join("ours"), dir.path().join("theirs"));
     issue::write_new(&ours, b"the secret of this cluster, long enough\n", 0o600).unwrap();
     issue::write_new(&theirs, b"the secret of another one\n", 0o600).unwrap();
-    let secret = |file: &Path| ["--secret-file".to_owned(), file.display().to_string()];
+    let secret = |file: &Path| ["--cluster-secret-file".to_owned(), file.display().to_string()];
     let extra_args = secret(&ours).map(Into::into).to_vec();
     let (fleet, client) = start_fleet(FleetConfig { extra_args, ..FleetConfig::new(3) });
     round_trip(&client);
@@ -484,7 +484,11 @@ fn formed_cluster_admits_no_unknown_nodes() {
         let output = command(&args).stdout(Stdio::piped()).output().unwrap();
         output.status.success().then(|| String::from_utf8(output.stdout).unwrap())
     };
-    let invitations = || members_command("members list").unwrap().matches("invited").count();
+    let invitations = || {
+        let args = ["status".to_owned(), format!("--servers={}", fleet.servers().nth(0))];
+        let output = command(&args).stdout(Stdio::piped()).output().unwrap();
+        String::from_utf8(output.stdout).unwrap().matches("is invited").count()
+    };
     change_members(&client, MembersAction::Add, "n5");
     poll(TIMEOUT, || (invitations() == 1).then_some(())).expect("only n5 is listed as invited");
     assert!(members_command("members remove n5").unwrap().contains("n5 may no longer join"));

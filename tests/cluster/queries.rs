@@ -40,10 +40,14 @@ fn copies_are_listed_by_recipient_image_and_time() {
         (&["--after=0", "--since=2020-01-01"], "Launch photo.png"),
     ] {
         let output = |command: &[&str]| expect_output(&cluster, &[command, flags].concat(), 0, "");
-        let listed: Vec<RecordView> =
-            serde_json::from_str(&output(&["records", "list", "--json"])).unwrap();
-        let lines = listed.iter().map(|view| serde_json::to_string(view).unwrap() + "\n");
-        assert_eq!(output(&["records", "export"]), lines.collect::<String>());
+        let record = |line| {
+            serde_json::from_value(
+                serde_json::from_str::<serde_json::Value>(line).unwrap()["record"].take(),
+            )
+            .unwrap()
+        };
+        let lines = output(&["records", "list", "--json"]);
+        let listed: Vec<RecordView> = lines.lines().map(record).collect();
         let title = |view: RecordView| view.record.mark.unwrap().title.unwrap().to_string();
         assert_eq!(listed.into_iter().map(title).collect::<Vec<_>>().join(" "), expected);
     }
@@ -72,7 +76,7 @@ fn reads_without_a_quorum_name_the_stale_flag_and_work_with_it() {
     let commands = [
         (&["trace", &copy, &copy, &copy][..], "made for anna"),
         (&["records", "list", "--for=anna"], "anna  photo.png"),
-        (&["records", "export", "--image", &photo], "anna"),
+        (&["records", "list", "--json", "--image", &photo], "anna"),
         (&["records", "get", "solo"], "none"),
     ];
     std::thread::scope(|scope| {
@@ -97,13 +101,13 @@ fn trace_fails_on_an_empty_ledger_and_on_a_watermark_without_a_record() {
         let old = Cluster::formed(1, &[]);
         let photo = write_image(&old, "photo.png");
         expect_output(&old, &["mark", &photo, "--for=anna"], 0, "");
-        expect_output(&old, &["backup", "--out", &backup], 0, "");
+        expect_output(&old, &["backup", "create", "--out", &backup], 0, "");
         expect_output(&old, &["mark", &photo, "--for=bob", "--out", &out], 0, "");
         std::fs::copy(old.nodes[0].data_dir.join("cluster.secret"), &secret).unwrap();
     }
     let new = Cluster::formed(1, &[]);
     expect_output(&new, &["trace", &copy], 3, "the ledger is empty");
-    expect_output(&new, &["restore", &backup, "--secret-file", &secret], 0, "");
+    expect_output(&new, &["backup", "restore", &backup, "--cluster-secret-file", &secret], 0, "");
     expect_output(&new, &["trace", &copy], 3, "lead, not proof");
 }
 

@@ -105,13 +105,13 @@ fn check_data_directories(release: &Release) {
     let mark = ["mark", &release.file("original.jpg"), "--for", "dora", "--out", &out, "--json"];
     expect_output(&cluster, &mark, 0, r#""options":{"format":"auto"}"#);
     let backup = cluster.dir().join("new.jsonl").display().to_string();
-    expect(&cluster, 0, &["backup", "--out", &backup]);
+    expect(&cluster, 0, &["backup", "create", "--out", &backup]);
     verify(release, &backup);
 }
 
 /// Asserts that the hash chain of a backup contains the head that the release printed.
 fn verify(release: &Release, backup: &str) {
-    let args = ["verify", backup, "--head", release.backup_head].map(String::from);
+    let args = ["backup", "verify", backup, "--head", release.backup_head].map(String::from);
     let output = command(&args).output().unwrap();
     assert!(output.status.success(), "{output:?}");
 }
@@ -125,7 +125,8 @@ fn check_backup(release: &Release) {
     let backup = release.file("backup.jsonl");
     verify(release, &backup);
     let cluster = Cluster::formed(1, &[]);
-    let restore = ["restore", &backup, "--secret-file", &release.file("cluster.secret")];
+    let restore =
+        ["backup", "restore", &backup, "--cluster-secret-file", &release.file("cluster.secret")];
     expect_output(&cluster, &restore, 0, "as in the backup");
     assert_copies_trace(&cluster, release);
 

@@ -302,7 +302,7 @@ fn revoke(mode: Mode) {
     let path = |name: &str| site.path(name).display().to_string();
     let [old_backup, new_backup, old_secret] = ["old.jsonl", "new.jsonl", "old.secret"].map(path);
     site.run(&["keys", "rotate"]);
-    site.run(&["backup", "--out", &old_backup]);
+    site.run(&["backup", "create", "--out", &old_backup]);
     fs::copy(site.secret_file(0), &old_secret).unwrap();
     site.cluster.kill(STOLEN);
     copy_dir(&site.cluster.nodes[STOLEN].data_dir, &site.path("stolen"));
@@ -344,7 +344,7 @@ fn revoke(mode: Mode) {
     });
     site.replace_tokens();
     assert!(site.run(&["keys", "rotate"]).contains("Revoke a node"));
-    site.run(&["backup", "--out", &new_backup]);
+    site.run(&["backup", "create", "--out", &new_backup]);
     stop.store(true, Ordering::Relaxed);
     let commits = writer.join().unwrap();
     site.wait_healthy(&KEPT);
@@ -355,10 +355,10 @@ fn revoke(mode: Mode) {
     }
 
     // Only the old backup opens with the stolen secret.
-    site.run(&["restore", &old_backup, "--secret-file", &old_secret]);
-    assert_eq!(verify(&[&new_backup, "--secret-file", &old_secret]).0, Some(1));
+    site.run(&["backup", "restore", &old_backup, "--cluster-secret-file", &old_secret]);
+    assert_eq!(verify(&[&new_backup, "--cluster-secret-file", &old_secret]).0, Some(1));
     let new_secret = site.secret_file(0).display().to_string();
-    assert_eq!(verify(&[&new_backup, "--secret-file", &new_secret]).0, Some(0));
+    assert_eq!(verify(&[&new_backup, "--cluster-secret-file", &new_secret]).0, Some(0));
 
     // A restart does not bring the old secret back, and no copy of it is left.
     site.cluster.kill(1);
@@ -387,7 +387,7 @@ fn revoke(mode: Mode) {
 
 /// Runs `verify`, and returns its exit code and its output.
 fn verify(args: &[&str]) -> (Option<i32>, String) {
-    let output = command(&["verify".to_owned()]).args(args).output().unwrap();
+    let output = command(&["backup".to_owned(), "verify".to_owned()]).args(args).output().unwrap();
     (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
 }
 
@@ -412,19 +412,19 @@ fn head_rejects_a_backup_from_before_a_rotation() {
     let secret = cluster.nodes[0].data_dir.join("cluster.secret").display().to_string();
     let files = ["0", "1", "2", "3"].map(|name| cluster.dir().join(name).display().to_string());
     let outputs = files.each_ref().map(|file| {
-        let output = expect_output(&cluster, &["backup", "--out", file], 0, "head ");
+        let output = expect_output(&cluster, &["backup", "create", "--out", file], 0, "head ");
         expect(&cluster, 0, &["keys", "rotate"]);
         output
     });
     let head = printed_head(&outputs[2]);
     for (file, code) in files.iter().zip([1, 1, 0, 0]) {
-        let (found, text) = verify(&[file, "--head", head, "--secret-file", &secret]);
+        let (found, text) = verify(&[file, "--head", head, "--cluster-secret-file", &secret]);
         let expected = if code == 0 { "has all watermark keys" } else { "lacks the watermark key" };
         assert!(found == Some(code) && text.contains(expected), "{file}: {text}");
     }
     // Version 0.1.0 printed only the hash.
     let hash = head.split('+').next().unwrap();
-    let (code, text) = verify(&[&files[1], "--head", hash, "--secret-file", &secret]);
+    let (code, text) = verify(&[&files[1], "--head", hash, "--cluster-secret-file", &secret]);
     assert!(code == Some(0) && text.contains("not covered: the watermark keys"), "{text}");
 }
 

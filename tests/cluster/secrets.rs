@@ -100,7 +100,7 @@ fn no_secret_is_found_in_logs_data_metrics_records_or_errors() {
     issue::write_new(&secret_file, CLUSTER_SECRET.as_bytes(), 0o600).unwrap();
     let plan = FleetConfig {
         binary: Some(BINARY.into()),
-        extra_args: ["--log", "trace", "--secret-file", &secret_file.display().to_string()]
+        extra_args: ["--log", "trace", "--cluster-secret-file", &secret_file.display().to_string()]
             .map(Into::into)
             .to_vec(),
         ..FleetConfig::new(3)

@@ -118,10 +118,10 @@ fn forgotten_protection_stops_the_node_until_a_flag_allows_it() {
         cluster.kill(0);
     };
     run_with(&[&tokens, &secret]);
-    assert_fails(&plain, &["with --secret-file and --tokens,", "--allow-less-protection"]);
+    assert_fails(&plain, &["with --cluster-secret-file and --tokens,", "--allow-less-protection"]);
     run_with(&[&secret, &allow]);
     run_with(&[&secret]);
-    assert_fails(&plain, &["with --secret-file,"]);
+    assert_fails(&plain, &["with --cluster-secret-file,"]);
 
     // No flag lets a member run without any secret.
     for file in ["cluster.secret", "bootstrap.json"] {
@@ -131,7 +131,7 @@ fn forgotten_protection_stops_the_node_until_a_flag_allows_it() {
     assert_fails(&allowed, &["neither certificates nor a secret"]);
     // Version 0.2.0 did not record the protection.
     fs::remove_file(data_dir.join("requires-secret-file")).unwrap();
-    assert_fails(&plain, &["neither certificates nor a secret", "--secret-file"]);
+    assert_fails(&plain, &["neither certificates nor a secret", "--cluster-secret-file"]);
 }
 
 #[test]

@@ -131,10 +131,9 @@ fn monitor_sees_the_status_and_only_admin_makes_backups() {
     let out = format!("--out={}", dir.path().join("backup").display());
     for (args, token, is_allowed) in [
         (&["status"][..], MONITOR, true),
-        (&["members", "list"], MONITOR, true),
         (&["records", "list"], MONITOR, false),
-        (&["backup", &out], EMBED, false),
-        (&["backup", &out], ADMIN, true),
+        (&["backup", "create", &out], EMBED, false),
+        (&["backup", "create", &out], ADMIN, true),
     ] {
         let output = run(&cluster, args, Some(token));
         let is_rejected = String::from_utf8_lossy(&output.stderr).contains("has the role");

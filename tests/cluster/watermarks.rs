@@ -115,7 +115,7 @@ fn watermarks_are_traced_after_a_restore_with_the_old_secret() {
     let cropped = {
         let cluster = Cluster::formed(3, &[]);
         let copy = mark(&cluster.nodes[0].client, "press");
-        let (code, text) = run(&cluster, &["backup", "--out", &path("ledger.jsonl")]);
+        let (code, text) = run(&cluster, &["backup", "create", "--out", &path("ledger.jsonl")]);
         assert_eq!(code, Some(0), "{text}");
         assert!(text.contains("sealed with the cluster's secret"), "{text}");
         let secret = cluster.nodes[0].data_dir.join("cluster.secret");
@@ -126,13 +126,16 @@ fn watermarks_are_traced_after_a_restore_with_the_old_secret() {
 
     let cluster = Cluster::formed(3, &[]);
     let client = &cluster.nodes[0].client;
-    let (code, text) = run(&cluster, &["restore", &path("ledger.jsonl")]);
+    let (code, text) = run(&cluster, &["backup", "restore", &path("ledger.jsonl")]);
     assert_eq!(code, Some(1), "{text}");
-    assert!(text.contains("no record was restored") && text.contains("--secret-file"), "{text}");
+    assert!(
+        text.contains("no record was restored") && text.contains("--cluster-secret-file"),
+        "{text}"
+    );
     assert_ne!(trace(client, &cropped, "").matched, MatchKind::Mark);
 
-    let secret = format!("--secret-file={}", path("old.secret"));
-    let (code, text) = run(&cluster, &["restore", &path("ledger.jsonl"), &secret]);
+    let secret = format!("--cluster-secret-file={}", path("old.secret"));
+    let (code, text) = run(&cluster, &["backup", "restore", &path("ledger.jsonl"), &secret]);
     assert_eq!(code, Some(0), "{text}");
     let (code, text) = run(&cluster, &["trace", &path("part.png")]);
     assert_eq!(code, Some(0), "{text}");

@@ -88,10 +88,10 @@ fn every_command_exits_with_4_if_no_node_responds() {
         "transfer-leader",
         "bench",
         "failover-drill",
-        "members list",
+        "members invite",
         "records list",
         "keys list",
-        "backup --out -",
+        "backup create --out -",
         "trace -",
         "mark - --for anna",
     ] {
@@ -115,7 +115,7 @@ fn common_errors_match_snapshot() {
         &["status", "--server", "x"],
         &["status", "--servers", "ftp://a:1"],
         &["status", "--servers", "8081"],
-        &["status", "--interval-ms", "5"],
+        &["status", "--timeout", "5"],
         &["status", NO_SERVER],
         &["doctor", "--id", "n9", "--peers", "n1=127.0.0.1:8081"],
         &["kill-leader", "--signal", "hup"],
@@ -123,7 +123,6 @@ fn common_errors_match_snapshot() {
         &["transfer-leader", NO_SERVER],
         &["members", "remvoe", "n2"],
         &["members", "add", "n4"],
-        &["members", "list", NO_SERVER],
         &["members", "remove", NO_SERVER, "n2"],
         &["embed", NO_SERVER, &existing, &taken],
         &["embed", NO_SERVER, &existing, &out],
@@ -132,10 +131,10 @@ fn common_errors_match_snapshot() {
         &["embed", "--offline", "--cover", &existing, &existing, &out],
         &["extract", "--offline", &existing, &out],
         &["extract", "--offline", &absent, &out],
-        &["capacity", "--offline", "--cover", &existing],
-        &["restore", NO_SERVER, &existing],
-        &["backup", NO_SERVER, &taken],
-        &["backup", NO_SERVER, &out],
+        &["capacity", "--offline", &existing],
+        &["backup", "restore", NO_SERVER, &existing],
+        &["backup", "create", NO_SERVER, &taken],
+        &["backup", "create", NO_SERVER, &out],
         &["recover", &data],
         &["recover"],
         &["serve", "--config", &yaml],
@@ -161,7 +160,7 @@ fn servers_come_from_the_flag_the_environment_the_file_or_the_default() {
     let file = ("STEGCLUSTER_CONFIG", yaml.to_str().unwrap());
     let variable = ("STEGCLUSTER_SERVERS", "127.0.0.1:4");
     let status_errors = |args: &[&str], environment: &[(&str, &str)]| {
-        let args = [&["status", "--timeout-ms=200"], args].concat();
+        let args = [&["status", "--timeout=200ms"], args].concat();
         stderr(&stegcluster(&args, environment))
     };
     let flag = status_errors(&["--servers=127.0.0.1:5"], &[variable, file]);
@@ -170,6 +169,10 @@ fn servers_come_from_the_flag_the_environment_the_file_or_the_default() {
     assert!(by_variable.contains(":4: ") && !by_variable.contains(":2: "), "{by_variable}");
     let by_file = status_errors(&[], &[file]);
     assert!(by_file.contains(":2: ") && by_file.contains(":3: "), "{by_file}");
+    let by_flag = status_errors(&["--config", file.1], &[variable]);
+    assert!(by_flag.contains(":2: ") && !by_flag.contains(":4: "), "{by_flag}");
+    let before_command = stderr(&stegcluster(&["--servers", "n1=127.0.0.1:6/7", "status"], &[]));
+    assert!(before_command.contains(":6: "), "{before_command}");
     let invalid = dir.path().join("wrong.yaml");
     fs::write(&invalid, "nodes: 7\n").unwrap();
     let invalid = status_errors(&[], &[("STEGCLUSTER_CONFIG", invalid.to_str().unwrap())]);
@@ -180,7 +183,7 @@ fn servers_come_from_the_flag_the_environment_the_file_or_the_default() {
 fn colours_are_for_terminals_only() {
     for environment in [&[][..], &[("NO_COLOR", "1")], &[("TERM", "xterm-256color")]] {
         for args in
-            [&["status", NO_SERVER][..], &["doctor", NO_SERVER, "--timeout-ms=200"], &["--help"]]
+            [&["status", NO_SERVER][..], &["doctor", NO_SERVER, "--timeout=200ms"], &["--help"]]
         {
             let output = stegcluster(args, environment);
             assert!(!stdout(&output).contains('\x1b') && !stderr(&output).contains('\x1b'));

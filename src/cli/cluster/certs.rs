@@ -15,20 +15,22 @@ use stegcluster_host::config::resolve::{CLUSTER_DEFAULT, quoted};
 use zeroize::Zeroizing;
 
 use crate::files::EscapedPath as _;
-use crate::{exit, output};
+use crate::{duration, exit, output};
 
 const DEFAULT_DIR: &str = "certs";
 /// Ten years, because rotating the CA affects every node and client.
-const CA_DAYS: u32 = 3650;
+const CA_VALIDITY: &str = "3650d";
 /// Node certificates are long-lived because renewal is manual. Nodes warn 30 days before expiry.
-const NODE_DAYS: u32 = 825;
+const NODE_VALIDITY: &str = "825d";
+const DAYS_MAX: u64 = 36_500;
+const SECONDS_PER_DAY: u64 = 24 * 60 * 60;
 
 /// Create a CA and issue TLS certificates
 ///
 /// Use this for a cluster with TLS. `certs cluster` does all that a new cluster needs. Each node
 /// gets its own directory, which you copy to the node's machine. Do not copy the CA's key: anybody
 /// who has it can add nodes. Existing files are never overwritten, and other users cannot read the
-/// keys.
+/// keys. `certs host` issues a certificate for a reverse proxy.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster certs cluster --peers n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3
@@ -64,8 +66,8 @@ enum CertsCommand {
         /// Cluster name to include in the CA's subject
         #[arg(long, value_name = "NAME", default_value = "stegcluster")]
         name: String,
-        /// How long the CA is valid
-        #[arg(long, value_name = "DAYS", default_value_t = CA_DAYS, value_parser = days())]
+        /// How long the CA is valid, in whole days
+        #[arg(long = "valid-for", value_name = "TIME", default_value = CA_VALIDITY, value_parser = parse_days)]
         days: u32,
     },
     /// Issue a node certificate
@@ -84,6 +86,7 @@ enum CertsCommand {
     ///
     /// Use it for tls.client_cert, or for a proxy in front of the client ports. Raft ports do not
     /// accept it.
+    #[command(hide = true)]
     Host {
         /// Display name of the certificate, and name of its directory
         #[arg(value_name = "NAME")]
@@ -111,13 +114,17 @@ struct IssueArgs {
     /// Output directory for ca.pem, node.pem and node.key [default: NAME in --dir]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// How long the certificate is valid
-    #[arg(long, value_name = "DAYS", default_value_t = NODE_DAYS, value_parser = days())]
+    /// How long the certificate is valid, in whole days
+    #[arg(long = "valid-for", value_name = "TIME", default_value = NODE_VALIDITY, value_parser = parse_days)]
     days: u32,
 }
 
-fn days() -> clap::builder::RangedI64ValueParser<u32> {
-    clap::value_parser!(u32).range(1..=36_500)
+/// Parses a duration, and rounds it up to whole days.
+fn parse_days(text: &str) -> Result<u32, String> {
+    match duration::parse(text)?.as_secs().div_ceil(SECONDS_PER_DAY) {
+        days @ 1..=DAYS_MAX => Ok(days as u32),
+        _ => Err(format!("must be between 1d and {DAYS_MAX}d")),
+    }
 }
 
 /// Runs a `certs` subcommand.
@@ -141,8 +148,10 @@ fn cluster(nodes: &[PeerConfig], dir: &Path) -> anyhow::Result<String> {
         return Err(IssueError::Exists(existing).into());
     }
     // Issue everything first, so that an invalid host leaves no file.
-    let (ca, ca_files) = CertAuthority::new(CLUSTER_DEFAULT, CA_DAYS)?;
-    let sign = |node: &PeerConfig| ca.node(&node.name, &[split_addr(&node.http_addr).0], NODE_DAYS);
+    let days = |validity| parse_days(validity).map_err(anyhow::Error::msg);
+    let (ca, ca_files) = CertAuthority::new(CLUSTER_DEFAULT, days(CA_VALIDITY)?)?;
+    let node_days = days(NODE_VALIDITY)?;
+    let sign = |node: &PeerConfig| ca.node(&node.name, &[split_addr(&node.http_addr).0], node_days);
     let certs = nodes.iter().map(sign).collect::<Result<Vec<_>, _>>()?;
     let secret = Zeroizing::new(format!("{}\n", SecretText::generate().expose()));
     let token = generate_token()?;

@@ -2,7 +2,6 @@
 //!
 //! Start at [`run`]. The checks are in [`stegcluster_ops::doctor`].
 
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use itertools::Itertools as _;
@@ -21,7 +20,7 @@ use stegcluster_ops::health::Health;
 use super::serve::{NodeArgs, environment};
 use crate::servers::{self, ServersArgs};
 use crate::term::{self, Style};
-use crate::{exit, output};
+use crate::{duration, exit, output};
 
 /// Diagnose this host and the cluster, and suggest fixes
 ///
@@ -39,13 +38,9 @@ pub struct DoctorArgs {
     servers: ServersArgs,
     #[command(flatten)]
     node: NodeArgs,
-    /// The cluster.yaml of this machine [default: the file in STEGCLUSTER_CONFIG, else
-    /// /etc/stegcluster/cluster.yaml, if it exists]
-    #[arg(long, value_name = "FILE")]
-    config: Option<PathBuf>,
-    /// Milliseconds to wait for each node
-    #[arg(long, value_name = "MS", default_value_t = 1000)]
-    timeout_ms: u64,
+    /// How long to wait for each node
+    #[arg(long, value_name = "TIME", default_value = "1s", value_parser = duration::parse_nonzero)]
+    timeout: Duration,
     /// Print JSON instead of text
     #[arg(long)]
     json: bool,
@@ -64,7 +59,7 @@ struct DoctorReport {
 /// The configuration is not valid.
 pub fn run(args: DoctorArgs) -> anyhow::Result<exit::Code> {
     let resolved = args.resolve()?;
-    let timeout = Duration::from_millis(args.timeout_ms);
+    let timeout = args.timeout;
     let discovered = args.seeds(&resolved)?.discover(timeout).settled(timeout);
     let mut machine = Findings::new("machine");
     // The host checks need the local node's actual settings. The resolved config is assumed to
@@ -122,10 +117,8 @@ pub fn run(args: DoctorArgs) -> anyhow::Result<exit::Code> {
 
 impl DoctorArgs {
     fn resolve(&self) -> Result<ResolvedConfig, ConfigError> {
-        let default = Path::new(servers::SYSTEM_CONFIG);
-        let from_env =
-            std::env::var_os(resolve::CONFIG_VARIABLE).is_some_and(|path| !path.is_empty());
-        let file = self.config.as_deref().or((!from_env && default.is_file()).then_some(default));
+        let file = servers::config_file(self.servers.config.as_deref());
+        let file = file.as_deref();
         let resolved = resolve::load(self.node.layer()?, file, environment());
         if resolved.is_err()
             && !self.node.is_set()
@@ -142,7 +135,7 @@ impl DoctorArgs {
     /// Returns the nodes from `--peers` or `--config`, or else the default seeds.
     fn seeds(&self, resolved: &ResolvedConfig) -> anyhow::Result<SeedServers> {
         let config = &resolved.config;
-        if self.servers.servers.is_some() || resolved.nodes_source.is_none() {
+        if self.servers.names_servers() || resolved.nodes_source.is_none() {
             return self.servers.seeds();
         }
         let servers = config.nodes().map(|(_, address, _)| address).join(",").parse()?;

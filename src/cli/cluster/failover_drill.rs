@@ -23,6 +23,7 @@ use crate::{exit, output, term};
 
 /// The smallest cluster that survives the loss of a node.
 const NODES_MIN: usize = 3;
+const ITERATIONS_DEFAULT: u32 = 5;
 /// Width of a timeline, in columns.
 const WIDTH: usize = 80;
 
@@ -33,7 +34,7 @@ const WIDTH: usize = 80;
 /// user; with --tokens it needs an admin token. Crashed nodes restart even without --supervise. The
 /// drill starts temporary nodes only with --local, or if no cluster is configured or running.
 ///
-/// Each round injects every fault in --faults once, shuffled by the seed. At the end, the drill
+/// It injects every fault in --faults once, shuffled by the seed, before it repeats one. At the end, the drill
 /// reads its test records from every node, checks the operation history, and deletes the records.
 /// Ctrl-C stops the drill early, with a report.
 ///
@@ -65,16 +66,16 @@ pub struct FailoverDrillArgs {
     #[arg(long, short)]
     yes: bool,
     /// Proceed even if losing the leader breaks the quorum
-    #[arg(long)]
-    force: bool,
+    #[arg(long, alias = "force")]
+    allow_outage: bool,
     /// Also show the stages of each failover, the medians, and the checks
     #[arg(long, short)]
     verbose: bool,
-    /// Number of faults
-    #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
-    iterations: u32,
+    /// Number of faults [default: 5, or one for each of --faults if those are more]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    iterations: Option<u32>,
     /// Inject each fault this many times, instead of --iterations
-    #[arg(long, value_name = "N", conflicts_with = "iterations", value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    #[arg(long, hide = true, value_name = "N", conflicts_with = "iterations", value_parser = clap::value_parser!(u32).range(1..=100_000))]
     rounds: Option<u32>,
     // Spelling out `std::vec::Vec` makes clap pass the whole list to `parse_faults` as one value.
     /// The faults to cause, separated by commas, or all: crash, term, freeze, isolate,
@@ -85,10 +86,10 @@ pub struct FailoverDrillArgs {
     #[arg(long, visible_alias = "clients", value_name = "CLIENTS", default_value_t = 4, value_parser = clap::value_parser!(u32).range(..=1000))]
     load: u32,
     /// Minimum time between two embeds of one client, in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 50)]
+    #[arg(long, hide = true, value_name = "MS", default_value_t = 50)]
     pace_ms: u64,
     /// Size of each secret
-    #[arg(long, value_name = "BYTES", default_value_t = 1024)]
+    #[arg(long, hide = true, value_name = "BYTES", default_value_t = 1024)]
     secret_bytes: usize,
     /// Seed for the secrets, the pauses and the order of faults
     #[arg(long, value_name = "SEED", default_value_t = 0)]
@@ -200,14 +201,14 @@ impl FailoverDrillArgs {
         let nodes: Vec<String> = status.nodes.iter().map(name).collect();
         self.print_target(&format!("cluster {}, {}", status.cluster_name, nodes.join(" ")));
         ensure!(
-            nodes.len() >= NODES_MIN || self.force,
+            nodes.len() >= NODES_MIN || self.allow_outage,
             "a cluster of {} would lose its quorum without its leader; use --local 3 to drill \
-             temporary nodes, or --force",
+             temporary nodes, or --allow-outage",
             nodes.len()
         );
         let keeps_all_nodes = self.faults.iter().all(|fault| *fault == FaultKind::Transfer);
         let ready = cluster.ready_for_faults(output::show_slow_request)?;
-        let servers = ready.fault_targets(self.force || keeps_all_nodes)?;
+        let servers = ready.fault_targets(self.allow_outage || keeps_all_nodes)?;
         let target = DrillTarget::Remote(servers, self.restart_cmd.clone().map(RestartCommand));
         target.check_supported(&self.faults)?;
         // Ask before taking over Ctrl-C, so that it aborts the prompt.
@@ -235,7 +236,9 @@ impl FailoverDrillArgs {
         let faults = self.faults.clone();
         let in_rounds = self.rounds.map(|rounds| rounds.saturating_mul(faults.len() as u32));
         DrillPlan {
-            iterations: in_rounds.unwrap_or(self.iterations),
+            iterations: in_rounds
+                .or(self.iterations)
+                .unwrap_or(ITERATIONS_DEFAULT.max(faults.len() as u32)),
             faults,
             clients: self.load as usize,
             pace_ms: self.pace_ms,

@@ -13,52 +13,54 @@ use stegcluster_ops::drill::{self, DrillPlan, DrillTarget, FaultKind, IterationO
 
 use crate::interrupt;
 use crate::servers::{ServersArgs, connect, in_test_run};
-use crate::{exit, output};
+use crate::{duration, exit, output};
 
-/// With `--force`: how long to wait for a supervisor to restore the quorum, in milliseconds.
-const NO_QUORUM_TIMEOUT_MS: u64 = 3000;
+/// With `--allow-outage`: how long to wait for a supervisor to restore the quorum.
+const NO_QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Kill the leader, and show a timeline of the failover
 ///
-/// With --signal kill, the leader exits immediately. With term, it transfers leadership first. With
-/// stop, it freezes and resumes after --stop-ms. A node without a supervisor stays down, and the
+/// With --signal crash, the leader exits immediately. With term, it transfers leadership first. With
+/// freeze, it stops, and resumes after --freeze-for. A node without a supervisor stays down, and the
 /// last line says how to start it; with --wait, it restarts itself. The command commits test
 /// records throughout, to measure when writes resume. Run it on the host of any member, as root or
 /// as the node's user. If the nodes use --tokens, it needs an admin token, and works from any host.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster kill-leader
-  stegcluster kill-leader --signal stop --wait
-  stegcluster kill-leader --servers 10.0.0.1:8081 --timeout-ms 5000")]
+  stegcluster kill-leader --signal freeze --wait
+  stegcluster kill-leader --servers 10.0.0.1:8081 --timeout 5s")]
 pub struct KillLeaderArgs {
     #[command(flatten)]
     servers: ServersArgs,
-    /// Signal to send to the leader: kill (SIGKILL), term (SIGTERM) or stop (SIGSTOP)
-    #[arg(long, value_name = "SIGNAL", value_enum, default_value_t = KillSignal::Kill)]
+    /// How the leader fails: crash (SIGKILL), term (SIGTERM) or freeze (SIGSTOP)
+    #[arg(long, value_name = "SIGNAL", value_enum, default_value_t = KillSignal::Crash)]
     signal: KillSignal,
     /// Restart the old leader if it has no supervisor, and wait until it has caught up
     #[arg(long)]
     wait: bool,
     /// Proceed even if losing the leader breaks the quorum
-    #[arg(long)]
-    force: bool,
-    /// With --signal stop: milliseconds until the leader resumes
-    #[arg(long, value_name = "MS", default_value_t = 2000)]
-    stop_ms: u64,
+    #[arg(long, alias = "force")]
+    allow_outage: bool,
+    /// With --signal freeze: the time until the leader resumes
+    #[arg(long, value_name = "TIME", default_value = "2s", value_parser = duration::parse_nonzero)]
+    freeze_for: Duration,
     /// Print JSON instead of the timeline
     #[arg(long)]
     json: bool,
-    /// Milliseconds to wait for the new leader, and with --wait for the old one
-    #[arg(long, value_name = "MS", default_value_t = 15_000)]
-    timeout_ms: u64,
+    /// How long to wait for the new leader, and with --wait for the old one
+    #[arg(long, value_name = "TIME", default_value = "15s", value_parser = duration::parse_nonzero)]
+    timeout: Duration,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum, Serialize)]
 #[serde(rename_all = "lowercase")]
 enum KillSignal {
-    Kill,
+    #[value(alias = "kill")]
+    Crash,
     Term,
-    Stop,
+    #[value(alias = "stop")]
+    Freeze,
 }
 
 /// The output of `--json`. Times are relative to the fault, except `write_pause_ms`.
@@ -96,32 +98,30 @@ pub fn run(args: KillLeaderArgs) -> anyhow::Result<exit::Code> {
     let cluster = args.servers.seeds()?.discover(STATUS_TIMEOUT);
     let cluster = cluster.ready_for_faults(output::show_slow_request)?;
     let status = cluster.status()?;
-    let servers = cluster.fault_targets(args.force)?;
+    let servers = cluster.fault_targets(args.allow_outage)?;
     let stop = interrupt::take_over().graceful;
     let old = status.leader_id.as_ref().context("no node leads; see stegcluster status")?;
     let old_term = status.term;
     let (signal, fault) = match args.signal {
-        KillSignal::Kill => ("SIGKILL", FaultKind::Crash),
+        KillSignal::Crash => ("SIGKILL", FaultKind::Crash),
         KillSignal::Term => ("SIGTERM", FaultKind::Term),
-        KillSignal::Stop => ("SIGSTOP", FaultKind::Freeze),
+        KillSignal::Freeze => ("SIGSTOP", FaultKind::Freeze),
     };
-    let stays_down = !args.wait && args.signal != KillSignal::Stop;
+    let stays_down = !args.wait && args.signal != KillSignal::Freeze;
     let start_command = if stays_down { start_command(&cluster, old) } else { None };
     if !args.json {
         output::print(&format!("{signal} to {old}, leader of term {old_term}\n"));
     }
     let loses_quorum = status.can_lose == 0;
-    let timeout_ms = match loses_quorum && !args.wait {
-        true => args.timeout_ms.min(NO_QUORUM_TIMEOUT_MS),
-        false => args.timeout_ms,
-    };
-    let timeout = Duration::from_millis(timeout_ms);
+    let timeout =
+        if loses_quorum && !args.wait { args.timeout.min(NO_QUORUM_TIMEOUT) } else { args.timeout };
+    let timeout_ms = timeout.as_millis();
     let plan = DrillPlan {
         faults: vec![fault],
         clients: 0,
         failover_timeout: timeout,
         rejoin_timeout: if args.wait { timeout } else { Duration::ZERO },
-        freeze: Duration::from_millis(args.stop_ms),
+        freeze: args.freeze_for,
         downtime: if args.wait { DrillPlan::default().downtime } else { None },
         ..DrillPlan::default()
     };
@@ -142,7 +142,7 @@ pub fn run(args: KillLeaderArgs) -> anyhow::Result<exit::Code> {
     let new_leader = failover.new_leader.zip(failover.elect_ms);
     let (new_leader, elect_ms) = new_leader.with_context(|| match loses_quorum {
         true => format!("no new leader: there is no quorum without {old}; start it again{advice}"),
-        false => format!("{old} is gone, and no new leader came within {timeout_ms} ms{advice}"),
+        false => format!("no new leader replaced {old} within {timeout_ms} ms{advice}"),
     })?;
     let report = FailoverReport {
         schema: 1,

@@ -1,4 +1,4 @@
-//! `stegcluster members`: lists the members, and runs membership changes step by step.
+//! `stegcluster members`: runs membership changes step by step.
 
 use std::time::Duration;
 
@@ -17,20 +17,19 @@ use stegcluster_host::executable::shell_word;
 use stegcluster_ops::client::{Client, ClientError, Server, StopSignal, missing_files_advice};
 use stegcluster_ops::health;
 
-use super::status_table;
 use crate::servers::{ServersArgs, confirm_format, require_quorum};
-use crate::{exit, output};
+use crate::{duration, exit, output};
 
-/// List, invite, add, remove or replace members of the cluster
+/// Invite, add, remove or replace members of the cluster
 ///
 /// A node joins automatically if a member's --peers list it, and rejoins automatically after losing
 /// its disk. Any other node, and a removed one, needs `members invite` or `members add`. At most
 /// five members vote; further ones are non-voting. Run these commands on the host of a member.
+/// `stegcluster status` lists the members.
 #[derive(Debug, clap::Args)]
 #[command(
     mut_args(|arg| arg.global(true)),
     after_help = "Examples:
-  stegcluster members list
   stegcluster members invite
   stegcluster members add n4=10.0.0.4:8081
   stegcluster members remove n2
@@ -40,24 +39,15 @@ use crate::{exit, output};
 pub struct MembersArgs {
     #[command(flatten)]
     servers: ServersArgs,
-    /// Seconds to wait until a change is done
-    #[arg(long, value_name = "S", default_value_t = 120)]
-    timeout_s: u64,
+    /// How long to wait until a change is done
+    #[arg(long, value_name = "TIME", default_value = "2m", value_parser = duration::parse_nonzero)]
+    timeout: Duration,
     #[command(subcommand)]
     action: MembersCommand,
 }
 
 #[derive(Debug, clap::Subcommand)]
 enum MembersCommand {
-    /// List the members, and the configured or invited nodes that have not joined
-    #[command(after_help = "Examples:
-  stegcluster members list
-  stegcluster members list --json")]
-    List {
-        /// Print JSON instead of a table
-        #[arg(long)]
-        json: bool,
-    },
     /// Print the line with which a new machine joins
     ///
     /// Each line has an invitation that works once, and expires. Whoever has an unused one can
@@ -71,7 +61,7 @@ enum MembersCommand {
         #[arg(value_name = "NAME")]
         names: Vec<NodeName>,
         /// How long the invitations are valid
-        #[arg(long, value_name = "TIME", default_value = "1h", value_parser = stegcluster_api::parse_duration)]
+        #[arg(long, value_name = "TIME", default_value = "1h", value_parser = duration::parse)]
         valid_for: Duration,
     },
     /// Show how to start a new node with a node list, and wait until it has joined
@@ -159,29 +149,18 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Slightly longer than the server's timeout for a membership change.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(70);
 
-/// Lists or changes the members.
+/// Changes the members.
 ///
 /// # Errors
 /// No server is reachable, or the change is rejected or times out.
 pub fn run(args: MembersArgs) -> Result<exit::Code> {
     let (client, stop) = args.servers.admin_client(REQUEST_TIMEOUT)?;
-    if !matches!(args.action, MembersCommand::List { .. } | MembersCommand::Form { .. }) {
+    if !matches!(args.action, MembersCommand::Form { .. }) {
         require_quorum(client.servers(), &stop)?;
     }
     let client = client.with_attempt_timeout(REQUEST_TIMEOUT);
-    let timeout = Duration::from_secs(args.timeout_s);
-    let change = MemberChange { client, stop, timeout, started: clock::now() };
+    let change = MemberChange { client, stop, timeout: args.timeout, started: clock::now() };
     match &args.action {
-        MembersCommand::List { json } => {
-            let status = change.status()?;
-            output::emit(*json, &status.nodes, |_| table(&status))?;
-            for name in &status.invited {
-                output::eprint(&format!(
-                    "{name} is invited, and may join. To withdraw the invitation: \
-                     stegcluster members remove {name}"
-                ));
-            }
-        }
         MembersCommand::Invite { names, valid_for } => change.invite(names, *valid_for)?,
         MembersCommand::Add { node } => change.add(node, TargetRole::Member)?,
         MembersCommand::Remove { node, force } => change.remove(node, *force)?,
@@ -189,33 +168,6 @@ pub fn run(args: MembersArgs) -> Result<exit::Code> {
         MembersCommand::Form { without } => change.form(without)?,
     }
     Ok(exit::OK)
-}
-
-fn table(status: &ClusterStatus) -> String {
-    let row = |node: &NodeStatus| {
-        let role = match (node.voter, node.mode) {
-            _ if status.leader_id.as_ref() == Some(&node.id) => "leader",
-            (true, _) => "voter",
-            (false, NodeMode::Normal) if node.raft_id.is_some() => "non-voting",
-            _ if status.invited.contains(&node.id) => "invited",
-            (false, mode) if mode == NodeMode::Joining || node.raft_id.is_some() => "learner",
-            (false, _) => "configured only",
-        };
-        vec![
-            node.id.to_string(),
-            node.raft_id.map_or("-".to_owned(), |id| id.to_string()),
-            role.to_owned(),
-            health::address(node, node.http_port),
-            node.raft_port.to_string(),
-            status_table::state(node),
-        ]
-    };
-    let unlisted = status.invited.iter().filter(|name| find_node(status, name).is_none());
-    let invited_row = |name: &NodeName| {
-        [name.as_str(), "-", "invited", "-", "-", "-"].map(str::to_owned).to_vec()
-    };
-    let rows = status.nodes.iter().map(row).chain(unlisted.map(invited_row)).collect_vec();
-    output::table(&["NODE", "RAFT ID", "ROLE", "ADDRESS", "RAFT PORT", "STATE"], &rows)
 }
 
 /// The role that `add` waits for the new node to reach.
@@ -259,8 +211,8 @@ impl MemberChange {
             {
                 return Ok(());
             }
-            ensure!(clock::now() < deadline, "{goal}: timed out; see members list");
-            ensure!(!self.stop.wait(POLL_INTERVAL), "{goal}: interrupted; see members list");
+            ensure!(clock::now() < deadline, "{goal}: timed out; see stegcluster status");
+            ensure!(!self.stop.wait(POLL_INTERVAL), "{goal}: interrupted; see stegcluster status");
         }
     }
 
@@ -483,7 +435,7 @@ fn find_node<'a>(status: &'a ClusterStatus, name: &NodeName) -> Option<&'a NodeS
 fn find_member<'a>(status: &'a ClusterStatus, name: &NodeName) -> Result<&'a NodeStatus> {
     match find_node(status, name) {
         Some(node) if node.raft_id.is_some() => Ok(node),
-        _ => bail!("{name} is not a member, and is not invited; see members list"),
+        _ => bail!("{name} is not a member, and is not invited; see stegcluster status"),
     }
 }
 

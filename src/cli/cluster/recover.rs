@@ -164,7 +164,9 @@ fn describe_salvage(report: &SalvageReport) -> String {
     lines.push(format!("hash chain: {change}\nhead: {}", ledger.head.hash));
     lines.push(format!("{node} is the only member of cluster {cluster}; start it as before"));
     if lost > 0 || !is_count_exact || !ledger.lost_keys.is_empty() {
-        lines.push("then add what is missing from your newest backup: stegcluster restore".into());
+        lines.push(
+            "then add what is missing from your newest backup: stegcluster backup restore".into(),
+        );
     }
     lines.join("\n") + "\n"
 }
@@ -199,7 +201,7 @@ type PeerStatuses = Vec<(Member, Option<ClusterStatus>)>;
 /// # Errors
 /// A member accepts connections, but its status request fails.
 fn query_peers(survivor: &SurvivingNode, auth: &AuthArgs) -> anyhow::Result<PeerStatuses> {
-    let seeds = ServersArgs { servers: None, auth: auth.clone() }.seeds()?;
+    let seeds = ServersArgs::from(auth.clone()).seeds()?;
     let client = Client::new(seeds.unverified(), RetryPolicy::default(), StopSignal::new());
     let identity = &survivor.identity;
     let members = &survivor.summary.members;

@@ -158,7 +158,7 @@ pub struct ServeArgs {
     #[arg(long, value_name = "FILE")]
     tls_key: Option<String>,
     /// File with a random secret of 32 bytes or more, for peer authentication without certificates
-    #[arg(long, value_name = "FILE")]
+    #[arg(long = "cluster-secret-file", alias = "secret-file", value_name = "FILE")]
     secret_file: Option<String>,
     /// Start although the node last ran with certificates, a secret file or tokens that it now
     /// lacks. Later starts no longer require them, so use this flag only once
@@ -238,7 +238,7 @@ impl ServeArgs {
             ("--tls-ca", key::TLS_CA, self.tls_ca.as_deref()),
             ("--tls-cert", key::TLS_CERT, self.tls_cert.as_deref()),
             ("--tls-key", key::TLS_KEY, self.tls_key.as_deref()),
-            ("--secret-file", key::SECRET_FILE, self.secret_file.as_deref()),
+            ("--cluster-secret-file", key::SECRET_FILE, self.secret_file.as_deref()),
             ("--codec-threads", key::CODEC_THREADS, self.codec_threads.as_deref()),
             ("--memory-mib", key::MEMORY_MIB, self.memory_mib.as_deref()),
             ("--cover-cache-mib", key::COVER_CACHE_MIB, self.cover_cache_mib.as_deref()),

@@ -11,16 +11,18 @@ use super::status_table::{StyledLine, WIDE, render};
 use crate::interrupt;
 use crate::servers::ServersArgs;
 use crate::term::{Screen, Style};
-use crate::{exit, output, term};
+use crate::{duration, exit, output, term};
 
 /// The width of the output without `--wide`, in columns.
 const WIDTH: usize = 80;
 
 /// Show the leader, each node's state, and the fault tolerance
 ///
-/// Discovers the members and queries each, waiting at most --timeout-ms. A node's row is
+/// Discovers the members and queries each, waiting at most --timeout. A node's row is
 /// self-reported if the node responds. Disagreements between nodes are listed below the table. The
 /// output fits 80 columns; --wide shows more.
+///
+/// To check only the node on this host, as a container does, use `stegcluster healthcheck`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster status
@@ -33,18 +35,18 @@ pub struct StatusArgs {
     /// Keep showing the status until q or Ctrl-C is pressed
     #[arg(long, short, conflicts_with = "json")]
     watch: bool,
-    /// With --watch: refresh interval in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 500, requires = "watch")]
-    interval_ms: u64,
+    /// With --watch: the time between two refreshes
+    #[arg(long, value_name = "TIME", default_value = "500ms", value_parser = duration::parse_nonzero, requires = "watch")]
+    interval: Duration,
     /// Show all columns, however wide the table gets, and the head of the ledger's hash chain
     #[arg(long, conflicts_with = "json")]
     wide: bool,
     /// Print JSON instead of the table
     #[arg(long)]
     json: bool,
-    /// Milliseconds to wait for each server
-    #[arg(long, value_name = "MS", default_value_t = 1000)]
-    timeout_ms: u64,
+    /// How long to wait for each node
+    #[arg(long, value_name = "TIME", default_value = "1s", value_parser = duration::parse_nonzero)]
+    timeout: Duration,
 }
 
 /// Prints the status once, or repeatedly with `--watch`.
@@ -53,7 +55,7 @@ pub struct StatusArgs {
 /// The config file is invalid, or terminal I/O failed.
 pub fn run(args: StatusArgs) -> anyhow::Result<exit::Code> {
     let seeds = args.servers.seeds()?;
-    let timeout = Duration::from_millis(args.timeout_ms);
+    let timeout = args.timeout;
     if args.watch {
         let mut known: Option<Cluster> = None;
         let mut poll = || {
@@ -102,7 +104,7 @@ fn watch(
     stop: &StopSignal,
     args: &StatusArgs,
 ) -> anyhow::Result<exit::Code> {
-    let interval = Duration::from_millis(args.interval_ms);
+    let interval = args.interval;
     let screen = term::columns().is_some().then(Screen::open).transpose()?;
     loop {
         let report = poll();

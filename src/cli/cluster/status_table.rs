@@ -64,7 +64,7 @@ fn detector(node: &NodeStatus) -> String {
 }
 
 /// Returns the node's state in a word or two.
-pub(super) fn state(node: &NodeStatus) -> String {
+fn state(node: &NodeStatus) -> String {
     match node.mode {
         _ if node.new_ip.is_some() => "moved".to_owned(),
         _ if node.condition == Some(NodeCondition::StuckRuntime) => "STUCK".to_owned(),
@@ -246,6 +246,12 @@ fn notes(report: &HealthReport, status: &ClusterStatus) -> Vec<StyledLine> {
             let cause = &denial.cause;
             notes.push((format!("{by} {denial} {id}: {cause}"), Style::Warning));
         }
+    }
+    for name in &status.invited {
+        let note = format!(
+            "{name} is invited, and may join; `stegcluster members remove {name}` ends that"
+        );
+        notes.push((note, Style::Plain));
     }
     let versions = status.nodes.iter().filter(|node| node.healthy).map(|node| &node.version);
     let versions = versions.filter(|version| !version.is_empty());

@@ -24,7 +24,7 @@ use crate::{exit, files, output};
   stegcluster analyze holiday.png
   stegcluster analyze --json *.png | jq .estimates.verdict")]
 pub struct AnalyzeArgs {
-    /// The images: PNG, JPEG, WebP or BMP
+    /// Images; accepts glob patterns, and `-` for standard input
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
     /// Print a line of JSON for each image, with the estimates of each colour channel
@@ -49,11 +49,11 @@ struct FileAnalysis {
 /// Analyzes each file. Reports files that cannot be read, and continues with the others.
 ///
 /// # Errors
-/// The result cannot be serialized to JSON.
+/// A pattern matches nothing.
 pub fn run(args: &AnalyzeArgs) -> anyhow::Result<exit::Code> {
     let mut results = Vec::new();
     let mut code = exit::OK;
-    for file in &args.files {
+    for file in &files::expand(&args.files)? {
         match analyze(file) {
             Ok((analysis, is_lossy)) => {
                 let is_found = analysis.estimates.verdict == Verdict::Found;

@@ -43,7 +43,7 @@ impl LocalFirstArgs {
     /// # Errors
     /// Those of `connect`.
     pub fn open(&self, connect: fn(&ServersArgs) -> Result<ImageClient>) -> Result<Backend> {
-        if self.offline || self.servers.servers.is_none() {
+        if self.offline || !(self.servers.names_servers() || self.servers.config.is_some()) {
             return Ok(Backend::offline());
         }
         Ok(Backend::Cluster(Box::new(connect(&self.servers)?)))

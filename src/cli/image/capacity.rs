@@ -17,18 +17,18 @@ use crate::{exit, output};
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster capacity
-  stegcluster capacity --cover photo.jpg --passphrase
-  stegcluster capacity --cover photo.jpg --robust
-  stegcluster capacity --cover '*.jpg'")]
+  stegcluster capacity photo.jpg --encrypted
+  stegcluster capacity photo.jpg --robust
+  stegcluster capacity '*.jpg'")]
 pub struct CapacityArgs {
     #[command(flatten)]
     backend: LocalFirstArgs,
     /// Cover images; accepts glob patterns, and `-` for standard input [default: the default cover]
-    #[arg(long, value_name = "FILE", num_args = 1..)]
-    cover: Vec<PathBuf>,
+    #[arg(value_name = "COVER")]
+    covers: Vec<PathBuf>,
     /// Show the capacity for a file that is encrypted with a passphrase
-    #[arg(long, short)]
-    passphrase: bool,
+    #[arg(long, alias = "passphrase", short_alias = 'p')]
+    encrypted: bool,
     /// Also test how much the cover holds with `embed --robust`; takes about a second
     #[arg(long)]
     robust: bool,
@@ -43,11 +43,11 @@ pub struct CapacityArgs {
 /// A pattern matches nothing, or the backend cannot be opened.
 pub fn run(args: CapacityArgs) -> anyhow::Result<exit::Code> {
     let backend = args.backend.open(ServersArgs::image_client)?;
-    let covers = expand(&args.cover)?;
+    let covers = expand(&args.covers)?;
     // `None` selects the default cover.
     let print_capacity = |cover: Option<&Path>| -> anyhow::Result<()> {
         let bytes = cover.map(read).transpose()?;
-        let response = backend.capacity(bytes.as_deref(), args.passphrase, args.robust)?;
+        let response = backend.capacity(bytes.as_deref(), args.encrypted, args.robust)?;
         output::print(&match cover {
             _ if args.json => output::json_line(cover, &response)?,
             Some(cover) if covers.len() > 1 => {

@@ -37,8 +37,8 @@ const SEND_AS_FILE: &str =
   stegcluster embed letter.pdf --passphrase-file key.txt --out holiday.png
   stegcluster embed letter.pdf --cover phone.heic --out holiday.jpg
   stegcluster embed note.txt --cover photo.jpg --robust -p --out holiday.jpg
-  stegcluster embed letter.pdf --method lsb --bits 2 --out holiday.png
-  stegcluster embed letter.pdf --cover photo.jpg --report --out holiday.jpg
+  stegcluster embed letter.pdf --method lsb --out holiday.png
+  stegcluster embed letter.pdf --cover photo.jpg --verbose --out holiday.jpg
   stegcluster embed --offline 'letters/*.pdf' --out images/
   stegcluster embed letters/ --cover photo.jpg --out holiday.jpg
   echo 'meet at noon' | stegcluster embed - --out - > holiday.png")]
@@ -66,13 +66,13 @@ pub struct EmbedArgs {
     /// HEIC) [default: from the extension of --out]
     #[arg(long, value_name = "FORMAT")]
     format: Option<OutputFormat>,
-    /// Steganography method: lsb (sequential low bits; fastest), spread (keyed pseudorandom
-    /// positions), adaptive (prefers textured regions) or jpeg (adaptive, in DCT coefficients)
+    /// Steganography method: lsb (sequential low bits; fastest), adaptive
+    /// (prefers textured regions) or jpeg (adaptive, in DCT coefficients)
     /// [default: jpeg for JPEG output; otherwise adaptive with a passphrase, lsb without]
     #[arg(long, value_name = "METHOD")]
     method: Option<Method>,
     /// Payload bits per sample, 1 to 4; only lsb supports more than 1
-    #[arg(long, value_name = "N")]
+    #[arg(long, hide = true, value_name = "N")]
     bits: Option<u8>,
     /// Make a secret of up to 4 KiB survive scaling and recompression, as by a messenger, but not
     /// cropping. Needs a strong passphrase, gives a JPEG, and is detectable
@@ -80,16 +80,16 @@ pub struct EmbedArgs {
     robust: bool,
     #[command(flatten)]
     passphrase: PassphraseArgs,
-    /// Id of the new record. Reuse an id to retry an embed whose outcome is unknown
-    #[arg(long, value_name = "ID")]
-    id: Option<RecordId>,
+    /// Becomes the id of the new record. Use the same key again to retry an embed whose outcome is unknown
+    #[arg(long, alias = "id", value_name = "KEY")]
+    idempotency_key: Option<RecordId>,
     /// The cover's metadata to keep: all, no-location or none [default: all if cover and result are
     /// JPEGs, so that the file looks untouched, but no-location with --robust; otherwise none]
     #[arg(long, value_name = "WHICH")]
     metadata: Option<Metadata>,
-    /// Also report distortion and steganalysis estimates
-    #[arg(long)]
-    report: bool,
+    /// Also show distortion and steganalysis estimates
+    #[arg(long, short, alias = "report")]
+    verbose: bool,
     /// Print a line of JSON for each secret
     #[arg(long)]
     json: bool,
@@ -130,8 +130,11 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
     let extension =
         if options.method_for(info.as_ref()) == Ok(Method::Jpeg) { "jpg" } else { "png" };
     let targets = targets(&secrets, &args.out, |name| format!("{name}.{extension}"))?;
-    if args.id.is_some() && secrets.len() != 1 {
-        anyhow::bail!("--id works with one file only, and {} are given", secrets.len());
+    if args.idempotency_key.is_some() && secrets.len() != 1 {
+        anyhow::bail!(
+            "--idempotency-key works with one file only, and {} are given",
+            secrets.len()
+        );
     }
     targets.iter().try_for_each(|target| check_overwrite(target, args.force))?;
     // The output falls back to PNG if the secret exceeds the JPEG capacity.
@@ -162,11 +165,11 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
         format,
         bits: args.bits,
         metadata: args.metadata,
-        report: args.report,
+        report: args.verbose,
         robust: args.robust,
     };
     let to_secret = |(path, target)| {
-        let id = args.id.clone().unwrap_or_else(|| clock::uuid_v7().into());
+        let id = args.idempotency_key.clone().unwrap_or_else(|| clock::uuid_v7().into());
         Secret { path, target, id }
     };
     let secrets: Vec<Secret> = secrets.into_iter().zip(targets).map(to_secret).collect();
@@ -249,7 +252,10 @@ impl Embedder<'_> {
         let embedded = self.backend.embed(id, &request, worker).inspect_err(|error| {
             // A retry with another id could create a second record.
             if error.downcast_ref().is_some_and(|error: &RetryError| error.outcome_unknown) {
-                worker.warn(path, &format!("the record may exist already; repeat with --id {id}"));
+                worker.warn(
+                    path,
+                    &format!("the record may exist already; repeat with --idempotency-key {id}"),
+                );
             }
         })?;
         let became_png = self.may_become_png && embedded.summary.method != Method::Jpeg;

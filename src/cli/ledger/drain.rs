@@ -281,7 +281,7 @@ fn print_gaps(dir: &Path, data: &StrandedData, report: &DrainReport) {
     if let Some(id) = &report.missing_ledger_record {
         let warning = format!(
             "its ledger has records that this cluster lacks, such as {id}, and this command does \
-             not add a ledger. Start this node and no other old one, run `stegcluster backup \
+             not add a ledger. Start this node and no other old one, run `stegcluster backup create \
              --stale` on its machine, stop it, and restore that file"
         );
         output::warn(dir, &warning);

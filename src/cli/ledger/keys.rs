@@ -10,7 +10,7 @@ use crate::{exit, output};
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// What is left to do after a rotation.
-const ADVICE: &str = "earlier backups lack the new key; run `stegcluster backup` now\n\
+const ADVICE: &str = "earlier backups lack the new key; run `stegcluster backup create` now\n\
     a stolen disk can still get the new key, unless you have replaced the cluster's secret, any CA \
     and all tokens. If not, do that and rotate again; see \"Revoke a node\" in SECURITY.md\n";
 

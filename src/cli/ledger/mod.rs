@@ -6,7 +6,4 @@ pub mod drain;
 mod forget;
 pub mod keys;
 pub mod records;
-pub mod restore;
-mod saved_head;
 mod upload;
-pub mod verify;

@@ -1,10 +1,8 @@
 //! `stegcluster records`: reads the ledger.
 
-use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::Context as _;
 use itertools::Itertools as _;
 use stegcluster_api::codec::{Consistency, RecordView};
 use stegcluster_api::filter::{RecordFilter, Since};
@@ -17,11 +15,10 @@ use stegcluster_ops::client::{Client, ClientError};
 use stegcluster_types::Digest;
 
 use super::forget;
-use crate::files::EscapedPath as _;
 use crate::servers::ServersArgs;
 use crate::{exit, files, output};
 
-/// List, show or export the ledger's records, or erase a name
+/// List or show the ledger's records, or erase a name
 #[derive(Debug, clap::Args)]
 #[command(
     mut_args(|arg| arg.global(true)),
@@ -29,7 +26,6 @@ use crate::{exit, files, output};
   stegcluster records list --for press --since 7d
   stegcluster records list --image photo.jpg
   stegcluster records list --all --json
-  stegcluster records export --out records.jsonl
   stegcluster records get 01980f5e-0000-7000-8000-000000000000"
 )]
 pub struct RecordsArgs {
@@ -68,23 +64,6 @@ enum RecordsCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Write each record as a line of JSON, newest first
-    ///
-    /// Use this as input for jq or a database. Records are read page by page, so concurrent writes
-    /// may be missing. For a consistent snapshot that can be restored, use stegcluster backup.
-    #[command(after_help = "Examples:
-  stegcluster records export | jq -r .node | sort | uniq -c
-  stegcluster records export --out records.jsonl")]
-    Export {
-        /// Where to write the records
-        #[arg(long, short, value_name = "FILE", default_value = files::STDIO)]
-        out: PathBuf,
-        /// Overwrite an existing file
-        #[arg(long, short)]
-        force: bool,
-        #[command(flatten)]
-        scan: ScanArgs,
-    },
     Forget(forget::ForgetArgs),
 }
 
@@ -122,10 +101,10 @@ impl ScanArgs {
 const NO_EXACT_MATCH: &str = "no record matches; --image finds only an original or an unchanged \
                               copy, so try `stegcluster trace` for an edited one";
 
-/// Lists, shows or exports records.
+/// Lists or shows records, or erases a name.
 ///
 /// # Errors
-/// No server responded, or the file could not be written.
+/// No server responded.
 pub fn run(args: RecordsArgs) -> anyhow::Result<exit::Code> {
     let connect = || args.servers.client(Duration::from_secs(30)).map(|(client, _)| client);
     match args.action {
@@ -134,28 +113,6 @@ pub fn run(args: RecordsArgs) -> anyhow::Result<exit::Code> {
         }
         RecordsCommand::Get { id, stale, json } => {
             output::emit(json, &[get(&connect()?, &id, stale)?], |[record]| details(record))?;
-        }
-        RecordsCommand::Export { out, force, scan } => {
-            let filter = scan.filter()?;
-            let written = if files::is_stdio(&out) {
-                export(&connect()?, &scan, &filter, io::stdout().lock())
-            } else {
-                export(&connect()?, &scan, &filter, files::create(&out, force)?)
-            };
-            if matches!(written, Ok(0)) && filter.image.is_some() {
-                output::progress(NO_EXACT_MATCH);
-            }
-            let closed = |error: &io::Error| error.kind() == io::ErrorKind::BrokenPipe;
-            match written {
-                Ok(_) if files::is_stdio(&out) => {}
-                Ok(written) => {
-                    let written = counted(written, "record");
-                    output::print(&format!("{written} written to {}\n", out.escaped()));
-                }
-                // The reader has closed the pipe, as `head` does.
-                Err(error) if error.downcast_ref().is_some_and(closed) => {}
-                Err(error) => return Err(error),
-            }
         }
         RecordsCommand::Forget(forget) => return forget::run(&args.servers, forget),
     }
@@ -228,26 +185,6 @@ fn for_each_page(
         anyhow::ensure!(page.next != after, "{} repeats a page", client.servers().nth(server));
         after = page.next;
     }
-}
-
-/// Writes each record as a line of JSON, and returns the number of records.
-fn export(
-    client: &Client,
-    scan: &ScanArgs,
-    filter: &RecordFilter,
-    mut out: impl Write,
-) -> anyhow::Result<usize> {
-    let mut written = 0;
-    for_each_page(client, scan, filter, usize::MAX, |page| {
-        let mut lines = Vec::new();
-        for record in &page {
-            serde_json::to_writer(&mut lines, record)?;
-            lines.push(b'\n');
-        }
-        written += page.len();
-        out.write_all(&lines).context("cannot write the records")
-    })?;
-    Ok(written)
 }
 
 fn table(records: &[RecordView]) -> String {

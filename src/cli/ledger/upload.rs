@@ -1,4 +1,4 @@
-//! Adds records to a running cluster, for `restore` and `drain`. Begin with [`RecordUpload`].
+//! Adds records to a running cluster, for `backup restore` and `drain`. Begin with [`RecordUpload`].
 
 use std::time::Duration;
 

@@ -81,9 +81,7 @@ pub enum Change {
 /// Why the table does not allow a [`Change`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
-    #[error(
-        "{0} is not a member of this cluster, and is not invited; see stegcluster members list"
-    )]
+    #[error("{0} is not a member of this cluster, and is not invited; see stegcluster status")]
     Unknown(NodeName),
     #[error(
         "{0} was removed from this cluster. To admit it, run on a member: stegcluster members add \

@@ -220,10 +220,7 @@ pub async fn converge(members: Members, consensus: Consensus) {
             };
             attempts += 1;
             if attempts == STALLED_ATTEMPTS {
-                tracing::warn!(
-                    cause,
-                    "a membership change is waiting; see stegcluster members list"
-                );
+                tracing::warn!(cause, "a membership change is waiting; see stegcluster status");
             }
         } else if !has_old_format {
             attempts = 0;

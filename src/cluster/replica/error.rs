@@ -57,7 +57,7 @@ pub enum NodeError {
     /// The node's files were deleted or replaced. It keeps running, for a backup.
     #[error(
         "{cause} while this node was running, so it acknowledges nothing more. Do not stop or \
-         restart it yet: it may have the only copy of some records. First run `stegcluster backup \
+         restart it yet: it may have the only copy of some records. First run `stegcluster backup create \
          --out FILE` on its machine. Then see \"Missing files\" in RUNBOOK.md"
     )]
     MissingFiles { cause: StoreError },
@@ -67,7 +67,7 @@ pub enum NodeError {
          from, so the node does not start, and leaves the directory unchanged. Keep the readable \
          data: stegcluster recover --data-dir {dir} --accept-corruption. Or keep this directory \
          for `stegcluster drain`, and restore a backup into an empty directory (stegcluster \
-         restore)", dir = dir.display()
+         backup restore)", dir = dir.display()
     )]
     Corrupt { dir: PathBuf, cause: String },
     /// The disk had too many corruption incidents.

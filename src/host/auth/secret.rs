@@ -94,7 +94,7 @@ impl ClusterSecret {
     }
 
     /// Reads the secret with this fingerprint from a file in either format: a node's checksummed
-    /// `cluster.secret`, or the plain text that `--secret-file` takes.
+    /// `cluster.secret`, or the plain text that `--cluster-secret-file` takes.
     ///
     /// # Errors
     /// The file cannot be read, or does not have this secret.

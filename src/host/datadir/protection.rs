@@ -31,7 +31,7 @@ impl Protection {
     fn flag(self) -> &'static str {
         match self {
             Self::Certificates => "--tls-dir",
-            Self::ConfiguredSecret => "--secret-file",
+            Self::ConfiguredSecret => "--cluster-secret-file",
             Self::Tokens => "--tokens",
         }
     }

@@ -70,7 +70,7 @@ pub fn missing_files_advice<'a>(nodes: impl Iterator<Item = &'a NodeStatus>) -> 
         nodes.filter(|node| node.is_missing_files()).map(|node| node.id.as_str()).collect();
     (!names.is_empty()).then(|| {
         format!(
-            "the files of {} were deleted or replaced. Stop no node before `stegcluster backup \
+            "the files of {} were deleted or replaced. Stop no node before `stegcluster backup create \
              --out FILE` has saved the ledger. Then see \"Missing files\" in RUNBOOK.md",
             names.join(", ")
         )

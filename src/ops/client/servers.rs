@@ -223,10 +223,17 @@ fn dedup(servers: impl IntoIterator<Item = Server>) -> Vec<Server> {
 impl FromStr for Servers {
     type Err = ParseServerError;
 
-    /// Parses a comma-separated list.
+    /// Parses a comma-separated list. An entry may also be one of `serve --peers`, whose name and Raft port
+    /// do not matter here.
     fn from_str(text: &str) -> Result<Self, ParseServerError> {
         let parts = text.split(',').filter(|part| !part.trim().is_empty());
-        Self::new(parts.map(str::parse).collect::<Result<Vec<Server>, _>>()?)
+        let parse = |part: &str| match part.split_once('=') {
+            Some((_name, address)) if !part.contains("://") => {
+                address.split('/').next().unwrap_or(address).parse()
+            }
+            _ => part.parse(),
+        };
+        Self::new(parts.map(parse).collect::<Result<Vec<Server>, _>>()?)
     }
 }
 
@@ -288,5 +295,11 @@ mod tests {
             assert!(matches!(error(bad), ParseServerError::Malformed(_)));
         }
         assert_eq!(" , ".parse::<Servers>(), Err(ParseServerError::None));
+    }
+
+    #[test]
+    fn peer_list_gives_the_client_addresses() {
+        let servers: Servers = "n1=a,n2=b:8082/6000,c:1".parse().unwrap();
+        assert_eq!(servers.to_string(), "http://a:8081, http://b:8082, http://c:1");
     }
 }

@@ -281,7 +281,7 @@ fn node_health(probe: &NodeProbe, moved: &[&NodeStatus], findings: &mut Findings
                 "check its link to the leader (MTU, firewall) and its log"
             }
             NodeCondition::MissingFiles => {
-                "do not stop it yet: first run `stegcluster backup --out FILE` on its machine, \
+                "do not stop it yet: first run `stegcluster backup create --out FILE` on its machine, \
                  then see \"Missing files\" in RUNBOOK.md"
             }
             NodeCondition::StuckRuntime => "restart this node; SIGTERM ends it within seconds",
@@ -291,7 +291,7 @@ fn node_health(probe: &NodeProbe, moved: &[&NodeStatus], findings: &mut Findings
         findings.problem(format!("health of {name}"), condition, advice);
     }
     if own.mode == NodeMode::Faulted {
-        let advice = format!("POST /admin/restore on {name} clears injected faults");
+        let advice = format!("POST /admin/faults/end on {name} clears injected faults");
         findings.problem(format!("health of {name}"), "a fault is injected", advice);
     }
     if own.mode == NodeMode::Rejected {

@@ -49,19 +49,19 @@ pub enum ServiceError {
     #[error("the id {id} belongs to another embed; use a new Idempotency-Key")]
     IdempotencyConflict { id: RecordId },
     #[error(
-        "this cluster's secret does not decrypt the watermark keys; retry with --secret-file and \
+        "this cluster's secret does not decrypt the watermark keys; retry with --cluster-secret-file and \
          the secret that the backup was made with"
     )]
     WrongSecret,
     #[error(
         "this node has no secret to seal the watermark keys with, so a backup could not trace \
-         copies; start all nodes with the same --secret-file"
+         copies; start all nodes with the same --cluster-secret-file"
     )]
     NoSecret,
     #[error(
         "no file has the secret that seals the watermark keys ({cause}); put the file back, or \
-         restart all nodes with a new --secret-file. If the whole data directory is gone, do not \
-         restart: run `stegcluster backup` on this node's machine"
+         restart all nodes with a new --cluster-secret-file. If the whole data directory is gone, do not \
+         restart: run `stegcluster backup create` on this node's machine"
     )]
     SecretFileChanged { cause: String },
     #[error(transparent)]

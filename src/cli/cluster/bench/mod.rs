@@ -22,7 +22,7 @@ use stegcluster_types::Method;
 use super::report::{self, ReportArgs};
 use crate::interrupt;
 use crate::servers::{OUTAGE_TIMEOUT, TargetArgs, in_test_run, note_exposure};
-use crate::{exit, output, process};
+use crate::{duration, exit, output, process};
 
 /// How long local nodes may take to form a cluster.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -71,10 +71,10 @@ pub struct BenchArgs {
     #[arg(long, value_name = "N", value_parser = parse_rate, requires = "duration")]
     rate: Option<f64>,
     /// Duration of the run, excluding warm-up, such as 30s or 5m
-    #[arg(long, value_name = "TIME", value_parser = nonzero_duration)]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse_nonzero)]
     duration: Option<Duration>,
     /// Warm-up time, such as 2s; excluded from the results
-    #[arg(long, value_name = "TIME", value_parser = stegcluster_api::parse_duration, default_value = "0s")]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse, default_value = "0s")]
     warm_up: Duration,
     /// Request type: embed, extract, roundtrip or commit, or a mix such as embed=70,extract=30
     #[arg(long, value_name = "MODE", default_value_t = RequestMix::from(LoadMode::Embed))]
@@ -94,11 +94,11 @@ pub struct BenchArgs {
     /// Size of each random secret
     #[arg(long, value_name = "BYTES", default_value_t = 1024)]
     secret_bytes: usize,
-    /// Steganography method: lsb, spread, adaptive or jpeg [default: chosen by the node]
+    /// Steganography method: lsb, adaptive or jpeg [default: chosen by the node]
     #[arg(long, value_name = "METHOD")]
     method: Option<Method>,
     /// Payload bits per sample, 1 to 4; only lsb supports more than 1
-    #[arg(long, value_name = "N")]
+    #[arg(long, hide = true, value_name = "N")]
     bits: Option<u8>,
     /// Encrypt with the passphrase in this file, or `-` for standard input
     #[arg(long, value_name = "FILE")]
@@ -116,11 +116,6 @@ pub struct BenchArgs {
 fn parse_rate(text: &str) -> Result<f64, String> {
     let rate = text.parse().ok().filter(|rate: &f64| (0.001..=1e6).contains(rate));
     rate.ok_or_else(|| "a rate is a number of requests a second, up to 1000000".to_owned())
-}
-
-fn nonzero_duration(text: &str) -> Result<Duration, String> {
-    let time = stegcluster_api::parse_duration(text).map_err(|error| error.to_string())?;
-    if time.is_zero() { Err("must be longer than 0 s".to_owned()) } else { Ok(time) }
 }
 
 /// Runs the benchmark and prints its report.
@@ -287,7 +282,7 @@ mod tests {
         let line = format!("--mode embed --num-clients 7 --reqs-per-client 9 --server-list {urls}");
         let args = parse(&line).unwrap();
         assert_eq!((args.clients, args.reqs), (Some(7), Some(9)));
-        let servers = args.target.servers.servers.unwrap();
+        let servers = args.target.servers.named().unwrap().unwrap();
         assert_eq!(servers.iter().map(|server| server.url()).collect::<Vec<_>>().join(","), urls);
     }
 
@@ -301,7 +296,7 @@ mod tests {
             ("--rate nan --duration 1s", "requests a second"),
             ("--rate 5 --duration 1s --reqs 2", "cannot be used with"),
             ("--duration 0s", "longer than 0 s"),
-            ("--duration 5", "time unit"),
+            ("--duration 5", "its unit"),
             ("--report run.png", "a report is a web page"),
             ("--clients 0", "1..=10000"),
             ("--mode embed=1,embed=2", "given twice"),

@@ -1,4 +1,4 @@
-//! `stegcluster backup`: downloads a backup, and checks that it restores everything.
+//! `stegcluster backup create`: downloads a backup, and checks that it restores everything.
 
 use std::fs::File;
 use std::io::{BufReader, Seek as _, Write as _};
@@ -32,9 +32,9 @@ use crate::{exit, files, output};
 /// secret was in those files, the keys get a new one, which is saved beside FILE.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
-  stegcluster backup --out ledger.jsonl
-  stegcluster backup --stale --servers 10.0.0.2:8081 --out n2.jsonl")]
-pub struct BackupArgs {
+  stegcluster backup create --out ledger.jsonl
+  stegcluster backup create --stale --servers 10.0.0.2:8081 --out n2.jsonl")]
+pub struct CreateArgs {
     #[command(flatten)]
     servers: ServersArgs,
     /// Where to write the backup; `-` is standard output
@@ -68,13 +68,13 @@ struct MemberState {
 ///
 /// # Errors
 /// No server sent its whole ledger, or the file could not be written.
-pub fn run(args: &BackupArgs) -> Result<exit::Code> {
+pub fn run(args: &CreateArgs) -> Result<exit::Code> {
     files::check_overwrite(&args.out, args.force)?;
     output::reserve_stdout_for(&args.out);
     let is_piped = files::is_stdio(&args.out);
     let cluster = args.servers.cluster()?;
     let (client, stop) =
-        connect(sources(args, &cluster).with_relays(cluster.relays()), ATTEMPT_TIMEOUT);
+        connect(sources(args, &cluster)?.with_relays(cluster.relays()), ATTEMPT_TIMEOUT);
     let client = client.with_attempt_timeout(ATTEMPT_TIMEOUT);
     let mut members = survey(&cluster, &client);
     let is_out = |secret: &String| {
@@ -145,7 +145,7 @@ pub fn run(args: &BackupArgs) -> Result<exit::Code> {
 /// Writes the ledger of the first server that sends one to `file`. Returns that server, and the
 /// number of bytes. The servers `without_files` send a stale copy, and may seal it with `secret`.
 fn download<'a>(
-    args: &BackupArgs,
+    args: &CreateArgs,
     client: &'a Client,
     without_files: &[Server],
     secret: &SecretText,
@@ -153,7 +153,7 @@ fn download<'a>(
 ) -> std::io::Result<Result<(&'a Server, u64), ClientError>> {
     // Without tokens, only a member on this host sends its ledger. But a stale backup of a named
     // node must not come from another one.
-    let may_skip = !args.stale || args.servers.servers.is_none();
+    let may_skip = !args.stale || !args.servers.names_servers();
     let should_try_next = |error: &ClientError| {
         if error.is_access_denied() { may_skip } else { error.is_retryable() }
     };
@@ -233,11 +233,11 @@ fn survey(cluster: &Cluster, client: &Client) -> Vec<MemberState> {
 
 /// Returns the servers that may send the ledger. A stale backup of a named node must not come from
 /// another one, which may lack its records.
-fn sources(args: &BackupArgs, cluster: &Cluster) -> Servers {
+fn sources(args: &CreateArgs, cluster: &Cluster) -> Result<Servers> {
     let all = cluster.servers();
-    let Some(named) = args.servers.servers.as_ref().filter(|_| args.stale) else { return all };
+    let (Some(named), true) = (args.servers.named()?, args.stale) else { return Ok(all) };
     let is_named = |server: &&Server| named.iter().any(|it| it.address() == server.address());
-    all.with_list(all.iter().filter(is_named).cloned()).unwrap_or(all)
+    Ok(all.with_list(all.iter().filter(is_named).cloned()).unwrap_or(all))
 }
 
 /// Describes the records that `other` is known to have, and that the backup lacks.

@@ -1,4 +1,4 @@
-//! `stegcluster restore`: adds a backup's keys and records to a running cluster.
+//! `stegcluster backup restore`: adds a backup's keys and records to a running cluster.
 
 use std::fs::File;
 use std::io::{self, BufReader, Seek as _};
@@ -12,9 +12,9 @@ use stegcluster_cluster::ledger::backup::{self, BackupHeader, BackupSummary};
 use stegcluster_ops::client::Client;
 use stegcluster_ops::discovery::STATUS_TIMEOUT;
 
-use super::upload::{ATTEMPT_TIMEOUT, RecordUpload};
 use super::verify;
 use crate::files::{EscapedPath as _, is_stdin};
+use crate::ledger::upload::{ATTEMPT_TIMEOUT, RecordUpload};
 use crate::servers::{ServersArgs, confirm_format, connect, require_quorum};
 use crate::{exit, interrupt, output};
 
@@ -25,19 +25,19 @@ use crate::{exit, interrupt, output};
 /// It is safe to rerun the command after an interruption. Run this on the host of a member.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
-  stegcluster verify ledger.jsonl
-  stegcluster restore ledger.jsonl
-  stegcluster restore ledger.jsonl --secret-file old/cluster.secret")]
+  stegcluster backup verify ledger.jsonl
+  stegcluster backup restore ledger.jsonl
+  stegcluster backup restore ledger.jsonl --cluster-secret-file old/cluster.secret")]
 pub struct RestoreArgs {
     #[command(flatten)]
     servers: ServersArgs,
-    /// The file that stegcluster backup wrote
+    /// The file that `backup create` wrote
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// The secret that the backup was made with (a cluster.secret or --secret-file). Needed to
+    /// The secret that the backup was made with (a cluster.secret, or the file that `serve` was given). Needed to
     /// decrypt the watermark keys, unless this cluster has the same secret, or `backup` saved it
     /// beside the file
-    #[arg(long, value_name = "FILE")]
+    #[arg(long = "cluster-secret-file", alias = "secret-file", value_name = "FILE")]
     secret_file: Option<PathBuf>,
     /// Restore the rest even if the secret or a key is lost, or if two records claim one copy. The
     /// exit code is still 1
@@ -116,10 +116,10 @@ fn open_seekable(path: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-/// Sends the keys. Without `--secret-file`, leaves them sealed for the cluster to decrypt.
+/// Sends the keys. Without `--cluster-secret-file`, leaves them sealed for the cluster to decrypt.
 fn restore_keys(client: &Client, header: &BackupHeader, args: &RestoreArgs) -> Result<()> {
     let mut request = WatermarkKeysRequest::default();
-    let beside = super::backup::own_secret_file(&args.file, header).filter(|file| file.is_file());
+    let beside = super::create::own_secret_file(&args.file, header).filter(|file| file.is_file());
     if let Some(file) = args.secret_file.as_ref().or(beside.as_ref()) {
         request.plain = verify::open_keys(header, file)?.into_iter().map(String::from).collect();
     } else {

@@ -1,4 +1,4 @@
-//! `stegcluster verify`: verifies the integrity of backups.
+//! `stegcluster backup verify`: verifies the integrity of backups.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -19,11 +19,11 @@ use crate::{exit, files, output};
 /// Verify that a backup is unchanged and can be restored
 ///
 /// Works without a server. A forger can recompute all hashes in the file, so also use --head for
-/// the records and --secret-file for the keys. For images, use `stegcluster trace`.
+/// the records and --cluster-secret-file for the keys. For images, use `stegcluster trace`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
-  stegcluster verify ledger.jsonl
-  stegcluster verify ledger.jsonl --head 5f0c... --secret-file kept/secret")]
+  stegcluster backup verify ledger.jsonl
+  stegcluster backup verify ledger.jsonl --head 5f0c... --cluster-secret-file kept/secret")]
 pub struct VerifyArgs {
     /// Backup files; accepts glob patterns, and `-` for standard input
     #[arg(value_name = "FILE", required = true)]
@@ -33,7 +33,7 @@ pub struct VerifyArgs {
     #[arg(long, value_name = "HASH")]
     head: Option<SavedHead>,
     /// Also check that this secret decrypts the watermark keys
-    #[arg(long, value_name = "FILE")]
+    #[arg(long = "cluster-secret-file", alias = "secret-file", value_name = "FILE")]
     secret_file: Option<PathBuf>,
 }
 
@@ -78,7 +78,7 @@ fn check(path: &Path, args: &VerifyArgs) -> Result<Vec<String>> {
                 format!("{} decrypted", counted(open_keys(&header, file)?.len(), "watermark key"))
             }
             None => format!(
-                "not checked: that the watermark keys decrypt; add --secret-file with the secret \
+                "not checked: that the watermark keys decrypt; add --cluster-secret-file with the secret \
                  whose fingerprint is {fingerprint}"
             ),
         });

@@ -1,0 +1,38 @@
+//! `stegcluster backup`: creates, verifies and restores backups. Each subcommand has its own module.
+
+mod create;
+mod restore;
+mod saved_head;
+mod verify;
+
+use crate::exit;
+
+/// Create, verify or restore a backup of the ledger
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  stegcluster backup create --out ledger.jsonl
+  stegcluster backup verify ledger.jsonl
+  stegcluster backup restore ledger.jsonl")]
+pub struct BackupArgs {
+    #[command(subcommand)]
+    command: BackupCommand,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum BackupCommand {
+    Create(create::CreateArgs),
+    Verify(verify::VerifyArgs),
+    Restore(restore::RestoreArgs),
+}
+
+/// Runs the subcommand.
+///
+/// # Errors
+/// Those of the subcommand.
+pub fn run(args: &BackupArgs) -> anyhow::Result<exit::Code> {
+    match &args.command {
+        BackupCommand::Create(args) => create::run(args),
+        BackupCommand::Verify(args) => verify::run(args),
+        BackupCommand::Restore(args) => restore::run(args),
+    }
+}

@@ -29,6 +29,11 @@ pub const BUSY_MS: &str = "x-busy-ms";
 pub struct EmbedResponse {
     /// The record's id.
     pub request_id: RecordId,
+    /// The record in the ledger.
+    // A node of version 0.2.0 does not send it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(required, nullable = false)]
+    pub record: Option<RecordView>,
     /// The node that did the work.
     pub node: NodeName,
     #[serde(flatten)]

@@ -1,5 +1,6 @@
 //! Prints results and errors of all commands: tables, JSON and one-line messages.
 
+use std::borrow::Cow;
 use std::fmt::Display;
 use std::io::{IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
@@ -28,6 +29,14 @@ const TICK: Duration = Duration::from_millis(100);
 
 /// True if standard output carries a file.
 static STDOUT_HAS_FILE: AtomicBool = AtomicBool::new(false);
+
+/// True if standard output carries the JSON of a command that also reports its progress.
+static STDOUT_HAS_JSON: AtomicBool = AtomicBool::new(false);
+
+/// With `as_json`, sends all later text to standard error. Only [`emit_json`] still uses standard output.
+pub fn reserve_stdout_for_json(as_json: bool) {
+    STDOUT_HAS_JSON.fetch_or(as_json, Ordering::Relaxed);
+}
 
 /// If `file` is standard output, sends all later text to standard error instead.
 pub fn reserve_stdout_for(file: &Path) {
@@ -80,16 +89,18 @@ pub fn sanitize(text: &str) -> String {
 
 /// Prints to standard output. Ignores errors: the reader may have closed the pipe, as `head` does.
 pub fn print(text: &str) {
+    if STDOUT_HAS_JSON.load(Ordering::Relaxed) {
+        eprint(text.trim_end())
+    } else {
+        print_result(text)
+    }
+}
+
+fn print_result(text: &str) {
     if STDOUT_HAS_FILE.load(Ordering::Relaxed) {
         return eprint(text.trim_end());
     }
     above_progress_bar(|| std::io::stdout().lock().write_all(sanitize(text).as_bytes()));
-}
-
-/// Prints a message about the output file `result`. If `result` is stdout, uses [`progress`] to
-/// keep the message out of the data.
-pub fn print_summary(result: &Path, text: &str) {
-    if files::is_stdio(result) { progress(text.trim_end()) } else { print(text) }
 }
 
 /// Prints `stegcluster: {message}` to stderr. In a node, the line follows its queued log lines.
@@ -151,23 +162,30 @@ pub fn confirm(question: &str) -> std::io::Result<bool> {
 ///
 /// # Errors
 /// The value cannot be serialized to JSON.
-pub fn json(value: &impl Serialize) -> anyhow::Result<String> {
+fn json(value: &impl Serialize) -> anyhow::Result<String> {
     Ok(serde_json::to_string_pretty(value)? + "\n")
 }
 
-/// Returns the line of JSON about one file of a batch. It has the field `file`, and those of `fields`.
+/// Returns the line of JSON about one `input` of a batch, with `fields`. Its `file` is the one that was
+/// `written`, or else the input.
 ///
 /// # Errors
 /// The fields cannot be serialized to JSON.
-pub fn json_line(file: Option<&Path>, fields: &impl Serialize) -> anyhow::Result<String> {
+pub fn json_line(
+    input: Option<&Path>,
+    written: Option<&Path>,
+    fields: &impl Serialize,
+) -> anyhow::Result<String> {
     #[derive(Serialize)]
     struct Line<'a, Fields> {
-        file: Option<String>,
+        file: Option<Cow<'a, str>>,
+        input: Option<Cow<'a, str>>,
         #[serde(flatten)]
         fields: &'a Fields,
     }
-    let file = file.map(|file| file.to_string_lossy().into_owned());
-    Ok(serde_json::to_string(&Line { file, fields })? + "\n")
+    let file = written.or(input).map(Path::to_string_lossy);
+    Ok(serde_json::to_string(&Line { file, input: input.map(Path::to_string_lossy), fields })?
+        + "\n")
 }
 
 /// Prints `value`: as JSON if `as_json` is set, otherwise as the text that `render` returns.
@@ -180,6 +198,17 @@ pub fn emit<T: Serialize>(
     render: impl FnOnce(&T) -> String,
 ) -> anyhow::Result<()> {
     print(&if as_json { json(value)? } else { render(value) });
+    Ok(())
+}
+
+/// Prints `value` if `as_json` is set. For a command that has printed its text already.
+///
+/// # Errors
+/// The value cannot be serialized to JSON.
+pub fn emit_json(as_json: bool, value: &impl Serialize) -> anyhow::Result<()> {
+    if as_json {
+        print_result(&json(value)?);
+    }
     Ok(())
 }
 

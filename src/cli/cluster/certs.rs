@@ -3,18 +3,22 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use serde_json::json;
 use stegcluster_api::cluster::split_addr;
 use stegcluster_api::ident::NodeName;
 use stegcluster_host::auth::SecretText;
 use stegcluster_host::auth::access::{generate_token, hash_token};
 use stegcluster_host::auth::certificates::{CertInfo, read_chain};
-use stegcluster_host::auth::issue::{self, CA_CERT, CA_KEY, CertAuthority, IssueError, IssuedCert};
+use stegcluster_host::auth::issue::{
+    self, CA_CERT, CA_KEY, CertAuthority, IssueError, IssuedCert, NODE_CERT,
+};
 use stegcluster_host::config::PeerConfig;
 use stegcluster_host::config::nodes::parse_node_list;
 use stegcluster_host::config::resolve::{CLUSTER_DEFAULT, quoted};
 use zeroize::Zeroizing;
 
 use crate::files::EscapedPath as _;
+use crate::image::failure;
 use crate::{duration, exit, output};
 
 const DEFAULT_DIR: &str = "certs";
@@ -40,6 +44,9 @@ const SECONDS_PER_DAY: u64 = 24 * 60 * 60;
   stegcluster serve --id n1 --tls-dir certs/n1 --config cluster.yaml
   stegcluster status --servers 10.0.0.1:8081 --ca certs/ca.pem")]
 pub struct CertsArgs {
+    /// Print a line of JSON for each certificate, instead of text
+    #[arg(long, global = true)]
+    json: bool,
     #[command(subcommand)]
     action: CertsCommand,
 }
@@ -119,6 +126,13 @@ struct IssueArgs {
     days: u32,
 }
 
+impl IssueArgs {
+    /// Returns the directory for the certificate of `name`.
+    fn out_dir(&self, name: &str) -> PathBuf {
+        self.out.clone().unwrap_or_else(|| self.dir.join(name))
+    }
+}
+
 /// Parses a duration, and rounds it up to whole days.
 fn parse_days(text: &str) -> Result<u32, String> {
     match duration::parse(text)?.as_secs().div_ceil(SECONDS_PER_DAY) {
@@ -132,14 +146,60 @@ fn parse_days(text: &str) -> Result<u32, String> {
 /// # Errors
 /// A file exists, or cannot be read or written.
 pub fn run(args: &CertsArgs) -> anyhow::Result<exit::Code> {
-    output::print(&match &args.action {
-        CertsCommand::Cluster { peers, dir } => cluster(&parse_node_list(peers)?, dir)?,
-        CertsCommand::Init { dir, name, days } => init(dir, name, *days)?,
-        CertsCommand::Node { name, issue } => node(name, issue)?,
-        CertsCommand::Host { name, issue } => host(name.as_str(), issue)?,
+    let mut certificates = Vec::new();
+    let text = match &args.action {
+        CertsCommand::Cluster { peers, dir } => {
+            let nodes = parse_node_list(peers)?;
+            certificates.push(dir.join(CA_CERT));
+            certificates
+                .extend(nodes.iter().map(|node| dir.join(node.name.as_str()).join(NODE_CERT)));
+            cluster(&nodes, dir)?
+        }
+        CertsCommand::Init { dir, name, days } => {
+            certificates.push(dir.join(CA_CERT));
+            init(dir, name, *days)?
+        }
+        CertsCommand::Node { name, issue } => {
+            certificates.push(issue.out_dir(name.as_str()).join(NODE_CERT));
+            node(name, issue)?
+        }
+        CertsCommand::Host { name, issue } => {
+            certificates.push(issue.out_dir(name.as_str()).join(NODE_CERT));
+            host(name.as_str(), issue)?
+        }
+        CertsCommand::Show { files } if args.json => return Ok(print_json(files)),
         CertsCommand::Show { files } => show(files)?,
-    });
+    };
+    if args.json {
+        return Ok(print_json(&certificates));
+    }
+    output::print(&text);
     Ok(exit::OK)
+}
+
+/// Prints a line for each certificate in `files`, and returns the exit code.
+fn print_json(files: &[PathBuf]) -> exit::Code {
+    let print = |file: &Path| {
+        for CertInfo { subject, issuer, nodes, hosts, is_ca, not_before, not_after } in
+            read_info(file)?
+        {
+            let [not_before, not_after] = [not_before, not_after]
+                .map(|time| humantime::format_rfc3339_seconds(time).to_string());
+            let fields = json!({
+                "subject": subject, "issuer": issuer, "nodes": nodes, "hosts": hosts,
+                "is_ca": is_ca, "not_before": not_before, "not_after": not_after,
+            });
+            output::print(&output::json_line(Some(file), None, &fields)?);
+        }
+        anyhow::Ok(())
+    };
+    let mut code = exit::OK;
+    for file in files {
+        if let Err(error) = print(file) {
+            code = failure::report(file, &error, true);
+        }
+    }
+    code
 }
 
 fn cluster(nodes: &[PeerConfig], dir: &Path) -> anyhow::Result<String> {
@@ -274,9 +334,9 @@ fn issue(
 ) -> anyhow::Result<CertSummary> {
     let ca = CertAuthority::open(&args.dir)
         .with_context(|| format!("no CA in {}; run stegcluster certs init", args.dir.escaped()))?;
-    let dir = args.out.clone().unwrap_or_else(|| args.dir.join(name));
+    let dir = args.out_dir(name);
     issue::write_node(&dir, ca.cert(), &sign(&ca)?)?;
-    let chain = read_info(&dir.join(issue::NODE_CERT))?;
+    let chain = read_info(&dir.join(NODE_CERT))?;
     let info = chain.first().context("the new file contains no certificate")?;
     let until = humantime::format_rfc3339_seconds(info.not_after);
     Ok(CertSummary { dir: dir.escaped(), until, hosts: info.hosts.join(", ") })

@@ -102,9 +102,8 @@ pub fn run(args: DoctorArgs) -> anyhow::Result<exit::Code> {
     let findings = [machine.list, nodes.list].concat();
     let level = findings.iter().map(|finding| finding.level).max().unwrap_or(Severity::Ok);
     let report = DoctorReport { schema: 1, level, findings };
-    if args.json {
-        output::print(&output::json(&report)?);
-    } else {
+    output::emit_json(args.json, &report)?;
+    if !args.json {
         print(&report, &title, &format!("cluster at {}", client.servers()));
     }
     Ok(match (discovered.health_report().health, level) {

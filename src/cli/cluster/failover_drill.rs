@@ -34,9 +34,9 @@ const WIDTH: usize = 80;
 /// user; with --tokens it needs an admin token. Crashed nodes restart even without --supervise. The
 /// drill starts temporary nodes only with --local, or if no cluster is configured or running.
 ///
-/// It injects every fault in --faults once, shuffled by the seed, before it repeats one. At the end, the drill
-/// reads its test records from every node, checks the operation history, and deletes the records.
-/// Ctrl-C stops the drill early, with a report.
+/// The drill injects every fault in --faults once, shuffled by the seed, before it repeats one. At
+/// the end, it reads its test records from every node, checks the operation history, and deletes the
+/// records. Ctrl-C stops the drill early, with a report.
 ///
 /// Leader faults: crash (SIGKILL), term (SIGTERM: transfers leadership and exits), freeze
 /// (SIGSTOP), isolate (drops peer traffic), isolate-oneway (drops it in one random direction),
@@ -252,9 +252,7 @@ impl FailoverDrillArgs {
 
     /// Prints the JSON, and writes the report.
     fn write(&self, drill: &DrillReport) -> anyhow::Result<()> {
-        if self.json {
-            output::print(&output::json(drill)?);
-        }
+        output::emit_json(self.json, drill)?;
         self.report.write(|| report::drill::html(drill))
     }
 }

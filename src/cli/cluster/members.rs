@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use itertools::Itertools as _;
+use serde::Serialize;
 use stegcluster_api::admin::{
     FormClusterRequest, InviteRequest, MembersAction, MembersRequest, TransferRequest,
 };
@@ -42,8 +43,28 @@ pub struct MembersArgs {
     /// How long to wait until a change is done
     #[arg(long, value_name = "TIME", default_value = "2m", value_parser = duration::parse_nonzero)]
     timeout: Duration,
+    /// Print JSON instead of text
+    #[arg(long)]
+    json: bool,
     #[command(subcommand)]
     action: MembersCommand,
+}
+
+/// The output of `--json`: the cluster after the change.
+#[derive(Serialize)]
+struct MembersReport<'a> {
+    members: Vec<&'a NodeName>,
+    voters: Vec<&'a NodeName>,
+    can_lose: u32,
+    /// The result of `members invite`.
+    invitations: Vec<InvitedNode>,
+}
+
+#[derive(Serialize)]
+struct InvitedNode {
+    node: NodeName,
+    /// The shell command with which the node joins.
+    command: String,
 }
 
 #[derive(Debug, clap::Subcommand)]
@@ -154,20 +175,46 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(70);
 /// # Errors
 /// No server is reachable, or the change is rejected or times out.
 pub fn run(args: MembersArgs) -> Result<exit::Code> {
+    output::reserve_stdout_for_json(args.json);
     let (client, stop) = args.servers.admin_client(REQUEST_TIMEOUT)?;
     if !matches!(args.action, MembersCommand::Form { .. }) {
         require_quorum(client.servers(), &stop)?;
     }
     let client = client.with_attempt_timeout(REQUEST_TIMEOUT);
     let change = MemberChange { client, stop, timeout: args.timeout, started: clock::now() };
+    let mut invitations = Vec::new();
     match &args.action {
-        MembersCommand::Invite { names, valid_for } => change.invite(names, *valid_for)?,
+        MembersCommand::Invite { names, valid_for } => {
+            invitations = change.invite(names, *valid_for)?;
+            if !args.json {
+                print_invitations(&invitations, *valid_for);
+            }
+        }
         MembersCommand::Add { node } => change.add(node, TargetRole::Member)?,
         MembersCommand::Remove { node, force } => change.remove(node, *force)?,
         MembersCommand::Replace { old, new, force } => change.replace(old, new, *force)?,
         MembersCommand::Form { without } => change.form(without)?,
     }
+    if args.json {
+        let status = change.status()?;
+        let members = status.nodes.iter().filter(|node| node.raft_id.is_some());
+        let report = MembersReport {
+            members: members.clone().map(|node| &node.id).collect(),
+            voters: members.filter(|node| node.voter).map(|node| &node.id).collect(),
+            can_lose: status.can_lose,
+            invitations,
+        };
+        output::emit_json(args.json, &report)?;
+    }
     Ok(exit::OK)
+}
+
+fn print_invitations(invitations: &[InvitedNode], validity: Duration) {
+    invitations.iter().for_each(|invited| output::print(&format!("{}\n", invited.command)));
+    output::eprint(&format!(
+        "run each line on another machine. It works once, within {}; until then, keep it secret",
+        humantime::format_duration(validity)
+    ));
 }
 
 /// The role that `add` waits for the new node to reach.
@@ -250,7 +297,7 @@ impl MemberChange {
         self.remove(old, force)
     }
 
-    fn invite(&self, names: &[NodeName], validity: Duration) -> Result<()> {
+    fn invite(&self, names: &[NodeName], validity: Duration) -> Result<Vec<InvitedNode>> {
         let status = self.client.status(self.client.servers().nth(0), STATUS_TIMEOUT)?;
         let contact = status.own().context("the node's status does not list that node")?;
         ensure!(
@@ -261,20 +308,18 @@ impl MemberChange {
         );
         let names = if names.is_empty() { free_names(&status) } else { names.to_vec() };
         let valid_ms = u64::try_from(validity.as_millis()).unwrap_or(u64::MAX);
+        let mut invitations = Vec::new();
         for node in names.into_iter().unique() {
             let response = self.client.invite(&InviteRequest { node: node.clone(), valid_ms })?;
             let invitation = response.invitation.context("the response has no invitation")?;
-            output::print(&format!(
-                "stegcluster serve --join {} --id {node} --invitation {invitation}{}\n",
+            let command = format!(
+                "stegcluster serve --join {} --id {node} --invitation {invitation}{}",
                 join_address(contact),
                 cluster_flag(&status)
-            ));
+            );
+            invitations.push(InvitedNode { node, command });
         }
-        output::eprint(&format!(
-            "run each line on another machine. It works once, within {}; until then, keep it secret",
-            humantime::format_duration(validity)
-        ));
-        Ok(())
+        Ok(invitations)
     }
 
     fn add(&self, new: &NewNode, role: TargetRole) -> Result<()> {

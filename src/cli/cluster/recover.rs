@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
+use serde::Serialize;
 use stegcluster_api::cluster::ClusterStatus;
 use stegcluster_api::ident::{NodeName, counted};
 use stegcluster_cluster::view::{Member, majority};
@@ -54,8 +55,35 @@ pub struct RecoverArgs {
     /// Where to back up the data directory [default: DIR.before-recover-SECONDS]
     #[arg(long, value_name = "DIR")]
     backup: Option<PathBuf>,
+    /// Print JSON instead of text
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     auth: AuthArgs,
+}
+
+/// The output of `--json`.
+#[derive(Serialize)]
+struct RecoveryReport {
+    /// False after `--dry-run`.
+    recovered: bool,
+    /// The records in the node's ledger, or in its journal if it belongs to no cluster.
+    records: u64,
+    /// The records that a salvage is known to have lost. More may be lost.
+    known_lost_records: usize,
+    /// The copy of the data directory from before the recovery.
+    backup: Option<String>,
+}
+
+impl RecoveryReport {
+    fn recovered(records: u64, known_lost_records: usize, backup: &Path) -> Self {
+        Self {
+            recovered: true,
+            records,
+            known_lost_records,
+            backup: Some(backup.to_string_lossy().into_owned()),
+        }
+    }
 }
 
 /// Timeout for checking whether another member is still running.
@@ -73,6 +101,12 @@ const DRAIN_ADVICE: &str = "Any other surviving data directory may have records 
 /// Recovery is unsafe, was not confirmed, or failed.
 pub fn run(args: &RecoverArgs) -> anyhow::Result<exit::Code> {
     process::restrict_umask();
+    output::reserve_stdout_for_json(args.json);
+    output::emit_json(args.json, &recover(args)?)?;
+    Ok(exit::OK)
+}
+
+fn recover(args: &RecoverArgs) -> anyhow::Result<RecoveryReport> {
     let dir = &args.data_dir;
     let backup = args.backup.clone().unwrap_or_else(|| default_copy_path(dir));
     if args.accept_corruption {
@@ -91,7 +125,14 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<exit::Code> {
         if let SalvageOutcome::Ledger(SalvageReport { journal_records: Some(_), .. }) = outcome {
             print_drain_advice();
         }
-        return Ok(exit::OK);
+        return Ok(match outcome {
+            SalvageOutcome::Ledger(SalvageReport { ledger, .. }) => {
+                RecoveryReport::recovered(ledger.head.records, ledger.lost.len(), &backup)
+            }
+            SalvageOutcome::Journal { records, .. } => {
+                RecoveryReport::recovered(records, 0, &backup)
+            }
+        });
     }
     let survivor = SurvivingNode::open(dir)?;
     output::print(&describe(dir, &survivor));
@@ -104,7 +145,13 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<exit::Code> {
     if args.dry_run {
         print_drain_advice();
         output::print("dry run: nothing was changed\n");
-        return Ok(exit::OK);
+        let records = survivor.summary.records;
+        return Ok(RecoveryReport {
+            recovered: false,
+            records,
+            known_lost_records: 0,
+            backup: None,
+        });
     }
     ensure!(
         args.majority_is_lost,
@@ -119,7 +166,7 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<exit::Code> {
         counted(recovered.summary.records, "record")
     ));
     print_drain_advice();
-    Ok(exit::OK)
+    Ok(RecoveryReport::recovered(recovered.summary.records, 0, &recovered.backup))
 }
 
 fn print_drain_advice() {

@@ -70,9 +70,8 @@ pub fn run(args: StatusArgs) -> anyhow::Result<exit::Code> {
         return watch(&mut poll, &interrupt::take_over().graceful, &args);
     }
     let report = seeds.discover(timeout).settled(timeout).health_report();
-    if args.json {
-        output::print(&output::json(&report)?);
-    } else {
+    output::emit_json(args.json, &report)?;
+    if !args.json {
         let lines = render(&report, args.width());
         lines.iter().for_each(|(line, style)| output::print(&(term::styled(line, *style) + "\n")));
         for error in &report.errors {

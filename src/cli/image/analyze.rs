@@ -64,12 +64,12 @@ pub fn run(args: &AnalyzeArgs) -> anyhow::Result<exit::Code> {
                 let result =
                     FileAnalysis { file: file.display().to_string(), analysis, is_lossy, caveat };
                 if args.json {
-                    output::print(&output::json_line(Some(file), &result)?);
+                    output::print(&output::json_line(Some(file), None, &result)?);
                 } else {
                     results.push(result);
                 }
             }
-            Err(error) => code = failure::report(file, &error, args.json),
+            Err(error) => code = exit::worst(code, failure::report(file, &error, args.json)),
         }
     }
     if !results.is_empty() {

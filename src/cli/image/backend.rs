@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::{Value, json};
-use stegcluster_api::codec::ExtractResponse;
+use stegcluster_api::codec::{ExtractResponse, RecordView};
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::problem::Code;
 use stegcluster_api::record::Durability;
@@ -43,7 +43,7 @@ impl LocalFirstArgs {
     /// # Errors
     /// Those of `connect`.
     pub fn open(&self, connect: fn(&ServersArgs) -> Result<ImageClient>) -> Result<Backend> {
-        if self.offline || !(self.servers.names_servers() || self.servers.config.is_some()) {
+        if self.offline || !self.servers.names_servers() {
             return Ok(Backend::offline());
         }
         Ok(Backend::Cluster(Box::new(connect(&self.servers)?)))
@@ -174,11 +174,9 @@ impl Backend {
     /// # Errors
     /// The image has no payload for this passphrase, or the request failed.
     pub fn extract(&self, image: &[u8], passphrase: Option<&Passphrase>) -> Result<ExtractOutput> {
-        let mut request_id = None;
         let mut output = match self {
             Self::Cluster(nodes) => {
                 let response = extract_in_cluster(&nodes.client, image, passphrase)?;
-                request_id = Some(response.request_id);
                 ExtractOutput {
                     secret: decode_base64(&response.recovered_b64)?,
                     mime: response.recovered_mime,
@@ -201,7 +199,6 @@ impl Backend {
             }
         };
         output.json = json!({
-            "request_id": request_id,
             "recovered_size_bytes": output.secret.len(),
             "recovered_mime": output.mime,
             "recovered_name": output.name,
@@ -290,13 +287,19 @@ fn cover_needs<'a>(request: &EmbedRequest<'a>) -> CoverNeeds<'a> {
 struct OfflineResponse<'a> {
     /// Always null.
     request_id: Option<RecordId>,
+    /// Always null.
+    record: Option<RecordView>,
     #[serde(flatten)]
     summary: &'a EmbedSummary,
 }
 
 fn offline_output(outcome: EmbedOutcome) -> Result<EmbedOutput> {
     let summary = outcome.summary();
-    let json = serde_json::to_value(OfflineResponse { request_id: None, summary: &summary })?;
+    let json = serde_json::to_value(OfflineResponse {
+        request_id: None,
+        record: None,
+        summary: &summary,
+    })?;
     let record_note = "offline, so not recorded".to_owned();
     Ok(EmbedOutput { image: outcome.stego.file.into(), summary, record_note, json })
 }

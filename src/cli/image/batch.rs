@@ -114,7 +114,7 @@ impl Batch {
         let images = std::mem::take(&mut self.images);
         let progress = self.has_summary.then(|| output::progress_bar(images.len()));
         let mut results = Vec::new();
-        self.remaining = dispatch::run(&images, servers, prepare, work, |image, result| {
+        let not_tried = dispatch::run(&images, servers, prepare, work, |image, result| {
             match result {
                 Ok(Processed::Done(done)) => results.push(done),
                 Ok(Processed::Skipped { reason }) => self.skip(&image.path, reason),
@@ -126,6 +126,10 @@ impl Batch {
             }
         });
         progress.inspect(|bar| bar.finish_and_clear());
+        self.remaining = not_tried.len();
+        if self.is_json {
+            not_tried.iter().for_each(|image| failure::print_not_tried(&image.path));
+        }
         results
     }
 

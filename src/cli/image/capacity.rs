@@ -49,7 +49,7 @@ pub fn run(args: CapacityArgs) -> anyhow::Result<exit::Code> {
         let bytes = cover.map(read).transpose()?;
         let response = backend.capacity(bytes.as_deref(), args.encrypted, args.robust)?;
         output::print(&match cover {
-            _ if args.json => output::json_line(cover, &response)?,
+            _ if args.json => output::json_line(cover, None, &response)?,
             Some(cover) if covers.len() > 1 => {
                 format!("{}: {}", cover.escaped(), summary(&response))
             }

@@ -85,7 +85,7 @@ struct Outcome<Done> {
 /// 2. `work` runs for several items at once.
 /// 3. `finish` gets the results in the order of `items`, on the calling thread.
 ///
-/// Stops at the first error that would repeat for all other items, and returns the number of items that
+/// Stops at the first error that would repeat for all other items, and returns the items that
 /// were not tried. They include those that were under way and met such an error too.
 pub fn run<'a, Item: Sync, Prepared, Done: Send>(
     items: &'a [Item],
@@ -93,7 +93,7 @@ pub fn run<'a, Item: Sync, Prepared, Done: Send>(
     prepare: impl FnMut(&'a Item) -> Prepared + Send,
     work: impl Fn(Prepared, &Worker) -> Result<Done> + Sync,
     mut finish: impl FnMut(&'a Item, Result<Done>),
-) -> usize {
+) -> Vec<&'a Item> {
     let queue = Mutex::new((items.iter(), prepare));
     let is_stopped = AtomicBool::new(false);
     // `own` is an index into `servers`.
@@ -128,19 +128,23 @@ pub fn run<'a, Item: Sync, Prepared, Done: Send>(
             scope.spawn(move || run_worker(own, begun));
         }
         drop(begun);
-        let mut finished = 0;
+        let mut begun_count = 0;
+        let mut not_tried = Vec::new();
         let mut has_reported_stop = false;
         for BegunItem { item, prints, outcome } in in_order {
+            begun_count += 1;
             prints.into_iter().for_each(|print| print());
             // Without a result, the worker has panicked. The end of the scope passes that on.
             let Ok(Outcome { result, stops_batch }) = outcome.recv() else { continue };
-            if !(stops_batch && has_reported_stop) {
+            if stops_batch && has_reported_stop {
+                not_tried.push(item);
+            } else {
                 finish(item, result);
-                finished += 1;
             }
             has_reported_stop |= stops_batch;
         }
-        items.len() - finished
+        not_tried.extend(&items[begun_count..]);
+        not_tried
     })
 }
 
@@ -193,7 +197,7 @@ mod tests {
         let finish = |item: &u8, result: Result<()>| {
             log.lock().push(format!("{} {item}", if result.is_ok() { "done" } else { "failed" }));
         };
-        assert_eq!(run(&[0, 1, 2, 3], &SERVERS, plan, work, finish), 0);
+        assert_eq!(run(&[0, 1, 2, 3], &SERVERS, plan, work, finish).len(), 0);
         assert_eq!(planned, [0, 1, 2, 3]);
         let expected = "print 0, done 0, print 1, failed 1, print 2, done 2, print 3, done 3";
         assert_eq!(log.lock().join(", "), expected);
@@ -210,7 +214,7 @@ mod tests {
         };
         let mut reported = Vec::new();
         let not_tried =
-            run(&[0, 1, 2, 3, 4], &SERVERS, |_| (), work, |&item, _| reported.push(item));
+            run(&[0, 1, 2, 3, 4], &SERVERS, |_| (), work, |&item, _| reported.push(item)).len();
         assert_eq!((reported, not_tried), (vec![0], 4));
     }
 
@@ -238,7 +242,7 @@ mod tests {
                 }
                 Ok(())
             };
-            run(&[0, 1, 2], &[0, 1], |&item| item, work, |_, result| result.unwrap());
+            run(&[0, 1, 2], &[0, 1], |&item| item, work, |_, result| result.unwrap()).len();
             assert_eq!(std::mem::take(&mut *asked.lock()), [0, 2, later, 2]);
         }
     }

@@ -80,7 +80,7 @@ pub struct EmbedArgs {
     robust: bool,
     #[command(flatten)]
     passphrase: PassphraseArgs,
-    /// Becomes the id of the new record. Use the same key again to retry an embed whose outcome is unknown
+    /// The id of the new record. Use the same key again to retry an embed whose outcome is unknown
     #[arg(long, alias = "id", value_name = "KEY")]
     idempotency_key: Option<RecordId>,
     /// The cover's metadata to keep: all, no-location or none [default: all if cover and result are
@@ -227,10 +227,13 @@ impl Embedder<'_> {
         let embed = |(secret, _turn), worker: &Worker| self.embed(secret, worker);
         let not_tried = dispatch::run(secrets, &servers, wait_for_first, embed, finish);
         progress.inspect(|bar| bar.finish_and_clear());
-        if not_tried > 0 {
+        if self.args.json {
+            not_tried.iter().for_each(|secret| failure::print_not_tried(&secret.path));
+        }
+        if !not_tried.is_empty() {
             output::error(&format!(
                 "{} not tried",
-                output::count(not_tried, "secret was", "secrets were")
+                output::count(not_tried.len(), "secret was", "secrets were")
             ));
         }
         if has_result && !self.args.robust {
@@ -261,10 +264,14 @@ impl Embedder<'_> {
         let became_png = self.may_become_png && embedded.summary.method != Method::Jpeg;
         let target = if became_png { target.with_extension("png") } else { target.clone() };
         files::write(&target, &embedded.image, self.args.force)?;
-        let text = describe(self.args, &embedded, bytes.len(), &target)?;
+        let text = if self.args.json {
+            output::json_line(Some(path), Some(&target), &embedded.json)?
+        } else {
+            describe(&embedded, bytes.len(), &target)
+        };
         let warnings = embedded.summary.warnings;
         worker.defer(move || {
-            output::print_summary(&target, &text);
+            output::print(&text);
             warnings.iter().for_each(|warning| output::warn(&target, &warning_text(warning)));
         });
         Ok(())
@@ -288,28 +295,19 @@ fn output_format(args: &EmbedArgs) -> Result<OutputFormat> {
     Ok(named)
 }
 
-/// Returns the text or the JSON about a stego image. `size` is that of its secret, in bytes.
-fn describe(
-    args: &EmbedArgs,
-    embedded: &EmbedOutput,
-    size: usize,
-    target: &Path,
-) -> Result<String> {
-    let mut text = if args.json {
-        output::json_line(Some(target), &embedded.json)?
-    } else {
-        format!(
-            "{size} bytes embedded by {} in {} ({} bytes); {}\n",
-            if args.robust { "robust".to_owned() } else { embedded.summary.method.to_string() },
-            target.escaped(),
-            embedded.image.len(),
-            embedded.record_note
-        )
-    };
-    if let (false, Some(quality)) = (args.json, &embedded.summary.quality) {
-        text += &report(quality, embedded.summary.method == Method::Jpeg);
+/// Returns the text about a stego image. `size` is that of its secret, in bytes.
+fn describe(embedded: &EmbedOutput, size: usize, target: &Path) -> String {
+    let EmbedOutput { image, summary, record_note, .. } = embedded;
+    let mut text = format!(
+        "{size} bytes embedded by {} in {} ({} bytes); {record_note}\n",
+        if summary.robust { "robust".to_owned() } else { summary.method.to_string() },
+        target.escaped(),
+        image.len(),
+    );
+    if let Some(quality) = &summary.quality {
+        text += &report(quality, summary.method == Method::Jpeg);
     }
-    Ok(text)
+    text
 }
 
 /// Renders the quality report as text.

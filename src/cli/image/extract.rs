@@ -90,6 +90,12 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
     let mut code = exit::OK;
     let mut written = Vec::new();
     for image in &images {
+        if code == exit::INTERRUPTED {
+            if args.json {
+                failure::print_not_tried(image);
+            }
+            continue;
+        }
         let extract = |bytes: Vec<u8>| {
             let extracted = extractor.extract(&bytes, image)?;
             let target = match dir {
@@ -103,11 +109,11 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
             );
             files::write_private(&target, &extracted.secret, args.force)?;
             let text = if args.json {
-                output::json_line(Some(&target), &extracted.json)?
+                output::json_line(Some(image), Some(&target), &extracted.json)?
             } else {
                 summary(&extracted, &target)
             };
-            output::print_summary(&target, &text);
+            output::print(&text);
             extracted
                 .warnings
                 .iter()
@@ -117,9 +123,6 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
         };
         if let Err(error) = read(image).and_then(extract) {
             code = exit::worst(code, failure::report(image, &error, args.json));
-        }
-        if code == exit::INTERRUPTED {
-            break;
         }
     }
     Ok(code)

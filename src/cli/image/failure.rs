@@ -13,14 +13,25 @@ use crate::{exit, interrupt, output};
 /// Prints the `error` of the input `file`, and returns its exit code. With `as_json`, also prints a line
 /// with `file`, `error` and `code`.
 pub fn report(file: &Path, error: &anyhow::Error, as_json: bool) -> exit::Code {
-    let fields = json!({ "error": format!("{error:#}"), "code": code(error) });
-    if as_json && let Ok(line) = output::json_line(Some(file), &fields) {
-        output::print(&line);
+    if as_json {
+        print_line(file, &format!("{error:#}"), &code(error));
     }
     // A `ReadError` already names the file.
     let prefix =
         if error.is::<ReadError>() { String::new() } else { format!("{}: ", file.escaped()) };
     output::report(exit::from_error(error), &prefix, error)
+}
+
+/// Prints the line of JSON for an input that was left out after an outage or an interruption.
+pub fn print_not_tried(file: &Path) {
+    print_line(file, "the command stopped before this file was done", "not_tried");
+}
+
+fn print_line(file: &Path, error: &str, code: &str) {
+    if let Ok(line) = output::json_line(Some(file), None, &json!({ "error": error, "code": code }))
+    {
+        output::print(&line);
+    }
 }
 
 /// Returns the code with which a node has rejected the file, or else one of the command's own.

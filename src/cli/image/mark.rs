@@ -406,6 +406,7 @@ impl Marker<'_> {
                 self.counts.lock().existing += 1;
                 self.add_to_manifest(source, to, &path, &record.record.id);
                 return self.print_json(
+                    source,
                     &path,
                     &ExistingOutput { record: &record, existed: true },
                     worker,
@@ -465,7 +466,7 @@ impl Marker<'_> {
             let message = format!("only {node} has the record until a quorum returns");
             response.warnings.push(Warning::new("not_replicated", message));
         }
-        self.print_json(&path, &response, worker)?;
+        self.print_json(source, &path, &response, worker)?;
         outcome.written.push(path);
         let new = response.warnings.iter().filter(|&it| outcome.warnings.insert(it.clone()));
         new.for_each(|warning| worker.warn(&source.place.path, &warning_text(warning)));
@@ -498,7 +499,7 @@ impl Marker<'_> {
     }
 
     /// Fails if the copy at `path` was made with other options. It may have a GPS position, for
-    /// example. If its `record` has no options, fails only if this run must remove all metadata.
+    /// example. If its `record` has no options, fails only if the user has asked to remove metadata.
     fn check_options(&self, record: &Record, path: &Path) -> anyhow::Result<()> {
         let MarkArgs { format, background, metadata, .. } = *self.args;
         let keep_metadata = metadata.and_then(Metadata::to_keep);
@@ -510,10 +511,12 @@ impl Marker<'_> {
                 "{path} exists already, from other options ({}); --force overwrites it",
                 output::mark_flags(options)
             ),
-            None if keep_metadata == Some(false) => anyhow::bail!(
-                "{path} exists already, and its record is too old to show that it has no metadata; \
+            None if matches!(metadata, Some(Metadata::NoLocation | Metadata::None)) => {
+                anyhow::bail!(
+                    "{path} exists already, and its record is too old to show which metadata it has; \
                  --force overwrites it"
-            ),
+                )
+            }
             None => self.counts.lock().unchecked += 1,
         }
         Ok(())
@@ -586,12 +589,13 @@ impl Marker<'_> {
 
     fn print_json(
         &self,
+        source: &Source,
         copy: &Path,
         fields: &impl Serialize,
         worker: &Worker,
     ) -> anyhow::Result<()> {
         if self.args.json {
-            worker.print(output::json_line(Some(copy), fields)?);
+            worker.print(output::json_line(Some(&source.place.path), Some(copy), fields)?);
         }
         Ok(())
     }

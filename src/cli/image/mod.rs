@@ -10,7 +10,7 @@ mod directory;
 mod dispatch;
 pub mod embed;
 pub mod extract;
-mod failure;
+pub mod failure;
 mod manifest;
 pub mod mark;
 mod names;

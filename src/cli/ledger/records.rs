@@ -1,9 +1,12 @@
 //! `stegcluster records`: reads the ledger.
 
+use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use anyhow::Context as _;
 use itertools::Itertools as _;
+use serde::Serialize;
 use stegcluster_api::codec::{Consistency, RecordView};
 use stegcluster_api::filter::{RecordFilter, Since};
 use stegcluster_api::ident::{RecordId, counted};
@@ -48,9 +51,12 @@ enum RecordsCommand {
         all: bool,
         #[command(flatten)]
         scan: ScanArgs,
-        /// Print JSON instead of a table
+        /// Print a line of JSON for each record
         #[arg(long)]
         json: bool,
+        /// Print each record without the object around it, as `records export` did
+        #[arg(long, hide = true, requires = "json")]
+        bare: bool,
     },
     /// Show one record
     Get {
@@ -60,7 +66,7 @@ enum RecordsCommand {
         /// Allow a stale read from the first node that responds, even without a quorum
         #[arg(long)]
         stale: bool,
-        /// Print JSON instead of a table
+        /// Print a line of JSON instead of text
         #[arg(long)]
         json: bool,
     },
@@ -95,6 +101,18 @@ impl ScanArgs {
         let image = image.map(|bytes| Digest::sha256(&bytes));
         Ok(RecordFilter { recipient: self.recipient.clone(), image, since: self.since })
     }
+
+    /// Returns a note if a scan has found no record, or if it could continue at `next`.
+    fn note(&self, count: usize, next: Option<RecordId>) -> Option<String> {
+        match (next, count, &self.image) {
+            (Some(next), ..) => {
+                Some(format!("there are more records; add --all, or continue with --after {next}"))
+            }
+            (None, 0, Some(_)) => Some(NO_EXACT_MATCH.to_owned()),
+            (None, 0, None) => Some("no record matches".to_owned()),
+            (None, ..) => None,
+        }
+    }
 }
 
 /// The note for an `--image` without records.
@@ -108,11 +126,19 @@ const NO_EXACT_MATCH: &str = "no record matches; --image finds only an original 
 pub fn run(args: RecordsArgs) -> anyhow::Result<exit::Code> {
     let connect = || args.servers.client(Duration::from_secs(30)).map(|(client, _)| client);
     match args.action {
-        RecordsCommand::List { limit, all, scan, json } => {
-            list(&connect()?, &scan, if all { usize::MAX } else { limit }, json)?;
+        RecordsCommand::List { limit, all, scan, json, bare } => {
+            let limit = if all { usize::MAX } else { limit };
+            match (json, bare) {
+                (false, _) => print_table(&connect()?, &scan, limit)?,
+                (true, false) => print_lines(&connect()?, &scan, limit, json_line)?,
+                (true, true) => print_lines(&connect()?, &scan, limit, |record| {
+                    Ok(serde_json::to_string(record)? + "\n")
+                })?,
+            }
         }
         RecordsCommand::Get { id, stale, json } => {
-            output::emit(json, &[get(&connect()?, &id, stale)?], |[record]| details(record))?;
+            let record = get(&connect()?, &id, stale)?;
+            output::print(&if json { json_line(&record)? } else { details(&record) });
         }
         RecordsCommand::Forget(forget) => return forget::run(&args.servers, forget),
     }
@@ -141,20 +167,40 @@ fn get(client: &Client, id: &RecordId, stale: bool) -> anyhow::Result<RecordView
     Ok(found.pop().ok_or(error)?)
 }
 
-/// Prints up to `limit` records, and a note if there are more or none.
-fn list(client: &Client, scan: &ScanArgs, limit: usize, json: bool) -> anyhow::Result<()> {
-    let mut records = Vec::new();
+/// Prints a table of up to `limit` records, and a note if there are more or none.
+fn print_table(client: &Client, scan: &ScanArgs, limit: usize) -> anyhow::Result<()> {
+    let mut rows = Vec::new();
     let next = for_each_page(client, scan, &scan.filter()?, limit, |page| {
-        records.extend(page);
+        rows.extend(page.iter().map(row));
         Ok(())
     })?;
-    output::emit(json, &records, |records| table(records))?;
-    let note = if json { output::progress } else { output::eprint };
-    if let Some(next) = next {
-        note(&format!("there are more records; add --all, or continue with --after {next}"));
-    } else if records.is_empty() {
-        note(if scan.image.is_some() { NO_EXACT_MATCH } else { "no record matches" });
+    output::print(&table(&rows));
+    scan.note(rows.len(), next).inspect(|note| output::eprint(note));
+    Ok(())
+}
+
+/// Prints the `line` of up to `limit` records, page by page. Fails if they cannot be written, because a
+/// truncated export would look complete.
+fn print_lines(
+    client: &Client,
+    scan: &ScanArgs,
+    limit: usize,
+    line: fn(&RecordView) -> anyhow::Result<String>,
+) -> anyhow::Result<()> {
+    let mut count = 0;
+    let result = for_each_page(client, scan, &scan.filter()?, limit, |page| {
+        count += page.len();
+        let lines: String = page.iter().map(line).try_collect()?;
+        io::stdout()
+            .write_all(output::sanitize(&lines).as_bytes())
+            .context("cannot write the records")
+    });
+    // The reader may close the pipe, as `head` does.
+    let is_closed = |error: &io::Error| error.kind() == io::ErrorKind::BrokenPipe;
+    if result.as_ref().is_err_and(|error| error.downcast_ref().is_some_and(is_closed)) {
+        return Ok(());
     }
+    scan.note(count, result?).inspect(|note| output::progress(note));
     Ok(())
 }
 
@@ -187,22 +233,30 @@ fn for_each_page(
     }
 }
 
-fn table(records: &[RecordView]) -> String {
-    let row = |RecordView { record, time, .. }: &RecordView| {
-        let (recipient, title) = match (&record.mark, &record.erasure) {
-            (Some(mark), _) => (recipient(mark), title(mark).to_owned()),
-            (None, Some(Erasure { recipients, titles })) => {
-                let names = counted(recipients.len(), "name");
-                ("-", format!("(removed {names} and {})", counted(titles.len(), "title")))
-            }
-            (None, None) => ("-", "-".to_owned()),
-        };
-        let Record { id, node, method, .. } = record;
-        let cells = [id.as_str(), time, node.as_str(), &method.to_string(), recipient, &title];
-        cells.map(str::to_owned).into()
+fn json_line(record: &RecordView) -> anyhow::Result<String> {
+    #[derive(Serialize)]
+    struct Line<'a> {
+        record: &'a RecordView,
+    }
+    Ok(serde_json::to_string(&Line { record })? + "\n")
+}
+
+fn table(rows: &[Vec<String>]) -> String {
+    output::table(&["ID", "TIME", "NODE", "METHOD", "FOR", "TITLE"], rows)
+}
+
+fn row(RecordView { record, time, .. }: &RecordView) -> Vec<String> {
+    let (recipient, title) = match (&record.mark, &record.erasure) {
+        (Some(mark), _) => (recipient(mark), title(mark).to_owned()),
+        (None, Some(Erasure { recipients, titles })) => {
+            let names = counted(recipients.len(), "name");
+            ("-", format!("(removed {names} and {})", counted(titles.len(), "title")))
+        }
+        (None, None) => ("-", "-".to_owned()),
     };
-    let rows: Vec<Vec<String>> = records.iter().map(row).collect();
-    output::table(&["ID", "TIME", "NODE", "METHOD", "FOR", "TITLE"], &rows)
+    let Record { id, node, method, .. } = record;
+    let cells = [id.as_str(), time, node.as_str(), &method.to_string(), recipient, &title];
+    cells.map(str::to_owned).into()
 }
 
 fn recipient(mark: &Watermark) -> &str {
@@ -293,7 +347,7 @@ e   1970-01-01T00:00:00.001Z  n1    erasure  -         (removed 1 name and 0 tit
 b   1970-01-01T00:00:00.001Z  n1    mark     bob       b.jpg
 a   1970-01-01T00:00:00.001Z  n1    mark     (erased)  -
 ";
-        assert_eq!(table(&views), expected);
+        assert_eq!(table(&views.each_ref().map(row)), expected);
         assert!(
             details(&views[0])
                 .ends_with("erasure\nerased    the recipient of watermark ca978112ca1bbdca\n")

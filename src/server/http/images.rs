@@ -195,7 +195,8 @@ pub async fn embed(
     }
     let Receipt { record, replayed, durability } = embedded.receipt;
     let body = EmbedResponse {
-        request_id: record.id,
+        request_id: record.id.clone(),
+        record: Some(record.into()),
         node: service.deps().node.clone(),
         summary: embedded.outcome.summary(),
         stego_image_b64: None,

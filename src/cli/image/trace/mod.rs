@@ -87,7 +87,7 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
         })?;
         let summary = summary(&response, !args.originals.is_empty());
         worker.print(if args.json {
-            output::json_line(Some(&path), &response)?
+            output::json_line(Some(&path), None, &response)?
         } else {
             let mut lines = summary.lines();
             lines.extend(summary.remedy.map(|remedy| advice::describe(remedy).to_owned()));

@@ -1,11 +1,13 @@
 //! `stegcluster backup create`: downloads a backup, and checks that it restores everything.
 
+use std::borrow::Cow;
 use std::fs::File;
 use std::io::{BufReader, Seek as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use serde::Serialize;
 use stegcluster_api::cluster::{NodeStatus, secret_mismatch};
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::ident::counted;
@@ -46,6 +48,28 @@ pub struct CreateArgs {
     /// Save the ledger and the journal of the first node that responds, even without a quorum
     #[arg(long)]
     stale: bool,
+    /// Print JSON instead of text
+    #[arg(long)]
+    json: bool,
+}
+
+/// The output of `--json`.
+#[derive(Serialize)]
+struct CreatedBackup<'a> {
+    /// True if the file restores all that the reachable nodes had acknowledged.
+    complete: bool,
+    file: Cow<'a, str>,
+    records: u64,
+    bytes: u64,
+    /// The value for `backup verify --head`.
+    head: String,
+    watermark_keys: usize,
+    /// The fingerprint of the secret that seals the keys, if there are any.
+    secret_fingerprint: Option<&'a str>,
+    /// The file of that secret, if it was created for this backup.
+    new_secret_file: Option<Cow<'a, str>>,
+    /// What an incomplete backup lacks.
+    problems: &'a [String],
 }
 
 /// If a backup on standard output needs a new secret, the secret's file is named after this.
@@ -71,6 +95,7 @@ struct MemberState {
 pub fn run(args: &CreateArgs) -> Result<exit::Code> {
     files::check_overwrite(&args.out, args.force)?;
     output::reserve_stdout_for(&args.out);
+    output::reserve_stdout_for_json(args.json);
     let is_piped = files::is_stdio(&args.out);
     let cluster = args.servers.cluster()?;
     let (client, stop) =
@@ -131,6 +156,18 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
         files::persist(temporary, &out, args.force || !is_complete).with_context(context)?;
         sync_parent(&out).with_context(context)?;
     }
+    let created = CreatedBackup {
+        complete: is_complete,
+        file: if is_piped { files::STDIO.into() } else { out.to_string_lossy() },
+        records: header.state.head.records,
+        bytes,
+        head: verify::saved_head(&header).to_string(),
+        watermark_keys: header.key_ids.len(),
+        secret_fingerprint: header.secret_fingerprint.as_deref(),
+        new_secret_file: secret_file.as_deref().map(Path::to_string_lossy),
+        problems: &problems,
+    };
+    output::emit_json(args.json, &created)?;
     let records = counted(header.state.head.records, "record");
     let head = verify::describe_head(&header);
     let out = if is_piped { "standard output".to_owned() } else { out.escaped() };

@@ -6,6 +6,7 @@ use std::io::{self, BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
+use serde::Serialize;
 use stegcluster_api::ident::counted;
 use stegcluster_api::record::{Record, WatermarkId};
 use stegcluster_cluster::ledger::backup::{self, BackupHeader, BackupSummary};
@@ -14,6 +15,7 @@ use stegcluster_types::Digest;
 
 use super::saved_head::SavedHead;
 use crate::files::EscapedPath as _;
+use crate::image::failure;
 use crate::{exit, files, output};
 
 /// Verify that a backup is unchanged and can be restored
@@ -35,6 +37,24 @@ pub struct VerifyArgs {
     /// Also check that this secret decrypts the watermark keys
     #[arg(long = "cluster-secret-file", alias = "secret-file", value_name = "FILE")]
     secret_file: Option<PathBuf>,
+    /// Print a line of JSON for each backup
+    #[arg(long)]
+    json: bool,
+}
+
+/// What was checked in a backup that is unchanged.
+#[derive(Serialize)]
+struct Verification {
+    records: u64,
+    head: String,
+    watermark_keys: usize,
+    /// True if the given secret has decrypted the keys.
+    keys_decrypted: bool,
+    /// The number of records that the given head covers.
+    covered_records: Option<u64>,
+    /// Says what was checked, and what was not.
+    #[serde(skip)]
+    lines: Vec<String>,
 }
 
 /// Checks each backup.
@@ -44,17 +64,22 @@ pub struct VerifyArgs {
 pub fn run(args: &VerifyArgs) -> Result<exit::Code> {
     let mut code = exit::OK;
     for path in files::expand(&args.files)? {
-        let file = path.escaped();
         match check(&path, args) {
-            Ok(lines) => lines.iter().for_each(|line| output::print(&format!("{file}: {line}\n"))),
-            Err(error) => code = output::fail(exit::FAILED, &format!("{file}: {error:#}")),
+            Ok(checked) if args.json => {
+                output::print(&output::json_line(Some(&path), None, &checked)?)
+            }
+            Ok(checked) => checked
+                .lines
+                .iter()
+                .for_each(|line| output::print(&format!("{}: {line}\n", path.escaped()))),
+            Err(error) => code = exit::worst(code, failure::report(&path, &error, args.json)),
         }
     }
     Ok(code)
 }
 
-/// Verifies one backup. Returns lines that say what was checked, and what was not.
-fn check(path: &Path, args: &VerifyArgs) -> Result<Vec<String>> {
+/// Verifies one backup.
+fn check(path: &Path, args: &VerifyArgs) -> Result<Verification> {
     let mut reader: Box<dyn BufRead> = match files::is_stdio(path) {
         true => Box::new(io::stdin().lock()),
         false => Box::new(BufReader::new(File::open(path).context("cannot read it")?)),
@@ -83,6 +108,7 @@ fn check(path: &Path, args: &VerifyArgs) -> Result<Vec<String>> {
             ),
         });
     }
+    let mut covered_records = None;
     if let Some(expected) = &args.head {
         let LaterRecords { count, erased, .. } = later.with_context(|| {
             format!(
@@ -94,6 +120,7 @@ fn check(path: &Path, args: &VerifyArgs) -> Result<Vec<String>> {
             "the given head covers the first {}",
             counted(records - count, "record")
         ));
+        covered_records = Some(records - count);
         if count > 0 {
             lines.push(format!(
                 "not covered: {}, erasing a recipient or title in {}",
@@ -103,7 +130,14 @@ fn check(path: &Path, args: &VerifyArgs) -> Result<Vec<String>> {
         }
         lines.extend(check_head_keys(expected, &header, args)?);
     }
-    Ok(lines)
+    Ok(Verification {
+        records,
+        head: saved_head(&header).to_string(),
+        watermark_keys: header.key_ids.len(),
+        keys_decrypted: header.secret_fingerprint.is_some() && args.secret_file.is_some(),
+        covered_records,
+        lines,
+    })
 }
 
 /// Checks that the backup has the keys that `head` covers. Returns a line that says what was proved.
@@ -148,9 +182,14 @@ impl LaterRecords {
     }
 }
 
-/// Names the head that an operator should write down.
+/// Returns the head that an operator should write down.
+pub fn saved_head(header: &BackupHeader) -> SavedHead {
+    SavedHead::new(header.committed.hash, &header.key_ids)
+}
+
+/// Names [`saved_head`], and counts the records after it.
 pub fn describe_head(header: &BackupHeader) -> String {
-    let committed = SavedHead::new(header.committed.hash, &header.key_ids);
+    let committed = saved_head(header);
     match header.state.head.records - header.committed.records {
         0 => format!("head {committed}"),
         tail => format!("{} after the committed head {committed}", counted(tail, "record")),

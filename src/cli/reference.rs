@@ -13,9 +13,11 @@ use clap_complete::Shell;
 use clap_mangen::Man;
 use clap_mangen::roff::{Inline, Roff, bold, italic, roman};
 use stegcluster_host::config::raw::SETTINGS;
+use stegcluster_host::config::resolve::CONFIG_VARIABLE;
 use stegcluster_host::datadir;
 
 use super::files::EscapedPath as _;
+use super::servers::{SERVERS_VARIABLE, TOKEN_VARIABLE};
 use super::{Cli, exit, output};
 
 /// The name of the binary and of the top-level man page.
@@ -125,6 +127,8 @@ fn page(command: &Command, man: &Man, top: Option<&str>) -> io::Result<Vec<u8>> 
     if top == Some("serve") {
         configuration(&mut rest);
         node_files(&mut rest);
+    } else if top.is_none() || command.get_arguments().any(|arg| arg.get_id() == "servers") {
+        client_environment(&mut rest);
     }
     see_also(&mut rest, command, top);
     rest.to_writer(&mut bytes)?;
@@ -162,7 +166,8 @@ fn exit_status(roff: &mut Roff, top: Option<&str>) {
             }
         }
         None => {
-            roff.text([roman("See the page of each command. 0 is success, and 2 a usage error.")]);
+            roff.text([roman("0 is success, 1 a failure, 2 a usage error, and 3 a negative result. With 4, no node responds. \
+                 With 5, the nodes have no quorum. The page of each command has the details.")]);
         }
     }
 }
@@ -170,14 +175,18 @@ fn exit_status(roff: &mut Roff, top: Option<&str>) {
 fn configuration(roff: &mut Roff) {
     roff.control("SH", ["CONFIGURATION"]);
     roff.text([roman(
-        "Each setting can be a key of the file given with --config, an environment variable, or \
-         a flag; --set takes any key. Flags override environment variables, which override \
-         the file. Write keys with dots between levels. --print-config shows every value and its \
-         source.",
+        "Each setting can be a key of the file given with --config, and --set takes any key. Some \
+         settings also have a flag or an environment variable. Flags override environment variables, \
+         which override the file. Write keys with dots between levels. --print-config shows every \
+         value and its source.",
     )]);
     for setting in SETTINGS {
         roff.control("TP", []);
-        roff.text([bold(setting.key), roman(", "), bold(setting.variable())]);
+        let mut names = vec![bold(setting.key)];
+        if setting.has_variable() {
+            names.extend([roman(", "), bold(setting.variable())]);
+        }
+        roff.text(names);
         roff.text([roman(setting.about)]);
     }
     roff.text([roman("Example:")]);
@@ -186,6 +195,22 @@ fn configuration(roff: &mut Roff) {
     roff.text([roman("Other variables:")]);
     item(roff, bold("STEGCLUSTER_CONFIG"), "The configuration file, if --config is not given.");
     item(roff, bold("NO_COLOR"), "If it is not empty, the output has no colours.");
+}
+
+fn client_environment(roff: &mut Roff) {
+    roff.control("SH", ["ENVIRONMENT"]);
+    for (name, meaning) in [
+        (SERVERS_VARIABLE, "The value of --servers, unless --servers or --config is given."),
+        (
+            CONFIG_VARIABLE,
+            "The value of --config, unless a flag or STEGCLUSTER_SERVERS names the nodes.",
+        ),
+        ("STEGCLUSTER_CA", "The value of --ca."),
+        ("STEGCLUSTER_TOKEN_FILE", "The value of --token-file."),
+        (TOKEN_VARIABLE, "The token itself, if there is no token file."),
+    ] {
+        item(roff, bold(name), meaning);
+    }
 }
 
 fn node_files(roff: &mut Roff) {

@@ -27,6 +27,11 @@ impl Setting {
         let name = if self.key == key::NODES { "peers" } else { self.key };
         format!("STEGCLUSTER_{}", name.to_ascii_uppercase().replace('.', "_"))
     }
+
+    /// Returns false if [`Self::variable`] is only left over from version 0.2.0, and gets a warning.
+    pub fn has_variable(&self) -> bool {
+        KEYS_WITH_VARIABLE.contains(&self.key)
+    }
 }
 
 macro_rules! settings {
@@ -102,6 +107,23 @@ const PATHS: [&str; 10] = [
     key::TLS_CLIENT_CERT,
     key::TLS_CLIENT_KEY,
     key::SECRET_FILE,
+];
+
+/// The settings that differ between the containers or services of one cluster, or should stay out of its
+/// config file.
+const KEYS_WITH_VARIABLE: [&str; 12] = [
+    key::ID,
+    key::NODES,
+    key::LISTEN,
+    key::JOIN,
+    key::INVITATION,
+    key::DATA_DIR,
+    key::OPEN,
+    key::TOKENS,
+    key::TLS_DIR,
+    key::SECRET_FILE,
+    key::ALLOW_LESS_PROTECTION,
+    key::LOG_FILTER,
 ];
 
 /// Known `STEGCLUSTER_` variables that are not `serve` settings.
@@ -182,10 +204,17 @@ impl Layer {
             if !ours || value.is_empty() || OTHER_VARIABLES.contains(&name.as_str()) {
                 continue;
             }
-            match SETTINGS.iter().find(|setting| setting.variable() == name) {
-                Some(setting) => layer.insert(Source::Variable(name), setting.key, &value)?,
-                None => layer.warnings.push(format!("{name} is set but is not a serve setting")),
+            let Some(setting) = SETTINGS.iter().find(|setting| setting.variable() == name) else {
+                layer.warnings.push(format!("{name} is set but is not a serve setting"));
+                continue;
+            };
+            if !setting.has_variable() {
+                let key = setting.key;
+                layer.warnings.push(format!(
+                    "the next release will ignore {name}; put {key} into cluster.yaml, or use --set"
+                ));
             }
+            layer.insert(Source::Variable(name), setting.key, &value)?;
         }
         Ok(layer)
     }
@@ -533,7 +562,7 @@ log: {format: json, filter: debug}
     }
 
     #[test]
-    fn every_setting_has_a_variable_and_unknown_variables_warn() {
+    fn old_and_unknown_variables_warn_and_old_ones_still_apply() {
         let known = SETTINGS.iter().map(|setting| match setting.key {
             key::NODES => (setting.variable(), "n1=a:4000".to_owned()),
             _ => (setting.variable(), "x".to_owned()),
@@ -542,7 +571,13 @@ log: {format: json, filter: debug}
         let other = other.map(|(name, value)| (name.to_owned(), value.to_owned()));
         let layer = Layer::from_environment(known.chain(other)).unwrap();
         assert_eq!(layer.values.len() + 1, SETTINGS.len());
-        assert_eq!(layer.warnings, ["STEGCLUSTER_PORT is set but is not a serve setting"]);
+        let (unknown, old) = layer.warnings.split_last().unwrap();
+        assert_eq!(unknown, "STEGCLUSTER_PORT is set but is not a serve setting");
+        assert_eq!(old.len(), SETTINGS.len() - KEYS_WITH_VARIABLE.len());
+        assert!(
+            old[0]
+                .starts_with("the next release will ignore STEGCLUSTER_CLUSTER; put cluster into")
+        );
         let misses = layer.value(key::PROBE_MISSES).unwrap();
         assert_eq!(misses.source.to_string(), "STEGCLUSTER_TIMINGS_PROBE_MISSES");
     }

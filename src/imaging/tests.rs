@@ -44,7 +44,7 @@ fn convert(file: &[u8], metadata: MetadataPolicy) -> Bytes {
     let mut source = ImageFile::open(file).unwrap();
     let ancillary = source.ancillary();
     let image = source.decode_upright().unwrap();
-    png::encode_with(&image, Filter::Adaptive, ancillary.chunks(metadata))
+    png::encode_with(&image, Filter::Adaptive, ancillary.for_stego(metadata).chunks())
 }
 
 fn decode(file: &[u8]) -> Image {

@@ -222,6 +222,8 @@ fn every_command_in_the_pages_parses() {
         errors.extend(error.map(|error| format!("{}: {error}", name(page))));
     };
     for (path, page) in pages() {
+        // The changelog describes each past release with the commands of that time.
+        let page = page.split("\n## [").next().unwrap().to_owned();
         let mut variables = BTreeMap::new();
         let prose = prose(&page);
         // Four spaces at the start of a line also mark code.

@@ -14,6 +14,7 @@ mod drill_fakes;
 mod embed;
 mod generated;
 mod import_cycles;
+mod interface;
 mod lexer;
 mod pages;
 mod passphrases;

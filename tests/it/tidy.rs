@@ -51,6 +51,7 @@ const LAYERS: &[(&str, Layers)] = &[
     (
         "ops",
         &[
+            &["advice"],
             &["client", "units"],
             &["fleet", "health", "load", "quorum"],
             &["discovery", "drill"],

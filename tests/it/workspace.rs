@@ -32,12 +32,13 @@ impl Workspace {
         fs::write(path, content).unwrap();
     }
 
-    /// Prepares `program` to run here. `$EMBED`, `$EXTRACT` and `$CAPACITY` are the commands, without a
+    /// Prepares `program` to run here. `$S` is the binary. `$EMBED`, `$EXTRACT` and `$CAPACITY` are the commands, without a
     /// server.
     pub fn command(&self, program: &str) -> Command {
         let binary = env!("CARGO_BIN_EXE_stegcluster");
         let mut command = Command::new(program);
         command.current_dir(self.0.path());
+        command.env("S", binary);
         command.env("EMBED", format!("{binary} embed --offline --cover cover.png"));
         command.env("EXTRACT", format!("{binary} extract"));
         command.env("CAPACITY", format!("{binary} capacity"));

@@ -272,7 +272,7 @@ fn an_embed_sends_its_fields_and_its_key() {
         method: None,
         bits: Some(2),
         format: OutputFormat::Jpeg,
-        keep_metadata: Some(true),
+        metadata: Some(Metadata::All),
         report: true,
         robust: true,
     };

@@ -52,7 +52,7 @@ impl FaultTime {
 pub enum DrillTarget {
     /// Processes that the drill starts, kills and restarts itself.
     Local(Box<Fleet>),
-    /// A running cluster, with faults injected through `/admin/fail`. Stopped nodes restart on
+    /// A running cluster, with faults injected through `/admin/faults`. Stopped nodes restart on
     /// their own, through a supervisor, or through the given command.
     Remote(Servers, Option<RestartCommand>),
 }

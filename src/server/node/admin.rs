@@ -139,7 +139,7 @@ async fn forward<O: serde::Serialize>(
 async fn run_on_leader(replica: &Replica, op: &AdminOp, timeout: Duration) -> AdminResult {
     let Some(consensus) = replica.consensus.get() else {
         let reason = "this node does not belong to a cluster yet";
-        return Err(AdminError::Unavailable(reason.to_owned()));
+        return Err(AdminError::NotReady(reason.to_owned()));
     };
     let deadline = clock::now() + LEADER_TIMEOUT;
     loop {
@@ -266,8 +266,8 @@ impl From<MembersError> for AdminError {
             MembersError::NotLeader => Self::NotLeader,
             MembersError::Conflict { .. }
             | MembersError::StillLeaving { .. }
-            | MembersError::Transfer(_)
-            | MembersError::Stopped(_) => Self::Unavailable(error.to_string()),
+            | MembersError::Stopped(_) => Self::NotReady(error.to_string()),
+            MembersError::Transfer(_) => Self::Unavailable(error.to_string()),
             other => Self::Rejected(other.to_string()),
         }
     }

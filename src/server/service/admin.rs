@@ -75,9 +75,12 @@ pub enum AdminError {
     /// The operation is invalid on this node.
     #[error("{0}")]
     Rejected(String),
-    /// The operation is valid but temporarily impossible.
+    /// The operation is valid, but a node or a link has failed.
     #[error("{0}")]
     Unavailable(String),
+    /// The operation will be possible once the cluster has finished something else.
+    #[error("{0}")]
+    NotReady(String),
     /// These members did not complete an [`ErasureStep`], for these reasons.
     #[error("not every member has confirmed the erasure")]
     Unconfirmed(BTreeMap<NodeName, String>),

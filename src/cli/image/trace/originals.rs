@@ -12,7 +12,7 @@ use stegcluster_api::ident::counted;
 use stegcluster_api::limits::{BODY_BYTES_MAX, RECORDS_PAGE, TRACE_ORIGINALS_MAX};
 use stegcluster_api::trace::TraceResponse;
 use stegcluster_ops::client::Client;
-use stegcluster_types::Digest;
+use stegcluster_types::{Digest, Warning};
 
 use crate::files::{self, EscapedPath as _};
 use crate::output;
@@ -150,7 +150,9 @@ impl Originals {
             let Some(tried) = batch.len().checked_sub(likely.len()).filter(|&it| it > 0) else {
                 let is_skipped = batch.len() < likely.len() + queue.len();
                 let warning = "not all originals were used; crop to one image, and trace again";
-                response.warnings.extend(is_skipped.then(|| warning.to_owned()));
+                if is_skipped {
+                    response.warnings.push(Warning::new("originals_skipped", warning));
+                }
                 return Ok(response);
             };
             let digests = likely_originals(&response);

@@ -198,7 +198,7 @@ async fn mark(image: Bytes, options: MarkOptions) -> (Bytes, Vec<String>) {
     };
     let permit = service.admit(WorkKind::Codec, 0).await.unwrap();
     let marked = service.mark(request, permit).await.unwrap();
-    (marked.file, marked.warnings)
+    (marked.file, marked.warnings.into_iter().map(|warning| warning.message).collect())
 }
 
 #[tokio::test]

@@ -67,9 +67,6 @@ _stegcluster() {
             stegcluster,recover)
                 cmd="stegcluster__subcmd__recover"
                 ;;
-            stegcluster,restore)
-                cmd="stegcluster__subcmd__restore"
-                ;;
             stegcluster,serve)
                 cmd="stegcluster__subcmd__serve"
                 ;;
@@ -82,8 +79,14 @@ _stegcluster() {
             stegcluster,transfer-leader)
                 cmd="stegcluster__subcmd__transfer__subcmd__leader"
                 ;;
-            stegcluster,verify)
-                cmd="stegcluster__subcmd__verify"
+            stegcluster__subcmd__backup,create)
+                cmd="stegcluster__subcmd__backup__subcmd__create"
+                ;;
+            stegcluster__subcmd__backup,restore)
+                cmd="stegcluster__subcmd__backup__subcmd__restore"
+                ;;
+            stegcluster__subcmd__backup,verify)
+                cmd="stegcluster__subcmd__backup__subcmd__verify"
                 ;;
             stegcluster__subcmd__certs,cluster)
                 cmd="stegcluster__subcmd__certs__subcmd__cluster"
@@ -115,17 +118,11 @@ _stegcluster() {
             stegcluster__subcmd__members,invite)
                 cmd="stegcluster__subcmd__members__subcmd__invite"
                 ;;
-            stegcluster__subcmd__members,list)
-                cmd="stegcluster__subcmd__members__subcmd__list"
-                ;;
             stegcluster__subcmd__members,remove)
                 cmd="stegcluster__subcmd__members__subcmd__remove"
                 ;;
             stegcluster__subcmd__members,replace)
                 cmd="stegcluster__subcmd__members__subcmd__replace"
-                ;;
-            stegcluster__subcmd__records,export)
-                cmd="stegcluster__subcmd__records__subcmd__export"
                 ;;
             stegcluster__subcmd__records,forget)
                 cmd="stegcluster__subcmd__records__subcmd__forget"
@@ -143,7 +140,7 @@ _stegcluster() {
 
     case "${cmd}" in
         stegcluster)
-            opts="-h -V --help --version serve status doctor healthcheck kill-leader members recover transfer-leader bench failover-drill embed extract capacity mark trace verify records keys backup restore drain certs analyze"
+            opts="-h -V --help --version serve status doctor healthcheck kill-leader members recover transfer-leader bench failover-drill embed extract capacity mark trace records keys backup drain certs analyze"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 1 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -171,13 +168,31 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__backup)
-            opts="-o -f -h --servers --token-file --ca --out --force --stale --help"
+            opts="-h --help create verify restore"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        stegcluster__subcmd__backup__subcmd__create)
+            opts="-o -f -h --servers --config --token-file --ca --out --force --stale --json --help"
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
                 --servers)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --config)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -204,13 +219,73 @@ _stegcluster() {
             COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
             return 0
             ;;
+        stegcluster__subcmd__backup__subcmd__restore)
+            opts="-h --servers --config --token-file --ca --cluster-secret-file --partial --json --help"
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                --servers)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --config)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --token-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --ca)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --cluster-secret-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        stegcluster__subcmd__backup__subcmd__verify)
+            opts="-h --head --cluster-secret-file --json --help"
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                --head)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --cluster-secret-file)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
         stegcluster__subcmd__bench)
-            opts="-h --token-file --ca --local --tls --keep --num-clients --clients --reqs-per-client --reqs --rate --duration --warm-up --mode --no-retry --verify --cover --secret --secret-bytes --method --bits --passphrase-file --seed --json --report --server-list --servers --help"
+            opts="-h --config --token-file --ca --local --tls --keep --num-clients --clients --reqs-per-client --reqs --rate --duration --warm-up --mode --no-retry --verify --cover --secret --secret-bytes --method --bits --passphrase-file --seed --json --report --server-list --servers --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
+                --config)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
                 --token-file)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
@@ -303,12 +378,16 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__capacity)
-            opts="-p -h --token-file --ca --offline --servers --cover --passphrase --robust --json --help"
+            opts="-h --config --token-file --ca --offline --servers --encrypted --robust --json --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
+                --config)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
                 --token-file)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
@@ -321,10 +400,6 @@ _stegcluster() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
-                --cover)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
                 *)
                     COMPREPLY=()
                     ;;
@@ -333,7 +408,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__certs)
-            opts="-h --help cluster init node host show"
+            opts="-h --json --help cluster init node host show"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -347,7 +422,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__certs__subcmd__cluster)
-            opts="-h --peers --dir --help"
+            opts="-h --peers --dir --json --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -369,7 +444,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__certs__subcmd__host)
-            opts="-h --host --dir --out --days --help"
+            opts="-h --host --dir --out --valid-for --json --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -387,7 +462,7 @@ _stegcluster() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
-                --days)
+                --valid-for)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -399,7 +474,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__certs__subcmd__init)
-            opts="-h --dir --name --days --help"
+            opts="-h --dir --name --valid-for --json --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -413,7 +488,7 @@ _stegcluster() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
-                --days)
+                --valid-for)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -425,7 +500,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__certs__subcmd__node)
-            opts="-h --host --dir --out --days --help"
+            opts="-h --host --dir --out --valid-for --json --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -443,7 +518,7 @@ _stegcluster() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
-                --days)
+                --valid-for)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -455,7 +530,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__certs__subcmd__show)
-            opts="-h --help"
+            opts="-h --json --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -469,13 +544,17 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__doctor)
-            opts="-h --servers --token-file --ca --id --peers --listen --raft-listen --data-dir --config --timeout-ms --json --help"
+            opts="-h --servers --config --token-file --ca --id --peers --listen --raft-listen --data-dir --timeout --json --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
                 --servers)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --config)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -507,11 +586,7 @@ _stegcluster() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
-                --config)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --timeout-ms)
+                --timeout)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -523,7 +598,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__drain)
-            opts="-h --data-dir --json --servers --token-file --ca --help"
+            opts="-h --data-dir --json --servers --config --token-file --ca --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -534,6 +609,10 @@ _stegcluster() {
                     return 0
                     ;;
                 --servers)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --config)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -553,13 +632,17 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__embed)
-            opts="-o -f -p -h --servers --token-file --ca --offline --out --force --cover --format --method --bits --robust --passphrase --passphrase-file --id --keep-metadata --report --json --help"
+            opts="-o -f -p -v -h --servers --config --token-file --ca --offline --out --force --cover --format --method --bits --robust --passphrase --passphrase-file --idempotency-key --metadata --verbose --json --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
                 --servers)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --config)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -599,12 +682,12 @@ _stegcluster() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
-                --id)
+                --idempotency-key)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
-                --keep-metadata)
-                    COMPREPLY=($(compgen -W "true false" -- "${cur}"))
+                --metadata)
+                    COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
                 *)
@@ -615,12 +698,16 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__extract)
-            opts="-o -f -p -h --token-file --ca --offline --servers --out --force --passphrase --passphrase-file --json --help"
+            opts="-o -f -p -h --config --token-file --ca --offline --servers --out --force --passphrase --passphrase-file --json --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
+                --config)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
                 --token-file)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
@@ -653,13 +740,17 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__failover__subcmd__drill)
-            opts="-y -v -h --servers --token-file --ca --local --tls --keep --yes --force --verbose --iterations --rounds --faults --clients --load --pace-ms --secret-bytes --seed --restart-cmd --slo --json --report --evidence --help"
+            opts="-y -v -h --servers --config --token-file --ca --local --tls --keep --yes --allow-outage --verbose --iterations --rounds --faults --clients --load --pace-ms --secret-bytes --seed --restart-cmd --slo --json --report --evidence --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
                 --servers)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --config)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -767,13 +858,17 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__keys__subcmd__list)
-            opts="-h --servers --token-file --ca --json --stale --help"
+            opts="-h --servers --config --token-file --ca --json --stale --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
                 --servers)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --config)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -793,13 +888,17 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__keys__subcmd__rotate)
-            opts="-h --servers --token-file --ca --json --help"
+            opts="-h --servers --config --token-file --ca --json --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
                 --servers)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --config)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -819,13 +918,17 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__kill__subcmd__leader)
-            opts="-h --servers --token-file --ca --signal --wait --force --stop-ms --json --timeout-ms --help"
+            opts="-h --servers --config --token-file --ca --signal --wait --allow-outage --freeze-for --json --timeout --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
                 --servers)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --config)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -838,14 +941,14 @@ _stegcluster() {
                     return 0
                     ;;
                 --signal)
-                    COMPREPLY=($(compgen -W "kill term stop" -- "${cur}"))
+                    COMPREPLY=($(compgen -W "crash term freeze" -- "${cur}"))
                     return 0
                     ;;
-                --stop-ms)
+                --freeze-for)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
-                --timeout-ms)
+                --timeout)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -857,13 +960,17 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__mark)
-            opts="-o -r -f -h --servers --token-file --ca --for --for-file --title --out --recursive --format --background --keep-metadata --force --json --help"
+            opts="-o -r -f -h --servers --config --token-file --ca --for --for-file --title --out --recursive --format --background --metadata --force --json --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
                 --servers)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --config)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -903,8 +1010,8 @@ _stegcluster() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
-                --keep-metadata)
-                    COMPREPLY=($(compgen -W "true false" -- "${cur}"))
+                --metadata)
+                    COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
                 *)
@@ -915,13 +1022,17 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__members)
-            opts="-h --servers --token-file --ca --timeout-s --help list invite add remove replace form"
+            opts="-h --servers --config --token-file --ca --timeout --json --help invite add remove replace form"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
                 --servers)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --config)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -933,7 +1044,7 @@ _stegcluster() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
-                --timeout-s)
+                --timeout)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -945,13 +1056,17 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__members__subcmd__add)
-            opts="-h --servers --token-file --ca --timeout-s --help"
+            opts="-h --servers --config --token-file --ca --timeout --json --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
                 --servers)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --config)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -963,7 +1078,7 @@ _stegcluster() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
-                --timeout-s)
+                --timeout)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -975,7 +1090,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__members__subcmd__form)
-            opts="-h --without --servers --token-file --ca --timeout-s --help"
+            opts="-h --without --servers --config --token-file --ca --timeout --json --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -989,6 +1104,10 @@ _stegcluster() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
+                --config)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
                 --token-file)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
@@ -997,7 +1116,7 @@ _stegcluster() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
-                --timeout-s)
+                --timeout)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -1009,7 +1128,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__members__subcmd__invite)
-            opts="-h --valid-for --servers --token-file --ca --timeout-s --help"
+            opts="-h --valid-for --servers --config --token-file --ca --timeout --json --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1023,33 +1142,7 @@ _stegcluster() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
-                --token-file)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --ca)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --timeout-s)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                *)
-                    COMPREPLY=()
-                    ;;
-            esac
-            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
-            return 0
-            ;;
-        stegcluster__subcmd__members__subcmd__list)
-            opts="-h --json --servers --token-file --ca --timeout-s --help"
-            if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
-                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
-                return 0
-            fi
-            case "${prev}" in
-                --servers)
+                --config)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -1061,7 +1154,7 @@ _stegcluster() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
-                --timeout-s)
+                --timeout)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -1073,13 +1166,17 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__members__subcmd__remove)
-            opts="-h --force --servers --token-file --ca --timeout-s --help"
+            opts="-h --force --servers --config --token-file --ca --timeout --json --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
                 --servers)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --config)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -1091,7 +1188,7 @@ _stegcluster() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
-                --timeout-s)
+                --timeout)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -1103,13 +1200,17 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__members__subcmd__replace)
-            opts="-h --force --servers --token-file --ca --timeout-s --help"
+            opts="-h --force --servers --config --token-file --ca --timeout --json --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
                 --servers)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --config)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -1121,7 +1222,7 @@ _stegcluster() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
-                --timeout-s)
+                --timeout)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -1133,7 +1234,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__records)
-            opts="-h --servers --token-file --ca --help list get export forget"
+            opts="-h --servers --config --token-file --ca --help list get forget"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1143,53 +1244,7 @@ _stegcluster() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
-                --token-file)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --ca)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                *)
-                    COMPREPLY=()
-                    ;;
-            esac
-            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
-            return 0
-            ;;
-        stegcluster__subcmd__records__subcmd__export)
-            opts="-o -f -h --out --force --for --image --since --after --stale --servers --token-file --ca --help"
-            if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
-                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
-                return 0
-            fi
-            case "${prev}" in
-                --out)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                -o)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --for)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --image)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --since)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --after)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --servers)
+                --config)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -1209,7 +1264,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__records__subcmd__forget)
-            opts="-y -h --for --yes --json --servers --token-file --ca --help"
+            opts="-y -h --for --yes --json --servers --config --token-file --ca --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1220,6 +1275,10 @@ _stegcluster() {
                     return 0
                     ;;
                 --servers)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --config)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -1239,13 +1298,17 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__records__subcmd__get)
-            opts="-h --stale --json --servers --token-file --ca --help"
+            opts="-h --stale --json --servers --config --token-file --ca --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
                 --servers)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --config)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -1265,7 +1328,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__records__subcmd__list)
-            opts="-h --limit --all --for --image --since --after --stale --json --servers --token-file --ca --help"
+            opts="-h --limit --all --for --image --since --after --stale --json --bare --servers --config --token-file --ca --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1295,6 +1358,10 @@ _stegcluster() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
+                --config)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
                 --token-file)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
@@ -1311,7 +1378,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__recover)
-            opts="-h --data-dir --majority-is-lost --accept-corruption --id --dry-run --backup --token-file --ca --help"
+            opts="-h --data-dir --majority-is-lost --accept-corruption --id --dry-run --backup --json --token-file --ca --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1344,38 +1411,8 @@ _stegcluster() {
             COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
             return 0
             ;;
-        stegcluster__subcmd__restore)
-            opts="-h --servers --token-file --ca --secret-file --partial --json --help"
-            if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
-                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
-                return 0
-            fi
-            case "${prev}" in
-                --servers)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --token-file)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --ca)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --secret-file)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                *)
-                    COMPREPLY=()
-                    ;;
-            esac
-            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
-            return 0
-            ;;
         stegcluster__subcmd__serve)
-            opts="-h --id --peers --listen --raft-listen --data-dir --local --init --join --invitation --config --cover --solo-after --timings --supervise --open --remote-admin --tokens --tls-dir --tls-ca --tls-cert --tls-key --secret-file --allow-less-protection --codec-threads --memory-mib --cover-cache-mib --log-format --log --set --print-config --supervised --exit-with-parent --temporary --help"
+            opts="-h --id --peers --listen --raft-listen --data-dir --local --init --join --invitation --config --cover --solo-after --timings --supervise --open --remote-admin --tokens --tls-dir --tls-ca --tls-cert --tls-key --cluster-secret-file --allow-less-protection --codec-threads --memory-mib --cover-cache-mib --log-format --log --set --print-config --supervised --exit-with-parent --temporary --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1449,7 +1486,7 @@ _stegcluster() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
-                --secret-file)
+                --cluster-secret-file)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -1485,13 +1522,17 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__status)
-            opts="-w -h --servers --token-file --ca --watch --interval-ms --wide --json --timeout-ms --help"
+            opts="-w -h --servers --config --token-file --ca --watch --interval --wide --json --timeout --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
                 --servers)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --config)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -1503,11 +1544,11 @@ _stegcluster() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
-                --interval-ms)
+                --interval)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
-                --timeout-ms)
+                --timeout)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -1519,13 +1560,17 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__trace)
-            opts="-r -f -h --servers --token-file --ca --original --recursive --report --force --stale --json --help"
+            opts="-r -f -h --servers --config --token-file --ca --original --recursive --report --force --stale --json --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
                 --servers)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --config)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -1553,13 +1598,17 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__transfer__subcmd__leader)
-            opts="-h --servers --token-file --ca --to --json --help"
+            opts="-h --servers --config --token-file --ca --to --json --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
                 --servers)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --config)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -1572,28 +1621,6 @@ _stegcluster() {
                     return 0
                     ;;
                 --to)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                *)
-                    COMPREPLY=()
-                    ;;
-            esac
-            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
-            return 0
-            ;;
-        stegcluster__subcmd__verify)
-            opts="-h --head --secret-file --help"
-            if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
-                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
-                return 0
-            fi
-            case "${prev}" in
-                --head)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --secret-file)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;

@@ -31,7 +31,7 @@ complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "status" -d 
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "doctor" -d 'Diagnose this host and the cluster, and suggest fixes'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "healthcheck" -d 'Check that the node on this host serves requests'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "kill-leader" -d 'Kill the leader, and show a timeline of the failover'
-complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "members" -d 'List, invite, add, remove or replace members of the cluster'
+complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "members" -d 'Invite, add, remove or replace members of the cluster'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "recover" -d 'Make a new cluster from one node, if the quorum is lost'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "transfer-leader" -d 'Transfer leadership to another node without failing requests'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "bench" -d 'Load-test the cluster, and report latency and errors'
@@ -41,11 +41,9 @@ complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "extract" -d
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "capacity" -d 'Show how much a cover image can hide'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "mark" -d 'Watermark a copy of an image for each recipient'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "trace" -d 'Trace a leaked image, or a crop of it, to its recipient'
-complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "verify" -d 'Verify that a backup is unchanged and can be restored'
-complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "records" -d 'List, show or export the ledger\'s records, or erase a name'
+complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "records" -d 'List or show the ledger\'s records, or erase a name'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "keys" -d 'List or rotate the watermark keys'
-complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "backup" -d 'Back up the ledger and the watermark keys to a file'
-complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "restore" -d 'Restore keys and records from a backup into a running cluster'
+complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "backup" -d 'Create, verify or restore a backup of the ledger'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "drain" -d 'Add a stopped node\'s journal and key to a running cluster'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "certs" -d 'Create a CA and issue TLS certificates'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "analyze" -d 'Run steganalysis on images, and estimate their LSB payload'
@@ -66,9 +64,9 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l tls-di
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l tls-ca -d 'The CA of all nodes, instead of ca.pem in --tls-dir' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l tls-cert -d 'This node\'s certificate, instead of node.pem in --tls-dir' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l tls-key -d 'This node\'s key, instead of node.key in --tls-dir' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l secret-file -d 'File with a random secret of 32 bytes or more, for peer authentication without certificates' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l cluster-secret-file -d 'File with a random secret of 32 bytes or more, for peer authentication without certificates' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l codec-threads -d 'Number of image processing threads [default: one per core]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l memory-mib -d 'Memory budget in MiB; requests queue when it is exhausted [default: a quarter of the host\'s memory, between 512 and 4096]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l memory-mib -d 'Memory budget in MiB; requests queue when it is exhausted [default: a quarter of the host\'s memory, between 512 and 4096, but at most three quarters of a container\'s limit]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l cover-cache-mib -d 'Cover cache size in MiB, taken from --memory-mib; 0 disables it [default: 512, at most a quarter of --memory-mib]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l log-format -d 'Log format: text or json [default: text]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l log -d 'Log level, such as info, or per-module levels [default: info]' -r
@@ -83,16 +81,18 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l superv
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l exit-with-parent -d 'Set by `serve --local` for the supervisors that it starts'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l temporary -d 'Set by `bench --local` and the drill, to exclude their nodes from local discovery'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l servers -d 'Comma-separated seed nodes, as HOST, HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l servers -d 'Some nodes of the cluster, separated by commas: HOST[:PORT], URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l interval-ms -d 'With --watch: refresh interval in milliseconds' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l timeout-ms -d 'Milliseconds to wait for each server' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l interval -d 'With --watch: the time between two refreshes' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l timeout -d 'How long to wait for each node' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -s w -l watch -d 'Keep showing the status until q or Ctrl-C is pressed'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l wide -d 'Show all columns, however wide the table gets, and the head of the ledger\'s hash chain'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l json -d 'Print JSON instead of the table'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l servers -d 'Comma-separated seed nodes, as HOST, HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l servers -d 'Some nodes of the cluster, separated by commas: HOST[:PORT], URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l id -d 'This node\'s name [default: n1]' -r
@@ -100,71 +100,76 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l peers
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l listen -d 'Listen address for clients [default: this node\'s entry in --peers; with --init or --join, 0.0.0.0:8081; else 127.0.0.1:8081]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l raft-listen -d 'Listen address for peers [default: the client port minus 3080]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l data-dir -d 'The node\'s data directory [default: ./data/ID]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l config -d 'The cluster.yaml of this machine [default: the file in STEGCLUSTER_CONFIG, else /etc/stegcluster/cluster.yaml, if it exists]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l timeout-ms -d 'Milliseconds to wait for each node' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l timeout -d 'How long to wait for each node' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand healthcheck" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand healthcheck" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand healthcheck" -l solo -d 'Also accept a node in solo mode'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand healthcheck" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l servers -d 'Comma-separated seed nodes, as HOST, HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l servers -d 'Some nodes of the cluster, separated by commas: HOST[:PORT], URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l signal -d 'Signal to send to the leader: kill (SIGKILL), term (SIGTERM) or stop (SIGSTOP)' -r -f -a "kill\t''
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l signal -d 'How the leader fails: crash (SIGKILL), term (SIGTERM) or freeze (SIGSTOP)' -r -f -a "crash\t''
 term\t''
-stop\t''"
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l stop-ms -d 'With --signal stop: milliseconds until the leader resumes' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l timeout-ms -d 'Milliseconds to wait for the new leader, and with --wait for the old one' -r
+freeze\t''"
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l freeze-for -d 'With --signal freeze: the time until the leader resumes' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l timeout -d 'How long to wait for the new leader, and with --wait for the old one' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l wait -d 'Restart the old leader if it has no supervisor, and wait until it has caught up'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l force -d 'Proceed even if losing the leader breaks the quorum'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l allow-outage -d 'Proceed even if losing the leader breaks the quorum'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l json -d 'Print JSON instead of the timeline'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from list invite add remove replace form" -l servers -d 'Comma-separated seed nodes, as HOST, HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from list invite add remove replace form" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from list invite add remove replace form" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from list invite add remove replace form" -l timeout-s -d 'Seconds to wait until a change is done' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from list invite add remove replace form" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from list invite add remove replace form" -f -a "list" -d 'List the members, and the configured or invited nodes that have not joined'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from list invite add remove replace form" -f -a "invite" -d 'Print the line with which a new machine joins'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from list invite add remove replace form" -f -a "add" -d 'Show how to start a new node with a node list, and wait until it has joined'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from list invite add remove replace form" -f -a "remove" -d 'Remove a node permanently, or withdraw its invitation; a leader transfers leadership first'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from list invite add remove replace form" -f -a "replace" -d 'Add a new node, then remove an old one'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from list invite add remove replace form" -f -a "form" -d 'Bootstrap a new cluster without some of its configured nodes'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from list" -l servers -d 'Comma-separated seed nodes, as HOST, HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from list" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from list" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from list" -l timeout-s -d 'Seconds to wait until a change is done' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from list" -l json -d 'Print JSON instead of a table'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from list" -s h -l help -d 'Print help'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove replace form" -l servers -d 'Some nodes of the cluster, separated by commas: HOST[:PORT], URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove replace form" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove replace form" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove replace form" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove replace form" -l timeout -d 'How long to wait until a change is done' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove replace form" -l json -d 'Print JSON instead of text'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove replace form" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove replace form" -f -a "invite" -d 'Print the line with which a new machine joins'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove replace form" -f -a "add" -d 'Show how to start a new node with a node list, and wait until it has joined'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove replace form" -f -a "remove" -d 'Remove a node permanently, or withdraw its invitation; a leader transfers leadership first'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove replace form" -f -a "replace" -d 'Add a new node, then remove an old one'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove replace form" -f -a "form" -d 'Bootstrap a new cluster without some of its configured nodes'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l valid-for -d 'How long the invitations are valid' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l servers -d 'Comma-separated seed nodes, as HOST, HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l servers -d 'Some nodes of the cluster, separated by commas: HOST[:PORT], URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l timeout-s -d 'Seconds to wait until a change is done' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l timeout -d 'How long to wait until a change is done' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -l servers -d 'Comma-separated seed nodes, as HOST, HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -l servers -d 'Some nodes of the cluster, separated by commas: HOST[:PORT], URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -l timeout-s -d 'Seconds to wait until a change is done' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -l timeout -d 'How long to wait until a change is done' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l servers -d 'Comma-separated seed nodes, as HOST, HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l servers -d 'Some nodes of the cluster, separated by commas: HOST[:PORT], URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l timeout-s -d 'Seconds to wait until a change is done' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l timeout -d 'How long to wait until a change is done' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l force -d 'Remove a node that cannot drain its journal, for example because it is down. Its solo-mode records then return only by `stegcluster drain`'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from replace" -l servers -d 'Comma-separated seed nodes, as HOST, HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from replace" -l servers -d 'Some nodes of the cluster, separated by commas: HOST[:PORT], URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from replace" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from replace" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from replace" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from replace" -l timeout-s -d 'Seconds to wait until a change is done' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from replace" -l timeout -d 'How long to wait until a change is done' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from replace" -l force -d 'Remove the old node even if it cannot drain its journal, as in `members remove`'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from replace" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from replace" -s h -l help -d 'Print help'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from form" -l without -d 'The nodes that will never start' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from form" -l servers -d 'Comma-separated seed nodes, as HOST, HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from form" -l servers -d 'Some nodes of the cluster, separated by commas: HOST[:PORT], URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from form" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from form" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from form" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from form" -l timeout-s -d 'Seconds to wait until a change is done' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from form" -l timeout -d 'How long to wait until a change is done' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from form" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from form" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l data-dir -d 'The surviving node\'s data directory; if several survive, choose the one with the newest log' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l id -d 'The node\'s name. Needed only if the node had peers and its identity.json is corrupt' -r
@@ -174,13 +179,16 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l ca -
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l majority-is-lost -d 'Recover now. This confirms that the majority will never come back'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l accept-corruption -d 'Salvage a corrupt data directory: keep the readable records, report the lost ones, and form a single-node cluster. If the other nodes have a quorum, just start the node instead, and it repairs its data from them'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l dry-run -d 'Only print the plan; exits with 0 if recovery is possible'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l servers -d 'Comma-separated seed nodes, as HOST, HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l servers -d 'Some nodes of the cluster, separated by commas: HOST[:PORT], URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l to -d 'The new leader [default: the node with the newest log]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l local -d 'Start this many temporary nodes on this machine, instead of using the cluster' -r
@@ -193,23 +201,24 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l mode -
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l cover -d 'Cover image, or a directory of cover images [default: the node\'s default cover]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l secret -d 'File to embed, or a directory of files [default: random bytes]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l secret-bytes -d 'Size of each random secret' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l method -d 'Steganography method: lsb, spread, adaptive or jpeg [default: chosen by the node]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l method -d 'Steganography method: lsb, adaptive or jpeg [default: chosen by the node]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l bits -d 'Payload bits per sample, 1 to 4; only lsb supports more than 1' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l passphrase-file -d 'Encrypt with the passphrase in this file, or `-` for standard input' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l seed -d 'Seed for the random secrets' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l report -d 'Also write a report with a chart, as one web page that prints well' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l servers -l server-list -d 'Comma-separated seed nodes, as HOST, HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l report -d 'Also write a report with a chart, as one web page that prints well; replaces that file' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l servers -l server-list -d 'Some nodes of the cluster, separated by commas: HOST[:PORT], URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l tls -d 'Enable TLS on the local nodes, with temporary certificates'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l keep -d 'Keep the data and logs of the local nodes, and print their directory'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l no-retry -d 'Do not retry; count every rejection or timeout as a failure'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l verify -d 'Verify each result by reading it back from another node; excluded from latency'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l servers -d 'Comma-separated seed nodes, as HOST, HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l servers -d 'Some nodes of the cluster, separated by commas: HOST[:PORT], URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l local -d 'Start this many temporary nodes on this machine, instead of using the cluster' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l iterations -d 'Number of faults' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l iterations -d 'Number of faults [default: 5, or one for each of --faults if those are more]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l rounds -d 'Inject each fault this many times, instead of --iterations' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l faults -d 'The faults to cause, separated by commas, or all: crash, term, freeze, isolate, isolate-oneway, disk-slow, disk-full, transfer, kill-both-followers, rolling-restart, wipe' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l load -l clients -d 'Number of clients that embed during the drill; 0 for an idle cluster' -r
@@ -218,34 +227,35 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" 
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l seed -d 'Seed for the secrets, the pauses and the order of faults' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l restart-cmd -d 'Let the process exit on crash and term, and restart it with this shell command. STEGCLUSTER_NODE, STEGCLUSTER_HOST and STEGCLUSTER_PORT identify the node' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l slo -d 'Exit with 3 if an SLO is missed. Takes a comma-separated list of MEASURE[.p50|.p99|.max] < LIMIT, such as client_gap_ms.p99<250,failed<0.1%' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l report -d 'Also write a report with a chart, as one web page that prints well' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l report -d 'Also write a report with a chart, as one web page that prints well; replaces that file' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l evidence -d 'Where to save the history, ledgers and logs after a safety violation' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l tls -d 'Enable TLS on the local nodes, with temporary certificates'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l keep -d 'Keep the data and logs of the local nodes, and print their directory'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -s y -l yes -d 'Skip the confirmation prompt'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l force -d 'Proceed even if losing the leader breaks the quorum'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l allow-outage -d 'Proceed even if losing the leader breaks the quorum'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -s v -l verbose -d 'Also show the stages of each failover, the medians, and the checks'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l servers -d 'Comma-separated seed nodes, as HOST, HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l servers -d 'Some nodes of the cluster, separated by commas: HOST[:PORT], URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -s o -l out -d 'Output file, or `-` for standard output. For several secrets, give an existing directory: each stego image is named after its secret, plus .png or .jpg' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l cover -d 'Cover image [default: the node\'s default cover]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l format -d 'Output format: png, jpeg, or auto (jpeg for a lossy cover without alpha, such as a JPEG or HEIC) [default: from the extension of --out]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l method -d 'Steganography method: lsb (sequential low bits; fastest), spread (keyed pseudorandom positions), adaptive (prefers textured regions) or jpeg (adaptive, in DCT coefficients) [default: jpeg for JPEG output; otherwise adaptive with a passphrase, lsb without]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l method -d 'Steganography method: lsb (sequential low bits; fastest), adaptive (prefers textured regions) or jpeg (adaptive, in DCT coefficients) [default: jpeg for JPEG output; otherwise adaptive with a passphrase, lsb without]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l bits -d 'Payload bits per sample, 1 to 4; only lsb supports more than 1' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l passphrase-file -d 'Read the passphrase from this file, or `-` for standard input. The whole file counts, so it may be a key with several lines' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l id -d 'Id of the new record. Reuse an id to retry an embed whose outcome is unknown' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l keep-metadata -d 'Keep the cover\'s metadata: text, Exif (including the location) and timestamps [default: true if cover and result are JPEGs, otherwise false; --robust removes the location]' -r -f -a "true\t''
-false\t''"
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l idempotency-key -d 'The id of the new record. Use the same key again to retry an embed whose outcome is unknown' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l metadata -d 'The cover\'s metadata to keep: all, no-location or none [default: all if cover and result are JPEGs, so that the file looks untouched, but no-location with --robust; otherwise none]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l offline -d 'Run locally without a server; nothing is recorded in the ledger'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -s f -l force -d 'Overwrite existing files'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l robust -d 'Make a secret of up to 4 KiB survive scaling and recompression, as by a messenger, but not cropping. Needs a strong passphrase, gives a JPEG, and is detectable'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -s p -l passphrase -d 'Ask for the passphrase on the terminal'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l report -d 'Also report distortion and steganalysis estimates'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -s v -l verbose -d 'Also show distortion and steganalysis estimates'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l json -d 'Print a line of JSON for each secret'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -s h -l help -d 'Print help'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l servers -d 'Let one of these nodes do the work, as HOST[:PORT] or URLs [default: work locally]' -r
@@ -256,16 +266,17 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -s f -l
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -s p -l passphrase -d 'Ask for the passphrase on the terminal'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l json -d 'Print a line of JSON for each image'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l servers -d 'Let one of these nodes do the work, as HOST[:PORT] or URLs [default: work locally]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l cover -d 'Cover images; accepts glob patterns, and `-` for standard input [default: the default cover]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l offline -d 'Work locally even if STEGCLUSTER_SERVERS is set'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -s p -l passphrase -d 'Show the capacity for a file that is encrypted with a passphrase'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l encrypted -d 'Show the capacity for a file that is encrypted with a passphrase'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l robust -d 'Also test how much the cover holds with `embed --robust`; takes about a second'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l json -d 'Print a line of JSON for each cover, with the capacity of every method'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l servers -d 'Comma-separated seed nodes, as HOST, HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l servers -d 'Some nodes of the cluster, separated by commas: HOST[:PORT], URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l for -d 'Recipient of a copy; may be repeated' -r
@@ -274,13 +285,13 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l title -
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -s o -l out -d 'The directory for the copies; `-` writes a single copy to standard output [default: the image\'s directory]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l format -d 'Format of the copies: jpeg, png, webp, or auto (a JPEG stays a JPEG, other lossy images become JPEG or WebP, lossless ones PNG)' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l background -d 'Fill transparent areas: white or black' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l keep-metadata -d 'true also keeps the GPS position; false keeps only colour profile and orientation. Previews are always removed' -r -f -a "true\t''
-false\t''"
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l metadata -d 'The image\'s metadata to keep: all, no-location or none. Previews are always removed [default: no-location]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -s r -l recursive -d 'Also mark the images in subdirectories; --out gets the same subdirectories'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -s f -l force -d 'Make all copies again, and overwrite existing files'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l json -d 'Print a line of JSON for each copy'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l servers -d 'Comma-separated seed nodes, as HOST, HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l servers -d 'Some nodes of the cluster, separated by commas: HOST[:PORT], URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l original -d 'The unchanged file that was marked, or a directory of such files; may be repeated' -r -F
@@ -290,48 +301,38 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -s f -l f
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l stale -d 'Allow a stale read from the first node that responds, even without a quorum'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l json -d 'Print a line of JSON for each image'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand verify" -l head -d 'Also check that the file includes this head. The head from `backup` covers records and keys, that from `status --wide` only records' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand verify" -l secret-file -d 'Also check that this secret decrypts the watermark keys' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand verify" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get export forget" -l servers -d 'Comma-separated seed nodes, as HOST, HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get export forget" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get export forget" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get export forget" -s h -l help -d 'Print help'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get export forget" -f -a "list" -d 'List records, newest first'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get export forget" -f -a "get" -d 'Show one record'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get export forget" -f -a "export" -d 'Write each record as a line of JSON, newest first'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get export forget" -f -a "forget" -d 'Erase a recipient\'s name from every node\'s disk and from later backups'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -l servers -d 'Some nodes of the cluster, separated by commas: HOST[:PORT], URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -s h -l help -d 'Print help'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -f -a "list" -d 'List records, newest first'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -f -a "get" -d 'Show one record'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -f -a "forget" -d 'Erase a recipient\'s name from every node\'s disk and from later backups'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l limit -d 'Maximum number of records to list' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l for -d 'Only the copies for this recipient; case is ignored' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l image -d 'Only the records of this file: an original, or an unchanged copy' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l since -d 'Only the records since a date (2026-03-01, in UTC), since an RFC 3339 time, or within a duration (7d, 12h)' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l after -d 'Continue a listing after the record with this id' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l servers -d 'Comma-separated seed nodes, as HOST, HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l servers -d 'Some nodes of the cluster, separated by commas: HOST[:PORT], URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l all -d 'List every matching record'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l stale -d 'Allow a stale read from the first node that responds, even without a quorum'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l json -d 'Print JSON instead of a table'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l json -d 'Print a line of JSON for each record'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l bare -d 'Print each record without the object around it, as `records export` did'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -s h -l help -d 'Print help'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l servers -d 'Comma-separated seed nodes, as HOST, HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l servers -d 'Some nodes of the cluster, separated by commas: HOST[:PORT], URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l stale -d 'Allow a stale read from the first node that responds, even without a quorum'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l json -d 'Print JSON instead of a table'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l json -d 'Print a line of JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -s h -l help -d 'Print help'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from export" -s o -l out -d 'Where to write the records' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from export" -l for -d 'Only the copies for this recipient; case is ignored' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from export" -l image -d 'Only the records of this file: an original, or an unchanged copy' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from export" -l since -d 'Only the records since a date (2026-03-01, in UTC), since an RFC 3339 time, or within a duration (7d, 12h)' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from export" -l after -d 'Continue a listing after the record with this id' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from export" -l servers -d 'Comma-separated seed nodes, as HOST, HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from export" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from export" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from export" -s f -l force -d 'Overwrite an existing file'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from export" -l stale -d 'Allow a stale read from the first node that responds, even without a quorum'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from export" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -l for -d 'The recipient\'s whole name; case does not matter' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -l servers -d 'Comma-separated seed nodes, as HOST, HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -l servers -d 'Some nodes of the cluster, separated by commas: HOST[:PORT], URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -s y -l yes -d 'Do not ask on a terminal'
@@ -340,37 +341,52 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __f
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and not __fish_seen_subcommand_from list rotate" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and not __fish_seen_subcommand_from list rotate" -f -a "list" -d 'Show the id, creation time and state of each key'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and not __fish_seen_subcommand_from list rotate" -f -a "rotate" -d 'Retire the active key, and mark with a new one'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l servers -d 'Comma-separated seed nodes, as HOST, HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l servers -d 'Some nodes of the cluster, separated by commas: HOST[:PORT], URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l stale -d 'Allow a stale read from the first node that responds, even without a quorum'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -s h -l help -d 'Print help'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -l servers -d 'Comma-separated seed nodes, as HOST, HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -l servers -d 'Some nodes of the cluster, separated by commas: HOST[:PORT], URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup" -l servers -d 'Comma-separated seed nodes, as HOST, HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup" -s o -l out -d 'Where to write the backup; `-` is standard output' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup" -s f -l force -d 'Overwrite an existing file'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup" -l stale -d 'Save the ledger and the journal of the first node that responds, even without a quorum'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand restore" -l servers -d 'Comma-separated seed nodes, as HOST, HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand restore" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand restore" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand restore" -l secret-file -d 'The secret that the backup was made with (a cluster.secret or --secret-file). Needed to decrypt the watermark keys, unless this cluster has the same secret, or `backup` saved it beside the file' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand restore" -l partial -d 'Restore the rest even if the secret or a key is lost, or if two records claim one copy. The exit code is still 1'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand restore" -l json -d 'Print JSON instead of text'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand restore" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and not __fish_seen_subcommand_from create verify restore" -s h -l help -d 'Print help'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and not __fish_seen_subcommand_from create verify restore" -f -a "create" -d 'Back up the ledger and the watermark keys to a file'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and not __fish_seen_subcommand_from create verify restore" -f -a "verify" -d 'Verify that a backup is unchanged and can be restored'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and not __fish_seen_subcommand_from create verify restore" -f -a "restore" -d 'Restore keys and records from a backup into a running cluster'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l servers -d 'Some nodes of the cluster, separated by commas: HOST[:PORT], URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -s o -l out -d 'Where to write the backup; `-` is standard output' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -s f -l force -d 'Overwrite an existing file'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l stale -d 'Save the ledger and the journal of the first node that responds, even without a quorum'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l json -d 'Print JSON instead of text'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from verify" -l head -d 'Also check that the file includes this head. The head from `backup` covers records and keys, that from `status --wide` only records' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from verify" -l cluster-secret-file -d 'Also check that this secret decrypts the watermark keys' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from verify" -l json -d 'Print a line of JSON for each backup'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from verify" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l servers -d 'Some nodes of the cluster, separated by commas: HOST[:PORT], URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l cluster-secret-file -d 'The secret that the backup was made with (a cluster.secret, or the file that `serve` was given). Needed to decrypt the watermark keys, unless this cluster has the same secret, or `backup` saved it beside the file' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l partial -d 'Restore the rest even if the secret or a key is lost, or if two records claim one copy. The exit code is still 1'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l json -d 'Print JSON instead of text'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand drain" -l data-dir -d 'The data directory of a stopped node, or a copy of it' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand drain" -l servers -d 'Comma-separated seed nodes, as HOST, HOST:PORT or URLs; the other members are discovered [default: the nodes in STEGCLUSTER_CONFIG, else in /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand drain" -l servers -d 'Some nodes of the cluster, separated by commas: HOST[:PORT], URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand drain" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand drain" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand drain" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand drain" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand drain" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not __fish_seen_subcommand_from cluster init node host show" -l json -d 'Print a line of JSON for each certificate, instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not __fish_seen_subcommand_from cluster init node host show" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not __fish_seen_subcommand_from cluster init node host show" -f -a "cluster" -d 'Write one ready directory for each machine of a new cluster'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not __fish_seen_subcommand_from cluster init node host show" -f -a "init" -d 'Create the cluster\'s CA'
@@ -379,21 +395,26 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not _
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not __fish_seen_subcommand_from cluster init node host show" -f -a "show" -d 'Show the subject, hosts and validity of certificates'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from cluster" -l peers -d 'All nodes and their client addresses, as in serve --peers' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from cluster" -l dir -d 'The directory to create, with the CA and one subdirectory for each node' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from cluster" -l json -d 'Print a line of JSON for each certificate, instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from cluster" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from init" -l dir -d 'The directory to create, with ca.pem and ca.key' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from init" -l name -d 'Cluster name to include in the CA\'s subject' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from init" -l days -d 'How long the CA is valid' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from init" -l valid-for -d 'How long the CA is valid, in whole days' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from init" -l json -d 'Print a line of JSON for each certificate, instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from init" -s h -l help -d 'Print help'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from node" -l host -d 'A host name or an IP address that clients use for this host; may be repeated' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from node" -l dir -d 'The directory with ca.pem and ca.key' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from node" -l out -d 'Output directory for ca.pem, node.pem and node.key [default: NAME in --dir]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from node" -l days -d 'How long the certificate is valid' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from node" -l valid-for -d 'How long the certificate is valid, in whole days' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from node" -l json -d 'Print a line of JSON for each certificate, instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from node" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from host" -l host -d 'A host name or an IP address that clients use for this host; may be repeated' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from host" -l dir -d 'The directory with ca.pem and ca.key' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from host" -l out -d 'Output directory for ca.pem, node.pem and node.key [default: NAME in --dir]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from host" -l days -d 'How long the certificate is valid' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from host" -l valid-for -d 'How long the certificate is valid, in whole days' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from host" -l json -d 'Print a line of JSON for each certificate, instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from host" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from show" -l json -d 'Print a line of JSON for each certificate, instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from show" -s h -l help -d 'Print help'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand analyze" -l json -d 'Print a line of JSON for each image, with the estimates of each colour channel'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand analyze" -s h -l help -d 'Print help (see more with \'--help\')'

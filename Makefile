@@ -1,18 +1,15 @@
 # On a fresh machine, run `make demo` or `make test`. Both first install missing build tools. The
 # other targets are for people who work on stegcluster.
 
-CARGO_BIN := $(or $(CARGO_HOME),$(HOME)/.cargo)/bin
-BUILD_PATH := $(PATH):$(CARGO_BIN)
-# Old versions of make run simple commands without a shell, and look for them in the old PATH. The
-# assignment makes them start a shell.
-CARGO := PATH="$(BUILD_PATH)" cargo
+WITH_RUST := ./packaging/with-rust.sh
+CARGO := $(WITH_RUST) cargo
 # Huge pages spare rustc (jemalloc) and the C++ compiler (glibc) most of their page faults.
 HUGE_PAGES := $(if $(wildcard /sys/kernel/mm/transparent_hugepage),MALLOC_CONF=thp:always GLIBC_TUNABLES=glibc.malloc.hugetlb=1)
 
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
 # cargo-nextest adds timeouts, and runs tests side by side (.config/nextest.toml). Without it, the
 # same tests run in `cargo test`. The extra thread is for tests that mostly wait.
-HAS_NEXTEST = $(shell PATH="$(BUILD_PATH)" sh -c 'command -v cargo-nextest')
+HAS_NEXTEST = $(shell $(WITH_RUST) sh -c 'command -v cargo-nextest')
 NEXTEST = nextest run --test-threads $$(($$(getconf _NPROCESSORS_ONLN) + 1))
 # Always `--workspace`: `--package` selects other features, and compiles dependencies once more.
 TEST = $(CARGO) $(if $(HAS_NEXTEST),$(NEXTEST),test) --locked --workspace
@@ -28,8 +25,8 @@ BUILT := $(TARGET_DIR)/$(STATIC_TARGET)/dist
 STATIC := $(BUILT)/stegcluster
 FUZZ_TARGETS := $(patsubst fuzz/fuzz_targets/%.rs,%,$(wildcard fuzz/fuzz_targets/*.rs))
 # RUSTC_BOOTSTRAP lets a stable compiler use AddressSanitizer.
-FUZZ := PATH="$(BUILD_PATH)" LSAN_OPTIONS=suppressions="$(CURDIR)/fuzz/lsan.supp":allow_addr2line=1 \
-  RUSTFLAGS= RUSTC_BOOTSTRAP=1 cargo fuzz run --features libfuzzer --target-dir $(TARGET_DIR)/fuzz
+FUZZ := LSAN_OPTIONS=suppressions="$(CURDIR)/fuzz/lsan.supp":allow_addr2line=1 \
+  RUSTFLAGS= RUSTC_BOOTSTRAP=1 $(CARGO) fuzz run --features libfuzzer --target-dir $(TARGET_DIR)/fuzz
 # The directory in which tools for checks and releases are compiled, so that this happens only once.
 TOOLS_DIR := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/stegcluster/tools
 
@@ -211,10 +208,10 @@ static: ## Build one fully static binary for x86-64 Linux
 
 reader: ## Build target/stegcluster-reader.html, which extracts a secret in a browser
 	@./packaging/setup.sh python
-	PATH="$(BUILD_PATH)" python3 -B packaging/reader.py $(TARGET_DIR) $(TOOLS_DIR)
+	$(WITH_RUST) python3 -B packaging/reader.py $(TARGET_DIR) $(TOOLS_DIR)
 
 release: static reader cargo-tools ## Build everything for a release: binary, reader, packages, archive, checksums
-	PATH="$(BUILD_PATH)" ./packaging/release.sh "$(BUILT)" "$(DIST)"
+	$(WITH_RUST) ./packaging/release.sh "$(BUILT)" "$(DIST)"
 
 reproducible: static ## Build the static binary again in another directory, and compare the bytes
 	./packaging/reproducible.sh $(STATIC) $(TARGET_DIR)/reproducible
@@ -233,7 +230,7 @@ test-container: $(BUILD_PACKAGED) ## Test the image and compose.yaml in podman: 
 
 test-deb: $(BUILD_PACKAGED) $(OLD) $(DEBIAN) cargo-tools ## Install, crash, upgrade and purge the package under systemd, in podman (root)
 	@./packaging/setup.sh containers
-	PATH="$(BUILD_PATH)" ./packaging/tests/build-debs.sh $(OLD_COMMIT) $(OLD) $(PACKAGED) $(TARGET_DIR)/test-deb
+	$(WITH_RUST) ./packaging/tests/build-debs.sh $(OLD_COMMIT) $(OLD) $(PACKAGED) $(TARGET_DIR)/test-deb
 	./packaging/tests/deb.sh $(DEBIAN) $(TARGET_DIR)/test-deb/old.deb $(TARGET_DIR)/test-deb/new.deb
 
 # The mount namespace ends debootstrap's mounts, even after an interrupt.
@@ -289,10 +286,10 @@ setup:
 	@./packaging/setup.sh
 
 cargo-deny cargo-fuzz cargo-nextest: setup
-	@PATH="$(BUILD_PATH)" sh -c 'command -v $@' >/dev/null \
+	@$(WITH_RUST) sh -c 'command -v $@' >/dev/null \
 	  || CARGO_TARGET_DIR="$(TOOLS_DIR)" RUSTFLAGS= $(CARGO) install --locked $@
 
 cargo-tools: setup
 	@for tool in cargo-deb cargo-generate-rpm cargo-cyclonedx; do \
-	  PATH="$(BUILD_PATH)" sh -c "command -v $$tool" >/dev/null \
+	  $(WITH_RUST) sh -c "command -v $$tool" >/dev/null \
 	  || CARGO_TARGET_DIR="$(TOOLS_DIR)" RUSTFLAGS= $(CARGO) install --locked $$tool || exit 1; done

@@ -14,10 +14,10 @@
 # succeeds, because the tests are then skipped.
 #
 # If everything is there already, the script changes nothing and does not use the network. It
-# supports apt (Debian, Ubuntu), dnf (Fedora) and Homebrew (macOS).
+# installs with apt (Debian, Ubuntu), dnf (Fedora) and Homebrew (macOS). Elsewhere it names the packages.
 set -eu
 
-root=$(cd "$(dirname "$0")/.." && pwd)
+project=$(cd "$(dirname "$0")/.." && pwd)
 want_demo=no
 want_static=no
 want_browser=no
@@ -108,16 +108,9 @@ have_containers() (
 
 have_browser() { have node && have npm && have_nginx && have_chromium; }
 
-rust_wanted=$(sed -n 's/^rust-version *= *"\(.*\)"/\1/p' "$root/Cargo.toml")
+rust_wanted=$(sed -n 's/^rust-version *= *"\(.*\)"/\1/p' "$project/Cargo.toml")
 
-have_rust() {
-  have cargo && have rustc || return 1
-  found=$(rustc --version 2>/dev/null | cut -d ' ' -f 2)
-  [ -n "$found" ] || return 1
-  # Succeed if the wanted version is the older of the two.
-  older=$(printf '%s\n%s\n' "$rust_wanted" "${found%%-*}" | sort -t . -k 1,1n -k 2,2n -k 3,3n | head -n 1)
-  [ "$older" = "$rust_wanted" ]
-}
+have_rust() { "$project/packaging/with-rust.sh" --check; }
 
 # --- installing ----------------------------------------------------------
 
@@ -136,7 +129,17 @@ find_manager() {
   for candidate in apt-get dnf brew; do
     if have "$candidate"; then manager=$candidate; return; fi
   done
-  fail "found none of apt-get, dnf and brew; install manually: $*"
+  for manager in pacman zypper apk; do
+    have "$manager" || continue
+    case $manager in
+      pacman) command="pacman -S --needed" ;;
+      zypper) command="zypper install" ;;
+      apk) command="apk add" ;;
+    esac
+    fail "run this as root, and then make again: $command$(packages "$@")"
+  done
+  manager=apt-get
+  fail "found no known package manager; install what Debian calls$(packages "$@")"
 }
 
 updated=no
@@ -172,7 +175,6 @@ package() {
     apt-get.jpegtran) echo libjpeg-turbo-progs ;;
     dnf.jpegtran) echo libjpeg-turbo-utils ;;
     brew.jpegtran) echo jpeg-turbo ;;
-    apt-get.ip) echo iproute2 ;;
     dnf.ip) echo iproute ;;
     apt-get.python3) echo python3 python3-venv ;;
     apt-get.containers)
@@ -185,8 +187,31 @@ package() {
     brew.compiler) fail "run xcode-select --install once, then this again" ;;
     brew.libclang) echo llvm ;;
     brew.static_libraries) fail "the static binary is for Linux; build it there" ;;
+    pacman.compiler) echo base-devel ;;
+    pacman.libclang) echo clang ;;
+    pacman.jpegtran) echo libjpeg-turbo ;;
+    pacman.static_libraries) echo glibc gcc ;;
+    pacman.python3) echo python ;;
+    pacman.cargo) echo rust ;;
+    zypper.compiler) echo gcc gcc-c++ ;;
+    zypper.libclang) echo clang clang-devel ;;
+    zypper.jpegtran) echo libjpeg-turbo ;;
+    zypper.static_libraries) echo glibc-devel-static libstdc++-devel ;;
+    apk.compiler) echo build-base linux-headers ;;
+    apk.libclang) echo clang clang-dev ;;
+    apk.jpegtran) echo libjpeg-turbo-utils ;;
+    apk.static_libraries) echo musl-dev libstdc++-dev ;;
+    *.ip) echo iproute2 ;;
     *) echo "$1" ;;
   esac
+}
+
+# Prints the packages for several missing tools, each after a space.
+packages() {
+  for tool in "$@"; do
+    names=$(package "$tool") || exit 1
+    printf ' %s' "$names"
+  done
 }
 
 # Never asks for a password. Where `timeout` exists, each command may take at most ten minutes.
@@ -222,9 +247,8 @@ install_browser() {
 
 install_rust() {
   if have rustup; then
-    log "rustup: Rust $rust_wanted or newer"
-    rustup toolchain install stable --profile minimal --component clippy --component rustfmt
-    rustup default stable
+    log "rustup: Rust $rust_wanted, beside your default toolchain"
+    rustup toolchain install "$rust_wanted" --no-self-update --profile minimal --component clippy --component rustfmt
     return
   fi
   installer=$(mktemp)
@@ -264,12 +288,10 @@ if [ -n "$missing" ]; then
   log "missing:$missing"
   # shellcheck disable=SC2086 # a list of words
   find_manager $missing
-  packages=""
-  for piece in $missing; do
-    packages="$packages $(package "$piece")"
-  done
-  # shellcheck disable=SC2086 # a list of words
-  install_packages $packages || fail "could not install:$packages"
+  # shellcheck disable=SC2086
+  wanted=$(packages $missing)
+  # shellcheck disable=SC2086
+  install_packages $wanted || fail "could not install:$wanted"
 fi
 
 if [ $want_browser = yes ] && ! have_browser; then

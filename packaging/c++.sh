@@ -38,11 +38,14 @@ group=$(grep -Ev "$UNUSED" rocksdb_lib_sources.txt | awk -v file="${source#rocks
   wanted { printf "#include \"rocksdb/%s\"\n", $1 }')
 [ -n "$group" ] || exec $compiler -x assembler -c /dev/null -o "$object"
 
+# clang++ uses the library of the newest GCC. That library is missing if only its gcc is installed.
+is_clang_usable() { echo '#include <cstdint>' | clang++ -x c++ -fsyntax-only - 2>/dev/null; }
+
 # clang takes half the time that gcc takes. Only the binary of a release (-Os) is worth that time.
 case " $* " in
   # No fuzz target calls RocksDB. The sanitizer's flags are for $compiler, and clang may reject them.
   *" -fsanitize=address "*) set -- "$@" -fno-sanitize=address -O0 -g0 ;;
-  *" -O0 "* | *" -O1 "*) [ -n "${CXX:-}" ] || ! command -v clang++ >/dev/null || compiler=clang++ ;;
+  *" -O0 "* | *" -O1 "*) if [ -z "${CXX:-}" ] && is_clang_usable; then compiler=clang++; fi ;;
 esac
 
 # Keep only the flags. `-static` changes nothing before the binary is linked.

@@ -310,6 +310,20 @@ pub fn temp_sibling(path: &Path, mode: u32) -> io::Result<NamedTempFile> {
     builder.tempfile_in(parent_dir(path))
 }
 
+/// Creates a private temporary file for data from or for a pipe. In a container with a read-only root, only
+/// the working directory or shared memory may be writable.
+///
+/// # Errors
+/// None of these directories is writable.
+pub fn pipe_buffer() -> io::Result<NamedTempFile> {
+    let create = |dir: &Path| tempfile::Builder::new().prefix(TEMPORARY_PREFIX).tempfile_in(dir);
+    create(&std::env::temp_dir()).or_else(|error| {
+        let elsewhere = create(Path::new(".")).or_else(|_| create(Path::new("/dev/shm")));
+        let advice = format!("no temporary file ({error}); set TMPDIR to a writable directory");
+        elsewhere.map_err(|_| io::Error::new(error.kind(), advice))
+    })
+}
+
 /// Renames a temporary file to `path`. Without `force`, fails if `path` exists.
 pub fn persist(temporary: NamedTempFile, path: &Path, force: bool) -> io::Result<()> {
     let result = if force { temporary.persist(path) } else { temporary.persist_noclobber(path) };

@@ -214,7 +214,7 @@ fn commands_use_pipes_and_spare_the_terminal() {
         "<h1>Made from the copy for anna",
     );
     office.expect(
-        "$S backup create --out - > backup; $S backup restore - < backup",
+        "export TMPDIR=/nowhere; $S backup create --out - > backup; $S backup restore - < backup",
         0,
         "1 already there",
     );

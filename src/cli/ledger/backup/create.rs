@@ -125,11 +125,8 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
     }
     let context = || format!("cannot write {}", args.out.escaped());
     // Write to a temporary file, and rename it only after verification.
-    let temporary = if is_piped {
-        tempfile::NamedTempFile::new()
-    } else {
-        files::temp_sibling(&args.out, 0o600)
-    };
+    let temporary =
+        if is_piped { files::pipe_buffer() } else { files::temp_sibling(&args.out, 0o600) };
     let mut temporary = temporary.with_context(context)?;
     let new_secret = SecretText::generate();
     let copied = download(args, &client, &without_files, &new_secret, temporary.as_file_mut());

@@ -13,7 +13,7 @@ use stegcluster_ops::client::Client;
 use stegcluster_ops::discovery::STATUS_TIMEOUT;
 
 use super::verify;
-use crate::files::{EscapedPath as _, is_stdin};
+use crate::files::{EscapedPath as _, is_stdin, pipe_buffer};
 use crate::ledger::upload::{ATTEMPT_TIMEOUT, RecordUpload};
 use crate::servers::{ServersArgs, confirm_format, connect, require_quorum};
 use crate::{exit, interrupt, output};
@@ -110,7 +110,7 @@ fn open_seekable(path: &Path) -> io::Result<File> {
     if !is_stdin(path) {
         return File::open(path);
     }
-    let mut file = tempfile::tempfile()?;
+    let mut file = pipe_buffer()?.into_file();
     io::copy(&mut io::stdin(), &mut file)?;
     file.rewind()?;
     Ok(file)

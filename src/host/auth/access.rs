@@ -39,9 +39,6 @@ pub enum AccessError {
     LocalToken { path: PathBuf, cause: io::Error },
 }
 
-/// Unix permission bits that let the group write a file, or give other users any access.
-const UNSAFE_MODE_BITS: u32 = 0o027;
-
 #[derive(Debug)]
 struct TokenFile {
     path: PathBuf,
@@ -174,7 +171,7 @@ fn read(path: &Path) -> Result<TokenTable, TokensError> {
 }
 
 fn check_permissions(path: &Path, warnings: &Warnings) {
-    if fs::metadata(path).is_ok_and(|metadata| metadata.mode() & UNSAFE_MODE_BITS != 0) {
+    if fs::metadata(path).is_ok_and(|metadata| metadata.mode() & super::UNSAFE_MODE_BITS != 0) {
         let path = path.display();
         let message = format!("tokens {path}: other users may read or write it; chmod 600 {path}");
         warnings.set(WARNING_KEY, message);

@@ -85,13 +85,31 @@ fn read(file: &std::path::Path) -> Result<zeroize::Zeroizing<Vec<u8>>, Credentia
     Ok(bytes)
 }
 
-/// Returns a warning if anyone but the owner can access `file`.
+/// Unix permission bits that let the group write a file, or give other users any access. The group may read,
+/// because Kubernetes gives a secret to a pod through the pod's group.
+const UNSAFE_MODE_BITS: u32 = 0o027;
+
+/// Returns a warning if `file` has [`UNSAFE_MODE_BITS`].
 fn permission_warning(file: &std::path::Path) -> Option<String> {
     use std::os::unix::fs::PermissionsExt as _;
 
     let mode = std::fs::metadata(file).ok()?.permissions().mode() & 0o777;
-    (mode & 0o077 != 0).then(|| {
+    (mode & UNSAFE_MODE_BITS != 0).then(|| {
         let file = file.display();
         format!("{file} can be read by others (mode {mode:03o}): chmod 600 {file}")
     })
+}
+
+#[cfg(test)]
+mod permission_tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    #[test]
+    fn only_the_owner_may_write_a_secret_and_only_its_group_may_read_it() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (mode, is_safe) in [(0o600, true), (0o440, true), (0o660, false), (0o604, false)] {
+            file.as_file().set_permissions(std::fs::Permissions::from_mode(mode)).unwrap();
+            assert_eq!(super::permission_warning(file.path()).is_none(), is_safe, "{mode:o}");
+        }
+    }
 }

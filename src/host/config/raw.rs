@@ -139,6 +139,13 @@ const OTHER_VARIABLES: [&str; 9] = [
     "STEGCLUSTER_API_TEST",
 ];
 
+/// Returns true for the variables that Kubernetes sets for each service, such as one named `stegcluster`.
+fn describes_service(name: &str, value: &str) -> bool {
+    name.contains("_SERVICE_")
+        || name.contains("_TCP")
+        || (name.ends_with("_PORT") && value.starts_with("tcp://"))
+}
+
 fn setting(key: &str) -> Option<&'static Setting> {
     SETTINGS.iter().find(|setting| setting.key == key)
 }
@@ -193,15 +200,18 @@ impl Layer {
     /// `STEGCLUSTER_`.
     ///
     /// # Errors
-    /// The node list is invalid. An unknown variable is only a warning, because some platforms
-    /// inject service variables such as `STEGCLUSTER_PORT`.
+    /// The node list is invalid. An unknown variable is only a warning.
     pub fn from_environment(variables: impl IntoIterator<Item = (String, String)>) -> Result<Self> {
         let mut layer = Self::default();
         for (name, value) in variables {
             let ours = name.starts_with("STEGCLUSTER_");
             // An empty variable counts as unset, because compose files and systemd units may pass
             // unset variables as empty ones.
-            if !ours || value.is_empty() || OTHER_VARIABLES.contains(&name.as_str()) {
+            if !ours
+                || value.is_empty()
+                || OTHER_VARIABLES.contains(&name.as_str())
+                || describes_service(&name, &value)
+            {
                 continue;
             }
             let Some(setting) = SETTINGS.iter().find(|setting| setting.variable() == name) else {
@@ -590,5 +600,17 @@ log: {format: json, filter: debug}
         assert_eq!(error.to_string(), "--set: listen: given twice; --listen sets \"a:1\"");
         assert!(layer.assignment("nonsense").unwrap_err().to_string().contains("KEY=VALUE"));
         assert!(layer.assignment("a.b=1").unwrap_err().to_string().contains("unknown key `a.b`"));
+    }
+
+    #[test]
+    fn variables_about_a_kubernetes_service_are_ignored() {
+        let variables = [
+            ("PORT", "tcp://10.96.0.7:8081"),
+            ("CLIENT_SERVICE_HOST", "10.96.0.7"),
+            ("PORT_8081_TCP_PROTO", "tcp"),
+        ];
+        let variables =
+            variables.map(|(name, value)| (format!("STEGCLUSTER_{name}"), value.to_owned()));
+        assert_eq!(Layer::from_environment(variables).unwrap(), Layer::default());
     }
 }

@@ -168,7 +168,7 @@ pub struct ServeArgs {
     #[arg(long, value_name = "NUMBER")]
     codec_threads: Option<String>,
     /// Memory budget in MiB; requests queue when it is exhausted [default: a quarter of the host's
-    /// memory, between 512 and 4096]
+    /// memory, between 512 and 4096, but at most three quarters of a container's limit]
     #[arg(long, value_name = "MIB")]
     memory_mib: Option<String>,
     /// Cover cache size in MiB, taken from --memory-mib; 0 disables it [default: 512, at most a

@@ -101,7 +101,7 @@ fn permission_warning(file: &std::path::Path) -> Option<String> {
 }
 
 #[cfg(test)]
-mod permission_tests {
+mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
     #[test]

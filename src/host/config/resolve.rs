@@ -248,8 +248,7 @@ fn memory(merge: &mut LayerMerger<'_>) -> Result<MemorySettings> {
     Ok(MemorySettings { memory_mib: memory, cover_cache_mib: covers })
 }
 
-/// Returns a quarter of the host's or cgroup's memory, clamped to [`DEFAULT_MEMORY_MIB`]. The rest
-/// is left for the page cache and for other nodes on the host.
+/// Returns the default of `memory_mib` on this host, and in this process's cgroup.
 fn default_memory_mib() -> u64 {
     let Ok(mut system) = System::new() else { return *DEFAULT_MEMORY_MIB.end() };
     system.refresh_memory();
@@ -262,8 +261,14 @@ fn default_memory_mib() -> u64 {
     // Fall back to the container's limit if the process's cgroup has no memory accounting.
     let group = own.or_else(|| system.cgroup_limits());
     let group = group.map_or(u64::MAX, |limits| limits.total_memory);
-    let quarter = (system.total_memory().min(group) >> 20) / 4;
-    quarter.clamp(*DEFAULT_MEMORY_MIB.start(), *DEFAULT_MEMORY_MIB.end())
+    default_memory_within(system.total_memory() >> 20, group >> 20)
+}
+
+/// Returns a quarter of the host's memory, clamped to [`DEFAULT_MEMORY_MIB`]. The rest is left for the page
+/// cache and for other nodes on the host. Of a container's limit, a node leaves only a quarter.
+fn default_memory_within(host_mib: u64, limit_mib: u64) -> u64 {
+    let on_host = (host_mib / 4).clamp(*DEFAULT_MEMORY_MIB.start(), *DEFAULT_MEMORY_MIB.end());
+    on_host.min(limit_mib / 4 * 3).max(limits::MEMORY_MIB_MIN)
 }
 
 /// Checks that the node list of a file contains this node. A list from `--peers` may contain only
@@ -555,5 +560,12 @@ codec_threads: 3
         assert!(resolved.to_yaml().contains("preset: wan"));
         let error = resolve(&layers(&[(key::PRESET, "moon")], &[], "")).unwrap_err().to_string();
         assert!(error.contains("unknown variant `moon`, expected `lan` or `wan`"), "{error}");
+    }
+
+    #[test]
+    fn default_memory_follows_the_limit_of_a_container() {
+        for (limit_mib, expected) in [(256, 256), (512, 384), (1024, 768), (u64::MAX, 2048)] {
+            assert_eq!(default_memory_within(8192, limit_mib), expected, "{limit_mib}");
+        }
     }
 }

@@ -191,7 +191,7 @@ fn timeline(failover: &IterationReport) -> Vec<TimelineStep> {
         (stages.suspected_ms, format!("a node suspects that {old} is dead")),
         (stages.declared_dead_ms, format!("{new} has evidence that {old} is dead")),
         (stages.agreed_ms, format!("{new} stands for election")),
-        (stages.won_ms.or(failover.elect_ms), format!("{new} leads, in term {}", failover.term)),
+        (failover.elect_ms, format!("{new} leads, in term {}", failover.term)),
         (failover.first_commit_ms, "writes resume".to_owned()),
         (failover.caught_up_ms, format!("{old} is back, and has every entry")),
     ];

@@ -75,14 +75,18 @@ impl Drill<'_> {
         };
         let events = self.events.since(timing.at);
         let winner = observed.new_leader();
+        let stages = FailoverStages::from_events(&events, timing.at, &old.name, winner);
+        let polled = report(kind.as_str(), &old, timing, &observed);
         let report = IterationReport {
             t_s: history.seconds_until(timing.at),
-            stages: FailoverStages::from_events(&events, timing.at, &old.name, winner),
+            stages,
+            // The poll and the new leader's own event both arrive late, so the earlier one counts.
+            elect_ms: polled.elect_ms.map(|ms| stages.won_ms.map_or(ms, |won_ms| ms.min(won_ms))),
             client_gap_ms: gap.or(observed.longest_gap()).map(millis),
             rejoin_ms: rejoin.map(|rejoin| millis(rejoin.caught_up - rejoin.since)),
             first_response_ms: history.first_response(timing.effective).map(|at| timing.ms(at)),
             caught_up_ms: rejoin.map(|rejoin| timing.ms(rejoin.caught_up)),
-            ..report(kind.as_str(), &old, timing, &observed)
+            ..polled
         };
         let report = report.with_counts(before, history.counts());
         let label = match (kind, direction) {
@@ -168,8 +172,7 @@ fn add_stages(timeline: &mut Timeline, report: &IterationReport, kind: FaultKind
     }
     timeline.after(stages.agreed_ms, "quorum agreed");
     let new = report.new_leader.as_deref().unwrap_or("nobody");
-    let won = stages.won_ms.or(report.elect_ms);
-    timeline.after(won, format!("{new} elected, term {}", report.term));
+    timeline.after(report.elect_ms, format!("{new} elected, term {}", report.term));
     timeline.after(report.first_commit_ms, "first commit");
     timeline.after(report.first_response_ms, "first response");
 }

@@ -23,6 +23,13 @@ pub struct LeaderChange {
     pub term: u64,
 }
 
+/// A node stopped responding to the monitor.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NodeLoss {
+    pub at: Instant,
+    pub node: String,
+}
+
 /// Tracks node names, terms and leaders by polling every server's status.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LeaderMonitor {
@@ -34,6 +41,10 @@ pub struct LeaderMonitor {
     leader_term: Option<u64>,
     /// All leader changes, excluding the initial leader.
     pub changes: Vec<LeaderChange>,
+    /// Whether each server responded to the last poll.
+    responding: Vec<bool>,
+    /// At most [`CHANGES_MAX`].
+    pub losses: Vec<NodeLoss>,
 }
 
 impl LeaderMonitor {
@@ -71,6 +82,14 @@ impl LeaderMonitor {
                 *name = Some(node.to_string());
             }
         }
+        for ((responded, status), name) in self.responding.iter().zip(statuses).zip(&self.names) {
+            if let (true, None, Some(node)) = (responded, status, name)
+                && self.losses.len() < CHANGES_MAX
+            {
+                self.losses.push(NodeLoss { at, node: node.clone() });
+            }
+        }
+        self.responding = statuses.iter().map(Option::is_some).collect();
         let responses = || statuses.iter().flatten();
         // If nodes report different leaders, the highest term wins.
         let latest = responses().filter(|status| status.leader_id.is_some()).max_by_key(|s| s.term);
@@ -138,5 +157,19 @@ mod tests {
         monitor.observe(&[status("n2", "n1", 3)], at(300));
         let changes: Vec<Instant> = monitor.changes.iter().map(|change| change.at).collect();
         assert_eq!((changes, monitor.elections()), (vec![at(200)], 1));
+    }
+
+    #[test]
+    fn node_that_stops_responding_is_listed_once() {
+        let up =
+            Some(ClusterStatus { node: Some("n1".parse().unwrap()), ..ClusterStatus::default() });
+        let mut monitor = LeaderMonitor::default();
+        for status in [None, up.clone(), None, None, up] {
+            monitor.observe(&[status], clock::now());
+        }
+        assert_eq!(
+            monitor.losses.iter().map(|loss| loss.node.as_str()).collect::<Vec<_>>(),
+            ["n1"]
+        );
     }
 }

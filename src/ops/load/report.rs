@@ -47,6 +47,7 @@ pub struct BenchReport {
     /// Elections during the run. Each new term counts as one election.
     pub elections: u64,
     pub leader_changes: Vec<LeaderChangeReport>,
+    pub node_losses: Vec<NodeLossReport>,
     pub timeline: Vec<TimeBucket>,
     pub secret_bytes: usize,
     /// Number of files given with `--cover`.
@@ -90,6 +91,14 @@ pub struct LeaderChangeReport {
     pub term: u64,
 }
 
+/// A node stopped responding.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+pub struct NodeLossReport {
+    /// Seconds since measurement started. 0 during the warm-up.
+    pub t_s: f64,
+    pub node: String,
+}
+
 impl BenchReport {
     /// Builds the report of a finished load test.
     pub fn new(
@@ -130,6 +139,14 @@ impl BenchReport {
             by_mode: by_mode.collect(),
             elections: monitor.elections(),
             leader_changes: changes(monitor, totals.started),
+            node_losses: monitor
+                .losses
+                .iter()
+                .map(|loss| NodeLossReport {
+                    t_s: loss.at.saturating_duration_since(totals.started).as_secs_f64(),
+                    node: loss.node.clone(),
+                })
+                .collect(),
             timeline: totals.seconds.rows(),
             secret_bytes: plan.secret_bytes,
             covers: plan.corpus.covers.len(),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use itertools::Itertools as _;
 use maud::{Markup, html};
 use stegcluster_ops::load::BenchReport;
 use stegcluster_ops::load::meter::SLICE;
@@ -38,6 +39,13 @@ pub fn html(report: &BenchReport, slices: &[TimeBucket]) -> String {
             count(report.elections as usize, "election", "elections")
         ),
     ];
+    if !report.node_losses.is_empty() {
+        let nodes = report.node_losses.iter().map(|loss| &loss.node).unique().join(", ");
+        findings.push(format!(
+        "During the run, {nodes} stopped responding at least once. A load test does not look for lost records; \
+         failover-drill does."
+    ));
+    }
     if report.interrupted {
         findings.push("The run was interrupted, so it is shorter than planned.".to_owned());
     }
@@ -95,8 +103,14 @@ fn chart<'a>(report: &'a BenchReport, slices: &'a [TimeBucket]) -> Chart<'a> {
         kind: EventKind::NewLeader,
         label: format!("{} leads", change.leader),
     });
+    let losses = report.node_losses.iter().filter(|loss| loss.t_s <= report.duration_s);
+    let faults = losses.map(|loss| Event {
+        t_s: loss.t_s,
+        kind: EventKind::Fault,
+        label: format!("{} is silent", loss.node),
+    });
     let buckets = if whole == 0 { buckets } else { &buckets[..whole] };
-    Chart { buckets, bucket_s, rate_rps: report.rate_rps, events: events.collect() }
+    Chart { buckets, bucket_s, rate_rps: report.rate_rps, events: faults.chain(events).collect() }
 }
 
 fn details(report: &BenchReport) -> Markup {

@@ -35,8 +35,9 @@ impl Chart<'_> {
     pub fn svg(&self) -> String {
         let figure = Figure {
             title: "Requests over time".to_owned(),
-            subtitle: "A dashed line marks each fault (red) and each elected leader (purple)."
-                .to_owned(),
+            subtitle:
+                "A dashed line marks each fault (orange-red) and each elected leader (purple)."
+                    .to_owned(),
             footer: String::new(),
             x: Axis { label: "Seconds since the start".to_owned(), ..Axis::default() },
             panels: vec![self.throughput(), self.latency()],

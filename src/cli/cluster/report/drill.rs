@@ -15,13 +15,33 @@ const INTRODUCTION: &str = "The nodes of the cluster keep a common ledger of rec
     others must then elect a new leader. This is called a failover. At the end, the drill looks on every \
     node for each record whose write was acknowledged, that is, confirmed to its client.";
 
-const COLUMNS: [(&str, &str); 6] = [
+const COLUMNS: [(&str, &str); 7] = [
     ("Leader", "The leader before the fault, and after it."),
     ("Elected", "From the fault until another node showed itself as the leader."),
-    ("First write", "From the fault until a new write was acknowledged."),
+    (
+        "First write",
+        "From the fault until another node acknowledged a new write. A leader that hands its role over still takes writes, so this can precede the election.",
+    ),
     ("Pause", "The longest time in which no client's write succeeded."),
-    ("Rejoined", "From the fault until the broken node was repaired, and had all records again."),
+    ("Rejoin", "From the return of the broken node until it had all records again."),
+    (
+        "Recovered",
+        "From the fault until that same moment. It includes the time for which the drill kept the node away.",
+    ),
     ("Failed", "The writes that got no acknowledgement, even after their retries on other nodes."),
+];
+
+const TIMELINE_TERMS: [(&str, &str); 4] = [
+    (
+        "first commit",
+        "The first write of the table above. The drill sends such small writes to time the failover.",
+    ),
+    (
+        "first response",
+        "The first acknowledgement for one of the clients. It comes later if a client must first retry, or hide a file.",
+    ),
+    ("solo mode", "A node without a majority stores writes only on its own disk, in its journal."),
+    ("journal drained", "The node has handed those records to the others."),
 ];
 
 /// Returns the page.
@@ -89,12 +109,12 @@ fn findings(report: &DrillReport) -> Vec<String> {
     findings.push(match summary.acked {
         0 => "No record was checked.".to_owned(),
         acked => format!(
-            "Clients had {acked} records acknowledged. Of these, {} were lost, and {} were stored twice.",
+            "The clients and the drill itself had {acked} records acknowledged. Of these, {} were lost, and {} were stored twice.",
             summary.lost, summary.duplicated
         ),
     });
-    findings
-        .extend(summary.examples.iter().chain(&summary.missed).chain(&summary.unfinished).cloned());
+    findings.extend(summary.examples.iter().chain(&summary.unfinished).cloned());
+    findings.extend(summary.missed.iter().map(|miss| format!("The run missed its target {miss}.")));
     findings
 }
 
@@ -114,7 +134,7 @@ fn describe_load(report: &DrillReport) -> String {
 /// Only the faults that needed an election count. One without a new leader misses the criterion.
 fn election_criterion(iterations: &[IterationReport]) -> Criterion {
     let elections = iterations.iter().filter(|it| it.elect_ms.is_some() || it.new_leader.is_none());
-    let times_ms = elections.map(elected_ms).collect_vec();
+    let times_ms = elections.map(|iteration| iteration.elect_ms).collect_vec();
     if times_ms.is_empty() {
         return Criterion::election("no election was timed".to_owned(), None);
     }
@@ -131,17 +151,12 @@ fn election_criterion(iterations: &[IterationReport]) -> Criterion {
     Criterion::election(measured, Some(in_time == times_ms.len()))
 }
 
-/// The new leader's own event is more exact than the drill's polling.
-fn elected_ms(iteration: &IterationReport) -> Option<f64> {
-    iteration.stages.won_ms.or(iteration.elect_ms)
-}
-
 fn chart(report: &DrillReport) -> Chart<'_> {
     let mut events = Vec::new();
     for (number, iteration) in (1..).zip(&report.iterations) {
         let label = format!("{number}: {}", iteration.fault);
         events.push(Event { t_s: iteration.t_s, kind: EventKind::Fault, label });
-        if let Some((leader, after_ms)) = iteration.new_leader.as_ref().zip(elected_ms(iteration)) {
+        if let Some((leader, after_ms)) = iteration.new_leader.as_ref().zip(iteration.elect_ms) {
             let t_s = iteration.t_s + after_ms / 1e3;
             events.push(Event {
                 t_s,
@@ -169,11 +184,13 @@ fn details(report: &DrillReport) -> Markup {
         h2 { "The timeline of each fault" }
         p class="quiet" {
             "All times count from the fault. The other nodes first suspect the leader, then declare it dead, "
-            "and then a majority of them (a quorum) agrees to hold an election. Each election begins a new term."
+            "and then a majority of them (a quorum) agrees to hold an election. Each election begins a new term, "
+            "which is numbered. The fault that is called term is unrelated: it is short for the signal SIGTERM."
         }
         div class="timelines" {
             @for (number, iteration) in (1..).zip(&report.iterations) { (timeline(number, iteration)) }
         }
+        (definitions(TIMELINE_TERMS))
         h2 { "The checks" }
         (checks(report))
     }
@@ -185,9 +202,10 @@ fn row(number: u32, iteration: &IterationReport) -> Vec<String> {
         number.to_string(),
         iteration.fault.to_owned(),
         format!("{} → {new_leader}", iteration.old_leader),
-        milliseconds(elected_ms(iteration)),
+        milliseconds(iteration.elect_ms),
         milliseconds(iteration.first_commit_ms),
         milliseconds(iteration.client_gap_ms),
+        milliseconds(iteration.rejoin_ms),
         milliseconds(iteration.caught_up_ms),
         (iteration.failed + iteration.unknown).to_string(),
     ]

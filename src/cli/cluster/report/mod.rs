@@ -26,7 +26,7 @@ const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'";
 /// The flag that asks for a report.
 #[derive(Debug, clap::Args)]
 pub struct ReportArgs {
-    /// Also write a report with a chart, as one web page that prints well
+    /// Also write a report with a chart, as one web page that prints well; replaces that file
     #[arg(long, alias = "html", value_name = "FILE.html", value_parser = output::html_path)]
     report: Option<PathBuf>,
 }
@@ -49,7 +49,7 @@ impl ReportArgs {
     pub fn write(&self, html: impl FnOnce() -> String) -> anyhow::Result<()> {
         let Some(path) = &self.report else { return Ok(()) };
         output::write(path, html())?;
-        output::progress(&format!("report written to {}", path.escaped()));
+        output::eprint(&format!("report written to {}", path.escaped()));
         Ok(())
     }
 }
@@ -145,6 +145,9 @@ impl Page<'_> {
                     header class=[self.is_passed.then_some("good")] {
                         h1 { (self.title) ": " (self.verdict) }
                         @for finding in &self.findings { p { (finding) } }
+                        @for missed in self.criteria.iter().filter(|it| it.is_met == Some(false)) {
+                            p { strong { "Not met: " } (missed.goal) "." }
+                        }
                     }
                     main {
                         h2 { "What was tested" }

@@ -118,7 +118,7 @@ fn own_codes(command: &str) -> &'static [CodeDoc] {
         ],
         "status" => &[
             (OK, "healthy"),
-            (FAILED, "the configuration or the terminal failed"),
+            (FAILED, "the nodes reject the request, or the configuration or the terminal failed"),
             USAGE_ERROR,
             (NEGATIVE, "degraded: a node is down, but the cluster serves"),
             NO_SERVER,

@@ -147,6 +147,14 @@ pub struct ReadError {
     cause: io::Error,
 }
 
+/// Opens a file for reading.
+///
+/// # Errors
+/// The file cannot be read.
+pub fn open(path: &Path) -> Result<fs::File, ReadError> {
+    fs::File::open(path).map_err(|cause| ReadError { path: path.to_owned(), cause })
+}
+
 /// Reads a whole file, or all of standard input.
 ///
 /// # Errors

@@ -35,7 +35,7 @@ const FORMAT_POLL: Duration = Duration::from_millis(100);
 /// Which servers to use, and how to authenticate.
 #[derive(Debug, Clone, clap::Args)]
 pub struct ServersArgs {
-    /// Some nodes of the cluster, separated by commas: HOST[:PORT], URLs, or the list of `serve --peers`.
+    /// Some nodes of the cluster, separated by commas: HOST, HOST:PORT, URLs, or the list of `serve --peers`.
     /// The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS,
     /// STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]
     #[arg(long, value_name = "LIST", help_heading = CONNECTION)]
@@ -132,6 +132,15 @@ pub fn note_exposure(server: &Server) {
 /// plant one to capture tokens, secrets and passphrases.
 const SYSTEM_CONFIG: &str = "/etc/stegcluster/cluster.yaml";
 
+fn servers_from_variable() -> anyhow::Result<Option<Servers>> {
+    match std::env::var_os(SERVERS_VARIABLE) {
+        Some(list) if !list.is_empty() => {
+            Ok(Some(list.to_string_lossy().parse().context(SERVERS_VARIABLE)?))
+        }
+        Some(_) | None => Ok(None),
+    }
+}
+
 /// Returns the path of the config file: `flag`, or else the default one, if there is one.
 pub fn config_file(flag: Option<&Path>) -> Option<PathBuf> {
     match (flag, std::env::var_os(CONFIG_VARIABLE)) {
@@ -142,12 +151,16 @@ pub fn config_file(flag: Option<&Path>) -> Option<PathBuf> {
     }
 }
 
-/// Returns `named`, or else the nodes that the config `file` lists, with the CA of that file.
+/// Returns `named`, or else the nodes that the config `file` lists, or else those of the variable. They trust
+/// the CA of that file.
 fn configured(file: &Path, named: Option<Servers>) -> anyhow::Result<Option<Servers>> {
     let layer = Layer::from_file(file)?;
     let servers = match (named, layer.client_addresses().join(",")) {
         (Some(named), _) => named,
-        (None, list) if list.is_empty() => return Ok(None),
+        (None, list) if list.is_empty() => match servers_from_variable()? {
+            Some(servers) => servers,
+            None => return Ok(None),
+        },
         (None, list) => list.parse().with_context(|| format!("{}: nodes", file.escaped()))?,
     };
     let dir = layer.text(key::TLS_DIR).map(|dir| Path::new(dir).join(CA_CERT));
@@ -175,12 +188,7 @@ impl ServersArgs {
         if self.servers.is_some() || self.config.is_some() {
             return Ok(self.servers.clone());
         }
-        match std::env::var_os(SERVERS_VARIABLE) {
-            Some(list) if !list.is_empty() => {
-                Ok(Some(list.to_string_lossy().parse().context(SERVERS_VARIABLE)?))
-            }
-            Some(_) | None => Ok(None),
-        }
+        servers_from_variable()
     }
 
     /// Returns true if [`Self::named`] uses `--servers` or its variable, even with an invalid value.
@@ -316,7 +324,7 @@ pub struct TargetArgs {
     #[command(flatten)]
     pub servers: ServersArgs,
     /// Start this many temporary nodes on this machine, instead of using the cluster
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", conflicts_with_all = ["servers", "config"])]
     pub local: Option<usize>,
     /// Enable TLS on the local nodes, with temporary certificates
     #[arg(long)]

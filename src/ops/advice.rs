@@ -7,7 +7,7 @@ pub fn describe(remedy: Remedy) -> &'static str {
     match remedy {
         Remedy::KeepLocation => "--metadata all keeps it",
         Remedy::RemoveLocation => "--metadata no-location removes it",
-        Remedy::RemoveMetadata => "--metadata none removes them",
+        Remedy::RemoveMetadata => "--metadata none removes all camera data",
         Remedy::FillWhite => "add --background white to fill it",
         Remedy::FillBlack => "add --background black to fill it",
         Remedy::Fill => "--background removes it",

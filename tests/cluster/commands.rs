@@ -374,8 +374,8 @@ fn drill_starts_temporary_nodes_only_if_no_cluster_is_configured_or_running() {
         hosts.check(
             0,
             "stegcluster kill-leader --allow-outage",
-            1,
-            &["there is no quorum without"],
+            5,
+            &["no leader can be elected without"],
         );
     });
 }
@@ -507,14 +507,21 @@ fn status_and_doctor_name_new_addresses_and_their_advice_works() {
         hosts.set_address(1, &third);
         let swapped =
             format!("from {second} to {third}, and n3 has moved from {third} to {second}");
-        hosts.wait(0, "stegcluster status", 3, &[&swapped, "can lose 1 more"]);
-        hosts.wait(0, "stegcluster doctor", 3, &[&swapped, "1 to fix"]);
+        // The nodes now reach each other only in part, so it is chance whether they have a quorum.
+        let finds_problems = |command: &str| format!("{command}; test $? = 3 -o $? = 5");
+        hosts.wait(0, &finds_problems("stegcluster status"), 0, &[&swapped]);
+        hosts.wait(0, &finds_problems("stegcluster doctor"), 0, &[&swapped, "1 to fix"]);
 
         // The advice also reaches the owner of a stopped node.
         hosts.stop(nodes[0]);
         hosts.set_address(0, &spare);
         let doctor = serve(0, [&first, &second, &third]).replace("serve", "doctor");
-        hosts.wait(0, &doctor, 3, &[&format!("this machine has {spare}, not {first}")]);
+        hosts.check(
+            0,
+            &finds_problems(&doctor),
+            0,
+            &[&format!("this machine has {spare}, not {first}")],
+        );
         hosts.set_address(0, &first);
         hosts.start(0, &serve(0, [&first, &second, &third]));
 

@@ -171,6 +171,10 @@ fn servers_come_from_the_flag_the_environment_the_file_or_the_default() {
     assert!(by_file.contains(":2: ") && by_file.contains(":3: "), "{by_file}");
     let by_flag = status_errors(&["--config", file.1], &[variable]);
     assert!(by_flag.contains(":2: ") && !by_flag.contains(":4: "), "{by_flag}");
+    let without_nodes = dir.path().join("empty.yaml");
+    fs::write(&without_nodes, "solo_after: never\n").unwrap();
+    let fallback = status_errors(&["--config", without_nodes.to_str().unwrap()], &[variable]);
+    assert!(fallback.contains(":4: "), "{fallback}");
     let before_command = stderr(&stegcluster(&["--servers", "n1=127.0.0.1:6/7", "status"], &[]));
     assert!(before_command.contains(":6: "), "{before_command}");
     let invalid = dir.path().join("wrong.yaml");

@@ -184,7 +184,7 @@ fn commands_about_files_print_one_line_for_each_input() {
         assert!(
             failed["input"] == "missing"
                 && failed["error"].is_string()
-                && failed["code"].is_string(),
+                && failed["code"] == "unreadable",
             "{failed}"
         );
         assert!(

@@ -17,7 +17,7 @@ use stegcluster_host::config::nodes::parse_node_list;
 use stegcluster_host::config::resolve::{CLUSTER_DEFAULT, quoted};
 use zeroize::Zeroizing;
 
-use crate::files::EscapedPath as _;
+use crate::files::{self, EscapedPath as _};
 use crate::image::failure;
 use crate::{duration, exit, output};
 
@@ -180,6 +180,7 @@ pub fn run(args: &CertsArgs) -> anyhow::Result<exit::Code> {
 /// Prints a line for each certificate in `files`, and returns the exit code.
 fn print_json(files: &[PathBuf]) -> exit::Code {
     let print = |file: &Path| {
+        files::open(file)?;
         for CertInfo { subject, issuer, nodes, hosts, is_ca, not_before, not_after } in
             read_info(file)?
         {

@@ -107,6 +107,7 @@ pub fn run(args: DoctorArgs) -> anyhow::Result<exit::Code> {
         print(&report, &title, &format!("cluster at {}", client.servers()));
     }
     Ok(match (discovered.health_report().health, level) {
+        _ if all_failed && discovered.is_reachable() => exit::FAILED,
         _ if all_failed => exit::UNREACHABLE,
         (Health::NoQuorum | Health::Conflict, _) => exit::NO_QUORUM,
         (_, Severity::Ok) => exit::OK,

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use serde::Serialize;
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::record::escape_invisible;
-use stegcluster_ops::client::Interrupt;
+use stegcluster_ops::client::{ClientError, Interrupt};
 use stegcluster_ops::discovery::{Cluster, STATUS_TIMEOUT};
 use stegcluster_ops::drill::timeline::IterationReport;
 use stegcluster_ops::drill::{self, DrillPlan, DrillTarget, FaultKind, IterationOutcome};
@@ -140,10 +140,15 @@ pub fn run(args: KillLeaderArgs) -> anyhow::Result<exit::Code> {
     let advice = start_command.as_ref().map(|it| format!("\n{}", start_advice(old.as_str(), it)));
     let advice = advice.unwrap_or_default();
     let new_leader = failover.new_leader.zip(failover.elect_ms);
-    let (new_leader, elect_ms) = new_leader.with_context(|| match loses_quorum {
-        true => format!("no new leader: there is no quorum without {old}; start it again{advice}"),
-        false => format!("no new leader replaced {old} within {timeout_ms} ms{advice}"),
-    })?;
+    let Some((new_leader, elect_ms)) = new_leader else {
+        ensure!(
+            !loses_quorum,
+            ClientError::NoQuorum {
+                advice: format!("no leader can be elected without {old}; start it again{advice}")
+            }
+        );
+        bail!("no new leader replaced {old} within {timeout_ms} ms{advice}");
+    };
     let report = FailoverReport {
         schema: 1,
         signal: args.signal,

@@ -69,7 +69,8 @@ pub fn run(args: StatusArgs) -> anyhow::Result<exit::Code> {
         };
         return watch(&mut poll, &interrupt::take_over().graceful, &args);
     }
-    let report = seeds.discover(timeout).settled(timeout).health_report();
+    let cluster = seeds.discover(timeout).settled(timeout);
+    let report = cluster.health_report();
     output::emit_json(args.json, &report)?;
     if !args.json {
         let lines = render(&report, args.width());
@@ -79,7 +80,9 @@ pub fn run(args: StatusArgs) -> anyhow::Result<exit::Code> {
             output::eprint(&lines.join("\n"));
         }
     }
-    Ok(code(report.health))
+    // A node that rejects the token has responded.
+    let is_rejected = report.health == Health::Unreachable && cluster.is_reachable();
+    Ok(if is_rejected { exit::FAILED } else { code(report.health) })
 }
 
 impl StatusArgs {

@@ -4,7 +4,9 @@ use std::path::Path;
 
 use serde_json::json;
 use stegcluster_api::problem::Code;
+use stegcluster_imaging::ImageError;
 use stegcluster_ops::client::{ClientError, RetryError};
+use stegcluster_stego::StegoError;
 
 use super::backend::is_no_payload;
 use crate::files::{EscapedPath as _, ReadError};
@@ -46,7 +48,23 @@ fn code(error: &anyhow::Error) -> String {
         exit::UNREACHABLE => "unreachable".to_owned(),
         exit::NO_QUORUM => Code::NoQuorum.to_string(),
         _ if is_no_payload(error) => Code::NoPayload.to_string(),
+        _ if is_not_an_image(error) => Code::NotAnImage.to_string(),
         _ if error.is::<ReadError>() => "unreadable".to_owned(),
         _ => "failed".to_owned(),
     }
+}
+
+fn is_not_an_image(error: &anyhow::Error) -> bool {
+    let error = match error.downcast_ref() {
+        Some(StegoError::Image(error)) => Some(error),
+        _ => error.downcast_ref(),
+    };
+    matches!(
+        error,
+        Some(
+            ImageError::NotAnImage { .. }
+                | ImageError::Unsupported { .. }
+                | ImageError::Corrupt { .. }
+        )
+    )
 }

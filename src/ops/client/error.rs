@@ -108,6 +108,9 @@ impl ClientError {
     pub fn rejected(server: &str, status: u16, retry_after: Option<Duration>, body: &[u8]) -> Self {
         let problem: Option<Problem> = serde_json::from_slice(body).ok();
         let (code, message) = match problem {
+            Some(Problem { code: Code::Unauthorized, error, .. }) => {
+                (Some(Code::Unauthorized), format!("{error}; commands take it with --token-file"))
+            }
             Some(problem) => (Some(problem.code), with_remedy(&problem.error, problem.remedy)),
             None => {
                 let text = String::from_utf8_lossy(&body[..body.len().min(200)]);

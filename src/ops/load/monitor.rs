@@ -43,7 +43,7 @@ pub struct LeaderMonitor {
     pub changes: Vec<LeaderChange>,
     /// Whether each server responded to the last poll.
     responding: Vec<bool>,
-    /// At most [`CHANGES_MAX`].
+    /// At most `CHANGES_MAX`.
     pub losses: Vec<NodeLoss>,
 }
 

@@ -272,8 +272,9 @@ describe("three nodes", () => {
   test("an extracted image is shown, also with the default cover", async () => {
     await withPage(cluster.url("n1"), {}, async (page) => {
       await show(page, "embed");
-      const small = await (await fetch(`${cluster.url("n1")}/api/dataset/3`)).arrayBuffer();
-      await page.setInputFiles("#embed-secret input", { name: "map.png", mimeType: "image/png", buffer: Buffer.from(small) });
+      // The image is small enough that the default cover need not grow.
+      const small = await page.screenshot({ clip: { x: 0, y: 0, width: 333, height: 60 } });
+      await page.setInputFiles("#embed-secret input", { name: "map.png", mimeType: "image/png", buffer: small });
       await textIs(page, "#capacity-text", /KiB/);
       await page.selectOption("#embed-method", "lsb");
       await page.click("#embed-form button[type=submit]");
@@ -324,7 +325,7 @@ describe("three nodes", () => {
       // The meter must warn before anything is sent.
       await textIs(page, "#capacity-text", /exceed the capacity/);
       await page.click("#embed-form button[type=submit]");
-      await textIs(page, "#embed-message", /Could not embed the file.*holds \d+ bytes.*use a cover of \d+ × \d+ pixels/);
+      await textIs(page, "#embed-message", /Could not embed the file.*holds \d+ bytes.*use a cover of \d+x\d+ pixels/);
 
       await show(page, "extract");
       await page.setInputFiles("#extract-image input", png);
@@ -1034,6 +1035,8 @@ describe("batches and formats", () => {
       // The status names the new leader before any event does.
       ["status", { ...status, leader_id: "n2", term: 9 }],
       ["change", { kind: "leader_changed", leader: "n2", reporter: "n2", term: 9, time_ms: start }],
+      // A node that has restarted reports the same leader much later.
+      ["change", { kind: "leader_changed", leader: "n2", reporter: "n3", term: 9, time_ms: start + 60_000 }],
       health("n3", true, 100),
       health("n2", false, 200),
       health("n2", true, 300),

@@ -27,7 +27,8 @@ use crate::{exit, interrupt, output};
 #[command(after_help = "Examples:
   stegcluster backup verify ledger.jsonl
   stegcluster backup restore ledger.jsonl
-  stegcluster backup restore ledger.jsonl --cluster-secret-file old/cluster.secret")]
+  stegcluster backup restore ledger.jsonl \\
+      --cluster-secret-file old/cluster.secret")]
 pub struct RestoreArgs {
     #[command(flatten)]
     servers: ServersArgs,

@@ -1,7 +1,6 @@
 //! `stegcluster backup verify`: verifies the integrity of backups.
 
 use std::collections::BTreeSet;
-use std::fs::File;
 use std::io::{self, BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
@@ -25,7 +24,8 @@ use crate::{exit, files, output};
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster backup verify ledger.jsonl
-  stegcluster backup verify ledger.jsonl --head 5f0c... --cluster-secret-file kept/secret")]
+  stegcluster backup verify ledger.jsonl --head 5f0c... \\
+      --cluster-secret-file kept/secret")]
 pub struct VerifyArgs {
     /// Backup files; accepts glob patterns, and `-` for standard input
     #[arg(value_name = "FILE", required = true)]
@@ -82,7 +82,7 @@ pub fn run(args: &VerifyArgs) -> Result<exit::Code> {
 fn check(path: &Path, args: &VerifyArgs) -> Result<Verification> {
     let mut reader: Box<dyn BufRead> = match files::is_stdio(path) {
         true => Box::new(io::stdin().lock()),
-        false => Box::new(BufReader::new(File::open(path).context("cannot read it")?)),
+        false => Box::new(BufReader::new(files::open(path)?)),
     };
     let hash = args.head.as_ref().map(|head| head.hash);
     let mut later = (hash == Some(Digest::default())).then(LaterRecords::default);

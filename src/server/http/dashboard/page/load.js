@@ -148,7 +148,9 @@ async function start(submit) {
     const timer = setInterval(() => (before = tick(run, before)), TICK_MS);
     await Promise.all(Array.from({ length: Number(clients.value) }, (_, first) => client(run, first)));
     clearInterval(timer);
-    tick(run, before);
+    // The rate of a short rest would be far too high or too low.
+    if (!before.t_s || performance.now() - run.started - before.t_s * 1000 > TICK_MS / 2) tick(run, before);
+    setText(byId("bench-now"), `${number(run.ok)} ok, ${number(run.failed)} failed`);
     showReport(run);
     if (run.lastError) showError(message, `complete ${number(run.failed)} of the requests`, run.lastError);
   } catch (error) {

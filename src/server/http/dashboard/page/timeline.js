@@ -19,6 +19,13 @@ let lines = [];
 
 const isBetween = (value, a, b) => Math.min(a, b) <= value && value <= Math.max(a, b);
 
+/** A node that starts reports the leader and the voters that it finds. Returns the line that has this news already. */
+function repeatedLine({ kind, leader, term }, subject, about) {
+  if (kind === "leader_changed" && leader) return lines.find((line) => line.about === about && line.term === term);
+  const newest = lines.find((line) => line.subject === subject);
+  return kind === "membership_changed" && newest?.about === about ? newest : undefined;
+}
+
 function addEvent(change) {
   const { family, tone, text, about } = describe(change);
   const isSuspicion = change.kind === "suspected";
@@ -33,6 +40,15 @@ function addEvent(change) {
     if (!same.reports.has(change.reporter)) same.reports.set(change.reporter, change.time_ms);
     if (change.time_ms < same.time_ms) move(same, change.time_ms);
     showReports(same);
+    return;
+  }
+  const earlier = repeatedLine(change, subject, about);
+  if (earlier) {
+    if (change.time_ms < earlier.time_ms) {
+      earlier.reports = new Map([[change.reporter, change.time_ms]]);
+      move(earlier, change.time_ms);
+      showReports(earlier);
+    }
     return;
   }
   const line = { subject, about, term: change.term, time_ms: change.time_ms, reports: new Map([[change.reporter, change.time_ms]]) };

@@ -33,7 +33,7 @@ TOOLS_DIR := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/stegcluster/tools
 # The output directory of `make release`.
 DIST := $(TARGET_DIR)/packages
 
-.PHONY: reader reader-test install attacks bench-links bench-marks deb rpm test-container test-deb release reproducible cargo-tools help demo drill-all test test-slow browser-test api-test outside-test overload sim sim-soak soak upgrade-test cold-start build static check audit bench bench-codec fuzz screencast clean setup cargo-deny cargo-fuzz cargo-nextest
+.PHONY: reader reader-test install attacks bench-links bench-marks deb rpm test-container test-deb test-kubernetes release reproducible cargo-tools help demo drill-all test test-slow browser-test api-test outside-test overload sim sim-soak soak upgrade-test cold-start build static check audit bench bench-codec fuzz screencast clean setup cargo-deny cargo-fuzz cargo-nextest
 
 help: ## Show this list (the default)
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/make \1\t\2/p' Makefile | expand -t 18
@@ -219,7 +219,7 @@ reproducible: static ## Build the static binary again in another directory, and 
 deb: release ## Build a release, with the Debian package target/packages/stegcluster_*.deb
 rpm: release ## Build a release, with the RPM package target/packages/stegcluster-*.rpm
 
-# These two tests need root. They build the static binary, unless STEGCLUSTER=BINARY names one.
+# These three tests need root. They build the static binary, unless STEGCLUSTER=BINARY names one.
 PACKAGED := $(if $(filter file,$(origin STEGCLUSTER)),$(STATIC),$(STEGCLUSTER))
 BUILD_PACKAGED := $(if $(filter file,$(origin STEGCLUSTER)),static)
 DEBIAN := $(TOOLS_DIR)/debian-12
@@ -232,6 +232,10 @@ test-deb: $(BUILD_PACKAGED) $(OLD) $(DEBIAN) cargo-tools ## Install, crash, upgr
 	@./packaging/setup.sh containers
 	$(WITH_RUST) ./packaging/tests/build-debs.sh $(OLD_COMMIT) $(OLD) $(PACKAGED) $(TARGET_DIR)/test-deb
 	./packaging/tests/deb.sh $(DEBIAN) $(TARGET_DIR)/test-deb/old.deb $(TARGET_DIR)/test-deb/new.deb
+
+test-kubernetes: $(BUILD_PACKAGED) ## Test the StatefulSet on a real control plane: restart, eviction, lost volume, backup (root)
+	@./packaging/setup.sh kubernetes
+	./packaging/tests/kubernetes-lab.sh $(PACKAGED) ./packaging/tests/kubernetes.sh
 
 # The mount namespace ends debootstrap's mounts, even after an interrupt.
 $(DEBIAN):

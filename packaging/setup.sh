@@ -1,7 +1,7 @@
 #!/bin/sh
 # Installs missing build tools: a C++ compiler, libclang, make, git and Rust.
 #
-#   packaging/setup.sh [demo] [static] [browser] [alerts] [python] [jq] [namespaces] [containers]
+#   packaging/setup.sh [demo] [static] [browser] [alerts] [python] [jq] [namespaces] [containers] [kubernetes]
 #
 # `demo`: also jpegtran, which crops an image in `make demo` and in the README.
 # `static`: also the static C and C++ libraries for `make static`.
@@ -10,6 +10,7 @@
 # `jq`: also jq, which the examples in the help and in the docs use.
 # `namespaces`: also iproute2, curl and openssl, for the tests with several hosts. Only as root on Linux.
 # `containers`: also podman, Compose and debootstrap, which test the image and the Debian package. Only with apt.
+# `kubernetes`: also containerd, etcd and what else Kubernetes needs for its test. Only with apt.
 # `browser`: also Chromium, Node, npm and nginx for the dashboard's tests. If that fails, the script still
 # succeeds, because the tests are then skipped.
 #
@@ -26,6 +27,7 @@ want_python=no
 want_jq=no
 want_namespaces=no
 want_containers=no
+want_kubernetes=no
 for argument in "$@"; do
   case $argument in
     demo) want_demo=yes ;;
@@ -35,8 +37,9 @@ for argument in "$@"; do
     jq) want_jq=yes ;;
     namespaces) want_namespaces=yes ;;
     containers) want_containers=yes ;;
+    kubernetes) want_kubernetes=yes ;;
     browser) want_browser=yes ;;
-    *) echo "usage: packaging/setup.sh [demo] [static] [browser] [alerts] [python] [jq] [namespaces] [containers]" >&2; exit 2 ;;
+    *) echo "usage: packaging/setup.sh [demo] [static] [browser] [alerts] [python] [jq] [namespaces] [containers] [kubernetes]" >&2; exit 2 ;;
   esac
 done
 
@@ -102,6 +105,13 @@ have_nginx() { have nginx || [ -x /usr/sbin/nginx ]; }
 have_containers() (
   PATH=$PATH:/usr/sbin:/usr/lib/podman
   for tool in podman runc netavark aardvark-dns iptables ip docker-compose debootstrap curl jq pgrep; do
+    have $tool || return 1
+  done
+)
+
+have_kubernetes() (
+  PATH=$PATH:/usr/sbin:/usr/lib/cni
+  for tool in containerd runc host-local iptables ip dnsmasq etcd busybox curl jq openssl; do
     have $tool || return 1
   done
 )
@@ -180,7 +190,10 @@ package() {
     apt-get.containers)
       echo podman runc netavark aardvark-dns iptables iproute2 docker-compose debootstrap curl jq procps
       ;;
-    *.containers) fail "the tests in containers need Debian or Ubuntu" ;;
+    apt-get.kubernetes)
+      echo containerd runc containernetworking-plugins iptables iproute2 dnsmasq-base etcd-server busybox-static curl jq openssl
+      ;;
+    *.containers | *.kubernetes) fail "the tests in containers need Debian or Ubuntu" ;;
     dnf.compiler) echo gcc gcc-c++ ;;
     dnf.libclang) echo clang clang-devel ;;
     dnf.static_libraries) echo glibc-static libstdc++-static ;;
@@ -282,6 +295,7 @@ if [ $want_namespaces = yes ] && [ "$(id -u)" = 0 ] && [ "$(uname)" = Linux ]; t
   for tool in ip curl openssl; do have "$tool" || missing="$missing $tool"; done
 fi
 [ $want_containers = no ] || have_containers || missing="$missing containers"
+[ $want_kubernetes = no ] || have_kubernetes || missing="$missing kubernetes"
 have_rust || have rustup || have curl || missing="$missing curl ca-certificates"
 
 if [ -n "$missing" ]; then

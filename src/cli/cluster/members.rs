@@ -11,6 +11,7 @@ use stegcluster_api::admin::{
 use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus, Role};
 use stegcluster_api::ident::{FORMAT, NodeName, counted};
 use stegcluster_api::machine::is_loopback;
+use stegcluster_cluster::view::VOTERS_MAX;
 use stegcluster_host::clock::{self, Instant};
 use stegcluster_host::config::nodes::{PORT_DEFAULT, RAFT_PORT_OFFSET};
 use stegcluster_host::config::resolve::CLUSTER_DEFAULT;
@@ -325,7 +326,10 @@ impl MemberChange {
     fn add(&self, new: &NewNode, role: TargetRole) -> Result<()> {
         let name = &new.name;
         let server = &self.client.servers().default_to_https(new.server.clone());
-        if let Some(node) = find_node(&self.status()?, name).filter(|node| has_joined(node)) {
+        let status = self.status()?;
+        if let Some(node) = find_node(&status, name)
+            && has_joined(&status, node)
+        {
             return self.log_result(&describe_member(node));
         }
         self.submit(MembersAction::Add, name, false)?;
@@ -367,7 +371,7 @@ impl MemberChange {
                 return Ok(false);
             }
             match find_node(status, name) {
-                Some(node) if has_joined(node) => {
+                Some(node) if has_joined(status, node) => {
                     self.log_result(&describe_member(node))?;
                     return Ok(true);
                 }
@@ -466,8 +470,12 @@ impl MemberChange {
 }
 
 /// Returns true if `can_lose` counts every healthy voter. It is lower during a membership change,
-/// and until a new voter has exchanged a peer check with all others.
+/// and until a new voter has exchanged a peer check with all others. It may also rise when a
+/// non-voting member takes a free place.
 fn is_settled(status: &ClusterStatus) -> bool {
+    if status.nodes.iter().any(|node| is_working_member(node) && awaits_vote(status, node)) {
+        return false;
+    }
     let voters = || status.nodes.iter().filter(|node| node.voter);
     let healthy = voters().filter(|node| node.healthy).count();
     status.quorum && status.can_lose as usize >= healthy.saturating_sub(voters().count() / 2 + 1)
@@ -485,8 +493,19 @@ fn find_member<'a>(status: &'a ClusterStatus, name: &NodeName) -> Result<&'a Nod
 }
 
 /// Returns true if `node` is a voter or a non-voting member, and works.
-fn has_joined(node: &NodeStatus) -> bool {
+fn has_joined(status: &ClusterStatus, node: &NodeStatus) -> bool {
+    is_working_member(node) && !awaits_vote(status, node)
+}
+
+fn is_working_member(node: &NodeStatus) -> bool {
     node.raft_id.is_some() && node.healthy && node.mode == NodeMode::Normal
+}
+
+/// Returns true if `node` does not vote although a place is free. Its mode cannot tell, because
+/// the mode and the list of voters come from different nodes, at different times.
+fn awaits_vote(status: &ClusterStatus, node: &NodeStatus) -> bool {
+    let voters = status.nodes.iter().filter(|node| node.voter).count();
+    !node.voter && voters < VOTERS_MAX
 }
 
 fn describe_member(node: &NodeStatus) -> String {
@@ -587,5 +606,22 @@ mod tests {
         );
         let expected = "stegcluster serve --id n4 --peers n1=[::1]:8081/5001,n4=[::1]:8084 --set 'cluster=lab 2'";
         assert_eq!(command, expected);
+    }
+
+    #[test]
+    fn a_node_without_a_vote_has_joined_only_if_five_others_vote() {
+        for (voters, expected) in [(3, false), (4, false), (5, true)] {
+            let node = |index: u64| NodeStatus {
+                raft_id: Some(index),
+                voter: index < voters,
+                healthy: true,
+                mode: NodeMode::Normal,
+                ..NodeStatus::unknown(format!("n{index}").parse().unwrap(), "a:1", "a:2")
+            };
+            let nodes = (0..=voters).map(node).collect();
+            let status = ClusterStatus { nodes, quorum: true, can_lose: 2, ..Default::default() };
+            assert_eq!(has_joined(&status, &node(voters)), expected, "{voters} voters");
+            assert_eq!(is_settled(&status), expected, "{voters} voters");
+        }
     }
 }

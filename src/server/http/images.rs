@@ -19,6 +19,7 @@ use stegcluster_types::{
 };
 use utoipa::{IntoParams, ToSchema};
 
+use super::aliases::ClientBody;
 use super::body::Upload;
 use super::error::HttpError;
 use super::filters::{self, Form, WriteOptions};
@@ -203,6 +204,7 @@ pub async fn embed(
         durability,
         replayed,
     };
+    let body = ClientBody::new(&headers, body);
     let file = embedded.outcome.stego.file;
     let body = service.blocking(move || reply::json_with_base64(&body, "stego_image_b64", &file));
     Ok(vary(reply::json_with_guard(body.await, embedded.memory)))
@@ -273,6 +275,7 @@ pub async fn extract(service: Service, headers: HeaderMap, form: Form) -> HttpRe
         warnings,
         recovered_b64: String::new(),
     };
+    let body = ClientBody::new(&headers, body);
     let body = service.blocking(move || reply::json_with_base64(&body, "recovered_b64", &secret));
     Ok(vary(reply::json_with_guard(body.await, memory)))
 }
@@ -347,6 +350,7 @@ pub async fn mark(
             warnings,
             image_b64: String::new(),
         };
+        let body = ClientBody::new(&headers, body);
         let json = move || reply::json_with_base64(&body, "image_b64", &file);
         return Ok(vary(reply::json_with_guard(service.blocking(json).await, memory)));
     }
@@ -385,7 +389,12 @@ pub async fn mark(
         (status = 422),
     ),
 )]
-pub async fn trace(service: Service, query: ReadQuery, upload: Upload) -> HttpResult {
+pub async fn trace(
+    service: Service,
+    query: ReadQuery,
+    headers: HeaderMap,
+    upload: Upload,
+) -> HttpResult {
     let (image, originals, permit) = if upload.boundary().is_some() {
         let known = forms::field_names::<TraceForm>();
         let (mut fields, permit) = filters::read_form(service.clone(), upload, known).await?;
@@ -396,7 +405,8 @@ pub async fn trace(service: Service, query: ReadQuery, upload: Upload) -> HttpRe
         (service.unless_evicted(reading).await??, Vec::new(), permit)
     };
     let request = TraceRequest { image, originals, consistency: query.consistency };
-    Ok(reply::ok(&service.trace(request, permit).await?))
+    let body = service.trace(request, permit).await?;
+    Ok(reply::ok(&ClientBody::new(&headers, body)))
 }
 
 /// Traces an image, and returns the evidence as a self-contained web page.

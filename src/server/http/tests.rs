@@ -927,6 +927,9 @@ async fn a_jpeg_cover_gives_a_jpeg() {
     let json = fixture.form("/api/v1/embed", &[], &fields[..2]).await.json();
     assert_eq!((&json["format"], &json["method"]), (&"png".into(), &"lsb".into()));
     assert_eq!(json["warnings"][0]["code"], "became_png", "{json}");
+    let old_command = [("user-agent", "stegcluster/0.2.0")];
+    let old = fixture.form("/api/embed", &old_command, &fields[..2]).await.json();
+    assert_eq!(old["warnings"][0], json["warnings"][0]["message"]);
     let (status, code, error) = fixture.form("/api/v1/embed", &[], fields).await.problem();
     assert_eq!((status, &*code), (413, "cover_too_small"));
     assert!(error.contains("reveals that it was changed"), "{error}");

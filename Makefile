@@ -14,9 +14,9 @@ NEXTEST = nextest run --test-threads $$(($$(getconf _NPROCESSORS_ONLN) + 1))
 # Always `--workspace`: `--package` selects other features, and compiles dependencies once more.
 TEST = $(CARGO) $(if $(HAS_NEXTEST),$(NEXTEST),test) --locked --workspace
 SIM_TARGET := --features stegcluster-cluster/simulation --test sim
-# The simulation compiles `host` and `cluster` again. Level 1 gives the shortest time for compiling
+# The simulation compiles `platform` and `cluster` again. Level 1 gives the shortest time for compiling
 # and 50 seeds. Longer runs are worth level 2.
-sim_profile = $(foreach it,host cluster,$(addprefix --config profile.dev.package.stegcluster-$(it).,$(1)))
+sim_profile = $(foreach it,platform cluster,$(addprefix --config profile.dev.package.stegcluster-$(it).,$(1)))
 SIM_SHORT := $(call sim_profile,opt-level=1 incremental=false codegen-units=2)
 SIM_OPTIMISED := $(call sim_profile,opt-level=2 incremental=true codegen-units=256)
 SIM := $(CARGO) test --locked --workspace $(SIM_TARGET) $(SIM_OPTIMISED) -- --nocapture

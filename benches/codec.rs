@@ -14,11 +14,11 @@ use criterion::{BenchmarkId, Criterion, Throughput, criterion_group};
 use image::{ImageFormat, RgbImage, imageops};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
-use stegcluster_host::clock;
 use stegcluster_imaging::cache::CoverCache;
 use stegcluster_imaging::decode::CoverFile;
 use stegcluster_imaging::metadata::MetadataPolicy;
 use stegcluster_imaging::synthetic::dataset;
+use stegcluster_platform::clock;
 use stegcluster_stego::{Codec, EmbedParams, Passphrase, capacity};
 use stegcluster_types::{Method, OutputFormat};
 

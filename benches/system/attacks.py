@@ -57,7 +57,7 @@ ATTACKER_ADDRESS = "127.0.0.66"
 ATTACKER_NICENESS = 5
 TOKENS = {name: secrets.token_hex(16) for name in ("honest", "attacker")}
 ADMIN_TOKEN = secrets.token_hex(16)
-# Nodes that have no cluster secret yet use this public one (src/host/auth/keyring.rs).
+# Nodes that have no cluster secret yet use this public one (src/platform/auth/keyring.rs).
 PUBLIC_SECRET = b"stegcluster before the first secret"
 FRAME_BYTES = 16 * 1024
 LARGE_BODY_BYTES = 31 << 20
@@ -123,7 +123,7 @@ async def read_status(reader, timeout_s=RESPONSE_TIMEOUT_S):
 
 
 class PeerSession:
-    """The client's side of a Noise connection to a Raft port (src/host/net/noise.rs)."""
+    """The client's side of a Noise connection to a Raft port (src/platform/net/noise.rs)."""
 
     def __init__(self, reader, writer, secret):
         self.reader = reader

@@ -13,7 +13,7 @@ use stegcluster_cluster::bootstrap::message::{
 use stegcluster_cluster::ledger::{Command, Outcome};
 use stegcluster_cluster::peer::envelope::LocalPeer;
 use stegcluster_cluster::raft::types::{SnapshotHeader, TypeConfig, VoteMessage};
-use stegcluster_host::auth::CertNames;
+use stegcluster_platform::auth::CertNames;
 
 /// Reads a message. The first line contains the headers as `name:value`, separated by tabs, and the
 /// rest is the body. The body is read as every type of message.

@@ -3,9 +3,9 @@
 
 use stegcluster_api::problem::Code as ProblemCode;
 use stegcluster_cluster::replica::NodeError;
-use stegcluster_host::config::raw::ConfigError;
 use stegcluster_ops::client::{ClientError, RetryError};
 use stegcluster_ops::discovery::DiscoveryError;
+use stegcluster_platform::config::raw::ConfigError;
 
 /// A process exit code.
 pub type Code = u8;

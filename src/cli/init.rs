@@ -10,7 +10,7 @@ use anyhow::Context as _;
 use parking_lot::Mutex;
 use rustix::io::retry_on_intr;
 use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, wait};
-use stegcluster_host::executable;
+use stegcluster_platform::executable;
 use stegcluster_server::node::signals;
 
 use super::exit;

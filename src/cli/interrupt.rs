@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use parking_lot::Mutex;
-use stegcluster_host::rt::sleep_blocking;
 use stegcluster_ops::client::{Interrupt, StopSignal};
+use stegcluster_platform::rt::sleep_blocking;
 use stegcluster_server::node::signals;
 
 use super::exit;

@@ -109,7 +109,7 @@ fn version() -> String {
 
 /// Parses the command line and runs the subcommand.
 pub fn run() -> ExitCode {
-    stegcluster_host::executable::restore_name();
+    stegcluster_platform::executable::restore_name();
     if let Some(code) = subprocess::run_if_child() {
         return code;
     }
@@ -117,7 +117,7 @@ pub fn run() -> ExitCode {
         Ok(executable) => subprocess::enable(executable),
         Err(error) => output::error(&format!("image decoders will not be isolated: {error}")),
     }
-    if stegcluster_host::IS_SIMULATED {
+    if stegcluster_platform::IS_SIMULATED {
         output::error(&"this build has a simulated network and disk; rebuild with `cargo build`");
         return ExitCode::FAILURE;
     }
@@ -147,7 +147,7 @@ pub fn run() -> ExitCode {
         }
     };
     let code = result.unwrap_or_else(|error| output::report(exit::from_error(&error), "", &error));
-    stegcluster_host::observe::log::flush();
+    stegcluster_platform::observe::log::flush();
     ExitCode::from(code)
 }
 

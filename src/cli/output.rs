@@ -13,9 +13,9 @@ use indicatif::{ProgressBar, ProgressStyle};
 use itertools::Itertools as _;
 use serde::Serialize;
 use stegcluster_api::record::{MarkOptions, is_invisible};
-use stegcluster_host::observe::log::{self, escape_controls};
 use stegcluster_ops::client::{ClientError, RetryError, StopSignal};
 use stegcluster_ops::discovery::DiscoveryError;
+use stegcluster_platform::observe::log::{self, escape_controls};
 use stegcluster_types::Metadata;
 
 use super::files::{self, EscapedPath as _};

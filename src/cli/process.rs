@@ -10,9 +10,9 @@ use std::time::Duration;
 use anyhow::Context as _;
 use parking_lot::Mutex;
 use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, setrlimit};
-use stegcluster_host::rt::sleep_blocking;
-use stegcluster_host::{clock, executable, net};
 use stegcluster_ops::client::StopSignal;
+use stegcluster_platform::rt::sleep_blocking;
+use stegcluster_platform::{clock, executable, net};
 use stegcluster_server::node::signals;
 
 use super::exit;

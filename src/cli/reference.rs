@@ -12,9 +12,9 @@ use clap::{Command, CommandFactory as _};
 use clap_complete::Shell;
 use clap_mangen::Man;
 use clap_mangen::roff::{Inline, Roff, bold, italic, roman};
-use stegcluster_host::config::raw::SETTINGS;
-use stegcluster_host::config::resolve::CONFIG_VARIABLE;
-use stegcluster_host::datadir;
+use stegcluster_platform::config::raw::SETTINGS;
+use stegcluster_platform::config::resolve::CONFIG_VARIABLE;
+use stegcluster_platform::datadir;
 
 use super::files::EscapedPath as _;
 use super::servers::{SERVERS_VARIABLE, TOKEN_VARIABLE};
@@ -242,7 +242,7 @@ fn see_also(roff: &mut Roff, command: &Command, top: Option<&str>) {
 
 #[cfg(test)]
 mod tests {
-    use stegcluster_host::config::raw::Layer;
+    use stegcluster_platform::config::raw::Layer;
 
     use super::*;
 

@@ -7,11 +7,6 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use stegcluster_api::ident::FORMAT_OLDEST;
-use stegcluster_host::auth::RootCerts;
-use stegcluster_host::auth::issue::CA_CERT;
-use stegcluster_host::clock;
-use stegcluster_host::config::raw::{Layer, key};
-use stegcluster_host::config::resolve::CONFIG_VARIABLE;
 use stegcluster_ops::client::{
     Client, ClientError, RetryPolicy, Server, Servers, StopSignal, TestRun, Token,
 };
@@ -19,6 +14,11 @@ use stegcluster_ops::discovery::{Cluster, STATUS_TIMEOUT, SeedServers};
 use stegcluster_ops::drill::DrillTarget;
 use stegcluster_ops::fleet::{Fleet, FleetConfig};
 use stegcluster_ops::quorum;
+use stegcluster_platform::auth::RootCerts;
+use stegcluster_platform::auth::issue::CA_CERT;
+use stegcluster_platform::clock;
+use stegcluster_platform::config::raw::{Layer, key};
+use stegcluster_platform::config::resolve::CONFIG_VARIABLE;
 use zeroize::Zeroizing;
 
 use super::files::{EscapedPath as _, first_line};

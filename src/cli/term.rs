@@ -7,9 +7,9 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::termios::{
     LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcgetwinsize, tcsetattr,
 };
-use stegcluster_host::clock;
-use stegcluster_host::observe::log::escape_controls;
 use stegcluster_ops::client::StopSignal;
+use stegcluster_platform::clock;
+use stegcluster_platform::observe::log::escape_controls;
 
 /// How often to check the stop signal while waiting for a key.
 const KEY_POLL: Duration = Duration::from_millis(50);

@@ -8,10 +8,10 @@ use std::time::Duration;
 use itertools::Itertools as _;
 use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus, split_addr};
 use stegcluster_api::ident::NodeName;
-use stegcluster_host::auth::RootCerts;
-use stegcluster_host::clock;
-use stegcluster_host::local_node::{self, LocalNode};
-use stegcluster_host::rt::sleep_blocking;
+use stegcluster_platform::auth::RootCerts;
+use stegcluster_platform::clock;
+use stegcluster_platform::local_node::{self, LocalNode};
+use stegcluster_platform::rt::sleep_blocking;
 
 use crate::client::{
     AdminRelay, Client, ClientError, RetryPolicy, SLOW_ROUND_TRIP, Server, Servers,

@@ -6,7 +6,7 @@ use stegcluster_api::cluster::{
     ClusterStatus, LinkStatus, NodeCondition, NodeMode, NodeStatus, Role,
 };
 use stegcluster_api::machine::address_changes;
-use stegcluster_host::config::nodes::Endpoint;
+use stegcluster_platform::config::nodes::Endpoint;
 
 use crate::client::ClientError;
 

@@ -8,7 +8,7 @@ use stegcluster_api::cluster::NodeMode;
 use stegcluster_api::keys::KeysResponse;
 use stegcluster_api::record::Record;
 use stegcluster_api::trace::{MatchKind, TraceResponse};
-use stegcluster_host::clock;
+use stegcluster_platform::clock;
 use stegcluster_types::{Digest, Method};
 
 use crate::support::{Client, Cluster, TIMEOUT};

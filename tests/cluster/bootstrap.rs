@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 use stegcluster_cluster::peer::PeerError;
 use stegcluster_cluster::peer::envelope::LocalPeer;
 use stegcluster_cluster::peer::link::{Lane, LinkPool};
-use stegcluster_host::auth::{Keyring, PeerAuth};
-use stegcluster_host::clock;
-use stegcluster_host::net::faults::FaultGate;
-use stegcluster_host::rt::RaftRt;
+use stegcluster_platform::auth::{Keyring, PeerAuth};
+use stegcluster_platform::clock;
+use stegcluster_platform::net::faults::FaultGate;
+use stegcluster_platform::rt::RaftRt;
 
 use crate::support::{Cluster, Host, Process, TIMEOUT, free_port, leaders};
 

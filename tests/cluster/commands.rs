@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use stegcluster_api::cluster::{ClusterStatus, Role};
-use stegcluster_host::clock;
+use stegcluster_platform::clock;
 use tempfile::TempDir;
 
 use crate::netns::{Lan, address, skip};

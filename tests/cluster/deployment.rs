@@ -4,9 +4,9 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
 
-use stegcluster_host::auth::RootCerts;
-use stegcluster_host::auth::issue::{CA_CERT, CertAuthority, NODE_CERT, NODE_KEY};
-use stegcluster_host::clock;
+use stegcluster_platform::auth::RootCerts;
+use stegcluster_platform::auth::issue::{CA_CERT, CertAuthority, NODE_CERT, NODE_KEY};
+use stegcluster_platform::clock;
 
 use crate::support::{Cluster, tls_handshake};
 
@@ -110,7 +110,7 @@ fn metrics_show_the_free_space_and_each_start() {
         cluster.start(0);
         let started = cluster.wait("the node serves", |it| metric(it, 0, "start_time_seconds"));
         assert!((before..=now()).contains(&started), "{before} {started}");
-        let space = stegcluster_host::datadir::space(cluster.dir()).unwrap();
+        let space = stegcluster_platform::datadir::space(cluster.dir()).unwrap();
         cluster.wait("the free space shows", |cluster| {
             let share = metric(cluster, 0, "disk_free_bytes")? / space.free as f64;
             (0.5..2.0).contains(&share).then_some(())

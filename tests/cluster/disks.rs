@@ -8,8 +8,8 @@ use std::process::Command;
 use std::sync::OnceLock;
 
 use stegcluster_api::cluster::NodeMode;
-use stegcluster_host::auth::issue;
-use stegcluster_host::clock;
+use stegcluster_platform::auth::issue;
+use stegcluster_platform::clock;
 
 use crate::support::{Client, Cluster, TIMEOUT, commit_all, compile_preload, poll};
 

@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use stegcluster_api::cluster::ClusterStatus;
-use stegcluster_host::clock;
-use stegcluster_host::rt::sleep_blocking;
+use stegcluster_platform::clock;
+use stegcluster_platform::rt::sleep_blocking;
 use tempfile::TempDir;
 
 use crate::netns::{Lan, address, in_netns, skip};

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use stegcluster_api::ident::FORMAT;
 use stegcluster_api::limits;
-use stegcluster_host::clock;
+use stegcluster_platform::clock;
 
 use crate::support::{Cluster, TIMEOUT, poll};
 

@@ -10,7 +10,7 @@ use std::thread::available_parallelism;
 use std::time::Duration;
 
 use stegcluster_api::cluster::Role;
-use stegcluster_host::clock;
+use stegcluster_platform::clock;
 
 use crate::support::{Client, Cluster, commit_all};
 

@@ -12,7 +12,7 @@ use serde_json::Value;
 use stegcluster_api::cluster::NodeMode;
 use stegcluster_api::codec::RecordsResponse;
 use stegcluster_api::ledger_check::{AckedWrite, LedgerDump, check};
-use stegcluster_host::clock;
+use stegcluster_platform::clock;
 
 #[cfg(target_os = "linux")]
 use crate::netns::{in_netns, with_lan};

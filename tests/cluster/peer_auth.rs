@@ -15,17 +15,17 @@ use stegcluster_cluster::ledger::export::export;
 use stegcluster_cluster::peer::envelope::LocalPeer;
 use stegcluster_cluster::peer::link::{Lane, LinkPool};
 use stegcluster_cluster::store::MemoryStore;
-use stegcluster_host::auth::issue::{self, CertAuthority};
-use stegcluster_host::auth::{
-    ClusterSecret, Keyring, PeerAuth, RootCerts, Tls, TlsFiles, tls_errors,
-};
-use stegcluster_host::clock;
-use stegcluster_host::net::faults::FaultGate;
-use stegcluster_host::rt::RaftRt;
 use stegcluster_ops::client::{
     Client, ClientError, EmbedRequest, RetryPolicy, Servers, StopSignal,
 };
 use stegcluster_ops::fleet::{Fleet, FleetConfig};
+use stegcluster_platform::auth::issue::{self, CertAuthority};
+use stegcluster_platform::auth::{
+    ClusterSecret, Keyring, PeerAuth, RootCerts, Tls, TlsFiles, tls_errors,
+};
+use stegcluster_platform::clock;
+use stegcluster_platform::net::faults::FaultGate;
+use stegcluster_platform::rt::RaftRt;
 use tempfile::TempDir;
 
 use crate::support::{

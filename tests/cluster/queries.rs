@@ -82,7 +82,7 @@ fn reads_without_a_quorum_name_the_stale_flag_and_work_with_it() {
     std::thread::scope(|scope| {
         for (args, answer) in commands {
             scope.spawn(move || {
-                let started = stegcluster_host::clock::now();
+                let started = stegcluster_platform::clock::now();
                 let text = expect_output(cluster, args, 5, "--stale");
                 assert!(started.elapsed() < Duration::from_secs(15), "{args:?}");
                 assert!(!text.contains("consistency="), "{text}");

@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use stegcluster_api::cluster::ClusterStatus;
-use stegcluster_host::auth::issue::{self, CertAuthority};
-use stegcluster_host::auth::{
+use stegcluster_platform::auth::issue::{self, CertAuthority};
+use stegcluster_platform::auth::{
     ClusterSecret, Keyring, PeerAuth, RootCerts, SecretText, Tls, TlsFiles,
 };
-use stegcluster_host::clock;
-use stegcluster_host::net::dial;
-use stegcluster_host::rt::RaftRt;
+use stegcluster_platform::clock;
+use stegcluster_platform::net::dial;
+use stegcluster_platform::rt::RaftRt;
 use tempfile::TempDir;
 
 use crate::support::{Cluster, TIMEOUT, command, commit_all, copy_dir, tls_handshake};

@@ -15,7 +15,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use stegcluster_api::record::Record;
 use stegcluster_cluster::ledger::state::LedgerState;
 use stegcluster_cluster::store::{Disk, WatchedStore};
-use stegcluster_host::clock;
+use stegcluster_platform::clock;
 use stegcluster_server::rocks::RocksStore;
 
 use crate::bit_flips::{env_or, files_by_kind, flip, seed};
@@ -45,7 +45,7 @@ impl Fixture {
         let count = env_or("STEGCLUSTER_SALVAGE_RECORDS", 200);
         // Random ids make the chain's order differ from the order of the keys.
         let ids: Vec<_> =
-            (0..count).map(|_| stegcluster_host::clock::uuid_v4().to_string()).collect();
+            (0..count).map(|_| stegcluster_platform::clock::uuid_v4().to_string()).collect();
         let line = |id: &String| {
             let record =
                 Record::blank(id.parse().unwrap(), "n1".parse().unwrap(), clock::unix_ms());
@@ -150,7 +150,7 @@ fn recover(cluster: &Cluster, flags: &[&str]) -> String {
     command.args(["recover", "--accept-corruption", "--data-dir"]).arg(&node.data_dir).args(flags);
     let output = command.envs(node.env.clone()).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    for copy in stegcluster_host::datadir::old_copies(&node.data_dir).unwrap() {
+    for copy in stegcluster_platform::datadir::old_copies(&node.data_dir).unwrap() {
         fs::remove_dir_all(copy).unwrap();
     }
     String::from_utf8(output.stdout).unwrap()

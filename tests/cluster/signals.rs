@@ -4,7 +4,7 @@
 use std::process::{Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
-use stegcluster_host::datadir::DataDir;
+use stegcluster_platform::datadir::DataDir;
 
 use crate::support::{BINARY, Cluster, TIMEOUT, poll};
 

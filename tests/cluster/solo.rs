@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use stegcluster_api::cluster::{NodeMode, Role};
-use stegcluster_host::clock;
+use stegcluster_platform::clock;
 
 use crate::support::{Client, Cluster, Reply, TIMEOUT, commit_all, poll};
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use stegcluster_api::cluster::NodeCondition;
 use stegcluster_api::problem::{Code, Problem};
-use stegcluster_host::clock;
+use stegcluster_platform::clock;
 
 use crate::support::{Client, Cluster, TIMEOUT, commit_all, poll};
 

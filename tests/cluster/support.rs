@@ -19,8 +19,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus, Role};
 use stegcluster_api::codec::RecordsResponse;
 use stegcluster_api::ident::FORMAT;
-use stegcluster_host::clock;
-use stegcluster_host::rt::sleep_blocking;
+use stegcluster_platform::clock;
+use stegcluster_platform::rt::sleep_blocking;
 use tempfile::TempDir;
 
 pub use dir::copy_dir;
@@ -679,7 +679,7 @@ pub fn commit_all(clients: &[&Client], prefix: &str, count: usize) -> BTreeSet<S
 
 /// Performs a TLS handshake with a server on 127.0.0.1, without a client certificate.
 pub fn tls_handshake(
-    roots: &stegcluster_host::auth::RootCerts,
+    roots: &stegcluster_platform::auth::RootCerts,
     mut stream: std::net::TcpStream,
 ) -> std::io::Result<rustls::StreamOwned<rustls::ClientConnection, std::net::TcpStream>> {
     let mut store = rustls::RootCertStore::empty();

@@ -18,7 +18,7 @@ const FORBIDDEN: &[(&str, &[&[&str]])] = &[
     ("api", &[IMAGE_CODE, &["tokio", "rocksdb", "anyhow"]]),
     ("plot", &[IMAGE_CODE, NODE_CODE]),
     ("report", &[&["tokio", "rocksdb", "anyhow"]]),
-    ("host", &[IMAGE_CODE, &["openraft", "rocksdb", "anyhow"]]),
+    ("platform", &[IMAGE_CODE, &["openraft", "rocksdb", "anyhow"]]),
     ("cluster", &[IMAGE_CODE, &["rocksdb", "warp", "ureq", "anyhow"]]),
     ("ops", &[IMAGE_CODE, &["openraft", "rocksdb", "clap", "indicatif", "anyhow"]]),
     ("server", &[&["stegcluster-ops", "ureq", "indicatif", "anyhow"]]),

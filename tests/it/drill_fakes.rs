@@ -13,7 +13,6 @@ use stegcluster_api::cluster::{ClusterStatus, NodeStatus, Role};
 use stegcluster_api::codec::RecordView;
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::record::Record;
-use stegcluster_host::clock::{self, Instant};
 use stegcluster_ops::client::{Interrupt, Servers, StopSignal};
 use stegcluster_ops::drill::report::Verdict;
 use stegcluster_ops::drill::timeline::IterationReport;
@@ -21,6 +20,7 @@ use stegcluster_ops::drill::{
     self, DrillPlan, DrillReport, DrillTarget, FaultKind, ProgressHooks, artifacts,
 };
 use stegcluster_ops::fleet::{Fleet, FleetConfig};
+use stegcluster_platform::clock::{self, Instant};
 use stegcluster_types::{Digest, Method};
 
 const NODES: usize = 3;

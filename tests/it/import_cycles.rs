@@ -12,7 +12,7 @@ use crate::tidy::{is_test_file, rust_files};
 type ImportGraph = BTreeMap<String, BTreeSet<String>>;
 
 /// The one import that may close a cycle: the simulation has a clock, and controls it.
-const EXEMPT_IMPORT: (&str, &str) = ("host::clock", "host::sim::process");
+const EXEMPT_IMPORT: (&str, &str) = ("platform::clock", "platform::sim::process");
 
 #[test]
 fn no_files_import_each_other() {
@@ -158,8 +158,8 @@ fn detects_cycles_through_every_form_of_import() {
         ("x", "use crate::a::d;"),
         ("a", "use self::b::J;"),
     ];
-    let texts = texts.map(|(module, text)| (format!("host::{module}"), text.to_owned())).into();
-    assert_eq!(cycles(&imports(&texts)), ["host::a::b -> host::c -> host::a::b"]);
+    let texts = texts.map(|(module, text)| (format!("platform::{module}"), text.to_owned())).into();
+    assert_eq!(cycles(&imports(&texts)), ["platform::a::b -> platform::c -> platform::a::b"]);
 }
 
 #[test]
@@ -170,6 +170,6 @@ fn detects_cycles_through_paths_in_code() {
         ("f", "use super::g::H;"),
         ("g", "/// See [`super::f`].\npub(crate) fn i() {}"),
     ];
-    let texts = texts.map(|(module, text)| (format!("host::{module}"), text.to_owned())).into();
-    assert_eq!(cycles(&imports(&texts)), ["host::a -> host::b -> host::a"]);
+    let texts = texts.map(|(module, text)| (format!("platform::{module}"), text.to_owned())).into();
+    assert_eq!(cycles(&imports(&texts)), ["platform::a -> platform::b -> platform::a"]);
 }

@@ -6,15 +6,15 @@ use anyhow::Context as _;
 use serde_json::json;
 use stegcluster_api::cluster::split_addr;
 use stegcluster_api::ident::NodeName;
-use stegcluster_host::auth::SecretText;
-use stegcluster_host::auth::access::{generate_token, hash_token};
-use stegcluster_host::auth::certificates::{CertInfo, read_chain};
-use stegcluster_host::auth::issue::{
+use stegcluster_platform::auth::SecretText;
+use stegcluster_platform::auth::access::{generate_token, hash_token};
+use stegcluster_platform::auth::certificates::{CertInfo, read_chain};
+use stegcluster_platform::auth::issue::{
     self, CA_CERT, CA_KEY, CertAuthority, IssueError, IssuedCert, NODE_CERT,
 };
-use stegcluster_host::config::PeerConfig;
-use stegcluster_host::config::nodes::parse_node_list;
-use stegcluster_host::config::resolve::{CLUSTER_DEFAULT, quoted};
+use stegcluster_platform::config::PeerConfig;
+use stegcluster_platform::config::nodes::parse_node_list;
+use stegcluster_platform::config::resolve::{CLUSTER_DEFAULT, quoted};
 use zeroize::Zeroizing;
 
 use crate::files::{self, EscapedPath as _};

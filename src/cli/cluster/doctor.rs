@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use itertools::Itertools as _;
 use serde::Serialize;
-use stegcluster_host::config::raw::{ConfigError, Layer, key};
-use stegcluster_host::config::resolve::{self, ResolvedConfig};
-use stegcluster_host::datadir::DataDir;
-use stegcluster_host::local_node;
 use stegcluster_imaging::subprocess;
 use stegcluster_ops::client::{Client, RetryPolicy, StopSignal};
 use stegcluster_ops::discovery::SeedServers;
 use stegcluster_ops::doctor::findings::{Finding, Findings, Severity};
 use stegcluster_ops::doctor::{address, cluster, host, probe};
 use stegcluster_ops::health::Health;
+use stegcluster_platform::config::raw::{ConfigError, Layer, key};
+use stegcluster_platform::config::resolve::{self, ResolvedConfig};
+use stegcluster_platform::datadir::DataDir;
+use stegcluster_platform::local_node;
 
 use super::serve::{NodeArgs, environment};
 use crate::servers::{self, ServersArgs};

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use stegcluster_api::ident::counted;
-use stegcluster_host::datadir::IDENTITY_FILE;
-use stegcluster_host::local_node;
 use stegcluster_ops::client::StopSignal;
 use stegcluster_ops::fleet::{Fleet, FleetConfig, FleetError, FleetKind};
+use stegcluster_platform::datadir::IDENTITY_FILE;
+use stegcluster_platform::local_node;
 
 use crate::files::EscapedPath as _;
 use crate::{exit, interrupt, output, process};

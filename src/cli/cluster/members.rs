@@ -12,12 +12,12 @@ use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus, Role};
 use stegcluster_api::ident::{FORMAT, NodeName, counted};
 use stegcluster_api::machine::is_loopback;
 use stegcluster_cluster::view::VOTERS_MAX;
-use stegcluster_host::clock::{self, Instant};
-use stegcluster_host::config::nodes::{PORT_DEFAULT, RAFT_PORT_OFFSET};
-use stegcluster_host::config::resolve::CLUSTER_DEFAULT;
-use stegcluster_host::executable::shell_word;
 use stegcluster_ops::client::{Client, ClientError, Server, StopSignal, missing_files_advice};
 use stegcluster_ops::health;
+use stegcluster_platform::clock::{self, Instant};
+use stegcluster_platform::config::nodes::{PORT_DEFAULT, RAFT_PORT_OFFSET};
+use stegcluster_platform::config::resolve::CLUSTER_DEFAULT;
+use stegcluster_platform::executable::shell_word;
 
 use crate::servers::{ServersArgs, confirm_format, require_quorum};
 use crate::{duration, exit, output};

@@ -10,9 +10,9 @@ use serde::Serialize;
 use stegcluster_api::cluster::ClusterStatus;
 use stegcluster_api::ident::{NodeName, counted};
 use stegcluster_cluster::view::{Member, majority};
-use stegcluster_host::datadir::default_copy_path;
-use stegcluster_host::net::lookup::lookup;
 use stegcluster_ops::client::{Client, RetryPolicy, Server, StopSignal};
+use stegcluster_platform::datadir::default_copy_path;
+use stegcluster_platform::net::lookup::lookup;
 use stegcluster_server::node::recover::SurvivingNode;
 use stegcluster_server::node::salvage::{SalvageOutcome, SalvageReport, salvage};
 

@@ -5,11 +5,11 @@ use std::io::Write as _;
 use std::path::PathBuf;
 
 use clap::Args;
-use stegcluster_host::config::raw::{ConfigError, Layer, key};
-use stegcluster_host::config::resolve::{self, Layers};
-use stegcluster_host::local_node;
-use stegcluster_host::observe::log;
 use stegcluster_ops::fleet::NODES_MAX;
+use stegcluster_platform::config::raw::{ConfigError, Layer, key};
+use stegcluster_platform::config::resolve::{self, Layers};
+use stegcluster_platform::local_node;
+use stegcluster_platform::observe::log;
 use stegcluster_server::node::{self, ExitReason};
 
 use super::local_cluster;

@@ -17,11 +17,11 @@ use stegcluster_api::limits::RECORDS_PAGE;
 use stegcluster_api::problem::Code;
 use stegcluster_api::recipients::{ListedRecipient, RecipientList};
 use stegcluster_api::record::{Durability, MarkOptions, Recipient, Record, Title};
-use stegcluster_host::clock;
 use stegcluster_imaging::decode::ImageFile;
 use stegcluster_imaging::format::FileFormat;
 use stegcluster_ops::advice::warning_text;
 use stegcluster_ops::client::{Client, ClientError, MarkRequest, RetryError};
+use stegcluster_platform::clock;
 use stegcluster_types::{Background, CopyFormat, Digest, Metadata, Robustness, Warning};
 
 use super::backend::decode_base64;

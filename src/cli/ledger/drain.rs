@@ -13,9 +13,9 @@ use stegcluster_api::limits::RECORDS_PAGE_MAX;
 use stegcluster_api::record::{KeyId, Record};
 use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_cluster::ledger::restore::{CONFLICT_IDS_MAX, conflict_id};
-use stegcluster_host::local_node;
 use stegcluster_ops::client::{Client, ClientError};
 use stegcluster_ops::discovery::{Cluster, SeedServers};
+use stegcluster_platform::local_node;
 use stegcluster_server::node::stranded::{StrandedData, used_keys};
 use stegcluster_types::Digest;
 

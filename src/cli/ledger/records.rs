@@ -13,8 +13,8 @@ use stegcluster_api::ident::{RecordId, counted};
 use stegcluster_api::limits::{RECORDS_PAGE, RECORDS_PAGE_MAX};
 use stegcluster_api::problem::Code;
 use stegcluster_api::record::{Erasure, Parent, Recipient, Record, Title, Watermark};
-use stegcluster_host::clock;
 use stegcluster_ops::client::{Client, ClientError};
+use stegcluster_platform::clock;
 use stegcluster_types::Digest;
 
 use super::forget;

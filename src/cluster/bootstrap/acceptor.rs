@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
 use stegcluster_api::ident::{InstanceUuid, NodeName};
-use stegcluster_host::config::ServeConfig;
-use stegcluster_host::datadir::{DataDir, DataDirError, Identity};
-use stegcluster_host::rt::RaftRt;
+use stegcluster_platform::config::ServeConfig;
+use stegcluster_platform::datadir::{DataDir, DataDirError, Identity};
+use stegcluster_platform::rt::RaftRt;
 
 use super::message::{AcceptRequest, HelloResponse, PaxosVote, instance_digest};
 use super::verify::{HELLO, PeerVerifier};

@@ -32,9 +32,9 @@ pub use message::{Ballot, BootstrapConfig, Founder, JoinGrant, JoinRequest};
 pub use proposer::Bootstrap;
 
 use stegcluster_api::ident::{ClusterUuid, FORMAT, RaftId};
-use stegcluster_host::auth::SecretText;
-use stegcluster_host::clock;
-use stegcluster_host::datadir::{DataDir, DataDirError, SECRET_FILE, load_json};
+use stegcluster_platform::auth::SecretText;
+use stegcluster_platform::clock;
+use stegcluster_platform::datadir::{DataDir, DataDirError, SECRET_FILE, load_json};
 
 use self::message::instance_digest;
 use self::verify::PeerVerifier;
@@ -43,7 +43,7 @@ use crate::peer::routes::Routes;
 use crate::view::Member;
 
 /// The file in the data directory that contains the [`PaxosState`].
-const STATE_FILE: &str = stegcluster_host::datadir::PROMISES_FILE;
+const STATE_FILE: &str = stegcluster_platform::datadir::PROMISES_FILE;
 
 /// The durable state of a Paxos acceptor.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,14 +10,14 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use stegcluster_api::ident::{ClusterUuid, NodeName, RaftId, Term};
 use stegcluster_api::machine::ISOLATION_ADVICE;
-use stegcluster_host::auth::SecretText;
-use stegcluster_host::clock;
-use stegcluster_host::config::join::Entry;
-use stegcluster_host::config::{JoinConfig, PeerConfig};
-use stegcluster_host::observe::events::{EventBus, EventKind};
-use stegcluster_host::observe::warnings::Warnings;
+use stegcluster_platform::auth::SecretText;
+use stegcluster_platform::clock;
+use stegcluster_platform::config::join::Entry;
+use stegcluster_platform::config::{JoinConfig, PeerConfig};
+use stegcluster_platform::observe::events::{EventBus, EventKind};
+use stegcluster_platform::observe::warnings::Warnings;
 #[cfg(feature = "simulation")]
-use stegcluster_host::sim::mutation::{self, Bug};
+use stegcluster_platform::sim::mutation::{self, Bug};
 use tokio::sync::watch;
 
 use super::acceptor::{ACCEPT, BootstrapError, PREPARE, PaxosAcceptor};

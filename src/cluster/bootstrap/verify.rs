@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stegcluster_api::ident::{InstanceUuid, NodeName};
-use stegcluster_host::auth::{Keyring, PeerAuth};
-use stegcluster_host::config::ServeConfig;
+use stegcluster_platform::auth::{Keyring, PeerAuth};
+use stegcluster_platform::config::ServeConfig;
 
 use super::message::{HelloResponse, instance_digest};
 use crate::peer::PeerError;

@@ -15,9 +15,9 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use stegcluster_api::ident::{RaftId, Term};
 use stegcluster_api::limits::HEADER_READ_TIMEOUT;
-use stegcluster_host::clock::{self, Instant};
-use stegcluster_host::config::Timings;
-use stegcluster_host::observe::events::EventKind;
+use stegcluster_platform::clock::{self, Instant};
+use stegcluster_platform::config::Timings;
+use stegcluster_platform::observe::events::EventKind;
 use tokio::sync::{Notify, mpsc, watch};
 
 use super::rules::{Action, Event, FailureKind, LivenessTracker};

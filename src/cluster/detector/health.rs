@@ -8,8 +8,8 @@
 use std::time::Duration;
 
 use stegcluster_api::cluster::NodeCondition;
-use stegcluster_host::clock::Instant;
-use stegcluster_host::config::Timings;
+use stegcluster_platform::clock::Instant;
+use stegcluster_platform::config::Timings;
 use tokio::sync::watch;
 
 /// The longest time between two checks.
@@ -203,7 +203,7 @@ mod tests {
     fn at(ms: u64) -> Instant {
         // All tests share one origin, because an `Instant` has no zero.
         static ORIGIN: std::sync::OnceLock<Instant> = std::sync::OnceLock::new();
-        *ORIGIN.get_or_init(stegcluster_host::clock::now) + Duration::from_millis(ms)
+        *ORIGIN.get_or_init(stegcluster_platform::clock::now) + Duration::from_millis(ms)
     }
 
     fn leader(writing_since: Option<u64>, acked: u64) -> HealthSample {

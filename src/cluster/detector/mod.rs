@@ -31,10 +31,10 @@ pub use timeouts::Timeouts;
 
 use stegcluster_api::cluster::LeaderState;
 use stegcluster_api::ident::{NodeName, RaftId, Term};
-use stegcluster_host::clock;
-use stegcluster_host::config::Timings;
-use stegcluster_host::observe::events::EventBus;
-use stegcluster_host::observe::metrics::Metrics;
+use stegcluster_platform::clock;
+use stegcluster_platform::config::Timings;
+use stegcluster_platform::observe::events::EventBus;
+use stegcluster_platform::observe::metrics::Metrics;
 
 use crate::peer::link::LinkPool;
 use crate::view::LeaderView;

@@ -4,7 +4,7 @@
 //! A leader is declared dead after several consecutive refused connections or missed probes. An
 //! append, a probe response or a new watch connection resets the count.
 
-use stegcluster_host::clock::Instant;
+use stegcluster_platform::clock::Instant;
 
 /// While the leader's keepalives still arrive, it takes this many times more missed probes to
 /// declare it dead. Packet loss is then more likely than a one-way partition.
@@ -188,7 +188,7 @@ mod tests {
     fn at(ms: u64) -> Instant {
         // All tests share one origin, because an `Instant` has no zero.
         static ORIGIN: std::sync::OnceLock<Instant> = std::sync::OnceLock::new();
-        *ORIGIN.get_or_init(stegcluster_host::clock::now) + Duration::from_millis(ms)
+        *ORIGIN.get_or_init(stegcluster_platform::clock::now) + Duration::from_millis(ms)
     }
 
     fn closed(ms: u64) -> Event {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use stegcluster_host::clock::Instant;
+use stegcluster_platform::clock::Instant;
 
 /// Lag up to this value is normal and adds no grace period.
 const TOLERANCE: Duration = Duration::from_millis(5);
@@ -65,7 +65,7 @@ mod tests {
 
     #[test]
     fn small_lag_adds_no_grace() {
-        let start = stegcluster_host::clock::now();
+        let start = stegcluster_platform::clock::now();
         let mut lag = SchedulerLag::new(MAX, start);
         for tick in 1..400 {
             let due = start + ms(25 * tick);
@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     fn lag_adds_grace_until_the_window_expires() {
-        let start = stegcluster_host::clock::now();
+        let start = stegcluster_platform::clock::now();
         let mut lag = SchedulerLag::new(MAX, start);
         lag.record(start + ms(25), start + ms(65));
         assert_eq!(lag.grace(start + ms(65)), ms(80));
@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn grace_is_capped() {
-        let start = stegcluster_host::clock::now();
+        let start = stegcluster_platform::clock::now();
         let mut lag = SchedulerLag::new(MAX, start);
         lag.record(start, start + ms(60_000));
         assert_eq!(lag.grace(start + ms(60_000)), MAX);

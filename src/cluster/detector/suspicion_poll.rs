@@ -12,9 +12,9 @@ use futures_util::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
 use stegcluster_api::ident::{LogPosition, NodeName, RaftId, Term};
 use stegcluster_api::traffic::RpcKind;
-use stegcluster_host::clock;
-use stegcluster_host::config::Timings;
-use stegcluster_host::net::faults::{PeerRef, TrafficFlow};
+use stegcluster_platform::clock;
+use stegcluster_platform::config::Timings;
+use stegcluster_platform::net::faults::{PeerRef, TrafficFlow};
 use tokio::time::MissedTickBehavior;
 
 use super::timeouts::Timeouts;

@@ -47,7 +47,7 @@ mod tests {
     #[tokio::test]
     async fn sleep_never_returns_early() {
         for micros in [1, 200, 1000, 2500] {
-            let started = stegcluster_host::clock::now();
+            let started = stegcluster_platform::clock::now();
             precise_sleep(Duration::from_micros(micros)).await;
             assert!(started.elapsed() >= Duration::from_micros(micros));
         }

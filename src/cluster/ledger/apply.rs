@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::record::{Durability, Record, Watermark, WatermarkId};
-use stegcluster_host::auth::WatermarkKey;
+use stegcluster_platform::auth::WatermarkKey;
 
 use super::chain::{ChainHead, encode_link};
 use super::query;

@@ -4,7 +4,7 @@ use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use stegcluster_api::ident::{NodeName, RaftId, RecordId};
 use stegcluster_api::record::{KeyId, Record};
-use stegcluster_host::auth::WatermarkKey;
+use stegcluster_platform::auth::WatermarkKey;
 
 use super::legacy::Assignment;
 use super::membership::{Change, Membership, MembershipTable};

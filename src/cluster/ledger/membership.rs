@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use stegcluster_api::ident::{InstanceUuid, NodeName, RaftId};
-use stegcluster_host::auth::{InvitationId, InvitationTerms};
+use stegcluster_platform::auth::{InvitationId, InvitationTerms};
 
 /// The state of one node name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::record::{KeyId, Record, RecordKey, WatermarkId};
-use stegcluster_host::auth::WatermarkKey;
+use stegcluster_platform::auth::WatermarkKey;
 use stegcluster_types::{Digest, PdqHash};
 
 use super::chain::{self, ChainHead};

@@ -13,7 +13,7 @@ use std::os::unix::fs::FileExt as _;
 use crate::store::CarvedEntry;
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::record::{KeyId, Record, WatermarkId};
-use stegcluster_host::auth::WatermarkKey;
+use stegcluster_platform::auth::WatermarkKey;
 use stegcluster_types::Digest;
 
 use super::apply::Applier;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use stegcluster_api::ident::{FORMAT_OLDEST, InstanceUuid, RaftId};
-use stegcluster_host::auth::WatermarkKey;
+use stegcluster_platform::auth::WatermarkKey;
 
 use super::chain::{ChainHead, head_at};
 use super::keys;

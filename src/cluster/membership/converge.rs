@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use stegcluster_api::ident::{FORMAT, NodeName, RaftId};
 #[cfg(feature = "simulation")]
-use stegcluster_host::sim::mutation::{self, Bug};
+use stegcluster_platform::sim::mutation::{self, Bug};
 
 use super::table_changes::{FormatVeto, Members, MembersError, NodeReports, format_blocker};
 use crate::ledger::membership::{Change, IdStatus, Membership, MembershipTable};

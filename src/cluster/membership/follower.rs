@@ -11,8 +11,8 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use stegcluster_api::ident::RaftId;
-use stegcluster_host::clock::{self, Instant};
-use stegcluster_host::observe::events::{EventBus, EventKind};
+use stegcluster_platform::clock::{self, Instant};
+use stegcluster_platform::observe::events::{EventBus, EventKind};
 use tokio::sync::watch;
 
 use crate::bootstrap::message::{JoinRequest, JoinResponse};

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use stegcluster_api::ident::{InstanceUuid, NodeName, RaftId};
-use stegcluster_host::auth::{InvitationId, KeyKind, SecretText};
-use stegcluster_host::datadir::SECRET_FILE;
+use stegcluster_platform::auth::{InvitationId, KeyKind, SecretText};
+use stegcluster_platform::datadir::SECRET_FILE;
 
 use super::table_changes::{FormatVeto, Members, MembersError, NodeReport};
 use crate::bootstrap::message::{HelloResponse, JOIN, JoinGrant, JoinRequest, JoinResponse};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stegcluster_api::ident::{FORMAT, NodeName, RaftId};
-use stegcluster_host::auth::{Invitation, InvitationTerms, PeerAuth};
+use stegcluster_platform::auth::{Invitation, InvitationTerms, PeerAuth};
 use tokio::sync::watch;
 
 use crate::bootstrap::PaxosAcceptor;

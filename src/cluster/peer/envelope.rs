@@ -15,7 +15,7 @@ use std::sync::{Arc, OnceLock};
 use http::HeaderMap;
 use http::header::HeaderValue;
 use stegcluster_api::ident::{ClusterUuid, FORMAT, FORMAT_OLDEST, NodeName, RaftId};
-use stegcluster_host::auth::{CertNames, KeyKind};
+use stegcluster_platform::auth::{CertNames, KeyKind};
 
 const FROM: &str = "x-stegcluster-from";
 const CLUSTER: &str = "x-stegcluster-cluster";

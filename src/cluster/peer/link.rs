@@ -20,12 +20,12 @@ use stegcluster_api::limits::{
     JOIN_BODY_BYTES_MAX, PEER_BODY_BYTES_MAX, PEER_DIAL_TIMEOUT, PEER_IDLE_MAX,
 };
 use stegcluster_api::traffic::RpcKind;
-use stegcluster_host::auth::{KeyKind, PeerAuth, SecretText, tls_errors};
-use stegcluster_host::clock::{self, Instant};
-use stegcluster_host::net::dial::{self, Body, Connection, DialError};
-use stegcluster_host::net::faults::{FaultGate, PeerRef, TrafficFlow};
-use stegcluster_host::observe::traffic::{PeerCounts, RpcOutcome, TrafficCounters};
-use stegcluster_host::rt::RaftRt;
+use stegcluster_platform::auth::{KeyKind, PeerAuth, SecretText, tls_errors};
+use stegcluster_platform::clock::{self, Instant};
+use stegcluster_platform::net::dial::{self, Body, Connection, DialError};
+use stegcluster_platform::net::faults::{FaultGate, PeerRef, TrafficFlow};
+use stegcluster_platform::observe::traffic::{PeerCounts, RpcOutcome, TrafficCounters};
+use stegcluster_platform::rt::RaftRt;
 use tokio::sync::{Notify, oneshot, watch};
 
 use super::addresses::PeerAddresses;

@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use stegcluster_host::clock::Instant;
+use stegcluster_platform::clock::Instant;
 
 /// The weights of a new sample, and the factor of the variation (RFC 6298, section 2).
 const ALPHA: f64 = 1.0 / 8.0;
@@ -124,7 +124,10 @@ mod tests {
 
     impl Sampler {
         fn new() -> Self {
-            Self { estimator: RoundTripEstimator::default(), now: stegcluster_host::clock::now() }
+            Self {
+                estimator: RoundTripEstimator::default(),
+                now: stegcluster_platform::clock::now(),
+            }
         }
 
         /// Records the samples, and returns the RTO in milliseconds.

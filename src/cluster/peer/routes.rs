@@ -21,10 +21,10 @@ use stegcluster_api::limits::{
     JOIN_BODY_BYTES_MAX, MEMBER_BODIES_BYTES_MAX, NON_MEMBER_BODIES_BYTES_MAX, PEER_BODY_BYTES_MAX,
     PEER_BODY_TIMEOUT, UNAUTHENTICATED_READ_TIMEOUT,
 };
-use stegcluster_host::net::dial::{self, Body};
-use stegcluster_host::net::faults::{FaultGate, PeerRef, TrafficFlow};
-use stegcluster_host::net::rejections::RejectionLog;
-use stegcluster_host::net::serve::{ConnInfo, PeerConn};
+use stegcluster_platform::net::dial::{self, Body};
+use stegcluster_platform::net::faults::{FaultGate, PeerRef, TrafficFlow};
+use stegcluster_platform::net::rejections::RejectionLog;
+use stegcluster_platform::net::serve::{ConnInfo, PeerConn};
 use tokio::time::Interval;
 
 use super::body::{BodyBudget, BodyError, BudgetShare, read_body};
@@ -209,7 +209,7 @@ impl Routes {
         }
     }
 
-    /// Returns the per-connection service factory for [`stegcluster_host::net::serve::serve`].
+    /// Returns the per-connection service factory for [`stegcluster_platform::net::serve::serve`].
     pub fn into_service(
         self,
         sender: LocalPeer,

@@ -10,9 +10,9 @@ use http::{HeaderValue, Method, StatusCode};
 use hyper::body::Incoming;
 use serde::de::DeserializeOwned;
 use stegcluster_api::traffic::RpcKind;
-use stegcluster_host::net::dial;
-use stegcluster_host::net::faults::TrafficFlow;
-use stegcluster_host::observe::traffic::RpcOutcome;
+use stegcluster_platform::net::dial;
+use stegcluster_platform::net::faults::TrafficFlow;
+use stegcluster_platform::observe::traffic::RpcOutcome;
 use tokio::sync::mpsc;
 
 use super::PeerError;

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use stegcluster_api::limits::CLIENT_BUFFER_BYTES;
-use stegcluster_host::auth::PeerAuth;
-use stegcluster_host::net;
-use stegcluster_host::net::faults::FaultGate;
-use stegcluster_host::net::handshake::PortSecurity;
-use stegcluster_host::net::serve::ServeLimits;
-use stegcluster_host::rt::RaftRt;
+use stegcluster_platform::auth::PeerAuth;
+use stegcluster_platform::net;
+use stegcluster_platform::net::faults::FaultGate;
+use stegcluster_platform::net::handshake::PortSecurity;
+use stegcluster_platform::net::serve::ServeLimits;
+use stegcluster_platform::rt::RaftRt;
 use tokio_util::sync::CancellationToken;
 
 use super::envelope::LocalPeer;

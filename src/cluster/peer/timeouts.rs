@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http::Method;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use stegcluster_host::clock;
+use stegcluster_platform::clock;
 
 use super::link::{Lane, Link, LinkPool};
 use super::round_trip::{RTO_MAX, RoundTrip};
@@ -158,8 +158,8 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicU32, Ordering};
 
-    use stegcluster_host::net::faults::FaultGate;
-    use stegcluster_host::rt::RaftRt;
+    use stegcluster_platform::net::faults::FaultGate;
+    use stegcluster_platform::rt::RaftRt;
 
     use super::*;
     use crate::peer::envelope::LocalPeer;

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use stegcluster_host::clock::Instant;
+use stegcluster_platform::clock::Instant;
 
 /// The smallest window. It takes 66 ms to send at 1 Mbit/s.
 const BYTES_MIN: usize = 8 * 1024;
@@ -130,7 +130,7 @@ mod tests {
 
     impl Transfer {
         fn new() -> Self {
-            let now = stegcluster_host::clock::now();
+            let now = stegcluster_platform::clock::now();
             let window = SendWindow::default();
             Self { window, now, busy_until: now, acknowledgements: VecDeque::new() }
         }
@@ -178,7 +178,7 @@ mod tests {
     #[test]
     fn small_messages_do_not_shrink_the_window() {
         let mut window = SendWindow::default();
-        let now = stegcluster_host::clock::now();
+        let now = stegcluster_platform::clock::now();
         window.on_sent(400, now);
         window.on_acknowledged(now + Duration::from_millis(300));
         assert_eq!(window.limit_bytes, BYTES_INITIAL);

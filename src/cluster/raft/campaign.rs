@@ -4,10 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use stegcluster_host::clock;
-use stegcluster_host::config::Timings;
-use stegcluster_host::observe::events::{EventBus, EventKind};
-use stegcluster_host::observe::metrics::Metrics;
+use stegcluster_platform::clock;
+use stegcluster_platform::config::Timings;
+use stegcluster_platform::observe::events::{EventBus, EventKind};
+use stegcluster_platform::observe::metrics::Metrics;
 use tokio::sync::mpsc;
 
 use super::Consensus;

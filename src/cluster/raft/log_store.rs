@@ -13,9 +13,9 @@ use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
 use parking_lot::{Mutex, MutexGuard};
 use stegcluster_api::limits::LOG_CACHE_ENTRIES_MAX;
-use stegcluster_host::rt::RaftRt;
+use stegcluster_platform::rt::RaftRt;
 #[cfg(feature = "simulation")]
-use stegcluster_host::sim::mutation::{self, Bug};
+use stegcluster_platform::sim::mutation::{self, Bug};
 
 use super::state_machine::AppliedState;
 use super::types::{Entry, LogId, TypeConfig, Vote};

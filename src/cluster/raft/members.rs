@@ -9,7 +9,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::RaftError;
 use stegcluster_api::ident::{NodeName, RaftId};
 #[cfg(feature = "simulation")]
-use stegcluster_host::sim::mutation::{self, Bug};
+use stegcluster_platform::sim::mutation::{self, Bug};
 
 use super::types::MemberNode;
 use super::view::members_of;

@@ -60,12 +60,12 @@ use state_machine::{MembershipCache, SharedHead, StateMachine};
 use stegcluster_api::cluster::{Role, VoteDenial};
 use stegcluster_api::ident::{ClusterUuid, RaftId};
 use stegcluster_api::limits::READS_PER_ROUND_MAX;
-use stegcluster_host::clock;
-use stegcluster_host::config::{Contact, SnapshotConfig, Timings};
-use stegcluster_host::observe::metrics::Metrics;
-use stegcluster_host::rt::RaftRt;
+use stegcluster_platform::clock;
+use stegcluster_platform::config::{Contact, SnapshotConfig, Timings};
+use stegcluster_platform::observe::metrics::Metrics;
+use stegcluster_platform::rt::RaftRt;
 #[cfg(feature = "simulation")]
-use stegcluster_host::sim::mutation::{self, Bug};
+use stegcluster_platform::sim::mutation::{self, Bug};
 use types::{MemberNode, TypeConfig};
 
 use crate::ledger::chain::ChainHead;

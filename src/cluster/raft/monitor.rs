@@ -8,9 +8,9 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{TransferLeaderRequest, TransferLeaderResponse};
 use openraft::{Instant as _, ServerState};
 use stegcluster_api::ident::{RaftId, Term};
-use stegcluster_host::clock::{self, Instant};
+use stegcluster_platform::clock::{self, Instant};
 #[cfg(feature = "simulation")]
-use stegcluster_host::sim::mutation::{self, Bug};
+use stegcluster_platform::sim::mutation::{self, Bug};
 use tokio::sync::watch;
 
 use super::Consensus;

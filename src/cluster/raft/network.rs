@@ -17,7 +17,7 @@ use openraft::raft::{
 use openraft::{AnyError, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use stegcluster_api::ident::{NodeName, RaftId};
 use stegcluster_api::traffic::RpcKind;
-use stegcluster_host::clock;
+use stegcluster_platform::clock;
 
 use super::denials::VoteDenials;
 use super::heartbeat::Heartbeats;

@@ -13,7 +13,7 @@ use futures_util::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use serde::{Deserialize, Serialize};
 use stegcluster_api::ident::{NodeName, RaftId};
-use stegcluster_host::clock::{self, Instant};
+use stegcluster_platform::clock::{self, Instant};
 use tokio::sync::watch;
 
 use super::Consensus;

@@ -18,7 +18,7 @@ use openraft::base::BoxStream;
 use openraft::entry::RaftEntry;
 use openraft::errors::{NetworkError, RPCError, Unreachable};
 use openraft::raft::AppendError;
-use stegcluster_host::clock;
+use stegcluster_platform::clock;
 use tokio::sync::{mpsc, watch};
 
 use super::batches::Batches;
@@ -365,8 +365,8 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use futures_util::stream;
-    use stegcluster_host::net::faults::FaultGate;
-    use stegcluster_host::rt::RaftRt;
+    use stegcluster_platform::net::faults::FaultGate;
+    use stegcluster_platform::rt::RaftRt;
     use tokio::sync::{mpsc, watch};
     use tokio_util::sync::CancellationToken;
 

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use stegcluster_api::ident::{RaftId, Term};
-use stegcluster_host::clock::Instant;
+use stegcluster_platform::clock::Instant;
 
 use crate::view::{ReplicationHealth, majority};
 
@@ -128,7 +128,7 @@ fn clique(mut nodes: Vec<RaftId>, linked: impl Fn(RaftId, RaftId) -> bool) -> Ve
 
 #[cfg(test)]
 mod tests {
-    use stegcluster_host::clock;
+    use stegcluster_platform::clock;
 
     use super::*;
 

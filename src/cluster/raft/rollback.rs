@@ -17,7 +17,7 @@ use hmac::{Hmac, Mac as _};
 use serde::{Deserialize, Serialize};
 use sha2::Sha256;
 use stegcluster_api::ident::{ClusterUuid, NodeName, RaftId};
-use stegcluster_host::clock;
+use stegcluster_platform::clock;
 use stegcluster_types::Digest;
 use tokio::sync::watch;
 

@@ -11,12 +11,12 @@ use openraft::raft::TransferLeaderRequest;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use stegcluster_api::ident::{NodeName, RaftId, Term};
-use stegcluster_host::net::faults::{FaultGate, PeerRef, TrafficFlow};
-use stegcluster_host::observe::events::{EventBus, EventKind};
+use stegcluster_platform::net::faults::{FaultGate, PeerRef, TrafficFlow};
+use stegcluster_platform::observe::events::{EventBus, EventKind};
 #[cfg(feature = "simulation")]
-use stegcluster_host::sim::hooks;
+use stegcluster_platform::sim::hooks;
 #[cfg(feature = "simulation")]
-use stegcluster_host::sim::mutation::{self, Bug};
+use stegcluster_platform::sim::mutation::{self, Bug};
 use tokio::sync::Semaphore;
 
 use super::Consensus;
@@ -140,7 +140,7 @@ fn mount_votes(
             term: view.term,
             for_term: term_of(&rpc.vote),
             lease_waived: rpc.leadership_transfer_from.is_some(),
-            requested_at: stegcluster_host::clock::now(),
+            requested_at: stegcluster_platform::clock::now(),
             last_contact: view
                 .leader
                 .and_then(|leader| consensus.last_append.get(leader, view.term)),

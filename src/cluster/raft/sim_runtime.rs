@@ -8,7 +8,7 @@ use openraft::async_runtime::AsyncRuntime;
 use openraft::{OptionalSend, TokioRuntime};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
-use stegcluster_host::sim::{process, random};
+use stegcluster_platform::sim::{process, random};
 
 /// Tokio's runtime, with simulated task ownership and seeded randomness.
 #[derive(Debug)]

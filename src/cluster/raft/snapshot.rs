@@ -19,10 +19,10 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::raft::SnapshotResponse;
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::limits::PEER_BODY_TIMEOUT;
-use stegcluster_host::clock;
-use stegcluster_host::net::dial::{self, Body};
+use stegcluster_platform::clock;
+use stegcluster_platform::net::dial::{self, Body};
 #[cfg(feature = "simulation")]
-use stegcluster_host::sim::mutation::{self, Bug};
+use stegcluster_platform::sim::mutation::{self, Bug};
 use tokio::sync::{mpsc, watch};
 
 use super::Consensus;

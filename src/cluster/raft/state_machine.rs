@@ -12,9 +12,9 @@ use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use stegcluster_host::clock::{self, Instant};
-use stegcluster_host::observe::metrics::Metrics;
-use stegcluster_host::rt::RaftRt;
+use stegcluster_platform::clock::{self, Instant};
+use stegcluster_platform::observe::metrics::Metrics;
+use stegcluster_platform::rt::RaftRt;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
@@ -257,7 +257,7 @@ fn apply_entries(
                 Outcome::Put { record, .. } => Some(record.id.clone()),
                 _ => None,
             };
-            stegcluster_host::sim::hooks::acknowledged(
+            stegcluster_platform::sim::hooks::acknowledged(
                 log_id.leader_id.term,
                 log_id.index(),
                 record,

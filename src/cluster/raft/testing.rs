@@ -6,10 +6,10 @@ use std::sync::Arc;
 use openraft::entry::RaftEntry as _;
 use openraft::vote::RaftLeaderId as _;
 use stegcluster_api::ident::ClusterUuid;
-use stegcluster_host::clock;
-use stegcluster_host::config::{SnapshotConfig, Timings};
-use stegcluster_host::net::faults::FaultGate;
-use stegcluster_host::rt::RaftRt;
+use stegcluster_platform::clock;
+use stegcluster_platform::config::{SnapshotConfig, Timings};
+use stegcluster_platform::net::faults::FaultGate;
+use stegcluster_platform::rt::RaftRt;
 use tokio::sync::watch;
 
 use super::types::{AppendRequest, Entry, LogId, Vote};

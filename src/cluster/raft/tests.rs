@@ -8,12 +8,12 @@ use openraft::RaftLogReader as _;
 use openraft::raft::TransferLeaderRequest;
 use openraft::storage::RaftLogStorage as _;
 use stegcluster_api::ident::RaftId;
-use stegcluster_host::clock;
-use stegcluster_host::config::Timings;
-use stegcluster_host::net::faults::FaultGate;
-use stegcluster_host::observe::events::EventBus;
-use stegcluster_host::observe::metrics::Metrics;
-use stegcluster_host::rt::RaftRt;
+use stegcluster_platform::clock;
+use stegcluster_platform::config::Timings;
+use stegcluster_platform::net::faults::FaultGate;
+use stegcluster_platform::observe::events::EventBus;
+use stegcluster_platform::observe::metrics::Metrics;
+use stegcluster_platform::rt::RaftRt;
 
 use super::log_store::LogStore;
 use super::state_machine::StateMachine;

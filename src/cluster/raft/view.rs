@@ -6,7 +6,7 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Instant as _, RaftMetrics, ServerState};
 use stegcluster_api::ident::{LogPosition, RaftId, Term};
-use stegcluster_host::clock;
+use stegcluster_platform::clock;
 use tokio::sync::watch;
 
 use super::types::{MemberNode, Membership, TypeConfig, position};

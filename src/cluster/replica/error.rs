@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use stegcluster_host::auth::CredentialError;
-use stegcluster_host::auth::access::AccessError;
-use stegcluster_host::datadir::{DataDirError, is_disk_full};
-use stegcluster_host::net::ListenError;
+use stegcluster_platform::auth::CredentialError;
+use stegcluster_platform::auth::access::AccessError;
+use stegcluster_platform::datadir::{DataDirError, is_disk_full};
+use stegcluster_platform::net::ListenError;
 
 use crate::bootstrap::BootstrapError;
 use crate::raft;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use stegcluster_api::ident::NodeName;
-use stegcluster_host::observe::events::EventKind;
+use stegcluster_platform::observe::events::EventKind;
 
 use super::Replica;
 use crate::view::LeaderView;

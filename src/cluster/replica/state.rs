@@ -7,10 +7,10 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use stegcluster_api::cluster::{NodeCondition, NodeMode};
-use stegcluster_host::clock::{self, Instant};
-use stegcluster_host::observe::events::EventKind;
+use stegcluster_platform::clock::{self, Instant};
+use stegcluster_platform::observe::events::EventKind;
 #[cfg(feature = "simulation")]
-use stegcluster_host::sim::mutation::{self, Bug};
+use stegcluster_platform::sim::mutation::{self, Bug};
 
 use super::Replica;
 use crate::detector::Liveness;

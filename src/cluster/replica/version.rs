@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stegcluster_api::ident::FORMAT;
-use stegcluster_host::datadir::Identity;
+use stegcluster_platform::datadir::Identity;
 
 use super::Replica;
 use crate::raft::Consensus;
@@ -37,7 +37,7 @@ pub async fn run(replica: Replica, consensus: Consensus) {
                      on, and older versions reject its data directory"
                 );
             }
-            Ok::<_, stegcluster_host::datadir::DataDirError>(())
+            Ok::<_, stegcluster_platform::datadir::DataDirError>(())
         };
         let Err(cause) = replica.rt.blocking(raise).await else { return };
         tracing::warn!(%cause, "cannot raise the format of the data directory yet");

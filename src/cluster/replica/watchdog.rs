@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use stegcluster_api::cluster::NodeCondition;
 use stegcluster_api::limits;
-use stegcluster_host::clock;
-use stegcluster_host::observe::events::EventKind;
+use stegcluster_platform::clock;
+use stegcluster_platform::observe::events::EventKind;
 use tokio::sync::oneshot;
 
 use super::Replica;
@@ -40,7 +40,7 @@ pub fn start(replica: Replica, consensus: Consensus) -> io::Result<oneshot::Rece
     std::thread::Builder::new().name("watchdog".into()).spawn(move || {
         while !rt.token().is_cancelled() {
             let interval = watchdog.tick();
-            stegcluster_host::rt::sleep_blocking(interval);
+            stegcluster_platform::rt::sleep_blocking(interval);
         }
     })?;
     #[cfg(feature = "simulation")]

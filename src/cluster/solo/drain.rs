@@ -16,10 +16,10 @@ use std::time::Duration;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use stegcluster_api::ident::{RecordId, Term};
 use stegcluster_api::record::{Record, RecordKey};
-use stegcluster_host::auth::WatermarkKey;
-use stegcluster_host::observe::events::{EventBus, EventKind};
-use stegcluster_host::observe::metrics::Metrics;
-use stegcluster_host::rt::RaftRt;
+use stegcluster_platform::auth::WatermarkKey;
+use stegcluster_platform::observe::events::{EventBus, EventKind};
+use stegcluster_platform::observe::metrics::Metrics;
+use stegcluster_platform::rt::RaftRt;
 
 use super::journal::{Journal, JournalError};
 use crate::ledger::query::Ledger;
@@ -199,11 +199,11 @@ impl Drain {
 /// Gives the record a new id if the simulation injects `DrainUnderNewIds`.
 #[cfg(feature = "simulation")]
 fn renamed(record: Record) -> Record {
-    use stegcluster_host::sim::mutation::{self, Bug};
+    use stegcluster_platform::sim::mutation::{self, Bug};
     if !mutation::is_active(Bug::DrainUnderNewIds) {
         return record;
     }
-    Record { id: stegcluster_host::clock::uuid_v4().into(), ..record }
+    Record { id: stegcluster_platform::clock::uuid_v4().into(), ..record }
 }
 
 /// Returns `entries` if the ledger holds all of these records.
@@ -295,7 +295,7 @@ mod tests {
 
         fn add_watermark_key(
             &self,
-            _key: stegcluster_host::auth::WatermarkKey,
+            _key: stegcluster_platform::auth::WatermarkKey,
         ) -> SinkFuture<'_, ()> {
             Box::pin(async { Err(SinkError("this ledger rejects keys".into())) })
         }

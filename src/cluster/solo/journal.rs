@@ -16,9 +16,9 @@ use serde::{Deserialize, Serialize};
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::limits::{JOURNAL_BYTES_MAX, JOURNAL_RECORDS_MAX};
 use stegcluster_api::record::{Durability, Record, RecordKey};
-use stegcluster_host::auth::WatermarkKey;
-use stegcluster_host::observe::metrics::Metrics;
-use stegcluster_host::rt::RaftRt;
+use stegcluster_platform::auth::WatermarkKey;
+use stegcluster_platform::observe::metrics::Metrics;
+use stegcluster_platform::rt::RaftRt;
 use stegcluster_types::Digest;
 use tokio::sync::{OnceCell, oneshot, watch};
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use stegcluster_api::filter::RecordFilter;
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::record::{Record, WatermarkId};
-use stegcluster_host::auth::WatermarkKey;
+use stegcluster_platform::auth::WatermarkKey;
 use stegcluster_types::{Digest, PdqHash};
 
 use super::journal::Journal;

@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use stegcluster_host::clock::Instant;
+use stegcluster_platform::clock::Instant;
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// The probe interval after a failed probe and in solo mode.
@@ -181,7 +181,7 @@ mod tests {
 
     impl Harness {
         fn new() -> Self {
-            let now = stegcluster_host::clock::now();
+            let now = stegcluster_platform::clock::now();
             let timings =
                 SoloTimings { after: AFTER, heartbeat: HEARTBEAT, contact_age_max: ms(2000) };
             Self { rules: SoloRules::new(timings, now), started: now, now, steps: Vec::new() }

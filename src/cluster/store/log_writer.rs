@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use stegcluster_api::limits::LOG_WRITER_QUEUE_MAX;
-use stegcluster_host::clock;
-use stegcluster_host::observe::metrics::Metrics;
-use stegcluster_host::rt::{recv_blocking, start_thread};
+use stegcluster_platform::clock;
+use stegcluster_platform::observe::metrics::Metrics;
+use stegcluster_platform::rt::{recv_blocking, start_thread};
 #[cfg(feature = "simulation")]
-use stegcluster_host::sim::mutation::{self, Bug};
+use stegcluster_platform::sim::mutation::{self, Bug};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{Batch, Column, Result, Store, StoreError, WriteDurability};

@@ -14,9 +14,9 @@ use http::StatusCode;
 use parking_lot::{Mutex, MutexGuard};
 use stegcluster_api::limits::SUBMIT_TIMEOUT;
 use stegcluster_api::record::{Durability, Record};
-use stegcluster_host::clock;
-use stegcluster_host::observe::metrics::Metrics;
-use stegcluster_host::rt::RaftRt;
+use stegcluster_platform::clock;
+use stegcluster_platform::observe::metrics::Metrics;
+use stegcluster_platform::rt::RaftRt;
 use tokio::sync::{Notify, oneshot};
 
 use crate::ledger::{Command, Outcome};
@@ -365,7 +365,7 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use stegcluster_fixtures::records::record;
-    use stegcluster_host::net::faults::FaultGate;
+    use stegcluster_platform::net::faults::FaultGate;
     use tokio::sync::watch;
     use tokio_util::sync::CancellationToken;
 

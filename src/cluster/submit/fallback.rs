@@ -14,7 +14,7 @@ use stegcluster_api::cluster::NodeCondition;
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::limits::{READ_TIMEOUT, SUBMIT_TIMEOUT};
 use stegcluster_api::record::{Durability, Record};
-use stegcluster_host::auth::WatermarkKey;
+use stegcluster_platform::auth::WatermarkKey;
 
 use super::{Receipt, SubmitError, Submitter};
 use crate::ledger::query::Ledger;
@@ -235,9 +235,9 @@ mod tests {
     use std::sync::Arc;
 
     use stegcluster_fixtures::records::record;
-    use stegcluster_host::net::faults::FaultGate;
-    use stegcluster_host::observe::metrics::Metrics;
-    use stegcluster_host::rt::RaftRt;
+    use stegcluster_platform::net::faults::FaultGate;
+    use stegcluster_platform::observe::metrics::Metrics;
+    use stegcluster_platform::rt::RaftRt;
     use tokio::sync::watch;
 
     use super::*;

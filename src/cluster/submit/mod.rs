@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use self::batch::{AttemptError, Batcher, LeaderHandle, NO_QUORUM, PUT_ALL, PutResponse};
 pub use self::fallback::{FallbackLedger, LedgerAccess, LedgerFuture};
 use stegcluster_api::cluster::NodeCondition;
-use stegcluster_host::clock;
+use stegcluster_platform::clock;
 
 use crate::detector::health::Health;
 use crate::ledger::query::Ledger;
@@ -32,7 +32,7 @@ use crate::state::Refusal;
 use stegcluster_api::ident::{NodeName, RecordId, Term, counted};
 use stegcluster_api::limits::{READ_TIMEOUT, SUBMIT_TIMEOUT};
 use stegcluster_api::record::Record;
-use stegcluster_host::observe::metrics::Metrics;
+use stegcluster_platform::observe::metrics::Metrics;
 
 use crate::view::LeaderView;
 

@@ -10,7 +10,7 @@ use stegcluster_api::codec::Consistency;
 use stegcluster_api::erasure::{ForgetRequest, ForgetResponse};
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::keys::{KeysResponse, RotateKeyRequest};
-use stegcluster_host::clock;
+use stegcluster_platform::clock;
 
 use super::bodies::json;
 use super::transport::{RawRequest, RawResponse};

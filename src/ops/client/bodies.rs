@@ -5,7 +5,7 @@ use stegcluster_api::codec::{Consistency, IDEMPOTENCY_KEY, TEST_RUN};
 use stegcluster_api::filter::RecordFilter;
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::percent_encode;
-use stegcluster_host::clock;
+use stegcluster_platform::clock;
 use stegcluster_types::{Metadata, OutputFormat};
 
 use super::EmbedRequest;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus};
 use stegcluster_api::machine::{LEFTOVER_ADVICE, has_leftover_cluster};
 use stegcluster_api::problem::{Code, Problem};
-use stegcluster_host::clock;
+use stegcluster_platform::clock;
 
 use crate::advice::with_remedy;
 

@@ -7,8 +7,8 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use stegcluster_host::clock::{self, Instant};
-use stegcluster_host::observe::events::Event;
+use stegcluster_platform::clock::{self, Instant};
+use stegcluster_platform::observe::events::Event;
 use ureq::Agent;
 
 use super::transport;
@@ -105,7 +105,7 @@ fn parse_event(line: &str) -> Option<Event> {
 
 #[cfg(test)]
 mod tests {
-    use stegcluster_host::observe::events::EventKind;
+    use stegcluster_platform::observe::events::EventKind;
 
     use super::*;
 

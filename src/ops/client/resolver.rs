@@ -1,4 +1,4 @@
-//! Connects ureq to the DNS cache and address selection of `stegcluster_host::net`. See
+//! Connects ureq to the DNS cache and address selection of `stegcluster_platform::net`. See
 //! [`DnsMiddleware`].
 
 use std::io;
@@ -7,8 +7,8 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use stegcluster_api::limits::DNS_TIMEOUT;
-use stegcluster_host::net::dial::{self, DialError};
-use stegcluster_host::net::dns;
+use stegcluster_platform::net::dial::{self, DialError};
+use stegcluster_platform::net::dns;
 use tokio::runtime::{Builder, Runtime};
 use tokio_util::sync::CancellationToken;
 use ureq::config::Config;
@@ -21,7 +21,7 @@ use ureq::{Body, SendBody};
 use super::servers::Servers;
 use super::stop::StopSignal;
 
-/// Runs the async functions of `stegcluster_host::net` on the calling thread.
+/// Runs the async functions of `stegcluster_platform::net` on the calling thread.
 static RUNTIME: LazyLock<io::Result<Runtime>> =
     LazyLock::new(|| Builder::new_current_thread().enable_all().build());
 

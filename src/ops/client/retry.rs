@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use stegcluster_host::clock::Instant;
+use stegcluster_platform::clock::Instant;
 
 /// Initial retry delay. It doubles with each failure, up to [`DELAY_MAX`].
 const DELAY_MIN: Duration = Duration::from_millis(5);
@@ -108,7 +108,7 @@ pub fn next_attempt(first: usize, states: &[ServerState], now: Instant) -> NextA
 
 #[cfg(test)]
 mod tests {
-    use stegcluster_host::clock;
+    use stegcluster_platform::clock;
 
     use super::*;
 

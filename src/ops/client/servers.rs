@@ -6,9 +6,9 @@ use std::time::Duration;
 use derive_more::Display;
 use itertools::Itertools as _;
 use stegcluster_api::ident::NodeName;
-use stegcluster_host::auth::RootCerts;
-use stegcluster_host::config::nodes::{Endpoint, PORT_DEFAULT};
-use stegcluster_host::net::{dns, own_address};
+use stegcluster_platform::auth::RootCerts;
+use stegcluster_platform::config::nodes::{Endpoint, PORT_DEFAULT};
+use stegcluster_platform::net::{dns, own_address};
 use ureq::http::Uri;
 
 use super::token::Token;
@@ -272,7 +272,7 @@ mod tests {
         assert_eq!(servers.default_to_https("d:4".parse().unwrap()).url(), "http://d:4");
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("ca.pem");
-        let (_, ca) = stegcluster_host::auth::issue::CertAuthority::new("test", 1).unwrap();
+        let (_, ca) = stegcluster_platform::auth::issue::CertAuthority::new("test", 1).unwrap();
         std::fs::write(&file, ca.cert).unwrap();
         let servers = servers.with_roots(RootCerts::read(&file).unwrap());
         assert_eq!(urls(&servers), ["https://a:1", "http://b:2", "https://c:3"]);

@@ -6,7 +6,7 @@ use serde::de::IgnoredAny;
 use stegcluster_api::codec::{DURABILITY, EndTestRunResponse, TestRecordsResponse};
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::percent_encode;
-use stegcluster_host::clock;
+use stegcluster_platform::clock;
 
 use super::bodies::{commit, test_run_path};
 use super::transport::RawRequest;

@@ -2,7 +2,7 @@
 
 use std::io::{self, ErrorKind};
 
-use stegcluster_host::auth::{RootCerts, certificates, tls_errors};
+use stegcluster_platform::auth::{RootCerts, certificates, tls_errors};
 use ureq::tls::{Certificate, TlsConfig};
 use ureq::unversioned::transport::{ConnectionDetails, Connector, DefaultConnector, Transport};
 
@@ -62,8 +62,8 @@ mod tests {
     use std::time::Duration;
 
     use rustls::ServerConfig;
-    use stegcluster_host::auth::issue::{self, CertAuthority};
-    use stegcluster_host::auth::{Tls, TlsFiles};
+    use stegcluster_platform::auth::issue::{self, CertAuthority};
+    use stegcluster_platform::auth::{Tls, TlsFiles};
 
     use super::*;
     use crate::client::{Client, ClientError, RetryPolicy, Servers, StopSignal};
@@ -120,7 +120,7 @@ mod tests {
         };
         let tls = Tls::read(node, files).unwrap();
         // Certificate expiry has a resolution of one second, so wait until the next second begins.
-        let second = || stegcluster_host::clock::unix_ms() / 1000;
+        let second = || stegcluster_platform::clock::unix_ms() / 1000;
         let issued_in = second();
         while days == 0 && second() == issued_in {
             std::thread::yield_now();

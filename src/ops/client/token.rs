@@ -5,7 +5,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use stegcluster_api::limits::{TOKEN_BYTES_MAX, TOKEN_BYTES_MIN};
-use stegcluster_host::auth::access::is_token;
+use stegcluster_platform::auth::access::is_token;
 use ureq::http::header::{AUTHORIZATION, HeaderValue};
 use ureq::http::{Request, Response};
 use ureq::middleware::{Middleware, MiddlewareNext};

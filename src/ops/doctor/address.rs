@@ -5,9 +5,9 @@ use std::net::IpAddr;
 use itertools::Itertools as _;
 use stegcluster_api::cluster::NodeStatus;
 use stegcluster_api::machine::{WSL_ADVICE, wrong_id};
-use stegcluster_host::config::PeerConfig;
-use stegcluster_host::net::lookup::lookup;
-use stegcluster_host::net::own_address::{are_own, is_foreign, is_wsl2, source_for};
+use stegcluster_platform::config::PeerConfig;
+use stegcluster_platform::net::lookup::lookup;
+use stegcluster_platform::net::own_address::{are_own, is_foreign, is_wsl2, source_for};
 
 use super::findings::Findings;
 use super::probe::NodeProbe;

@@ -6,7 +6,7 @@ use itertools::Itertools as _;
 use stegcluster_api::cluster::{ClusterStatus, NodeCondition, NodeMode, NodeReport, NodeStatus};
 use stegcluster_api::ident::counted;
 use stegcluster_api::machine::{address_changes, has_leftover_cluster};
-use stegcluster_host::datadir::DiskSpace;
+use stegcluster_platform::datadir::DiskSpace;
 
 use super::address::moved_nodes;
 use super::election;

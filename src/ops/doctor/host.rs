@@ -9,10 +9,10 @@ use std::path::Path;
 use rustix::process::{Resource, getrlimit};
 use stegcluster_api::limits;
 use stegcluster_api::record::escape_invisible;
-use stegcluster_host::auth::{ClusterSecret, Tls};
-use stegcluster_host::config::ServeConfig;
-use stegcluster_host::datadir::{self, DataDir, DiskSpace};
-use stegcluster_host::{clock, used_dirs};
+use stegcluster_platform::auth::{ClusterSecret, Tls};
+use stegcluster_platform::config::ServeConfig;
+use stegcluster_platform::datadir::{self, DataDir, DiskSpace};
+use stegcluster_platform::{clock, used_dirs};
 
 use super::findings::{Findings, Severity};
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use stegcluster_api::cluster::{ClusterStatus, NodeReport, NodeStatus};
-use stegcluster_host::clock;
+use stegcluster_platform::clock;
 
 use crate::client::{Client, ClientError, Server};
 use crate::discovery::Cluster;

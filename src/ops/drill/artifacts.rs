@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 use serde_json::json;
-use stegcluster_host::clock;
+use stegcluster_platform::clock;
 
 use super::{DrillRun, DrillTarget};
 

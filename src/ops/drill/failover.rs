@@ -4,7 +4,7 @@ use rand::RngExt as _;
 use stegcluster_api::admin::Direction;
 use stegcluster_api::cluster::ClusterStatus;
 use stegcluster_api::ident::Term;
-use stegcluster_host::clock::{self, Instant, millis};
+use stegcluster_platform::clock::{self, Instant, millis};
 
 use super::Result;
 use super::faults::FaultKind;

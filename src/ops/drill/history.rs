@@ -7,7 +7,7 @@ use parking_lot::{Mutex, MutexGuard};
 use serde::Serialize;
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::ledger_check::AckedWrite;
-use stegcluster_host::clock::{self, Instant};
+use stegcluster_platform::clock::{self, Instant};
 use stegcluster_types::Digest;
 
 use crate::load::timeline::{TimeBucket, TimeSeries};

@@ -9,7 +9,7 @@ use std::time::Duration;
 use rand::RngExt as _;
 use rand::rngs::SmallRng;
 use stegcluster_api::cluster::{ClusterStatus, NodeStatus, Role};
-use stegcluster_host::clock::{self, Instant};
+use stegcluster_platform::clock::{self, Instant};
 
 use super::faults::{FaultKind, FaultSchedule};
 use super::history::History;

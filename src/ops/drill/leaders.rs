@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::{Mutex, MutexGuard};
 use stegcluster_api::cluster::ClusterStatus;
-use stegcluster_host::observe::events::EventKind;
+use stegcluster_platform::observe::events::EventKind;
 
 use crate::client::events::ReceivedEvent;
 

@@ -37,7 +37,7 @@ use self::workload::Workload;
 
 use stegcluster_api::cluster::ClusterStatus;
 use stegcluster_api::ledger_check::{self, LedgerCheck, LedgerDump};
-use stegcluster_host::clock::{self, millis};
+use stegcluster_platform::clock::{self, millis};
 
 use crate::client::{ClientError, Interrupt, StopSignal};
 use crate::fleet::FleetError;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use stegcluster_api::cluster::{ClusterStatus, LeaderState, Role};
 use stegcluster_api::ident::Term;
-use stegcluster_host::clock::Instant;
+use stegcluster_platform::clock::Instant;
 
 use super::history::longest_gap;
 use super::target::FaultTime;
@@ -179,7 +179,7 @@ fn suspects(status: &ClusterStatus, old_leader: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use stegcluster_api::cluster::NodeStatus;
-    use stegcluster_host::clock;
+    use stegcluster_platform::clock;
 
     use super::*;
 

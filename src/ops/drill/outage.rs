@@ -7,7 +7,7 @@ use rand::seq::IteratorRandom as _;
 use stegcluster_api::admin::Direction;
 use stegcluster_api::cluster::{ClusterStatus, NodeMode};
 use stegcluster_api::record::Durability;
-use stegcluster_host::clock::{self, Instant, millis};
+use stegcluster_platform::clock::{self, Instant, millis};
 
 use super::faults::FaultKind;
 use super::iteration::{Drill, IterationOutcome, started_after};

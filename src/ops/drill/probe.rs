@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use stegcluster_api::limits::SUBMIT_TIMEOUT;
-use stegcluster_host::clock::{self, Instant};
+use stegcluster_platform::clock::{self, Instant};
 
 use super::history::History;
 use super::leaders::LeaderHistory;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use stegcluster_api::admin::{Direction, FailRequest, FaultAction, TransferRequest};
 use stegcluster_api::ident::NodeName;
-use stegcluster_host::clock::{self, Instant};
+use stegcluster_platform::clock::{self, Instant};
 
 use super::faults::FaultKind;
 use super::plan::DrillPlan;

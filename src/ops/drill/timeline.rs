@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use stegcluster_host::clock::{Instant, millis};
-use stegcluster_host::observe::events::EventKind;
+use stegcluster_platform::clock::{Instant, millis};
+use stegcluster_platform::observe::events::EventKind;
 
 use super::history::WriteCounts;
 use crate::client::events::ReceivedEvent;
@@ -205,8 +205,8 @@ mod tests {
     use std::time::Duration;
 
     use stegcluster_api::ident::Term;
-    use stegcluster_host::clock;
-    use stegcluster_host::observe::events::Event;
+    use stegcluster_platform::clock;
+    use stegcluster_platform::observe::events::Event;
 
     use super::*;
 

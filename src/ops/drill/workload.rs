@@ -7,7 +7,7 @@ use rand::RngExt as _;
 use rand::rngs::SmallRng;
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::record::{Durability, Record};
-use stegcluster_host::clock;
+use stegcluster_platform::clock;
 use stegcluster_types::Digest;
 
 use super::history::{ClientRole, History, OpKind, OpResult};

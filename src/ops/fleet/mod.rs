@@ -15,12 +15,12 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use stegcluster_api::cluster::{ClusterStatus, NodeStatus};
 use stegcluster_api::ident::NodeName;
-use stegcluster_host::auth::issue::{self, CertAuthority};
-use stegcluster_host::auth::{CredentialError, RootCerts};
-use stegcluster_host::clock::{self, Instant};
-use stegcluster_host::config::nodes::{PORT_DEFAULT, RAFT_PORT_OFFSET};
-use stegcluster_host::datadir::SECRET_FILE;
-use stegcluster_host::executable;
+use stegcluster_platform::auth::issue::{self, CertAuthority};
+use stegcluster_platform::auth::{CredentialError, RootCerts};
+use stegcluster_platform::clock::{self, Instant};
+use stegcluster_platform::config::nodes::{PORT_DEFAULT, RAFT_PORT_OFFSET};
+use stegcluster_platform::datadir::SECRET_FILE;
+use stegcluster_platform::executable;
 
 use crate::client::{Client, RetryPolicy, Server, Servers, StopSignal};
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use serde::Serialize;
-use stegcluster_host::clock::{self, Instant};
+use stegcluster_platform::clock::{self, Instant};
 
 use super::histogram::LatencyHistogram;
 use super::mix::LoadMode;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use stegcluster_api::cluster::ClusterStatus;
-use stegcluster_host::clock::{self, Instant};
+use stegcluster_platform::clock::{self, Instant};
 
 use super::meter::LoadMeter;
 use crate::client::{Client, StopSignal};

@@ -9,7 +9,7 @@ use rand::RngExt as _;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
 use stegcluster_api::ident::RecordId;
-use stegcluster_host::clock;
+use stegcluster_platform::clock;
 use stegcluster_types::Method;
 
 use super::mix::RequestMix;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use stegcluster_host::clock::{self, Instant, millis};
+use stegcluster_platform::clock::{self, Instant, millis};
 
 use super::histogram::Percentiles;
 use super::meter::{GroupStats, LoadStats, RequestCounts};

@@ -6,7 +6,7 @@ use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::record::Durability;
-use stegcluster_host::clock::{self, Instant};
+use stegcluster_platform::clock::{self, Instant};
 use stegcluster_types::Digest;
 
 use super::mix::LoadMode;

@@ -8,10 +8,10 @@ use http::uri::Authority;
 use http::{Method, Uri, Version};
 use stegcluster_api::cluster::{ClusterStatus, NodeStatus};
 use stegcluster_api::ident::TokenName;
-use stegcluster_host::auth::access::{Principal, Role};
-use stegcluster_host::config::ServeConfig;
-use stegcluster_host::config::nodes::Endpoint;
-use stegcluster_host::net::dns;
+use stegcluster_platform::auth::access::{Principal, Role};
+use stegcluster_platform::config::ServeConfig;
+use stegcluster_platform::config::nodes::Endpoint;
+use stegcluster_platform::net::dns;
 
 use super::error::HttpError;
 use super::origin::{self, Origin};

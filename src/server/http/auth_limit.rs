@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use stegcluster_api::limits::{AUTH_ADDRESSES_MAX, AUTH_FAILURES_MAX, AUTH_RETRY_INTERVAL};
-use stegcluster_host::clock::{self, Instant};
-use stegcluster_host::net::conn_limit::client_key;
-use stegcluster_host::net::rejections::RejectionLog;
+use stegcluster_platform::clock::{self, Instant};
+use stegcluster_platform::net::conn_limit::client_key;
+use stegcluster_platform::net::rejections::RejectionLog;
 
 /// Key of the bucket shared by all clients beyond the first [`AUTH_ADDRESSES_MAX`].
 const OVERFLOW_ADDR: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);

@@ -18,7 +18,7 @@ use http_body_util::combinators::UnsyncBoxBody;
 use hyper::body::Body;
 use parking_lot::Mutex;
 use stegcluster_api::limits::{MinRate, PART_HEAD_BYTES_MAX};
-use stegcluster_host::net;
+use stegcluster_platform::net;
 
 type ChunkPoll = Poll<Option<Result<Bytes, UploadError>>>;
 type BoxError = Box<dyn Error + Send + Sync>;

@@ -11,9 +11,9 @@ use stegcluster_api::problem::{Code, CoverSize, Problem};
 use stegcluster_cluster::solo::JournalError;
 use stegcluster_cluster::store::StoreError;
 use stegcluster_cluster::submit::SubmitError;
-use stegcluster_host::auth::access::Role;
-use stegcluster_host::net::conn_limit::ConnLimitError;
 use stegcluster_imaging::ImageError;
+use stegcluster_platform::auth::access::Role;
+use stegcluster_platform::net::conn_limit::ConnLimitError;
 use stegcluster_stego::StegoError;
 use stegcluster_watermark::WatermarkError;
 

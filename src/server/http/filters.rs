@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use stegcluster_api::codec::{DURABILITY, IDEMPOTENCY_KEY, TEST_RUN};
 use stegcluster_api::ident::{RecordId, TokenName};
 use stegcluster_api::record::Durability;
-use stegcluster_host::net::conn_limit::ConnPermit;
+use stegcluster_platform::net::conn_limit::ConnPermit;
 use utoipa::{IntoParams, ToSchema};
 use warp::filters::BoxedFilter;
 use warp::path::FullPath;

@@ -11,7 +11,7 @@ use stegcluster_api::percent_encode;
 use stegcluster_api::record::{Durability, MarkOptions, Title};
 use stegcluster_api::trace::TraceResponse;
 use stegcluster_cluster::submit::Receipt;
-use stegcluster_host::clock;
+use stegcluster_platform::clock;
 use stegcluster_stego::{Passphrase, PassphraseKind, StegoImage, sniff_mime};
 use stegcluster_types::{
     CapacityResponse, CopyFormat, Digest, EmbedSummary, Format, Metadata, Method, OutputFormat,

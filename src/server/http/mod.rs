@@ -49,11 +49,11 @@ use origin::Origin;
 use reply::Response;
 use stegcluster_api::codec::BUSY_MS;
 use stegcluster_api::limits;
-use stegcluster_host::auth::access::AccessControl;
-use stegcluster_host::clock;
-use stegcluster_host::net::conn_limit::ConnLimiter;
-use stegcluster_host::net::serve::ConnInfo;
-use stegcluster_host::net::serve::RequestHandle;
+use stegcluster_platform::auth::access::AccessControl;
+use stegcluster_platform::clock;
+use stegcluster_platform::net::conn_limit::ConnLimiter;
+use stegcluster_platform::net::serve::ConnInfo;
+use stegcluster_platform::net::serve::RequestHandle;
 use tower_service::Service as _;
 
 use crate::scheduler::fair_share::ClientId;
@@ -271,7 +271,7 @@ impl hyper::service::Service<Request<Incoming>> for ClientService {
     }
 }
 
-/// Returns the per-connection service factory for [`stegcluster_host::net::serve::serve`].
+/// Returns the per-connection service factory for [`stegcluster_platform::net::serve::serve`].
 pub fn make_service(
     service: Service,
     pause: PauseGate,

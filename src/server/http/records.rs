@@ -12,9 +12,9 @@ use stegcluster_api::filter::{RecordFilter, Since};
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::limits::{RECORDS_PAGE, RECORDS_PAGE_MAX, SEARCH_BYTES_MAX};
 use stegcluster_api::record::Recipient;
-use stegcluster_host::auth::ClusterSecret;
-use stegcluster_host::clock;
-use stegcluster_host::net::conn_limit::ConnPermit;
+use stegcluster_platform::auth::ClusterSecret;
+use stegcluster_platform::clock;
+use stegcluster_platform::net::conn_limit::ConnPermit;
 use stegcluster_types::Digest;
 use utoipa::IntoParams;
 

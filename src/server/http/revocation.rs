@@ -5,7 +5,7 @@ use futures_util::StreamExt as _;
 use http::request::Parts;
 use http_body_util::BodyExt as _;
 use hyper::body::Body as _;
-use stegcluster_host::auth::access::{AccessControl, TokenRevocation};
+use stegcluster_platform::auth::access::{AccessControl, TokenRevocation};
 use warp::Reply as _;
 
 use super::auth;

@@ -4,7 +4,7 @@
 use std::future::ready;
 use std::sync::LazyLock;
 
-use stegcluster_host::clock;
+use stegcluster_platform::clock;
 use warp::filters::BoxedFilter;
 use warp::{Filter, Rejection, path};
 

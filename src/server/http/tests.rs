@@ -24,13 +24,13 @@ use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_cluster::ledger::{Command, Outcome};
 use stegcluster_cluster::solo::Journal;
 use stegcluster_cluster::submit::{LedgerAccess, LedgerFuture, Receipt};
-use stegcluster_host::auth::Keyring;
-use stegcluster_host::observe::activity::ActivityFlag;
-use stegcluster_host::observe::events::{EventBus, EventKind};
-use stegcluster_host::observe::metrics::Metrics;
-use stegcluster_host::observe::traffic::TrafficCounters;
-use stegcluster_host::rt::ClientRt;
 use stegcluster_imaging::cache::CoverCache;
+use stegcluster_platform::auth::Keyring;
+use stegcluster_platform::observe::activity::ActivityFlag;
+use stegcluster_platform::observe::events::{EventBus, EventKind};
+use stegcluster_platform::observe::metrics::Metrics;
+use stegcluster_platform::observe::traffic::TrafficCounters;
+use stegcluster_platform::rt::ClientRt;
 use tokio::sync::watch;
 use warp::Filter;
 
@@ -348,7 +348,7 @@ async fn forbidden_paths(routes: &ClientService, client: &str, headers: &[(&str,
         let target = path.replace(['{', '}'], "");
         let response = send_from(routes, "put", &target, headers, client.parse().unwrap()).await;
         let is_admin = auth::required_role(&Method::GET, path)
-            == Some(stegcluster_host::auth::access::Role::Admin);
+            == Some(stegcluster_platform::auth::access::Role::Admin);
         if response.status() == StatusCode::FORBIDDEN && !is_admin {
             forbidden.push(path.clone());
         }

@@ -3,7 +3,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use stegcluster_host::net::own_address::{self, is_foreign, is_neighbour, source_for};
+use stegcluster_platform::net::own_address::{self, is_foreign, is_neighbour, source_for};
 
 /// Compares the advertised address with the addresses of this machine.
 #[derive(Debug)]

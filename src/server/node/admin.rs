@@ -18,9 +18,9 @@ use stegcluster_cluster::peer::link::{Lane, Link};
 use stegcluster_cluster::peer::routes::{Access, Rejection, Routes};
 use stegcluster_cluster::raft::{Consensus, TransferError};
 use stegcluster_cluster::replica::Replica;
-use stegcluster_host::net::faults::IsolatedPeer;
-use stegcluster_host::observe::events::EventKind;
-use stegcluster_host::{clock, executable};
+use stegcluster_platform::net::faults::IsolatedPeer;
+use stegcluster_platform::observe::events::EventKind;
+use stegcluster_platform::{clock, executable};
 use tokio::sync::{mpsc, watch};
 
 use super::restart::{RestartRequest, reexec_after};

@@ -10,7 +10,7 @@ use std::time::Duration;
 use rustix::time::{ClockId, clock_gettime};
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::machine::CLOCK_ERROR_MS_MAX;
-use stegcluster_host::clock;
+use stegcluster_platform::clock;
 
 /// A peer's clock counts for this long after its last response.
 const SAMPLE_AGE_MS_MAX: i64 = 5000;

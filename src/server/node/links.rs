@@ -8,8 +8,8 @@ use stegcluster_api::ident::NodeName;
 use stegcluster_cluster::detector::Timeouts;
 use stegcluster_cluster::peer::ROUND_TRIPS_PER_REQUEST;
 use stegcluster_cluster::replica::Replica;
-use stegcluster_host::clock;
-use stegcluster_host::observe::metrics::Metrics;
+use stegcluster_platform::clock;
+use stegcluster_platform::observe::metrics::Metrics;
 
 /// Reads one value of a link, in milliseconds.
 type Field = fn(&LinkStatus) -> f64;

@@ -7,9 +7,9 @@ use std::time::Duration;
 use rustix::process::{Signal, getpid, kill_process};
 use stegcluster_api::cluster::{NodeCondition, Role};
 use stegcluster_cluster::replica::Replica;
-use stegcluster_host::observe::activity::ActivityFlag;
-use stegcluster_host::observe::log;
-use stegcluster_host::rt::sleep_blocking;
+use stegcluster_platform::observe::activity::ActivityFlag;
+use stegcluster_platform::observe::log;
+use stegcluster_platform::rt::sleep_blocking;
 use tokio::sync::watch;
 
 /// The status expires this long after its last refresh. A refresh does not use the network.

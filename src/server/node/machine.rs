@@ -8,9 +8,9 @@ use stegcluster_api::cluster::{ClusterStatus, NodeStatus};
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::machine::{CLOCK_ERROR_MS_MAX, clock_warning};
 use stegcluster_cluster::replica::Replica;
-use stegcluster_host::clock::{self, Instant};
-use stegcluster_host::config::ServeConfig;
-use stegcluster_host::net::own_address::is_wsl2;
+use stegcluster_platform::clock::{self, Instant};
+use stegcluster_platform::config::ServeConfig;
+use stegcluster_platform::net::own_address::is_wsl2;
 
 use super::address::AddressWatch;
 use super::clock_error::{ClockReading, ClockWatch};

@@ -39,21 +39,21 @@ use stegcluster_api::limits;
 use stegcluster_cluster::peer::routes::Routes;
 use stegcluster_cluster::replica::{NodeError, Replica};
 use stegcluster_cluster::store::{Disk, Store, WatchedStore};
-use stegcluster_host::auth::access::AccessControl;
-use stegcluster_host::clock;
-use stegcluster_host::config::ServeConfig;
-use stegcluster_host::datadir::{
+use stegcluster_imaging::cache::CoverCache;
+use stegcluster_platform::auth::access::AccessControl;
+use stegcluster_platform::clock;
+use stegcluster_platform::config::ServeConfig;
+use stegcluster_platform::datadir::{
     DataDir, DataDirError, make_private, old_copies, record_protection,
 };
-use stegcluster_host::local_node;
-use stegcluster_host::net::faults::FaultGate;
-use stegcluster_host::net::handshake::PortSecurity;
-use stegcluster_host::net::min_rate::RatePolicy;
-use stegcluster_host::net::serve::ServeLimits;
-use stegcluster_host::net::{self, ListenError, ReservedPort, TcpListener};
-use stegcluster_host::observe::warnings::Warnings;
-use stegcluster_host::rt::{self, ClientRt};
-use stegcluster_imaging::cache::CoverCache;
+use stegcluster_platform::local_node;
+use stegcluster_platform::net::faults::FaultGate;
+use stegcluster_platform::net::handshake::PortSecurity;
+use stegcluster_platform::net::min_rate::RatePolicy;
+use stegcluster_platform::net::serve::ServeLimits;
+use stegcluster_platform::net::{self, ListenError, ReservedPort, TcpListener};
+use stegcluster_platform::observe::warnings::Warnings;
+use stegcluster_platform::rt::{self, ClientRt};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
@@ -136,7 +136,7 @@ fn start_and_run(
         Err(error) => {
             if matches!(error, NodeError::DiskFailed { .. } | NodeError::Store { .. }) {
                 // The owners may have changed while the node ran.
-                stegcluster_host::datadir::check_access(&dir)?;
+                stegcluster_platform::datadir::check_access(&dir)?;
             }
             let Some(cause) = error.corruption() else { return Err(error) };
             DataDir::mark_corrupt(&dir, &cause)?;
@@ -157,7 +157,7 @@ fn start_and_run(
 /// The directory is locked. Failing here saves startup from waiting for the lock a second time.
 /// Other errors are ignored, because startup reports them later.
 fn check_corruption(config: &ServeConfig) -> Result<Option<String>, DataDirError> {
-    if !config.data_dir.join(stegcluster_host::datadir::IDENTITY_FILE).exists() {
+    if !config.data_dir.join(stegcluster_platform::datadir::IDENTITY_FILE).exists() {
         return Ok(None);
     }
     match DataDir::open(&config.data_dir, &config.id) {
@@ -314,7 +314,7 @@ impl Node {
         let settings = config.clone();
         let warnings = replica.warnings.clone();
         let opening = move || {
-            if let Some(warning) = stegcluster_host::used_dirs::warning(&settings) {
+            if let Some(warning) = stegcluster_platform::used_dirs::warning(&settings) {
                 warnings.set("data_dir", warning);
             }
             let access =

@@ -20,7 +20,7 @@ use stegcluster_cluster::raft::recover::{RaftSummary, inspect, rewrite};
 use stegcluster_cluster::replica::NodeError;
 use stegcluster_cluster::store::{Column, Store, StoreError, WriteDurability};
 use stegcluster_cluster::view::Member;
-use stegcluster_host::datadir::{self, DataDir, DataDirError, Identity, copy};
+use stegcluster_platform::datadir::{self, DataDir, DataDirError, Identity, copy};
 
 /// The locked data directory of a stopped node, and its contents.
 pub struct SurvivingNode {

@@ -20,10 +20,12 @@ use stegcluster_cluster::peer::link::LinkPool;
 use stegcluster_cluster::replica::NodeError;
 use stegcluster_cluster::solo;
 use stegcluster_cluster::store::{MemoryStore, Store, StoreError};
-use stegcluster_host::clock;
-use stegcluster_host::config::ServeConfig;
-use stegcluster_host::datadir::{DataDirError, Identity, QuarantinedDir, SECRET_FILE, STORE_DIR};
-use stegcluster_host::net::faults::FaultGate;
+use stegcluster_platform::clock;
+use stegcluster_platform::config::ServeConfig;
+use stegcluster_platform::datadir::{
+    DataDirError, Identity, QuarantinedDir, SECRET_FILE, STORE_DIR,
+};
+use stegcluster_platform::net::faults::FaultGate;
 use tokio_util::sync::CancellationToken;
 
 use super::runtimes::Runtimes;
@@ -178,7 +180,7 @@ pub fn salvage_journal(salvage_dir: &Path, store: &dyn Store) -> Result<(), Stor
 mod tests {
     use stegcluster_cluster::store::{Batch, Column, Disk, WriteDurability};
     use stegcluster_fixtures::records::record;
-    use stegcluster_host::datadir::DataDir;
+    use stegcluster_platform::datadir::DataDir;
 
     use super::super::open_store;
     use super::*;

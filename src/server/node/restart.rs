@@ -13,12 +13,12 @@ use std::time::Duration;
 
 use stegcluster_cluster::replica::NodeError;
 use stegcluster_cluster::store::Disk;
-use stegcluster_host::config::join::Entry;
-use stegcluster_host::config::raw::SETTINGS;
-use stegcluster_host::config::resolve::CONFIG_VARIABLE;
-use stegcluster_host::config::{JoinConfig, ServeConfig};
-use stegcluster_host::executable::{self, shell_word};
-use stegcluster_host::{clock, rt};
+use stegcluster_platform::config::join::Entry;
+use stegcluster_platform::config::raw::SETTINGS;
+use stegcluster_platform::config::resolve::CONFIG_VARIABLE;
+use stegcluster_platform::config::{JoinConfig, ServeConfig};
+use stegcluster_platform::executable::{self, shell_word};
+use stegcluster_platform::{clock, rt};
 use tokio_util::sync::CancellationToken;
 
 /// How often to check the free space.
@@ -111,7 +111,7 @@ pub(super) fn reexec_after(downtime: Duration) -> io::Error {
 
 /// Re-executes this binary with `arguments`. Returns only on failure.
 pub fn exec(arguments: impl IntoIterator<Item = OsString>) -> io::Error {
-    stegcluster_host::observe::log::flush();
+    stegcluster_platform::observe::log::flush();
     executable::command().args(arguments).exec()
 }
 

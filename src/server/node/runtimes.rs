@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rustix::process::{Signal, getpid, kill_process};
-use stegcluster_host::rt::{self, ClientRt, RaftRt};
+use stegcluster_platform::rt::{self, ClientRt, RaftRt};
 use tokio::runtime::{Builder, Runtime};
 
 /// Two threads are enough for Raft and the messages of peers. More would only add context switches.

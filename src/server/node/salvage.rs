@@ -18,9 +18,9 @@ use stegcluster_cluster::store::{
     Batch, Column, Disk, MemoryStore, Store, StoreError, WriteDurability,
 };
 use stegcluster_cluster::view::Member;
-use stegcluster_host::auth::{ClusterSecret, SecretText};
-use stegcluster_host::clock;
-use stegcluster_host::datadir::{
+use stegcluster_platform::auth::{ClusterSecret, SecretText};
+use stegcluster_platform::clock;
+use stegcluster_platform::datadir::{
     self, CorruptDir, DURABLE_SEQ_FILE, DataDir, DataDirError, IDENTITY_FILE, Identity,
     SECRET_FILE, STORE_DIR,
 };
@@ -217,7 +217,7 @@ mod tests {
     use stegcluster_cluster::ledger::state::LedgerState;
     use stegcluster_cluster::store::Reader as _;
     use stegcluster_fixtures::records::record;
-    use stegcluster_host::auth::WatermarkKey;
+    use stegcluster_platform::auth::WatermarkKey;
 
     use super::*;
 

@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use stegcluster_cluster::replica::Replica;
 use stegcluster_cluster::view::LeaderView;
-use stegcluster_host::config::Contact;
-use stegcluster_host::config::join::SavedSettings;
-use stegcluster_host::datadir::SETTINGS_FILE;
-use stegcluster_host::local_node;
+use stegcluster_platform::config::Contact;
+use stegcluster_platform::config::join::SavedSettings;
+use stegcluster_platform::datadir::SETTINGS_FILE;
+use stegcluster_platform::local_node;
 
 const WARNING: &str = "settings";
 

@@ -20,8 +20,8 @@ use stegcluster_cluster::raft::Consensus;
 use stegcluster_cluster::replica::Replica;
 use stegcluster_cluster::store::{Batch, Column, StoreError, WriteDurability, load};
 use stegcluster_cluster::view::Member;
-use stegcluster_host::clock;
-use stegcluster_host::datadir::old_copies;
+use stegcluster_platform::clock;
+use stegcluster_platform::datadir::old_copies;
 use tokio::sync::Notify;
 
 use crate::service::admin::{AdminError, ErasureStep};

@@ -8,13 +8,15 @@ use std::time::{Duration, UNIX_EPOCH};
 use parking_lot::RwLock;
 use stegcluster_cluster::bootstrap::stored_secret;
 use stegcluster_cluster::replica::{NodeError, Replica};
-use stegcluster_host::auth::tls::ReloadOutcome;
-use stegcluster_host::auth::{ClusterSecret, CredentialError, Keyring, PeerAuth, SecretText, Tls};
-use stegcluster_host::config::join::Entry;
-use stegcluster_host::config::{JoinConfig, ServeConfig};
-use stegcluster_host::datadir::{self, DataDir, DataDirError, Protection, SECRET_FILE};
-use stegcluster_host::observe::metrics::Metrics;
-use stegcluster_host::rt::RaftRt;
+use stegcluster_platform::auth::tls::ReloadOutcome;
+use stegcluster_platform::auth::{
+    ClusterSecret, CredentialError, Keyring, PeerAuth, SecretText, Tls,
+};
+use stegcluster_platform::config::join::Entry;
+use stegcluster_platform::config::{JoinConfig, ServeConfig};
+use stegcluster_platform::datadir::{self, DataDir, DataDirError, Protection, SECRET_FILE};
+use stegcluster_platform::observe::metrics::Metrics;
+use stegcluster_platform::rt::RaftRt;
 
 /// How often to check whether the certificates or the secret have changed. The files are small, and
 /// a separate thread reads them.
@@ -248,9 +250,9 @@ impl NodeCredentials {
 #[cfg(test)]
 mod tests {
     use stegcluster_api::ident::ClusterUuid;
-    use stegcluster_host::clock;
-    use stegcluster_host::config::resolve::{Layers, resolve};
-    use stegcluster_host::datadir::{IDENTITY_FILE, Identity};
+    use stegcluster_platform::clock;
+    use stegcluster_platform::config::resolve::{Layers, resolve};
+    use stegcluster_platform::datadir::{IDENTITY_FILE, Identity};
 
     use super::*;
 
@@ -263,7 +265,7 @@ mod tests {
         let uses_public_key = || match NodeCredentials::read(&config) {
             Ok(credentials) => Some(
                 credentials.secret.outgoing_key().kind
-                    == stegcluster_host::auth::KeyKind::WellKnown,
+                    == stegcluster_platform::auth::KeyKind::WellKnown,
             ),
             Err(NodeError::DataDir(DataDirError::NoSecret { .. })) => None,
             Err(error) => panic!("{error}"),

@@ -8,10 +8,10 @@ use stegcluster_api::ident::NodeName;
 use stegcluster_api::machine::{
     ISOLATION_ADVICE, LEFTOVER_ADVICE, WSL_ADVICE, has_leftover_cluster, wrong_id,
 };
-use stegcluster_host::config::ServeConfig;
-use stegcluster_host::config::nodes::Endpoint;
-use stegcluster_host::net::dns;
-use stegcluster_host::net::own_address::{are_own, is_foreign, is_neighbour};
+use stegcluster_platform::config::ServeConfig;
+use stegcluster_platform::config::nodes::Endpoint;
+use stegcluster_platform::net::dns;
+use stegcluster_platform::net::own_address::{are_own, is_foreign, is_neighbour};
 
 /// What a node has seen of its machine and its network.
 #[derive(Debug, Clone, Default)]

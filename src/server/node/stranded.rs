@@ -14,8 +14,8 @@ use stegcluster_cluster::ledger::salvage::ledger_keys;
 use stegcluster_cluster::raft::recover::{inspect, unapplied_records};
 use stegcluster_cluster::solo::Journal;
 use stegcluster_cluster::store::{Disk, Reader, StoreError, WatchedStore};
-use stegcluster_host::auth::WatermarkKey;
-use stegcluster_host::datadir::{DataDirError, StoppedDir};
+use stegcluster_platform::auth::WatermarkKey;
+use stegcluster_platform::datadir::{DataDirError, StoppedDir};
 use stegcluster_types::Digest;
 
 use super::salvage::carve_journal;
@@ -135,8 +135,8 @@ mod tests {
     use stegcluster_cluster::solo::WATERMARK_KEY;
     use stegcluster_cluster::store::{Column, WriteDurability};
     use stegcluster_fixtures::records::{mark_record, record};
-    use stegcluster_host::clock;
-    use stegcluster_host::datadir::{DataDir, Identity, QuarantinedDir, STORE_DIR};
+    use stegcluster_platform::clock;
+    use stegcluster_platform::datadir::{DataDir, Identity, QuarantinedDir, STORE_DIR};
 
     use super::super::open_store;
     use super::*;

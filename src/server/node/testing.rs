@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use stegcluster_cluster::replica::Replica;
 use stegcluster_cluster::store::MemoryStore;
-use stegcluster_host::config::PeerConfig;
-use stegcluster_host::config::resolve::{Layers, resolve};
-use stegcluster_host::datadir::DataDir;
-use stegcluster_host::rt::RaftRt;
+use stegcluster_platform::config::PeerConfig;
+use stegcluster_platform::config::resolve::{Layers, resolve};
+use stegcluster_platform::datadir::DataDir;
+use stegcluster_platform::rt::RaftRt;
 
 /// Opens the replica of node n1, which belongs to no cluster yet. Its peer n2 has the address
 /// `raft_addr`.

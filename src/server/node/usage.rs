@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use stegcluster_cluster::replica::Replica;
-use stegcluster_host::observe::metrics::Metrics;
-use stegcluster_host::{datadir, rt};
+use stegcluster_platform::observe::metrics::Metrics;
+use stegcluster_platform::{datadir, rt};
 use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
 
 const SPACE_INTERVAL: Duration = Duration::from_secs(5);

@@ -23,7 +23,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use stegcluster_cluster::store::{Result, StoreError};
-use stegcluster_host::rt::sleep_blocking;
+use stegcluster_platform::rt::sleep_blocking;
 
 /// Size of each of the file's two slots: one disk sector, which is written atomically.
 const SLOT_BYTES: usize = 512;

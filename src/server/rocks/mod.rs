@@ -43,7 +43,7 @@ pub(crate) use self::file_watch::require as require_file;
 use stegcluster_cluster::store::{
     Batch, Column, Reader, Result, Store, StoreError, Visitor, WriteDurability, WriteOp,
 };
-use stegcluster_host::rt::sleep_blocking;
+use stegcluster_platform::rt::sleep_blocking;
 
 use self::durable_seq::SeqFile;
 use self::file_watch::{FileWatch, is_absent_or_truncated};

@@ -9,7 +9,7 @@ use stegcluster_cluster::raft::log_store::LogStore;
 use stegcluster_cluster::raft::state_machine::StateMachine;
 use stegcluster_cluster::raft::types::TypeConfig;
 use stegcluster_cluster::store::{LogWriter, MemoryStore};
-use stegcluster_host::rt::RaftRt;
+use stegcluster_platform::rt::RaftRt;
 
 use super::*;
 

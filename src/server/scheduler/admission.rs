@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use stegcluster_api::limits::{BODY_GROW_TIMEOUT, SMALL_BODY_BYTES_MAX};
-use stegcluster_host::clock::{self, Instant};
+use stegcluster_platform::clock::{self, Instant};
 use stegcluster_stego::limits::SECRET_BYTES_MAX;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;

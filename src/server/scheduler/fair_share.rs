@@ -11,9 +11,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use stegcluster_api::ident::TokenName;
-use stegcluster_host::clock::Instant;
-use stegcluster_host::net::conn_limit::client_key;
 use stegcluster_imaging::cancel::CancelFlag;
+use stegcluster_platform::clock::Instant;
+use stegcluster_platform::net::conn_limit::client_key;
 
 /// A job that has run this long is a long job.
 const LONG_JOB: Duration = Duration::from_secs(1);
@@ -184,7 +184,7 @@ impl ThreadShares {
 
 #[cfg(test)]
 mod tests {
-    use stegcluster_host::clock;
+    use stegcluster_platform::clock;
 
     use super::*;
 

@@ -20,10 +20,10 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 use stegcluster_api::limits::{JOB_TIMEOUT_MAX, JOB_TIMEOUT_MIN, SMALL_JOB_PIXELS_MAX};
-use stegcluster_host::clock::{self, Instant};
-use stegcluster_host::observe::metrics::Metrics;
 use stegcluster_imaging::cancel::{CancelFlag, Cancelled};
 use stegcluster_imaging::cost::JobCost;
+use stegcluster_platform::clock::{self, Instant};
+use stegcluster_platform::observe::metrics::Metrics;
 use tokio::sync::oneshot;
 
 use crate::scheduler::fair_share::{CancelOnDrop, ClientId, RunningJob, ThreadShares, Ticket};

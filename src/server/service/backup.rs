@@ -9,8 +9,8 @@ use stegcluster_api::codec::Consistency;
 use stegcluster_api::record::Record;
 use stegcluster_cluster::ledger::backup::BackupInput;
 use stegcluster_cluster::ledger::{Command, Outcome, RestoreStatus};
-use stegcluster_host::auth::ClusterSecret;
-use stegcluster_host::clock;
+use stegcluster_platform::auth::ClusterSecret;
+use stegcluster_platform::clock;
 use tokio::sync::mpsc;
 
 use super::{Result, Service, ServiceError};

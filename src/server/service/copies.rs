@@ -9,7 +9,7 @@ use stegcluster_api::filter::RecordFilter;
 use stegcluster_api::record::{Parent, Record, WatermarkId};
 use stegcluster_cluster::solo::KnownRecords;
 use stegcluster_cluster::store::StoreError;
-use stegcluster_host::auth::WatermarkKey;
+use stegcluster_platform::auth::WatermarkKey;
 use stegcluster_types::{Digest, PdqHash};
 use stegcluster_watermark::{
     CopyIndex, Detector, Effort, ParentCopy, Query, RecordedCopy, SuspectImage, Thumbnail,

@@ -9,9 +9,9 @@ use stegcluster_api::filter::RecordFilter;
 use stegcluster_api::ident::{RecordId, TokenName};
 use stegcluster_api::record::{Durability, Record};
 use stegcluster_cluster::submit::Receipt;
-use stegcluster_host::clock;
 use stegcluster_imaging::decode::{CoverFile, ProbedFile};
 use stegcluster_imaging::metadata::MetadataPolicy;
+use stegcluster_platform::clock;
 use stegcluster_stego::{
     Codec, CoverFit, CoverNeeds, EmbedOutcome, EmbedParams, JobOptions, Passphrase, Risk,
 };

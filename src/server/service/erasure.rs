@@ -10,7 +10,7 @@ use stegcluster_api::record::{Durability, Erasure, NameSearch, Occurrence, Recip
 use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_cluster::store::StoreError;
 use stegcluster_cluster::submit::SubmitError;
-use stegcluster_host::clock;
+use stegcluster_platform::clock;
 use stegcluster_types::Method;
 
 use super::admin::{AdminError, AdminOp, ErasureStep};

@@ -14,7 +14,7 @@ use stegcluster_api::limits::SUBMIT_TIMEOUT;
 use stegcluster_api::record::{Durability, KeyId};
 use stegcluster_cluster::ledger::{Command, Outcome};
 use stegcluster_cluster::submit::SubmitError;
-use stegcluster_host::auth::WatermarkKey;
+use stegcluster_platform::auth::WatermarkKey;
 
 use super::{Result, Service, ServiceError};
 

@@ -13,9 +13,9 @@ use stegcluster_api::record::{
 };
 use stegcluster_cluster::store::StoreError;
 use stegcluster_cluster::submit::{Receipt, SubmitError};
-use stegcluster_host::auth::WatermarkKey;
-use stegcluster_host::clock;
 use stegcluster_imaging::cache::CoverCache;
+use stegcluster_platform::auth::WatermarkKey;
+use stegcluster_platform::clock;
 use stegcluster_types::{Digest, Method, PdqHash, Robustness, RobustnessCheck};
 use stegcluster_types::{Metadata, Warning};
 use stegcluster_watermark::cost::{self, JobCost};

@@ -6,7 +6,7 @@ use stegcluster_api::record::{Durability, Record};
 use stegcluster_cluster::solo::KnownRecords;
 use stegcluster_cluster::store::StoreError;
 use stegcluster_cluster::submit::{Receipt, SubmitError};
-use stegcluster_host::clock;
+use stegcluster_platform::clock;
 
 use super::{Result, Service, ServiceError};
 

@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 
 use stegcluster_api::ident::{RecordId, TokenName};
 use stegcluster_api::record::{Durability, Record};
-use stegcluster_host::auth::{ClusterSecret, WatermarkKey};
+use stegcluster_platform::auth::{ClusterSecret, WatermarkKey};
 use stegcluster_types::Digest;
 
 use super::{Result, Service};

@@ -9,9 +9,9 @@ use hdrhistogram::Histogram;
 use parking_lot::Mutex;
 use rustix::process::{Resource, getrlimit};
 use stegcluster_api::cluster::NodeReport;
-use stegcluster_host::clock::{self, Instant};
-use stegcluster_host::datadir;
 use stegcluster_imaging::subprocess::{self, Confinement};
+use stegcluster_platform::clock::{self, Instant};
+use stegcluster_platform::datadir;
 
 use super::Service;
 

@@ -12,8 +12,8 @@ use stegcluster_api::trace::{
     TraceResponse, TracedImage, what_names_prove,
 };
 use stegcluster_cluster::solo::KnownRecords;
-use stegcluster_host::clock;
 use stegcluster_imaging::ImageError;
+use stegcluster_platform::clock;
 use stegcluster_report::{Report, summary};
 use stegcluster_types::{Digest, Warning};
 use stegcluster_watermark::{

@@ -6,8 +6,8 @@ mod originals;
 use std::path::{Path, PathBuf};
 
 use stegcluster_api::codec::Consistency;
-use stegcluster_host::clock;
 use stegcluster_ops::advice;
+use stegcluster_platform::clock;
 use stegcluster_report::{Report, summary};
 
 use self::originals::Originals;

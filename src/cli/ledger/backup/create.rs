@@ -13,10 +13,10 @@ use stegcluster_api::codec::Consistency;
 use stegcluster_api::ident::counted;
 use stegcluster_api::problem::Code;
 use stegcluster_cluster::ledger::backup::{self, BackupHeader, BackupSummary};
-use stegcluster_host::auth::{ClusterSecret, SecretText};
-use stegcluster_host::clock;
 use stegcluster_ops::client::{Client, ClientError, Server, Servers};
 use stegcluster_ops::discovery::{Cluster, STATUS_TIMEOUT};
+use stegcluster_platform::auth::{ClusterSecret, SecretText};
+use stegcluster_platform::clock;
 
 use super::verify;
 use crate::files::EscapedPath as _;

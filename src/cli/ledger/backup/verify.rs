@@ -9,7 +9,7 @@ use serde::Serialize;
 use stegcluster_api::ident::counted;
 use stegcluster_api::record::{Record, WatermarkId};
 use stegcluster_cluster::ledger::backup::{self, BackupHeader, BackupSummary};
-use stegcluster_host::auth::{ClusterSecret, WatermarkKey};
+use stegcluster_platform::auth::{ClusterSecret, WatermarkKey};
 use stegcluster_types::Digest;
 
 use super::saved_head::SavedHead;

@@ -4,7 +4,7 @@ use std::io::{BufReader, Read as _, repeat};
 use std::sync::Arc;
 
 use stegcluster_fixtures::records::{mark_record, record};
-use stegcluster_host::auth::{ClusterSecret, WatermarkKey};
+use stegcluster_platform::auth::{ClusterSecret, WatermarkKey};
 
 use super::*;
 use crate::ledger::Command;

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use stegcluster_api::ident::FORMAT_OLDEST;
 use stegcluster_api::record::{Erasure, Record};
-use stegcluster_host::auth::{ClusterSecret, WatermarkKey};
+use stegcluster_platform::auth::{ClusterSecret, WatermarkKey};
 use stegcluster_types::{Digest, Method};
 
 use super::{BackupHeader, BackupState, UnlistedErasures};

@@ -7,8 +7,8 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::Duration;
 
 use stegcluster_api::limits::LOG_LINES_MAX;
-use stegcluster_host::observe::log::{self, LogFormat};
-use stegcluster_host::observe::log_queue::LogQueue;
+use stegcluster_platform::observe::log::{self, LogFormat};
+use stegcluster_platform::observe::log_queue::LogQueue;
 
 use crate::properties::tolerance::writes_commit;
 use crate::run::check_final_state;

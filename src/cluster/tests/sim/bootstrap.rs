@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use stegcluster_api::ident::{ClusterUuid, NodeName};
 use stegcluster_api::record::Durability;
-use stegcluster_host::sim::{self, process, random};
+use stegcluster_platform::sim::{self, process, random};
 
 use crate::clients;
 use crate::cluster::Cluster;

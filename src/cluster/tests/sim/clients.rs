@@ -10,9 +10,9 @@ use stegcluster_api::record::{Durability, Record};
 use stegcluster_cluster::solo::KnownRecords;
 use stegcluster_cluster::state::NodeState;
 use stegcluster_cluster::submit::{FallbackLedger, LedgerAccess, SubmitError};
-use stegcluster_host::clock;
-use stegcluster_host::sim::random::Rng;
-use stegcluster_host::sim::{self, process, random};
+use stegcluster_platform::clock;
+use stegcluster_platform::sim::random::Rng;
+use stegcluster_platform::sim::{self, process, random};
 use stegcluster_types::Digest;
 
 use crate::cluster::Cluster;

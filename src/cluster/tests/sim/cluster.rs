@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use stegcluster_api::ident::NodeName;
 use stegcluster_cluster::view::VOTERS_MAX;
-use stegcluster_host::config::SnapshotConfig;
-use stegcluster_host::sim::{hooks, net, process};
+use stegcluster_platform::config::SnapshotConfig;
+use stegcluster_platform::sim::{hooks, net, process};
 use tokio::task::JoinHandle;
 
 use crate::host::{Host, HostSettings, Ports};

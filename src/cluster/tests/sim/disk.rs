@@ -5,7 +5,7 @@ use std::sync::Arc;
 use stegcluster_cluster::store::{
     Batch, Column, MemoryStore, Reader, Store, StoreError, Visitor, WriteDurability,
 };
-use stegcluster_host::sim::disk;
+use stegcluster_platform::sim::disk;
 
 /// A database on a simulated disk.
 #[derive(Default)]

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use stegcluster_api::record::Durability;
 use stegcluster_cluster::membership::MembersError;
-use stegcluster_host::sim::net::LinkQuality;
-use stegcluster_host::sim::{self, disk, net, process, random};
+use stegcluster_platform::sim::net::LinkQuality;
+use stegcluster_platform::sim::{self, disk, net, process, random};
 
 use crate::cluster::Cluster;
 use crate::{clients, trace};

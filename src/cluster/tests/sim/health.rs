@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use stegcluster_host::sim;
+use stegcluster_platform::sim;
 
 use crate::cluster::Cluster;
 use crate::faults::Fault;

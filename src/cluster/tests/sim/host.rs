@@ -23,12 +23,12 @@ use stegcluster_cluster::state::NodeState;
 use stegcluster_cluster::store::{Column, MemoryStore, Reader as _, Store, WriteDurability};
 use stegcluster_cluster::submit::FallbackLedger;
 use stegcluster_cluster::view::Member;
-use stegcluster_host::config::{PeerConfig, ServeConfig, SnapshotConfig, Timings};
-use stegcluster_host::datadir::DataDir;
-use stegcluster_host::net;
-use stegcluster_host::observe::log::LogFormat;
-use stegcluster_host::rt::RaftRt;
-use stegcluster_host::sim::{self, disk, process};
+use stegcluster_platform::config::{PeerConfig, ServeConfig, SnapshotConfig, Timings};
+use stegcluster_platform::datadir::DataDir;
+use stegcluster_platform::net;
+use stegcluster_platform::observe::log::LogFormat;
+use stegcluster_platform::rt::RaftRt;
+use stegcluster_platform::sim::{self, disk, process};
 use tokio_util::sync::CancellationToken;
 
 use crate::disk::SimStore;
@@ -146,7 +146,7 @@ impl Host {
             public_url: None,
             memory_mib: 256,
             tokens: None,
-            security: stegcluster_host::config::SecurityConfig::default(),
+            security: stegcluster_platform::config::SecurityConfig::default(),
             cover_cache_mib: 0,
             connections_max: 4096,
             connections_per_client_max: 4096,

@@ -6,10 +6,10 @@ use std::time::Duration;
 use stegcluster_api::admin::Direction;
 use stegcluster_api::record::Durability;
 use stegcluster_cluster::view::LeaderView;
-use stegcluster_host::clock;
-use stegcluster_host::config::SnapshotConfig;
-use stegcluster_host::net::faults::IsolatedPeer;
-use stegcluster_host::sim::{self, disk};
+use stegcluster_platform::clock;
+use stegcluster_platform::config::SnapshotConfig;
+use stegcluster_platform::net::faults::IsolatedPeer;
+use stegcluster_platform::sim::{self, disk};
 
 use crate::clients;
 use crate::cluster::Cluster;

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use stegcluster_api::ident::Term;
 use stegcluster_cluster::ledger::Command;
-use stegcluster_host::clock;
-use stegcluster_host::sim::net::LinkQuality;
-use stegcluster_host::sim::{self, process};
+use stegcluster_platform::clock;
+use stegcluster_platform::sim::net::LinkQuality;
+use stegcluster_platform::sim::{self, process};
 
 use crate::clients;
 use crate::cluster::Cluster;

@@ -7,10 +7,10 @@ use std::time::Duration;
 use stegcluster_api::record::Durability;
 use stegcluster_cluster::ledger::membership::MembershipTable;
 use stegcluster_cluster::state::NodeState;
-use stegcluster_host::clock;
-use stegcluster_host::config::SnapshotConfig;
-use stegcluster_host::sim::net::LinkQuality;
-use stegcluster_host::sim::{self, disk, process};
+use stegcluster_platform::clock;
+use stegcluster_platform::config::SnapshotConfig;
+use stegcluster_platform::sim::net::LinkQuality;
+use stegcluster_platform::sim::{self, disk, process};
 
 use crate::clients;
 use crate::cluster::Cluster;

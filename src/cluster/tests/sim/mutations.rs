@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use stegcluster_host::config::SnapshotConfig;
-use stegcluster_host::sim;
-use stegcluster_host::sim::mutation::Bug;
+use stegcluster_platform::config::SnapshotConfig;
+use stegcluster_platform::sim;
+use stegcluster_platform::sim::mutation::Bug;
 
 use crate::cluster::Cluster;
 use crate::faults::Fault;

@@ -7,10 +7,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use stegcluster_api::record::{Durability, Record};
-use stegcluster_host::clock;
-use stegcluster_host::sim::mutation::Bug;
-use stegcluster_host::sim::net::LinkQuality;
-use stegcluster_host::sim::{self, random};
+use stegcluster_platform::clock;
+use stegcluster_platform::sim::mutation::Bug;
+use stegcluster_platform::sim::net::LinkQuality;
+use stegcluster_platform::sim::{self, random};
 use tokio::runtime::{Builder, RngSeed};
 
 use crate::clients::{self, StopFlag};

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use stegcluster_api::ident::{RaftId, Term};
 use stegcluster_api::record::Durability;
-use stegcluster_host::clock;
-use stegcluster_host::config::TimingPreset;
-use stegcluster_host::sim::net::{self, LinkQuality};
-use stegcluster_host::sim::{self, random};
+use stegcluster_platform::clock;
+use stegcluster_platform::config::TimingPreset;
+use stegcluster_platform::sim::net::{self, LinkQuality};
+use stegcluster_platform::sim::{self, random};
 
 use crate::clients;
 use crate::cluster::Cluster;

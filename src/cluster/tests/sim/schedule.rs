@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use stegcluster_host::config::{SnapshotConfig, TimingPreset};
-use stegcluster_host::sim::random::Rng;
+use stegcluster_platform::config::{SnapshotConfig, TimingPreset};
+use stegcluster_platform::sim::random::Rng;
 
 use crate::faults::Fault;
 

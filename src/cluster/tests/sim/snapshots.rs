@@ -16,11 +16,11 @@ use stegcluster_cluster::peer::link::{Lane, LinkPool};
 use stegcluster_cluster::replica::Replica;
 use stegcluster_cluster::store::Column;
 use stegcluster_cluster::view::Member;
-use stegcluster_host::clock;
-use stegcluster_host::net::dial::streamed;
-use stegcluster_host::net::faults::{FaultGate, IsolatedPeer};
-use stegcluster_host::sim::net::{self, LinkQuality};
-use stegcluster_host::sim::{self, disk, process};
+use stegcluster_platform::clock;
+use stegcluster_platform::net::dial::streamed;
+use stegcluster_platform::net::faults::{FaultGate, IsolatedPeer};
+use stegcluster_platform::sim::net::{self, LinkQuality};
+use stegcluster_platform::sim::{self, disk, process};
 use tokio::sync::mpsc;
 
 use crate::clients;

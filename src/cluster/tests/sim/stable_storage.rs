@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stegcluster_api::record::Durability;
-use stegcluster_host::clock;
-use stegcluster_host::sim::{self, disk, process};
+use stegcluster_platform::clock;
+use stegcluster_platform::sim::{self, disk, process};
 
 use crate::clients;
 use crate::faults::Fault;

@@ -3,8 +3,8 @@
 
 use std::cell::RefCell;
 
-use stegcluster_host::clock::{self, Instant};
-use stegcluster_host::sim::random::{self, Rng};
+use stegcluster_platform::clock::{self, Instant};
+use stegcluster_platform::sim::random::{self, Rng};
 
 thread_local! {
     static TRACE: RefCell<(Option<Instant>, Vec<String>)> = const { RefCell::new((None, Vec::new())) };

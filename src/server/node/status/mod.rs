@@ -18,9 +18,9 @@ use stegcluster_cluster::peer::PeerError;
 use stegcluster_cluster::peer::link::Lane;
 use stegcluster_cluster::peer::routes::{Access, Routes};
 use stegcluster_cluster::replica::Replica;
-use stegcluster_host::clock;
-use stegcluster_host::observe::activity::ActivityFlag;
-use stegcluster_host::observe::events::EventKind;
+use stegcluster_platform::clock;
+use stegcluster_platform::observe::activity::ActivityFlag;
+use stegcluster_platform::observe::events::EventKind;
 use tokio::sync::watch;
 
 use super::links;

@@ -10,8 +10,8 @@ use stegcluster_api::ident::{NodeName, RaftId, Term};
 use stegcluster_api::machine::address_changes;
 use stegcluster_cluster::state::NodeState;
 use stegcluster_cluster::view::{LeaderView, VOTERS_MAX};
-use stegcluster_host::auth::ClusterSecret;
-use stegcluster_host::clock;
+use stegcluster_platform::auth::ClusterSecret;
+use stegcluster_platform::clock;
 
 use super::{LeaderTenure, PeerMap, PeerStatus, StatusPublisher, UNHEALTHY_AFTER};
 use crate::node::readiness::role_without_cluster;

@@ -10,7 +10,7 @@ use serde_json::Value;
 use stegcluster_api::ident::{ClusterUuid, RaftId};
 use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_cluster::store::{Column, MemoryStore, Reader as _};
-use stegcluster_host::sim::hooks::AckEvent;
+use stegcluster_platform::sim::hooks::AckEvent;
 
 use crate::disk::SimStore;
 

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use stegcluster_api::ident::{RaftId, Term};
-use stegcluster_host::clock::{self, Instant};
-use stegcluster_host::config::Timings;
-use stegcluster_host::sim::hooks;
+use stegcluster_platform::clock::{self, Instant};
+use stegcluster_platform::config::Timings;
+use stegcluster_platform::sim::hooks;
 
 /// Maximum duration of a write on a slow disk.
 const SLOW_WRITE_MAX: Duration = Duration::from_secs(1);

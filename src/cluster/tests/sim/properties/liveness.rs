@@ -9,7 +9,7 @@ use stegcluster_cluster::ledger::membership::IdStatus;
 use stegcluster_cluster::raft::Consensus;
 use stegcluster_cluster::state::NodeState;
 use stegcluster_cluster::view::LeaderView;
-use stegcluster_host::{clock, sim};
+use stegcluster_platform::{clock, sim};
 
 use crate::cluster::Cluster;
 use crate::host::NodeHandle;

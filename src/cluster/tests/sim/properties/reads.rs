@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::record::Record;
-use stegcluster_host::sim::random;
+use stegcluster_platform::sim::random;
 
 /// Each read checks this many random old records, plus the [`NEW_SAMPLES`] newest.
 const OLD_SAMPLES: usize = 8;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use stegcluster_api::ident::NodeName;
 use stegcluster_cluster::view::LeaderView;
-use stegcluster_host::clock::{self, Instant};
+use stegcluster_platform::clock::{self, Instant};
 use tokio::sync::watch;
 
 /// Messages received before solo mode started may still change the log for this long.

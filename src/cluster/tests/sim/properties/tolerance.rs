@@ -5,8 +5,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use stegcluster_api::record::Durability;
 use stegcluster_cluster::peer::ROUND_TRIPS_PER_REQUEST;
-use stegcluster_host::clock;
-use stegcluster_host::sim::{self, random};
+use stegcluster_platform::clock;
+use stegcluster_platform::sim::{self, random};
 
 use super::liveness::RECOVERY_TIMEOUT;
 use crate::{clients, trace};

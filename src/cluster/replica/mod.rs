@@ -63,7 +63,7 @@ pub struct Replica {
     pub metrics: Arc<Metrics>,
     pub events: EventBus,
     pub contact: LastContact,
-    pub verdict: Suspicion,
+    pub suspicion: Suspicion,
     pub health: Health,
     pub state: StateChannel,
     /// What the node's peers have last told it, if they refuse it. Read `state` instead.
@@ -114,7 +114,7 @@ impl Replica {
             metrics,
             events: EventBus::new(config.id.clone()),
             contact: LastContact::default(),
-            verdict: Suspicion::default(),
+            suspicion: Suspicion::default(),
             health: Health::default(),
             state: StateChannel::default(),
             refusal: watch::Sender::default(),
@@ -179,11 +179,11 @@ impl Replica {
     /// Adds the peer routes.
     pub fn mount(&self, routes: &mut Routes) {
         let gate = self.links.faults();
-        raft::mount(routes, &self.consensus, &self.contact, &self.verdict, &self.events, gate);
+        raft::mount(routes, &self.consensus, &self.contact, &self.suspicion, &self.events, gate);
         raft::mount_snapshots(routes, &self.consensus, &self.contact);
         let views = self.views.subscribe();
         let timings = &self.config.timings;
-        detector::mount(routes, &self.links, &self.verdict, &views, timings);
+        detector::mount(routes, &self.links, &self.suspicion, &views, timings);
         bootstrap::mount(routes, &self.bootstrap_state, &self.links);
         membership::mount(routes, &self.members, &self.links);
         self.submitter().mount(routes);
@@ -265,7 +265,7 @@ impl Replica {
                 links: self.links.clone(),
                 views: self.views.subscribe(),
                 contact: self.contact.clone(),
-                suspicion: self.verdict.clone(),
+                suspicion: self.suspicion.clone(),
                 campaigns,
                 events: self.events.clone(),
                 metrics: Arc::clone(&self.metrics),

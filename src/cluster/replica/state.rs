@@ -40,7 +40,7 @@ pub async fn publish(replica: Replica) {
     let mut probes = FuturesUnordered::new();
     let mut lost_term = 0;
     let mut views = replica.views.subscribe();
-    let mut verdicts = replica.verdict.subscribe();
+    let mut suspicions = replica.suspicion.subscribe();
     let mut conditions = replica.health.subscribe();
     let mut refusals = replica.refusal.subscribe();
     replica.metrics.node_mode.with_label_values(&[NodeMode::default().to_string()]).set(1);
@@ -78,7 +78,7 @@ pub async fn publish(replica: Replica) {
                 }
             }
             Ok(()) = views.changed() => {}
-            Ok(()) = verdicts.changed() => {}
+            Ok(()) = suspicions.changed() => {}
             Ok(()) = conditions.changed() => {}
             Ok(()) = refusals.changed() => {}
             Ok(()) = next_table => {}
@@ -92,7 +92,7 @@ fn sample_quorum(replica: &Replica, now: Instant) -> QuorumSample {
     let can_write = replica.health.condition() != NodeCondition::StuckDisk;
     let view = Arc::clone(&replica.views.borrow());
     // A leader that this node considers dead does not count, even if its messages still arrive.
-    let is_leader_dead = matches!(replica.verdict.liveness(), Liveness::Dead(_));
+    let is_leader_dead = matches!(replica.suspicion.liveness(), Liveness::Dead(_));
     let last_contact = match replica.consensus.get() {
         Some(consensus) if view.is_leader() => consensus.quorum_acked_at(),
         Some(_) if view.leader.is_some() && !is_leader_dead => {

@@ -275,7 +275,7 @@ impl StatusPublisher {
 
     async fn publish_changes(&self, mut responses: watch::Receiver<()>) {
         let mut views = self.replica.views.subscribe();
-        let mut verdicts = self.replica.verdict.subscribe();
+        let mut suspicions = self.replica.suspicion.subscribe();
         let mut states = self.replica.state.subscribe();
         let mut conditions = self.replica.health.subscribe();
         let mut healthy: BTreeMap<NodeName, bool> = BTreeMap::new();
@@ -284,7 +284,7 @@ impl StatusPublisher {
             let changed = tokio::select! {
                 responded = responses.changed() => responded,
                 changed = views.changed() => changed,
-                changed = verdicts.changed() => changed,
+                changed = suspicions.changed() => changed,
                 changed = states.changed() => changed,
                 changed = conditions.changed() => changed,
                 () = catch_up.wait_for_target(&self.replica.views) => Ok(()),
@@ -362,7 +362,7 @@ impl StatusPublisher {
     /// Marks the leader as dead if the failure detector says so, even if the leader responded to
     /// the last status request.
     fn mark_dead_leader(&self) {
-        let Some(leader) = self.replica.verdict.dead_leader() else { return };
+        let Some(leader) = self.replica.suspicion.dead_leader() else { return };
         let name = self.replica.views.borrow().member(leader).map(|member| member.name.clone());
         if let Some(name) = name {
             let mut peers = self.peers.lock();

@@ -77,7 +77,7 @@ impl StatusPublisher {
         own.applied = view.applied;
         own.last_contact_ms = Some(0.0);
         own.fsync_p99_ms = quantile_ms(&self.replica.metrics.raft_fsync_seconds, 0.99);
-        own.detector = Some(self.replica.verdict.liveness().into());
+        own.detector = Some(self.replica.suspicion.liveness().into());
         let usage = |resource| self.replica.metrics.process_percent.with_label_values(&[resource]);
         (own.cpu_pct, own.mem_pct) = (usage("cpu").get(), usage("memory").get());
         own.qps_1m = self.stats.qps_1m();

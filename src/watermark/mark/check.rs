@@ -41,10 +41,10 @@ pub(crate) struct Checker<'a> {
 #[derive(Clone, Copy)]
 pub(crate) enum Subject<'a> {
     /// Any image but a page.
-    Picture,
-    /// A picture whose strength is being chosen. If it reaches [`AMPLE_SCORE`] after an attack, it
+    Photo,
+    /// A photo whose strength is being chosen. If it reaches [`AMPLE_SCORE`] after an attack, it
     /// needs no check without one.
-    TrialPicture,
+    TrialPhoto,
     /// A page whose strength is being chosen. It gets only the hardest check without the original.
     TrialPage,
     /// A page, with its original.
@@ -56,14 +56,13 @@ impl Checker<'_> {
     /// a trial, the first is that of the unchanged image, on the background that shows it best.
     pub fn check(&self, image: &Image, id: u64) -> Vec<RobustnessCheck> {
         let attacks: &[Attack] = match self.subject {
-            Subject::Picture | Subject::TrialPicture => &ATTACKS,
+            Subject::Photo | Subject::TrialPhoto => &ATTACKS,
             Subject::TrialPage => &[Attack::BrightUpload],
             Subject::Page(_) => &PAGE_ATTACKS,
         };
         let run = |luma: &Image, background, attacks: &[Attack]| -> Vec<RobustnessCheck> {
             let check = |&attack| RobustnessCheck { background, ..self.run(luma, attack, id) };
-            let (Subject::TrialPicture, [Attack::None, others @ ..]) = (self.subject, attacks)
-            else {
+            let (Subject::TrialPhoto, [Attack::None, others @ ..]) = (self.subject, attacks) else {
                 return attacks.iter().map(check).collect();
             };
             let mut checks: Vec<_> = others.iter().map(check).collect();

@@ -238,7 +238,7 @@ impl HostImage {
         let checks = match self.ample_checks.get() {
             Some(checks) => checks.clone(),
             None => {
-                let subject = self.page.as_ref().map_or(Subject::Picture, Subject::Page);
+                let subject = self.page.as_ref().map_or(Subject::Photo, Subject::Page);
                 check_file(Checker { embedder, signal: self.signal(), subject }, &file, id)?
             }
         };
@@ -321,7 +321,7 @@ impl HostImage {
         strength: Strength,
         may_be_webp: bool,
     ) -> Result<Vec<RobustnessCheck>, ImageError> {
-        let subject = if self.page.is_some() { Subject::TrialPage } else { Subject::TrialPicture };
+        let subject = if self.page.is_some() { Subject::TrialPage } else { Subject::TrialPhoto };
         let checker = Checker { embedder, signal: signal_of(strength), subject };
         let mut signal = embedder.signal(&self.plan, strength, 0);
         let file = match &mut self.data {

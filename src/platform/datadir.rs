@@ -338,8 +338,6 @@ impl DataDir {
     }
 
     fn lock_identity(&self) -> MutexGuard<'_, Identity> {
-        // Ignore poisoning: the identity is always replaced atomically, so it is valid even after a
-        // panic.
         self.identity.lock()
     }
 }

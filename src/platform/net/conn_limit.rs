@@ -70,7 +70,6 @@ impl ConnLimiter {
 }
 
 impl LimiterState {
-    /// Ignores poisoning: code under this lock cannot panic half-way, so the counters are correct.
     fn lock(&self) -> MutexGuard<'_, ConnCounts> {
         self.counts.lock()
     }

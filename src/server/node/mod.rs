@@ -546,7 +546,6 @@ fn open_store(datadir: &DataDir, disk: Disk) -> Result<Arc<dyn Store>, NodeError
         RocksStore::open_requiring(&datadir.store(), required)
             .map_err(|cause| NodeError::Store { dir: datadir.store(), cause })?
     };
-    // Unused: simulations pass their own store to `Replica`.
     let store = Arc::new(WatchedStore::new(store, disk));
     if let Some(salvage_dir) = salvage_dir {
         rejoin::salvage_journal(&salvage_dir, &*store)

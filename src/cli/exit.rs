@@ -2,10 +2,12 @@
 //! [`NO_QUORUM`]. The man pages print [`codes`].
 
 use stegcluster_api::problem::Code as ProblemCode;
+use stegcluster_cluster::bootstrap::BootstrapError;
 use stegcluster_cluster::replica::NodeError;
 use stegcluster_ops::client::{ClientError, RetryError};
 use stegcluster_ops::discovery::DiscoveryError;
 use stegcluster_platform::config::raw::ConfigError;
+use stegcluster_server::node::ServeError;
 
 /// A process exit code.
 pub type Code = u8;
@@ -68,13 +70,32 @@ pub fn from_error(error: &anyhow::Error) -> Code {
     if let Some(DiscoveryError::DifferentClusters { .. }) = error.downcast_ref() {
         return NO_QUORUM;
     }
-    match error.downcast_ref::<NodeError>() {
-        Some(error) if error.is_usage() => USAGE,
-        Some(NodeError::DiskStuck { .. }) => DISK_STUCK,
-        Some(NodeError::Corrupt { .. } | NodeError::BadDisk { .. }) => CORRUPT,
-        Some(NodeError::Dismissed { .. }) => REMOVED,
+    match error.downcast_ref::<ServeError>() {
+        Some(ServeError::Node(error)) => from_node_error(error),
+        Some(ServeError::Cover { .. }) => USAGE,
         None if error.is::<ConfigError>() => USAGE,
-        Some(_) | None => FAILED,
+        Some(ServeError::Signals(_)) | None => FAILED,
+    }
+}
+
+fn from_node_error(error: &NodeError) -> Code {
+    match error {
+        NodeError::DiskStuck { .. } => DISK_STUCK,
+        NodeError::Corrupt { .. } | NodeError::BadDisk { .. } => CORRUPT,
+        NodeError::Dismissed { .. } => REMOVED,
+        NodeError::DataDir(_)
+        | NodeError::Bootstrap(BootstrapError::Invitation(_))
+        | NodeError::Listen(_)
+        | NodeError::Access(_)
+        | NodeError::Credentials(_)
+        | NodeError::Store { .. } => USAGE,
+        NodeError::Runtime(_)
+        | NodeError::Bootstrap(_)
+        | NodeError::Raft(_)
+        | NodeError::DiskFull { .. }
+        | NodeError::DiskFailed { .. }
+        | NodeError::MissingFiles { .. }
+        | NodeError::Failed(_) => FAILED,
     }
 }
 

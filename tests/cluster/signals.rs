@@ -3,6 +3,7 @@
 
 use std::process::{Command, Stdio};
 
+use rustix::fs::{Mode, OFlags};
 use rustix::process::{Pid, Signal, kill_process};
 use stegcluster_platform::datadir::DataDir;
 
@@ -59,7 +60,9 @@ fn sigterm_ends_a_node_that_hangs() {
     assert!(Command::new("mkfifo").arg(&cover).status().unwrap().success());
     let mut cluster = Cluster::configured(1, &[&format!("cover={}", cover.display())]);
     cluster.start(0);
-    cluster.wait("the node starts", |it| DataDir::peek(&it.nodes[0].data_dir).ok()?);
+    // Without blocking, a writer can open a FIFO only while it has a reader.
+    let open = || rustix::fs::open(&cover, OFlags::WRONLY | OFlags::NONBLOCK, Mode::empty()).ok();
+    let _silent_writer = cluster.wait("the node reads its cover", |_| open());
     assert_eq!(cluster.terminate(0), None, "a signal ends the process");
     assert!(cluster.nodes[0].log().contains("hangs while it stops"));
 }

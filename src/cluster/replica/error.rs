@@ -26,12 +26,8 @@ pub enum NodeError {
     Credentials(#[from] CredentialError),
     #[error("{}: {cause}", dir.display())]
     Store { dir: PathBuf, cause: StoreError },
-    #[error("cover {}: {cause}", file.display())]
-    Cover { file: PathBuf, cause: String },
     #[error("the runtime could not be started: {0}")]
     Runtime(std::io::Error),
-    #[error("cannot install signal handlers: {0}")]
-    Signals(String),
     #[error(transparent)]
     Bootstrap(#[from] BootstrapError),
     #[error(transparent)]
@@ -121,31 +117,6 @@ impl NodeError {
             StoreError::Missing { .. } => Self::MissingFiles { cause: cause.clone() },
             error if error.is_corruption() => Self::Corrupt { dir, cause: text },
             _ => Self::DiskFailed { dir, cause: text },
-        }
-    }
-
-    /// Returns true if the user can fix the error with different settings or files.
-    pub fn is_usage(&self) -> bool {
-        match self {
-            Self::DataDir(_)
-            | Self::Bootstrap(BootstrapError::Invitation(_))
-            | Self::Listen(_)
-            | Self::Access(_)
-            | Self::Credentials(_)
-            | Self::Store { .. }
-            | Self::Cover { .. } => true,
-            Self::Runtime(_)
-            | Self::Signals(_)
-            | Self::Bootstrap(_)
-            | Self::Raft(_)
-            | Self::DiskStuck { .. }
-            | Self::DiskFull { .. }
-            | Self::DiskFailed { .. }
-            | Self::Corrupt { .. }
-            | Self::MissingFiles { .. }
-            | Self::BadDisk { .. }
-            | Self::Dismissed { .. }
-            | Self::Failed(_) => false,
         }
     }
 

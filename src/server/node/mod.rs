@@ -26,7 +26,7 @@ pub mod stranded;
 mod testing;
 mod usage;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -82,13 +82,25 @@ pub enum ExitReason {
     Restart,
 }
 
+/// Why [`serve`] failed.
+#[derive(Debug, thiserror::Error)]
+pub enum ServeError {
+    /// The default cover of `--cover` cannot be read, or is no image.
+    #[error("cover {}: {cause}", file.display())]
+    Cover { file: PathBuf, cause: String },
+    #[error("cannot install signal handlers: {0}")]
+    Signals(String),
+    #[error(transparent)]
+    Node(#[from] NodeError),
+}
+
 /// Runs a node until it is stopped (SIGINT, SIGTERM) or fails. If the disk is full, at the start or
 /// later, the node waits for free space, and then restarts itself. If its data is corrupt, it
 /// restarts itself and rejoins the cluster as a new member.
 ///
 /// # Errors
-/// See [`NodeError`].
-pub fn serve(config: ServeConfig) -> Result<ExitReason, NodeError> {
+/// See [`ServeError`].
+pub fn serve(config: ServeConfig) -> Result<ExitReason, ServeError> {
     let stop = CancellationToken::new();
     let signalled = stop.clone();
     let on_stop = move || {
@@ -96,24 +108,26 @@ pub fn serve(config: ServeConfig) -> Result<ExitReason, NodeError> {
         liveness::enforce_stop();
     };
     signals::on_stop(on_stop, signals::log_sighup)
-        .map_err(|error| NodeError::Signals(error.to_string()))?;
+        .map_err(|error| ServeError::Signals(error.to_string()))?;
+    let cover = read_cover(&config)?;
     let disk = Disk::default();
     let dir = config.data_dir.clone();
-    match start_and_run(config, &stop, &disk) {
+    match start_and_run(config, cover, &stop, &disk) {
         Err(error) if error.is_disk_full() => {
             if !restart::wait_for_space(&dir, &disk, &error, &stop) {
                 return Ok(ExitReason::Stopped);
             }
             tracing::error!(cause = %restart::reexec(), "this node cannot restart");
-            Err(NodeError::DiskFull { dir })
+            Err(NodeError::DiskFull { dir }.into())
         }
-        result => result,
+        result => Ok(result?),
     }
 }
 
 /// Like [`serve`], but returns the error if the disk is full.
 fn start_and_run(
     config: ServeConfig,
+    cover: Bytes,
     stop: &CancellationToken,
     disk: &Disk,
 ) -> Result<ExitReason, NodeError> {
@@ -125,7 +139,7 @@ fn start_and_run(
     }
     let dir = config.data_dir.clone();
     let single_node = !config.has_raft_port();
-    match run_until(config, stop, disk, &restart) {
+    match run_until(config, cover, stop, disk, &restart) {
         Ok(()) => {
             let Some(downtime) = restart.get() else { return Ok(ExitReason::Stopped) };
             if let Some(cause) = downtime.map(restart::reexec_after) {
@@ -169,6 +183,7 @@ fn check_corruption(config: &ServeConfig) -> Result<Option<String>, DataDirError
 
 fn run_until(
     config: ServeConfig,
+    cover: Bytes,
     stop: &CancellationToken,
     disk: &Disk,
     restart: &RestartRequest,
@@ -178,7 +193,6 @@ fn run_until(
     // Hold the directory lock until the database is closed. Otherwise the next process could get
     // the lock and then fail to open the database.
     let locked = Arc::clone(&datadir);
-    let cover = read_cover(&config)?;
     let runtimes = Runtimes::start().map_err(NodeError::Runtime)?;
     let mut store = None;
     let result = runtimes.block_on(async {
@@ -256,11 +270,11 @@ fn close(store: &Arc<dyn Store>) {
     }
 }
 
-fn read_cover(config: &ServeConfig) -> Result<Bytes, NodeError> {
+fn read_cover(config: &ServeConfig) -> Result<Bytes, ServeError> {
     let Some(file) = &config.cover else {
         return Ok(Bytes::from_static(stegcluster_stego::default_cover()));
     };
-    let invalid = |cause: String| NodeError::Cover { file: file.clone(), cause };
+    let invalid = |cause: String| ServeError::Cover { file: file.clone(), cause };
     let cover = std::fs::read(file).map_err(|error| invalid(error.to_string()))?;
     stegcluster_stego::capacity(&cover, None, None, false)
         .map_err(|error| invalid(error.to_string()))?;

@@ -41,7 +41,7 @@ use crate::raft::{self, Consensus, ConsensusCell, TransferError};
 use crate::solo::{Drain, Journal};
 use crate::state::{Dismissal, Refusal, StateChannel};
 use crate::store::{Disk, LogWriter, Store, StoreError};
-use crate::submit::{FallbackLedger, Submitter};
+use crate::submit::{CodecBacklog, FallbackLedger, Submitter};
 use crate::view::LeaderView;
 
 pub use self::error::NodeError;
@@ -73,6 +73,8 @@ pub struct Replica {
     /// The state of the store's disk. The default value always reports a healthy disk.
     pub disk: Disk,
     pub warnings: Warnings,
+    /// The server keeps this up to date.
+    pub codec_backlog: CodecBacklog,
     store: Arc<dyn Store>,
     writer: LogWriter,
     datadir: Arc<DataDir>,
@@ -121,6 +123,7 @@ impl Replica {
             journal,
             disk: Disk::default(),
             warnings: Warnings::default(),
+            codec_backlog: CodecBacklog::default(),
             rt,
             store,
             writer,
@@ -149,7 +152,7 @@ impl Replica {
                 self.views.subscribe(),
                 self.links.clone(),
                 self.health.clone(),
-                Arc::clone(&self.metrics),
+                self.codec_backlog.clone(),
             )
         });
         submitter.clone()

@@ -37,20 +37,16 @@ pub async fn expire(replica: Replica) {
     let mut idle = IdleTimes::default();
     loop {
         tokio::time::sleep(TICK).await;
-        if replica.metrics.test_records.get() == 0 {
+        // Without test runs, the node saves the round trip of a quorum check.
+        if count_records(&replica).await.is_none_or(|counts| counts.is_empty()) {
             idle = IdleTimes::default();
             continue;
         }
-        let (Ok(()), Some(ledger)) = (submitter.barrier().await, submitter.ledger()) else {
+        if submitter.barrier().await.is_err() {
             continue;
-        };
-        let expired = match replica.rt.blocking(move || ledger.test_runs()).await {
-            Ok(counts) => idle.tick(counts),
-            Err(cause) => {
-                tracing::warn!(%cause, "cannot read the test runs");
-                continue;
-            }
-        };
+        }
+        let Some(counts) = count_records(&replica).await else { continue };
+        let expired = idle.tick(counts);
         if !replica.views.borrow().is_leader() {
             continue;
         }
@@ -61,6 +57,14 @@ pub async fn expire(replica: Replica) {
             idle.0.remove(&run);
         }
     }
+}
+
+/// Returns the number of records of each run in this node's ledger, if that is readable.
+async fn count_records(replica: &Replica) -> Option<BTreeMap<RecordId, u64>> {
+    let ledger = replica.submitter().ledger()?;
+    let counts = replica.rt.blocking(move || ledger.test_runs()).await;
+    // Other tasks report a store that fails.
+    counts.inspect_err(|cause| tracing::debug!(%cause, "cannot read the test runs")).ok()
 }
 
 #[cfg(test)]

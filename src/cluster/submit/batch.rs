@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -15,7 +16,6 @@ use parking_lot::{Mutex, MutexGuard};
 use stegcluster_api::limits::SUBMIT_TIMEOUT;
 use stegcluster_api::record::{Durability, Record};
 use stegcluster_platform::clock;
-use stegcluster_platform::observe::metrics::Metrics;
 use stegcluster_platform::rt::RaftRt;
 use tokio::sync::{Notify, oneshot};
 
@@ -151,19 +151,35 @@ impl CommitLatency {
     }
 }
 
+/// Tells the batcher whether codec jobs wait for a thread on this node. Clones share their state.
+#[derive(Debug, Clone, Default)]
+pub struct CodecBacklog(Arc<AtomicBool>);
+
+impl CodecBacklog {
+    /// Records that this many jobs wait now.
+    pub fn update(&self, queued_jobs: usize) {
+        self.0.store(queued_jobs > 0, Ordering::Relaxed);
+    }
+
+    /// Returns true if no job waits.
+    pub fn is_empty(&self) -> bool {
+        !self.0.load(Ordering::Relaxed)
+    }
+}
+
 /// Batches records on their way to the leader. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Batcher {
     rt: RaftRt,
-    metrics: Arc<Metrics>,
+    backlog: CodecBacklog,
     /// Keyed by [`LeaderHandle::key`]. Holds only leaders for which records wait or are in flight.
     queues: Arc<Mutex<BTreeMap<String, LeaderQueue>>>,
     latency: Arc<Mutex<CommitLatency>>,
 }
 
 impl Batcher {
-    pub fn new(rt: RaftRt, metrics: Arc<Metrics>) -> Self {
-        Self { rt, metrics, queues: Arc::default(), latency: Arc::default() }
+    pub fn new(rt: RaftRt, backlog: CodecBacklog) -> Self {
+        Self { rt, backlog, queues: Arc::default(), latency: Arc::default() }
     }
 
     /// Sends `record` to the leader once, without a retry.
@@ -282,7 +298,7 @@ impl Batcher {
     }
 
     fn start_linger(&self, key: &str, completed: usize) -> Option<(Arc<Notify>, Duration)> {
-        let busy = self.metrics.codec_queue.get() > 0;
+        let busy = !self.backlog.is_empty();
         let mut queues = self.queues();
         let queue = queues.get_mut(key)?;
         let expected = completed + queue.pending.len();
@@ -418,7 +434,7 @@ mod tests {
             LinkPool::new(rt.clone(), LocalPeer::new("n1".parse().unwrap()), FaultGate::default());
         let leader = LeaderHandle::Remote(links.to(addr, Lane::Service));
         FakeLeader {
-            batcher: Batcher::new(rt, Arc::default()),
+            batcher: Batcher::new(rt, CodecBacklog::default()),
             leader,
             messages,
             open,

@@ -268,7 +268,7 @@ mod tests {
                 viewed,
                 links,
                 Default::default(),
-                Arc::default(),
+                Default::default(),
             ),
             state: StateChannel::default(),
             journal,

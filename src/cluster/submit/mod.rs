@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+pub use self::batch::CodecBacklog;
 use self::batch::{AttemptError, Batcher, LeaderHandle, NO_QUORUM, PUT_ALL, PutResponse};
 pub use self::fallback::{FallbackLedger, LedgerAccess, LedgerFuture};
 use stegcluster_api::cluster::NodeCondition;
@@ -32,7 +33,6 @@ use crate::state::Refusal;
 use stegcluster_api::ident::{NodeName, RecordId, Term, counted};
 use stegcluster_api::limits::{READ_TIMEOUT, SUBMIT_TIMEOUT};
 use stegcluster_api::record::Record;
-use stegcluster_platform::observe::metrics::Metrics;
 
 use crate::view::LeaderView;
 
@@ -94,9 +94,9 @@ impl Submitter {
         views: watch::Receiver<Arc<LeaderView>>,
         links: LinkPool,
         health: Health,
-        metrics: Arc<Metrics>,
+        backlog: CodecBacklog,
     ) -> Self {
-        Self { cell, views, batcher: Batcher::new(links.rt().clone(), metrics), links, health }
+        Self { cell, views, batcher: Batcher::new(links.rt().clone(), backlog), links, health }
     }
 
     /// Commits `record` through the leader, retrying under the same id for up to

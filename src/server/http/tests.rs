@@ -97,7 +97,7 @@ fn router_with_access(
         rt: ClientRt::new(tokio::runtime::Handle::current()),
         node: node.clone(),
         ledger: Arc::new(NullLedger),
-        pool: Pool::new(1, 64 << 20, Arc::clone(&metrics)),
+        pool: Pool::new(1, 64 << 20, Arc::clone(&metrics), Default::default()),
         default_cover: Bytes::from_static(stegcluster_stego::default_cover()),
         covers: CoverCache::new(1024 * 1024),
         body_bytes: 64 * 1024 * 1024,

@@ -342,7 +342,8 @@ impl Node {
         replica.links = replica.links.clone().with_trust(credentials.peers.clone());
         let metrics = Arc::clone(&replica.metrics);
         let memory_bytes = config.request_bytes() - body_share(config.request_bytes());
-        let pool = Pool::new(config.codec_threads, memory_bytes, metrics);
+        let backlog = replica.codec_backlog.clone();
+        let pool = Pool::new(config.codec_threads, memory_bytes, metrics, backlog);
         let runtimes = runtimes.clone();
         Ok(Self { replica, runtimes, raft_listener, client_port, pool, cover, access, credentials })
     }

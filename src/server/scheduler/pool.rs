@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 use stegcluster_api::limits::{JOB_TIMEOUT_MAX, JOB_TIMEOUT_MIN, SMALL_JOB_PIXELS_MAX};
+use stegcluster_cluster::submit::CodecBacklog;
 use stegcluster_imaging::cancel::{CancelFlag, Cancelled};
 use stegcluster_imaging::cost::JobCost;
 use stegcluster_platform::clock::{self, Instant};
@@ -88,6 +89,7 @@ struct PoolState {
     /// Notified when a job arrives, memory is released, or the pool stops.
     changed: Condvar,
     metrics: Arc<Metrics>,
+    backlog: CodecBacklog,
     /// True while a job is waiting for memory. The server then disconnects slow clients sooner,
     /// because their unsent responses hold memory.
     memory_pressure: Arc<AtomicBool>,
@@ -149,7 +151,7 @@ impl Drop for DequeueOnDrop<'_> {
     fn drop(&mut self) {
         let mut queue = self.shared.queue.lock();
         let Some(removed) = queue.remove(self.id) else { return };
-        self.shared.metrics.codec_queue.dec();
+        self.shared.publish_length(&queue);
         drop(queue);
         count(&self.shared.metrics, "abandoned");
         self.shared.changed.notify_all();
@@ -370,13 +372,19 @@ impl Pool {
     ///
     /// If a thread cannot be started, this is logged, and the pool works with the others. If none
     /// can be started, every job gets [`PoolError::Stopped`].
-    pub fn new(threads: usize, memory_bytes: u64, metrics: Arc<Metrics>) -> Self {
+    pub fn new(
+        threads: usize,
+        memory_bytes: u64,
+        metrics: Arc<Metrics>,
+        backlog: CodecBacklog,
+    ) -> Self {
         let queue =
             JobQueue { threads, memory_bytes, unit_ns: UNIT_NS_INITIAL, ..JobQueue::default() };
         let shared = Arc::new(PoolState {
             queue: Mutex::new(queue),
             changed: Condvar::new(),
             metrics,
+            backlog,
             memory_pressure: Arc::default(),
         });
         let mut started = 0;
@@ -492,11 +500,18 @@ impl PoolState {
         queue.last_id += 1;
         let id = queue.last_id;
         queue.push(QueuedJob { id, cost, client, flag, job });
-        self.metrics.codec_queue.inc();
+        self.publish_length(&queue);
         drop(queue);
         // Wake all threads: a single one might not be allowed to take this job.
         self.changed.notify_all();
         Ok(DequeueOnDrop { shared: self, id })
+    }
+
+    /// Tells the batcher and the metrics how many jobs are in `queue`.
+    fn publish_length(&self, queue: &JobQueue) {
+        let jobs = queue.lanes.small.jobs.len() + queue.lanes.large.jobs.len();
+        self.backlog.update(jobs);
+        self.metrics.codec_queue.set(jobs as i64);
     }
 
     /// Makes way for a job that has waited `since` then, if other clients' jobs block it.
@@ -529,7 +544,7 @@ impl PoolState {
             let lacks_memory = !queue.fits(JobSize::Small, now) || !queue.fits(JobSize::Large, now);
             self.memory_pressure.store(lacks_memory, Ordering::Relaxed);
             if next.is_some() {
-                self.metrics.codec_queue.dec();
+                self.publish_length(&queue);
                 return next;
             }
             if queue.stopped {
@@ -559,7 +574,7 @@ impl PoolState {
         let mut queue = self.queue.lock();
         queue.stopped = true;
         let jobs = std::mem::take(&mut queue.lanes);
-        self.metrics.codec_queue.set(0);
+        self.publish_length(&queue);
         drop(queue);
         self.changed.notify_all();
         // Drop the jobs outside the lock: their destructors may run any code.
@@ -600,7 +615,7 @@ mod tests {
 
     fn pool(threads: usize) -> (Pool, Arc<Metrics>) {
         let metrics = Arc::new(Metrics::new());
-        (Pool::new(threads, 1600, Arc::clone(&metrics)), metrics)
+        (Pool::new(threads, 1600, Arc::clone(&metrics), CodecBacklog::default()), metrics)
     }
 
     fn jobs(metrics: &Metrics, outcome: &str) -> u64 {
@@ -718,6 +733,7 @@ mod tests {
         let mut waiting = Box::pin(pool.run(SMALL, anna(), |_| 7));
         assert!(futures_util::poll!(&mut waiting).is_pending());
         assert_eq!(metrics.codec_queue.get(), 1);
+        assert!(!pool.owner.shared.backlog.is_empty());
         let timed_out =
             pool.run(SMALL, Ticket { timeout: Duration::from_millis(1), ..anna() }, |_| 8).await;
         assert_eq!(timed_out, Err(PoolError::TimedOut));

@@ -135,7 +135,7 @@ impl TestService {
     pub(crate) fn with_ledger(ledger: MemoryLedger) -> Self {
         let ledger = Arc::new(ledger);
         let metrics = Arc::new(Metrics::new());
-        let pool = Pool::new(1, 192 * 1024 * 1024, Arc::clone(&metrics));
+        let pool = Pool::new(1, 192 * 1024 * 1024, Arc::clone(&metrics), Default::default());
         let rt = ClientRt::new(tokio::runtime::Handle::current());
         let node: stegcluster_api::ident::NodeName = "n1".parse().unwrap();
         let (status, status_rx) = watch::channel(Arc::new(ClusterStatus {

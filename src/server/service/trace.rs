@@ -13,6 +13,7 @@ use stegcluster_api::trace::{
 };
 use stegcluster_cluster::solo::KnownRecords;
 use stegcluster_imaging::ImageError;
+use stegcluster_imaging::decode::ImageInfo;
 use stegcluster_platform::clock;
 use stegcluster_report::{Report, summary};
 use stegcluster_types::{Digest, Warning};
@@ -46,9 +47,25 @@ pub struct TraceRequest {
 }
 
 /// A file and its SHA-256.
+#[derive(Clone)]
 struct HashedFile {
     bytes: Bytes,
     sha256: Digest,
+}
+
+/// A [`TraceRequest`] with the digests of its files.
+#[derive(Clone)]
+struct HashedRequest {
+    image: HashedFile,
+    originals: Vec<HashedFile>,
+    consistency: Consistency,
+}
+
+/// The result of a trace.
+struct Traced {
+    response: TraceResponse,
+    /// The headers of the files that were searched, by their digests.
+    infos: BTreeMap<Digest, ImageInfo>,
 }
 
 impl Service {
@@ -57,7 +74,8 @@ impl Service {
     /// # Errors
     /// The read barrier or the store failed, or an image cannot be decoded, or no original is known.
     pub async fn trace(&self, request: TraceRequest, mut permit: Permit) -> Result<TraceResponse> {
-        self.trace_under(request, &mut permit).await
+        let request = self.hash_files(request).await;
+        Ok(self.trace_under(request, &mut permit).await?.response)
     }
 
     /// Like [`Self::trace`], but returns a web page about the file `name`, and the page's memory.
@@ -70,30 +88,30 @@ impl Service {
         name: String,
         mut permit: Permit,
     ) -> Result<(String, Reservation)> {
-        let response = self.trace_under(request.clone(), &mut permit).await?;
-        let TraceRequest { image, originals: given, consistency } = request;
-        let mut originals = BTreeMap::new();
-        for file in &given {
-            let sha256 = self.digest(file).await;
-            if response.images.iter().any(|image| image.original_sha256 == sha256) {
-                originals.insert(sha256, file.clone());
-            }
-        }
+        let request = self.hash_files(request).await;
+        let Traced { response, infos: known } =
+            self.trace_under(request.clone(), &mut permit).await?;
+        let HashedRequest { image, mut originals, consistency } = request;
+        let has_originals = !originals.is_empty();
+        originals.retain(|file| response.images.iter().any(|it| it.original_sha256 == file.sha256));
         let mut infos = Vec::new();
-        for file in originals.values().chain([&image]) {
-            match self.read_header(file.clone()).await {
-                Ok(header) => infos.push(*header.info()),
+        for file in originals.iter().unique_by(|file| file.sha256).chain([&image]) {
+            let info = match known.get(&file.sha256) {
+                Some(info) => Ok(*info),
+                None => self.read_header(file.bytes.clone()).await.map(|header| *header.info()),
+            };
+            match info {
+                Ok(info) => infos.push(info),
                 // The page has a note instead of such an image.
                 Err(ServiceError::Image(_)) => {}
                 Err(error) => return Err(error),
             }
         }
-        let has_originals = !given.is_empty();
         let write = move |mut memory: Reservation| {
             let report = Report {
                 name: &name,
-                file: &image,
-                originals: &originals.iter().map(|(sha256, file)| (*sha256, &**file)).collect(),
+                file: &image.bytes,
+                originals: &originals.iter().map(|file| (file.sha256, &*file.bytes)).collect(),
                 response: &response,
                 summary: &summary(&response, has_originals),
                 is_stale: consistency == Consistency::Stale,
@@ -106,31 +124,37 @@ impl Service {
         self.run_job(stegcluster_imaging::cost::previews(&infos), permit.timeout(), write).await
     }
 
-    async fn trace_under(
-        &self,
-        request: TraceRequest,
-        permit: &mut Permit,
-    ) -> Result<TraceResponse> {
-        let TraceRequest { image, originals, consistency } = request;
-        let has_originals = !originals.is_empty();
-        let sha256 = self.digest(&image).await;
-        let mut hashed = Vec::new();
-        for bytes in originals {
-            hashed.push(HashedFile { sha256: self.digest(&bytes).await, bytes });
+    async fn hash_files(&self, request: TraceRequest) -> HashedRequest {
+        let TraceRequest { image, originals: files, consistency } = request;
+        let image = HashedFile { sha256: self.digest(&image).await, bytes: image };
+        let mut originals = Vec::new();
+        for bytes in files {
+            originals.push(HashedFile { sha256: self.digest(&bytes).await, bytes });
         }
+        HashedRequest { image, originals, consistency }
+    }
+
+    async fn trace_under(&self, request: HashedRequest, permit: &mut Permit) -> Result<Traced> {
+        let HashedRequest { image, originals, consistency } = request;
+        let has_originals = !originals.is_empty();
+        let sha256 = image.sha256;
         let index = self.copy_index(self.ledger_view(consistency).await?).await?;
         // Records without an image have the digest of an empty file. An empty request must not
         // match them.
-        let digest = (!image.is_empty()).then_some(sha256);
+        let digest = (!image.bytes.is_empty()).then_some(sha256);
         let (index, lookup) = self
-            .blocking(move || Lookup::new(&index, digest, hashed).map(|lookup| (index, lookup)))
+            .blocking(move || Lookup::new(&index, digest, originals).map(|lookup| (index, lookup)))
             .await?;
         let Lookup { head, exact, is_trusted, originals, unknown } = lookup;
+        let mut infos = BTreeMap::new();
         let searched = if exact.is_some() && index.keys() == 0 {
             Ok(response(sha256))
         } else {
             let id = exact.as_ref().and_then(|record| Some(record.mark.as_ref()?.id));
-            self.search(HashedFile { bytes: image, sha256 }, originals, id, index, permit).await
+            self.search(image, originals, id, index, permit).await.map(|traced| {
+                infos = traced.infos;
+                traced.response
+            })
         };
         let mut traced = match (exact, searched) {
             (None, searched) => searched?,
@@ -151,7 +175,10 @@ impl Service {
         };
         traced.warnings.extend(unknown.iter().map(|error| Warning::new("unknown_original", error)));
         mention_unread_nodes(&mut traced, &self.status());
-        Ok(TraceResponse { head, ..traced }.with_findings(has_originals))
+        Ok(Traced {
+            response: TraceResponse { head, ..traced }.with_findings(has_originals),
+            infos,
+        })
     }
 
     /// Searches the image on a codec thread. `exact` is the watermark of the record of this file.
@@ -162,15 +189,18 @@ impl Service {
         exact: Option<WatermarkId>,
         index: LedgerCopies,
         permit: &mut Permit,
-    ) -> Result<TraceResponse> {
+    ) -> Result<Traced> {
         let mut uploads = Vec::new();
         for HashedFile { bytes, sha256 } in originals {
             uploads.push(InspectedImage { file: self.probe(bytes, permit).await?, sha256 });
         }
         let HashedFile { bytes, sha256 } = image;
         let image = self.probe(bytes, permit).await?;
-        let infos: Vec<_> = uploads.iter().map(|original| *original.file.info()).collect();
-        let cost = cost::trace(image.info(), &infos, index.keys() as u64);
+        let mut infos: BTreeMap<_, _> =
+            uploads.iter().map(|original| (original.sha256, *original.file.info())).collect();
+        let cost =
+            cost::trace(image.info(), &infos.values().copied().collect_vec(), index.keys() as u64);
+        infos.insert(sha256, *image.info());
         let search = move |_: Reservation| {
             let given: Vec<Digest> = uploads.iter().map(|original| original.sha256).collect();
             let open = |original: InspectedImage| {
@@ -188,7 +218,7 @@ impl Service {
             let findings = stegcluster_watermark::trace(&index, query)?;
             describe(&findings, &suspect, sha256, &given, &index)
         };
-        self.run_job(cost, permit.timeout(), search).await?
+        Ok(Traced { response: self.run_job(cost, permit.timeout(), search).await??, infos })
     }
 }
 

@@ -1,6 +1,7 @@
 //! Exports the commit and the target triple for `--version`.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::process::Command;
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
@@ -12,32 +13,24 @@ fn main() {
     println!("cargo::rustc-env=STEGCLUSTER_COMMIT={}", commit.get(..12).unwrap_or(&commit));
 }
 
-/// Returns the commit that is checked out. Reads `.git` itself, because git may not be installed.
+/// Returns the commit that is checked out, or `None` without git or a repository.
 fn commit() -> Option<String> {
-    let mut git = PathBuf::from(".git");
-    if git.is_file() {
-        // In a worktree, `.git` is a file with the path of the real directory.
-        let text = std::fs::read_to_string(&git).ok()?;
-        git = PathBuf::from(text.strip_prefix("gitdir:")?.trim());
+    // An unpacked archive may lie inside another project's repository.
+    if !Path::new(".git").exists() {
+        return None;
     }
-    let head = read(&git.join("HEAD"))?;
-    // Rerun on every commit. The reflog changes even if the branch has only a packed ref.
-    read(&git.join("logs/HEAD"));
-    let Some(name) = head.strip_prefix("ref:") else { return Some(head) };
-    let common = read(&git.join("commondir")).map_or_else(|| git.clone(), |dir| git.join(dir));
-    let name = name.trim();
-    read(&common.join(name)).or_else(|| packed_ref(&common, name))
+    // The reflog changes with every commit and checkout.
+    let reflog = rev_parse(&["--git-path", "logs/HEAD"])?;
+    if Path::new(&reflog).exists() {
+        println!("cargo::rerun-if-changed={reflog}");
+    }
+    rev_parse(&["HEAD"])
 }
 
-/// Looks up the ref `name` in `packed-refs`.
-fn packed_ref(git: &Path, name: &str) -> Option<String> {
-    let references = read(&git.join("packed-refs"))?;
-    let line = references.lines().find(|line| line.split(' ').nth(1) == Some(name))?;
-    line.split(' ').next().map(str::to_owned)
-}
-
-fn read(file: &Path) -> Option<String> {
-    let text = std::fs::read_to_string(file).ok()?;
-    println!("cargo::rerun-if-changed={}", file.display());
-    Some(text.trim().to_owned())
+fn rev_parse(args: &[&str]) -> Option<String> {
+    let output = Command::new("git").arg("rev-parse").args(args).output().ok()?;
+    if !output.status.success() {
+        return None;
+    }
+    Some(String::from_utf8(output.stdout).ok()?.trim().to_owned())
 }

@@ -1,5 +1,7 @@
-//! Splits Rust source into tokens without comments. This is just enough to recognise paths, macros,
-//! module declarations and test code.
+//! Flattens the token trees of Rust source into one list, without comments and without literals other
+//! than strings. This is just enough to recognise paths, macros, module declarations and test code.
+
+use proc_macro2::{Delimiter, Group, Punct, Spacing, TokenStream, TokenTree};
 
 /// A token and the line on which it begins, counted from 1.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,116 +33,64 @@ impl Token {
     }
 }
 
-struct Lexer<'a> {
-    rest: &'a str,
-    line: usize,
-    tokens: Vec<Token>,
-}
-
+/// Returns the tokens of `source`. Panics if `source` is not made of Rust's tokens.
 pub fn tokens(source: &str) -> Vec<Token> {
-    let mut lexer = Lexer { rest: source, line: 1, tokens: Vec::new() };
-    while lexer.step() {}
-    lexer.tokens
+    let mut tokens = Vec::new();
+    flatten(source.parse().unwrap(), &mut tokens);
+    tokens
 }
 
-impl Lexer<'_> {
-    /// Skips `bytes` of source, and counts the lines in them.
-    fn advance(&mut self, bytes: usize) {
-        self.line += self.rest[..bytes].matches('\n').count();
-        self.rest = &self.rest[bytes..];
-    }
-
-    fn emit(&mut self, kind: TokenKind, bytes: usize) {
-        self.tokens.push(Token { kind, line: self.line });
-        self.advance(bytes);
-    }
-
-    fn step(&mut self) -> bool {
-        let rest = self.rest;
-        let Some(first) = rest.chars().next() else { return false };
-        if first.is_whitespace() {
-            self.advance(rest.len() - rest.trim_start().len());
-        } else if rest.starts_with("//") {
-            self.advance(rest.find('\n').unwrap_or(rest.len()));
-        } else if rest.starts_with("/*") {
-            self.advance(block_comment(rest));
-        } else if let Some((text, length)) = string(rest) {
-            self.emit(TokenKind::Str(text.to_owned()), length);
-        } else if let Some(length) = char_literal(rest) {
-            self.advance(length);
-        } else if first.is_alphanumeric() || first == '_' {
-            let end = rest.find(|c: char| !(c.is_alphanumeric() || c == '_'));
-            let word = &rest[..end.unwrap_or(rest.len())];
-            self.emit(TokenKind::Word(word.to_owned()), word.len());
-        } else if rest.starts_with("::") {
-            self.emit(TokenKind::PathSep, 2);
-        } else {
-            self.emit(TokenKind::Punct(first), first.len_utf8());
-        }
-        true
+fn flatten(stream: TokenStream, tokens: &mut Vec<Token>) {
+    let mut trees = stream.into_iter().peekable();
+    while let Some(tree) = trees.next() {
+        let line = tree.span().start().line;
+        let kind = match tree {
+            // A doc comment arrives as the attribute `#[doc = "..."]` or `#![doc = "..."]`. Only its
+            // punctuation is kept.
+            TokenTree::Group(group) if is_doc_attribute(&group) => continue,
+            TokenTree::Group(group) => {
+                let [open, close] = match group.delimiter() {
+                    Delimiter::Parenthesis | Delimiter::None => ['(', ')'],
+                    Delimiter::Bracket => ['[', ']'],
+                    Delimiter::Brace => ['{', '}'],
+                };
+                tokens.push(Token { kind: TokenKind::Punct(open), line });
+                flatten(group.stream(), tokens);
+                let line = group.span_close().start().line;
+                tokens.push(Token { kind: TokenKind::Punct(close), line });
+                continue;
+            }
+            TokenTree::Ident(word) => TokenKind::Word(word.to_string()),
+            TokenTree::Punct(first)
+                if is_colon(&first)
+                    && first.spacing() == Spacing::Joint
+                    && trees
+                        .next_if(|next| matches!(next, TokenTree::Punct(it) if is_colon(it)))
+                        .is_some() =>
+            {
+                TokenKind::PathSep
+            }
+            TokenTree::Punct(punct) => TokenKind::Punct(punct.as_char()),
+            TokenTree::Literal(literal) => {
+                let text = literal.to_string();
+                match text.split_once('"').and_then(|(_, rest)| rest.rsplit_once('"')) {
+                    Some((quoted, _)) => TokenKind::Str(quoted.to_owned()),
+                    None => continue,
+                }
+            }
+        };
+        tokens.push(Token { kind, line });
     }
 }
 
-/// Returns the length of a block comment. Block comments can be nested.
-fn block_comment(rest: &str) -> usize {
-    let mut depth = 0;
-    let mut at = 0;
-    while at < rest.len() {
-        match &rest.as_bytes()[at..] {
-            [b'/', b'*', ..] => (depth, at) = (depth + 1, at + 2),
-            [b'*', b'/', ..] => (depth, at) = (depth - 1, at + 2),
-            _ => at += 1,
-        }
-        if depth == 0 {
-            break;
-        }
-    }
-    at
+fn is_colon(punct: &Punct) -> bool {
+    punct.as_char() == ':'
 }
 
-/// Parses a string literal of any kind. Returns its text and its whole length.
-fn string(rest: &str) -> Option<(&str, usize)> {
-    if !matches!(rest.as_bytes().first(), Some(b'"' | b'b' | b'c' | b'r')) {
-        return None;
-    }
-    let prefix = ["br", "cr", "r", "b", "c", ""].into_iter().find(|prefix| {
-        let after = rest.strip_prefix(prefix);
-        let raw = prefix.ends_with('r');
-        after.is_some_and(|after| {
-            after.starts_with('"') || (raw && after.trim_start_matches('#').starts_with('"'))
-        })
-    })?;
-    let after = &rest[prefix.len()..];
-    let hashes = after.len() - after.trim_start_matches('#').len();
-    let body = &after[hashes + 1..];
-    let opening = prefix.len() + hashes + 1;
-    if prefix.ends_with('r') {
-        let closing = format!("\"{}", "#".repeat(hashes));
-        let end = body.find(&closing).unwrap_or(body.len());
-        return Some((&body[..end], (opening + end + closing.len()).min(rest.len())));
-    }
-    let mut escaped = false;
-    let end = body.find(|c: char| {
-        let ends = c == '"' && !escaped;
-        escaped = c == '\\' && !escaped;
-        ends
-    });
-    let end = end.unwrap_or(body.len());
-    Some((&body[..end], (opening + end + 1).min(rest.len())))
-}
-
-/// Returns the length of a character literal, or `None` for a lifetime.
-fn char_literal(rest: &str) -> Option<usize> {
-    let body = rest.strip_prefix('\'')?;
-    let length = match body.chars().next()? {
-        '\\' => {
-            let escaped = body.chars().nth(1)?;
-            let skip = 1 + escaped.len_utf8();
-            skip + body[skip..].find('\'')?
-        }
-        c => c.len_utf8(),
-    };
-    body[length..].starts_with('\'').then_some(length + 2)
+fn is_doc_attribute(group: &Group) -> bool {
+    let first = group.stream().into_iter().next();
+    group.delimiter() == Delimiter::Bracket
+        && matches!(first, Some(TokenTree::Ident(word)) if word == "doc")
 }
 
 /// Returns the tokens without items under `#[cfg(test)]`.
@@ -206,7 +156,7 @@ mod tests {
     fn skips_comments_and_preserves_strings() {
         let table = [
             ("a::b // c::d", "a :: b"),
-            ("a /* b /* c */ d */ e", "a e"),
+            ("/// a::b\nc: ::d", "# c : :: d"),
             (r#"x("// no \" comment")"#, r#"x ( "// no \\\" comment" )"#),
             (r##"r#"a "b" c"# d"##, r#""a \"b\" c" d"#),
             ("'\"' 'a' '\\'' b<'a>", "b < ' a >"),

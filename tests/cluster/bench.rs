@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::support::{Cluster, command, poll};
+use crate::support::{Cluster, command};
 
 /// How long the node is frozen.
 const FREEZE: Duration = Duration::from_secs(1);
@@ -32,14 +32,10 @@ fn wait_for_report(child: Child, code: i32) -> (Value, Output) {
 
 /// Freezes the only node for a second, once the load has committed this many `records`.
 fn freeze_under_load(cluster: &Cluster, records: u64) {
-    let node = &cluster.nodes[0];
     cluster.wait("the load has started", |cluster| {
         cluster.own_status(0).filter(|own| own.test_records >= records)
     });
-    node.freeze();
-    // The test needs a real pause of this length, so wait for a condition that never holds.
-    assert!(poll(FREEZE, || None::<()>).is_none());
-    node.thaw();
+    cluster.nodes[0].freeze_for(FREEZE);
 }
 
 #[test]

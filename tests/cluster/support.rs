@@ -422,6 +422,13 @@ impl Node {
         self.signal(Signal::CONT);
     }
 
+    /// Injects a pause of this `length`, for a test that measures it.
+    pub fn freeze_for(&self, length: Duration) {
+        self.freeze();
+        sleep_blocking(length);
+        self.thaw();
+    }
+
     fn signal(&self, signal: Signal) {
         self.process.as_ref().expect("the node was started").signal(signal);
     }

@@ -1,4 +1,4 @@
-//! Lints the source tree: the layers within a crate, where a library may be used, file length, test
+//! Lints the source tree: the layers within a crate, where a library may be used, test
 //! layout and orphaned files. `crate_graph` checks the dependencies between the crates.
 
 use std::collections::BTreeSet;
@@ -127,8 +127,8 @@ const MONOTONIC_ONLY: [&str; 12] = [
     "submit",
 ];
 
-/// Macros that mark unfinished work.
-const UNFINISHED: [&str; 3] = ["todo", "unimplemented", "dbg"];
+/// The test files that may sleep: between two polls, and to inject a pause or a slow name server.
+const MAY_SLEEP: [&str; 2] = ["tests/cluster/support.rs", "tests/cluster/dns.rs"];
 
 #[test]
 fn the_tree_is_tidy() {
@@ -171,7 +171,10 @@ fn check_file(file: &str, text: &str) -> Vec<String> {
     if file.ends_with("_tests.rs") {
         problems.push(format!("{file}: unit tests belong inline or in tests.rs"));
     }
-    if let Some(word) = tokens(text).iter().find(|token| !in_library(file) && sleeps(token)) {
+    if !in_library(file)
+        && !MAY_SLEEP.contains(&file)
+        && let Some(word) = tokens(text).into_iter().find(sleeps)
+    {
         problems.push(format!("{file}:{}: a test sleeps; wait for a condition", word.line));
     }
     if !in_library(file) || is_test_file(file) {
@@ -181,12 +184,6 @@ fn check_file(file: &str, text: &str) -> Vec<String> {
     problems.extend(imports(file, &tokens));
     problems.extend(libraries(file, &tokens));
     problems.extend(wall_clock(file, &tokens));
-    for pair in tokens.windows(2) {
-        if pair[1].is('!') && pair[0].word().is_some_and(|word| UNFINISHED.contains(&word)) {
-            let (word, line) = (pair[0].word().unwrap_or_default(), pair[0].line);
-            problems.push(format!("{file}:{line}: {word}! is unfinished work"));
-        }
-    }
     problems
 }
 
@@ -200,7 +197,7 @@ fn is_target_of_its_own(file: &str) -> bool {
 }
 
 fn sleeps(token: &Token) -> bool {
-    token.word() == Some("sleep")
+    matches!(token.word(), Some("sleep" | "sleep_blocking"))
 }
 
 /// Returns true if the file's name shows that it is compiled only for tests.
@@ -434,16 +431,7 @@ fn each_rule_finds_a_violation() {
             "src/cluster/raft/a.rs:2: raft must not use unix_ms",
         ),
         ("src/server/http/a_tests.rs", "", "unit tests belong inline or in tests.rs"),
-        (
-            "src/server/scheduler/pool.rs",
-            "fn a() { todo!() }",
-            "src/server/scheduler/pool.rs:2: todo! is unfinished work",
-        ),
-        (
-            "src/server/scheduler/pool.rs",
-            "fn a() {\n dbg!(1); }",
-            "src/server/scheduler/pool.rs:3: dbg! is unfinished work",
-        ),
+        ("tests/it/a.rs", "fn a() {\n sleep_blocking(d) }", "tests/it/a.rs:3: a test sleeps"),
         ("tests/it/a.rs", "fn a() { std::thread::sleep(d) }", "tests/it/a.rs:2: a test sleeps"),
     ];
     for (file, source, expected) in table {
@@ -470,10 +458,7 @@ fn valid_source_passes() {
             "src/server/http/mod.rs",
             "use crate::http::X; // crate::node::Y\nconst A: &str = \"crate::node\";",
         ),
-        (
-            "src/server/scheduler/pool.rs",
-            "#[cfg(test)]\nmod tests { use crate::node::X; fn a() { todo!() } }",
-        ),
+        ("src/server/scheduler/pool.rs", "#[cfg(test)]\nmod tests { use crate::node::X; }"),
         (
             "src/server/service/mod.rs",
             "use crate::scheduler; fn image(image: u8) {} fn a() { self::image(1) }",

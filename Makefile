@@ -86,7 +86,7 @@ test: setup ## Run the everyday tests: units, commands, real clusters, 50 simula
 test-slow: setup ## Run all other tests: disk and network faults, end-to-end, 2000 simulated clusters
 	@./packaging/setup.sh demo jq namespaces python browser
 	@[ "$$(id -u)" = 0 ] && command -v ip >/dev/null \
-	  || echo "test-slow: without root and iproute2, tests that need a namespace or a mount pass without running"
+	  || echo "test-slow: without root and iproute2, tests that need a namespace or a mount are skipped"
 	@echo "test-slow 1/5: the other tests with real nodes"
 	$(TEST) --test cluster -- $(addprefix --skip ,$(MAIN_CLUSTER_TESTS))
 	@echo "test-slow 2/5: check the responses against the OpenAPI description, and generate clients from it"
@@ -107,13 +107,13 @@ browser-test: ## Test the dashboard with three real nodes; skipped if there is n
 reader-test: reader ## Compare the reader with the command, in Chromium and in Firefox
 	@./packaging/setup.sh browser
 	$(CARGO) build --locked --workspace --bin stegcluster
-	BROWSER_TESTS=required ./tests/e2e/browser/run.sh $(TARGET_DIR)/debug/stegcluster $(TARGET_DIR)/stegcluster-reader.html
+	CI=true ./tests/e2e/browser/run.sh $(TARGET_DIR)/debug/stegcluster $(TARGET_DIR)/stegcluster-reader.html
 
 api-test: ## Check a node's responses against openapi.json, and use generated Python and TypeScript clients
 	@./packaging/setup.sh python browser
 	$(CARGO) build --locked --workspace --bin stegcluster
-	STEGCLUSTER_API_TEST=must ./tests/e2e/api/run.sh $(TARGET_DIR)/debug/stegcluster $(TOOLS_DIR)
-	STEGCLUSTER_API_TEST=must ./tests/e2e/clients/run.sh $(TARGET_DIR)/debug/stegcluster $(TOOLS_DIR)
+	CI=true ./tests/e2e/api/run.sh $(TARGET_DIR)/debug/stegcluster $(TOOLS_DIR)
+	CI=true ./tests/e2e/clients/run.sh $(TARGET_DIR)/debug/stegcluster $(TOOLS_DIR)
 
 # MARKS takes more options, such as MARKS='--only leaks --count 4'. Needs chromium, ffmpeg, pdftoppm and libmagic.
 bench-marks: $(STEGCLUSTER) ## Mark, leak, attack and trace photos (PHOTOS=DIR [BASELINE=BINARY]): docs/BENCHMARKS.md

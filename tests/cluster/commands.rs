@@ -13,7 +13,7 @@ use stegcluster_api::cluster::{ClusterStatus, Role};
 use stegcluster_platform::clock;
 use tempfile::TempDir;
 
-use crate::netns::{Lan, address, skip};
+use crate::netns::{Lan, address, skip_without_lan};
 use crate::support::{BINARY, TIMEOUT, leaders, poll, serial_lock};
 
 const AS_NOBODY: &str = "setpriv --reuid 65534 --regid 65534 --clear-groups";
@@ -30,7 +30,7 @@ fn on_three_hosts(test: impl FnOnce(&mut Hosts)) {
     let _lock = serial_lock();
     let lan = match Lan::new("commands") {
         Ok(lan) => lan,
-        Err(reason) => return skip("commands", &reason),
+        Err(reason) => return skip_without_lan(&reason),
     };
     let dir = TempDir::new().unwrap();
     for name in ["", "0", "1", "2"] {

@@ -8,6 +8,7 @@ use std::process::Command;
 use std::sync::OnceLock;
 
 use stegcluster_api::cluster::NodeMode;
+use stegcluster_fixtures::skip;
 use stegcluster_platform::auth::issue;
 use stegcluster_platform::clock;
 
@@ -17,13 +18,12 @@ const EIO: i32 = 5;
 const EROFS: i32 = 30;
 
 /// Compiles the library once. Prints a warning and returns `None` if there is no C compiler.
-#[allow(clippy::print_stderr, reason = "reports a skipped test")]
 pub fn library() -> Option<&'static Path> {
     static LIBRARY: OnceLock<Option<PathBuf>> = OnceLock::new();
     let compile = || match compile_preload("faulty_io") {
         Ok(library) => Some(library),
         Err(error) => {
-            eprintln!("SKIPPED: faulty disks need a C compiler, cc: {error}");
+            skip(&format!("faulty disks need a C compiler, cc: {error}"));
             None
         }
     };
@@ -249,12 +249,11 @@ impl Drop for Ext4Mount {
 }
 
 #[test]
-#[allow(clippy::print_stderr, reason = "reports a skipped test")]
 fn node_exits_when_ext4_remounts_read_only() {
     let mut cluster = Cluster::configured(3, &["solo_after=never"]);
     let image = cluster.dir().join("image");
     let Some(ext4) = Ext4Mount::mount(image, &cluster.nodes[0].data_dir) else {
-        eprintln!("SKIPPED: mounting an ext4 file system needs root, mkfs.ext4 and a loop device");
+        skip("mounting an ext4 file system needs root, mkfs.ext4 and a loop device");
         return;
     };
     (0..3).for_each(|index| cluster.start(index));
@@ -268,7 +267,7 @@ fn node_exits_when_ext4_remounts_read_only() {
     let all: Vec<Client> = cluster.nodes.iter().map(|node| node.client.clone()).collect();
     let mut acknowledged = commit_some(&all, "before");
     if !ext4.trigger_error() {
-        eprintln!("SKIPPED: this kernel has no /sys/fs/ext4/*/trigger_fs_error");
+        skip("this kernel has no /sys/fs/ext4/*/trigger_fs_error");
         return;
     }
     for number in 0..20 {

@@ -12,7 +12,7 @@ use stegcluster_platform::clock;
 use stegcluster_platform::rt::sleep_blocking;
 use tempfile::TempDir;
 
-use crate::netns::{Lan, address, in_netns, skip};
+use crate::netns::{Lan, address, in_netns, skip_without_lan};
 use crate::support::{BINARY, Client, Process, TIMEOUT, poll, serial_lock};
 
 const NAME_SERVER: &str = "10.231.0.254";
@@ -75,7 +75,7 @@ struct DnsLan {
 
 impl DnsLan {
     fn new(tag: &str) -> Option<Self> {
-        let lan = Lan::new(tag).map_err(|reason| skip(tag, &reason)).ok()?;
+        let lan = Lan::new(tag).map_err(|reason| skip_without_lan(&reason)).ok()?;
         let socket = in_netns(&lan.hub, || UdpSocket::bind((NAME_SERVER, 53)).unwrap());
         let zone = Arc::default();
         let served = Arc::downgrade(&zone);

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use stegcluster_api::cluster::{NodeCondition, Role};
+use stegcluster_fixtures::skip;
 
 use crate::support::{Client, Cluster, TIMEOUT, command, commit_all, find_node, poll};
 
@@ -107,11 +108,10 @@ impl Drop for Tmpfs {
 }
 
 #[test]
-#[allow(clippy::print_stderr, reason = "reports a skipped test")]
 fn node_that_starts_on_a_full_disk_waits_for_space() {
     let mut cluster = Cluster::configured(1, &[]);
     let Some(tmpfs) = Tmpfs::mount(&cluster.dir().join("disk"), 192) else {
-        eprintln!("skipped: mounting a file system needs root");
+        skip("mounting a file system needs root");
         return;
     };
     cluster.nodes[0].data_dir = tmpfs.0.join("n1");
@@ -176,11 +176,10 @@ fn release_preallocation(wal: &Path) {
 }
 
 #[test]
-#[allow(clippy::print_stderr, reason = "reports a skipped test")]
 fn filling_disk_triggers_a_leadership_transfer_and_then_stops_service() {
     let mut cluster = Cluster::configured(3, &[]);
     let Some(tmpfs) = Tmpfs::mount(&cluster.nodes[0].data_dir, 192) else {
-        eprintln!("skipped: mounting a file system needs root");
+        skip("mounting a file system needs root");
         return;
     };
     (0..3).for_each(|index| cluster.start(index));

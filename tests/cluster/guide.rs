@@ -21,9 +21,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
+use stegcluster_fixtures::skip;
 use tempfile::TempDir;
 
-use crate::netns::{Lan, address, skip};
+use crate::netns::{Lan, address, skip_without_lan};
 use crate::pages::{Block, blocks};
 use crate::support::{BINARY, TIMEOUT, poll, serial_lock};
 
@@ -248,21 +249,21 @@ fn run_page(machines: &mut Machines<'_>, name: &str, page: &str) -> usize {
     commands
 }
 
-fn on_three_machines(name: &str, test: impl FnOnce(&mut Machines<'_>)) {
-    on_machines(name, FOUNDERS.len(), &[], test);
+fn on_three_machines(test: impl FnOnce(&mut Machines<'_>)) {
+    on_machines(FOUNDERS.len(), &[], test);
 }
 
 /// Runs `test` on `count` fresh machines. Skips it if the usual tools, the other `tools` or
 /// namespaces are unavailable.
-pub fn on_machines(name: &str, count: usize, tools: &[&str], test: impl FnOnce(&mut Machines<'_>)) {
+pub fn on_machines(count: usize, tools: &[&str], test: impl FnOnce(&mut Machines<'_>)) {
     let _lock = serial_lock();
     let has = |tool: &&str| Command::new(tool).arg("--version").output().is_ok();
     if let Some(missing) = TOOLS.iter().chain(tools).find(|tool| !has(tool)) {
-        return skip(name, &format!("{missing} is not installed"));
+        return skip(&format!("{missing} is not installed"));
     }
     let lan = match Lan::with_hosts("guide", count) {
         Ok(lan) => lan,
-        Err(reason) => return skip(name, &reason),
+        Err(reason) => return skip_without_lan(&reason),
     };
     let dir = TempDir::new().unwrap();
     let mut machines =
@@ -276,7 +277,7 @@ pub fn on_machines(name: &str, count: usize, tools: &[&str], test: impl FnOnce(&
 
 #[test]
 fn getting_started_examples_work() {
-    on_three_machines("getting started", |machines| {
+    on_three_machines(|machines| {
         let commands = run_page(machines, "GETTING_STARTED.md", GETTING_STARTED);
         assert!(commands >= 11, "only {commands} blocks of commands were found");
     });
@@ -284,7 +285,7 @@ fn getting_started_examples_work() {
 
 #[test]
 fn readme_examples_work() {
-    on_three_machines("README", |machines| {
+    on_three_machines(|machines| {
         let assets = concat!(env!("CARGO_MANIFEST_DIR"), "/assets");
         std::os::unix::fs::symlink(assets, machines.home("n2").join("assets")).unwrap();
         let commands = run_page(machines, "README.md", README);
@@ -297,7 +298,7 @@ fn readme_examples_work() {
 fn demo_passes() {
     let _lock = serial_lock();
     if Command::new("jpegtran").arg("-version").output().is_err() {
-        return skip("demo", "jpegtran is not installed");
+        return skip("jpegtran is not installed");
     }
     let dir = TempDir::new().unwrap();
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/demo.sh");
@@ -308,7 +309,7 @@ fn demo_passes() {
 
 #[test]
 fn learn_raft_examples_work() {
-    on_three_machines("LEARN_RAFT", |machines| {
+    on_three_machines(|machines| {
         let commands = run_page(machines, "LEARN_RAFT.md", LEARN_RAFT);
         assert!(commands >= 12, "only {commands} blocks of commands were found");
     });

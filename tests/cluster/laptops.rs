@@ -142,7 +142,7 @@ fn assert_stranger_gets_no_names(machines: &Machines<'_>) {
 
 #[test]
 fn three_laptops_join_with_four_commands_and_follow_a_new_subnet() {
-    on_machines("laptops", 4, &[], |machines| {
+    on_machines(4, &[], |machines| {
         let lines = form_with_four_commands(machines);
         expect(machines, "n2", "stegcluster bench --clients 20 --reqs 200", 0, "failed 0 ");
         expect(machines, "n3", "stegcluster failover-drill --iterations 5", 0, "PASS: 5/5");
@@ -188,7 +188,7 @@ fn three_laptops_join_with_four_commands_and_follow_a_new_subnet() {
 
 #[test]
 fn local_cluster_leaves_nothing_behind_and_kept_data_is_named_as_a_leftover() {
-    on_machines("local", 3, &[], |machines| {
+    on_machines(3, &[], |machines| {
         let files = "find . -type f ! -name log ! -name photo.jpg ! -name .environment | wc -l";
         expect(machines, "n1", "mkdir tmp; TMPDIR=$PWD/tmp", 0, "");
         machines.start_node("n1", "stegcluster serve --local 3 --open >>log");
@@ -212,7 +212,7 @@ fn local_cluster_leaves_nothing_behind_and_kept_data_is_named_as_a_leftover() {
 
 #[test]
 fn wrong_id_and_an_isolating_hotspot_are_named() {
-    on_machines("slips", 3, &[], |machines| {
+    on_machines(3, &[], |machines| {
         expect(machines, "n2", &format!("stegcluster serve --id N2 {PEERS}"), 2, "--id n2");
         machines.start_node("n2", &format!("stegcluster serve --id n1 {PEERS}"));
         machines.start_node("n3", &format!("stegcluster serve --id n3 {PEERS}"));

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::Write as _;
 use std::os::fd::AsFd as _;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -137,17 +136,16 @@ pub fn in_netns<T: Send>(netns: &str, body: impl FnOnce() -> T + Send) -> T {
     joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
-/// Reports a skipped test. Writes directly to stderr to bypass the harness's output capture.
-pub fn skip(tag: &str, reason: &str) {
-    let message = format!("{tag}: skipped: namespaces need root and iproute2: {reason}\n");
-    std::io::stderr().write_all(message.as_bytes()).unwrap();
+/// Reports a test that is skipped, because [`Lan::new`] failed for this `reason`.
+pub fn skip_without_lan(reason: &str) {
+    stegcluster_fixtures::skip(&format!("namespaces need root and iproute2: {reason}"));
 }
 
 /// Starts a cluster and runs `test` in the hub's namespace. Skips it without namespaces.
 pub fn with_lan(tag: &str, settings: &[&str], test: impl FnOnce(&Lan, &mut Cluster) + Send) {
     let lan = match Lan::new(tag) {
         Ok(lan) => lan,
-        Err(reason) => return skip(tag, &reason),
+        Err(reason) => return skip_without_lan(&reason),
     };
     in_netns(&lan.hub, || {
         // The hub is no member, and reads the records.

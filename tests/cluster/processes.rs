@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use rustix::process::{Pid, Signal, kill_process};
+use stegcluster_fixtures::skip;
 
-use crate::netns::skip;
 use crate::support::{BINARY, Cluster, command};
 
 const HEIC: &[u8] = include_bytes!("testdata/photo.heic");
@@ -68,7 +68,7 @@ fn node_whose_binary_was_deleted_decodes_freezes_and_restarts() {
 fn containers(size: usize, settings: &[&str]) -> Option<Cluster> {
     let probe = Command::new(AS_PROCESS_1[0]).args(&AS_PROCESS_1[1..]).arg("--version").output();
     if !probe.as_ref().is_ok_and(|output| output.status.success()) {
-        skip("process 1", &format!("{probe:?}"));
+        skip(&format!("this user cannot start a process 1: {probe:?}"));
         return None;
     }
     let mut cluster = Cluster::configured(size, settings);

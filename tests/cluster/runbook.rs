@@ -161,7 +161,7 @@ impl Drop for Processes {
 fn run_scenario(name: &str, tools: &[&str]) {
     let scenarios = sections(&read(SCENARIOS));
     let start = scenarios.iter().position(|section| section.title == name).unwrap();
-    on_machines(name, MACHINES, tools, |machines| {
+    on_machines(MACHINES, tools, |machines| {
         let _processes = Processes(machines.lan.spokes.clone());
         machines.profile = Some(path(PROFILE));
         let setup = blocks(GETTING_STARTED).into_iter().take_while(|block| !block.is("stays"));

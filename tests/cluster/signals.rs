@@ -5,6 +5,7 @@ use std::process::{Command, Stdio};
 
 use rustix::fs::{Mode, OFlags};
 use rustix::process::{Pid, Signal, kill_process};
+use stegcluster_fixtures::skip;
 use stegcluster_platform::datadir::DataDir;
 
 use crate::support::{BINARY, Cluster, TIMEOUT, poll};
@@ -24,7 +25,6 @@ fn node_that_logs_to_a_file_survives_sighup() {
 }
 
 #[test]
-#[allow(clippy::print_stderr, reason = "reports a skipped test")]
 fn node_exits_when_its_terminal_closes() {
     let mut cluster = Cluster::configured(1, &[]);
     let line = format!("{BINARY} {}", cluster.args(0).join(" "));
@@ -34,7 +34,7 @@ fn node_exits_when_its_terminal_closes() {
     let mut terminal = match terminal.spawn() {
         Ok(terminal) => terminal,
         Err(error) => {
-            eprintln!("SKIPPED: needs `script` from util-linux: {error}");
+            skip(&format!("needs `script` from util-linux: {error}"));
             return;
         }
     };

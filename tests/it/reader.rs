@@ -2,12 +2,11 @@
 //! documented format matches the code.
 //!
 //! The test needs Python and four packages, which `make test` installs (`tests/python.sh`). If they
-//! are missing, the test prints a note and checks nothing, unless `STEGCLUSTER_READER=required`.
+//! are missing, the test is skipped.
 
-use std::io::Write as _;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::{env, fs};
 
 use stegcluster_imaging::cache::CoverCache;
 use stegcluster_imaging::decode::CoverFile;
@@ -21,11 +20,7 @@ const PROBE: &str = "import numpy, png, Crypto.Cipher.ChaCha20_Poly1305, argon2"
 #[test]
 fn independent_reader_extracts_every_method() {
     let Some(python) = python_with_packages() else {
-        let skipped = "docs/read_stego.py was NOT checked: Python, or its packages, are missing";
-        assert!(env::var("STEGCLUSTER_READER").as_deref() != Ok("required"), "{skipped}");
-        // Write to stderr directly, to bypass the test harness's output capture.
-        writeln!(std::io::stderr().lock(), "\n{skipped}").unwrap();
-        return;
+        return stegcluster_fixtures::skip("docs/read_stego.py needs Python and four packages");
     };
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let dir = tempfile::tempdir().unwrap();

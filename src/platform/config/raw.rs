@@ -127,7 +127,7 @@ const KEYS_WITH_VARIABLE: [&str; 12] = [
 ];
 
 /// Known `STEGCLUSTER_` variables that are not `serve` settings.
-const OTHER_VARIABLES: [&str; 9] = [
+const OTHER_VARIABLES: [&str; 8] = [
     "STEGCLUSTER_CA",
     "STEGCLUSTER_CONFIG",
     "STEGCLUSTER_TOKEN",
@@ -136,7 +136,6 @@ const OTHER_VARIABLES: [&str; 9] = [
     "STEGCLUSTER_COMMIT",
     "STEGCLUSTER_TARGET",
     "STEGCLUSTER_REGENERATE",
-    "STEGCLUSTER_API_TEST",
 ];
 
 /// Returns true for the variables that Kubernetes sets for each service, such as one named `stegcluster`.

@@ -5,7 +5,7 @@
 #
 # usage: tests/e2e/api/run.sh BINARY TOOLS_DIR [ARGUMENTS OF SCHEMATHESIS]
 # Needs python3 with venv, and PyPI the first time. Without them the script prints a note and
-# succeeds, unless STEGCLUSTER_API_TEST=must.
+# succeeds, unless the variable CI is set.
 set -euo pipefail
 cd "$(dirname "$0")/../../.."
 binary=$1 tools=$2
@@ -15,7 +15,7 @@ wanted=tests/e2e/api/requirements.txt
 
 skip() {
   echo "SKIPPED: the API test: $1" >&2
-  [ "${STEGCLUSTER_API_TEST:-}" = must ] && exit 1
+  [ -z "${CI:-}" ] || exit 1
   exit 0
 }
 reason=$(tests/python.sh "$venv" "$wanted") || skip "$reason"

@@ -5,7 +5,7 @@
 #
 # Needs Node 18 or newer with npm, nginx, Python 3, and Chromium (or CHROMIUM=/path/to/it). The first
 # run also needs the network, to download the two packages in package-lock.json. If something is
-# missing, the tests are skipped with a warning. With BROWSER_TESTS=required, they fail instead.
+# missing, the tests are skipped with a warning. If the variable CI is set, they fail instead.
 set -eu
 
 absolute() { echo "$(cd "$(dirname "$1")" && pwd)/$(basename "$1")"; }
@@ -22,7 +22,7 @@ skip() {
     echo '  ************************************************************'
     echo
   } >&2
-  [ "${BROWSER_TESTS:-}" != required ] || exit 1
+  [ -z "${CI:-}" ] || exit 1
   exit 0
 }
 

@@ -4,7 +4,7 @@
 #
 # usage: tests/e2e/clients/run.sh BINARY TOOLS_DIR
 # Needs python3 with venv, Node 18 or newer with npm, and PyPI and npm's registry the first time.
-# Without them the script prints a note and succeeds, unless STEGCLUSTER_API_TEST=must.
+# Without them the script prints a note and succeeds, unless the variable CI is set.
 #
 # package.json pins the last @hey-api/openapi-ts that runs on Node 18, which Debian 12 has.
 set -euo pipefail
@@ -19,7 +19,7 @@ packages=$tools/typescript-client
 
 skip() {
   echo "SKIPPED: the test of generated clients: $1" >&2
-  [ "${STEGCLUSTER_API_TEST:-}" = must ] && exit 1
+  [ -z "${CI:-}" ] || exit 1
   exit 0
 }
 reason=$(tests/python.sh "$venv" "$here/requirements.txt") || skip "$reason"

@@ -1,9 +1,8 @@
 //! Discovery of the nodes on this host. `serve` calls [`announce`], and client commands call
 //! [`running`] and [`last_saved`].
 //!
-//! Each node listens on an abstract Unix socket (unix(7), Linux only), which is scoped to the
-//! network namespace and disappears with the process. The node checks the peer credentials, and
-//! sends its admin token only to root and to its own user.
+//! Each node listens on a Unix socket; `SocketNamespace` says where. It sends its admin token only
+//! to root and to its own user.
 //!
 //! A node also writes its peers' addresses to the user's state directory. Commands use them while
 //! the node is down.
@@ -12,11 +11,13 @@ use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::Duration;
 use std::{fs, io};
 
+use rustix::process::{Pid, geteuid, getpid, test_kill_process};
 use serde::{Deserialize, Serialize};
 use stegcluster_api::cluster::split_addr;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -30,7 +31,7 @@ use crate::config::ServeConfig;
 use crate::config::nodes::can_bind;
 use crate::used_dirs::{self, state_dir};
 
-/// A socket's name is this prefix, a random id, a slash, and the node's client address.
+/// The address of each abstract socket is this prefix and the socket's name.
 const PREFIX: &str = "stegcluster/";
 const TIMEOUT: Duration = Duration::from_secs(1);
 const MESSAGE_BYTES_MAX: u64 = 64 * 1024;
@@ -43,6 +44,100 @@ const CONNECT_BACKOFF: Duration = Duration::from_millis(1);
 
 /// The admin token of the node in this process, once it has one.
 static ADMIN_TOKEN: OnceLock<String> = OnceLock::new();
+
+/// Where the sockets of the nodes are.
+enum SocketNamespace {
+    /// Linux's abstract sockets (unix(7)). They belong to a network namespace, and disappear with
+    /// their process. Every user can create and reach them, so both ends check the peer credentials.
+    Abstract,
+    /// Socket files in a directory that only the current user and root can enter. So every peer is
+    /// trusted.
+    Private(PathBuf),
+}
+
+impl SocketNamespace {
+    fn of_this_system() -> io::Result<Self> {
+        if cfg!(target_os = "linux") {
+            return Ok(Self::Abstract);
+        }
+        // On macOS, each user has a temporary directory of their own.
+        Self::private(std::env::temp_dir().join("stegcluster"))
+    }
+
+    /// Creates `dir` if it is missing. Fails unless it is a directory of this user alone.
+    fn private(dir: PathBuf) -> io::Result<Self> {
+        if let Err(error) = fs::DirBuilder::new().mode(0o700).create(&dir)
+            && error.kind() != io::ErrorKind::AlreadyExists
+        {
+            return Err(error);
+        }
+        let metadata = fs::symlink_metadata(&dir)?;
+        let is_private = metadata.uid() == geteuid().as_raw() && metadata.mode() & 0o077 == 0;
+        if !metadata.is_dir() || !is_private {
+            let text = format!("{} is not a private directory of this user", dir.display());
+            return Err(io::Error::other(text));
+        }
+        Ok(Self::Private(dir))
+    }
+
+    /// Returns the address of the socket `name`.
+    fn path(&self, name: &str) -> PathBuf {
+        match self {
+            Self::Abstract => format!("\0{PREFIX}{name}").into(),
+            Self::Private(dir) => dir.join(name.replace('/', "+")),
+        }
+    }
+
+    /// Returns the names of all nodes' sockets. A name is an id, a slash, and a client address.
+    fn names(&self) -> BTreeSet<String> {
+        match self {
+            Self::Abstract => {
+                let table = fs::read("/proc/net/unix").unwrap_or_default();
+                let name =
+                    |line: &str| Some(line.split_once(" @")?.1.strip_prefix(PREFIX)?.to_owned());
+                String::from_utf8_lossy(&table).lines().filter_map(name).collect()
+            }
+            Self::Private(dir) => {
+                let files = fs::read_dir(dir).into_iter().flatten().flatten();
+                files.map(|file| file.file_name().to_string_lossy().replace('+', "/")).collect()
+            }
+        }
+    }
+
+    /// Creates the socket of the node whose client address is `local`. Needs a Tokio runtime.
+    fn bind(&self, local: SocketAddr) -> io::Result<UnixListener> {
+        let id = match self {
+            // Another user must not be able to guess the name, and take it first.
+            Self::Abstract => clock::uuid_v4().simple().to_string(),
+            Self::Private(_) => {
+                for name in self.names().iter().filter(|name| is_stale_file(name)) {
+                    // Another node that starts now may have been faster.
+                    let _ = fs::remove_file(self.path(name));
+                }
+                std::process::id().to_string()
+            }
+        };
+        UnixListener::bind(self.path(&format!("{id}/{local}")))
+    }
+
+    /// Returns true if the peer of `stream` runs as root or as the current user.
+    fn is_trusted(&self, stream: &UnixStream) -> bool {
+        match self {
+            Self::Abstract => {
+                stream.peer_cred().is_ok_and(|peer| [0, geteuid().as_raw()].contains(&peer.uid()))
+            }
+            Self::Private(_) => true,
+        }
+    }
+}
+
+/// Returns true if the process whose id begins `name` has exited. A node that restarts itself keeps
+/// its id, so a file with the id of this process is stale too.
+fn is_stale_file(name: &str) -> bool {
+    let pid =
+        name.split_once('/').and_then(|(id, _)| Pid::from_raw(id.parse::<i32>().ok()?.max(0)));
+    pid.is_some_and(|pid| pid == getpid() || test_kill_process(pid).is_err())
+}
 
 /// The details that a node sends to CLI commands on its host. Does not derive `Debug`, which would
 /// leak the token.
@@ -101,9 +196,9 @@ pub fn announce(config: &ServeConfig) {
     }
     save_peers(config, node.peers.clone());
     let token_file = config.tokens.is_none().then(|| config.data_dir.join(LOCAL_TOKEN_FILE));
-    if cfg!(target_os = "linux")
-        && let Err(cause) = listen(local_address(config), node, token_file)
-    {
+    let listening = SocketNamespace::of_this_system()
+        .and_then(|namespace| listen(namespace, local_address(config), node, token_file));
+    if let Err(cause) = listening {
         tracing::warn!(%cause, "commands cannot discover this node; use --servers");
     }
 }
@@ -136,16 +231,14 @@ fn runtime() -> io::Result<Runtime> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()
 }
 
-/// Returns true if the socket's peer runs as root or as the current user.
-fn is_trusted(stream: &UnixStream) -> bool {
-    let own = rustix::process::geteuid().as_raw();
-    stream.peer_cred().is_ok_and(|peer| [0, own].contains(&peer.uid()))
-}
-
-fn listen(local: SocketAddr, node: LocalNode, token_file: Option<PathBuf>) -> io::Result<()> {
+fn listen(
+    namespace: SocketNamespace,
+    local: SocketAddr,
+    node: LocalNode,
+    token_file: Option<PathBuf>,
+) -> io::Result<()> {
     let runtime = runtime()?;
-    let name = format!("\0{PREFIX}{}/{local}", clock::uuid_v4().simple());
-    let listener = runtime.block_on(async { UnixListener::bind(name) })?;
+    let listener = runtime.block_on(async { namespace.bind(local) })?;
     let serve = async move {
         loop {
             let Ok((mut stream, _)) = listener.accept().await else {
@@ -153,7 +246,7 @@ fn listen(local: SocketAddr, node: LocalNode, token_file: Option<PathBuf>) -> io
                 tokio::time::sleep(TIMEOUT).await;
                 continue;
             };
-            let file = token_file.as_ref().filter(|_| is_trusted(&stream));
+            let file = token_file.as_ref().filter(|_| namespace.is_trusted(&stream));
             let read = |file| ADMIN_TOKEN.get().cloned().or_else(|| fs::read_to_string(file).ok());
             let admin_token = file.and_then(read);
             let message = serde_json::to_vec(&LocalNode { admin_token, ..node.clone() });
@@ -168,16 +261,16 @@ fn listen(local: SocketAddr, node: LocalNode, token_file: Option<PathBuf>) -> io
 /// Returns the nodes that run on this host, sorted by address. For a node that does not respond,
 /// only `address` is set.
 pub fn running() -> Vec<LocalNode> {
-    let (Ok(table), Ok(runtime)) = (fs::read("/proc/net/unix"), runtime()) else {
-        return Vec::new();
-    };
-    let table = String::from_utf8_lossy(&table);
-    let names = table.lines().filter_map(|line| line.split_once(" @")?.1.strip_prefix(PREFIX));
-    // Deduplicate: `/proc/net/unix` lists a socket once per open connection.
-    let names: BTreeSet<&str> = names.collect();
+    SocketNamespace::of_this_system().map(|namespace| running_in(&namespace)).unwrap_or_default()
+}
+
+fn running_in(namespace: &SocketNamespace) -> Vec<LocalNode> {
+    let Ok(runtime) = runtime() else { return Vec::new() };
+    let names = namespace.names();
     let nodes = runtime.block_on(async {
-        let sockets = connect_all(names, is_trusted).await;
-        let queries = sockets.into_iter().map(|(name, stream)| query(name, stream));
+        let names = names.iter().map(String::as_str).collect();
+        let sockets = connect_all(namespace, names, |stream| namespace.is_trusted(stream)).await;
+        let queries = sockets.into_iter().map(|(name, stream)| query(namespace, name, stream));
         futures_util::future::join_all(queries).await
     });
     let mut nodes: Vec<LocalNode> = nodes.into_iter().flatten().collect();
@@ -185,8 +278,8 @@ pub fn running() -> Vec<LocalNode> {
     nodes
 }
 
-/// Returns true if a node was started on this host, even if it does not listen yet. Always false
-/// without Linux's `/proc`.
+/// Returns true if a node was started on this host, even if it does not listen yet. Without Linux's
+/// `/proc`, only a node that has announced itself counts.
 pub fn is_any_started() -> bool {
     let program = std::env::args_os().next().map(PathBuf::from).unwrap_or_default();
     let network = fs::read_link("/proc/self/ns/net").ok();
@@ -211,16 +304,17 @@ fn is_serve(command_line: &[u8], program: &Path) -> bool {
 
 /// Connects to the sockets in `names`. Checks the owner of each one, so that other users cannot hide
 /// a trusted node behind many sockets of their own, or by filling its accept queue.
-async fn connect_all(
-    mut names: BTreeSet<&str>,
+async fn connect_all<'a>(
+    namespace: &SocketNamespace,
+    mut names: BTreeSet<&'a str>,
     is_trusted: impl Fn(&UnixStream) -> bool,
-) -> Vec<(&str, UnixStream)> {
+) -> Vec<(&'a str, UnixStream)> {
     let mut trusted = Vec::new();
     let mut untrusted = Vec::new();
     let mut deadline = None;
     loop {
         for name in std::mem::take(&mut names) {
-            let stream = match UnixStream::connect(format!("\0{PREFIX}{name}")).await {
+            let stream = match UnixStream::connect(namespace.path(name)).await {
                 Ok(stream) => stream,
                 Err(error) => {
                     if error.kind() == io::ErrorKind::WouldBlock {
@@ -249,9 +343,9 @@ async fn connect_all(
     }
 }
 
-async fn query(name: &str, stream: UnixStream) -> Option<LocalNode> {
+async fn query(namespace: &SocketNamespace, name: &str, stream: UnixStream) -> Option<LocalNode> {
     let address = name.split_once('/')?.1.to_owned();
-    let is_trusted = is_trusted(&stream);
+    let is_trusted = namespace.is_trusted(&stream);
     let mut message = Vec::new();
     let node =
         match timeout(TIMEOUT, stream.take(MESSAGE_BYTES_MAX).read_to_end(&mut message)).await {
@@ -310,8 +404,12 @@ mod tests {
     async fn own_node_is_found_behind_many_sockets_of_other_users() {
         let mut listeners: Vec<_> = (0..=NODES_MAX).map(|_| listener("other", 8)).collect();
         listeners.push(listener("own", 8));
-        let sockets =
-            connect_all(listeners.iter().map(|(_, name)| &**name).collect(), is_own).await;
+        let sockets = connect_all(
+            &SocketNamespace::Abstract,
+            listeners.iter().map(|(_, name)| &**name).collect(),
+            is_own,
+        )
+        .await;
         assert!(sockets[0].0.starts_with("own"));
         assert_eq!(sockets.len(), 1 + UNTRUSTED_NODES_MAX);
     }
@@ -324,7 +422,45 @@ mod tests {
         while let Ok(stream) = UnixStream::connect(format!("\0{PREFIX}{own_name}")).await {
             queued.push(stream);
         }
-        assert!(connect_all([&*own_name, &*other_name].into(), is_own).await.is_empty());
+        let names = [&*own_name, &*other_name].into();
+        assert!(connect_all(&SocketNamespace::Abstract, names, is_own).await.is_empty());
+    }
+
+    #[test]
+    fn socket_files_give_the_admin_token_and_stale_ones_are_removed() {
+        let dir = tempfile::tempdir_in("/tmp").unwrap();
+        let open = || SocketNamespace::private(dir.path().join("sockets")).unwrap();
+        let namespace = open();
+        let [dead, restarted, alive] =
+            [i32::MAX as u32, std::process::id(), std::os::unix::process::parent_id()]
+                .map(|pid| namespace.path(&format!("{pid}/127.0.0.1:8081")));
+        for file in [&dead, &restarted, &alive] {
+            drop(std::os::unix::net::UnixListener::bind(file).unwrap());
+        }
+        assert!(running_in(&namespace).is_empty());
+
+        let token_file = dir.path().join(LOCAL_TOKEN_FILE);
+        fs::write(&token_file, "token").unwrap();
+        let address: SocketAddr = "127.0.0.1:8081".parse().unwrap();
+        let node = LocalNode { address: address.to_string(), ..LocalNode::default() };
+        listen(open(), address, node, Some(token_file)).unwrap();
+        let [found] = &running_in(&namespace)[..] else { panic!("not exactly one node") };
+        assert_eq!((&*found.address, found.is_trusted), ("127.0.0.1:8081", true));
+        assert_eq!(found.admin_token.as_deref(), Some("token"));
+        assert!(!dead.exists() && alive.exists());
+    }
+
+    #[test]
+    fn socket_files_need_a_private_directory() {
+        use std::os::unix::fs::{PermissionsExt as _, symlink};
+
+        let dir = tempfile::tempdir().unwrap();
+        let [sockets, link] = ["sockets", "link"].map(|name| dir.path().join(name));
+        assert!(SocketNamespace::private(sockets.clone()).is_ok());
+        symlink(&sockets, &link).unwrap();
+        assert!(SocketNamespace::private(link).is_err());
+        fs::set_permissions(&sockets, fs::Permissions::from_mode(0o755)).unwrap();
+        assert!(SocketNamespace::private(sockets).is_err());
     }
 
     #[test]

@@ -92,11 +92,17 @@ impl<'a> Drill<'a> {
         let timeout = self.plan.settle_timeout;
         if let DrillTarget::Local(fleet) = self.target {
             fleet.wait_formed(timeout, &self.interrupt.graceful)?;
+            self.reload_admin_tokens();
         }
         let status = self.await_leader(timeout, &self.interrupt.graceful);
         status.map(|status| status.term).ok_or_else(|| {
             DrillError::NotReady(format!("not all nodes follow one leader within {timeout:?}"))
         })
+    }
+
+    /// Reads the admin tokens of local nodes, which each node creates when it starts without data.
+    pub fn reload_admin_tokens(&mut self) {
+        self.client = self.target.client(&self.interrupt.forced).with_test_run(&self.plan.test_run);
     }
 
     /// Heals all faults and waits until every node has rejoined, so that all ledgers can be read.

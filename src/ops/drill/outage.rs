@@ -240,6 +240,7 @@ impl Drill<'_> {
         if let Some(responded) = responded {
             timeline.at(responded, "responds");
         }
+        self.reload_admin_tokens();
         let caught_up = self.await_sync(started + timeout, &mut timeline);
         let new_id = self.raft_id(&server);
         if old_id.is_some() && new_id == old_id {

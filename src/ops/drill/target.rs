@@ -97,7 +97,11 @@ impl DrillTarget {
 
     /// Returns a client with its own connections to the nodes.
     pub(super) fn client(&self, stop: &StopSignal) -> Client {
-        Client::new(self.servers().clone(), RetryPolicy::default(), stop.clone())
+        let servers = match self {
+            Self::Local(fleet) => fleet.admin_servers(),
+            Self::Remote(servers, _) => servers.clone(),
+        };
+        Client::new(servers, RetryPolicy::default(), stop.clone())
     }
 
     /// Checks that this cluster supports each of the faults `kinds`.

@@ -15,6 +15,7 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use stegcluster_api::cluster::{ClusterStatus, NodeStatus};
 use stegcluster_api::ident::NodeName;
+use stegcluster_platform::auth::access::LOCAL_TOKEN_FILE;
 use stegcluster_platform::auth::issue::{self, CertAuthority};
 use stegcluster_platform::auth::{CredentialError, RootCerts};
 use stegcluster_platform::clock::{self, Instant};
@@ -22,7 +23,7 @@ use stegcluster_platform::config::nodes::{PORT_DEFAULT, RAFT_PORT_OFFSET};
 use stegcluster_platform::datadir::SECRET_FILE;
 use stegcluster_platform::executable;
 
-use crate::client::{Client, RetryPolicy, Server, Servers, StopSignal};
+use crate::client::{AdminRelay, Client, RetryPolicy, Server, Servers, StopSignal};
 
 /// Interval between status checks. It is short compared to the times that a drill measures.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -174,6 +175,18 @@ impl Fleet {
     /// Returns the nodes' client addresses, in the order of the nodes.
     pub fn servers(&self) -> &Servers {
         self.client.servers()
+    }
+
+    /// Like [`Self::servers`], with the admin token of each node that has started at least once.
+    /// Without that token, only a node on Linux accepts admin requests from its own user.
+    pub fn admin_servers(&self) -> Servers {
+        let relay = |(node, server): (&FleetNode, &Server)| {
+            let file = self.dir.join(node.name.as_str()).join(LOCAL_TOKEN_FILE);
+            let token = std::fs::read_to_string(file).ok()?.parse().ok()?;
+            Some(AdminRelay { node: node.name.clone(), server: server.clone(), token })
+        };
+        let relays = self.nodes.iter().zip(self.servers().iter()).filter_map(relay).collect();
+        self.servers().clone().with_relays(relays)
     }
 
     /// Returns the number of nodes, running or not.

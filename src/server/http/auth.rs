@@ -131,14 +131,13 @@ fn is_proxied(head: &Parts, public_url: Option<&Uri>) -> bool {
         || proxy_headers.iter().any(|name| head.headers.contains_key(*name))
 }
 
-/// Returns true if the client runs on this host, as root or as the node's user. The user is only
-/// checked on Linux. The CLI does not rely on this check: it fetches the admin token over a Unix
-/// socket.
+/// Returns true if the client runs on this host, as root or as the node's user. Only Linux tells
+/// the user, so this is false on other systems. The CLI does not rely on this check: it fetches the
+/// admin token over a Unix socket.
 fn is_local_user(client: SocketAddr, server: SocketAddr) -> bool {
     let user = rustix::process::geteuid().as_raw();
     client.ip().to_canonical().is_loopback()
-        && socket_owner::uid(client, server)
-            .map_or(cfg!(not(target_os = "linux")), |owner| owner == 0 || owner == user)
+        && socket_owner::uid(client, server).is_some_and(|owner| owner == 0 || owner == user)
 }
 
 /// Returns true if `ip` is an address of a member in `status`. Never waits for a name lookup.

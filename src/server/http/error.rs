@@ -51,8 +51,8 @@ pub enum HttpError {
     TooManyStreams(ConnLimitError),
     #[error(
         "admin requests are accepted only from a host on which a member runs; run `stegcluster` \
-         there, as root or as the node's user. For other hosts, start the nodes with --tokens or \
-         --remote-admin"
+         there, as root or as the node's user, or send the token in the node's file admin.token. \
+         For other hosts, start the nodes with --tokens or --remote-admin"
     )]
     NotLocal,
     #[error(

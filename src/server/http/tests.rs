@@ -324,11 +324,10 @@ async fn admin_routes_are_local_only() {
     let routes = router(&PauseGate::default());
     let port = routes.client.port();
     // No client socket uses port 9, so the server cannot determine the client's user id.
-    let unknown = if cfg!(target_os = "linux") { 403 } else { 503 };
     for (client, expected) in [
         (format!("127.0.0.1:{port}"), 503),
         (format!("[::ffff:127.0.0.1]:{port}"), 503),
-        ("127.0.0.1:9".to_owned(), unknown),
+        ("127.0.0.1:9".to_owned(), 403),
         ("192.0.2.1:9".to_owned(), 403),
         ("[2001:db8::1]:9".to_owned(), 403),
     ] {

@@ -460,6 +460,8 @@ pub struct NodeReport {
     #[schema(required)]
     pub node: Option<NodeName>,
     pub version: String,
+    /// The operating system, such as `linux` or `macos`. Nodes before version 0.3.0 do not send it.
+    pub os: Option<String>,
     /// The cluster's data format, as far as this node knows. It rises once all members can read the
     /// new one. Null if the node cannot read its ledger yet.
     #[schema(required)]

@@ -76,7 +76,12 @@ pub fn run(args: DoctorArgs) -> anyhow::Result<exit::Code> {
     let title = if running.is_empty() {
         host::check(&resolved.config, &mut machine);
         if let Some(confinement) = subprocess::confinement() {
-            host::sandbox("decoder sandbox", &confinement.missing(), &mut machine);
+            host::sandbox(
+                "decoder sandbox",
+                std::env::consts::OS,
+                &confinement.missing(),
+                &mut machine,
+            );
         }
         let configured = std::path::absolute(&resolved.config.data_dir).unwrap_or_default();
         let last = local_node::last_saved().filter(|last| last.data_dir != configured);

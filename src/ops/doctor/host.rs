@@ -1,6 +1,7 @@
 //! Checks whether a node can start and run on this machine.
 
 use std::collections::BTreeSet;
+use std::env::consts::OS;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::net::{SocketAddr, TcpListener};
@@ -30,6 +31,8 @@ const FSYNC_BYTES: usize = 1024;
 pub(super) const FSYNCS_PER_FAILOVER: f64 = 5.0;
 /// Slower fsyncs delay every failover and every write noticeably.
 const SAMPLE_FSYNC_SLOW_MS: f64 = 20.0;
+/// The value of [`OS`] on Linux.
+pub(super) const LINUX: &str = "linux";
 
 /// Checks everything that this node needs to start.
 pub fn check(config: &ServeConfig, findings: &mut Findings) {
@@ -46,7 +49,7 @@ pub fn check(config: &ServeConfig, findings: &mut Findings) {
     if is_usable {
         disk(config, findings);
     }
-    open_files("open files", getrlimit(Resource::Nofile).current, findings);
+    open_files("open files", OS, getrlimit(Resource::Nofile).current, findings);
 }
 
 /// Checks the data directory that a node on this host last used, if the command line names no node.
@@ -122,9 +125,14 @@ fn ports(config: &ServeConfig, owner: Option<&str>, findings: &mut Findings) {
                     ),
                     None if owner.is_some_and(hides_sockets) => {
                         let id = &config.id;
-                        findings
-                            .ok(subject, format!("in use, probably by {id}; only root can tell"));
+                        let limit = if OS == LINUX { "; only root can tell" } else { "" };
+                        findings.ok(subject, format!("in use, probably by {id}{limit}"));
                     }
+                    None if OS != LINUX => findings.problem(
+                        subject,
+                        "held by another process",
+                        format!("find it with `lsof -i :{}`, or give this node another port with {flag}", address.port()),
+                    ),
                     None => findings.problem(
                         subject,
                         "held by a process of another user",
@@ -201,21 +209,31 @@ pub(super) fn free_space(subject: &str, space: DiskSpace, findings: &mut Finding
     }
 }
 
-/// Checks a node's open file limit. `None` means unlimited.
-pub(super) fn open_files(subject: &str, limit: Option<u64>, findings: &mut Findings) {
+/// Checks the open file limit of a node on the operating system `os`. `None` means unlimited.
+pub(super) fn open_files(subject: &str, os: &str, limit: Option<u64>, findings: &mut Findings) {
+    let service = match os {
+        LINUX => "LimitNOFILE=8192 in a unit",
+        _ => "NumberOfFiles in a launchd agent",
+    };
     match limit {
         Some(limit) if limit < OPEN_FILES => findings.warn(
             subject,
             format!("at most {limit}; a fully loaded node needs {OPEN_FILES}"),
-            "raise the limit: `ulimit -n 8192` in the shell, LimitNOFILE=8192 in a unit",
+            format!("raise the limit: `ulimit -n 8192` in the shell, {service}"),
         ),
         Some(limit) => findings.ok(subject, format!("at most {limit}")),
         None => findings.ok(subject, "no limit"),
     }
 }
 
-/// Reports the sandbox of the image decoders. `lacks` names the mechanisms that are not in effect.
-pub fn sandbox(subject: &str, lacks: &[String], findings: &mut Findings) {
+/// Reports the sandbox of the image decoders on the operating system `os`. `lacks` names the
+/// mechanisms that are not in effect.
+pub fn sandbox(subject: &str, os: &str, lacks: &[String], findings: &mut Findings) {
+    if os != LINUX {
+        // The user cannot change this, so it is no warning.
+        return findings
+            .ok(subject, "none on this operating system: decoders have the node's rights");
+    }
     if lacks.is_empty() {
         return findings.ok(subject, "Landlock and seccomp");
     }
@@ -335,11 +353,25 @@ mod tests {
     #[test]
     fn missing_sandbox_is_a_warning() {
         let mut findings = Findings::new("machine");
-        sandbox("sandbox", &[], &mut findings);
-        sandbox("sandbox", &["Landlock".into(), "seccomp".into()], &mut findings);
+        sandbox("sandbox", LINUX, &[], &mut findings);
+        sandbox("sandbox", LINUX, &["Landlock".into(), "seccomp".into()], &mut findings);
         let [complete, missing] = &findings.list[..] else { panic!("{:?}", findings.list) };
         assert_eq!((complete.level, missing.level), (Severity::Ok, Severity::Warning));
         assert!(missing.text.starts_with("no Landlock and no seccomp;"), "{}", missing.text);
+    }
+
+    #[test]
+    fn a_mac_gets_no_advice_for_linux() {
+        let mut findings = Findings::new("machine");
+        sandbox("sandbox", "macos", &["Landlock".into(), "seccomp".into()], &mut findings);
+        open_files("open files", "macos", Some(256), &mut findings);
+        let [sandbox, files] = &findings.list[..] else { panic!("{:?}", findings.list) };
+        assert_eq!((sandbox.level, files.level), (Severity::Ok, Severity::Warning));
+        let text = format!("{:?}", findings.list);
+        assert!(
+            ["Linux", "Landlock", "LimitNOFILE"].iter().all(|word| !text.contains(word)),
+            "{text}"
+        );
     }
 
     #[test]

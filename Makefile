@@ -11,15 +11,17 @@ TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
 # same tests run in `cargo test`. The extra thread is for tests that mostly wait.
 HAS_NEXTEST = $(shell $(WITH_RUST) sh -c 'command -v cargo-nextest')
 NEXTEST = nextest run --test-threads $$(($$(getconf _NPROCESSORS_ONLN) + 1))
-# Always `--workspace`: `--package` selects other features, and compiles dependencies once more.
-TEST = $(CARGO) $(if $(HAS_NEXTEST),$(NEXTEST),test) --locked --workspace
+# The flags of every development build. `--package` would select other features, and compile dependencies
+# once more. The only default feature is jemalloc, which would take time to compile.
+DEV := --locked --workspace --no-default-features
+TEST = $(CARGO) $(if $(HAS_NEXTEST),$(NEXTEST),test) $(DEV)
 SIM_TARGET := --features stegcluster-cluster/simulation --test sim
 # The simulation compiles `platform` and `cluster` again. Level 1 gives the shortest time for compiling
 # and 50 seeds. Longer runs are worth level 2.
 sim_profile = $(foreach it,platform cluster,$(addprefix --config profile.dev.package.stegcluster-$(it).,$(1)))
 SIM_SHORT := $(call sim_profile,opt-level=1 incremental=false codegen-units=2)
 SIM_OPTIMISED := $(call sim_profile,opt-level=2 incremental=true codegen-units=256)
-SIM := $(CARGO) test --locked --workspace $(SIM_TARGET) $(SIM_OPTIMISED) -- --nocapture
+SIM := $(CARGO) test $(DEV) $(SIM_TARGET) $(SIM_OPTIMISED) -- --nocapture
 STATIC_TARGET := x86_64-unknown-linux-gnu
 BUILT := $(TARGET_DIR)/$(STATIC_TARGET)/dist
 STATIC := $(BUILT)/stegcluster
@@ -41,7 +43,7 @@ help: ## Show this list (the default)
 demo: ## Build, start three nodes, hide a file, mark copies, kill the leader, recompress, extract and trace
 	@./packaging/setup.sh demo
 	@echo "Compiling. The first time this includes RocksDB, and takes 5 to 10 minutes on two cores."
-	@$(HUGE_PAGES) $(CARGO) build --locked --workspace --bin stegcluster
+	@$(HUGE_PAGES) $(CARGO) build $(DEV) --bin stegcluster
 	@./packaging/demo.sh $(TARGET_DIR)/debug/stegcluster $(TARGET_DIR)/demo
 
 PREFIX ?= /usr/local
@@ -74,10 +76,10 @@ MAIN_CLUSTER_TESTS := bootstrap:: failover:: image_files:: leader_transfer:: mem
 test: setup ## Run the everyday tests: units, commands, real clusters, 50 simulated clusters
 	@echo "test 1/4: compile the tests, and meanwhile install what docs/read_stego.py needs"
 	@{ ./tests/python.sh $(TARGET_DIR)/tmp/reader tests/it/reader.txt || echo 'docs/read_stego.py will not be tested'; } & \
-	  $(CARGO) test --locked --workspace --no-run $(UNIT_TARGETS) --test cluster; code=$$?; wait; exit $$code
+	  $(CARGO) test $(DEV) --no-run $(UNIT_TARGETS) --test cluster; code=$$?; wait; exit $$code
 	@echo "test 2/4: unit tests, commands and doc examples"
 	$(TEST) $(UNIT_TARGETS)
-	$(CARGO) test --locked $(DOC_PACKAGES) --doc
+	$(CARGO) test --locked --no-default-features $(DOC_PACKAGES) --doc
 	@echo "test 3/4: clusters of real nodes"
 	$(TEST) --test cluster -- $(MAIN_CLUSTER_TESTS)
 	@echo "test 4/4: 50 simulated clusters"
@@ -101,17 +103,17 @@ test-slow: setup ## Run all other tests: disk and network faults, end-to-end, 20
 
 browser-test: ## Test the dashboard with three real nodes; skipped if there is no Chromium
 	@./packaging/setup.sh browser
-	$(CARGO) build --locked --workspace --bin stegcluster
+	$(CARGO) build $(DEV) --bin stegcluster
 	./tests/e2e/browser/run.sh $(TARGET_DIR)/debug/stegcluster
 
 reader-test: reader ## Compare the reader with the command, in Chromium and in Firefox
 	@./packaging/setup.sh browser
-	$(CARGO) build --locked --workspace --bin stegcluster
+	$(CARGO) build $(DEV) --bin stegcluster
 	CI=true ./tests/e2e/browser/run.sh $(TARGET_DIR)/debug/stegcluster $(TARGET_DIR)/stegcluster-reader.html
 
 api-test: ## Check a node's responses against openapi.json, and use generated Python and TypeScript clients
 	@./packaging/setup.sh python browser
-	$(CARGO) build --locked --workspace --bin stegcluster
+	$(CARGO) build $(DEV) --bin stegcluster
 	CI=true ./tests/e2e/api/run.sh $(TARGET_DIR)/debug/stegcluster $(TOOLS_DIR)
 	CI=true ./tests/e2e/clients/run.sh $(TARGET_DIR)/debug/stegcluster $(TOOLS_DIR)
 
@@ -154,28 +156,26 @@ cold-start: $(STEGCLUSTER) ## Measure how long a node takes to start after ten t
 
 # The previous release. OLD=BINARY names an existing static build of it.
 OLD_COMMIT := fb8cf86a
-OLD_DIR := $(abspath $(TARGET_DIR))/$(OLD_COMMIT)
+OLD_DIR := $(TARGET_DIR)/$(OLD_COMMIT)
 OLD ?= $(OLD_DIR)/stegcluster
 
 $(OLD_DIR)/stegcluster:
 	mkdir -p $(OLD_DIR)/source
 	git archive --output $(OLD_DIR)/source.tar $(OLD_COMMIT)
 	tar -xf $(OLD_DIR)/source.tar -C $(OLD_DIR)/source
-	CARGO_TARGET_DIR=$(OLD_DIR)/target $(MAKE) -C $(OLD_DIR)/source static
+	CARGO_TARGET_DIR="$(abspath $(OLD_DIR))/target" $(MAKE) -C $(OLD_DIR)/source static
 	cp $(OLD_DIR)/target/$(STATIC_TARGET)/dist/stegcluster $@
 
 upgrade-test: $(STEGCLUSTER) $(OLD) ## Upgrade three nodes from version 0.2.0, one by one and under load
 	benches/system/upgrade.py --old $(OLD) --new $(STEGCLUSTER)
 
-# No request spends time in these crates. They are not in Cargo.toml, where `dist` would inherit them.
-COLD_CRATES := asn1-rs chrono chrono-tz clap_builder clap_complete clap_mangen console der-parser \
-  encoding_rs indicatif jxl-jbr nom num-bigint plotters plotters-svg raw-cpuid rcgen serde_yaml \
-  stegcluster sysinfo time unsafe-libyaml utoipa x509-parser
+# jemalloc cannot be compiled in a path with a space. Cargo then keeps its intermediate files elsewhere.
+ifneq ($(words $(if $(filter /%,$(TARGET_DIR)),$(TARGET_DIR),$(CURDIR))),1)
+build static bench-codec: export CARGO_BUILD_BUILD_DIR ?= {cargo-cache-home}/build/{workspace-path-hash}
+endif
 
 build: setup ## Build target/release/stegcluster
-	@MAKEFILES="$(CURDIR)/packaging/jemalloc.mk" $(CARGO) build --locked --release --features jemalloc \
-	  --bin stegcluster --config profile.release.package.tikv-jemalloc-sys.opt-level=1 \
-	  $(foreach it,$(COLD_CRATES),--config profile.release.package.$(it).opt-level=0)
+	$(CARGO) build --locked --release --bin stegcluster
 
 # `make static` sets RUSTFLAGS, which replaces the flags in .cargo/config.toml. So it names the
 # CPU again.
@@ -198,7 +198,7 @@ SMALLER := -C link-arg=-Wl,--icf=all -C link-arg=-Wl,-z,pack-relative-relocs \
 static: ## Build one fully static binary for x86-64 Linux
 	./packaging/setup.sh static
 	RUSTFLAGS="-C target-cpu=x86-64-v2 -C target-feature=+crt-static $(REMAP) $(SMALLER)" \
-	  $(CARGO) build --locked --profile dist --features jemalloc --bin stegcluster --target $(STATIC_TARGET)
+	  $(CARGO) build --locked --profile dist --bin stegcluster --target $(STATIC_TARGET)
 	@ldd $(STATIC) 2>&1 | grep -Eq 'statically linked|not a dynamic executable' \
 	  || { echo "$(STATIC) is not static:"; ldd $(STATIC); exit 1; }
 	@$(STATIC) --version >/dev/null
@@ -247,10 +247,10 @@ $(DEBIAN):
 
 check: setup cargo-deny ## Check formatting, Rust and Python lints, alert rules, and the licenses and sources of dependencies
 	$(CARGO) fmt --all -- --check
-	$(CARGO) clippy --locked --workspace --all-targets -- -D warnings
-	$(CARGO) clippy --locked --workspace $(SIM_TARGET) -- -D warnings
+	$(CARGO) clippy $(DEV) --all-targets -- -D warnings
+	$(CARGO) clippy $(DEV) $(SIM_TARGET) -- -D warnings
 	$(CARGO) clippy --locked --package stegcluster-reader -- -D warnings
-	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --locked --workspace --lib --no-deps --document-private-items
+	RUSTDOCFLAGS="-D warnings" $(CARGO) doc $(DEV) --lib --no-deps --document-private-items
 	$(CARGO) deny --log-level error check bans licenses sources
 	@./packaging/setup.sh python alerts
 	@./tests/python.sh $(TOOLS_DIR)/ruff tests/ruff.txt

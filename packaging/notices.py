@@ -82,4 +82,4 @@ if __name__ == "__main__":
         sys.exit(__doc__)
     uplot = ("uPlot 1.6.32: MIT; https://github.com/leeoniya/uPlot",
              "src/server/http/dashboard/page/vendor/uPlot.LICENSE")
-    print(text(linked(sys.argv[1], "stegcluster", "--features=jemalloc"), [uplot]))
+    print(text(linked(sys.argv[1], "stegcluster"), [uplot]))

@@ -42,7 +42,7 @@ sbom=$name-$version.cdx
 root=$(pwd)
 trap 'rm -f "$root/$sbom.json" "$root"/*/"$sbom.json" "$root"/*/*/"$sbom.json"' EXIT
 cargo cyclonedx --quiet --format json --spec-version 1.5 --target $target --no-build-deps \
-  --features jemalloc --override-filename "$sbom"
+  --override-filename "$sbom"
 sed "s|path+file://$root|path+file:///$name|g" "$sbom.json" >"$out/$sbom.json"
 
 # The archive can be unpacked anywhere, so its directory has a name with the version.

@@ -3,7 +3,7 @@
 //!
 //! The partition lasts until both sides have acknowledged enough embeds. To make it longer, set a
 //! number of seconds:
-//! `STEGCLUSTER_PARTITION_SECONDS=60 cargo test --test cluster partition:: -- --nocapture`
+//! `STEGCLUSTER_PARTITION_SECONDS=60 cargo test --no-default-features --test cluster partition:: -- --nocapture`
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Snapshot tests for the help texts and common errors. The snapshots are in `tests/it/cli_output`.
 //!
-//! Update them with `STEGCLUSTER_REGENERATE=1 cargo test --test it cli_output`, and review the
+//! Update them with `STEGCLUSTER_REGENERATE=1 cargo test --no-default-features --test it cli_output`, and review the
 //! diff.
 
 use std::collections::BTreeSet;
@@ -24,7 +24,7 @@ fn check(name: &str, actual: &str) {
     let expected = fs::read_to_string(&file).unwrap_or_default();
     assert_eq!(
         actual, expected,
-        "{name} changed; if intended, run STEGCLUSTER_REGENERATE=1 cargo test --test it cli_output"
+        "{name} changed; if intended, run STEGCLUSTER_REGENERATE=1 cargo test --no-default-features --test it cli_output"
     );
 }
 

@@ -27,7 +27,7 @@ const FORBIDDEN: &[(&str, &[&[&str]])] = &[
 /// Returns the names of all packages that are linked into `package`, including itself.
 fn dependencies(package: &str) -> BTreeSet<String> {
     let output = Command::new(env!("CARGO"))
-        .args(["tree", "--frozen", "--edges=normal,no-proc-macro", "--prefix=none", "--package"])
+        .args(["tree", "--locked", "--edges=normal,no-proc-macro", "--prefix=none", "--package"])
         .arg(package)
         .current_dir(env!("CARGO_MANIFEST_DIR"))
         .output()

@@ -1,6 +1,6 @@
 //! Checks that the committed manual and shell completions match the code.
 //!
-//! Update them with `STEGCLUSTER_REGENERATE=1 cargo test --test it generated`.
+//! Update them with `STEGCLUSTER_REGENERATE=1 cargo test --no-default-features --test it generated`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -25,7 +25,7 @@ fn manual_and_completions_are_current() {
         let actual = fs::read(root.join(name)).unwrap_or_default();
         assert!(
             actual == *bytes,
-            "{name} is outdated; run STEGCLUSTER_REGENERATE=1 cargo test --test it generated"
+            "{name} is outdated; run STEGCLUSTER_REGENERATE=1 cargo test --no-default-features --test it generated"
         );
     }
 }

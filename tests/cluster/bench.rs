@@ -1,6 +1,5 @@
 //! End-to-end tests of `bench`, against a healthy node and one that freezes for a second.
 
-use std::path::Path;
 use std::process::{Child, Output, Stdio};
 use std::time::Duration;
 
@@ -65,6 +64,8 @@ fn a_mix_is_verified_and_its_files_agree_with_the_report() {
     let cluster = Cluster::formed(1, &[]);
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name);
+    let cover = path("cover.png");
+    std::fs::write(&cover, include_bytes!("../../assets/astronaut.png")).unwrap();
     let secrets = path("secrets");
     std::fs::create_dir(&secrets).unwrap();
     std::fs::write(secrets.join("a.txt"), "one").unwrap();
@@ -73,7 +74,7 @@ fn a_mix_is_verified_and_its_files_agree_with_the_report() {
         "--mode embed=50,extract=30,roundtrip=10,commit=10 --clients 4 --reqs 15 --verify \
          --secret {} --cover {} --json --report {}",
         secrets.display(),
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("assets/astronaut.png").display(),
+        cover.display(),
         path("run.html").display(),
     );
     let (report, _) = wait_for_report(bench(&cluster, &args), 0);

@@ -59,8 +59,8 @@ fn every_example_of_every_help_runs() {
         let list = hosts.dir.path().join("examples");
         fs::write(&list, examples.join("\n")).unwrap();
         let root = env!("CARGO_MANIFEST_DIR");
-        let files = format!("{} {root}/assets/dandelions.jpg", list.display());
-        let line = format!("bash {root}/tests/cluster/help_examples.sh {files}");
+        let files = format!("{} '{root}/assets/dandelions.jpg'", list.display());
+        let line = format!("bash '{root}/tests/cluster/help_examples.sh' {files}");
         hosts.check(0, &line, 0, &[&format!("{} examples, 0 failed", examples.len())]);
     });
 }

@@ -16,7 +16,7 @@ fn each_upload_is_probed_once_and_decoded_once() {
     let mut cluster = Cluster::configured(1, &[]);
     let library = compile_preload("log_spawns").unwrap();
     let log = cluster.dir().join("spawns");
-    cluster.nodes[0].env = vec![("LD_PRELOAD", library), ("SPAWN_LOG", log.clone())];
+    cluster.nodes[0].env = [library, vec![("SPAWN_LOG", log.clone())]].concat();
     cluster.start(0);
     cluster.wait_healthy();
 

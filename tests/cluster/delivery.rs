@@ -34,10 +34,10 @@ impl Office {
         office
     }
 
-    /// Prepares a shell script, in which `$S` is the binary.
+    /// Prepares a shell script, in which `$S` is the binary. The shell splits no variable into words.
     fn shell(&self, script: &str) -> Command {
         let mut shell = Command::new("sh");
-        shell.args(["-ec", &format!("exec 2>&1; {script}")]).current_dir(self.dir.path());
+        shell.args(["-ec", &format!("exec 2>&1; IFS=; {script}")]).current_dir(self.dir.path());
         let server = format!("127.0.0.1:{}", self.cluster.nodes[0].http_port);
         shell.env("S", BINARY).env("STEGCLUSTER_SERVERS", server);
         shell.stdin(Stdio::null()).stdout(Stdio::piped());
@@ -223,7 +223,7 @@ fn commands_use_pipes_and_spare_the_terminal() {
     office.expect(&format!("$S records get …{short}"), 0, "anna");
     office.expect("$S records get 000000000000", 1, "404");
 
-    let on_terminal = |line: &str| format!("script -qec \"$S {line}\" /dev/null");
+    let on_terminal = |line: &str| format!("script -qec \"'$S' {line}\" /dev/null");
     office.expect(r"printf '\033[8m' > secret; $S embed secret --out a/b.png", 0, "");
     for line in ["embed secret", "extract a/b.png", "mark kit/a.png --for bob"] {
         office.expect(&on_terminal(&format!("{line} --out -")), 1, "would go to the terminal");

@@ -81,7 +81,7 @@ fn wrong_clock_shows_in_the_status_the_metrics_and_each_mark() {
     let mut cluster = Cluster::configured(3, &[]);
     let library = crate::support::compile_preload("shift_clock").unwrap();
     let shift = cluster.dir().join("shift");
-    cluster.nodes[0].env = vec![("LD_PRELOAD", library), ("CLOCK_SHIFT", shift.clone())];
+    cluster.nodes[0].env = [library, vec![("CLOCK_SHIFT", shift.clone())]].concat();
     // The clock is wrong from the start, so only the peers can reveal that.
     std::fs::write(&shift, "").unwrap();
     (0..3).for_each(|index| cluster.start(index));

@@ -12,14 +12,14 @@ use stegcluster_fixtures::skip;
 use stegcluster_platform::auth::issue;
 use stegcluster_platform::clock;
 
-use crate::support::{Client, Cluster, TIMEOUT, commit_all, compile_preload, poll};
+use crate::support::{Client, Cluster, Preload, TIMEOUT, commit_all, compile_preload, poll};
 
 const EIO: i32 = 5;
 const EROFS: i32 = 30;
 
 /// Compiles the library once. Prints a warning and returns `None` if there is no C compiler.
-pub fn library() -> Option<&'static Path> {
-    static LIBRARY: OnceLock<Option<PathBuf>> = OnceLock::new();
+pub fn library() -> Option<&'static Preload> {
+    static LIBRARY: OnceLock<Option<Preload>> = OnceLock::new();
     let compile = || match compile_preload("faulty_io") {
         Ok(library) => Some(library),
         Err(error) => {
@@ -27,7 +27,7 @@ pub fn library() -> Option<&'static Path> {
             None
         }
     };
-    LIBRARY.get_or_init(compile).as_deref()
+    LIBRARY.get_or_init(compile).as_ref()
 }
 
 /// Starts three nodes with I/O fault injection. Returns `None` if there is no C compiler.
@@ -36,7 +36,7 @@ fn faulty_cluster() -> Option<Cluster> {
     let mut cluster = Cluster::configured(3, &["solo_after=never"]);
     for index in 0..3 {
         let control = control_file(&cluster, index);
-        cluster.nodes[index].env = vec![("LD_PRELOAD", library.to_owned()), ("FAULTY_IO", control)];
+        cluster.nodes[index].env = [library.to_owned(), vec![("FAULTY_IO", control)]].concat();
         cluster.start(index);
     }
     cluster.wait_healthy();

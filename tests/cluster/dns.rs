@@ -246,7 +246,7 @@ fn names_work_without_getent_and_no_module_is_loaded() {
     // `getaddrinfo` would end the search at this module, which does not exist.
     net.write_etc(0, "nsswitch.conf", "hosts: absent [UNAVAIL=return] files dns\n");
     let script = format!(
-        "mount --bind /dev/null /usr/bin/getent; exec {BINARY} status --servers=h2.test,h4.test"
+        "mount --bind /dev/null /usr/bin/getent; exec '{BINARY}' status --servers=h2.test,h4.test"
     );
     let output = format!("{:?}", net.run(0, &["sh", "-ec", &script]));
     assert!(output.contains("h2.test:8081") && output.contains("refused"), "{output}");

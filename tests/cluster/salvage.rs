@@ -240,7 +240,7 @@ fn unreadable_sector_does_not_stop_the_recovery() {
     let mut fixture = Fixture::new(false, false);
     let rules = fixture.reset(0).with_file_name("faults");
     fs::write(&rules, "read n1/store/0 10 2 5").unwrap();
-    fixture.cluster.nodes[0].env = vec![("LD_PRELOAD", library.to_owned()), ("FAULTY_IO", rules)];
+    fixture.cluster.nodes[0].env = [library.to_owned(), vec![("FAULTY_IO", rules)]].concat();
     let report = recover(&fixture.cluster, &[]);
     assert!(report.contains("lost record"), "{report}");
 }

@@ -27,7 +27,7 @@ fn node_that_logs_to_a_file_survives_sighup() {
 #[test]
 fn node_exits_when_its_terminal_closes() {
     let mut cluster = Cluster::configured(1, &[]);
-    let line = format!("{BINARY} {}", cluster.args(0).join(" "));
+    let line = format!("'{BINARY}' {}", cluster.args(0).join(" "));
     // `script` gives the node a terminal, which disappears when `script` is killed.
     let mut terminal = Command::new("script");
     terminal.args(["-qec", &line, "/dev/null"]).stdin(Stdio::null()).stdout(Stdio::null());

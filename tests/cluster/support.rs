@@ -26,7 +26,7 @@ use tempfile::TempDir;
 pub use dir::copy_dir;
 pub use form::{Field, multipart};
 #[cfg(target_os = "linux")]
-pub use preload::compile_preload;
+pub use preload::{Preload, compile_preload};
 
 pub const BINARY: &str = env!("CARGO_BIN_EXE_stegcluster");
 /// How long to wait for a condition.

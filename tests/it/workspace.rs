@@ -1,7 +1,7 @@
 //! A temporary directory in which tests run `embed` and `extract`, as a user would in a shell.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use stegcluster_fixtures::images::PHOTO;
@@ -35,13 +35,15 @@ impl Workspace {
     /// Prepares `program` to run here. `$S` is the binary. `$EMBED`, `$EXTRACT` and `$CAPACITY` are the commands, without a
     /// server.
     pub fn command(&self, program: &str) -> Command {
-        let binary = env!("CARGO_BIN_EXE_stegcluster");
+        // The shell splits these variables into words, so they cannot hold a path with a space.
+        let bin = Path::new(env!("CARGO_BIN_EXE_stegcluster")).parent().unwrap().display();
         let mut command = Command::new(program);
         command.current_dir(self.0.path());
-        command.env("S", binary);
-        command.env("EMBED", format!("{binary} embed --offline --cover cover.png"));
-        command.env("EXTRACT", format!("{binary} extract"));
-        command.env("CAPACITY", format!("{binary} capacity"));
+        command.env("PATH", format!("{bin}:{}", std::env::var("PATH").unwrap()));
+        command.env("S", "stegcluster");
+        command.env("EMBED", "stegcluster embed --offline --cover cover.png");
+        command.env("EXTRACT", "stegcluster extract");
+        command.env("CAPACITY", "stegcluster capacity");
         command.env_remove("STEGCLUSTER_SERVERS");
         command
     }

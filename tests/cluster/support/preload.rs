@@ -4,18 +4,25 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Compiles `tests/cluster/NAME.c`, and returns the library's path.
+/// Environment variables, with their values.
+pub type Preload = Vec<(&'static str, PathBuf)>;
+
+/// Compiles `tests/cluster/NAME.c`, and returns the variables that preload the library.
+///
+/// `LD_PRELOAD` cannot hold a path with a space, so the directory is in `LD_LIBRARY_PATH`.
 ///
 /// # Errors
 /// `cc` cannot be started.
-pub fn compile_preload(name: &str) -> io::Result<PathBuf> {
+pub fn compile_preload(name: &str) -> io::Result<Preload> {
     let source = format!("{}/tests/cluster/{name}.c", env!("CARGO_MANIFEST_DIR"));
-    let library = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name).with_extension("so");
+    let dir = Path::new(env!("CARGO_TARGET_TMPDIR"));
+    let file_name = Path::new(name).with_extension("so");
+    let library = dir.join(&file_name);
     // Another test process may be using the library, so replace it in one step.
     let new = library.with_extension(std::process::id().to_string());
     let mut cc = Command::new("cc");
     cc.args(["-shared", "-fPIC", "-O2", "-Wall", "-o"]).arg(&new).args([&source, "-ldl"]);
     assert!(cc.status()?.success(), "{source} does not compile");
     std::fs::rename(&new, &library).unwrap();
-    Ok(library)
+    Ok(vec![("LD_LIBRARY_PATH", dir.to_owned()), ("LD_PRELOAD", file_name)])
 }

@@ -22,9 +22,11 @@ sim_profile = $(foreach it,platform cluster,$(addprefix --config profile.dev.pac
 SIM_SHORT := $(call sim_profile,opt-level=1 incremental=false codegen-units=2)
 SIM_OPTIMISED := $(call sim_profile,opt-level=2 incremental=true codegen-units=256)
 SIM := $(CARGO) test $(DEV) $(SIM_TARGET) $(SIM_OPTIMISED) -- --nocapture
-STATIC_TARGET := x86_64-unknown-linux-gnu
-BUILT := $(TARGET_DIR)/$(STATIC_TARGET)/dist
-STATIC := $(BUILT)/stegcluster
+# The processor of `make static`: x86_64 or aarch64. `make release` builds for each one in ARCHS.
+ARCH := $(shell uname -m)
+ARCHS := $(ARCH)
+STATIC_TARGET := $(ARCH)-unknown-linux-gnu
+STATIC := $(TARGET_DIR)/$(STATIC_TARGET)/dist/stegcluster
 FUZZ_TARGETS := $(patsubst fuzz/fuzz_targets/%.rs,%,$(wildcard fuzz/fuzz_targets/*.rs))
 # RUSTC_BOOTSTRAP lets a stable compiler use AddressSanitizer.
 FUZZ := LSAN_OPTIONS=suppressions="$(CURDIR)/fuzz/lsan.supp":allow_addr2line=1 \
@@ -35,7 +37,7 @@ TOOLS_DIR := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/stegcluster/tools
 # The output directory of `make release`.
 DIST := $(TARGET_DIR)/packages
 
-.PHONY: reader reader-test install attacks bench-links bench-marks deb rpm test-container test-deb test-kubernetes release reproducible cargo-tools help demo drill-all test test-slow browser-test api-test outside-test overload sim sim-soak soak upgrade-test cold-start build static check audit bench bench-codec fuzz screencast clean setup cargo-deny cargo-fuzz cargo-nextest
+.PHONY: reader reader-test install attacks bench-links bench-marks deb rpm test-container test-deb test-kubernetes test-arm64 release reproducible cargo-tools help demo drill-all test test-slow browser-test api-test outside-test overload sim sim-soak soak upgrade-test cold-start build static check audit bench bench-codec fuzz screencast clean setup cargo-deny cargo-fuzz cargo-nextest
 
 help: ## Show this list (the default)
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/make \1\t\2/p' Makefile | expand -t 18
@@ -177,52 +179,29 @@ endif
 build: setup ## Build target/release/stegcluster
 	$(CARGO) build --locked --release --bin stegcluster
 
-# `make static` sets RUSTFLAGS, which replaces the flags in .cargo/config.toml. So it names the
-# CPU again.
-#
-# REMAP removes the paths of this machine from the messages of panics. C and C++ code needs no such
-# flag, because it is compiled with relative paths.
-#
-# SMALLER makes the binary smaller:
-# - icf=all: functions with the same machine code are stored once. This is safe, because no code
-#   here compares the addresses of functions.
-# - pack-relative-relocs: stores relocations in a compact form. Needs glibc 2.36.
-# - inline-threshold: LLVM inlines fewer functions than with its default of 225.
-#   This saves a ninth of the code, and is no slower. But 40 would slow down SHA-256.
-CARGO_DIR := $(or $(CARGO_HOME),$(HOME)/.cargo)
-REMAP := --remap-path-prefix=$(CURDIR)=/stegcluster --remap-path-prefix=$(abspath $(TARGET_DIR))=/target \
-  --remap-path-prefix=$(CARGO_DIR)=/cargo
-SMALLER := -C link-arg=-Wl,--icf=all -C link-arg=-Wl,-z,pack-relative-relocs \
-  -C llvm-args=-inline-threshold=75
-
-static: ## Build one fully static binary for x86-64 Linux
-	./packaging/setup.sh static
-	RUSTFLAGS="-C target-cpu=x86-64-v2 -C target-feature=+crt-static $(REMAP) $(SMALLER)" \
-	  $(CARGO) build --locked --profile dist --bin stegcluster --target $(STATIC_TARGET)
-	@ldd $(STATIC) 2>&1 | grep -Eq 'statically linked|not a dynamic executable' \
-	  || { echo "$(STATIC) is not static:"; ldd $(STATIC); exit 1; }
-	@$(STATIC) --version >/dev/null
-	@for dir in "$(CURDIR)/" "$(abspath $(TARGET_DIR))/" "$(CARGO_DIR)/"; do \
-	  ! grep -qF "$$dir" $(STATIC) || { echo "$(STATIC) names $$dir"; exit 1; }; done
-	@echo "$(STATIC): statically linked, $$(wc -c < $(STATIC)) bytes"
+static: ## Build one fully static binary for Linux; ARCH=aarch64 builds for arm64 on x86-64
+	./packaging/setup.sh static $(if $(filter-out $(shell uname -m),$(ARCH)),cross-compiler)
+	$(WITH_RUST) ./packaging/with-target.sh $(STATIC_TARGET) ./packaging/static.sh $(ARCH)
 
 reader: ## Build target/stegcluster-reader.html, which extracts a secret in a browser
 	@./packaging/setup.sh python
 	$(WITH_RUST) python3 -B packaging/reader.py $(TARGET_DIR) $(TOOLS_DIR)
 
-release: static reader cargo-tools ## Build everything for a release: binary, reader, packages, archive, checksums
-	$(WITH_RUST) ./packaging/release.sh "$(BUILT)" "$(DIST)"
+release: reader cargo-tools ## Build everything for a release: binary, reader, packages, archive, checksums
+	for arch in $(ARCHS); do $(MAKE) static ARCH=$$arch || exit 1; done
+	$(WITH_RUST) ./packaging/release.sh "$(TARGET_DIR)" "$(DIST)" $(ARCHS)
 
 reproducible: static ## Build the static binary again in another directory, and compare the bytes
-	./packaging/reproducible.sh $(STATIC) $(TARGET_DIR)/reproducible
+	./packaging/reproducible.sh $(STATIC) $(TARGET_DIR)/reproducible $(ARCH)
 
 deb: release ## Build a release, with the Debian package target/packages/stegcluster_*.deb
 rpm: release ## Build a release, with the RPM package target/packages/stegcluster-*.rpm
 
-# These three tests need root. They build the static binary, unless STEGCLUSTER=BINARY names one.
+# These tests need root. They build the static binary, unless STEGCLUSTER=BINARY names one.
 PACKAGED := $(if $(filter file,$(origin STEGCLUSTER)),$(STATIC),$(STEGCLUSTER))
 BUILD_PACKAGED := $(if $(filter file,$(origin STEGCLUSTER)),static)
 DEBIAN := $(TOOLS_DIR)/debian-12
+ARM64_KERNEL := $(TOOLS_DIR)/arm64-machine/vmlinuz
 
 test-container: $(BUILD_PACKAGED) ## Test the image and compose.yaml in podman: health, sandbox, failover, restart (root)
 	@./packaging/setup.sh containers
@@ -236,6 +215,15 @@ test-deb: $(BUILD_PACKAGED) $(OLD) $(DEBIAN) cargo-tools ## Install, crash, upgr
 test-kubernetes: $(BUILD_PACKAGED) ## Test the StatefulSet on a real control plane: restart, eviction, lost volume, backup (root)
 	@./packaging/setup.sh kubernetes
 	./packaging/tests/kubernetes-lab.sh $(PACKAGED) ./packaging/tests/kubernetes.sh
+
+test-arm64: $(BUILD_PACKAGED) $(ARM64_KERNEL) ## Test the package and the image for arm64 under emulation (root)
+	@./packaging/setup.sh containers emulators
+	$(MAKE) release ARCHS=aarch64 DIST=$(TARGET_DIR)/test-arm64
+	./packaging/tests/arm64.sh $(PACKAGED) $(TARGET_DIR)/test-arm64/*.deb $(dir $(ARM64_KERNEL))
+
+$(ARM64_KERNEL):
+	@./packaging/setup.sh emulators
+	./packaging/tests/arm64-machine.sh $(@D)
 
 # The mount namespace ends debootstrap's mounts, even after an interrupt.
 $(DEBIAN):

@@ -3,8 +3,8 @@
 
 packaging/reader.py TARGET_DIR TOOLS_DIR      writes TARGET_DIR/stegcluster-reader.html; run in the repository
 
-It needs Rust's standard library for WebAssembly, from rustup or else from conda-forge, and the
-wasm-bindgen command. It installs what is missing; all but rustup's part goes into TOOLS_DIR.
+It needs Rust's standard library for WebAssembly, which with-target.sh installs, and the wasm-bindgen
+command, which this script installs into TOOLS_DIR.
 """
 
 import base64
@@ -15,7 +15,6 @@ import json
 import os
 import pathlib
 import re
-import shutil
 import subprocess
 import sys
 
@@ -23,7 +22,6 @@ import notices
 
 PACKAGE = "stegcluster-reader"
 TARGET = "wasm32-unknown-unknown"
-CONDA_RUST = "1.96.0"
 PAGE = pathlib.Path("src/reader/page")
 # Mail programs and messengers must carry the file without trouble.
 BYTES_MAX = 2_000_000
@@ -31,25 +29,6 @@ BYTES_MAX = 2_000_000
 
 def output(*command):
     return subprocess.check_output(command, text=True).strip()
-
-
-def has_standard_library():
-    return pathlib.Path(output("rustc", "--print", "target-libdir", "--target", TARGET)).is_dir()
-
-
-def select_toolchain(tools):
-    """Puts a Rust that compiles to WebAssembly on the PATH."""
-    conda = tools / f"rust-{CONDA_RUST}-wasm"
-    if has_standard_library():
-        return
-    if not (conda / "lib/rustlib" / TARGET).is_dir():
-        if shutil.which("rustup") and subprocess.run(["rustup", "target", "add", TARGET], check=False).returncode == 0:
-            return
-        if not shutil.which("micromamba"):
-            sys.exit(f"the reader needs Rust's target {TARGET}; install rustup or micromamba, and try again")
-        packages = [f"rust={CONDA_RUST}", f"rust-std-{TARGET}={CONDA_RUST}"]
-        subprocess.run(["micromamba", "create", "-qy", "-p", conda, "-c", "conda-forge", *packages], check=True)
-    os.environ["PATH"] = f"{conda / 'bin'}{os.pathsep}{os.environ['PATH']}"
 
 
 def install_bindgen(tools, version):
@@ -70,8 +49,8 @@ def compile_module(target_dir):
     cargo_home = os.environ.get("CARGO_HOME", os.path.expanduser("~/.cargo"))
     flags = ["-Ctarget-feature=+simd128", f"--remap-path-prefix={os.getcwd()}=/stegcluster",
              f"--remap-path-prefix={cargo_home}=/cargo"]
-    command = ["cargo", "rustc", "--locked", "--package", PACKAGE, "--crate-type", "cdylib", "--profile", "reader"]
-    command += ["--target", TARGET, "--target-dir", target_dir]
+    command = ["packaging/with-target.sh", TARGET, "cargo", "rustc", "--locked", "--package", PACKAGE]
+    command += ["--crate-type", "cdylib", "--profile", "reader", "--target", TARGET, "--target-dir", target_dir]
     subprocess.run(command, env={**os.environ, "CARGO_ENCODED_RUSTFLAGS": "\x1f".join(flags)}, check=True)
     return target_dir / TARGET / "reader/stegcluster_reader.wasm"
 
@@ -113,7 +92,6 @@ def main():
     metadata = json.loads(output("cargo", "metadata", "--locked", "--format-version=1", "--filter-platform", TARGET))
     versions = {package["name"]: package["version"] for package in metadata["packages"]}
     bindgen = install_bindgen(tools, versions["wasm-bindgen"])
-    select_toolchain(tools)
     # Another toolchain may build the rest, so this has a directory of its own.
     work = target_dir / "reader"
     flags = ["--target", "no-modules", "--no-typescript", "--remove-name-section",

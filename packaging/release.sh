@@ -1,67 +1,79 @@
 #!/bin/sh
-# Creates all files of a release from the static binary and the reader, which must exist already:
+# Creates all files of a release from the static binaries and the reader, which must exist already:
 #
-#   packaging/release.sh BUILT OUT
+#   packaging/release.sh TARGET_DIR OUT ARCH...
 #
-# BUILT is the directory of the binary (target/x86_64-unknown-linux-gnu/dist). OUT receives the
-# results: the binary, the reader, a Debian package, an RPM, an archive with manual, completions and
-# licences, the bill of materials (CycloneDX), and SHA256SUMS. The same commit, binary and tools give the same
+# TARGET_DIR is Cargo's, and each ARCH is x86_64 or aarch64. OUT receives the reader, SHA256SUMS, and
+# for each ARCH: the binary, a Debian package, an RPM, an archive with manual, completions and
+# licences, and the bill of materials (CycloneDX). The same commit, binaries and tools give the same
 # bytes, because every date is that of the commit, or SOURCE_DATE_EPOCH.
 set -eu
 
-[ $# = 2 ] || { echo "usage: packaging/release.sh BUILT OUT" >&2; exit 2; }
+[ $# -ge 3 ] || { echo "usage: packaging/release.sh TARGET_DIR OUT ARCH..." >&2; exit 2; }
 cd "$(dirname "$0")/.."
-built=$1 out=$2
-target=x86_64-unknown-linux-gnu
+dir=$(cd "$1" && pwd)
+out=$2
+shift 2
 name=stegcluster
 version=$(sed -n 's/^version *= *"\(.*\)"/\1/p' Cargo.toml | head -n 1)
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
 export SOURCE_DATE_EPOCH LC_ALL=C TZ=UTC
 umask 022
-[ -x "$built/$name" ] || { echo "$built/$name is missing: make static" >&2; exit 1; }
-
-rm -rf "$out"
-mkdir -p "$out"
-out=$(cd "$out" && pwd)
-built=$(cd "$built" && pwd)
 # The packaging tools look for the binary in cargo's target directory.
-dir=$(cd "$built/../.." && pwd)
 export CARGO_TARGET_DIR="$dir"
 reader=$dir/$name-reader.html
 [ -f "$reader" ] || { echo "$reader is missing: make reader" >&2; exit 1; }
 
-packaging/notices.py $target >"$built/THIRD-PARTY"
-cargo deb --quiet --locked --no-build --no-strip --profile dist --target $target \
-  --output "$out/${name}_$version-1_amd64.deb"
-cargo generate-rpm --profile dist --target $target --target-dir "$dir" \
-  --output "$out/$name-$version-1.x86_64.rpm"
+rm -rf "$out"
+mkdir -p "$out"
+out=$(cd "$out" && pwd)
 
-# cargo writes a file next to the Cargo.toml of each member of the workspace; the top one describes
-# the binary. It contains the path of this directory, which sed removes.
-sbom=$name-$version.cdx
-root=$(pwd)
-trap 'rm -f "$root/$sbom.json" "$root"/*/"$sbom.json" "$root"/*/*/"$sbom.json"' EXIT
-cargo cyclonedx --quiet --format json --spec-version 1.5 --target $target --no-build-deps \
-  --override-filename "$sbom"
-sed "s|path+file://$root|path+file:///$name|g" "$sbom.json" >"$out/$sbom.json"
+# Writes the files for one processor: package ARCH.
+package() (
+  arch=$1
+  target=$arch-unknown-linux-gnu
+  built=$dir/$target/dist
+  [ -x "$built/$name" ] || { echo "$built/$name is missing: make static ARCH=$arch" >&2; exit 1; }
+  case $arch in
+    x86_64) debian_arch=amd64 ;;
+    aarch64) debian_arch=arm64 ;;
+  esac
 
-# The archive can be unpacked anywhere, so its directory has a name with the version.
-archive=$name-$version-x86_64-linux
-tree=$built/$archive
-rm -rf "$tree"
-mkdir -p "$tree/docs"
-cp "$built/$name" "$built/THIRD-PARTY" README.md CHANGELOG.md CONTRIBUTING.md SECURITY.md LICENSE "$tree"
-cp packaging/cluster.yaml "$reader" "$tree"
-cp -R man completions "$tree"
-cp docs/*.* "$tree/docs"
-mkdir "$tree/systemd"
-cp packaging/systemd/* "$tree/systemd"
-tar --create --directory "$built" --sort=name --mtime="@$SOURCE_DATE_EPOCH" \
-  --owner=0 --group=0 --numeric-owner --mode=u=rwX,go=rX --format=gnu "$archive" \
-  | gzip -9 -n >"$out/$archive.tar.gz"
-rm -rf "$tree"
+  packaging/notices.py "$target" >"$built/THIRD-PARTY"
+  cargo deb --quiet --locked --no-build --no-strip --profile dist --target "$target" \
+    --output "$out/${name}_$version-1_$debian_arch.deb"
+  cargo generate-rpm --profile dist --target "$target" --target-dir "$dir" --arch "$arch" \
+    --output "$out/$name-$version-1.$arch.rpm"
 
-cp "$built/$name" "$out/$name-$version-x86_64-linux"
+  # cargo writes a file next to the Cargo.toml of each member of the workspace; the top one describes
+  # the binary. It contains the path of this directory, which sed removes.
+  sbom=$name-$version-$arch.cdx
+  root=$(pwd)
+  trap 'rm -f "$root/$sbom.json" "$root"/*/"$sbom.json" "$root"/*/*/"$sbom.json"' EXIT
+  cargo cyclonedx --quiet --format json --spec-version 1.5 --target "$target" --no-build-deps \
+    --override-filename "$sbom"
+  sed "s|path+file://$root|path+file:///$name|g" "$sbom.json" >"$out/$sbom.json"
+
+  # The archive can be unpacked anywhere, so its directory has a name with the version.
+  archive=$name-$version-$arch-linux
+  tree=$built/$archive
+  rm -rf "$tree"
+  mkdir -p "$tree/docs"
+  cp "$built/$name" "$built/THIRD-PARTY" README.md CHANGELOG.md CONTRIBUTING.md SECURITY.md LICENSE "$tree"
+  cp packaging/cluster.yaml "$reader" "$tree"
+  cp -R man completions "$tree"
+  cp docs/*.* "$tree/docs"
+  mkdir "$tree/systemd"
+  cp packaging/systemd/* "$tree/systemd"
+  tar --create --directory "$built" --sort=name --mtime="@$SOURCE_DATE_EPOCH" \
+    --owner=0 --group=0 --numeric-owner --mode=u=rwX,go=rX --format=gnu "$archive" \
+    | gzip -9 -n >"$out/$archive.tar.gz"
+  rm -rf "$tree"
+
+  cp "$built/$name" "$out/$name-$version-$arch-linux"
+)
+
+for arch in "$@"; do package "$arch"; done
 cp "$reader" "$out/$name-reader-$version.html"
 cd "$out"
 sha256sum -- * >../SHA256SUMS.new

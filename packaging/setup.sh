@@ -2,6 +2,7 @@
 # Installs missing build tools: a C++ compiler, libclang, make, git and Rust.
 #
 #   packaging/setup.sh [demo] [static] [browser] [alerts] [python] [jq] [namespaces] [containers] [kubernetes]
+#     [cross-compiler] [emulators]
 #
 # `demo`: also jpegtran, which crops an image in `make demo` and in the README.
 # `static`: also the static C and C++ libraries for `make static`.
@@ -11,6 +12,8 @@
 # `namespaces`: also iproute2, curl and openssl, for the tests with several hosts. Only as root on Linux.
 # `containers`: also podman, Compose and debootstrap, which test the image and the Debian package. Only with apt.
 # `kubernetes`: also containerd, etcd and what else Kubernetes needs for its test. Only with apt.
+# `cross-compiler`: also the C and C++ compilers for arm64 Linux. Only with apt.
+# `emulators`: also QEMU, which runs the binary for arm64 in its test. Only with apt.
 # `browser`: also Chromium, Node, npm and nginx for the dashboard's tests. If that fails, the script still
 # succeeds, because the tests are then skipped.
 #
@@ -28,6 +31,8 @@ want_jq=no
 want_namespaces=no
 want_containers=no
 want_kubernetes=no
+want_cross_compiler=no
+want_emulators=no
 for argument in "$@"; do
   case $argument in
     demo) want_demo=yes ;;
@@ -38,8 +43,10 @@ for argument in "$@"; do
     namespaces) want_namespaces=yes ;;
     containers) want_containers=yes ;;
     kubernetes) want_kubernetes=yes ;;
+    cross-compiler) want_cross_compiler=yes ;;
+    emulators) want_emulators=yes ;;
     browser) want_browser=yes ;;
-    *) echo "usage: packaging/setup.sh [demo] [static] [browser] [alerts] [python] [jq] [namespaces] [containers] [kubernetes]" >&2; exit 2 ;;
+    *) echo "usage: packaging/setup.sh [demo] [static] [browser] [alerts] [python] [jq] [namespaces] [containers] [kubernetes] [cross-compiler] [emulators]" >&2; exit 2 ;;
   esac
 done
 
@@ -115,6 +122,8 @@ have_kubernetes() (
     have $tool || return 1
   done
 )
+
+have_emulators() { have qemu-aarch64-static && have busybox; }
 
 have_browser() { have node && have npm && have_nginx && have_chromium; }
 
@@ -193,7 +202,10 @@ package() {
     apt-get.kubernetes)
       echo containerd runc containernetworking-plugins iptables iproute2 dnsmasq-base etcd-server busybox-static curl jq openssl
       ;;
-    *.containers | *.kubernetes) fail "the tests in containers need Debian or Ubuntu" ;;
+    apt-get.cross_compiler) echo g++-aarch64-linux-gnu ;;
+    apt-get.emulators) echo qemu-user-static busybox-static ;;
+    *.containers | *.kubernetes | *.emulators) fail "the tests in containers and emulators need Debian or Ubuntu" ;;
+    *.cross_compiler) fail "a build for another processor needs Debian or Ubuntu" ;;
     dnf.compiler) echo gcc gcc-c++ ;;
     dnf.libclang) echo clang clang-devel ;;
     dnf.static_libraries) echo glibc-static libstdc++-static ;;
@@ -296,6 +308,8 @@ if [ $want_namespaces = yes ] && [ "$(id -u)" = 0 ] && [ "$(uname)" = Linux ]; t
 fi
 [ $want_containers = no ] || have_containers || missing="$missing containers"
 [ $want_kubernetes = no ] || have_kubernetes || missing="$missing kubernetes"
+[ $want_cross_compiler = no ] || have aarch64-linux-gnu-g++ || missing="$missing cross_compiler"
+[ $want_emulators = no ] || have_emulators || missing="$missing emulators"
 have_rust || have rustup || have curl || missing="$missing curl ca-certificates"
 
 if [ -n "$missing" ]; then

@@ -1,8 +1,10 @@
 # An image with one static binary and nothing else. Build it in the repository, after `make static`:
 #   docker build -t stegcluster -f packaging/docker/Dockerfile .
+# For arm64, add `--platform linux/arm64 --build-arg ARCH=aarch64`.
 # podman also needs `--format docker`, because its default format has no HEALTHCHECK.
 FROM scratch
-ARG BINARY=target/x86_64-unknown-linux-gnu/dist/stegcluster
+ARG ARCH=x86_64
+ARG BINARY=target/${ARCH}-unknown-linux-gnu/dist/stegcluster
 COPY ${BINARY} /stegcluster
 # The user needs to own /data, but must not be root. A new volume gets the owner of the directory that
 # it covers. Without a shell, only COPY can create a directory.

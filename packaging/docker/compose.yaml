@@ -10,6 +10,9 @@ x-node: &node
   build:
     context: ../..
     dockerfile: packaging/docker/Dockerfile
+    args:
+      # On arm64, set the variable ARCH to aarch64.
+      ARCH: ${ARCH:-x86_64}
   restart: unless-stopped
   # Gives the node time to transfer leadership and to finish in-flight requests.
   stop_grace_period: 30s

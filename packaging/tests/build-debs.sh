@@ -8,7 +8,7 @@ set -eu
 
 [ $# = 4 ] || { echo "usage: packaging/tests/build-debs.sh OLD_COMMIT OLD_BINARY NEW_BINARY OUT" >&2; exit 2; }
 root=$(cd "$(dirname "$0")/../.." && pwd)
-target=x86_64-unknown-linux-gnu
+target=$(uname -m)-unknown-linux-gnu
 mkdir -p "$4"
 out=$(cd "$4" && pwd)
 work=$(mktemp -d)

@@ -37,7 +37,7 @@ TOOLS_DIR := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/stegcluster/tools
 # The output directory of `make release`.
 DIST := $(TARGET_DIR)/packages
 
-.PHONY: reader reader-test install attacks bench-links bench-marks deb rpm test-container test-deb test-kubernetes test-arm64 release reproducible cargo-tools help demo drill-all test test-slow browser-test api-test outside-test overload sim sim-soak soak upgrade-test cold-start build static check audit bench bench-codec fuzz screencast clean setup cargo-deny cargo-fuzz cargo-nextest
+.PHONY: reader reader-test install attacks bench-links bench-marks deb rpm test-container test-deb test-kubernetes test-arm64 release reproducible cargo-tools help demo drill-all test test-slow browser-test api-test outside-test overload sim sim-soak soak upgrade-test cold-start build static check check-macos audit bench bench-codec fuzz screencast clean setup cargo-deny cargo-fuzz cargo-nextest
 
 help: ## Show this list (the default)
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/make \1\t\2/p' Makefile | expand -t 18
@@ -244,6 +244,15 @@ check: setup cargo-deny ## Check formatting, Rust and Python lints, alert rules,
 	@./tests/python.sh $(TOOLS_DIR)/ruff tests/ruff.txt
 	$(TOOLS_DIR)/ruff/bin/ruff check --no-cache --config tests/ruff.toml
 	promtool test rules packaging/prometheus/alerts_test.yml
+
+# With ROCKSDB_LIB_DIR, RocksDB is not compiled. A check links nothing, so that directory can be empty.
+check-macos: setup ## Check that the binary's Rust code compiles for macOS; this runs nothing
+	@./packaging/setup.sh python
+	@./tests/python.sh $(TOOLS_DIR)/zig packaging/macos-check.txt
+	@mkdir -p $(TOOLS_DIR)/no-rocksdb
+	PATH="$(TOOLS_DIR)/zig/bin:$$PATH" ROCKSDB_LIB_DIR=$(TOOLS_DIR)/no-rocksdb \
+	  $(WITH_RUST) ./packaging/with-target.sh aarch64-apple-darwin \
+	  cargo-zigbuild check $(DEV) --bin stegcluster --target aarch64-apple-darwin --target-dir $(TARGET_DIR)/macos
 
 audit: setup cargo-deny ## Look for known vulnerabilities of dependencies; needs the network
 	$(CARGO) deny check advisories

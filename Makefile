@@ -76,6 +76,7 @@ UNIT_TARGETS := --lib --examples --test it
 MAIN_CLUSTER_TESTS := bootstrap:: failover:: image_files:: leader_transfer:: members::replaced releases:: single_node:: solo::both_sides stego:: test_runs::records tokens:: watermarks::
 
 test: setup ## Run the everyday tests: units, commands, real clusters, 50 simulated clusters
+	$(if $(CI),@./packaging/setup.sh demo jq namespaces python)
 	@echo "test 1/4: compile the tests, and meanwhile install what docs/read_stego.py needs"
 	@{ ./tests/python.sh $(TARGET_DIR)/tmp/reader tests/it/reader.txt || echo 'docs/read_stego.py will not be tested'; } & \
 	  $(CARGO) test $(DEV) --no-run $(UNIT_TARGETS) --test cluster; code=$$?; wait; exit $$code
@@ -90,7 +91,7 @@ test: setup ## Run the everyday tests: units, commands, real clusters, 50 simula
 test-slow: setup ## Run all other tests: disk and network faults, end-to-end, 2000 simulated clusters
 	@./packaging/setup.sh demo jq namespaces python browser
 	@[ "$$(id -u)" = 0 ] && command -v ip >/dev/null \
-	  || echo "test-slow: without root and iproute2, tests that need a namespace or a mount are skipped"
+	  || { echo "test-slow: the tests with a namespace or a mount need root and iproute2"; [ -z "$${CI:-}" ]; }
 	@echo "test-slow 1/5: the other tests with real nodes"
 	$(TEST) --test cluster -- $(addprefix --skip ,$(MAIN_CLUSTER_TESTS))
 	@echo "test-slow 2/5: check the responses against the OpenAPI description, and generate clients from it"

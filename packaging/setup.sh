@@ -9,7 +9,8 @@
 # `alerts`: also promtool, which tests the alert rules.
 # `python`: also Python with venv, into which `make check` installs ruff.
 # `jq`: also jq, which the examples in the help and in the docs use.
-# `namespaces`: also iproute2, curl and openssl, for the tests with several hosts. Only as root on Linux.
+# `namespaces`: also iproute2, curl, openssl, HAProxy and Prometheus, for the tests with several hosts. Only
+# as root on Linux.
 # `containers`: also podman, Compose and debootstrap, which test the image and the Debian package. Only with apt.
 # `kubernetes`: also containerd, etcd and what else Kubernetes needs for its test. Only with apt.
 # `cross-compiler`: also the C and C++ compilers for arm64 Linux. Only with apt.
@@ -304,7 +305,7 @@ for tool in make git; do have "$tool" || missing="$missing $tool"; done
 [ $want_jq = no ] || have jq || missing="$missing jq"
 [ $want_python = no ] || have_python || missing="$missing python3"
 if [ $want_namespaces = yes ] && [ "$(id -u)" = 0 ] && [ "$(uname)" = Linux ]; then
-  for tool in ip curl openssl; do have "$tool" || missing="$missing $tool"; done
+  for tool in ip curl openssl haproxy prometheus; do have "$tool" || missing="$missing $tool"; done
 fi
 [ $want_containers = no ] || have_containers || missing="$missing containers"
 [ $want_kubernetes = no ] || have_kubernetes || missing="$missing kubernetes"

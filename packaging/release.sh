@@ -49,7 +49,7 @@ package() (
   # the binary. It contains the path of this directory, which sed removes.
   sbom=$name-$version-$arch.cdx
   root=$(pwd)
-  trap 'rm -f "$root/$sbom.json" "$root"/*/"$sbom.json" "$root"/*/*/"$sbom.json"' EXIT
+  trap 'for file in Cargo.toml */Cargo.toml */*/Cargo.toml; do rm -f "${file%Cargo.toml}$sbom.json"; done' EXIT
   cargo cyclonedx --quiet --format json --spec-version 1.5 --target "$target" --no-build-deps \
     --override-filename "$sbom"
   sed "s|path+file://$root|path+file:///$name|g" "$sbom.json" >"$out/$sbom.json"

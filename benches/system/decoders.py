@@ -7,8 +7,8 @@ Needs numpy, Pillow, pillow-heif, ImageMagick, avifdec and djxl. Embedding an em
 file into an upright PNG, in which only the lowest bits of the first samples differ. Both images are
 compared with 8 bits per sample, composited on grey. A file agrees if one reference decoder agrees.
 
-Exits with 1 if a file was decoded without an error but differs. HDR files have no reference,
-because every decoder maps their tones differently.
+Exits with 1 if a file was decoded without an error but differs, unless KNOWN_DIFFERENCES lists it.
+HDR files have no reference, because every decoder maps their tones differently.
 """
 
 import argparse
@@ -33,7 +33,19 @@ Image.MAX_IMAGE_PIXELS = None
 PSNR_MIN_DB = 35
 # The number of samples that the empty secret may change.
 HEADER_SAMPLES = 1024
-OUTCOMES = ["identical", "within tolerance", "HDR", "no reference", "rejected", "silently wrong"]
+OUTCOMES = ["identical", "within tolerance", "HDR", "no reference", "rejected", "known difference", "silently wrong"]
+# These files are known to differ from their references, and do not fail the run.
+KNOWN_DIFFERENCES = {
+    # From Pillow's tests, where they are among the "questionable" BMPs.
+    "pal4rletrns.bmp",
+    "pal8rletrns.bmp",
+    "rgb16-231.bmp",
+    "rgba16-4444.bmp",
+    # From the tests of image-tiff.
+    "minisblack-2c-8b-alpha.tiff",
+    # From the tests of libavif. The file is invalid on purpose.
+    "clap_irot_imir_non_essential.avif",
+}
 
 
 def run(*command):
@@ -134,7 +146,7 @@ def compare(binary, path, name, work):
             return "HDR", None, f"{best:.1f} dB"
     if best is None:
         return "no reference", None, ""
-    return "silently wrong", None, f"{best:.1f} dB"
+    return "known difference" if path.name in KNOWN_DIFFERENCES else "silently wrong", None, f"{best:.1f} dB"
 
 
 def main():

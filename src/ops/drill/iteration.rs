@@ -64,7 +64,7 @@ impl<'a> Drill<'a> {
         history: &'a History,
         leaders: &'a LeaderHistory,
     ) -> Self {
-        let client = target.client(&interrupt.forced).with_test_run(&plan.test_run);
+        let client = target.test_client(plan, interrupt);
         Self {
             target,
             events: EventSubscriber::open(client.servers()),
@@ -102,7 +102,7 @@ impl<'a> Drill<'a> {
 
     /// Reads the admin tokens of local nodes, which each node creates when it starts without data.
     pub fn reload_admin_tokens(&mut self) {
-        self.client = self.target.client(&self.interrupt.forced).with_test_run(&self.plan.test_run);
+        self.client = self.target.test_client(self.plan, self.interrupt);
     }
 
     /// Heals all faults and waits until every node has rejoined, so that all ledgers can be read.

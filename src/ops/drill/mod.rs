@@ -97,7 +97,7 @@ pub fn run(
 ) -> Result<DrillRun> {
     target.check_supported(&plan.faults)?;
     let is_silent = plan.faults.iter().any(|kind| kind.is_silent());
-    let mut load_client = target.client(&interrupt.forced).with_test_run(&plan.test_run);
+    let mut load_client = target.test_client(plan, interrupt);
     if is_silent {
         load_client = load_client.with_attempt_timeout(SILENT_FAULT_TIMEOUT);
     }

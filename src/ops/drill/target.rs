@@ -10,7 +10,7 @@ use stegcluster_platform::clock::{self, Instant};
 use super::faults::FaultKind;
 use super::plan::DrillPlan;
 use super::{DrillError, Result};
-use crate::client::{Client, ClientError, RetryPolicy, Server, Servers, StopSignal};
+use crate::client::{Client, ClientError, Interrupt, RetryPolicy, Server, Servers, StopSignal};
 use crate::fleet::Fleet;
 
 /// How long a node may take to stop after SIGTERM.
@@ -102,6 +102,11 @@ impl DrillTarget {
             Self::Remote(servers, _) => servers.clone(),
         };
         Client::new(servers, RetryPolicy::default(), stop.clone())
+    }
+
+    /// Like [`Self::client`], for the drill's own test run. Only a second Ctrl-C stops its requests.
+    pub(super) fn test_client(&self, plan: &DrillPlan, interrupt: &Interrupt) -> Client {
+        self.client(&interrupt.forced).with_test_run(&plan.test_run)
     }
 
     /// Checks that this cluster supports each of the faults `kinds`.

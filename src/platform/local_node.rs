@@ -33,6 +33,9 @@ use crate::used_dirs::{self, state_dir};
 
 /// The address of each abstract socket is this prefix and the socket's name.
 const PREFIX: &str = "stegcluster/";
+const PRIVATE_DIR_MODE: u32 = 0o700;
+/// The bits of a file's mode that give access to its group and to everybody.
+const OTHER_USERS_BITS: u32 = 0o077;
 const TIMEOUT: Duration = Duration::from_secs(1);
 const MESSAGE_BYTES_MAX: u64 = 64 * 1024;
 /// Commands read at most this many files, and this many sockets of trusted users.
@@ -66,13 +69,14 @@ impl SocketNamespace {
 
     /// Creates `dir` if it is missing. Fails unless it is a directory of this user alone.
     fn private(dir: PathBuf) -> io::Result<Self> {
-        if let Err(error) = fs::DirBuilder::new().mode(0o700).create(&dir)
+        if let Err(error) = fs::DirBuilder::new().mode(PRIVATE_DIR_MODE).create(&dir)
             && error.kind() != io::ErrorKind::AlreadyExists
         {
             return Err(error);
         }
         let metadata = fs::symlink_metadata(&dir)?;
-        let is_private = metadata.uid() == geteuid().as_raw() && metadata.mode() & 0o077 == 0;
+        let is_private =
+            metadata.uid() == geteuid().as_raw() && metadata.mode() & OTHER_USERS_BITS == 0;
         if !metadata.is_dir() || !is_private {
             let text = format!("{} is not a private directory of this user", dir.display());
             return Err(io::Error::other(text));
@@ -134,9 +138,10 @@ impl SocketNamespace {
 /// Returns true if the process whose id begins `name` has exited. A node that restarts itself keeps
 /// its id, so a file with the id of this process is stale too.
 fn is_stale_file(name: &str) -> bool {
-    let pid =
-        name.split_once('/').and_then(|(id, _)| Pid::from_raw(id.parse::<i32>().ok()?.max(0)));
-    pid.is_some_and(|pid| pid == getpid() || test_kill_process(pid).is_err())
+    let id = name.split_once('/').and_then(|(id, _)| id.parse::<i32>().ok());
+    // `Pid::from_raw` must not get a negative number.
+    let Some(pid) = id.filter(|id| id.is_positive()).and_then(Pid::from_raw) else { return false };
+    pid == getpid() || test_kill_process(pid).is_err()
 }
 
 /// The details that a node sends to CLI commands on its host. Does not derive `Debug`, which would
@@ -246,7 +251,7 @@ fn listen(
                 tokio::time::sleep(TIMEOUT).await;
                 continue;
             };
-            let file = token_file.as_ref().filter(|_| namespace.is_trusted(&stream));
+            let file = if namespace.is_trusted(&stream) { token_file.as_ref() } else { None };
             let read = |file| ADMIN_TOKEN.get().cloned().or_else(|| fs::read_to_string(file).ok());
             let admin_token = file.and_then(read);
             let message = serde_json::to_vec(&LocalNode { admin_token, ..node.clone() });

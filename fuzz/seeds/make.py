@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Writes the seeds in host_image, metadata and tracer. Needs pillow.
+"""Writes the seeds in host_image, metadata and tracer, and the photo that `tracer` marks. Needs pillow.
 
 The seeds in decode are too small for a watermark. Those in host_image are just large enough, and have at
 most 4096 bytes, which is the limit of `make fuzz`.
@@ -68,17 +68,24 @@ for name, (container, repeats, content) in METADATA.items():
 for name in ["chunks.png", "turned.jpg", "palette.tif"]:
     (out / name).write_bytes((SEEDS / "decode" / name).read_bytes())
 
-# See `edit` in fuzz/src/tracer.rs.
+# See `edit` and `SlowSteps` in fuzz/src/tracer.rs.
 EDITS = {
     "unchanged": [0, 0, 0, 0, 0],
-    "cropped": [0, 30, 20, 80, 60, 1],
+    "cropped": [0, 30, 20, 80, 60],
     "scaled_and_turned": [1, 120, 140, 0, 0, 6, 5, 0, 0, 0],
     "screenshot": [1, 110, 110, 0, 0, 240, 90, 60, 120, 80],
-    "covered_and_sheared": [3, 40, 40, 160, 120, 4, 12, 6, 0, 0, 1],
+    "covered_and_sheared": [3, 40, 40, 160, 120, 4, 12, 6, 0, 0],
     "tiled": [1, 100, 100, 0, 0, 5, 200, 200, 0, 0],
 }
+SLOW_INTERVAL = 64
 out = SEEDS / "tracer"
 out.mkdir(exist_ok=True)
 for name, edits in EDITS.items():
     (out / name).write_bytes(bytes(edits))
+# One seed takes both slow steps. The target ignores the two extra bytes, which give the checksum for that.
+padded = (bytes(EDITS["cropped"]) + extra.to_bytes(2, "big") for extra in range(1 << 16))
+(out / "cropped_slow").write_bytes(next(seed for seed in padded if zlib.crc32(seed) % SLOW_INTERVAL == 0))
 photo.save(out / "unmarked.jpg", quality=30)
+astronaut = Image.open(SEEDS.parents[1] / "assets" / "astronaut.png").resize((256, 256))
+astronaut.info.clear()
+astronaut.save(SEEDS / "astronaut.jpg", quality=90)

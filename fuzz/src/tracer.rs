@@ -1,23 +1,32 @@
-//! Fuzzes the search of `trace`, with an index that has two copies of one photo.
+//! Fuzzes the search of `trace`, with an index that has two copies of one small photo.
+//!
+//! Two steps of a trace take long however small the suspect is, because they try a fixed number of
+//! transforms: the search for the periodic pattern, and the alignment with an original. Most inputs
+//! skip both, so that the other steps get thousands of runs.
 
-use std::sync::LazyLock;
+use std::convert::Infallible;
+use std::sync::{Arc, LazyLock};
 
 use stegcluster_imaging::decode::{Image, ImageFile, Orientation, Shape, apply_orientation};
 use stegcluster_imaging::luma::luma;
+use stegcluster_types::PdqHash;
 use stegcluster_watermark::{
-    CopyOptions, Digest, Embedder, HostImage, Key, MemoryIndex, Original, Query, RecordedCopy,
-    SuspectImage, trace,
+    CopyIndex, CopyOptions, Detector, Digest, Embedder, HostImage, Key, MemoryIndex, Original,
+    Query, RecordedCopy, SuspectImage, trace,
 };
 
-use crate::images::PIXELS_MAX;
-
-const PHOTO: &[u8] = include_bytes!("../../assets/astronaut.png");
+/// Has 256 x 256 pixels. `seeds/make.py` writes it.
+const PHOTO: &[u8] = include_bytes!("../seeds/astronaut.jpg");
 const LEAKED_ID: u64 = 0x9e37_79b9_7f4a_7c15;
 /// The id of a copy that is recorded, but never made.
 const UNINVOLVED_ID: u64 = 0x51c6_4e6d_30f9_a2b8;
 const EDITS_MAX: usize = 8;
 /// Maximum width and height of an edited copy.
-const SIDE_MAX: usize = 768;
+const SIDE_MAX: usize = 256;
+/// Larger image files are skipped.
+const PIXELS_MAX: u64 = (SIDE_MAX * SIDE_MAX) as u64;
+/// Each combination of the slow steps runs for one in this many inputs.
+const SLOW_INTERVAL: u32 = 64;
 
 /// What all inputs share.
 struct Scene {
@@ -42,11 +51,64 @@ static SCENE: LazyLock<Scene> = LazyLock::new(|| {
     Scene { index, originals, leak: luma(&leak, None) }
 });
 
+/// The slow steps that the trace of one input takes.
+struct SlowSteps {
+    searches_pattern: bool,
+    aligns_original: bool,
+}
+
+impl SlowSteps {
+    /// Selects by a checksum. A selector byte would survive most mutations, and the fuzzer would
+    /// come to prefer the slow inputs, because they cover more code.
+    fn of(input: &[u8]) -> Self {
+        match crc32fast::hash(input) % SLOW_INTERVAL {
+            0 => Self { searches_pattern: true, aligns_original: true },
+            1 => Self { searches_pattern: true, aligns_original: false },
+            2 => Self { searches_pattern: false, aligns_original: true },
+            _ => Self { searches_pattern: false, aligns_original: false },
+        }
+    }
+}
+
+/// An index that offers no key to the search for the pattern. Its copies can still be scored.
+struct WithoutPatterns<'a>(&'a MemoryIndex);
+
+impl CopyIndex for WithoutPatterns<'_> {
+    type Error = Infallible;
+
+    fn keys(&self) -> usize {
+        0
+    }
+
+    fn detector(&self, key: usize) -> Arc<Detector> {
+        self.0.detector(key)
+    }
+
+    fn ids(&self) -> Result<Vec<u64>, Infallible> {
+        self.0.ids()
+    }
+
+    fn copy(&self, id: u64) -> Result<Option<RecordedCopy>, Infallible> {
+        self.0.copy(id)
+    }
+
+    fn family(&self, original: Digest) -> Result<Vec<RecordedCopy>, Infallible> {
+        self.0.family(original)
+    }
+
+    fn similar(
+        &self,
+        distance: &dyn Fn(&PdqHash) -> Option<u32>,
+    ) -> Result<Vec<RecordedCopy>, Infallible> {
+        self.0.similar(distance)
+    }
+}
+
 /// Traces an image file. Any other input is a list of edits to a marked copy, five bytes each.
-/// The uninvolved copy must never be named. An odd length adds the original to the query.
+/// The uninvolved copy must never be named.
 pub fn tracer(input: &[u8]) {
     let suspect = match ImageFile::open(input) {
-        Ok(source) if source.shape().pixels() > PIXELS_MAX.into() => return,
+        Ok(source) if source.shape().pixels() > PIXELS_MAX => return,
         Ok(source) => match SuspectImage::from_file(source) {
             Ok(suspect) => suspect,
             Err(_) => return,
@@ -56,8 +118,14 @@ pub fn tracer(input: &[u8]) {
             SuspectImage::from_image(&edits.fold(SCENE.leak.clone(), edit))
         }
     };
-    let originals = &SCENE.originals[..input.len() % 2];
-    let Ok(findings) = trace(&SCENE.index, Query { originals, ..Query::new(&suspect) });
+    let steps = SlowSteps::of(input);
+    let originals: &[Original] = if steps.aligns_original { &SCENE.originals } else { &[] };
+    let query = Query { originals, ..Query::new(&suspect) };
+    let Ok(findings) = if steps.searches_pattern {
+        trace(&SCENE.index, query)
+    } else {
+        trace(&WithoutPatterns(&SCENE.index), query)
+    };
     assert!(findings.named().all(|(copy, _)| copy.id == LEAKED_ID));
 }
 

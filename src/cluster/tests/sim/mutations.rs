@@ -30,6 +30,22 @@ fn assert_caught(bug: Bug, mix: FaultMix, expected: &[&str]) {
     });
 }
 
+/// Runs the scenario `body` with the bug until it fails in the expected way. Without the bug, it
+/// must pass.
+fn assert_caught_in_scenario<Fut>(
+    bug: Bug,
+    expected: &[&str],
+    body: impl Fn(u64) -> Fut + Send + Copy + 'static,
+) where
+    Fut: Future<Output = (Arc<Cluster>, Duration)>,
+{
+    assert_caught_by(bug, expected, |seed| {
+        let correct = scenario(seed, None, body);
+        assert!(correct.violations.is_empty(), "{}", crate::seeds::report(seed, &correct));
+        scenario(seed, Some(bug), body)
+    });
+}
+
 /// Calls `run_seed` with one seed after another, until a run fails in the expected way. A cluster
 /// that merely stays unhealthy does not count: that violation would not point to the bug.
 fn assert_caught_by(bug: Bug, expected: &[&str], run_seed: impl Fn(u64) -> RunResult) {
@@ -73,12 +89,12 @@ async fn elect_beside_a_follower_with_a_lease(_seed: u64) -> (Arc<Cluster>, Dura
 
 #[test]
 fn a_vote_without_evidence_is_caught() {
-    let bug = Bug::VoteWithoutEvidence;
-    assert_caught_by(bug, &["did not suspect"], |seed| {
-        let correct = scenario(seed, None, elect_beside_a_follower_with_a_lease);
-        assert!(correct.violations.is_empty(), "{}", crate::seeds::report(seed, &correct));
-        scenario(seed, Some(bug), elect_beside_a_follower_with_a_lease)
-    });
+    let expected = ["did not suspect"];
+    assert_caught_in_scenario(
+        Bug::VoteWithoutEvidence,
+        &expected,
+        elect_beside_a_follower_with_a_lease,
+    );
 }
 
 #[test]
@@ -117,23 +133,44 @@ fn a_voter_that_has_not_caught_up_is_caught() {
 
 #[test]
 fn a_removed_node_that_keeps_its_journal_is_caught() {
-    let bug = Bug::LeaveWithJournal;
-    assert_caught_by(bug, &["removed without force"], |seed| {
-        scenario(seed, Some(bug), members::remove_a_node_with_a_journal)
-    });
+    let expected = ["removed without force"];
+    assert_caught_in_scenario(
+        Bug::LeaveWithJournal,
+        &expected,
+        members::remove_a_node_with_a_journal,
+    );
 }
 
 #[test]
 fn solo_mode_on_a_refused_node_is_caught() {
-    let bug = Bug::SoloDespiteRefusal;
-    assert_caught_by(bug, &["although its peers refuse it"], |seed| {
-        scenario(seed, Some(bug), members::recover_beside_a_second_survivor)
-    });
+    let expected = ["although its peers refuse it"];
+    assert_caught_in_scenario(
+        Bug::SoloDespiteRefusal,
+        &expected,
+        members::recover_beside_a_second_survivor,
+    );
+}
+
+/// Starts two of three fresh nodes. Then one of them stops, the other loses its disk, and the third
+/// starts. Random schedules rarely get there.
+async fn start_two_majorities_in_turn(_seed: u64) -> (Arc<Cluster>, Duration) {
+    const BOOTSTRAP_WAIT: Duration = Duration::from_secs(20);
+    let cluster = Arc::new(Cluster::new(&[None; 3], SnapshotConfig::default()));
+    let [n1, n2, n3] = [0, 1, 2];
+    cluster.hosts[n1].start();
+    cluster.hosts[n2].start();
+    sim::advance(BOOTSTRAP_WAIT).await;
+    cluster.hosts[n2].kill();
+    Fault::Wipe(n1).begin(&cluster).await;
+    Fault::Wipe(n1).end(&cluster).await;
+    cluster.hosts[n3].start();
+    sim::advance(BOOTSTRAP_WAIT).await;
+    (cluster, Duration::ZERO)
 }
 
 #[test]
 fn a_second_cluster_is_caught() {
-    assert_caught(Bug::FormByMajority, FaultMix::Members, &["two clusters"]);
+    assert_caught_in_scenario(Bug::FormByMajority, &["two clusters"], start_two_majorities_in_turn);
 }
 
 #[test]

@@ -21,6 +21,8 @@ SIM_TARGET := --features stegcluster-cluster/simulation --test sim
 sim_profile = $(foreach it,platform cluster,$(addprefix --config profile.dev.package.stegcluster-$(it).,$(1)))
 SIM_SHORT := $(call sim_profile,opt-level=1 incremental=false codegen-units=2)
 SIM_OPTIMISED := $(call sim_profile,opt-level=2 incremental=true codegen-units=256)
+# CI goes on to `make test-slow`, and compiles the simulation only once.
+SIM_EVERYDAY := $(if $(CI),$(SIM_OPTIMISED),$(SIM_SHORT))
 SIM := $(CARGO) test $(DEV) $(SIM_TARGET) $(SIM_OPTIMISED) -- --nocapture
 # The processor of `make static`: x86_64 or aarch64. `make release` builds for each one in ARCHS.
 ARCH := $(shell uname -m)
@@ -86,7 +88,7 @@ test: setup ## Run the everyday tests: units, commands, real clusters, 50 simula
 	@echo "test 3/4: clusters of real nodes"
 	$(TEST) --test cluster -- $(MAIN_CLUSTER_TESTS)
 	@echo "test 4/4: 50 simulated clusters"
-	STEGCLUSTER_SIM_RUNS=50 $(TEST) $(SIM_TARGET) $(SIM_SHORT) -- seeds::
+	STEGCLUSTER_SIM_RUNS=50 $(TEST) $(SIM_TARGET) $(SIM_EVERYDAY) -- seeds::
 
 test-slow: setup ## Run all other tests: disk and network faults, end-to-end, 2000 simulated clusters
 	@./packaging/setup.sh demo jq namespaces python browser

@@ -90,8 +90,8 @@ enum HiddenCommand {
     Generate(reference::GenerateArgs),
     #[command(hide = true)]
     Version,
-    #[command(name = "_thaw", hide = true)]
-    Thaw(process::ThawArgs),
+    #[command(name = "_freeze", hide = true)]
+    Freeze(process::FreezeArgs),
     #[command(name = "_restart", hide = true)]
     Restart(process::RestartArgs),
 }
@@ -139,7 +139,7 @@ pub fn run() -> ExitCode {
             output::print(&format!("stegcluster {}\n", version()));
             Ok(exit::OK)
         }
-        Ok(HiddenCommand::Thaw(args)) => process::thaw(&args),
+        Ok(HiddenCommand::Freeze(args)) => process::freeze(&args),
         Ok(HiddenCommand::Restart(args)) => process::restart(args),
         Err(_) => {
             let cli = Cli::from_arg_matches(&matches);

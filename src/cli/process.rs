@@ -1,4 +1,4 @@
-//! Process management: the supervisor, process hardening, and the hidden commands that resume or
+//! Process management: the supervisor, process hardening, and the hidden commands that freeze or
 //! restart a node during a drill.
 
 use std::net::{SocketAddr, TcpListener};
@@ -166,21 +166,24 @@ pub fn raise_fd_limit() {
     }
 }
 
-/// Resume a stopped process after a delay
+/// Stop a process after a delay, and resume it later
 #[derive(Debug, clap::Args)]
-pub struct ThawArgs {
+pub struct FreezeArgs {
     pid: i32,
-    ms: u64,
+    delay_ms: u64,
+    duration_ms: u64,
 }
 
-/// Sends SIGCONT to a frozen node after a delay. `/admin/faults` spawns this as a separate process,
+/// Sends SIGSTOP to a node, and then SIGCONT. `/admin/faults` spawns this as a separate process,
 /// because a stopped process cannot resume itself.
 ///
 /// # Errors
 /// There is no such process.
-pub fn thaw(args: &ThawArgs) -> anyhow::Result<exit::Code> {
+pub fn freeze(args: &FreezeArgs) -> anyhow::Result<exit::Code> {
     let pid = Pid::from_raw(args.pid).context("no process has this id")?;
-    sleep_blocking(Duration::from_millis(args.ms));
+    sleep_blocking(Duration::from_millis(args.delay_ms));
+    kill_process(pid, Signal::STOP).context("cannot stop the process")?;
+    sleep_blocking(Duration::from_millis(args.duration_ms));
     kill_process(pid, Signal::CONT).context("cannot resume the process")?;
     Ok(exit::OK)
 }

@@ -255,7 +255,7 @@ mod tests {
     fn hidden_commands_stay_hidden() {
         for (name, bytes) in files().unwrap() {
             let text = String::from_utf8(bytes).unwrap();
-            assert!(!text.contains("_thaw") && !text.contains("generate"), "{name}");
+            assert!(!text.contains("_freeze") && !text.contains("generate"), "{name}");
         }
     }
 

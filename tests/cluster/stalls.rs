@@ -96,6 +96,18 @@ fn injected_freeze_stops_the_whole_process_and_expires() {
 }
 
 #[test]
+fn shortest_freeze_expires() {
+    // So many requests that one arrives after the first freeze has begun. If that freeze never ends,
+    // the request fails.
+    const FREEZES: usize = 100;
+    let cluster = Cluster::formed(1, &[]);
+    for _ in 0..FREEZES {
+        fail(&cluster.nodes[0].client, "freeze", ",\"duration_ms\":1");
+    }
+    cluster.wait_healthy();
+}
+
+#[test]
 fn leader_with_a_stuck_disk_transfers_leadership_and_exits() {
     let settings = ["timings.fsync_transfer_ms=200", "timings.fsync_exit_ms=2500"];
     let mut cluster = Cluster::formed(3, &settings);

@@ -54,7 +54,7 @@ fn each_command_has_help_with_examples() {
     let help = stdout(&stegcluster(&["--help"], &[]));
     let commands = crate::cli_output::commands(&help);
     assert!(commands.iter().any(|command| command == "serve"), "{help}");
-    assert!(!help.contains("_thaw") && !help.contains("generate"), "{help}");
+    assert!(!help.contains("_freeze") && !help.contains("generate"), "{help}");
     for command in commands {
         let output = stegcluster(&[&command, "--help"], &[]);
         let text = stdout(&output);

@@ -371,7 +371,7 @@ impl AdminExecutor {
             FaultAction::Crash => "crashing now".into(),
             FaultAction::Freeze => {
                 let ms = request.duration_ms.unwrap_or(FREEZE_DEFAULT_MS);
-                thaw_later(check_duration("a freeze", ms)?)?;
+                freeze_soon(check_duration("a freeze", ms)?)?;
                 format!("frozen for {ms} ms")
             }
             FaultAction::Pause => {
@@ -461,16 +461,17 @@ fn check_duration(what: &str, ms: u64) -> Result<u64, AdminError> {
     Err(AdminError::Rejected(format!("{what} may last at most {FAULT_MS_MAX} ms")))
 }
 
-/// Starts a second process that wakes this one after `ms`, because a frozen process cannot wake
-/// itself.
-fn thaw_later(ms: u64) -> Result<(), AdminError> {
+/// Starts a second process, which stops this one after [`RESPONSE_GRACE`] and resumes it `ms` later.
+/// A frozen process cannot resume itself. With one sender, the two signals cannot change places.
+fn freeze_soon(ms: u64) -> Result<(), AdminError> {
     let rejected = |error: std::io::Error| AdminError::Rejected(format!("cannot freeze: {error}"));
     let pid = getpid().as_raw_nonzero().to_string();
-    let mut thaw = executable::command();
-    thaw.args(["_thaw", &pid, &ms.to_string()]);
-    let mut child = thaw.spawn().map_err(rejected)?;
+    let delay_ms = RESPONSE_GRACE.as_millis().to_string();
+    let mut freeze = executable::command();
+    freeze.args(["_freeze", &pid, &delay_ms, &ms.to_string()]);
+    let mut child = freeze.spawn().map_err(rejected)?;
     // Reap the child process, to avoid a zombie.
-    let reaper = std::thread::Builder::new().name("thaw".into());
+    let reaper = std::thread::Builder::new().name("freeze".into());
     reaper.spawn(move || child.wait()).map_err(rejected)?;
     Ok(())
 }
@@ -478,9 +479,9 @@ fn thaw_later(ms: u64) -> Result<(), AdminError> {
 async fn signal_self(action: FaultAction, downtime: Option<Duration>) {
     let signal = match action {
         FaultAction::Crash => Signal::KILL,
-        FaultAction::Freeze => Signal::STOP,
         FaultAction::Term => Signal::TERM,
-        FaultAction::Pause
+        FaultAction::Freeze
+        | FaultAction::Pause
         | FaultAction::Isolate
         | FaultAction::DiskStall
         | FaultAction::DiskSlow

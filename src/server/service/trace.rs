@@ -146,37 +146,38 @@ impl Service {
             .blocking(move || Lookup::new(&index, digest, originals).map(|lookup| (index, lookup)))
             .await?;
         let Lookup { head, exact, is_trusted, originals, unknown } = lookup;
-        let mut infos = BTreeMap::new();
+        let unsearched = || Traced { response: response(sha256), infos: BTreeMap::new() };
         let searched = if exact.is_some() && index.keys() == 0 {
-            Ok(response(sha256))
+            Ok(unsearched())
         } else {
             let id = exact.as_ref().and_then(|record| Some(record.mark.as_ref()?.id));
-            self.search(image, originals, id, index, permit).await.map(|traced| {
-                infos = traced.infos;
-                traced.response
-            })
+            self.search(image, originals, id, index, permit).await
         };
-        let mut traced = match (exact, searched) {
-            (None, searched) => searched?,
-            (Some(record), Ok(traced)) => with_exact_record(traced, record, is_trusted),
-            (_, Err(error @ ServiceError::Image(ImageError::DecoderUnavailable { .. }))) => {
+        let Traced { mut response, infos } = match searched {
+            Ok(traced) => traced,
+            Err(error) if exact.is_none() => return Err(error),
+            Err(error @ ServiceError::Image(ImageError::DecoderUnavailable { .. })) => {
                 return Err(error);
             }
             // A file that cannot be decoded has no readable watermark.
-            (Some(record), Err(ServiceError::Image(_))) => {
-                with_exact_record(response(sha256), record, is_trusted)
-            }
-            (Some(record), Err(error @ ServiceError::MemoryLimit { .. })) if is_trusted => {
+            Err(ServiceError::Image(_)) => unsearched(),
+            Err(error @ ServiceError::MemoryLimit { .. }) if is_trusted => {
                 let message = format!("the file was not searched for watermarks: {error}");
-                let warnings = vec![Warning::new("not_searched", message)];
-                with_exact_record(TraceResponse { warnings, ..response(sha256) }, record, true)
+                let mut traced = unsearched();
+                traced.response.warnings.push(Warning::new("not_searched", message));
+                traced
             }
-            (_, Err(error)) => return Err(error),
+            Err(error) => return Err(error),
         };
-        traced.warnings.extend(unknown.iter().map(|error| Warning::new("unknown_original", error)));
-        mention_unread_nodes(&mut traced, &self.status());
+        if let Some(record) = exact {
+            response = with_exact_record(response, record, is_trusted);
+        }
+        response
+            .warnings
+            .extend(unknown.iter().map(|error| Warning::new("unknown_original", error)));
+        mention_unread_nodes(&mut response, &self.status());
         Ok(Traced {
-            response: TraceResponse { head, ..traced }.with_findings(has_originals),
+            response: TraceResponse { head, ..response }.with_findings(has_originals),
             infos,
         })
     }

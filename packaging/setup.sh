@@ -23,33 +23,21 @@
 set -eu
 
 project=$(cd "$(dirname "$0")/.." && pwd)
-want_demo=no
-want_static=no
-want_browser=no
-want_alerts=no
-want_python=no
-want_jq=no
-want_namespaces=no
-want_containers=no
-want_kubernetes=no
-want_cross_compiler=no
-want_emulators=no
+known_groups="demo static browser alerts python jq namespaces containers kubernetes cross-compiler emulators"
 for argument in "$@"; do
-  case $argument in
-    demo) want_demo=yes ;;
-    static) want_static=yes ;;
-    alerts) want_alerts=yes ;;
-    python) want_python=yes ;;
-    jq) want_jq=yes ;;
-    namespaces) want_namespaces=yes ;;
-    containers) want_containers=yes ;;
-    kubernetes) want_kubernetes=yes ;;
-    cross-compiler) want_cross_compiler=yes ;;
-    emulators) want_emulators=yes ;;
-    browser) want_browser=yes ;;
-    *) echo "usage: packaging/setup.sh [demo] [static] [browser] [alerts] [python] [jq] [namespaces] [containers] [kubernetes] [cross-compiler] [emulators]" >&2; exit 2 ;;
+  case " $known_groups " in
+    *" $argument "*) ;;
+    *) echo "usage: packaging/setup.sh [GROUP]..., where GROUP is one of: $known_groups" >&2; exit 2 ;;
   esac
 done
+wanted_groups="$*"
+
+wants() {
+  case " $wanted_groups " in
+    *" $1 "*) return 0 ;;
+    *) return 1 ;;
+  esac
+}
 
 log() { printf 'set-up: %s\n' "$*"; }
 fail() { printf 'set-up: %s\n' "$*" >&2; exit 1; }
@@ -300,17 +288,17 @@ missing=""
 have_compiler || missing="$missing compiler"
 have_libclang || missing="$missing libclang"
 for tool in make git; do have "$tool" || missing="$missing $tool"; done
-[ $want_demo = no ] || have jpegtran || missing="$missing jpegtran"
-[ $want_static = no ] || have_static_libraries || missing="$missing static_libraries"
-[ $want_jq = no ] || have jq || missing="$missing jq"
-[ $want_python = no ] || have_python || missing="$missing python3"
-if [ $want_namespaces = yes ] && [ "$(id -u)" = 0 ] && [ "$(uname)" = Linux ]; then
+! wants demo || have jpegtran || missing="$missing jpegtran"
+! wants static || have_static_libraries || missing="$missing static_libraries"
+! wants jq || have jq || missing="$missing jq"
+! wants python || have_python || missing="$missing python3"
+if wants namespaces && [ "$(id -u)" = 0 ] && [ "$(uname)" = Linux ]; then
   for tool in ip curl openssl haproxy prometheus; do have "$tool" || missing="$missing $tool"; done
 fi
-[ $want_containers = no ] || have_containers || missing="$missing containers"
-[ $want_kubernetes = no ] || have_kubernetes || missing="$missing kubernetes"
-[ $want_cross_compiler = no ] || have aarch64-linux-gnu-g++ || missing="$missing cross_compiler"
-[ $want_emulators = no ] || have_emulators || missing="$missing emulators"
+! wants containers || have_containers || missing="$missing containers"
+! wants kubernetes || have_kubernetes || missing="$missing kubernetes"
+! wants cross-compiler || have aarch64-linux-gnu-g++ || missing="$missing cross_compiler"
+! wants emulators || have_emulators || missing="$missing emulators"
 have_rust || have rustup || have curl || missing="$missing curl ca-certificates"
 
 if [ -n "$missing" ]; then
@@ -323,12 +311,12 @@ if [ -n "$missing" ]; then
   install_packages $wanted || fail "could not install:$wanted"
 fi
 
-if [ $want_browser = yes ] && ! have_browser; then
+if wants browser && ! have_browser; then
   log "the dashboard's tests need Chromium, Node, npm and nginx"
   (install_browser) || log "no browser; the dashboard's tests will be skipped"
 fi
 
-if [ $want_alerts = yes ] && ! have promtool; then
+if wants alerts && ! have promtool; then
   # Older distributions have promtool only in the server's package.
   (install_packages promtool || install_packages prometheus) || log "no promtool"
 fi

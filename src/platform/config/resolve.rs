@@ -132,7 +132,8 @@ pub fn resolve(layers: &Layers) -> Result<ResolvedConfig> {
     let preset: TimingPreset = merge.variant(key::PRESET, "lan")?;
     let solo_after = format_solo_after(Some(preset.solo_after()));
     let solo_after = merge.get(key::SOLO_AFTER, &solo_after, parse_solo_after)?;
-    let MemorySettings { memory_mib, cover_cache_mib } = memory(&mut merge)?;
+    let available = AvailableMemory::of_this_process();
+    let MemorySettings { memory_mib, cover_cache_mib } = memory(&mut merge, available)?;
     let timeout_s = limits::QUEUE_TIMEOUT.as_secs();
     let timeout_s =
         merge.integer(key::QUEUE_TIMEOUT_S, timeout_s, 1..=limits::QUEUE_TIMEOUT_S_MAX)?;
@@ -182,7 +183,7 @@ pub fn resolve(layers: &Layers) -> Result<ResolvedConfig> {
         id,
     };
     let warnings = layers.iter().flat_map(|layer| layer.warnings.iter().cloned());
-    let warnings = warnings.chain(topology.warnings).collect();
+    let warnings = warnings.chain(topology.warnings).chain(available.warning(memory_mib)).collect();
     let nodes_source = merge.nodes().map(|nodes| nodes.source.clone());
     Ok(ResolvedConfig { config, values: merge.into_values(), nodes_source, warnings })
 }
@@ -233,10 +234,10 @@ struct MemorySettings {
     cover_cache_mib: u64,
 }
 
-fn memory(merge: &mut LayerMerger<'_>) -> Result<MemorySettings> {
+fn memory(merge: &mut LayerMerger<'_>, available: AvailableMemory) -> Result<MemorySettings> {
     let min = limits::MEMORY_MIB_MIN;
     let max = limits::MEMORY_MIB_MAX;
-    let memory = merge.integer(key::MEMORY_MIB, default_memory_mib(), min..=max)?;
+    let memory = merge.integer(key::MEMORY_MIB, available.default_mib(), min..=max)?;
     let default = COVER_CACHE_MIB_DEFAULT.min(memory / 4);
     let covers = merge.integer(key::COVER_CACHE_MIB, default, 0..=limits::COVER_CACHE_MIB_MAX)?;
     let reserved = limits::MEMORY_RESERVED_MIB + REQUESTS_MIB_MIN;
@@ -248,27 +249,52 @@ fn memory(merge: &mut LayerMerger<'_>) -> Result<MemorySettings> {
     Ok(MemorySettings { memory_mib: memory, cover_cache_mib: covers })
 }
 
-/// Returns the default of `memory_mib` on this host, and in this process's cgroup.
-fn default_memory_mib() -> u64 {
-    let Ok(mut system) = System::new() else { return *DEFAULT_MEMORY_MIB.end() };
-    system.refresh_memory();
-    let pid = Pid::from_u32(std::process::id());
-    let this_process = ProcessesToUpdate::Some(&[pid]);
-    let details = ProcessRefreshKind::nothing();
-    system.refresh_processes_specifics(this_process, false, details);
-    // The process's cgroup reflects service limits, such as systemd's `MemoryMax=`.
-    let own = system.process(pid).and_then(Process::cgroup_limits);
-    // Fall back to the container's limit if the process's cgroup has no memory accounting.
-    let group = own.or_else(|| system.cgroup_limits());
-    let group = group.map_or(u64::MAX, |limits| limits.total_memory);
-    default_memory_within(system.total_memory() >> 20, group >> 20)
+/// How much memory there is for this process. An unknown amount is `u64::MAX`.
+#[derive(Clone, Copy)]
+struct AvailableMemory {
+    host_mib: u64,
+    /// The limit of the process's cgroup.
+    limit_mib: u64,
 }
 
-/// Returns a quarter of the host's memory, clamped to [`DEFAULT_MEMORY_MIB`]. The rest is left for the page
-/// cache and for other nodes on the host. Of a container's limit, a node leaves only a quarter.
-fn default_memory_within(host_mib: u64, limit_mib: u64) -> u64 {
-    let on_host = (host_mib / 4).clamp(*DEFAULT_MEMORY_MIB.start(), *DEFAULT_MEMORY_MIB.end());
-    on_host.min(limit_mib / 4 * 3).max(limits::MEMORY_MIB_MIN)
+impl AvailableMemory {
+    fn of_this_process() -> Self {
+        let Ok(mut system) = System::new() else {
+            return Self { host_mib: u64::MAX, limit_mib: u64::MAX };
+        };
+        system.refresh_memory();
+        let pid = Pid::from_u32(std::process::id());
+        let this_process = ProcessesToUpdate::Some(&[pid]);
+        let details = ProcessRefreshKind::nothing();
+        system.refresh_processes_specifics(this_process, false, details);
+        // The process's cgroup reflects service limits, such as systemd's `MemoryMax=`.
+        let own = system.process(pid).and_then(Process::cgroup_limits);
+        // Fall back to the container's limit if the process's cgroup has no memory accounting.
+        let group = own.or_else(|| system.cgroup_limits());
+        let limit_mib = group.map_or(u64::MAX, |limits| limits.total_memory >> 20);
+        Self { host_mib: system.total_memory() >> 20, limit_mib }
+    }
+
+    /// Returns the default of `memory_mib`: a quarter of the host's memory, clamped to
+    /// [`DEFAULT_MEMORY_MIB`]. The rest is left for the page cache and for other nodes on the host.
+    /// Of a container's limit, a node leaves only a quarter.
+    fn default_mib(self) -> u64 {
+        let on_host =
+            (self.host_mib / 4).clamp(*DEFAULT_MEMORY_MIB.start(), *DEFAULT_MEMORY_MIB.end());
+        on_host.min(self.limit_mib / 4 * 3).max(limits::MEMORY_MIB_MIN)
+    }
+
+    /// Returns a warning if a node may use more memory than its cgroup allows.
+    fn warning(self, memory_mib: u64) -> Option<String> {
+        let limit_mib = self.limit_mib;
+        (memory_mib > limit_mib).then(|| {
+            format!(
+                "memory_mib is {memory_mib}, but this process is limited to {limit_mib} MiB, so the \
+                 kernel may kill it. Raise that limit, or lower memory_mib (its minimum is {})",
+                limits::MEMORY_MIB_MIN
+            )
+        })
+    }
 }
 
 /// Checks that the node list of a file contains this node. A list from `--peers` may contain only
@@ -565,7 +591,17 @@ codec_threads: 3
     #[test]
     fn default_memory_follows_the_limit_of_a_container() {
         for (limit_mib, expected) in [(256, 256), (512, 384), (1024, 768), (u64::MAX, 2048)] {
-            assert_eq!(default_memory_within(8192, limit_mib), expected, "{limit_mib}");
+            let available = AvailableMemory { host_mib: 8192, limit_mib };
+            assert_eq!(available.default_mib(), expected, "{limit_mib}");
+            assert_eq!(available.warning(expected), None);
         }
+    }
+
+    #[test]
+    fn memory_above_the_limit_of_a_container_gets_a_warning() {
+        let small = AvailableMemory { host_mib: 8192, limit_mib: 128 };
+        let warning = small.warning(small.default_mib()).unwrap();
+        assert!(warning.contains("memory_mib is 256, but this process is limited to 128 MiB"));
+        assert!(AvailableMemory { limit_mib: 600, ..small }.warning(601).is_some());
     }
 }

@@ -274,13 +274,13 @@ fn only_root_and_the_nodes_user_may_administer_and_drills_leave_all_nodes_runnin
         let seeds = format!("--servers {}:1,{}:9100", address(0), address(1));
         hosts.wait(0, &format!("stegcluster status {seeds}"), 0, &["can lose 1"]);
         let backup = "stegcluster backup create --force --out backup";
-        hosts.check(0, &format!("{AS_OTHER} {backup}"), 1, &["403", "as root"]);
+        hosts.check(0, &format!("{AS_OTHER} {backup}"), 1, &["403", "only from root"]);
         hosts.check(0, &format!("{backup} {seeds}"), 0, &["0 records"]);
         // A stale backup comes from the named node, and not from the one on this host.
         hosts.check(0, &format!("{backup} --stale {seeds}"), 1, &["403"]);
         hosts.check(1, &format!("{backup} --stale {seeds}"), 0, &["0 records"]);
         let transfer = "stegcluster transfer-leader";
-        hosts.check(0, &format!("{AS_OTHER} {transfer}"), 1, &["403", "as root"]);
+        hosts.check(0, &format!("{AS_OTHER} {transfer}"), 1, &["403", "only from root"]);
         for host in [0, 1] {
             let curl = format!("curl -s -d {{}} {}:9100/admin/restore", address(0));
             hosts.check(host, &curl, 0, &["forbidden"]);

@@ -24,9 +24,9 @@ use crate::{duration, exit, output};
 
 /// Diagnose this host and the cluster, and suggest fixes
 ///
-/// First checks whether a node with the same flags can run on this host: ports, data directory,
-/// disk and limits. Then queries every node, and compares connectivity, clocks, versions, settings
-/// and disks. If there is no leader, explains why.
+/// First checks whether a node can run on this host: ports, data directory, disk and limits. The
+/// flags for that node mean the same as in `serve`. Then queries every node, and compares
+/// connectivity, clocks, versions, settings and disks. If there is no leader, explains why.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster doctor
@@ -90,7 +90,8 @@ pub fn run(args: DoctorArgs) -> anyhow::Result<exit::Code> {
         }
         args.title(&resolved)
     } else {
-        "this machine (to check its ports and disk, add the flags of `serve`)".to_owned()
+        "this machine (to check a node's ports and disk, give its --id, --peers and --data-dir)"
+            .to_owned()
     };
     let client = Client::new(discovered.all_servers(), RetryPolicy::default(), StopSignal::new());
     let probes = probe::probe_all(&client, &discovered, timeout);

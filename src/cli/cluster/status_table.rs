@@ -94,7 +94,7 @@ pub(super) fn render(report: &HealthReport, width: usize) -> Vec<StyledLine> {
         Health::Unreachable => ("UNREACHABLE", Style::Bad),
     };
     let Some(status) = &report.status else {
-        return vec![(format!("{health}: no server responded"), style)];
+        return vec![(format!("{health}: no server sent its status"), style)];
     };
     let header = format!("{health}: {}", summary(status));
     let wrap =

@@ -173,7 +173,10 @@ fn read(path: &Path) -> Result<TokenTable, TokensError> {
 fn check_permissions(path: &Path, warnings: &Warnings) {
     if fs::metadata(path).is_ok_and(|metadata| metadata.mode() & super::UNSAFE_MODE_BITS != 0) {
         let path = path.display();
-        let message = format!("tokens {path}: other users may read or write it; chmod 600 {path}");
+        let message = format!(
+            "tokens {path}: other users may read or write it; chmod 600 {path}, or mount it with \
+             mode 0400"
+        );
         warnings.set(WARNING_KEY, message);
     } else {
         warnings.clear(WARNING_KEY);

@@ -96,7 +96,10 @@ fn permission_warning(file: &std::path::Path) -> Option<String> {
     let mode = std::fs::metadata(file).ok()?.permissions().mode() & 0o777;
     (mode & UNSAFE_MODE_BITS != 0).then(|| {
         let file = file.display();
-        format!("{file} can be read by others (mode {mode:03o}): chmod 600 {file}")
+        format!(
+            "{file} can be read by others (mode {mode:03o}): chmod 600 {file}, or mount it with \
+             mode 0400"
+        )
     })
 }
 

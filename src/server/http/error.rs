@@ -50,9 +50,9 @@ pub enum HttpError {
     })]
     TooManyStreams(ConnLimitError),
     #[error(
-        "admin requests are accepted only from a host on which a member runs; run `stegcluster` \
-         there, as root or as the node's user, or send the token in the node's file admin.token. \
-         For other hosts, start the nodes with --tokens or --remote-admin"
+        "admin requests are accepted only from root and from the node's user, on a host on which a \
+         member runs; run `stegcluster` there as one of them, or send the token in the node's file \
+         admin.token. For other hosts, start the nodes with --tokens or --remote-admin"
     )]
     NotLocal,
     #[error(

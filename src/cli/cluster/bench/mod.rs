@@ -193,7 +193,11 @@ fn send_load(
 ) -> anyhow::Result<Measurement> {
     let mut monitor = LeaderMonitor::default();
     monitor.poll(client);
-    anyhow::ensure!(monitor.first_term.is_some(), "no server responded: {}", client.servers());
+    anyhow::ensure!(
+        monitor.first_term.is_some(),
+        "no server sent its status: {}",
+        client.servers()
+    );
     let total = plan.requests.map(|each| each.saturating_mul(plan.clients as u64));
     let meter = LoadMeter::start();
     let done = StopSignal::new();

@@ -9,8 +9,8 @@
 #   n2: 10.0.0.2:8081
 #   n3: 10.0.0.3:8081
 #
-# `stegcluster certs cluster` writes such a file, with TLS and tokens. See docs/GETTING_STARTED.md in
-# /usr/share/doc/stegcluster.
+# docs/GETTING_STARTED.md in /usr/share/doc/stegcluster shows how to keep other machines out of the
+# cluster.
 # stegcluster-serve(1) explains every setting.
 cluster: stegcluster
 nodes:

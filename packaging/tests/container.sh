@@ -34,6 +34,7 @@ cluster_status() {
 }
 all_nodes_serve() { for node in "${nodes[@]}"; do inside "$node" healthcheck || return; done; }
 is_healthy() { all_nodes_serve && cluster_status '.can_lose == 1'; }
+has_restarted() { [ "$(inspect "$(container "$1")" .State.StartedAt)" != "$2" ]; }
 
 # The node is the only child of the container's process 1.
 node_pid() { pgrep --parent "$(inspect "$1" .State.Pid)"; }
@@ -95,15 +96,13 @@ done
 mark_copy press --servers "$(address n1)"
 trace_copy press --servers "$(address n3)"
 
-step "4/7 Kill the leader: its container restarts"
+step "4/7 Kill the leader, which restarts itself; then kill it from outside, which restarts its container"
 await "the cluster is healthy" is_healthy
 leader=$(cluster_status .leader_id)
+inside n1 kill-leader --wait --timeout "${AWAIT_S}s" || fail "kill-leader failed"
 started=$(inspect "$(container "$leader")" .State.StartedAt)
-# A command in the leader's container would end with that container.
-follower=$(cluster_status 'first(.nodes[] | select(.role == "Follower") | .id)')
-inside "$follower" kill-leader --wait --timeout "${AWAIT_S}s" || fail "kill-leader failed"
-[ "$(inspect "$(container "$leader")" .State.StartedAt)" != "$started" ] \
-  || fail "the container of $leader did not restart"
+kill -KILL "$(node_pid "$(container "$leader")")"
+await "the container of $leader restarts" has_restarted "$leader" "$started"
 
 step "5/7 Run the drill"
 await "the cluster is healthy" is_healthy

@@ -24,20 +24,24 @@ set -eu
 
 project=$(cd "$(dirname "$0")/.." && pwd)
 known_groups="demo static browser alerts python jq namespaces containers kubernetes cross-compiler emulators"
-for argument in "$@"; do
-  case " $known_groups " in
-    *" $argument "*) ;;
-    *) echo "usage: packaging/setup.sh [GROUP]..., where GROUP is one of: $known_groups" >&2; exit 2 ;;
-  esac
-done
 wanted_groups="$*"
 
-wants() {
-  case " $wanted_groups " in
-    *" $1 "*) return 0 ;;
+# Succeeds if the list of words $1 has the word $2.
+contains() {
+  case " $1 " in
+    *" $2 "*) return 0 ;;
     *) return 1 ;;
   esac
 }
+
+wants() { contains "$wanted_groups" "$1"; }
+
+for argument in "$@"; do
+  if ! contains "$known_groups" "$argument"; then
+    echo "usage: packaging/setup.sh [GROUP]..., where GROUP is one of: $known_groups" >&2
+    exit 2
+  fi
+done
 
 log() { printf 'set-up: %s\n' "$*"; }
 fail() { printf 'set-up: %s\n' "$*" >&2; exit 1; }

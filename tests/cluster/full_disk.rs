@@ -194,10 +194,11 @@ fn filling_disk_triggers_a_leadership_transfer_and_then_stops_service() {
     // When space runs low, the node transfers leadership before any write fails.
     tmpfs.fill(32);
     wait_for_new_leader(&cluster, 0);
-    let own = cluster.wait("the node reports its full disk", |cluster| {
-        cluster.own_status(0).filter(|own| own.condition == Some(NodeCondition::FullDisk))
+    // The old leader is the last node to hear of the new one.
+    let own = cluster.wait("the old leader follows", |cluster| {
+        cluster.own_status(0).filter(|own| own.role == Role::Follower)
     });
-    assert!(!own.healthy && own.role == Role::Follower, "{own:#?}");
+    assert!(!own.healthy && own.condition == Some(NodeCondition::FullDisk), "{own:#?}");
     acknowledged.extend(commit_all(&others(&cluster, 0), "little", 9));
 
     // With no space left, the node stops serving as soon as the database needs another block.

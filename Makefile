@@ -30,8 +30,9 @@ ARCHS := $(ARCH)
 STATIC_TARGET := $(ARCH)-unknown-linux-gnu
 STATIC := $(TARGET_DIR)/$(STATIC_TARGET)/dist/stegcluster
 FUZZ_TARGETS := $(patsubst fuzz/fuzz_targets/%.rs,%,$(wildcard fuzz/fuzz_targets/*.rs))
-# RUSTC_BOOTSTRAP lets a stable compiler use AddressSanitizer.
-FUZZ := LSAN_OPTIONS=suppressions="$(CURDIR)/fuzz/lsan.supp":allow_addr2line=1 \
+# RUSTC_BOOTSTRAP lets a stable compiler use AddressSanitizer. With RUST_BACKTRACE set, the assertions of the AVIF
+# decoder would record a backtrace for every access to a buffer. RUST_LIB_BACKTRACE keeps backtraces to panics.
+FUZZ := LSAN_OPTIONS=suppressions="$(CURDIR)/fuzz/lsan.supp":allow_addr2line=1 RUST_LIB_BACKTRACE=0 \
   RUSTFLAGS= RUSTC_BOOTSTRAP=1 $(CARGO) fuzz run --features libfuzzer --target-dir $(TARGET_DIR)/fuzz
 # The directory in which tools for checks and releases are compiled, so that this happens only once.
 TOOLS_DIR := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/stegcluster/tools

@@ -34,7 +34,11 @@ cluster_status() {
 }
 all_nodes_serve() { for node in "${nodes[@]}"; do inside "$node" healthcheck || return; done; }
 is_healthy() { all_nodes_serve && cluster_status '.can_lose == 1'; }
-has_restarted() { [ "$(inspect "$(container "$1")" .State.StartedAt)" != "$2" ]; }
+started_at() { inspect "$(container "$1")" .State.StartedAt; }
+has_restarted() {
+  local now
+  now=$(started_at "$1") && [ "$now" != "$2" ]
+}
 
 # The node is the only child of the container's process 1.
 node_pid() { pgrep --parent "$(inspect "$1" .State.Pid)"; }
@@ -99,8 +103,10 @@ trace_copy press --servers "$(address n3)"
 step "4/7 Kill the leader, which restarts itself; then kill it from outside, which restarts its container"
 await "the cluster is healthy" is_healthy
 leader=$(cluster_status .leader_id)
+started=$(started_at "$leader")
 inside n1 kill-leader --wait --timeout "${AWAIT_S}s" || fail "kill-leader failed"
-started=$(inspect "$(container "$leader")" .State.StartedAt)
+await "the cluster is healthy" is_healthy
+expect "the start of the container of $leader" "$(started_at "$leader")" "$started"
 kill -KILL "$(node_pid "$(container "$leader")")"
 await "the container of $leader restarts" has_restarted "$leader" "$started"
 

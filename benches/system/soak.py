@@ -11,7 +11,9 @@ descriptors, threads and disk use of each node, and the number of records.
 The ledger starts with 200,000 records, which n3 has read once. On an empty ledger, RocksDB's block
 cache of 16 MiB would take more than an hour to fill, and that would look like a leak. So this test
 does not see memory that grows only during the first 200,000 records. The cache explains less than
-half of that growth; docs/BENCHMARKS.md has the figures.
+half of that growth; docs/BENCHMARKS.md has the figures. These records also count in the disk use per
+record. In a run of 30 minutes, leaked files must therefore be about four times as large as on an empty
+ledger before that limit is exceeded.
 
 The following limits apply to the growth after the warm-up (the first quarter). Growth is the slope
 of Theil and Sen times the time measured. This slope is the median of the slopes between all pairs

@@ -15,17 +15,26 @@ struct Release {
     version: &'static str,
     /// The head of the hash chain, as the release printed it for `backup.jsonl`.
     backup_head: &'static str,
+    /// Whether the record of a copy holds the options of `mark`.
+    has_mark_options: bool,
 }
 
 const V0_1_0: Release = Release {
     version: "0.1.0",
     backup_head: "099391f8ab1bea2bca8e4cc86fef4b626c2b0fb5efc50cf7a10a9e0150312ff9",
+    has_mark_options: false,
 };
 const V0_2_0: Release = Release {
     version: "0.2.0",
     backup_head: "3db0051c66b6108b6edaa03a4cbdd9daddf6cc6db218818afa8c1f5395da73b1",
+    has_mark_options: false,
 };
-const RELEASES: [Release; 2] = [V0_1_0, V0_2_0];
+const V0_3_0: Release = Release {
+    version: "0.3.0",
+    backup_head: "5796af38d1bfabf5bc8e44d15cf640fd94c75dda9da880694461b85a0c96a836+f8b7f01d2bdf0008+cb34a024ceec7f24",
+    has_mark_options: true,
+};
+const RELEASES: [Release; 3] = [V0_1_0, V0_2_0, V0_3_0];
 const BACKUP_RECORDS: usize = 54;
 
 impl Release {
@@ -130,13 +139,17 @@ fn check_backup(release: &Release) {
     expect_output(&cluster, &restore, 0, "as in the backup");
     assert_copies_trace(&cluster, release);
 
-    // The record of an old copy has no options to compare with, and a repeated run adds no record.
+    // A repeated run adds no record, even if the old record has no options to compare with.
     fs::copy(release.file("copies/anna.jpg"), cluster.dir().join("original.anna.jpg")).unwrap();
     let out = cluster.dir().display().to_string();
     let mark = ["mark", &release.file("original.jpg"), "--for", "anna", "--out", &out];
-    expect_output(&cluster, &mark, 0, "the ledger lacks the options of 1 older copy");
-    let without_metadata = [&mark[..], &["--metadata=none"]].concat();
-    expect_output(&cluster, &without_metadata, 1, "its record is too old");
+    if release.has_mark_options {
+        expect(&cluster, 0, &mark);
+    } else {
+        expect_output(&cluster, &mark, 0, "the ledger lacks the options of 1 older copy");
+        let without_metadata = [&mark[..], &["--metadata=none"]].concat();
+        expect_output(&cluster, &without_metadata, 1, "its record is too old");
+    }
     assert_eq!(record_count(&cluster, 0), Some(BACKUP_RECORDS));
 }
 

@@ -106,7 +106,7 @@ def write(release, cluster):
     release.mark(n2, "original.jpg", "bob")
     release.mark(n3, "copies/bob.jpg", "carol")
     release.embed(n1, photo)
-    release.run(n1, "backup", "--out", "backup.jsonl")
+    release.run(n1, "backup", "create", "--out", "backup.jsonl")
     shutil.copy(pathlib.Path(n1.data_dir, "cluster.secret"), release.out)
     n1.kill()
     n2.kill()

@@ -40,6 +40,19 @@ pub fn is_stdin(path: &Path) -> bool {
     [STDIO, "/dev/stdin", "/dev/fd/0"].iter().any(|name| path == Path::new(name))
 }
 
+/// Returns true if writing to `path` writes to standard output.
+pub fn is_stdout(path: &Path) -> bool {
+    [STDIO, "/dev/stdout", "/dev/fd/1"].iter().any(|name| path == Path::new(name))
+}
+
+/// Returns true if `path` is `-`, or exists and is no regular file, such as a pipe or `/dev/null`. Nobody can read
+/// a stream twice, and a new file must not replace it.
+pub fn is_stream(path: &Path) -> bool {
+    // A link such as /dev/stderr may lead to a regular file.
+    let is_device = parent_dir(path) == Path::new("/dev");
+    is_stdout(path) || path.metadata().is_ok_and(|metadata| is_device || !metadata.is_file())
+}
+
 /// Checks that at most one file is standard input. Each of `inputs` has a description, and files.
 ///
 /// # Errors
@@ -185,7 +198,7 @@ pub fn first_line(path: &Path) -> Result<Zeroizing<String>> {
 
 /// Returns true if `out` names a directory for the results of `inputs` files. It need not exist.
 pub fn is_out_dir(out: &Path, inputs: usize) -> bool {
-    let can_be_dir = !is_stdio(out) && !out.exists() && !has_image_extension(out);
+    let can_be_dir = !is_stdout(out) && !out.exists() && !has_image_extension(out);
     out.is_dir() || out.as_os_str().as_bytes().ends_with(b"/") || inputs > 1 && can_be_dir
 }
 
@@ -205,7 +218,7 @@ pub fn create_dir(dir: &Path) -> Result<()> {
 pub fn check_not_terminal(path: &Path) -> Result<()> {
     // Opening a pipe could block.
     let is_device = path.metadata().is_ok_and(|it| it.file_type().is_char_device());
-    let is_terminal = match is_stdio(path) {
+    let is_terminal = match is_stdout(path) {
         true => io::stdout().is_terminal(),
         false => {
             is_device && OpenOptions::new().write(true).open(path).is_ok_and(|it| it.is_terminal())
@@ -257,13 +270,13 @@ pub fn targets(
 /// # Errors
 /// The file exists, and `force` is not set.
 pub fn check_overwrite(path: &Path, force: bool) -> Result<()> {
-    let exists = !force && !is_stdio(path) && path.symlink_metadata().is_ok();
+    let exists = !force && !is_stdout(path) && path.symlink_metadata().is_ok();
     anyhow::ensure!(!exists, "{} exists already; --force overwrites it", path.escaped());
     Ok(())
 }
 
-/// Writes `bytes` to `path` atomically, via a temporary file, and creates its directory. `-` writes to
-/// stdout.
+/// Writes `bytes` to `path` atomically, via a temporary file, and creates its directory. A
+/// [stream](is_stream) gets the bytes directly.
 ///
 /// # Errors
 /// The file cannot be written, or it exists and `force` is not set. Or binary data would go to a
@@ -286,19 +299,24 @@ fn write_with_mode(path: &Path, bytes: &[u8], force: bool, mode: u32) -> Result<
     if !is_printable(bytes) {
         check_not_terminal(path)?;
     }
-    if is_stdio(path) {
-        let mut stdout = io::stdout().lock();
-        return stdout.write_all(bytes).and_then(|()| stdout.flush()).with_context(context);
-    }
     check_overwrite(path, force)?;
-    let is_special = path.metadata().is_ok_and(|metadata| !metadata.is_file());
-    if is_special {
-        // Write into a device such as /dev/null, or into a pipe, instead of replacing it.
-        return fs::write(path, bytes).with_context(context);
+    if is_stream(path) {
+        return copy_to_stream(bytes, path).with_context(context);
     }
     let mut temporary = temp_sibling(path, mode).with_context(context)?;
     temporary.write_all(bytes).with_context(context)?;
     persist(temporary, path, force).with_context(context)
+}
+
+/// Writes all of `source` to the [stream](is_stream) at `path`.
+pub fn copy_to_stream(mut source: impl io::Read, path: &Path) -> io::Result<()> {
+    let mut stream: Box<dyn io::Write> = if is_stdout(path) {
+        Box::new(io::stdout().lock())
+    } else {
+        Box::new(fs::File::create(path)?)
+    };
+    io::copy(&mut source, &mut stream)?;
+    stream.flush()
 }
 
 /// The names of our temporary files begin with this.

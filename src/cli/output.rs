@@ -40,7 +40,7 @@ pub fn reserve_stdout_for_json(as_json: bool) {
 
 /// If `file` is standard output, sends all later text to standard error instead.
 pub fn reserve_stdout_for(file: &Path) {
-    STDOUT_HAS_FILE.fetch_or(files::is_stdio(file), Ordering::Relaxed);
+    STDOUT_HAS_FILE.fetch_or(files::is_stdout(file), Ordering::Relaxed);
 }
 
 /// Shows a progress bar of `length` steps, if stderr is a terminal. A process has only one.
@@ -217,7 +217,7 @@ pub fn emit_json(as_json: bool, value: &impl Serialize) -> anyhow::Result<()> {
 /// # Errors
 /// The file cannot be written.
 pub fn write(path: &Path, bytes: impl AsRef<[u8]>) -> anyhow::Result<()> {
-    if files::is_stdio(path) {
+    if files::is_stdout(path) {
         return files::write(path, bytes.as_ref(), true);
     }
     std::fs::write(path, bytes).with_context(|| format!("cannot write {}", path.escaped()))
@@ -229,7 +229,7 @@ pub fn write(path: &Path, bytes: impl AsRef<[u8]>) -> anyhow::Result<()> {
 /// The file name does not end with `.html`.
 pub fn html_path(text: &str) -> Result<PathBuf, &'static str> {
     let path = PathBuf::from(text);
-    if ["html", "htm"].contains(&files::extension(&path).as_str()) || files::is_stdio(&path) {
+    if ["html", "htm"].contains(&files::extension(&path).as_str()) || files::is_stdout(&path) {
         Ok(path)
     } else {
         Err("a report is a web page; use a name that ends with .html")

@@ -205,6 +205,25 @@ fn ctrl_c_says_interrupted() {
 }
 
 #[test]
+fn backup_passes_through_any_pipe_but_not_through_a_terminal() {
+    let office = Office::new();
+    office.expect("$S mark kit/a.png --for anna --out /dev/stdout > copy", 0, "strong");
+    office.expect(
+        "mkfifo pipe; timeout 60 $S backup restore pipe & \
+         $S backup create --force --out pipe; test -p pipe; wait $!",
+        0,
+        "1 already there",
+    );
+    office.expect("$S backup create --out /dev/stdout > backup", 0, "written to standard output");
+    office.expect("$S backup verify backup", 0, "1 record");
+    office.expect(
+        "SHELL=/bin/sh script -qec '\"$S\" backup create --out -' /dev/null",
+        1,
+        "a terminal changes line endings",
+    );
+}
+
+#[test]
 fn commands_use_pipes_and_spare_the_terminal() {
     let office = Office::new();
     office.expect("echo anna | $S mark kit/a.png --for-file - --out - > copy", 0, "strong");

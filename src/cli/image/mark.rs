@@ -29,7 +29,7 @@ use super::batch::{Batch, BatchImage, Processed};
 use super::dispatch::Worker;
 use super::manifest::Manifest;
 use super::names::{Claim, NameAllocator, NameClaims};
-use crate::files::{self, EscapedPath as _, is_stdio, read};
+use crate::files::{self, EscapedPath as _, is_stdio, is_stdout, read};
 use crate::servers::{ImageClient, ServersArgs};
 use crate::{exit, output};
 
@@ -212,7 +212,7 @@ pub fn run(args: &MarkArgs) -> anyhow::Result<exit::Code> {
 /// Chooses the layout, and checks that `--out` can take it.
 fn prepare_layout(args: &MarkArgs, batch: &Batch, recipients: usize) -> anyhow::Result<Layout> {
     match &args.out {
-        Some(out) if is_stdio(out) => {
+        Some(out) if is_stdout(out) => {
             let is_single = !batch.is_several() && recipients == 1;
             anyhow::ensure!(is_single, "--out - takes only one copy; name a directory");
             files::check_not_terminal(out)?;
@@ -481,7 +481,7 @@ impl Marker<'_> {
         path: &Path,
         worker: &Worker,
     ) -> anyhow::Result<Option<RecordView>> {
-        if self.args.force || is_stdio(path) || !path.is_file() {
+        if self.args.force || is_stdout(path) || !path.is_file() {
             return Ok(None);
         }
         let Some(view) = self.record_of_copy(Digest::sha256(&read(path)?), worker)? else {
@@ -626,7 +626,7 @@ fn is_conflict(error: &RetryError) -> bool {
 }
 
 fn check_writable(path: &Path, force: bool) -> anyhow::Result<()> {
-    if is_stdio(path) {
+    if is_stdout(path) {
         return Ok(());
     }
     files::check_overwrite(path, force)?;

@@ -13,7 +13,7 @@ use maud::{DOCTYPE, Markup, PreEscaped, html};
 use stegcluster_report::STYLE;
 
 use self::chart::Chart;
-use crate::files::{EscapedPath as _, is_stdio};
+use crate::files::{EscapedPath as _, is_stdout};
 use crate::output;
 
 /// The deployment guide's criteria: under this share of the requests may fail, and a new leader must be
@@ -39,7 +39,7 @@ impl ReportArgs {
     pub fn prepare(&self) -> anyhow::Result<()> {
         let Some(path) = self.report.as_deref() else { return Ok(()) };
         output::reserve_stdout_for(path);
-        if is_stdio(path) { Ok(()) } else { check_writable(path) }
+        if is_stdout(path) { Ok(()) } else { check_writable(path) }
     }
 
     /// Writes the page that `html` returns, if a report is wanted.

@@ -72,7 +72,7 @@ struct CreatedBackup<'a> {
     problems: &'a [String],
 }
 
-/// If a backup on standard output needs a new secret, the secret's file is named after this.
+/// If a backup on a pipe needs a new secret, the secret's file is named after this.
 const PIPED_NAME: &str = "backup";
 /// Timeout for the start of the backup stream.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -94,9 +94,12 @@ struct MemberState {
 /// No server sent its whole ledger, or the file could not be written.
 pub fn run(args: &CreateArgs) -> Result<exit::Code> {
     files::check_overwrite(&args.out, args.force)?;
+    files::check_not_terminal(&args.out).context(
+        "a terminal changes line endings, which corrupts a backup (leave out the -t of `docker exec`)",
+    )?;
     output::reserve_stdout_for(&args.out);
     output::reserve_stdout_for_json(args.json);
-    let is_piped = files::is_stdio(&args.out);
+    let is_piped = files::is_stream(&args.out);
     let cluster = args.servers.cluster()?;
     let (client, stop) =
         connect(sources(args, &cluster)?.with_relays(cluster.relays()), ATTEMPT_TIMEOUT);
@@ -144,18 +147,20 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
     // An incomplete backup is better than none, but must not replace a complete one.
     let is_complete = problems.is_empty();
     let name = if is_piped { Path::new(PIPED_NAME) } else { &args.out };
-    let out = name.with_added_extension(if is_complete { "" } else { "incomplete" });
-    let secret_file = save_secret(&new_secret, &header, &out)?;
-    if is_piped {
-        let mut file = temporary.reopen().with_context(context)?;
-        std::io::copy(&mut file, &mut std::io::stdout()).with_context(context)?;
+    let name = name.with_added_extension(if is_complete { "" } else { "incomplete" });
+    let secret_file = save_secret(&new_secret, &header, &name)?;
+    let out = if is_piped {
+        let file = temporary.reopen().with_context(context)?;
+        files::copy_to_stream(file, &args.out).with_context(context)?;
+        &args.out
     } else {
-        files::persist(temporary, &out, args.force || !is_complete).with_context(context)?;
-        sync_parent(&out).with_context(context)?;
-    }
+        files::persist(temporary, &name, args.force || !is_complete).with_context(context)?;
+        sync_parent(&name).with_context(context)?;
+        &name
+    };
     let created = CreatedBackup {
         complete: is_complete,
-        file: if is_piped { files::STDIO.into() } else { out.to_string_lossy() },
+        file: out.to_string_lossy(),
         records: header.state.head.records,
         bytes,
         head: verify::saved_head(&header).to_string(),
@@ -167,7 +172,7 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
     output::emit_json(args.json, &created)?;
     let records = counted(header.state.head.records, "record");
     let head = verify::describe_head(&header);
-    let out = if is_piped { "standard output".to_owned() } else { out.escaped() };
+    let out = if files::is_stdout(out) { "standard output".to_owned() } else { out.escaped() };
     output::print(&format!("{records}, {bytes} bytes, written to {out}; {head}\n"));
     let source = source.first().copied();
     print_secret(&header, source, secret_file.as_deref());

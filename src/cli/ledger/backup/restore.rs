@@ -13,7 +13,7 @@ use stegcluster_ops::client::Client;
 use stegcluster_ops::discovery::STATUS_TIMEOUT;
 
 use super::verify;
-use crate::files::{EscapedPath as _, is_stdin, pipe_buffer};
+use crate::files::{EscapedPath as _, is_stdin, is_stream, pipe_buffer};
 use crate::ledger::upload::{ATTEMPT_TIMEOUT, RecordUpload};
 use crate::servers::{ServersArgs, confirm_format, connect, require_quorum};
 use crate::{exit, interrupt, output};
@@ -106,13 +106,15 @@ pub fn run(args: &RestoreArgs) -> Result<exit::Code> {
     Ok(if upload.total.conflicts.is_empty() { code } else { exit::FAILED })
 }
 
-/// Opens a backup, which is read twice. Copies standard input to a temporary file.
+/// Opens a backup, which is read twice. Copies standard input or a pipe to a temporary file.
 fn open_seekable(path: &Path) -> io::Result<File> {
-    if !is_stdin(path) {
+    if !is_stream(path) {
         return File::open(path);
     }
+    let mut stream: Box<dyn io::Read> =
+        if is_stdin(path) { Box::new(io::stdin()) } else { Box::new(File::open(path)?) };
     let mut file = pipe_buffer()?.into_file();
-    io::copy(&mut io::stdin(), &mut file)?;
+    io::copy(&mut stream, &mut file)?;
     file.rewind()?;
     Ok(file)
 }

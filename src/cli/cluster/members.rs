@@ -436,8 +436,8 @@ impl MemberChange {
         }
         self.log(&format!(
             "if somebody else may have the disk of {name}, it still gives access. Replace the \
-             cluster's secret and any CA, then all tokens, then run `keys rotate` and `backup`; \
-             see \"Revoke a node\" in SECURITY.md"
+             cluster's secret and any CA, then all tokens, then run `keys rotate` and \
+             `backup create`; see \"Revoke a node\" in SECURITY.md"
         ));
         Ok(())
     }

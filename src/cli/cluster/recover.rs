@@ -93,7 +93,9 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 const DRAIN_ADVICE: &str = "Any other surviving data directory may have records from solo mode. Once \
                             the new cluster runs, stop each other node, and run `stegcluster drain \
                             --data-dir DIR` on its directory. Only then give it an empty data \
-                            directory, with which it can join. Never start it with the old one.";
+                            directory, with which it can join. Never start it with the old one. \
+                            If the nodes joined by invitation, each needs a new one from `stegcluster \
+                            members invite`; do not run `serve --init` again.";
 
 /// Prints the recovery plan, and executes it if `--majority-is-lost` is set.
 ///

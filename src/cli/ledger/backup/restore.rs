@@ -32,11 +32,11 @@ use crate::{exit, interrupt, output};
 pub struct RestoreArgs {
     #[command(flatten)]
     servers: ServersArgs,
-    /// The file that `backup create` wrote
+    /// The file that `backup create` wrote; `-` is standard input
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// The secret that the backup was made with (a cluster.secret, or the file that `serve` was given). Needed to
-    /// decrypt the watermark keys, unless this cluster has the same secret, or `backup` saved it
+    /// decrypt the watermark keys, unless this cluster has the same secret, or `backup create` saved it
     /// beside the file
     #[arg(long = "cluster-secret-file", alias = "secret-file", value_name = "FILE")]
     secret_file: Option<PathBuf>,

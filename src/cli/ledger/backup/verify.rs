@@ -30,7 +30,7 @@ pub struct VerifyArgs {
     /// Backup files; accepts glob patterns, and `-` for standard input
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
-    /// Also check that the file includes this head. The head from `backup` covers records and keys,
+    /// Also check that the file includes this head. The head from `backup create` covers records and keys,
     /// that from `status --wide` only records
     #[arg(long, value_name = "HASH")]
     head: Option<SavedHead>,
@@ -154,7 +154,7 @@ fn check_head_keys(
     }
     let line = if head.keys.is_empty() {
         "not covered: the watermark keys, so the file may lack newer ones; use the whole head that \
-         `backup` prints"
+         `backup create` prints"
     } else if args.secret_file.is_some() {
         "the file has all watermark keys of the given head"
     } else {

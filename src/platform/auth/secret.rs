@@ -99,8 +99,10 @@ impl ClusterSecret {
     /// # Errors
     /// The file cannot be read, or does not have this secret.
     pub fn read_matching(file: &Path, fingerprint: &str) -> Result<Self, CredentialError> {
-        let plain = Self::from_bytes(super::read(file)?.trim_ascii());
-        let text = SecretText::read(file).ok();
+        // The file may be a pipe, which can be read only once.
+        let bytes = super::read(file)?;
+        let plain = Self::from_bytes(bytes.trim_ascii());
+        let text = SecretText::from_file(&bytes);
         let generated = text.and_then(|text| Self::from_bytes(text.0.as_bytes()));
         let matching =
             generated.into_iter().chain(plain).find(|it| it.fingerprint() == fingerprint);
@@ -163,18 +165,22 @@ impl SecretText {
     /// # Errors
     /// The file cannot be read, or is corrupt.
     pub fn read(file: &Path) -> Result<Self, CredentialError> {
-        let bytes = super::read(file)?;
+        Self::from_file(&super::read(file)?).ok_or_else(|| {
+            let cause = "it is corrupt; copy it from the data directory of another member, or on \
+                         a single node, run stegcluster recover --accept-corruption";
+            CredentialError::unusable(file, cause)
+        })
+    }
+
+    /// Returns the first copy of the secret that is intact in the contents of a file.
+    fn from_file(bytes: &[u8]) -> Option<Self> {
         // Each sector begins with one copy. Split by length, because a newline may be corrupt.
         let parse = |sector: &[u8]| {
             let line = sector.get(..LINE_BYTES - 1)?;
             let (secret, crc) = std::str::from_utf8(line).ok()?.split_once(' ')?;
             (crc == checksum(secret)).then(|| Self(secret.to_owned()))
         };
-        bytes.chunks(SECTOR_BYTES).find_map(parse).ok_or_else(|| {
-            let cause = "it is corrupt; copy it from the data directory of another member, or on \
-                         a single node, run stegcluster recover --accept-corruption";
-            CredentialError::unusable(file, cause)
-        })
+        bytes.chunks(SECTOR_BYTES).find_map(parse)
     }
 
     /// Like [`Self::read`], but also reads the line with which an operator has replaced the secret.

@@ -4,11 +4,13 @@
 use std::borrow::Cow;
 use std::fs::{self, OpenOptions};
 use std::io::{self, IsTerminal as _, Read as _, Write as _};
+use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
+use rustix::fs::{FileType, Stat, fstat};
 use stegcluster_api::record::escape_invisible;
 use stegcluster_imaging::ImageError;
 use stegcluster_imaging::format::{SNIFF_BYTES, sniff};
@@ -40,17 +42,44 @@ pub fn is_stdin(path: &Path) -> bool {
     [STDIO, "/dev/stdin", "/dev/fd/0"].iter().any(|name| path == Path::new(name))
 }
 
-/// Returns true if writing to `path` writes to standard output.
+/// Returns true if writing to `path` writes to standard output: `-`, `/dev/stdout`, or any other
+/// name of the same file.
 pub fn is_stdout(path: &Path) -> bool {
-    [STDIO, "/dev/stdout", "/dev/fd/1"].iter().any(|name| path == Path::new(name))
+    is_stdio(path) || rustix::fs::stat(path).is_ok_and(|file| is_open_as(&file, io::stdout()))
 }
 
-/// Returns true if `path` is `-`, or exists and is no regular file, such as a pipe or `/dev/null`. Nobody can read
-/// a stream twice, and a new file must not replace it.
+/// Returns true if messages on standard error would end up in the pipe or the file at `path`.
+pub fn receives_stderr(path: &Path) -> bool {
+    let file = if is_stdio(path) { fstat(io::stdout()) } else { rustix::fs::stat(path) };
+    file.is_ok_and(|file| {
+        let is_device = FileType::from_raw_mode(file.st_mode) == FileType::CharacterDevice;
+        !is_device && is_open_as(&file, io::stderr())
+    })
+}
+
+fn is_open_as(file: &Stat, descriptor: impl AsFd) -> bool {
+    fstat(descriptor).is_ok_and(|open| (open.st_dev, open.st_ino) == (file.st_dev, file.st_ino))
+}
+
+/// Returns true if `path` is a stream, which nobody can read twice, and which a new file must not replace. That is
+/// `-`, standard output, anything in `/dev`, or whatever is neither a regular file nor a directory, such as a pipe.
 pub fn is_stream(path: &Path) -> bool {
     // A link such as /dev/stderr may lead to a regular file.
-    let is_device = parent_dir(path) == Path::new("/dev");
-    is_stdout(path) || path.metadata().is_ok_and(|metadata| is_device || !metadata.is_file())
+    let is_in_dev = parent_dir(path) == Path::new("/dev");
+    let is_special =
+        |metadata: fs::Metadata| !metadata.is_dir() && (is_in_dev || !metadata.is_file());
+    is_stdout(path) || path.metadata().is_ok_and(is_special)
+}
+
+/// Returns the file to which `path` leads if it is a symbolic link, and otherwise `path`.
+///
+/// # Errors
+/// The link leads to no file.
+pub fn follow_link(path: &Path) -> Result<PathBuf> {
+    if !path.is_symlink() {
+        return Ok(path.to_owned());
+    }
+    path.canonicalize().with_context(|| format!("cannot follow the link {}", path.escaped()))
 }
 
 /// Checks that at most one file is standard input. Each of `inputs` has a description, and files.
@@ -270,9 +299,13 @@ pub fn targets(
 /// # Errors
 /// The file exists, and `force` is not set.
 pub fn check_overwrite(path: &Path, force: bool) -> Result<()> {
-    let exists = !force && !is_stdout(path) && path.symlink_metadata().is_ok();
-    anyhow::ensure!(!exists, "{} exists already; --force overwrites it", path.escaped());
-    Ok(())
+    if force || is_stdout(path) || path.symlink_metadata().is_err() {
+        return Ok(());
+    }
+    if is_stream(path) {
+        anyhow::bail!("{} is a pipe or a device; --force writes into it", path.escaped());
+    }
+    anyhow::bail!("{} exists already; --force overwrites it", path.escaped())
 }
 
 /// Writes `bytes` to `path` atomically, via a temporary file, and creates its directory. A
@@ -310,13 +343,13 @@ fn write_with_mode(path: &Path, bytes: &[u8], force: bool, mode: u32) -> Result<
 
 /// Writes all of `source` to the [stream](is_stream) at `path`.
 pub fn copy_to_stream(mut source: impl io::Read, path: &Path) -> io::Result<()> {
-    let mut stream: Box<dyn io::Write> = if is_stdout(path) {
-        Box::new(io::stdout().lock())
+    let mut stream = if is_stdout(path) {
+        // `io::Stdout` would report success if the descriptor is not open for writing.
+        fs::File::from(io::stdout().as_fd().try_clone_to_owned()?)
     } else {
-        Box::new(fs::File::create(path)?)
+        fs::File::create(path)?
     };
-    io::copy(&mut source, &mut stream)?;
-    stream.flush()
+    io::copy(&mut source, &mut stream).map(drop)
 }
 
 /// The names of our temporary files begin with this.

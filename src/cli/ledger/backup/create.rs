@@ -32,6 +32,9 @@ use crate::{exit, files, output};
 ///
 /// A node whose files were deleted while it runs is backed up as with --stale. If the cluster's
 /// secret was in those files, the keys get a new one, which is saved beside FILE.
+///
+/// FILE may be a symbolic link, a pipe or a device. A pipe or a device also gets an incomplete
+/// backup, and a new secret is then saved in the working directory.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster backup create --out ledger.jsonl
@@ -93,13 +96,12 @@ struct MemberState {
 /// # Errors
 /// No server sent its whole ledger, or the file could not be written.
 pub fn run(args: &CreateArgs) -> Result<exit::Code> {
-    files::check_overwrite(&args.out, args.force)?;
-    files::check_not_terminal(&args.out).context(
-        "a terminal changes line endings, which corrupts a backup (leave out the -t of `docker exec`)",
-    )?;
+    check_destination(&args.out, args.force)?;
     output::reserve_stdout_for(&args.out);
     output::reserve_stdout_for_json(args.json);
     let is_piped = files::is_stream(&args.out);
+    let file =
+        if is_piped { std::path::absolute(PIPED_NAME)? } else { files::follow_link(&args.out)? };
     let cluster = args.servers.cluster()?;
     let (client, stop) =
         connect(sources(args, &cluster)?.with_relays(cluster.relays()), ATTEMPT_TIMEOUT);
@@ -128,8 +130,7 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
     }
     let context = || format!("cannot write {}", args.out.escaped());
     // Write to a temporary file, and rename it only after verification.
-    let temporary =
-        if is_piped { files::pipe_buffer() } else { files::temp_sibling(&args.out, 0o600) };
+    let temporary = if is_piped { files::pipe_buffer() } else { files::temp_sibling(&file, 0o600) };
     let mut temporary = temporary.with_context(context)?;
     let new_secret = SecretText::generate();
     let copied = download(args, &client, &without_files, &new_secret, temporary.as_file_mut());
@@ -146,12 +147,13 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
 
     // An incomplete backup is better than none, but must not replace a complete one.
     let is_complete = problems.is_empty();
-    let name = if is_piped { Path::new(PIPED_NAME) } else { &args.out };
-    let name = name.with_added_extension(if is_complete { "" } else { "incomplete" });
+    let name = file.with_added_extension(if is_complete { "" } else { "incomplete" });
     let secret_file = save_secret(&new_secret, &header, &name)?;
     let out = if is_piped {
-        let file = temporary.reopen().with_context(context)?;
-        files::copy_to_stream(file, &args.out).with_context(context)?;
+        // A pipe may wait for its reader until Ctrl-C. A file without a name cannot stay behind.
+        let mut buffer = temporary.into_file();
+        buffer.rewind().with_context(context)?;
+        files::copy_to_stream(buffer, &args.out).with_context(context)?;
         &args.out
     } else {
         files::persist(temporary, &name, args.force || !is_complete).with_context(context)?;
@@ -179,6 +181,27 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
     print_notes(source, &others, args.stale || without_files.contains(server));
     problems.iter().for_each(|problem| output::error(&format!("incomplete backup: {problem}")));
     Ok(if is_complete { exit::OK } else { exit::FAILED })
+}
+
+/// Checks before the download that a backup would arrive at `out` unchanged.
+fn check_destination(out: &Path, force: bool) -> Result<()> {
+    if !files::is_stdio(out) && out.is_dir() {
+        bail!("{} is a directory; name a file in it", out.escaped());
+    }
+    files::check_overwrite(out, force)?;
+    if files::check_not_terminal(out).is_err() {
+        bail!(
+            "a terminal changes line endings, which corrupts a backup; redirect the output or name a \
+             file, and use `docker exec` without -t"
+        );
+    }
+    if files::receives_stderr(out) {
+        bail!(
+            "standard error goes to the same place as the backup, and its messages would corrupt the \
+             backup; redirect them elsewhere"
+        );
+    }
+    Ok(())
 }
 
 /// Writes the ledger of the first server that sends one to `file`. Returns that server, and the

@@ -94,8 +94,9 @@ const DRAIN_ADVICE: &str = "Any other surviving data directory may have records 
                             the new cluster runs, stop each other node, and run `stegcluster drain \
                             --data-dir DIR` on its directory. Only then give it an empty data \
                             directory, with which it can join. Never start it with the old one. \
-                            If the nodes joined by invitation, each needs a new one from `stegcluster \
-                            members invite`; do not run `serve --init` again.";
+                            If the nodes joined by invitation, start the recovered node without --invitation, \
+                            and give each other node a new invitation from `stegcluster members invite`. \
+                            In an empty directory, `serve --init` would create a second cluster.";
 
 /// Prints the recovery plan, and executes it if `--majority-is-lost` is set.
 ///

@@ -91,7 +91,7 @@ await "the cluster is healthy" is_healthy
 inside n1 status
 inside n1 doctor --id n1 --listen 0.0.0.0:8081 --data-dir /data/n1 --json >doctor.json || true
 expect "doctor's findings, except that each node is open" \
-  "$(jq '[.findings[] | select(.level != "ok" and (.text | contains("--open") | not))] | length' doctor.json)" 0
+  "$(jq -c '[.findings[] | select(.level != "ok" and (.text | contains("--open") | not))]' doctor.json)" '[]'
 
 step "3/7 Decode in the sandbox"
 for node in "${nodes[@]}"; do

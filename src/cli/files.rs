@@ -4,13 +4,14 @@
 use std::borrow::Cow;
 use std::fs::{self, OpenOptions};
 use std::io::{self, IsTerminal as _, Read as _, Write as _};
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, RawFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use rustix::fs::{FileType, Stat, fstat};
+use rustix::stdio::raw_stdout;
 use stegcluster_api::record::escape_invisible;
 use stegcluster_imaging::ImageError;
 use stegcluster_imaging::format::{SNIFF_BYTES, sniff};
@@ -42,44 +43,50 @@ pub fn is_stdin(path: &Path) -> bool {
     [STDIO, "/dev/stdin", "/dev/fd/0"].iter().any(|name| path == Path::new(name))
 }
 
-/// Returns true if writing to `path` writes to standard output: `-`, `/dev/stdout`, or any other
-/// name of the same file.
-pub fn is_stdout(path: &Path) -> bool {
-    is_stdio(path) || rustix::fs::stat(path).is_ok_and(|file| is_open_as(&file, io::stdout()))
+/// Linux follows no more symbolic links than this in one path.
+const LINKS_MAX: usize = 40;
+
+/// Returns the file descriptor of this process that `path` names, directly or through symbolic
+/// links. For example, `/dev/fd/3` names 3, whatever file is open there.
+fn named_descriptor(path: &Path) -> Option<RawFd> {
+    let follow = |link: &PathBuf| Some(parent_dir(link).join(link.read_link().ok()?));
+    let mut names = std::iter::successors(Some(path.to_owned()), follow).take(LINKS_MAX);
+    names.find_map(|name| {
+        if name == Path::new("/dev/stdout") {
+            return Some(raw_stdout());
+        }
+        let number = name.strip_prefix("/dev/fd").or_else(|_| name.strip_prefix("/proc/self/fd"));
+        number.ok()?.to_str()?.parse().ok()
+    })
 }
 
-/// Returns true if messages on standard error would end up in the pipe or the file at `path`.
-pub fn receives_stderr(path: &Path) -> bool {
-    let file = if is_stdio(path) { fstat(io::stdout()) } else { rustix::fs::stat(path) };
-    file.is_ok_and(|file| {
-        let is_device = FileType::from_raw_mode(file.st_mode) == FileType::CharacterDevice;
-        !is_device && is_open_as(&file, io::stderr())
-    })
+/// Returns true if `path` is `-`, `/dev/stdout`, or another name of standard output. The name of a
+/// file to which standard output is redirected does not count.
+pub fn is_stdout(path: &Path) -> bool {
+    is_stdio(path) || named_descriptor(path) == Some(raw_stdout())
+}
+
+/// Returns true if `path` is a stream: `-`, a file descriptor such as `/dev/fd/3`, a pipe or a
+/// device. Nobody can read a stream twice, and a new file must not replace it.
+pub fn is_stream(path: &Path) -> bool {
+    let is_special = path.metadata().is_ok_and(|it| !it.is_file() && !it.is_dir());
+    is_stdio(path) || named_descriptor(path).is_some() || is_special
+}
+
+/// Returns true if the command's messages would end up in the [stream](is_stream) at `path`. They go
+/// to standard error, and also to standard output unless `path` names it.
+pub fn receives_messages(path: &Path) -> bool {
+    let stream = if is_stdout(path) { fstat(io::stdout()) } else { rustix::fs::stat(path) };
+    let Ok(stream) = stream else { return false };
+    // /dev/null may take everything.
+    if FileType::from_raw_mode(stream.st_mode) == FileType::CharacterDevice {
+        return false;
+    }
+    is_open_as(&stream, io::stderr()) || !is_stdout(path) && is_open_as(&stream, io::stdout())
 }
 
 fn is_open_as(file: &Stat, descriptor: impl AsFd) -> bool {
     fstat(descriptor).is_ok_and(|open| (open.st_dev, open.st_ino) == (file.st_dev, file.st_ino))
-}
-
-/// Returns true if `path` is a stream, which nobody can read twice, and which a new file must not replace. That is
-/// `-`, standard output, anything in `/dev`, or whatever is neither a regular file nor a directory, such as a pipe.
-pub fn is_stream(path: &Path) -> bool {
-    // A link such as /dev/stderr may lead to a regular file.
-    let is_in_dev = parent_dir(path) == Path::new("/dev");
-    let is_special =
-        |metadata: fs::Metadata| !metadata.is_dir() && (is_in_dev || !metadata.is_file());
-    is_stdout(path) || path.metadata().is_ok_and(is_special)
-}
-
-/// Returns the file to which `path` leads if it is a symbolic link, and otherwise `path`.
-///
-/// # Errors
-/// The link leads to no file.
-pub fn follow_link(path: &Path) -> Result<PathBuf> {
-    if !path.is_symlink() {
-        return Ok(path.to_owned());
-    }
-    path.canonicalize().with_context(|| format!("cannot follow the link {}", path.escaped()))
 }
 
 /// Checks that at most one file is standard input. Each of `inputs` has a description, and files.
@@ -303,7 +310,10 @@ pub fn check_overwrite(path: &Path, force: bool) -> Result<()> {
         return Ok(());
     }
     if is_stream(path) {
-        anyhow::bail!("{} is a pipe or a device; --force writes into it", path.escaped());
+        anyhow::bail!(
+            "{} is a pipe, a device or a file descriptor; --force writes into it",
+            path.escaped()
+        );
     }
     anyhow::bail!("{} exists already; --force overwrites it", path.escaped())
 }
@@ -405,6 +415,31 @@ mod tests {
         assert_eq!(fs::read(&file).unwrap(), b"second");
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "a temporary file remains");
         write(Path::new("/dev/null"), b"gone", true).unwrap();
+    }
+
+    #[test]
+    fn descriptors_are_streams_under_any_name() {
+        let dir = tempfile::tempdir().unwrap();
+        let link = |name: &str, target: &str| {
+            let path = dir.path().join(name);
+            std::os::unix::fs::symlink(target, &path).unwrap();
+            path
+        };
+        let stdout =
+            [link("out", "/dev/stdout"), link("twice", "out"), link("proc", "/proc/self/fd/1")];
+        assert!(stdout.iter().all(|path| is_stdout(path) && is_stream(path)));
+        for path in [link("third", "/dev/fd/3"), link("null", "/dev/null")] {
+            assert!(is_stream(&path) && !is_stdout(&path), "{path:?}");
+        }
+        fs::write(dir.path().join("file"), b"").unwrap();
+        for path in [
+            link("linked", "file"),
+            link("loop", "loop"),
+            link("here", "."),
+            link("lost", "absent"),
+        ] {
+            assert!(!is_stream(&path), "{path:?}");
+        }
     }
 
     #[test]

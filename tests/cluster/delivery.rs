@@ -224,14 +224,18 @@ fn backup_passes_through_any_pipe_but_not_through_a_terminal() {
 }
 
 #[test]
-fn backup_follows_links_and_never_mixes_with_messages() {
+fn backup_arrives_unchanged_or_is_refused() {
     let office = Office::new();
     office.expect("$S mark kit/a.png --for anna --out copies", 0, "strong");
     office.expect("ln -s /dev/stdout out; $S backup create --out out | cat > piped", 0, "written");
     office.expect("$S backup create --out out > redirected; test -L out", 0, "written");
-    office.expect("touch linked; ln -s linked link; $S backup create -f --out link", 0, "linked");
-    office.expect("$S backup create -f --out /dev/fd/3 3> third", 0, "third");
-    for backup in ["piped", "redirected", "linked", "third"] {
+    office.expect(
+        "exec 3<> held; $S backup create -f --out /dev/fd/3; cat <&3 > third",
+        0,
+        "written",
+    );
+    office.expect("cp piped appended; $S backup create -f --out appended >> appended", 0, "");
+    for backup in ["piped", "redirected", "third", "appended"] {
         office.expect(&format!("$S backup verify {backup}"), 0, "1 record");
     }
     let secret = office.cluster.nodes[0].data_dir.join("cluster.secret");
@@ -241,12 +245,14 @@ fn backup_follows_links_and_never_mixes_with_messages() {
     office.expect(&verify, 0, "1 watermark key decrypted");
 
     for (script, error) in [
-        ("$S backup create --out -", "messages would corrupt the backup"),
-        ("$S backup create -f --out /dev/stderr > other", "messages would corrupt the backup"),
+        ("$S backup create --out -", "would corrupt it"),
+        ("$S backup create -f --out /dev/stderr > other", "would corrupt it"),
+        ("$S backup create -f --out /dev/fd/3 > other 3>&1", "would corrupt it"),
+        ("$S backup create --out piped >> piped", "exists already"),
         ("$S backup create --out - 1< piped", "Bad file descriptor"),
         ("$S backup create -f --out kit", "kit is a directory"),
         ("mkfifo pipe; $S backup create --out pipe", "--force writes into it"),
-        ("ln -s absent/file lost; $S backup create -f --out lost", "cannot follow the link"),
+        ("ln -s piped link; $S backup create -f --out link", "link is a symbolic link"),
     ] {
         office.expect(script, 1, error);
     }

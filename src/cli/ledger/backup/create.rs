@@ -33,8 +33,8 @@ use crate::{exit, files, output};
 /// A node whose files were deleted while it runs is backed up as with --stale. If the cluster's
 /// secret was in those files, the keys get a new one, which is saved beside FILE.
 ///
-/// FILE may be a symbolic link, a pipe or a device. A pipe or a device also gets an incomplete
-/// backup, and a new secret is then saved in the working directory.
+/// If FILE is a pipe or a device, the backup goes there even if it is incomplete. If the keys then
+/// need a new secret, it is saved in the working directory.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster backup create --out ledger.jsonl
@@ -100,8 +100,6 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
     output::reserve_stdout_for(&args.out);
     output::reserve_stdout_for_json(args.json);
     let is_piped = files::is_stream(&args.out);
-    let file =
-        if is_piped { std::path::absolute(PIPED_NAME)? } else { files::follow_link(&args.out)? };
     let cluster = args.servers.cluster()?;
     let (client, stop) =
         connect(sources(args, &cluster)?.with_relays(cluster.relays()), ATTEMPT_TIMEOUT);
@@ -130,7 +128,8 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
     }
     let context = || format!("cannot write {}", args.out.escaped());
     // Write to a temporary file, and rename it only after verification.
-    let temporary = if is_piped { files::pipe_buffer() } else { files::temp_sibling(&file, 0o600) };
+    let temporary =
+        if is_piped { files::pipe_buffer() } else { files::temp_sibling(&args.out, 0o600) };
     let mut temporary = temporary.with_context(context)?;
     let new_secret = SecretText::generate();
     let copied = download(args, &client, &without_files, &new_secret, temporary.as_file_mut());
@@ -147,7 +146,8 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
 
     // An incomplete backup is better than none, but must not replace a complete one.
     let is_complete = problems.is_empty();
-    let name = file.with_added_extension(if is_complete { "" } else { "incomplete" });
+    let name = if is_piped { Path::new(PIPED_NAME) } else { &args.out };
+    let name = name.with_added_extension(if is_complete { "" } else { "incomplete" });
     let secret_file = save_secret(&new_secret, &header, &name)?;
     let out = if is_piped {
         // A pipe may wait for its reader until Ctrl-C. A file without a name cannot stay behind.
@@ -185,8 +185,14 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
 
 /// Checks before the download that a backup would arrive at `out` unchanged.
 fn check_destination(out: &Path, force: bool) -> Result<()> {
-    if !files::is_stdio(out) && out.is_dir() {
+    let is_stream = files::is_stream(out);
+    if !is_stream && out.is_dir() {
         bail!("{} is a directory; name a file in it", out.escaped());
+    }
+    // Replacing the link would leave an old backup in its target. Following it would let whoever made
+    // the link choose the file that is overwritten.
+    if !is_stream && out.is_symlink() {
+        bail!("{} is a symbolic link; name the file that it leads to", out.escaped());
     }
     files::check_overwrite(out, force)?;
     if files::check_not_terminal(out).is_err() {
@@ -195,10 +201,10 @@ fn check_destination(out: &Path, force: bool) -> Result<()> {
              file, and use `docker exec` without -t"
         );
     }
-    if files::receives_stderr(out) {
+    if is_stream && files::receives_messages(out) {
         bail!(
-            "standard error goes to the same place as the backup, and its messages would corrupt the \
-             backup; redirect them elsewhere"
+            "this command's messages go to the same place as the backup, and would corrupt it; \
+             redirect them elsewhere"
         );
     }
     Ok(())

@@ -66,11 +66,15 @@ pub fn is_stdout(path: &Path) -> bool {
     is_stdio(path) || named_descriptor(path) == Some(raw_stdout())
 }
 
-/// Returns true if `path` is a stream: `-`, a file descriptor such as `/dev/fd/3`, a pipe or a
+/// Returns true if `path` is a stream: `-`, an open descriptor such as `/dev/fd/3`, a pipe or a
 /// device. Nobody can read a stream twice, and a new file must not replace it.
 pub fn is_stream(path: &Path) -> bool {
-    let is_special = path.metadata().is_ok_and(|it| !it.is_file() && !it.is_dir());
-    is_stdio(path) || named_descriptor(path).is_some() || is_special
+    if is_stdout(path) {
+        return true;
+    }
+    // A descriptor must be open already. Later, this process may use its number for something else.
+    let Ok(metadata) = path.metadata() else { return false };
+    if metadata.is_file() { named_descriptor(path).is_some() } else { !metadata.is_dir() }
 }
 
 /// Returns true if the command's messages would end up in the [stream](is_stream) at `path`. They go
@@ -428,13 +432,16 @@ mod tests {
         let stdout =
             [link("out", "/dev/stdout"), link("twice", "out"), link("proc", "/proc/self/fd/1")];
         assert!(stdout.iter().all(|path| is_stdout(path) && is_stream(path)));
-        for path in [link("third", "/dev/fd/3"), link("null", "/dev/null")] {
+        let open = tempfile::tempfile().unwrap();
+        let open = format!("/dev/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&open));
+        for path in [link("open", &open), link("null", "/dev/null")] {
             assert!(is_stream(&path) && !is_stdout(&path), "{path:?}");
         }
         fs::write(dir.path().join("file"), b"").unwrap();
         for path in [
             link("linked", "file"),
             link("loop", "loop"),
+            link("closed", "/dev/fd/999"),
             link("here", "."),
             link("lost", "absent"),
         ] {

@@ -250,6 +250,7 @@ fn backup_arrives_unchanged_or_is_refused() {
         ("$S backup create -f --out /dev/fd/3 > other 3>&1", "would corrupt it"),
         ("$S backup create --out piped >> piped", "exists already"),
         ("$S backup create --out - 1< piped", "Bad file descriptor"),
+        ("$S backup create --out /dev/fd/12", "cannot write /dev/fd/12"),
         ("$S backup create -f --out kit", "kit is a directory"),
         ("mkfifo pipe; $S backup create --out pipe", "--force writes into it"),
         ("ln -s piped link; $S backup create -f --out link", "link is a symbolic link"),

@@ -59,7 +59,7 @@ impl Drill<'_> {
             self.await_load();
         }
         let gap = self.load_gap(timing.at);
-        let healed = self.target.heal(client, &leader, kind)?;
+        let healed = self.target.heal(client, &leader, kind, timing.at)?;
         let is_up = !self.target.recovers_asynchronously(kind);
         let restarts = matches!(kind, FaultKind::Crash | FaultKind::Term | FaultKind::DiskFull);
         let exited = restarts.then_some(timing.at);

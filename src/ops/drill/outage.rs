@@ -193,7 +193,7 @@ impl Drill<'_> {
                 self.plan,
             )?;
             timeline.at(started, format!("{} stops", victim.name));
-            self.target.heal(client, &victim, FaultKind::Term)?;
+            self.target.heal(client, &victim, FaultKind::Term, started)?;
             let server = client.servers().nth(victim.index);
             let timeout = STOP_TIMEOUT + self.plan.rejoin_timeout;
             let responded = self.await_node(server, timeout, |_, own| started_after(own, started));

@@ -4,6 +4,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use stegcluster_api::admin::{Direction, FailRequest, FaultAction, TransferRequest};
+use stegcluster_api::cluster::ClusterStatus;
 use stegcluster_api::ident::NodeName;
 use stegcluster_platform::clock::{self, Instant};
 
@@ -189,23 +190,24 @@ impl DrillTarget {
             Err(error) => return Err(DrillError::Fault(error)),
         }
         match kind {
-            // The node froze before responding and has already resumed.
-            FaultKind::Freeze if at.elapsed() >= freeze => {
-                Ok(FaultTime { at, effective: at + PROBE_TIMEOUT })
+            FaultKind::Crash => await_down(client, server, Downtime::Exit, at, FAULT_TIMEOUT),
+            FaultKind::Freeze => {
+                await_down(client, server, Downtime::Freeze(freeze), at, FAULT_TIMEOUT)
             }
-            FaultKind::Crash | FaultKind::Freeze => await_down(client, server, FAULT_TIMEOUT),
             // The partition starts only when the node responds.
             FaultKind::Isolate | FaultKind::IsolateOneway => Ok(FaultTime::at(clock::now())),
             _ => Ok(FaultTime { at, effective: clock::now() }),
         }
     }
 
-    /// Heals the fault, unless it expires on its own. Returns the time at which healing started.
+    /// Heals the fault that was injected at `injected`, unless it expires on its own. Returns the
+    /// time at which healing started.
     pub(super) fn heal(
         &mut self,
         client: &Client,
         victim: &FaultTarget,
         kind: FaultKind,
+        injected: Instant,
     ) -> Result<Instant> {
         let started = clock::now();
         let index = victim.index;
@@ -227,7 +229,7 @@ impl DrillTarget {
             }
             (Self::Remote(servers, Some(command)), FaultKind::Crash | FaultKind::Term) => {
                 if kind == FaultKind::Term {
-                    await_down(client, servers.nth(index), STOP_TIMEOUT)?;
+                    await_down(client, servers.nth(index), Downtime::Exit, injected, STOP_TIMEOUT)?;
                 }
                 command.run(victim.name.as_str(), servers.nth(index))?;
             }
@@ -266,30 +268,100 @@ impl DrillTarget {
     }
 }
 
-/// Waits until `victim` stops responding. The fault starts at its last response. But the node may
-/// commit writes after that, so the fault is only certain once a probe has failed.
-fn await_down(client: &Client, victim: &Server, timeout: Duration) -> Result<FaultTime> {
+/// How a fault keeps a node from responding.
+#[derive(Debug, Clone, Copy)]
+enum Downtime {
+    /// The process exits, and a supervisor may start another one.
+    Exit,
+    /// The process stops for this long.
+    Freeze(Duration),
+}
+
+impl Downtime {
+    /// Checks whether a node that has just sent `status` was down since the time `alive`. If it was,
+    /// returns the latest time at which the downtime can have begun.
+    fn latest_start(self, status: &ClusterStatus, alive: Instant) -> Option<Instant> {
+        let ago = match self {
+            Self::Exit => Duration::try_from_secs_f64(status.own()?.uptime_s).ok()?,
+            Self::Freeze(length) => length,
+        };
+        alive.elapsed().checked_sub(ago).map(|delay| alive + delay)
+    }
+}
+
+/// Waits until the fault that was requested at `requested` has brought `victim` down.
+///
+/// Normally a probe fails, and the fault starts at the node's last response. But the node may commit
+/// writes after that response, so the fault is only certain once the probe has failed.
+///
+/// On a slow network or a busy machine, one request can outlast the whole downtime, so that no probe
+/// fails. Then the next response shows the downtime: it comes from a new process, or after the freeze.
+fn await_down(
+    client: &Client,
+    victim: &Server,
+    downtime: Downtime,
+    requested: Instant,
+    timeout: Duration,
+) -> Result<FaultTime> {
     let started = clock::now();
     let mut last_response = started;
+    // The node was up after this time, because it responded to a request that was sent then.
+    let mut alive = requested;
     while clock::now() < started + timeout {
-        match client.status(victim, PROBE_TIMEOUT) {
-            Ok(_) => last_response = clock::now(),
-            Err(_) => return Ok(FaultTime { at: last_response, effective: clock::now() }),
+        let sent = clock::now();
+        let Ok(status) = client.status(victim, PROBE_TIMEOUT) else {
+            return Ok(FaultTime { at: last_response, effective: clock::now() });
+        };
+        if let Some(effective) = downtime.latest_start(&status, alive) {
+            return Ok(FaultTime { at: alive, effective });
         }
+        last_response = clock::now();
+        alive = sent;
     }
     Err(DrillError::NotReady(format!("{victim} still responds after the fault")))
 }
 
 #[cfg(test)]
 mod tests {
+    use stegcluster_api::cluster::NodeStatus;
+
     use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn status_with_uptime(uptime_s: f64) -> ClusterStatus {
+        let name: NodeName = "n1".parse().unwrap();
+        let own = NodeStatus { uptime_s, ..NodeStatus::unknown(name.clone(), "", "") };
+        ClusterStatus { node: Some(name), nodes: vec![own], ..ClusterStatus::default() }
+    }
 
     #[test]
     fn remote_fault_takes_effect_only_when_a_probe_has_failed() {
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let servers: Servers = silent.local_addr().unwrap().to_string().parse().unwrap();
         let client = Client::new(servers.clone(), RetryPolicy::default(), StopSignal::new());
-        let fault = await_down(&client, servers.nth(0), FAULT_TIMEOUT).unwrap();
+        let fault =
+            await_down(&client, servers.nth(0), Downtime::Exit, clock::now(), FAULT_TIMEOUT);
+        let fault = fault.unwrap();
         assert!(fault.effective - fault.at >= PROBE_TIMEOUT / 2, "{fault:?}");
+    }
+
+    #[test]
+    fn response_of_a_new_process_shows_an_exit() {
+        let alive = clock::now() - 3 * SECOND;
+        let exit = Downtime::Exit.latest_start(&status_with_uptime(1.0), alive).unwrap();
+        assert!((alive + 2 * SECOND..=clock::now() - SECOND).contains(&exit));
+        for uptime_s in [3600.0, -1.0, f64::NAN] {
+            assert_eq!(Downtime::Exit.latest_start(&status_with_uptime(uptime_s), alive), None);
+        }
+    }
+
+    #[test]
+    fn late_response_shows_a_freeze() {
+        let alive = clock::now() - 3 * SECOND;
+        let status = status_with_uptime(1e6);
+        let freeze = Downtime::Freeze(SECOND).latest_start(&status, alive).unwrap();
+        assert!((alive + 2 * SECOND..=clock::now() - SECOND).contains(&freeze));
+        assert_eq!(Downtime::Freeze(3600 * SECOND).latest_start(&status, alive), None);
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
+use crate::disks::{faulty_cluster, inject};
 use crate::support::{Cluster, command};
 
 /// How long the node is frozen.
@@ -39,9 +40,12 @@ fn freeze_under_load(cluster: &Cluster, records: u64) {
 
 #[test]
 fn open_loop_shows_a_pause_of_one_second_in_the_percentiles() {
-    let cluster = Cluster::formed(1, &[]);
-    // The pause stalls only four in-flight requests, but delays 200 scheduled ones. Fewer clients
-    // would clear that backlog so late on a slow disk that it reaches the median.
+    // The pause must be the only source of latency, so the node's syncs return at once. On a disk
+    // that takes 15 ms to sync, four clients cannot even keep up with the rate.
+    let Some(cluster) = faulty_cluster(1) else { return };
+    cluster.wait_for_format();
+    inject(&cluster, 0, "sync / 0 1000000 lie");
+    // The pause stalls only four in-flight requests, but delays 200 scheduled ones.
     let args = "--mode commit --rate 200 --duration 5s --clients 4 --json";
     let child = bench(&cluster, args);
     freeze_under_load(&cluster, 100);

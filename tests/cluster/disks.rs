@@ -30,11 +30,11 @@ pub fn library() -> Option<&'static Preload> {
     LIBRARY.get_or_init(compile).as_ref()
 }
 
-/// Starts three nodes with I/O fault injection. Returns `None` if there is no C compiler.
-fn faulty_cluster() -> Option<Cluster> {
+/// Starts `size` nodes with I/O fault injection. Returns `None` if there is no C compiler.
+pub fn faulty_cluster(size: usize) -> Option<Cluster> {
     let library = library()?;
-    let mut cluster = Cluster::configured(3, &["solo_after=never"]);
-    for index in 0..3 {
+    let mut cluster = Cluster::configured(size, &["solo_after=never"]);
+    for index in 0..size {
         let control = control_file(&cluster, index);
         cluster.nodes[index].env = [library.to_owned(), vec![("FAULTY_IO", control)]].concat();
         cluster.start(index);
@@ -48,7 +48,7 @@ fn control_file(cluster: &Cluster, index: usize) -> PathBuf {
 }
 
 /// Applies `rule` to the node's files from now on.
-fn inject(cluster: &Cluster, index: usize, rule: &str) {
+pub fn inject(cluster: &Cluster, index: usize, rule: &str) {
     let file = control_file(cluster, index);
     let new = file.with_extension("new");
     fs::write(&new, rule).unwrap();
@@ -82,7 +82,7 @@ fn commit_some(clients: &[Client], prefix: &str) -> BTreeSet<String> {
 /// Injects `rule` into the leader, which must log `message` and exit. Then clears the fault and
 /// checks that the node rejoins without data loss.
 fn assert_leader_exits(rule: &str, message: &str) {
-    let Some(mut cluster) = faulty_cluster() else { return };
+    let Some(mut cluster) = faulty_cluster(3) else { return };
     let old = cluster.wait_healthy();
     let (term, old_id) = (cluster.term(old), cluster.own_status(old).and_then(|own| own.raft_id));
     let all: Vec<Client> = cluster.nodes.iter().map(|node| node.client.clone()).collect();
@@ -138,7 +138,7 @@ fn write_torn_by_a_crash_loses_no_record() {
 
 #[test]
 fn node_exits_on_a_read_error() {
-    let Some(mut cluster) = faulty_cluster() else { return };
+    let Some(mut cluster) = faulty_cluster(3) else { return };
     let leader = cluster.wait_healthy();
     let node = (leader + 1) % 3;
     // A starting node caches a few blocks of its ledger, so the records must fill many more.

@@ -54,6 +54,7 @@ struct FakeCluster {
 #[derive(Default)]
 struct FakeState {
     leader: usize,
+    elections: u64,
     stop_requested: [Option<Instant>; NODES],
     records: BTreeMap<RecordId, Record>,
 }
@@ -112,11 +113,14 @@ impl FakeCluster {
         match path.split('?').next().unwrap_or_default() {
             "/cluster/status" => ok(json!(self.status(number, &state))),
             "/admin/transfer-leader" => {
-                state.leader = (state.leader + 1) % NODES;
+                state.elect_next();
                 ok(json!({"node": name(number), "done": "transferred leadership"}))
             }
             "/admin/fail" => {
                 state.stop_requested[number] = Some(clock::now());
+                if state.leader == number {
+                    state.elect_next();
+                }
                 ok(json!({"node": name(number), "done": "stopping"}))
             }
             "/admin/restore" => ok(json!({"node": name(number), "done": "restored"})),
@@ -178,7 +182,7 @@ impl FakeCluster {
         let is_leaderless = self.bug == Bug::Leaderless && number == 2 && state.leader != 0;
         ClusterStatus {
             node: name(number).parse().ok(),
-            term: 1 + state.leader as u64,
+            term: 1 + state.elections,
             leader_id: name(state.leader).parse().ok().filter(|_| !is_leaderless),
             quorum: true,
             healthy: true,
@@ -189,6 +193,11 @@ impl FakeCluster {
 }
 
 impl FakeState {
+    fn elect_next(&mut self) {
+        self.leader = (self.leader + 1) % NODES;
+        self.elections += 1;
+    }
+
     fn commit(&mut self, key: &str, number: usize, method: Method, image: &[u8]) -> Record {
         let id: RecordId = key.parse().unwrap();
         let record = Record {
@@ -297,6 +306,15 @@ fn a_cluster_that_never_recovers_gets_a_report() {
     let reason = summary.unfinished.as_ref().unwrap();
     assert!(reason.contains("iteration 2") && reason.contains("no record was checked"), "{reason}");
     assert!(summary.counts.ok > 0 && !outcome.operations.is_empty(), "{summary:#?}");
+}
+
+/// A fake node responds to every request, also while it restarts.
+#[test]
+fn crash_is_recognised_although_no_probe_fails() {
+    let plan = DrillPlan { faults: vec![FaultKind::Crash], ..DrillPlan::default() };
+    let (outcome, _) = drill_with(Bug::None, plan);
+    assert_eq!(outcome.report.verdict(), Verdict::Passed, "{:#?}", outcome.report.summary);
+    assert_eq!(outcome.report.iterations.len(), 2);
 }
 
 #[test]

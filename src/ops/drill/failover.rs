@@ -76,6 +76,7 @@ impl Drill<'_> {
         let events = self.events.since(timing.at);
         let winner = observed.new_leader();
         let stages = FailoverStages::from_events(&events, timing.at, &old.name, winner);
+        let first_response = observed.effective().and_then(|since| history.first_response(since));
         let polled = report(kind.as_str(), &old, timing, &observed);
         let report = IterationReport {
             t_s: history.seconds_until(timing.at),
@@ -84,7 +85,7 @@ impl Drill<'_> {
             elect_ms: polled.elect_ms.map(|ms| stages.won_ms.map_or(ms, |won_ms| ms.min(won_ms))),
             client_gap_ms: gap.or(observed.longest_gap()).map(millis),
             rejoin_ms: rejoin.map(|rejoin| millis(rejoin.caught_up - rejoin.since)),
-            first_response_ms: history.first_response(timing.effective).map(|at| timing.ms(at)),
+            first_response_ms: first_response.map(|at| timing.ms(at)),
             caught_up_ms: rejoin.map(|rejoin| timing.ms(rejoin.caught_up)),
             ..polled
         };

@@ -133,9 +133,16 @@ impl Observations {
         self.leader.as_ref().map(|(_, name)| name.as_str())
     }
 
+    /// Returns the time from which the fault was certainly in effect. If the drill noticed the fault
+    /// only when the node was back, the election is the earlier proof.
+    pub fn effective(&self) -> Option<Instant> {
+        let effective = self.timing?.effective;
+        Some(self.elected.map_or(effective, |elected| elected.min(effective)))
+    }
+
     /// Returns the time of the first acknowledgement for a write that was sent after the fault.
     pub fn first_commit(&self) -> Option<Instant> {
-        let effective = self.timing?.effective;
+        let effective = self.effective()?;
         self.acks.iter().filter(|(sent, _)| *sent >= effective).map(|(_, at)| *at).min()
     }
 
@@ -235,6 +242,17 @@ mod tests {
     }
 
     const FOLLOWER: (&str, Role) = ("n2", Role::Follower);
+
+    #[test]
+    fn fault_that_is_noticed_late_does_not_lengthen_the_failover() {
+        let mut test = Fixture::new();
+        test.state.timing = Some(FaultTime { at: test.at(10), effective: test.at(1000) });
+        test.observe(0, 100, &status(Some("n2"), 4, None, &[("n2", Role::Leader)]));
+        test.ack(12, 14);
+        test.ack(101, 105);
+        test.ack(1001, 1005);
+        assert_eq!(test.state.first_commit(), Some(test.at(105)));
+    }
 
     #[test]
     fn live_leader_is_neither_detected_nor_replaced() {

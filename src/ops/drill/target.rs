@@ -30,7 +30,8 @@ const FAULT_MS_MAX: u64 = 60_000;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct FaultTime {
     /// The start of the fault, normally just before its injection. A remote crash or freeze starts
-    /// at the node's last response. A partition starts when the node confirms the fault request.
+    /// at the last request that the node responded to. A partition starts when the node confirms the
+    /// fault request.
     pub at: Instant,
     /// When the fault took effect. The old leader cannot acknowledge later writes, except after a
     /// leadership transfer or with a slow disk.
@@ -296,6 +297,8 @@ impl Downtime {
 ///
 /// On a slow network or a busy machine, one request can outlast the whole downtime, so that no probe
 /// fails. Then the next response shows the downtime: it comes from a new process, or after the freeze.
+/// A freeze that is shorter than two round trips cannot be told from the network's delay, so its start
+/// is only an estimate.
 fn await_down(
     client: &Client,
     victim: &Server,

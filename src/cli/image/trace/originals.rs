@@ -163,8 +163,8 @@ impl Originals {
 
 impl Original {
     fn read(path: PathBuf) -> Result<Self> {
-        let is_stream = files::is_stdio(&path) || path.metadata().is_ok_and(|it| !it.is_file());
-        ensure!(!is_stream, "--original {} is not a regular file", path.escaped());
+        let is_special = files::is_stdio(&path) || path.metadata().is_ok_and(|it| !it.is_file());
+        ensure!(!is_special, "--original {} is not a regular file", path.escaped());
         let content = files::read(&path)?;
         Ok(Self { path, sha256: Digest::sha256(&content), bytes: content.len() as u64 })
     }

@@ -23,6 +23,8 @@ SIM_SHORT := $(call sim_profile,opt-level=1 incremental=false codegen-units=2)
 SIM_OPTIMISED := $(call sim_profile,opt-level=2 incremental=true codegen-units=256)
 # CI goes on to `make test-slow`, and compiles the simulation only once.
 SIM_EVERYDAY := $(if $(CI),$(SIM_OPTIMISED),$(SIM_SHORT))
+# The simulation tests that try many seeds.
+SIM_SEARCHES := seeds:: mutations::
 SIM := $(CARGO) test $(DEV) $(SIM_TARGET) $(SIM_OPTIMISED) -- --nocapture
 # The processor of `make static`: x86_64 or aarch64. `make release` builds for each one in ARCHS.
 ARCH := $(shell uname -m)
@@ -40,7 +42,7 @@ TOOLS_DIR := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/stegcluster/tools
 # The output directory of `make release`.
 DIST := $(TARGET_DIR)/packages
 
-.PHONY: reader reader-test install attacks bench-links bench-marks deb rpm test-container test-deb test-kubernetes test-arm64 release reproducible cargo-tools help demo drill-all test test-slow browser-test api-test outside-test overload sim sim-soak soak upgrade-test cold-start build static check check-macos audit bench bench-codec fuzz screencast clean setup cargo-deny cargo-fuzz cargo-nextest
+.PHONY: reader reader-test install attacks bench-links bench-marks deb rpm test-container test-deb test-kubernetes test-arm64 release reproducible cargo-tools help demo drill-all test test-slow test-slow-end-to-end test-slow-simulation browser-test api-test outside-test overload sim sim-soak soak upgrade-test cold-start build static check check-macos audit bench bench-codec fuzz screencast clean setup cargo-deny cargo-fuzz cargo-nextest
 
 help: ## Show this list (the default)
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/make \1\t\2/p' Makefile | expand -t 18
@@ -95,17 +97,27 @@ test-slow: setup ## Run all other tests: disk and network faults, end-to-end, 20
 	@./packaging/setup.sh demo jq namespaces python browser
 	@[ "$$(id -u)" = 0 ] && command -v ip >/dev/null \
 	  || { echo "test-slow: the tests with a namespace or a mount need root and iproute2"; [ -z "$${CI:-}" ]; }
-	@echo "test-slow 1/5: the other tests with real nodes"
+	@echo "test-slow 1/3: the other tests with real nodes"
 	$(TEST) --test cluster -- $(addprefix --skip ,$(MAIN_CLUSTER_TESTS))
-	@echo "test-slow 2/5: check the responses against the OpenAPI description, and generate clients from it"
+	@echo "test-slow 2/3: the simulation's scenarios"
+	$(TEST) $(SIM_TARGET) $(SIM_OPTIMISED) -- $(addprefix --skip ,$(SIM_SEARCHES))
+	@echo "test-slow 3/3: the end-to-end tests, and meanwhile the rest of the simulation"
+	@$(MAKE) --no-print-directory --jobs 2 test-slow-end-to-end test-slow-simulation
+
+test-slow-end-to-end:
+	@echo "end-to-end 1/3: check the responses against the OpenAPI description, and generate clients from it"
 	@./tests/e2e/api/run.sh $(TARGET_DIR)/debug/stegcluster $(TOOLS_DIR)
 	@./tests/e2e/clients/run.sh $(TARGET_DIR)/debug/stegcluster $(TOOLS_DIR)
-	@echo "test-slow 3/5: the dashboard in a browser"
+	@echo "end-to-end 2/3: the dashboard in a browser"
 	./tests/e2e/browser/run.sh $(TARGET_DIR)/debug/stegcluster
-	@echo "test-slow 4/5: clients without retries"
+	@echo "end-to-end 3/3: clients without retries"
 	./tests/e2e/outside/run.py $(TARGET_DIR)/debug/stegcluster
-	@echo "test-slow 5/5: simulation scenarios, mutation tests and $(or $(STEGCLUSTER_SIM_RUNS),2000) seeds"
-	$(TEST) $(SIM_TARGET) $(SIM_OPTIMISED)
+
+# These tests use only the simulated clock, so they can take whatever CPU time the real nodes leave idle.
+# Without MAKEFLAGS, Cargo is not limited to the two jobs of `test-slow`.
+test-slow-simulation:
+	@echo "simulation: mutation tests and $(or $(STEGCLUSTER_SIM_RUNS),2000) seeds"
+	MAKEFLAGS= nice -n 19 $(TEST) $(SIM_TARGET) $(SIM_OPTIMISED) -- $(SIM_SEARCHES)
 
 browser-test: ## Test the dashboard with three real nodes; skipped if there is no Chromium
 	@./packaging/setup.sh browser

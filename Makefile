@@ -78,7 +78,7 @@ $(TARGET_DIR)/release/stegcluster:
 DOC_PACKAGES := $(addprefix --package ,stegcluster stegcluster-imaging stegcluster-stego stegcluster-watermark)
 UNIT_TARGETS := --lib --examples --test it
 # The tests in tests/cluster that `make test` runs. `make test-slow` runs all others.
-MAIN_CLUSTER_TESTS := bootstrap:: failover:: image_files:: leader_transfer:: members::replaced releases:: single_node:: solo::both_sides stego:: test_runs::records tokens:: watermarks::
+MAIN_CLUSTER_TESTS := bootstrap:: failover:: image_files:: leader_transfer:: members::member_ members::replaced releases:: single_node:: solo::both_sides solo::lone_node stego:: test_runs::records tokens:: watermarks::
 
 test: setup ## Run the everyday tests: units, commands, real clusters, 50 simulated clusters
 	$(if $(CI),@./packaging/setup.sh demo jq namespaces python)
@@ -173,7 +173,7 @@ cold-start: $(STEGCLUSTER) ## Measure how long a node takes to start after ten t
 	benches/system/cold-start.py --stegcluster $(STEGCLUSTER)
 
 # The previous release. OLD=BINARY names an existing static build of it.
-OLD_COMMIT := fb8cf86a
+OLD_COMMIT := be5c870c
 OLD_DIR := $(TARGET_DIR)/$(OLD_COMMIT)
 OLD ?= $(OLD_DIR)/stegcluster
 
@@ -184,7 +184,7 @@ $(OLD_DIR)/stegcluster:
 	CARGO_TARGET_DIR="$(abspath $(OLD_DIR))/target" $(MAKE) -C $(OLD_DIR)/source static
 	cp $(OLD_DIR)/target/$(STATIC_TARGET)/dist/stegcluster $@
 
-upgrade-test: $(STEGCLUSTER) $(OLD) ## Upgrade three nodes from version 0.2.0, one by one and under load
+upgrade-test: $(STEGCLUSTER) $(OLD) ## Upgrade three nodes from version 0.3.0, one by one and under load
 	benches/system/upgrade.py --old $(OLD) --new $(STEGCLUSTER)
 
 # jemalloc cannot be compiled in a path with a space. Cargo then keeps its intermediate files elsewhere.

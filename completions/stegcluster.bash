@@ -34,9 +34,6 @@ _stegcluster() {
             stegcluster,doctor)
                 cmd="stegcluster__subcmd__doctor"
                 ;;
-            stegcluster,drain)
-                cmd="stegcluster__subcmd__drain"
-                ;;
             stegcluster,embed)
                 cmd="stegcluster__subcmd__embed"
                 ;;
@@ -140,7 +137,7 @@ _stegcluster() {
 
     case "${cmd}" in
         stegcluster)
-            opts="-h -V --help --version serve status doctor healthcheck kill-leader members recover transfer-leader bench failover-drill embed extract capacity mark trace records keys backup drain certs analyze"
+            opts="-h -V --help --version serve status doctor healthcheck kill-leader members recover transfer-leader bench failover-drill embed extract capacity mark trace records keys backup certs analyze"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 1 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -597,40 +594,6 @@ _stegcluster() {
             COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
             return 0
             ;;
-        stegcluster__subcmd__drain)
-            opts="-h --data-dir --json --servers --config --token-file --ca --help"
-            if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
-                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
-                return 0
-            fi
-            case "${prev}" in
-                --data-dir)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --servers)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --config)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --token-file)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --ca)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                *)
-                    COMPREPLY=()
-                    ;;
-            esac
-            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
-            return 0
-            ;;
         stegcluster__subcmd__embed)
             opts="-o -f -p -v -h --servers --config --token-file --ca --offline --out --force --cover --format --method --bits --robust --passphrase --passphrase-file --idempotency-key --metadata --verbose --json --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
@@ -740,7 +703,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__failover__subcmd__drill)
-            opts="-y -v -h --servers --config --token-file --ca --local --tls --keep --yes --allow-outage --verbose --iterations --rounds --faults --clients --load --pace-ms --secret-bytes --seed --restart-cmd --slo --json --report --evidence --help"
+            opts="-y -v -h --servers --config --token-file --ca --local --tls --keep --yes --allow-outage --verbose --iterations --faults --clients --load --pace-ms --secret-bytes --seed --restart-cmd --slo --json --report --evidence --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -767,10 +730,6 @@ _stegcluster() {
                     return 0
                     ;;
                 --iterations)
-                    COMPREPLY=($(compgen -f "${cur}"))
-                    return 0
-                    ;;
-                --rounds)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -1166,7 +1125,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__members__subcmd__remove)
-            opts="-h --force --servers --config --token-file --ca --timeout --json --help"
+            opts="-h --servers --config --token-file --ca --timeout --json --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1200,7 +1159,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__members__subcmd__replace)
-            opts="-h --force --servers --config --token-file --ca --timeout --json --help"
+            opts="-h --servers --config --token-file --ca --timeout --json --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1328,7 +1287,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__records__subcmd__list)
-            opts="-h --limit --all --for --image --since --after --stale --json --bare --servers --config --token-file --ca --help"
+            opts="-h --limit --all --for --image --since --after --stale --json --servers --config --token-file --ca --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0

@@ -44,7 +44,6 @@ complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "trace" -d '
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "records" -d 'List or show the ledger\'s records, or erase a name'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "keys" -d 'List or rotate the watermark keys'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "backup" -d 'Create, verify or restore a backup of the ledger'
-complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "drain" -d 'Add a stopped node\'s journal and key to a running cluster'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "certs" -d 'Create a CA and issue TLS certificates'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "analyze" -d 'Run steganalysis on images, and estimate their LSB payload'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l id -d 'This node\'s name [default: n1]' -r
@@ -152,7 +151,6 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __f
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l timeout -d 'How long to wait until a change is done' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l force -d 'Remove a node that cannot drain its journal, for example because it is down. Its solo-mode records then return only by `stegcluster drain`'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from replace" -l servers -d 'Some nodes of the cluster, separated by commas: HOST, HOST:PORT, URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
@@ -160,7 +158,6 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __f
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from replace" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from replace" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from replace" -l timeout -d 'How long to wait until a change is done' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from replace" -l force -d 'Remove the old node even if it cannot drain its journal, as in `members remove`'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from replace" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from replace" -s h -l help -d 'Print help'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from form" -l without -d 'The nodes that will never start' -r
@@ -219,7 +216,6 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" 
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l local -d 'Start this many temporary nodes on this machine, instead of using the cluster' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l iterations -d 'Number of faults [default: 5, or one for each of --faults if those are more]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l rounds -d 'Inject each fault this many times, instead of --iterations' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l faults -d 'The faults to cause, separated by commas, or all: crash, term, freeze, isolate, isolate-oneway, disk-slow, disk-full, transfer, kill-both-followers, rolling-restart, wipe' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l load -l clients -d 'Number of clients that embed during the drill; 0 for an idle cluster' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l pace-ms -d 'Minimum time between two embeds of one client, in milliseconds' -r
@@ -321,7 +317,6 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __f
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l all -d 'List every matching record'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l stale -d 'Allow a stale read from the first node that responds, even without a quorum'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l json -d 'Print a line of JSON for each record'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l bare -d 'Print each record without the object around it, as `records export` did'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -s h -l help -d 'Print help'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l servers -d 'Some nodes of the cluster, separated by commas: HOST, HOST:PORT, URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
@@ -364,7 +359,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fi
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -s o -l out -d 'Where to write the backup; `-` is standard output' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -s f -l force -d 'Overwrite an existing file'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l stale -d 'Save the ledger and the journal of the first node that responds, even without a quorum'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l stale -d 'Save the ledger of the first node that responds, even without a quorum'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from verify" -l head -d 'Also check that the file includes this head. The head from `backup create` covers records and keys, that from `status --wide` only records' -r
@@ -379,13 +374,6 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fi
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l partial -d 'Restore the rest even if the secret or a key is lost, or if two records claim one copy. The exit code is still 1'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand drain" -l data-dir -d 'The data directory of a stopped node, or a copy of it' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand drain" -l servers -d 'Some nodes of the cluster, separated by commas: HOST, HOST:PORT, URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand drain" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand drain" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand drain" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand drain" -l json -d 'Print JSON instead of text'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand drain" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not __fish_seen_subcommand_from cluster init node host show" -l json -d 'Print a line of JSON for each certificate, instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not __fish_seen_subcommand_from cluster init node host show" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not __fish_seen_subcommand_from cluster init node host show" -f -a "cluster" -d 'Write one ready directory for each machine of a new cluster'

@@ -185,7 +185,7 @@ def forged_messages(removed, victim_id):
     health = {"reaches": [], "disk_ok": True}
     vote = {"leader_id": {"term": future, "voted_for": removed.raft_id}, "committed": False}
     record = {
-        "id": secrets.token_hex(8), "time_ms": 1, "node": removed.name, "method": "lsb", "durability": "local",
+        "id": secrets.token_hex(8), "time_ms": 1, "node": removed.name, "method": "lsb", "durability": "quorum",
         "secret_bytes": 0, "cover_bytes": 0, "stego_bytes": 0, "cover_sha256": "0" * 64, "stego_sha256": "0" * 64,
     }
     erasure = {"method": "erasure", "erasure": {"recipients": [secrets.token_hex(8)], "titles": []}}

@@ -37,13 +37,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} reaches no quorum and is in solo mode"
-          description: New records are on only one disk until the quorum is back. Repair the network between the Raft ports, or start the other nodes.
-      - alert: StegclusterJournalFilling
-        expr: stegcluster_journal_records > 80000 or (stegcluster_journal_records and stegcluster_journal_bytes > 0.8 * 64 * 2^20)
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $labels.instance }} holds {{ $value }} unreplicated records in its journal"
-          description: At 100,000 records or 64 MiB the node rejects further writes until a quorum is back.
+          description: The node embeds and extracts, but makes no records and marks no copies. Repair the network between the Raft ports, or start the other nodes.
       - alert: StegclusterElections
         expr: increase(stegcluster_raft_leader_changes_total[10m]) > 3
         labels: {severity: warning}

@@ -67,9 +67,6 @@ tests:
     input_series:
       - {series: 'stegcluster_cluster_quorum{job="stegcluster",instance="n1"}', values: "0x60"}
       - {series: 'stegcluster_solo{job="stegcluster",instance="n1"}', values: "1x60"}
-      - {series: 'stegcluster_journal_records{job="stegcluster",instance="n1"}', values: "90000x60"}
-      - {series: 'stegcluster_journal_records{job="stegcluster",instance="n2"}', values: "40000x60"}
-      - {series: 'stegcluster_journal_bytes{job="stegcluster",instance="n2"}', values: "56000000x60"}
       - {series: 'stegcluster_http_requests_total{job="stegcluster",instance="n1",route="api_embed",status="503"}', values: "0+50x200"}
       - {series: 'stegcluster_http_requests_total{job="stegcluster",instance="n1",route="api_embed",status="200"}', values: "0+50x200"}
     alert_rule_test:
@@ -86,18 +83,7 @@ tests:
           - exp_labels: {severity: critical, job: stegcluster, instance: n1}
             exp_annotations:
               summary: n1 reaches no quorum and is in solo mode
-              description: New records are on only one disk until the quorum is back. Repair the network between the Raft ports, or start the other nodes.
-      - eval_time: 1m
-        alertname: StegclusterJournalFilling
-        exp_alerts:
-          - exp_labels: {severity: critical, job: stegcluster, instance: n1}
-            exp_annotations:
-              summary: n1 holds 90000 unreplicated records in its journal
-              description: At 100,000 records or 64 MiB the node rejects further writes until a quorum is back.
-          - exp_labels: {severity: critical, job: stegcluster, instance: n2}
-            exp_annotations:
-              summary: n2 holds 40000 unreplicated records in its journal
-              description: At 100,000 records or 64 MiB the node rejects further writes until a quorum is back.
+              description: The node embeds and extracts, but makes no records and marks no copies. Repair the network between the Raft ports, or start the other nodes.
       - eval_time: 10m
         alertname: StegclusterErrors
         exp_alerts:

@@ -130,6 +130,9 @@ step "7/7 Stop two nodes: the third passes its health check in solo mode"
 compose stop n2 n3
 await "n1 is in solo mode" cluster_status '.nodes[] | select(.id == "n1") | .mode == "solo"'
 podman healthcheck run "$(container n1)" || fail "the health check of n1 failed"
-mark_copy solo --servers "$(address n1)"
+echo 'meet at noon' >solo.txt
+api=http://$(address n1)/api/v1
+expect "the record of an embed" "$(curl -fsS -F file=@solo.txt "$api/embed" | jq -c .record)" null
+expect "the code of a mark" "$(curl -sS -F "file=@$photo" -F for=solo "$api/mark" | jq -r .code)" no_quorum
 
 step "The container test passed"

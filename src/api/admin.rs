@@ -122,7 +122,7 @@ pub struct TransferRequest {
 pub enum MembersAction {
     /// Lets a node with this name join, even if no member lists it or it was removed.
     Add,
-    /// Removes the node from the cluster permanently, once it has drained its journal.
+    /// Removes the node from the cluster permanently, whether it responds or not.
     Remove,
 }
 
@@ -132,10 +132,6 @@ pub enum MembersAction {
 pub struct MembersRequest {
     pub action: MembersAction,
     pub node: NodeName,
-    /// Only for `remove`: do not wait for the node's journal. A node that does not respond needs
-    /// this. Its solo-mode records then return only by `stegcluster drain`.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub force: bool,
 }
 
 /// Body of `POST /admin/invite`.

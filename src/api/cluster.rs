@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use stegcluster_types::{Digest, display_as_json};
 use utoipa::ToSchema;
 
-use crate::ident::{ClusterUuid, LogPosition, NodeName};
+use crate::ident::{ClusterUuid, LogPosition, NodeName, counted};
 use crate::traffic::TrafficDelta;
 
 /// A node's role in Raft.
@@ -27,21 +27,20 @@ display_as_json!(Role);
 /// - `normal`: A member of a cluster. It is a voter, unless the cluster has five others.
 /// - `forming`: Waiting for all configured nodes, to form a cluster with them.
 /// - `joining`: Being added to an existing cluster; not a voter yet.
-/// - `solo`: Serving without a quorum.
-/// - `leaving`: Being removed. It drains its journal, and rejects writes.
-/// - `rejected`: Its peers refuse it, so it rejects writes. Its `warnings` say why.
+/// - `solo`: Without a quorum for some time. It embeds and extracts, but makes no records.
 /// - `failed`: Its disk has failed, or its files are missing; see `condition`.
 /// - `faulted`: Isolated or paused by `/admin/faults`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum NodeMode {
+    // A node of version 0.3.0 has two more modes, which its peers read during an upgrade.
+    #[serde(alias = "leaving")]
     Normal,
     #[default]
+    #[serde(alias = "rejected")]
     Forming,
     Joining,
     Solo,
-    Leaving,
-    Rejected,
     Failed,
     Faulted,
 }
@@ -66,8 +65,8 @@ pub struct ClusterStatus {
     /// When this node learned about the current leader, in milliseconds since the Unix epoch.
     #[schema(required)]
     pub leader_since_ms: Option<u64>,
-    /// True if writes commit, every member is healthy and has an empty journal, and the cluster
-    /// tolerates as many failures as its voters allow.
+    /// True if writes commit, every member is healthy, and the cluster tolerates as many failures as
+    /// its voters allow.
     pub healthy: bool,
     /// True while this node reaches a leader that commits writes.
     pub quorum: bool,
@@ -76,6 +75,9 @@ pub struct ClusterStatus {
     pub can_lose: u32,
     /// Problems on this node that an operator should fix.
     pub warnings: Vec<String>,
+    /// True if this node's peers refuse it. `warnings` says why.
+    #[serde(default)]
+    pub refused: bool,
     pub access: AuthMode,
     /// Sorted by name.
     pub nodes: Vec<NodeStatus>,
@@ -189,8 +191,6 @@ pub struct NodeStatus {
     /// the same hash.
     #[schema(required)]
     pub ledger_head: Option<Digest>,
-    /// Records that the node acknowledged without a quorum and that are not in the ledger yet.
-    pub journal: u64,
     /// Only with certificates: the fingerprint of the node's secret, if it has one. Without
     /// certificates, nodes with different secrets cannot connect at all.
     #[schema(required)]
@@ -353,6 +353,48 @@ impl ClusterStatus {
     pub fn own_condition(&self) -> Option<NodeCondition> {
         self.own()?.condition
     }
+
+    /// Counts the voters that the responding node reaches, itself included. While that node knows
+    /// no voters, this counts the configured nodes.
+    pub fn quorum_count(&self) -> QuorumCount {
+        // A node reports itself as no voter during an injected fault.
+        let is_voter = |node: &&NodeStatus| node.voter || node.mode == NodeMode::Faulted;
+        let mut nodes: Vec<&NodeStatus> = self.nodes.iter().filter(is_voter).collect();
+        if !nodes.iter().any(|node| node.voter) {
+            nodes = self.nodes.iter().collect();
+        }
+        QuorumCount {
+            responding: nodes.iter().filter(|node| node.responds).count(),
+            nodes: nodes.len(),
+            has_cluster: self.cluster_uuid.is_some(),
+        }
+    }
+}
+
+/// How far a node is from a quorum. It displays as `1 of 3 nodes responds, and 2 are needed`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct QuorumCount {
+    responding: usize,
+    nodes: usize,
+    has_cluster: bool,
+}
+
+impl std::fmt::Display for QuorumCount {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { responding, nodes, has_cluster } = *self;
+        if nodes <= 1 && !has_cluster {
+            return f.write_str("no cluster has admitted it yet");
+        }
+        let needed = nodes / 2 + 1;
+        let respond = if responding == 1 { "responds" } else { "respond" };
+        let are = if needed == 1 { "is" } else { "are" };
+        let total = counted(nodes, "node");
+        write!(f, "{responding} of {total} {respond}, and {needed} {are} needed")?;
+        if !has_cluster {
+            write!(f, "; a new cluster first needs all {nodes}")?;
+        }
+        Ok(())
+    }
 }
 
 impl NodeStatus {
@@ -397,7 +439,6 @@ impl NodeStatus {
             records: 0,
             test_records: 0,
             ledger_head: None,
-            journal: 0,
             secret_fingerprint: None,
             new_secret_fingerprint: None,
             cpu_pct: 0.0,
@@ -477,8 +518,6 @@ pub struct NodeReport {
     /// The shell command that starts the node again. Null if its own supervisor restarts it.
     #[schema(required)]
     pub start_command: Option<String>,
-    /// Real records in the node's journal at this moment. The status can be a second old.
-    pub journal: u64,
     /// Free space for the node's user on the file system of the data directory. `disk_bytes` is the
     /// total size of that file system.
     #[schema(required)]
@@ -497,6 +536,36 @@ pub struct NodeReport {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn quorum_count_has_only_voters_unless_none_are_known() {
+        let count = |voters: usize, nodes: usize, responding: &[usize]| {
+            let node = |index: usize| NodeStatus {
+                voter: index < voters,
+                responds: responding.contains(&index),
+                ..NodeStatus::unknown(format!("n{index}").parse().unwrap(), "a:1", "a:2")
+            };
+            let status = ClusterStatus {
+                cluster_uuid: if voters > 0 { Some(ClusterUuid(uuid::Uuid::nil())) } else { None },
+                nodes: (0..nodes).map(node).collect(),
+                ..ClusterStatus::default()
+            };
+            status.quorum_count().to_string()
+        };
+        assert_eq!(count(3, 3, &[0]), "1 of 3 nodes responds, and 2 are needed");
+        assert_eq!(count(5, 7, &[0, 1, 5, 6]), "2 of 5 nodes respond, and 3 are needed");
+        assert_eq!(
+            count(0, 3, &[0, 1]),
+            "2 of 3 nodes respond, and 2 are needed; a new cluster first needs all 3"
+        );
+        assert_eq!(count(0, 1, &[0]), "no cluster has admitted it yet");
+    }
+
+    #[test]
+    fn modes_of_the_previous_release_are_read() {
+        let modes: [NodeMode; 2] = serde_json::from_str(r#"["leaving", "rejected"]"#).unwrap();
+        assert_eq!(modes, [NodeMode::Normal, NodeMode::Forming]);
+    }
 
     #[test]
     fn addresses_split_into_host_and_port() {

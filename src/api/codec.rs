@@ -20,6 +20,9 @@ pub const DURABILITY: &str = "x-durability";
 /// uses it, because the cluster's secret may be lost with them.
 pub const BACKUP_SECRET: &str = "x-backup-secret";
 
+/// The code of the warning that a node in solo mode adds to each embed.
+pub const NO_RECORD: &str = "no_record";
+
 /// The response header that estimates how long a large image request would be queued on this node,
 /// in milliseconds. Sent with successful embed, extract, mark and trace responses.
 pub const BUSY_MS: &str = "x-busy-ms";
@@ -27,12 +30,10 @@ pub const BUSY_MS: &str = "x-busy-ms";
 /// Response to `POST /api/v1/embed`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct EmbedResponse {
-    /// The record's id.
+    /// The id of the request, and of its record.
     pub request_id: RecordId,
-    /// The record in the ledger.
-    // A node of version 0.2.0 does not send it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(required, nullable = false)]
+    /// The record in the ledger. Null from a node in solo mode, which makes none.
+    #[schema(required)]
     pub record: Option<RecordView>,
     /// The node that did the work.
     pub node: NodeName,
@@ -129,7 +130,7 @@ pub struct EndTestRunResponse {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct MarkResponse {
     pub record: RecordView,
-    /// Whether a quorum or only one node acknowledged the record.
+    /// Always `quorum`.
     pub durability: Durability,
     /// True if the ledger already had the record.
     pub replayed: bool,

@@ -176,10 +176,6 @@ pub const DISK_RESUME_BYTES: u64 = 96 * 1024 * 1024;
 
 /// Capacity of the log writer's queue. Senders wait while it is full.
 pub const LOG_WRITER_QUEUE_MAX: usize = 4096;
-/// Maximum number of records in the solo journal (HTTP 503).
-pub const JOURNAL_RECORDS_MAX: u64 = 100_000;
-/// Maximum total size of the solo journal's keys and values (HTTP 503).
-pub const JOURNAL_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// The leader deletes a test run after this long without a new record. Only time with a quorum
 /// counts.
 pub const TEST_RUN_IDLE_MAX: Duration = Duration::from_secs(40);

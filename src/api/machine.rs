@@ -40,8 +40,7 @@ pub fn has_leftover_cluster(status: &ClusterStatus) -> bool {
 
 /// What to do about a data directory for which [`has_leftover_cluster`] is true.
 pub const LEFTOVER_ADVICE: &str = "to begin a new cluster, start the node on every machine with a \
-    new --data-dir. Keep the old directory if you need its records; `stegcluster drain` adds only \
-    those from solo mode";
+    new --data-dir. Keep the old directory if you need its records";
 
 /// What to do if other machines cannot reach a node in WSL2.
 pub const WSL_ADVICE: &str = "By default, WSL2 is behind a NAT, and no other machine can reach it. If so, put \

@@ -30,7 +30,6 @@ pub enum Code {
     NotReady,
     Unavailable,
     NoQuorum,
-    JournalFull,
     NotLeader,
     Faulted,
     #[default]

@@ -217,13 +217,6 @@ fn own_codes(command: &str) -> &'static [CodeDoc] {
             NO_SERVER,
             OUTAGE,
         ],
-        "drain" => &[
-            (OK, "the cluster needs nothing more from the directory"),
-            (FAILED, "keep the directory: the cluster may lack some of its records or keys"),
-            USAGE_ERROR,
-            NO_SERVER,
-            OUTAGE,
-        ],
         "certs" => &[
             (OK, "done"),
             (FAILED, "a file exists already, or could not be read or written"),

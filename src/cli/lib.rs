@@ -32,7 +32,7 @@ use self::cluster::{
     status, transfer_leader,
 };
 use self::image::{analyze, capacity, embed, extract, mark, trace};
-use self::ledger::{backup, drain, keys, records};
+use self::ledger::{backup, keys, records};
 
 /// A fault-tolerant steganography and watermarking service on Raft
 ///
@@ -77,7 +77,6 @@ enum Command {
     Records(records::RecordsArgs),
     Keys(keys::KeysArgs),
     Backup(backup::BackupArgs),
-    Drain(drain::DrainArgs),
     Certs(certs::CertsArgs),
     Analyze(analyze::AnalyzeArgs),
 }
@@ -186,7 +185,6 @@ impl Command {
             Self::Records(args) => records::run(args),
             Self::Keys(args) => keys::run(&args),
             Self::Backup(args) => backup::run(&args),
-            Self::Drain(args) => drain::run(&args),
             Self::Certs(args) => certs::run(&args),
             Self::Analyze(args) => analyze::run(&args),
         }

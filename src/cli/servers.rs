@@ -361,10 +361,11 @@ pub fn in_test_run<T>(
     // Temporary nodes are deleted anyway, or are kept as evidence.
     if let DrillTarget::Remote(..) = target
         && let Err(error) = run.end(&servers)
+        // Without a quorum, that is no news: the cluster later deletes old test records by itself.
+        && !error.suggests_no_quorum()
     {
         output::eprint(&format!(
-            "could not delete the test records ({error}); with a quorum, the cluster deletes them \
-             within a minute"
+            "could not delete the test records ({error}); the cluster deletes them within a minute"
         ));
     }
     result

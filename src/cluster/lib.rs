@@ -7,7 +7,7 @@
 //! - `bootstrap` forms or joins a cluster.
 //! - `membership` keeps Raft's configuration and each node in line with the membership table.
 //! - `state` decides what a node does with a write.
-//! - `solo` serves clients without a quorum.
+//! - `solo` decides when a node stops waiting for a quorum.
 //! - `peer` is the transport between nodes.
 //! - `store` is the interface to the database.
 //! - `replica` assembles these parts for a real or a simulated node.

@@ -3,21 +3,16 @@
 //! publishes the result.
 //!
 //! ```text
-//!  Forming ──▶ Joining ──▶ Member ──▶ Leaving ──▶ (exit)
-//!     ▲                      ▲
-//!     └──────▶ Solo ◀────────┘ only a voter
+//!  Forming ──▶ Joining ──▶ Member
 //!
-//!  any state ◀──▶ Rejected: its peers refuse it. If it was removed or replaced, it exits.
-//!  any state ───▶ Failed: its disk has failed, or its files are missing.
+//!  any of these ◀──▶ Solo: it has had no quorum for some time.
+//!  any state    ───▶ Failed: its disk has failed, or its files are missing.
 //! ```
-
-use std::collections::BTreeMap;
 
 use stegcluster_api::cluster::{NodeCondition, NodeMode};
 use stegcluster_api::ident::RaftId;
 use tokio::sync::watch;
 
-use crate::ledger::membership::IdStatus;
 use crate::view::{RaftConfig, VOTERS_MAX};
 
 /// What a node is, and so what it does with a write.
@@ -31,29 +26,19 @@ pub enum NodeState {
     Joining { has_quorum: bool },
     /// A write goes to the leader.
     Member { has_quorum: bool },
-    /// The node has had no quorum for some time. A write goes to the journal.
+    /// The node has had no quorum for some time. A write fails at once.
     Solo,
-    /// An operator is removing the node. It drains its journal, and rejects writes.
-    Leaving { has_quorum: bool },
-    /// The node could never drain its journal, so it rejects writes.
-    Rejected(Refusal),
     /// The node can store nothing, and rejects writes.
     Failed(NodeCondition),
 }
 
-/// Why a node does not belong to the cluster of its peers.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
-    #[error(transparent)]
-    Dismissed(Dismissal),
-    /// Its peers have another cluster, cluster name or secret, or do not admit it.
-    #[error("this node's peers refuse it: {cause}")]
-    Peers { cause: String },
-    /// Only the node's own disk remembers a refusal, a dismissal or a removal.
-    #[error("this node was refused by its peers or told to leave, and has reached no leader since")]
-    JournalClosed,
-    #[error("this node reaches no quorum, and its ledger has diverged from that of a peer")]
-    Diverged,
+/// The subject of [`refusal_warning`] among a node's warnings.
+pub const REFUSED: &str = "refused";
+
+/// Returns the warning of a node that its peers refuse: they have another cluster, cluster name or
+/// secret, or do not admit it.
+pub fn refusal_warning(cause: impl std::fmt::Display) -> String {
+    format!("this node's peers refuse it: {cause}")
 }
 
 /// Why a node must stop.
@@ -65,17 +50,6 @@ pub enum Dismissal {
     Replaced,
     #[error("another machine runs as the member with this node's name, at {raft_addr}")]
     NameInUse { raft_addr: String },
-}
-
-impl Dismissal {
-    /// Returns the dismissal that the membership table states, if any.
-    pub fn of(status: IdStatus) -> Option<Self> {
-        match status {
-            IdStatus::Removed => Some(Self::Removed),
-            IdStatus::Replaced => Some(Self::Replaced),
-            IdStatus::Unknown | IdStatus::Active | IdStatus::Leaving => None,
-        }
-    }
 }
 
 /// A node's place in Raft's configuration.
@@ -105,25 +79,13 @@ impl Place {
             Self::Pending
         }
     }
-
-    /// Returns true if a node in this place has solo mode.
-    pub fn has_solo_mode(self) -> bool {
-        matches!(self, Self::NoCluster | Self::Voter)
-    }
 }
 
 /// Everything that decides a node's state.
 #[derive(Debug, Clone, Default)]
 pub struct NodeFacts {
     pub condition: NodeCondition,
-    /// What the node's own replica of the membership table says about it.
-    pub id_status: IdStatus,
     pub place: Place,
-    /// What the node's peers have last told it.
-    pub refusal: Option<Refusal>,
-    pub is_journal_closed: bool,
-    /// A peer exchanges no entries with this node, because their ledgers differ.
-    pub has_diverged: bool,
     /// The node reaches a leader that commits.
     pub has_quorum: bool,
     /// The timeout for solo mode has passed, and no quorum has responded since.
@@ -137,24 +99,7 @@ impl NodeState {
         if facts.condition.is_fatal() {
             return Self::Failed(facts.condition);
         }
-        if let Some(dismissal) = Dismissal::of(facts.id_status) {
-            return Self::Rejected(Refusal::Dismissed(dismissal));
-        }
-        match &facts.refusal {
-            Some(Refusal::Peers { .. }) if has_quorum => {}
-            Some(refusal) => return Self::Rejected(refusal.clone()),
-            None => {}
-        }
-        if facts.id_status == IdStatus::Leaving {
-            return Self::Leaving { has_quorum };
-        }
-        if facts.is_isolated && facts.place.has_solo_mode() {
-            if facts.is_journal_closed {
-                return Self::Rejected(Refusal::JournalClosed);
-            }
-            if facts.has_diverged {
-                return Self::Rejected(Refusal::Diverged);
-            }
+        if facts.is_isolated {
             return Self::Solo;
         }
         match facts.place {
@@ -167,10 +112,8 @@ impl NodeState {
     /// Returns true if the node reaches a leader that commits.
     pub fn has_quorum(&self) -> bool {
         match self {
-            Self::Joining { has_quorum }
-            | Self::Member { has_quorum }
-            | Self::Leaving { has_quorum } => *has_quorum,
-            Self::Forming | Self::Solo | Self::Rejected(_) | Self::Failed(_) => false,
+            Self::Joining { has_quorum } | Self::Member { has_quorum } => *has_quorum,
+            Self::Forming | Self::Solo | Self::Failed(_) => false,
         }
     }
 
@@ -181,8 +124,6 @@ impl NodeState {
             Self::Joining { .. } => NodeMode::Joining,
             Self::Member { .. } => NodeMode::Normal,
             Self::Solo => NodeMode::Solo,
-            Self::Leaving { .. } => NodeMode::Leaving,
-            Self::Rejected(_) => NodeMode::Rejected,
             Self::Failed(_) => NodeMode::Failed,
         }
     }
@@ -215,128 +156,25 @@ impl StateChannel {
     }
 }
 
-/// Remembers each peer's last response, and publishes whether the peers refuse this node. Silence
-/// changes nothing, so a partition does not bring solo mode back.
-#[derive(Debug)]
-pub struct RefusalTally {
-    /// The cause of the refusal by the peer at each address. `None` for an acceptance.
-    responses: BTreeMap<String, Option<String>>,
-    /// The cause of a refusal by the leader. It holds whatever the peers say later without one.
-    leader_refusal: Option<String>,
-    refusal: watch::Sender<Option<Refusal>>,
-}
-
-impl RefusalTally {
-    /// Creates a tally without responses, whose results go to `refusal`.
-    pub fn new(refusal: &watch::Sender<Option<Refusal>>) -> Self {
-        Self { responses: BTreeMap::new(), leader_refusal: None, refusal: refusal.clone() }
-    }
-
-    /// Notes that the peer at `addr` has responded as a node of the same cluster would.
-    pub fn accept(&mut self, addr: &str) {
-        self.responses.insert(addr.to_owned(), None);
-    }
-
-    /// Notes that the peer at `addr` has refused this node.
-    pub fn refuse(&mut self, addr: &str, cause: impl ToString) {
-        self.responses.insert(addr.to_owned(), Some(cause.to_string()));
-    }
-
-    /// Notes that the leader has refused this node.
-    pub fn refuse_by_leader(&mut self, cause: impl ToString) {
-        self.leader_refusal = Some(cause.to_string());
-    }
-
-    /// Forgets the response from `addr`.
-    pub fn ignore(&mut self, addr: &str) {
-        self.responses.remove(addr);
-    }
-
-    /// Ends a refusal, because a leader has accepted this node.
-    pub fn clear(&mut self) {
-        self.responses.clear();
-        self.leader_refusal = None;
-        crate::view::publish(&self.refusal, None);
-    }
-
-    /// Publishes the result. The node is refused if the leader says so, or at least half of the
-    /// peers that have responded: the others may never return.
-    pub fn publish(&self) {
-        let causes = || self.responses.values().flatten();
-        if let Some(cause) = self.leader_refusal.clone() {
-            crate::view::publish(&self.refusal, Some(Refusal::Peers { cause }));
-        } else if causes().count() * 2 < self.responses.len() {
-            crate::view::publish(&self.refusal, None);
-        } else if let Some(cause) = causes().min().cloned() {
-            crate::view::publish(&self.refusal, Some(Refusal::Peers { cause }));
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::view::testing::member;
 
-    fn isolated_voter() -> NodeFacts {
-        NodeFacts {
-            id_status: IdStatus::Active,
-            place: Place::Voter,
-            is_isolated: true,
-            ..NodeFacts::default()
+    #[test]
+    fn every_isolated_node_is_in_solo_mode_unless_it_has_failed() {
+        for (place, mode) in [
+            (Place::NoCluster, NodeMode::Forming),
+            (Place::Pending, NodeMode::Joining),
+            (Place::NonVoter, NodeMode::Normal),
+            (Place::Voter, NodeMode::Normal),
+        ] {
+            let connected = NodeFacts { place, ..NodeFacts::default() };
+            let isolated = NodeFacts { is_isolated: true, ..connected };
+            let failed = NodeFacts { condition: NodeCondition::MissingFiles, ..isolated };
+            let modes = [connected, isolated, failed].map(|it| NodeState::derive(&it).mode());
+            assert_eq!(modes, [mode, NodeMode::Solo, NodeMode::Failed]);
         }
-    }
-
-    #[test]
-    fn only_an_accepted_voter_or_a_new_node_enters_solo_mode() {
-        let mode = |change: fn(&mut NodeFacts)| {
-            let mut facts = isolated_voter();
-            change(&mut facts);
-            NodeState::derive(&facts).mode()
-        };
-        assert_eq!(mode(|_| {}), NodeMode::Solo);
-        assert_eq!(mode(|it| it.place = Place::NoCluster), NodeMode::Solo);
-        assert_eq!(mode(|it| it.is_isolated = false), NodeMode::Normal);
-        assert_eq!(mode(|it| it.place = Place::NonVoter), NodeMode::Normal);
-        assert_eq!(mode(|it| it.place = Place::Pending), NodeMode::Joining);
-        assert_eq!(mode(|it| it.id_status = IdStatus::Leaving), NodeMode::Leaving);
-        assert_eq!(mode(|it| it.id_status = IdStatus::Removed), NodeMode::Rejected);
-        assert_eq!(mode(|it| it.id_status = IdStatus::Replaced), NodeMode::Rejected);
-        assert_eq!(mode(|it| it.is_journal_closed = true), NodeMode::Rejected);
-        assert_eq!(mode(|it| it.has_diverged = true), NodeMode::Rejected);
-        assert_eq!(
-            mode(|it| it.refusal = Some(Refusal::Peers { cause: String::new() })),
-            NodeMode::Rejected
-        );
-        assert_eq!(mode(|it| it.condition = NodeCondition::MissingFiles), NodeMode::Failed);
-    }
-
-    #[test]
-    fn quorum_overrules_the_refusal_of_other_peers() {
-        let refusal = Some(Refusal::Peers { cause: String::new() });
-        let facts = NodeFacts { refusal, has_quorum: true, is_isolated: false, ..isolated_voter() };
-        assert_eq!(NodeState::derive(&facts), NodeState::Member { has_quorum: true });
-    }
-
-    #[test]
-    fn refusal_lasts_until_most_peers_accept_the_node() {
-        let refusal = watch::Sender::default();
-        let mut tally = RefusalTally::new(&refusal);
-        let is_refused = |tally: &RefusalTally| {
-            tally.publish();
-            refusal.borrow().is_some()
-        };
-        assert!(!is_refused(&tally));
-        tally.refuse("n1", "another cluster");
-        assert!(is_refused(&tally));
-        tally.accept("n2");
-        assert!(is_refused(&tally), "the refusal by a peer that is silent now still counts");
-        tally.accept("n3");
-        assert!(!is_refused(&tally));
-        tally.ignore("n3");
-        assert!(is_refused(&tally));
-        tally.clear();
-        assert!(!is_refused(&tally));
     }
 
     #[test]

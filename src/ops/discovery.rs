@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use itertools::Itertools as _;
-use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus, split_addr};
+use stegcluster_api::cluster::{ClusterStatus, NodeStatus, split_addr};
 use stegcluster_api::ident::NodeName;
 use stegcluster_platform::auth::RootCerts;
 use stegcluster_platform::clock;
@@ -415,11 +415,9 @@ impl Cluster {
     /// block the status route but forward other requests.
     pub fn servers(&self) -> Servers {
         let is_seed = |server: &Server| self.seeds.iter().any(|seed| seed == server);
-        let is_rejected =
-            |status: &ClusterStatus| status.own().is_some_and(|own| own.mode == NodeMode::Rejected);
-        // The peers of a rejected node may be strangers, who must not get a secret or a passphrase.
+        // Peers that refuse a node may be strangers, who must not get a secret or a passphrase.
         let trusts_peers =
-            self.nodes.iter().any(|(server, status)| is_seed(server) && !is_rejected(status));
+            self.nodes.iter().any(|(server, status)| is_seed(server) && !status.refused);
         let nodes = self.nodes.iter().map(|(server, _)| server.clone());
         let nodes = nodes.filter(|server| trusts_peers || is_seed(server));
         self.seeds.with_list(nodes).unwrap_or_else(|| self.all_servers())
@@ -449,11 +447,6 @@ impl Cluster {
     /// Returns the indexes of those `servers` that share the work of a batch, and at least one. No image
     /// crosses the network without TLS only to save time, unless the user has named its receiver.
     pub fn batch_servers(&self, servers: &Servers) -> Vec<usize> {
-        // Without a quorum, each node has a journal of its own, and a rerun would miss the others' copies.
-        // Such a node is among `servers` only if the user means it, or if there is no other.
-        if !servers.iter().all(|server| self.has_quorum(server)) {
-            return vec![0];
-        }
         let indexes = servers.iter().positions(|it| self.is_named_or_private(it)).collect_vec();
         if indexes.is_empty() { vec![0] } else { indexes }
     }
@@ -464,14 +457,11 @@ impl Cluster {
         self.named.iter().any(|named| host(named) == host(server)) || !server.is_exposed()
     }
 
-    fn has_quorum(&self, server: &Server) -> bool {
-        self.nodes.iter().any(|(it, status)| it == server && status.quorum)
-    }
-
     /// Drops the servers without a quorum, unless all lack one. A user who names only such servers
     /// means them.
     fn prefer_quorum(&self, servers: &Servers) -> Servers {
-        let has_quorum = |server: &Server| self.has_quorum(server);
+        let has_quorum =
+            |server: &Server| self.nodes.iter().any(|(it, status)| it == server && status.quorum);
         if self.named.is_empty() || self.named.iter().any(has_quorum) {
             servers.filter(has_quorum)
         } else {
@@ -701,9 +691,7 @@ mod tests {
         assert_eq!(used(&[REMOTE, OTHER], &[REMOTE]), [0]);
         assert_eq!(used(&[REMOTE, OTHER], &[]), [0]);
         let solo = cluster(&[(LOCAL, false), (SECURE, false)], &[]);
-        assert_eq!(solo.batch_servers(&solo.servers_for_uploads()), [0]);
-        let named_solo = cluster(&[(LOCAL, false), (SECURE, true)], &[LOCAL]);
-        assert_eq!(named_solo.batch_servers(&named_solo.servers_for_uploads()), [0]);
+        assert_eq!(solo.batch_servers(&solo.servers_for_uploads()), [0, 1]);
     }
 
     #[test]

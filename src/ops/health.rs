@@ -84,11 +84,19 @@ pub fn classify<'a>(statuses: &[&'a ClusterStatus]) -> Option<(Health, &'a Clust
 /// in `statuses`, if it responded.
 fn merged(best: &ClusterStatus, statuses: &[&ClusterStatus]) -> ClusterStatus {
     let mut merged = best.clone();
+    let has_solo_node =
+        statuses.iter().filter_map(|status| status.own()).any(|own| own.mode == NodeMode::Solo);
     for node in &mut merged.nodes {
         let entries = statuses.iter().flat_map(|status| &status.nodes);
         node.new_ip = entries.filter(|it| it.id == node.id).find_map(|it| it.new_ip.clone());
-        let mut self_reports = statuses.iter().filter_map(|status| status.own());
-        let Some(own) = self_reports.find(|own| own.id == node.id) else { continue };
+        let report = statuses.iter().find(|status| status.node.as_ref() == Some(&node.id));
+        let Some(own) = report.and_then(|status| status.own()) else {
+            // A leader that is down must not take the role from a solo node.
+            if has_solo_node && node.role == Role::Leader && !node.responds {
+                node.role = Role::Unknown;
+            }
+            continue;
+        };
         // Keep these fields from `best`, because they describe how peers see the node.
         *node = NodeStatus {
             last_contact_ms: node.last_contact_ms,
@@ -97,8 +105,8 @@ fn merged(best: &ClusterStatus, statuses: &[&ClusterStatus]) -> ClusterStatus {
             link: node.link.or_else(|| measured_link(node, statuses)),
             last_error: node.last_error.clone(),
             healthy: node.healthy && own.healthy,
-            // The peers of a rejected node cannot tell that it runs.
-            responds: node.responds || own.mode == NodeMode::Rejected,
+            // Peers that refuse a node cannot tell that it runs.
+            responds: node.responds || report.is_some_and(|status| status.refused),
             condition: if own.healthy && node.responds { node.condition } else { own.condition },
             voter: node.voter,
             raft_id: node.raft_id,
@@ -125,6 +133,7 @@ fn merged(best: &ClusterStatus, statuses: &[&ClusterStatus]) -> ClusterStatus {
         .map(|(warning, nodes)| format!("{}: {warning}", nodes.iter().join(", ")))
         .chain(moves)
         .collect();
+    merged.refused = statuses.iter().any(|status| status.refused);
     // Recompute the lag from the self-reported indexes, which are newer than those in `best`.
     let commit = merged.nodes.iter().map(|node| node.commit).max().unwrap_or(0);
     for node in &mut merged.nodes {

@@ -28,7 +28,6 @@ mod owners;
 mod protection;
 mod quarantine;
 mod salvage;
-mod stopped;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -67,7 +66,6 @@ pub use owners::{check_access, check_owners};
 pub use protection::{Protection, check_protection, record_protection};
 pub use quarantine::QuarantinedDir;
 pub use salvage::CorruptDir;
-pub use stopped::StoppedDir;
 
 /// The JSON field that contains the checksum.
 const CRC: &str = "crc32";
@@ -91,8 +89,8 @@ pub enum DataDirError {
     #[error("{} is not a data directory: it has no {IDENTITY_FILE}", path.display())]
     NotDataDir { path: PathBuf },
     #[error(
-        "data directory {path} has lost its {IDENTITY_FILE}; if other nodes have a quorum, run \
-         stegcluster drain --data-dir {path}, and start with an empty directory. Otherwise run \
+        "data directory {path} has lost its {IDENTITY_FILE}; if other nodes have a quorum, start \
+         with an empty directory. Otherwise run \
          stegcluster recover --data-dir {path} --accept-corruption", path = path.display()
     )]
     NoIdentity { path: PathBuf },
@@ -247,14 +245,13 @@ impl DataDir {
         quarantine::mark_corrupt(path, cause)
     }
 
-    /// Returns the quarantine directory from which journal records must still be recovered. Returns
-    /// `None` if there is no corruption marker.
-    pub fn salvage_dir(&self) -> Option<PathBuf> {
+    /// Returns the quarantine directory of a node that has rejoined its cluster, and has not created
+    /// its new store yet. Returns `None` if there is no corruption marker.
+    pub fn quarantine_dir(&self) -> Option<PathBuf> {
         self.marker().map(|marker| marker.subdir(&self.path))
     }
 
-    /// Removes the corruption marker. Call this after recovering the journal records from
-    /// [`Self::salvage_dir`]. Blocks on the disk.
+    /// Removes the corruption marker. Call this once the new store exists. Blocks on the disk.
     ///
     /// # Errors
     /// The disk failed.
@@ -660,15 +657,15 @@ mod tests {
         let moved = QuarantinedDir::open(temp.path(), "").unwrap().finish().unwrap();
         assert_eq!(fs::read(moved.join("store/000001.sst")).unwrap(), b"bad");
         let dir = DataDir::open(temp.path(), &name("n1")).unwrap();
-        assert_eq!((dir.identity(), dir.salvage_dir()), (new.clone(), Some(moved.clone())));
+        assert_eq!((dir.identity(), dir.quarantine_dir()), (new.clone(), Some(moved.clone())));
         dir.clear_marker().unwrap();
-        assert_eq!((dir.salvage_dir(), old_copies(temp.path()).unwrap()), (None, vec![moved]));
+        assert_eq!((dir.quarantine_dir(), old_copies(temp.path()).unwrap()), (None, vec![moved]));
         drop(dir);
         assert_eq!(DataDir::open(temp.path(), &name("n1")).unwrap().identity(), new);
     }
 
     #[test]
-    fn second_corruption_keeps_the_first_salvage_dir() {
+    fn second_corruption_keeps_the_first_quarantine_dir() {
         let temp = tempfile::tempdir().unwrap();
         let previous = DataDir::open(temp.path(), &name("n1")).unwrap().identity();
         for content in ["first", "second"] {
@@ -683,8 +680,8 @@ mod tests {
             quarantine.finish().unwrap();
         }
         let dir = DataDir::open(temp.path(), &name("n1")).unwrap();
-        let salvage_dir = dir.salvage_dir().unwrap();
-        assert_eq!(fs::read(salvage_dir.join("store/000001.sst")).unwrap(), b"first");
+        let quarantine_dir = dir.quarantine_dir().unwrap();
+        assert_eq!(fs::read(quarantine_dir.join("store/000001.sst")).unwrap(), b"first");
         assert_eq!(old_copies(temp.path()).unwrap().len(), 2);
     }
 }

@@ -101,15 +101,12 @@ fn replaced_node_without_the_secret_is_not_ready() {
     let mut cluster = Cluster::formed(3, &["solo_after=2500ms"]);
     (0..3).for_each(|index| cluster.kill(index));
     std::fs::remove_dir_all(&cluster.nodes[2].data_dir).unwrap();
-    let readyz = |cluster: &Cluster, status| {
-        cluster.nodes[2].client.get("/readyz?solo=true").ok().filter(|reply| reply.status == status)
-    };
     cluster.start(2);
-    cluster.wait("the node enters solo mode", |cluster| readyz(cluster, 200));
+    cluster.wait_solo(2);
     (0..2).for_each(|index| cluster.start(index));
-    cluster.wait("the rejected node is not ready", |cluster| readyz(cluster, 503));
-    assert_eq!(cluster.nodes[2].client.commit("a").unwrap().status, 503);
     cluster.wait_for_log(2, "copy the file cluster.secret");
+    assert_eq!(cluster.nodes[2].client.get("/readyz").unwrap().status, 503);
+    assert_eq!(cluster.nodes[2].client.commit("a").unwrap().status, 503);
 }
 
 #[test]
@@ -121,12 +118,7 @@ fn members_are_added_and_removed_safely() {
     check(
         &run(&cluster, &["members", "remove", &removed]),
         0,
-        &[
-            "leads: transferring leadership",
-            &format!("{removed} was removed"),
-            "is removed",
-            "has drained its journal",
-        ],
+        &["leads: transferring leadership", &format!("{removed} was removed"), "is removed"],
     );
     assert_eq!(cluster.wait_exit(leader), Some(7));
     assert!(cluster.nodes[leader].log().contains("was removed from its cluster"));
@@ -149,7 +141,6 @@ fn members_are_added_and_removed_safely() {
     let new = format!("{removed}=127.0.0.1:{}", cluster.nodes[leader].http_port);
     check(&run(&cluster, &["members", "add", &new]), 0, &[&format!("{removed} is a voter")]);
     check(&run(&cluster, &["members", "remove", "n9"]), 1, &["n9 is not a member"]);
-    check(&run(&cluster, &["members", "remove", "n9", "--force"]), 1, &["n9 is not a member"]);
     let list = run(&cluster, &["status", "--json"]);
     let list: Value = serde_json::from_slice(&list.stdout).unwrap();
     let voters = list["nodes"].as_array().unwrap().iter().filter(|node| node["voter"] == true);

@@ -4,7 +4,6 @@ use std::fs;
 
 use serde_json::{Value, json};
 use stegcluster_api::admin::RestoreResponse;
-use stegcluster_api::cluster::NodeMode;
 use stegcluster_api::keys::KeysResponse;
 use stegcluster_api::record::Record;
 use stegcluster_api::trace::{MatchKind, TraceResponse};
@@ -69,27 +68,15 @@ fn rotation_reaches_every_node_and_old_copies_keep_their_recipient() {
 }
 
 #[test]
-fn backup_saves_the_own_journal_and_fails_for_another() {
+fn stale_backup_of_a_solo_node_restores_with_its_secret() {
     let (_dir, [file, secret]) = paths();
     let mut cluster = Cluster::formed(3, &["solo_after=2100ms"]);
     fs::copy(cluster.nodes[0].data_dir.join("cluster.secret"), &secret).unwrap();
-    cluster.nodes[0].client.fail(r#"{"action":"isolate"}"#);
-    cluster.wait("solo mode", |it| it.own_status(0).filter(|own| own.mode == NodeMode::Solo));
-    let copy = mark(&cluster.nodes[0].client, "solo", "anna");
-    expect_output(
-        &cluster,
-        &["backup", "create", "--out", &file],
-        1,
-        "1 record from the journal of n1",
-    );
-    assert!(!fs::exists(&file).unwrap() && fs::exists(format!("{file}.incomplete")).unwrap());
-    cluster.kill(2);
-    expect_output(
-        &cluster,
-        &["backup", "create", "--stale", "--out", &file],
-        0,
-        "n3 does not respond",
-    );
+    let copy = mark(&cluster.nodes[0].client, "copy", "anna");
+    cluster.caught_up(0);
+    (1..3).for_each(|index| cluster.kill(index));
+    cluster.wait_solo(0);
+    expect_output(&cluster, &["backup", "create", "--stale", "--out", &file], 0, "a stale read");
     drop(cluster);
 
     let cluster = Cluster::formed(1, &[]);
@@ -258,6 +245,7 @@ fn missing_or_different_secrets_are_reported_with_certificates() {
         cluster.wait("the command warns", |it| warns(it).then_some(()));
     }
     expect_output(&cluster, &["backup", "create", &ca, "--out", &file], 1, "different secrets");
+    assert!(!fs::exists(&file).unwrap() && fs::exists(format!("{file}.incomplete")).unwrap());
     let image = dir.path().join("image.png");
     fs::write(&image, stegcluster_stego::default_cover()).unwrap();
     let out = format!("--out={}", dir.path().display());

@@ -334,7 +334,8 @@ fn commands_report_lost_quorum_within_15_s_despite_unreachable_hosts() {
                 "failover-drill",
                 "bench --clients 20 --reqs 200",
             ] {
-                let parts = ["no quorum: 1 of 3 voters respond", "Start or reconnect n"];
+                let parts =
+                    ["no quorum: 1 of 3 nodes responds, and 2 are needed", "Start or reconnect n"];
                 scope.spawn(move || {
                     hosts.check(last, &format!("stegcluster {command}"), code, &parts)
                 });
@@ -401,14 +402,13 @@ fn embed_waits_only_for_a_node_that_is_starting() {
 }
 
 #[test]
-fn bench_fails_without_a_quorum() {
+fn bench_on_a_solo_node_embeds_but_cannot_commit() {
     on_three_hosts(|hosts| {
         hosts.start(0, &serve(0));
         hosts.wait(0, "echo x > x && stegcluster embed x --out a.png", 0, &[]);
-        for mode in ["commit", "embed"] {
-            let bench = format!("stegcluster bench --mode {mode} --clients 2 --reqs 2");
-            hosts.check(0, &bench, 3, &["ok 0, failed 4", "no quorum"]);
-        }
+        let bench = |mode| format!("stegcluster bench --mode {mode} --clients 2 --reqs 2");
+        hosts.check(0, &bench("commit"), 5, &["ok 0, failed", "1 of 3 nodes responds"]);
+        hosts.check(0, &bench("embed"), 0, &["ok 4, failed 0", "4 embeds made no record"]);
     });
 }
 

@@ -7,9 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
-use stegcluster_api::cluster::NodeMode;
 use stegcluster_fixtures::skip;
-use stegcluster_platform::auth::issue;
 use stegcluster_platform::clock;
 
 use crate::support::{Client, Cluster, Preload, TIMEOUT, commit_all, compile_preload, poll};
@@ -331,55 +329,6 @@ fn a_quorum_of_corrupt_nodes_forms_no_new_cluster() {
     }
     cluster.wait_healthy();
     cluster.assert_replicated(&acknowledged);
-}
-
-#[test]
-fn solo_records_of_a_corrupt_node_are_recovered() {
-    // Configure a secret file: the corrupt node must authenticate when it rejoins.
-    let dir = tempfile::tempdir().unwrap();
-    let secret = dir.path().join("secret");
-    issue::write_new(&secret, b"a secret that all of the nodes have", 0o600).unwrap();
-    let settings = [
-        &format!("secret_file={}", secret.display()),
-        "solo_after=1200ms",
-        "timings.election_timeout_min_ms=500",
-        "timings.election_timeout_max_ms=1000",
-    ];
-    let mut cluster = Cluster::formed(3, &settings);
-    let all: Vec<&Client> = cluster.nodes.iter().map(|node| &node.client).collect();
-    let mut acknowledged = commit_all(&all, "together", 9);
-    let old_id = cluster.own_status(0).and_then(|own| own.raft_id);
-    cluster.caught_up(1);
-    cluster.caught_up(2);
-    cluster.kill(1);
-    cluster.kill(2);
-    cluster.wait("the node enters solo mode", |cluster| {
-        cluster.own_status(0).filter(|own| own.mode == NodeMode::Solo)
-    });
-    let solo = commit_all(&[&cluster.nodes[0].client], "solo", 20);
-    cluster.kill(0);
-    let wal = newest_wal(&cluster.nodes[0].data_dir);
-    let mut bytes = fs::read(&wal).unwrap();
-    let offset = bytes.len() - 20;
-    bytes[offset] ^= 4;
-    fs::write(&wal, bytes).unwrap();
-    for index in [1, 2, 0] {
-        cluster.start(index);
-    }
-    cluster.wait_healthy();
-    let new_id = cluster.own_status(0).and_then(|own| own.raft_id);
-    assert!(new_id.is_some() && new_id != old_id, "the node must get a new Raft id");
-    // The flipped bit can destroy only the last record.
-    acknowledged.extend(solo.into_iter().filter(|id| id != "solo-0019"));
-    cluster.wait("the journal is drained", |cluster| {
-        cluster.own_status(0).filter(|own| own.journal == 0).and_then(|_| {
-            let stored = cluster.nodes[0].client.record_ids().ok()?;
-            acknowledged.is_subset(&stored).then_some(())
-        })
-    });
-    cluster.assert_replicated(&acknowledged);
-    let log = cluster.nodes[0].log();
-    assert!(log.contains("drained the journal"), "{log}");
 }
 
 #[test]

@@ -51,7 +51,7 @@ on_terminal() {
 has_own_nodes() {
   case $1 in
     *--print-config) false ;;
-    *' serve'* | *' members '* | *' recover '* | *' drain '* | *' certs '* | *' doctor --id'* | *--ca\ * | *--local\ *) true ;;
+    *' serve'* | *' members '* | *' recover '* | *' certs '* | *' doctor --id'* | *--ca\ * | *--local\ *) true ;;
     *) false ;;
   esac
 }
@@ -79,7 +79,6 @@ run() {
     *'certs init'* | *'certs cluster'*) rm -r certs ;;
     *'certs node'*) rm -r certs/n1 ;;
     *' recover '*) start_cluster; stop_all ;;
-    *' drain '*) start_cluster; stop_all; start_members n1 n2; await eval 'stegcluster status | grep DEGRADED' ;;
     *--ca\ *) start_with_tls ;;
     *'members form'*) start_members n1 n2; await eval 'stegcluster status 2>&1 | grep "members form"' ;;
     *'members invite') start_cluster; example+=' n4' ;;

@@ -8,7 +8,6 @@ use std::path::Path;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{RngExt as _, SeedableRng as _};
-use stegcluster_api::cluster::NodeMode;
 use stegcluster_api::trace::MatchKind;
 
 use crate::erasure::files_with;
@@ -68,17 +67,10 @@ impl Scenario {
                 }
             }
             Step::Solo => {
-                cluster.wait("the node has every record", |it| {
-                    let is_drained = |i| it.own_status(i).is_some_and(|own| own.journal == 0);
-                    (0..3).all(is_drained).then_some(())
-                });
                 cluster.caught_up(node);
                 let others = [(node + 1) % 3, (node + 2) % 3];
                 others.into_iter().for_each(|other| cluster.kill(other));
-                let is_solo =
-                    |it: &Cluster| it.own_status(node).filter(|own| own.mode == NodeMode::Solo);
-                cluster.wait("the node enters solo mode", is_solo);
-                self.mark(cluster, node);
+                cluster.wait_solo(node);
                 if node == 0 {
                     self.back_up(cluster, &["--stale"]);
                 }

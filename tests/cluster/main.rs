@@ -23,7 +23,6 @@ mod deployment;
 mod disks;
 #[cfg(target_os = "linux")]
 mod dns;
-mod drain;
 mod drills;
 mod erasure;
 mod events;

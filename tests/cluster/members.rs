@@ -3,33 +3,27 @@
 
 use std::fs;
 
-use stegcluster_api::cluster::{NodeMode, NodeStatus};
-
-use crate::support::{Client, Cluster, Process, TIMEOUT, commit_all, find_node, free_port};
-use crate::watermarks::{expect, expect_output};
+use crate::solo::assert_records_need_a_quorum;
+use crate::support::{Cluster, Process, TIMEOUT, commit_all, find_node, free_port};
+use crate::watermarks::expect_output;
 
 const SHORT_SOLO: &[&str] = &["solo_after=2100ms"];
 /// The exit code of a node that was removed or replaced.
 const DISMISSED: Option<i32> = Some(7);
+const INVITATION_DIGITS: usize = 48;
 
-fn wait_for_mode(cluster: &Cluster, index: usize, mode: NodeMode) -> NodeStatus {
-    cluster.wait(&format!("the node is in mode {mode}"), |cluster| {
-        cluster.own_status(index).filter(|own| own.mode == mode)
-    })
-}
-
-/// Asserts that writes, `/readyz`, the status and the metrics agree that the node is rejected.
+/// Asserts that the node names the `cause` for which its peers refuse it, and that it acknowledges no
+/// record and hands out no marked copy.
 #[track_caller]
-fn assert_rejected(cluster: &Cluster, index: usize, cause: &str) {
-    wait_for_mode(cluster, index, NodeMode::Rejected);
-    let client: &Client = &cluster.nodes[index].client;
-    let write = client.commit("refused").unwrap();
-    assert_eq!(write.status, 503);
-    assert!(write.text().contains(cause), "{}", write.text());
-    assert_eq!(client.get("/readyz?solo=true").unwrap().status, 503);
-    let metrics = String::from_utf8(client.get("/metrics").unwrap().body).unwrap();
-    assert!(metrics.contains("stegcluster_node_mode{mode=\"rejected\"} 1"), "{metrics}");
-    assert!(client.status().unwrap().warnings.concat().contains(cause));
+fn assert_refused(cluster: &Cluster, index: usize, cause: &str) {
+    let client = &cluster.nodes[index].client;
+    let is_refusal = |warning: &String| {
+        warning.contains("this node's peers refuse it") && warning.contains(cause)
+    };
+    cluster.wait(cause, |_| client.status().filter(|it| it.warnings.iter().any(is_refusal)));
+    cluster.wait_solo(index);
+    assert_records_need_a_quorum(cluster, index, "are needed");
+    assert_eq!(client.get("/readyz").unwrap().status, 503);
 }
 
 /// Returns the command line of a second machine for the node `index`, with other ports and the data
@@ -58,11 +52,10 @@ fn start_empty_n3(cluster: &mut Cluster) -> Process {
 }
 
 #[test]
-fn replaced_machine_stops_and_its_records_return_by_drain() {
-    let mut cluster = Cluster::formed(3, SHORT_SOLO);
-    cluster.nodes[2].client.fail(r#"{"action":"isolate"}"#);
-    let old_id = wait_for_mode(&cluster, 2, NodeMode::Solo).raft_id;
-    let acknowledged = commit_all(&[&cluster.nodes[2].client], "solo", 5);
+fn replaced_machine_stops_and_its_successor_stays() {
+    let mut cluster = Cluster::formed(3, &[]);
+    let old_id = cluster.own_status(2).unwrap().raft_id;
+    let acknowledged = commit_all(&[&cluster.nodes[2].client], "before", 5);
     cluster.kill(2);
     let _successor = start_empty_n3(&mut cluster);
     let successor_id = |cluster: &Cluster| {
@@ -74,9 +67,7 @@ fn replaced_machine_stops_and_its_records_return_by_drain() {
     cluster.start(2);
     assert_eq!(cluster.wait_exit(2), DISMISSED);
     let log = cluster.nodes[2].log();
-    assert!(log.contains("this node was replaced") && log.contains("(5 in all)"), "{log}");
-    let dir = cluster.nodes[2].data_dir.display().to_string();
-    expect(&cluster, 0, &["drain", "--data-dir", &dir]);
+    assert!(log.contains("this node was replaced"), "{log}");
     assert_eq!(cluster.caught_up(0), acknowledged);
     assert_eq!(cluster.wait("the successor stays", successor_id), new_id);
 }
@@ -100,17 +91,55 @@ fn replaced_machine_with_corrupt_data_does_not_take_its_name_back() {
 }
 
 #[test]
-fn wiped_nodes_without_the_secret_are_rejected_even_without_a_leader() {
+fn member_whose_directory_was_deleted_rejoins_and_loses_nothing() {
+    let mut cluster = Cluster::formed(3, &[]);
+    let leader = cluster.wait_healthy();
+    let acknowledged = commit_all(&[&cluster.nodes[leader].client], "before", 5);
+    cluster.kill(leader);
+    cluster.wipe(leader);
+    cluster.start(leader);
+    cluster.wait_healthy();
+    cluster.assert_replicated(&acknowledged);
+}
+
+#[test]
+fn member_that_is_down_is_removed_in_one_step() {
+    let mut cluster = Cluster::formed(3, &[]);
+    let acknowledged = commit_all(&[&cluster.nodes[2].client], "before", 5);
+    cluster.kill(2);
+    cluster.wait_healthy();
+    expect_output(&cluster, &["members", "remove", "n3"], 0, "n3 is removed");
+    cluster.assert_replicated(&acknowledged);
+    cluster.start(2);
+    assert_eq!(cluster.wait_exit(2), DISMISSED);
+    let log = cluster.nodes[2].log();
+    assert!(log.contains("was removed") && log.contains("may be deleted"), "{log}");
+}
+
+#[test]
+fn wiped_nodes_without_the_secret_are_refused_even_without_a_leader() {
     let mut cluster = Cluster::formed(3, SHORT_SOLO);
     for index in [1, 2] {
         cluster.kill(index);
         fs::remove_dir_all(&cluster.nodes[index].data_dir).unwrap();
     }
-    wait_for_mode(&cluster, 0, NodeMode::Solo);
+    cluster.wait_solo(0);
     for index in [1, 2] {
         cluster.start(index);
-        assert_rejected(&cluster, index, "cluster.secret");
+        assert_refused(&cluster, index, "cluster.secret");
     }
+}
+
+#[test]
+fn node_that_no_cluster_has_admitted_hands_out_no_copy() {
+    let cluster = Cluster::configured(1, SHORT_SOLO);
+    // Nothing listens at this address.
+    let join = format!("--join=127.0.0.1:{}/{}", free_port(), free_port());
+    let invitation = format!("--invitation={}", "1".repeat(INVITATION_DIGITS));
+    let args = [cluster.args(0), vec![join, invitation]].concat();
+    let _node = Process::start(&args, &cluster.dir().join("n1.log"), None, &[]);
+    cluster.wait_solo(0);
+    assert_records_need_a_quorum(&cluster, 0, "no cluster has admitted it yet");
 }
 
 #[test]
@@ -126,22 +155,18 @@ fn second_machine_with_the_name_of_a_running_member_stops() {
 }
 
 #[test]
-fn node_with_another_secret_accepts_no_solo_writes() {
+fn node_with_another_secret_is_refused_until_it_has_the_right_one() {
     let mut cluster = Cluster::formed(3, SHORT_SOLO);
     cluster.kill(2);
     let file = cluster.nodes[2].data_dir.join("cluster.secret");
     let secret = fs::read(&file).unwrap();
     fs::write(&file, "0123456789abcdef".repeat(4)).unwrap();
     cluster.start(2);
-    assert_rejected(&cluster, 2, "secret");
+    assert_refused(&cluster, 2, "secret");
 
-    // A restart while no peer responds does not bring solo mode back.
-    cluster.wait_for_log(2, "closed the journal");
-    (0..3).for_each(|index| cluster.kill(index));
+    cluster.kill(2);
     fs::write(&file, secret).unwrap();
     cluster.start(2);
-    assert_rejected(&cluster, 2, "has reached no leader since");
-    (0..2).for_each(|index| cluster.start(index));
     cluster.wait_healthy();
 }
 
@@ -150,7 +175,7 @@ fn nodes_with_different_cluster_names_never_merge() {
     let mut cluster = Cluster::configured(3, SHORT_SOLO);
     cluster.nodes[2].env.push(("STEGCLUSTER_CLUSTER", "other".into()));
     (0..3).for_each(|index| cluster.start(index));
-    assert_rejected(&cluster, 2, "its cluster is called stegcluster");
+    assert_refused(&cluster, 2, "its cluster is called stegcluster");
 
     // The node does not join the formed cluster either.
     let servers = format!("--servers=127.0.0.1:{}", cluster.nodes[0].http_port);
@@ -158,7 +183,7 @@ fn nodes_with_different_cluster_names_never_merge() {
     cluster.wait("n2 responds", |cluster| cluster.own_status(1));
     assert!(crate::support::command(&form).output().unwrap().status.success());
     commit_all(&[&cluster.nodes[0].client], "formed", 1);
-    assert_rejected(&cluster, 2, "its cluster is called stegcluster");
+    assert_refused(&cluster, 2, "its cluster is called stegcluster");
     assert_eq!(cluster.nodes[2].client.status().unwrap().cluster_uuid, None);
     assert!(!cluster.nodes[2].data_dir.join("cluster.secret").exists());
 }
@@ -215,4 +240,9 @@ fn five_of_seven_nodes_vote_and_the_first_three_survive_the_others() {
     (3..7).for_each(|index| cluster.kill(index));
     acknowledged.extend(commit_all(&[&cluster.nodes[0].client], "first-three", 3));
     assert_eq!(cluster.caught_up(1), acknowledged);
+
+    // A non-voting node has solo mode too.
+    (0..3).for_each(|index| cluster.kill(index));
+    cluster.start(6);
+    cluster.wait_solo(6);
 }

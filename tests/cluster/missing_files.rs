@@ -3,7 +3,6 @@
 
 use std::fs;
 
-use stegcluster_api::cluster::NodeMode;
 use stegcluster_api::trace::{MatchKind, TraceResponse};
 
 use crate::support::{Cluster, TIMEOUT, commit_all, copy_dir};
@@ -79,43 +78,6 @@ fn leader_whose_directory_is_replaced_by_an_older_copy_resigns_and_rejoins() {
     cluster.start(old);
     cluster.wait_healthy();
     cluster.assert_replicated(&acknowledged);
-}
-
-#[test]
-fn backup_saves_the_journal_of_a_solo_node_whose_store_is_deleted() {
-    let mut cluster = Cluster::configured(3, &["solo_after=2100ms"]);
-    cluster.start(0);
-    cluster.wait("solo mode", |it| it.own_status(0).filter(|own| own.mode == NodeMode::Solo));
-    let acknowledged = commit_all(&[&cluster.nodes[0].client], "solo", 3);
-    fs::remove_dir_all(cluster.nodes[0].data_dir.join("store")).unwrap();
-    assert_eq!(cluster.nodes[0].client.commit("too-late").unwrap().status, 503);
-    wait_missing(&cluster, 0);
-
-    let file = backup_file(&cluster);
-    expect_output(&cluster, &["backup", "create", "--out", &file], 0, "3 records");
-    assert_eq!(cluster.terminate(0), Some(0));
-    fs::remove_dir_all(&cluster.nodes[0].data_dir).unwrap();
-    (0..3).for_each(|index| cluster.start(index));
-    cluster.wait_healthy();
-    expect(&cluster, 0, &["backup", "restore", &file]);
-    cluster.assert_replicated(&acknowledged);
-}
-
-#[test]
-fn node_whose_journal_is_only_in_memory_is_not_removed() {
-    let mut cluster = Cluster::formed(3, &["solo_after=2100ms"]);
-    for index in 1..3 {
-        cluster.kill(index);
-    }
-    cluster.wait("solo mode", |it| it.own_status(0).filter(|own| own.mode == NodeMode::Solo));
-    commit_all(&[&cluster.nodes[0].client], "solo", 1);
-    fs::remove_dir_all(&cluster.nodes[0].data_dir).unwrap();
-    wait_missing(&cluster, 0);
-    (1..3).for_each(|index| cluster.start(index));
-    wait_missing(&cluster, 0);
-    cluster.wait("a quorum", |it| it.nodes[1].client.status().filter(|status| status.quorum));
-    expect_output(&cluster, &["members", "remove", "n1"], 1, "Stop no node before");
-    expect_output(&cluster, &["members", "remove", "n1", "--force"], 1, "Stop no node before");
 }
 
 #[test]

@@ -1,7 +1,8 @@
-//! Tests a partition in which both sides embed. Afterwards, every acknowledged embed must be on
-//! every node exactly once, with the digest that its client received.
+//! Tests a partition in which both sides embed. Afterwards, every embed of the majority must be on
+//! every node exactly once, with the digest that its client received. The isolated node's embeds
+//! make no records.
 //!
-//! The partition lasts until both sides have acknowledged enough embeds. To make it longer, set a
+//! The partition lasts until both sides have served enough embeds. To make it longer, set a
 //! number of seconds:
 //! `STEGCLUSTER_PARTITION_SECONDS=60 cargo test --no-default-features --test cluster partition:: -- --nocapture`
 
@@ -9,7 +10,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use serde_json::Value;
-use stegcluster_api::cluster::NodeMode;
 use stegcluster_api::codec::RecordsResponse;
 use stegcluster_api::ledger_check::{AckedWrite, LedgerDump, check};
 use stegcluster_platform::clock;
@@ -18,7 +18,7 @@ use stegcluster_platform::clock;
 use crate::netns::{in_netns, with_lan};
 use crate::support::{Client, Cluster, TIMEOUT, poll};
 
-/// Embeds that each side must have acknowledged.
+/// Embeds that each side must have served.
 const EMBEDS_MIN: usize = 40;
 const PAGE_SIZE: usize = 1000;
 
@@ -32,13 +32,14 @@ fn min_duration() -> Duration {
 #[derive(Default)]
 struct ClientHistory {
     acked: Vec<AckedWrite>,
-    local: usize,
+    /// The ids of the embeds that made no record.
+    unrecorded: Vec<String>,
     /// Number of failed requests, each retried with the same id.
     retries: usize,
 }
 
 impl ClientHistory {
-    /// Embeds `secret`, retrying until it is acknowledged.
+    /// Embeds `secret`, retrying until it succeeds.
     fn embed(&mut self, client: &Client, id: &str, secret: &[u8]) {
         let response = poll(TIMEOUT, || {
             let reply = client.form("/api/embed", &[("idempotency-key", id)], &[("file", secret)]);
@@ -46,9 +47,12 @@ impl ClientHistory {
             self.retries += usize::from(reply.is_none());
             reply
         });
-        let body: Value = response.unwrap_or_else(|| panic!("{id} is not acknowledged")).ok();
+        let body: Value = response.unwrap_or_else(|| panic!("{id} fails")).ok();
         let text = |key: &str| body[key].as_str().unwrap();
-        self.local += usize::from(text("durability") == "local");
+        if text("durability") == "none" {
+            self.unrecorded.push(id.to_owned());
+            return;
+        }
         let digest = text("sha256").parse().unwrap();
         self.acked.push(AckedWrite { id: id.parse().unwrap(), digest });
     }
@@ -67,10 +71,10 @@ impl Partition<'_> {
     /// Starts the partition and embeds through all nodes concurrently.
     fn run_workload(&self, cluster: &Cluster) -> Vec<ClientHistory> {
         let duration = min_duration();
-        let acknowledged = [AtomicUsize::new(0), AtomicUsize::new(0)];
+        let served = [AtomicUsize::new(0), AtomicUsize::new(0)];
         let started = clock::now();
         let is_done = || {
-            let enough = acknowledged.iter().all(|side| side.load(Ordering::Relaxed) >= EMBEDS_MIN);
+            let enough = served.iter().all(|side| side.load(Ordering::Relaxed) >= EMBEDS_MIN);
             enough && started.elapsed() >= duration
         };
         let embed = |index: usize| {
@@ -84,7 +88,7 @@ impl Partition<'_> {
                 let id = format!("{}-{number:05}", node.name);
                 // Requests to the isolated node block until it enters solo mode.
                 history.embed(&node.client, &id, id.as_bytes());
-                acknowledged[usize::from(isolated)].fetch_add(1, Ordering::Relaxed);
+                served[usize::from(isolated)].fetch_add(1, Ordering::Relaxed);
             }
             history
         };
@@ -110,52 +114,37 @@ impl Partition<'_> {
     #[allow(clippy::print_stdout, reason = "reports statistics")]
     fn test(&self, cluster: &Cluster) {
         let started = clock::now();
-        let histories = self.run_workload(cluster);
+        let mut histories = self.run_workload(cluster);
         let duration = started.elapsed();
         (self.heal)();
         let healing = clock::now();
-        wait_drained(cluster);
+        cluster.wait_healthy();
         let elapsed = healing.elapsed();
         let listings: Vec<_> = (0..cluster.nodes.len()).map(|n| listing(cluster, n)).collect();
-        let (minority, majority): (Vec<_>, Vec<_>) =
-            histories.iter().enumerate().partition(|(index, _)| *index == self.isolated);
-        let count = |side: &[(usize, &ClientHistory)]| {
-            side.iter().map(|(_, h)| h.acked.len()).sum::<usize>()
-        };
-        let (isolated, others) = (count(&minority), count(&majority));
-        let local: usize = minority.iter().map(|(_, history)| history.local).sum();
         let retries: usize = histories.iter().map(|history| history.retries).sum();
-        println!(
-            "{:.1} s partition: the majority acknowledged {others} embeds, the isolated node \
-             {isolated} ({local} in solo mode); {retries} retries; healed after {:.0} ms",
-            duration.as_secs_f64(),
-            clock::millis(elapsed)
-        );
-        assert!(local >= EMBEDS_MIN, "{local}");
-        assert_eq!(majority.iter().map(|(_, history)| history.local).sum::<usize>(), 0);
+        let minority = histories.remove(self.isolated);
+        assert_eq!(minority.acked.len(), 0);
+        assert!(histories.iter().all(|history| history.unrecorded.is_empty()));
         let acked: Vec<AckedWrite> =
             histories.into_iter().flat_map(|history| history.acked).collect();
+        println!(
+            "{:.1} s partition: the majority acknowledged {} records, the isolated node served {} \
+             embeds; {retries} retries; healed after {:.0} ms",
+            duration.as_secs_f64(),
+            acked.len(),
+            minority.unrecorded.len(),
+            clock::millis(elapsed)
+        );
         let verdict = check(&acked, &listings);
         assert!(verdict.is_clean(), "{verdict:?}");
+        // The first embed was waiting for its commit when solo mode began, and may still commit.
+        let first = minority.unrecorded[0].as_str();
         for listing in &listings {
-            let extra = listing.entries.len() - acked.len();
+            let ids = listing.entries.iter().map(|(id, _)| id.to_string());
+            let extra = ids.filter(|id| id != first).count() - acked.len();
             assert_eq!(extra, 0, "{} lists {extra} records that no client knows", listing.node);
         }
     }
-}
-
-/// Waits until the cluster is healthy and all journals are empty.
-fn wait_drained(cluster: &Cluster) {
-    cluster.wait_healthy();
-    cluster.wait("the journals are empty", |cluster| {
-        let mut nodes = 0..cluster.nodes.len();
-        let drained = |index| {
-            cluster
-                .own_status(index)
-                .is_some_and(|own| own.journal == 0 && own.mode == NodeMode::Normal)
-        };
-        nodes.all(drained).then_some(())
-    });
 }
 
 /// Waits until a node has caught up, and returns all its records.
@@ -176,7 +165,7 @@ fn listing(cluster: &Cluster, index: usize) -> LedgerDump {
 }
 
 #[test]
-fn embeds_on_both_sides_of_a_partition_are_stored_exactly_once() {
+fn partition_stores_only_the_embeds_of_the_majority() {
     let cluster = Cluster::formed(3, &[]);
     let isolated = cluster.wait_healthy();
     let client = &cluster.nodes[isolated].client;
@@ -191,7 +180,7 @@ fn embeds_on_both_sides_of_a_partition_are_stored_exactly_once() {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn embeds_on_both_sides_of_a_failed_link_are_stored_exactly_once() {
+fn failed_link_stores_only_the_embeds_of_the_majority() {
     with_lan("sides", &[], |lan, cluster| {
         let isolated = (cluster.wait_healthy() + 1) % 3;
         let partition = Partition {

@@ -178,7 +178,7 @@ fn members(fleet: &Fleet, client: &Client) -> Vec<String> {
 }
 
 fn change_members(client: &Client, action: MembersAction, node: &str) {
-    client.members(&MembersRequest { action, node: name(node), force: false }).unwrap();
+    client.members(&MembersRequest { action, node: name(node) }).unwrap();
 }
 
 /// Embeds through each node, and extracts through the next one.

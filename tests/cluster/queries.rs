@@ -67,17 +67,18 @@ fn copies_are_listed_by_recipient_image_and_time() {
 fn reads_without_a_quorum_name_the_stale_flag_and_work_with_it() {
     let mut cluster = Cluster::formed(3, &["solo_after=2100ms"]);
     let photo = write_image(&cluster, "photo.png");
+    assert_eq!(cluster.nodes[0].client.commit("early").unwrap().status, 200);
+    expect_output(&cluster, &["mark", &photo, "--for=anna"], 0, "");
+    cluster.caught_up(0);
     cluster.kill(1);
     cluster.nodes[2].freeze();
-    let commit = |it: &Cluster| it.nodes[0].client.commit("solo").ok();
-    cluster.wait("a write in solo mode", |it| commit(it).filter(|reply| reply.status == 200));
-    expect_output(&cluster, &["mark", &photo, "--for=anna"], 0, "");
+    cluster.wait_solo(0);
     let (cluster, copy) = (&cluster, photo.replace("photo.png", "photo.anna.png"));
     let commands = [
         (&["trace", &copy, &copy, &copy][..], "made for anna"),
         (&["records", "list", "--for=anna"], "anna  photo.png"),
         (&["records", "list", "--json", "--image", &photo], "anna"),
-        (&["records", "get", "solo"], "none"),
+        (&["records", "get", "early"], "none"),
     ];
     std::thread::scope(|scope| {
         for (args, answer) in commands {

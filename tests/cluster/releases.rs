@@ -36,6 +36,8 @@ const V0_3_0: Release = Release {
 };
 const RELEASES: [Release; 3] = [V0_1_0, V0_2_0, V0_3_0];
 const BACKUP_RECORDS: usize = 54;
+/// Part of the warning about records that are only in a node's journal.
+const JOURNAL_WARNING: &str = "acknowledged in solo mode";
 
 impl Release {
     fn file(&self, name: &str) -> String {
@@ -79,6 +81,12 @@ fn record_count(cluster: &Cluster, index: usize) -> Option<usize> {
     (reply.status == 200).then(|| reply.json::<RecordsResponse>().records.len())
 }
 
+/// Returns whether the status of n3 warns about its journal, or `None` if n3 does not respond.
+fn n3_warns(cluster: &Cluster) -> Option<bool> {
+    let status = cluster.nodes[2].client.status()?;
+    Some(status.warnings.iter().any(|warning| warning.contains(JOURNAL_WARNING)))
+}
+
 #[test]
 fn old_data_directories_keep_their_records_keys_and_journal() {
     RELEASES.iter().for_each(check_data_directories);
@@ -89,9 +97,11 @@ fn check_data_directories(release: &Release) {
     let unpack = ["--no-same-owner", "-xzf", &release.file("data.tar.gz")];
     let unpacked = Command::new("tar").args(unpack).current_dir(cluster.dir()).status();
     assert!(unpacked.unwrap().success());
-    for index in 0..cluster.nodes.len() {
-        cluster.start(index);
-    }
+    // The journal of n3 has the record of the copy for `solo`.
+    cluster.start(2);
+    cluster.wait("n3 warns", |cluster| n3_warns(cluster).filter(|warns| *warns));
+    cluster.wait_for_log(2, JOURNAL_WARNING);
+    (0..2).for_each(|index| cluster.start(index));
     cluster.wait_healthy();
     for index in 0..cluster.nodes.len() {
         cluster.wait("the record from solo mode is in the ledger", |cluster| {
@@ -100,6 +110,18 @@ fn check_data_directories(release: &Release) {
         let log = cluster.nodes[index].log();
         assert!(!log.contains("quarantine"), "{log}");
     }
+    cluster.wait("the warning ends", |cluster| n3_warns(cluster).filter(|warns| !warns));
+    cluster.wait_for_log(2, "added the records from solo mode to the ledger");
+
+    assert_eq!(cluster.terminate(2), Some(0));
+    let logged = cluster.nodes[2].log().len();
+    cluster.start(2);
+    cluster.wait_healthy();
+    assert_eq!(cluster.caught_up(2).len(), BACKUP_RECORDS + 1);
+    assert_eq!(n3_warns(&cluster), Some(false));
+    let log = &cluster.nodes[2].log()[logged..];
+    assert!(!log.contains(JOURNAL_WARNING), "{log}");
+
     assert_copies_trace(&cluster, release);
     expect_output(
         &cluster,

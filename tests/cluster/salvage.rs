@@ -260,43 +260,33 @@ fn empty_nodes_join_a_salvaged_member() {
 }
 
 #[test]
-fn journal_from_before_the_bootstrap_is_salvaged() {
-    use crate::watermarks::{crop, mark, trace};
-    let mut cluster = Cluster::configured(3, &["solo_after=2100ms"]);
-    let client = cluster.nodes[0].client.clone();
+fn directory_from_before_the_bootstrap_has_no_ledger_to_salvage() {
+    let mut cluster = Cluster::configured(3, &[]);
     cluster.start(0);
-    cluster.wait("solo mode", |_| client.commit("victim").ok().filter(|it| it.status == 200));
-    let copy = mark(&client, "anna");
+    cluster.wait("the node runs", |it| it.own_status(0));
     assert_eq!(cluster.terminate(0), Some(0));
     assert!(!cluster.nodes[0].log().contains("did not finish in time"));
-    let wal = crate::disks::newest_wal(&cluster.nodes[0].data_dir);
-    let mut bytes = fs::read(&wal).unwrap();
-    let at = bytes.windows(6).position(|it| it == b"victim").unwrap();
-    bytes[at] ^= 1;
-    fs::write(wal, bytes).unwrap();
-
-    let report = recover(&cluster, &[]);
-    assert!(report.contains("records: 1 kept") && report.contains("keys: 1 kept"), "{report}");
-    (0..3).for_each(|index| cluster.start(index));
-    cluster.wait("the journal is drained", |it| (it.caught_up(1).len() == 1).then_some(()));
-    assert!(trace(&cluster.nodes[1].client, &crop(&copy), "").is_traced());
+    let mut command = command(&[]);
+    command.args(["recover", "--accept-corruption", "--data-dir"]).arg(&cluster.nodes[0].data_dir);
+    let output = command.output().unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert!(text.contains("no ledger") && text.contains("may be deleted"), "{text}");
 }
 
 #[test]
 fn recovery_from_a_lost_majority_rejects_any_corrupt_table() {
-    let mut cluster = Cluster::formed(3, &["solo_after=2100ms"]);
+    let mut cluster = Cluster::formed(3, &[]);
     let (client, dir) = (cluster.nodes[0].client.clone(), cluster.nodes[0].data_dir.clone());
     commit_all(&[&client], "victim", 1);
     cluster.caught_up(0);
     (1..3).for_each(|index| cluster.kill(index));
-    cluster.wait("solo mode", |_| client.commit("victim").ok().filter(|it| it.status == 200));
     // A restart moves the entries into tables.
     cluster.kill(0);
     cluster.start(0);
     cluster.wait("the node runs", |it| it.own_status(0));
     cluster.kill(0);
     let tables = crate::erasure::files_with(&dir, r#""id":"victim"#);
-    assert!(tables.len() >= 3, "the log, the ledger and the journal: {tables:?}");
+    assert!(tables.len() >= 2, "the log and the ledger: {tables:?}");
     for table in tables {
         let intact = fs::read(&table).unwrap();
         let mut bytes = intact.clone();

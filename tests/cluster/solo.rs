@@ -1,13 +1,16 @@
-//! Tests solo mode. Records acknowledged without a quorum must later reach every node exactly once.
+//! Tests solo mode. A node without a quorum embeds and extracts, but makes no records.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::Value;
-use stegcluster_api::cluster::{NodeMode, Role};
+use stegcluster_api::cluster::NodeMode;
+use stegcluster_api::codec::NO_RECORD;
+use stegcluster_api::problem::{Code, Problem};
 use stegcluster_platform::clock;
 
-use crate::support::{Client, Cluster, Reply, TIMEOUT, commit_all, poll};
+use crate::support::{Client, Cluster, Reply, TIMEOUT, commit_all, leaders, poll};
+use crate::watermarks::{expect, expect_output};
 
 /// Short timeouts, for tests that do not check the timing.
 const SHORT_TIMEOUTS: &[&str] = &[
@@ -18,69 +21,63 @@ const SHORT_TIMEOUTS: &[&str] = &[
 /// Expected time from quorum loss to solo mode, with default settings.
 const SOLO_DELAY: std::ops::RangeInclusive<Duration> =
     Duration::from_secs(5)..=Duration::from_millis(5300);
-const QUORUM_ONLY: (&str, &str) = ("x-durability", "quorum");
+const ISOLATE: &str = r#"{"action":"isolate"}"#;
+const SECRET: &[u8] = b"on my own";
+const ONE_OF_THREE: &str = "1 of 3 nodes responds, and 2 are needed";
 
 fn status_of(reply: Result<Reply, String>) -> u16 {
     reply.unwrap().status
 }
 
-/// Commits a record and returns the durability that was acknowledged.
-fn durability(client: &Client, id: &str) -> String {
-    let body: Value = client.commit(id).unwrap().ok();
-    body["durability"].as_str().unwrap().to_owned()
+fn embed(client: &Client, headers: &[(&str, &str)]) -> Reply {
+    client.form("/api/embed", headers, &[("file", SECRET)]).unwrap()
 }
 
-/// Embeds `secret` under `id`. Returns the durability and the digest.
-fn embed(client: &Client, id: &str, secret: &[u8]) -> (String, String) {
-    let reply = client.form("/api/embed", &[("idempotency-key", id)], &[("file", secret)]);
-    let body: Value = reply.unwrap().ok();
-    let text = |key: &str| body[key].as_str().unwrap().to_owned();
-    (text("durability"), text("sha256"))
+/// Asserts that an embed has succeeded, and says that it made no record.
+#[track_caller]
+fn assert_no_record(reply: &Reply) {
+    let body: Value = reply.ok();
+    assert_eq!(body.get("record"), Some(&Value::Null));
+    assert_eq!((&body["durability"], &body["replayed"]), (&"none".into(), &false.into()));
+    let warnings = body["warnings"].as_array().unwrap();
+    assert!(warnings.iter().any(|warning| warning["code"] == NO_RECORD), "{warnings:?}");
 }
 
-fn record(client: &Client, id: &str) -> Value {
-    client.get(&format!("/api/records/{id}?consistency=stale")).unwrap().ok()
+/// Asserts that the node rejects each request that needs a record, with `count` in the error.
+#[track_caller]
+pub fn assert_records_need_a_quorum(cluster: &Cluster, index: usize, count: &str) {
+    let client = &cluster.nodes[index].client;
+    cluster.wait(count, |_| client.commit("commit").ok().filter(|it| it.text().contains(count)));
+    let none = [("x-durability", "none")];
+    let image = [("file", stegcluster_stego::default_cover()), ("for", b"anna")];
+    let json = [("content-type", "application/json")];
+    for (request, reply) in [
+        ("embed", embed(client, &[("x-durability", "quorum")])),
+        ("commit", client.post("/api/commit", &none, &[]).unwrap()),
+        ("mark", client.form("/api/mark", &none, &image).unwrap()),
+        ("erasure", client.post("/admin/forget", &json, br#"{"for":"anna"}"#).unwrap()),
+    ] {
+        assert_eq!(reply.status, 503, "{request}: {}", reply.text());
+        assert_eq!(reply.json::<Problem>().code, Code::NoQuorum, "{request}");
+        assert!(reply.text().contains(count), "{request}: {}", reply.text());
+    }
 }
 
-fn isolate(client: &Client) {
-    let body = br#"{"action":"isolate"}"#;
-    assert_eq!(status_of(client.post("/admin/fail", &[JSON], body)), 200);
-}
-
-fn restore(client: &Client) {
-    assert_eq!(status_of(client.post("/admin/restore", &[], &[])), 200);
-}
-
-const JSON: (&str, &str) = ("content-type", "application/json");
-
-fn await_solo(cluster: &Cluster, index: usize) {
-    cluster.wait("the node enters solo mode", |cluster| {
-        let own = cluster.own_status(index)?;
-        (own.mode == NodeMode::Solo).then_some(())
-    });
-    let own = cluster.own_status(index).unwrap();
-    assert_eq!((own.role, own.healthy), (Role::Leader, true), "{own:?}");
-    let status = cluster.nodes[index].client.status().unwrap();
+/// Waits for solo mode, and checks how the node presents itself.
+fn wait_only_leader(cluster: &Cluster, index: usize) {
+    cluster.wait_solo(index);
+    let node = &cluster.nodes[index];
+    let status = node.client.status().unwrap();
+    assert_eq!(leaders(&status), [node.name.as_str()], "{status:?}");
+    assert!(status.own().unwrap().healthy, "{status:?}");
     assert_eq!((status.quorum, status.leader_id), (false, None));
-    assert_eq!(status_of(cluster.nodes[index].client.get("/leaderz")), 503);
-    assert_eq!(status_of(cluster.nodes[index].client.get("/readyz")), 503);
-    assert_eq!(status_of(cluster.nodes[index].client.get("/readyz?solo=true")), 200);
-}
-
-/// Waits until the cluster is healthy and all journals are empty.
-fn wait_drained(cluster: &Cluster) {
-    cluster.wait_healthy();
-    cluster.wait("the journals are empty", |cluster| {
-        let mut running =
-            (0..cluster.nodes.len()).filter(|index| cluster.nodes[*index].is_running());
-        running
-            .all(|index| cluster.own_status(index).is_some_and(|own| own.journal == 0))
-            .then_some(())
-    });
+    assert_eq!(status_of(node.client.get("/leaderz")), 503);
+    assert_eq!(status_of(node.client.get("/readyz")), 503);
+    assert_eq!(status_of(node.client.get("/readyz?solo=true")), 200);
 }
 
 #[test]
-fn first_node_of_three_goes_solo_after_five_seconds_and_loses_nothing() {
+fn first_node_of_three_goes_solo_after_five_seconds_and_stores_nothing() {
     let mut cluster = Cluster::configured(3, &[]);
     let spawned = clock::now();
     cluster.start(0);
@@ -98,93 +95,85 @@ fn first_node_of_three_goes_solo_after_five_seconds_and_loses_nothing() {
     let ready = ready.expect("the node enters solo mode");
     assert!(ready - spawned >= *SOLO_DELAY.start(), "after {:?}", ready - spawned);
     assert!(ready - up <= *SOLO_DELAY.end(), "after {:?}", ready - up);
-    await_solo(&cluster, 0);
+    wait_only_leader(&cluster, 0);
 
-    let mut acknowledged = BTreeSet::from(["solo-embed".to_owned(), "solo-commit".to_owned()]);
-    let (level, sha256) = embed(&client, "solo-embed", b"on my own");
-    assert_eq!(level, "local");
-    assert_eq!(embed(&client, "solo-embed", b"on my own"), (level, sha256.clone()), "replayed");
-    assert_eq!(durability(&client, "solo-commit"), "local");
-    let quorum = client.post("/api/commit", &[QUORUM_ONLY], &[]).unwrap();
-    assert_eq!((quorum.status, quorum.json::<Value>()["code"].as_str()), (503, Some("no_quorum")));
-    assert_eq!(status_of(client.get("/api/records")), 503);
-    assert_eq!(client.record_ids(), Ok(acknowledged.clone()));
-    let before = record(&client, "solo-embed");
-    assert_eq!((&before["durability"], &before["stego_sha256"]), (&"local".into(), &sha256.into()));
-
-    cluster.kill(0);
-    cluster.start(0);
-    let stored = poll(TIMEOUT, || client.record_ids().ok());
-    assert_eq!(stored, Some(acknowledged.clone()), "the journal must survive a crash");
+    assert_no_record(&embed(&client, &[]));
+    let count = format!("{ONE_OF_THREE}; a new cluster first needs all 3");
+    assert_records_need_a_quorum(&cluster, 0, &count);
+    assert_eq!(client.record_ids(), Ok(BTreeSet::new()));
 
     cluster.start(1);
     cluster.start(2);
-    wait_drained(&cluster);
-    acknowledged.extend(commit_all(&[&client], "formed", 5));
-    cluster.assert_replicated(&acknowledged);
-    for node in &cluster.nodes {
-        assert_eq!(record(&node.client, "solo-embed"), before, "unchanged on {}", node.name);
-    }
-    assert_eq!(cluster.caught_up(0).len(), acknowledged.len(), "duplicate records");
+    cluster.wait_healthy();
+    let acknowledged = commit_all(&[&client], "formed", 5);
+    assert_eq!(cluster.caught_up(0), acknowledged);
 }
 
 #[test]
-fn request_to_a_newly_isolated_member_succeeds_after_five_seconds() {
+fn embed_on_a_newly_isolated_member_succeeds_after_five_seconds() {
     let cluster = Cluster::formed(3, &[]);
     let leader = cluster.wait_healthy();
     let client = &cluster.nodes[(leader + 1) % 3].client;
     // The fault begins before its request returns.
     let isolated_at = clock::now();
-    isolate(client);
-    assert_eq!(durability(client, "in-flight"), "local");
+    client.fail(ISOLATE);
+    let reply = embed(client, &[]);
     let elapsed = isolated_at.elapsed();
+    assert_no_record(&reply);
     assert!(SOLO_DELAY.contains(&elapsed), "after {elapsed:?}");
-    restore(client);
-    wait_drained(&cluster);
-    cluster.assert_replicated(&BTreeSet::from(["in-flight".to_owned()]));
+    client.restore();
+    cluster.wait_healthy();
 }
 
 #[test]
-fn both_sides_of_a_partition_serve_and_nothing_is_lost_or_duplicated() {
+fn both_sides_of_a_partition_serve_and_only_the_majority_makes_records() {
     let cluster = Cluster::formed(3, SHORT_TIMEOUTS);
     let solo = cluster.wait_healthy();
     let isolated = &cluster.nodes[solo].client;
-    let mut acknowledged = commit_all(&[isolated], "before", 5);
-    isolate(isolated);
-    await_solo(&cluster, solo);
+    let before = commit_all(&[isolated], "before", 5);
+    isolated.fail(ISOLATE);
+    wait_only_leader(&cluster, solo);
     let others: Vec<&Client> =
         (1..3).map(|step| &cluster.nodes[(solo + step) % 3].client).collect();
-    acknowledged.extend(commit_all(&others, "majority", 30));
-    acknowledged.extend(commit_all(&[isolated], "minority", 30));
-    // Use one id on both sides: once for the same embed, and once for two different embeds.
-    let sides = [isolated, others[0]];
-    let [here, there] = sides.map(|side| embed(side, "both", b"one secret"));
-    assert_eq!((here.0.as_str(), there.0.as_str(), here.1), ("local", "quorum", there.1));
-    let first = embed(others[0], "reused", b"with the majority").1;
-    let second = embed(isolated, "reused", b"solo").1;
-    acknowledged.extend(["both", "reused"].map(str::to_owned));
-    let minority = record(isolated, "minority-0007");
+    let mut acknowledged = commit_all(&others, "majority", 30);
 
-    restore(isolated);
-    wait_drained(&cluster);
-    assert_eq!(durability(isolated, "after"), "quorum");
-    acknowledged.insert("after".into());
-    cluster.assert_replicated(&acknowledged);
-    let stored = cluster.caught_up(solo);
-    let extra: Vec<_> = stored.difference(&acknowledged).collect();
-    let [conflict] = extra[..] else { panic!("{extra:?}") };
-    assert!(conflict.starts_with("reused.conflict-"), "{conflict}");
-    for node in &cluster.nodes {
-        let digest = |id: &str| record(&node.client, id)["stego_sha256"].clone();
-        assert_eq!(
-            (digest("reused"), digest(conflict)),
-            (first.clone().into(), second.clone().into())
-        );
-        assert_eq!(record(&node.client, "minority-0007"), minority);
+    let reused = ("idempotency-key", "reused");
+    for header in [reused, ("x-durability", "local"), ("x-test-run", "run")] {
+        assert_no_record(&embed(isolated, &[header]));
     }
-    let metrics = isolated.get("/metrics").unwrap();
-    let metrics = String::from_utf8(metrics.body).unwrap();
-    assert!(metrics.contains("stegcluster_journal_conflicts_total 1"), "{metrics}");
+    let image = embed(isolated, &[("accept", "image/*")]);
+    assert_eq!((image.status, image.header("x-durability")), (200, "none"));
+    let accept = [("accept", "application/octet-stream")];
+    let extracted = isolated.form("/api/extract", &accept, &[("file", &image.body)]).unwrap();
+    assert_eq!(extracted.body, SECRET, "{}", extracted.text());
+    assert_records_need_a_quorum(&cluster, solo, ONE_OF_THREE);
+    assert_eq!(status_of(isolated.get("/api/records")), 503);
+    assert_eq!(isolated.record_ids().unwrap(), before);
+
+    isolated.restore();
+    cluster.wait_healthy();
+    acknowledged.extend(before);
+    assert_eq!(cluster.caught_up(solo), acknowledged);
+    // The embed in solo mode has not used up its id.
+    let body: Value = embed(isolated, &[reused]).ok();
+    assert_eq!((&body["durability"], &body["replayed"]), (&"quorum".into(), &false.into()));
+    acknowledged.insert("reused".to_owned());
+    cluster.assert_replicated(&acknowledged);
+}
+
+#[test]
+fn lone_node_is_the_only_leader_even_if_another_node_led_last() {
+    let mut cluster = Cluster::formed(3, SHORT_TIMEOUTS);
+    expect(&cluster, 0, &["transfer-leader", "--to=n3"]);
+    assert_eq!(cluster.wait_healthy(), 2);
+    (0..3).for_each(|index| cluster.kill(index));
+    cluster.start(0);
+    wait_only_leader(&cluster, 0);
+    let text = expect_output(&cluster, &["status"], 5, "NO QUORUM");
+    let rows = text.lines().filter(|line| line.split_whitespace().any(|word| word == "Leader"));
+    let names: Vec<&str> = rows.filter_map(|row| row.split_whitespace().next()).collect();
+    assert_eq!(names, ["n1"], "{text}");
+    expect_output(&cluster, &["bench", "--mode=embed", "--clients=2", "--reqs=2"], 0, "failed 0");
 }
 
 /// With four nodes the quorum is three, so a follower can reach its leader and still lack a quorum.
@@ -194,44 +183,21 @@ fn follower_goes_solo_if_its_leader_has_no_quorum() {
     let leader = cluster.wait_healthy();
     let follower = (leader + 1) % 4;
     let lost = [(leader + 2) % 4, (leader + 3) % 4];
-    let mut acknowledged = commit_all(&[&cluster.nodes[leader].client], "before", 5);
+    let acknowledged = commit_all(&[&cluster.nodes[leader].client], "before", 5);
     for index in lost {
         cluster.kill(index);
     }
     for index in [leader, follower] {
-        await_solo(&cluster, index);
-        let client = &cluster.nodes[index].client;
-        acknowledged.extend(commit_all(&[client], &format!("solo-{index}"), 10));
-        let rejected = client.post("/api/commit", &[QUORUM_ONLY], &[]);
-        assert_eq!(status_of(rejected), 503);
+        wait_only_leader(&cluster, index);
+        assert_no_record(&embed(&cluster.nodes[index].client, &[]));
+        assert_records_need_a_quorum(&cluster, index, "2 of 4 nodes respond, and 3 are needed");
     }
     for index in lost {
         cluster.start(index);
     }
-    wait_drained(&cluster);
+    cluster.wait_healthy();
     cluster.assert_replicated(&acknowledged);
-    assert_eq!(cluster.caught_up(follower).len(), acknowledged.len());
-}
-
-#[test]
-fn solo_records_from_before_bootstrap_reach_the_ledger() {
-    let mut cluster = Cluster::configured(3, SHORT_TIMEOUTS);
-    let mut acknowledged = BTreeSet::new();
-    for index in [0, 1] {
-        cluster.start(index);
-        await_solo(&cluster, index);
-        let client = &cluster.nodes[index].client;
-        acknowledged.extend(commit_all(&[client], &format!("solo-{index}"), 10));
-        assert_eq!(durability(client, "common"), "local");
-        cluster.terminate(index);
-    }
-    acknowledged.insert("common".into());
-    for index in 0..3 {
-        cluster.start(index);
-    }
-    wait_drained(&cluster);
-    cluster.assert_replicated(&acknowledged);
-    assert_eq!(cluster.caught_up(2).len(), acknowledged.len());
+    assert_eq!(cluster.caught_up(follower), acknowledged);
 }
 
 #[test]
@@ -241,6 +207,6 @@ fn solo_after_never_disables_solo_mode() {
     let client = cluster.nodes[0].client.clone();
     poll(TIMEOUT, || client.get("/healthz").ok()).unwrap();
     // This request waits for a quorum until it times out.
-    assert_eq!(status_of(client.commit("nobody")), 503);
+    assert_eq!(embed(&client, &[]).status, 503);
     assert_eq!(cluster.own_status(0).map(|own| own.mode), Some(NodeMode::Forming));
 }

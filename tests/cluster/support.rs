@@ -618,6 +618,13 @@ impl Cluster {
         })
     }
 
+    /// Waits until a node is in solo mode.
+    pub fn wait_solo(&self, index: usize) {
+        self.wait("the node enters solo mode", |cluster| {
+            cluster.own_status(index).filter(|own| own.mode == NodeMode::Solo)
+        });
+    }
+
     /// Returns the status that a node reports about itself.
     pub fn own_status(&self, index: usize) -> Option<NodeStatus> {
         let node = &self.nodes[index];

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::Value;
-use stegcluster_api::cluster::NodeMode;
 use stegcluster_api::limits::TEST_RUN_IDLE_MAX;
 
 use crate::support::{Client, Cluster, Process, TIMEOUT, commit_all, poll};
@@ -38,8 +37,8 @@ fn wait_for_count(cluster: &Cluster, is_expected: impl Fn(u64) -> bool) {
 }
 
 #[test]
-fn records_of_a_run_are_invisible_and_survive_solo_mode_restarts_and_snapshots() {
-    let settings = ["snapshots.every_entries=50", "snapshots.keep_entries=10", "solo_after=3s"];
+fn records_of_a_run_are_invisible_and_survive_restarts_and_snapshots() {
+    let settings = ["snapshots.every_entries=50", "snapshots.keep_entries=10"];
     let mut cluster = Cluster::formed(3, &settings);
     let client = cluster.nodes[0].client.clone();
     let mut real = commit_all(&[&client], "id", 1);
@@ -50,22 +49,20 @@ fn records_of_a_run_are_invisible_and_survive_solo_mode_restarts_and_snapshots()
     let marked = client.form("/api/mark", &[("x-test-run", "one")], &[("for", b"a")]).unwrap();
     assert!(marked.status == 400 && marked.text().contains("X-Test-Run"), "{marked:?}");
 
-    cluster.kill(1);
-    cluster.wait("solo mode", |it| it.own_status(0).filter(|own| own.mode == NodeMode::Solo));
-    for (run, id) in [("one", "solo"), ("two", "solo"), ("two", "id-0000"), ("two", "only")] {
+    for (run, id) in [("one", "shared"), ("two", "shared"), ("two", "id-0000"), ("two", "only")] {
         let record = commit(&client, run, id);
-        assert!(record["durability"] == "local" && record["replayed"] == false, "{record}");
+        assert!(record["durability"] == "quorum" && record["replayed"] == false, "{record}");
     }
-    assert_eq!(commit(&client, "two", "solo")["replayed"], true);
+    assert_eq!(commit(&client, "two", "shared")["replayed"], true);
     assert_eq!(commit(&client, "one", "id-0001")["replayed"], true);
-    assert_eq!(client.commit("solo").unwrap().ok::<Value>()["replayed"], false);
-    real.insert("solo".to_owned());
-    assert_eq!(client.record_ids().unwrap(), real);
+    assert_eq!(client.commit("shared").unwrap().ok::<Value>()["replayed"], false);
+    real.insert("shared".to_owned());
+    assert_eq!(cluster.caught_up(0), real);
     assert_eq!(client.get("/api/records?consistency=stale").unwrap().ok::<Value>()["total"], 2);
     assert_eq!(client.get("/api/records/only?consistency=stale").unwrap().status, 404);
     assert!(!backup(&client).contains("test_run"));
 
-    cluster.kill(0);
+    (0..2).for_each(|index| cluster.kill(index));
     (0..3).for_each(|index| cluster.start(index));
     cluster.wait_healthy();
     wait_for_count(&cluster, |count| count == 154);
@@ -73,7 +70,8 @@ fn records_of_a_run_are_invisible_and_survive_solo_mode_restarts_and_snapshots()
     assert_eq!(end(&client, "one")["deleted"], 151);
     wait_for_count(&cluster, |count| count == 3);
     for (index, node) in cluster.nodes.iter().enumerate() {
-        let status = |run| node.client.get(&format!("/api/test-runs/{run}/records/solo")).unwrap();
+        let status =
+            |run| node.client.get(&format!("/api/test-runs/{run}/records/shared")).unwrap();
         assert_eq!((status("one").status, status("two").status), (404, 200));
         assert_eq!(cluster.caught_up(index), real);
     }

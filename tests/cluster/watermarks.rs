@@ -4,7 +4,6 @@ use std::io::Cursor;
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
-use stegcluster_api::cluster::NodeMode;
 use stegcluster_api::trace::{MatchKind, TraceResponse};
 
 use crate::support::{Client, Cluster, command};
@@ -142,43 +141,6 @@ fn watermarks_are_traced_after_a_restore_with_the_old_secret() {
     assert!(text.contains("the copy made for press") && text.contains("cropped to 5"), "{text}");
 }
 
-#[test]
-fn copies_marked_before_the_first_bootstrap_are_traced_on_every_node() {
-    let mut cluster = Cluster::configured(5, &["solo_after=2100ms"]);
-    let request = |client: &Client, name: &str, durability| {
-        let fields = [("file", stegcluster_stego::default_cover()), ("for", name.as_bytes())];
-        let headers =
-            [("accept", "image/*"), ("idempotency-key", name), ("x-durability", durability)];
-        client.form("/api/mark", &headers, &fields).ok().filter(|reply| reply.status == 200)
-    };
-    // Each node creates its own key, and crashes before any other node has that key.
-    let mut copies = Vec::new();
-    for group in [0..3, 3..5] {
-        group.clone().for_each(|index| cluster.start(index));
-        for index in group {
-            let (client, name) = (&cluster.nodes[index].client, cluster.nodes[index].name.clone());
-            let copy = cluster.wait("a solo node marks", |_| request(client, &name, "local")).body;
-            assert!(request(client, "strict", "quorum").is_none());
-            assert_match(
-                &trace(client, &crop(&copy), "?consistency=stale"),
-                MatchKind::Mark,
-                &name,
-            );
-            copies.push((name, copy));
-            cluster.kill(index);
-        }
-    }
-    (0..5).for_each(|index| cluster.start(index));
-    cluster.wait_healthy();
-    cluster.wait("the journals are drained", |it| (it.caught_up(0).len() == 5).then_some(()));
-    for (index, (name, copy)) in copies.iter().enumerate() {
-        let other = &cluster.nodes[(index + 1) % 5].client;
-        assert_match(&trace(other, &crop(copy), ""), MatchKind::Mark, name);
-        let repeated = request(other, name, "quorum").expect("a repeated request succeeds");
-        assert!(repeated.body == *copy, "{name} got another copy");
-    }
-}
-
 /// Marks `image` for `recipient`. Returns the copy and its warning.
 fn mark_image(client: &Client, image: &[u8], recipient: &str) -> (Vec<u8>, String) {
     let fields: [(&str, &[u8]); 2] = [("file", image), ("for", recipient.as_bytes())];
@@ -238,29 +200,4 @@ fn transplanted_watermark_is_reported_as_a_forgery_and_fails_the_command() {
     let response = trace(client, &std::fs::read(&path).unwrap(), "");
     assert_eq!((response.matched, response.records), (MatchKind::Forgery, vec![]));
     expect_output(&cluster, &["trace", &path.to_string_lossy()], 3, "probable forgery");
-}
-
-#[test]
-fn removed_node_says_how_to_save_its_records_and_its_solo_mode_key() {
-    let mut cluster = Cluster::formed(3, &["solo_after=2500ms"]);
-    (0..2).for_each(|index| cluster.kill(index));
-    cluster
-        .wait("solo mode", |cluster| cluster.own_status(2).filter(|it| it.mode == NodeMode::Solo));
-    let leak = crop(&mark(&cluster.nodes[2].client, "anna"));
-    cluster.kill(2);
-    (0..2).for_each(|index| cluster.start(index));
-    cluster.wait_healthy();
-    expect_output(&cluster, &["members", "remove", "n3"], 1, "--force");
-    expect_output(&cluster, &["members", "remove", "n3", "--force"], 0, "stegcluster drain");
-    cluster.start(2);
-    assert_eq!(cluster.wait_exit(2), Some(7));
-    let dir = cluster.nodes[2].data_dir.display().to_string();
-    let advice = format!(
-        "(1 in all): keep that directory, and add them to the cluster with `stegcluster drain --data-dir {dir}`"
-    );
-    assert!(cluster.nodes[2].log().contains(&advice), "{}", cluster.nodes[2].log());
-    assert_eq!(cluster.nodes[0].client.record_ids().unwrap().len(), 0);
-
-    expect(&cluster, 0, &["drain", "--data-dir", &dir]);
-    assert_eq!(trace(&cluster.nodes[0].client, &leak, "").records.len(), 1);
 }

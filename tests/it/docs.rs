@@ -11,7 +11,6 @@ use stegcluster::reference;
 use stegcluster_api::record::{Erasure, Record, Watermark};
 use utoipa::PartialSchema as _;
 
-use crate::lexer::{TokenKind, without_tests};
 use crate::pages::{Block, blocks};
 
 fn root() -> &'static Path {
@@ -300,57 +299,6 @@ fn every_command_in_packaging_parses() {
         let words: Vec<_> = command.split_whitespace().map(str::to_owned).collect();
         assert_eq!(parse_error(&words, false), None);
     }
-}
-
-// --- advice --------------------------------------------------------------
-
-/// The phrases with which a text advises giving up a data directory, in lower case.
-const WIPE_PHRASES: [&str; 9] = [
-    "empty data director",
-    "an empty directory",
-    "an empty one",
-    "with empty ones",
-    "wipe the",
-    "wipe its",
-    "delete its data",
-    "delete the data directory",
-    "delete the old directory",
-];
-
-/// Returns the first phrase in `text` that advises a wipe before `stegcluster drain` is named.
-fn wipe_without_drain(text: &str) -> Option<&'static str> {
-    let text = text.to_lowercase().replace(['\\', '*'], "");
-    let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
-    let before = text.split("stegcluster drain").next().unwrap();
-    WIPE_PHRASES.into_iter().find(|phrase| before.contains(phrase))
-}
-
-/// Checks each section of a page, each string in the source, and each command's description.
-#[test]
-fn advice_to_wipe_a_directory_names_drain_first() {
-    assert!(wipe_without_drain("an **empty** data \\\n directory; stegcluster drain").is_some());
-    let mut texts = Vec::new();
-    for (path, page) in pages().into_iter().filter(|(path, _)| !path.ends_with("CHANGELOG.md")) {
-        texts.extend(page.split("\n#").map(|section| (name(&path), section.to_owned())));
-    }
-    for path in files("src", &[".rs"]) {
-        for token in without_tests(&fs::read_to_string(&path).unwrap()) {
-            if let TokenKind::Str(text) = token.kind {
-                texts.push((format!("{} line {}", name(&path), token.line), text));
-            }
-        }
-    }
-    let mut commands = vec![reference::public_command()];
-    while let Some(command) = commands.pop() {
-        let about = command.get_long_about().map(ToString::to_string).unwrap_or_default();
-        texts.push((format!("the help of {}", command.get_name()), about));
-        commands.extend(command.get_subcommands().cloned());
-    }
-    let found: Vec<String> = texts
-        .iter()
-        .filter_map(|(place, text)| Some(format!("{place}: {}", wipe_without_drain(text)?)))
-        .collect();
-    assert!(found.is_empty(), "name `stegcluster drain` first:\n{}", found.join("\n"));
 }
 
 // --- names ---------------------------------------------------------------

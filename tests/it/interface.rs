@@ -23,7 +23,7 @@ const SHARED_FLAGS: [(&str, &[&str]); 32] = [
     ("data-dir", &["data directory"]),
     ("dir", &["directory"]),
     ("for", &["recipient"]),
-    ("force", &["overwrite", "cannot drain its journal"]),
+    ("force", &["overwrite"]),
     ("format", &["jpeg"]),
     ("host", &["host name"]),
     ("id", &["node's name"]),
@@ -197,9 +197,9 @@ fn commands_about_files_print_one_line_for_each_input() {
 #[test]
 fn stable_fields_of_a_node_exist() {
     let page = include_str!("../../docs/STABILITY.md");
-    let list = page.split("ten stable fields:").nth(1).unwrap().split(". ").next().unwrap();
+    let list = page.split("nine stable fields:").nth(1).unwrap().split(". ").next().unwrap();
     let fields: Vec<&str> = list.split('`').skip(1).step_by(2).collect();
     let node = stegcluster_api::cluster::NodeStatus::unknown("n1".parse().unwrap(), "a:1", "a:2");
     let node = serde_json::to_value(node).unwrap();
-    assert_eq!(fields.iter().filter(|field| node.get(field).is_some()).count(), 10, "{fields:?}");
+    assert_eq!(fields.iter().filter(|field| node.get(field).is_some()).count(), 9, "{fields:?}");
 }

@@ -5,11 +5,13 @@
 
 Run it once for each release, and never change its files afterwards. tests/cluster/releases.rs reads them.
 
-    data.tar.gz     the data directories of three nodes after SIGKILL; n3 has a record from solo mode
-    backup.jsonl    a backup from before that record; cluster.secret opens its keys
+    data.tar.gz     the data directories of three nodes after SIGKILL
+    backup.jsonl    a backup of their ledger; cluster.secret opens its keys
     original.jpg    the image that was marked
     copies/         NAME.jpg is the copy for NAME
     stego/          images that hold secret.txt; those named keyed-* need passphrase.txt
+
+Up to 0.3.0, the journal of n3 has one more record, that of copies/solo.jpg.
 """
 
 import pathlib
@@ -18,7 +20,6 @@ import subprocess
 import sys
 import tarfile
 import tempfile
-import time
 
 from PIL import Image
 
@@ -26,7 +27,7 @@ HERE = pathlib.Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 sys.path.append(str(ROOT / "benches" / "system"))
 
-from nodes import HEALTHY_TIMEOUT_S, Cluster, fill  # noqa: E402
+from nodes import Cluster, fill  # noqa: E402
 
 KEYED = ["--passphrase-file", "passphrase.txt"]
 STEGO_IMAGES = {
@@ -41,7 +42,7 @@ STEGO_IMAGES = {
     "keyed-jpeg.jpg": KEYED,
 }
 # With these settings, a few records give a snapshot and a purged log.
-SETTINGS = ["--set=snapshots.every_entries=20", "--set=snapshots.keep_entries=5", "--solo-after=3s"]
+SETTINGS = ["--set=snapshots.every_entries=20", "--set=snapshots.keep_entries=5"]
 FILLER_RECORDS = 40
 
 
@@ -76,14 +77,6 @@ class Release:
             self.run(node, "embed", "secret.txt", "--cover", cover, "--out", f"stego/{name}", *flags)
 
 
-def wait_for_solo_mode(node):
-    deadline = time.monotonic() + HEALTHY_TIMEOUT_S
-    while not any(it["id"] == node.name and it["mode"] == "solo" for it in node.status()["nodes"]):
-        if time.monotonic() > deadline:
-            raise SystemExit(f"{node.name} did not enter solo mode")
-        time.sleep(0.1)
-
-
 def start(cluster, binary):
     for node in cluster.nodes:
         cluster.start(node, binary, SETTINGS)
@@ -108,11 +101,8 @@ def write(release, cluster):
     release.embed(n1, photo)
     release.run(n1, "backup", "create", "--out", "backup.jsonl")
     shutil.copy(pathlib.Path(n1.data_dir, "cluster.secret"), release.out)
-    n1.kill()
-    n2.kill()
-    wait_for_solo_mode(n3)
-    release.mark(n3, "original.jpg", "solo")
-    n3.kill()
+    for node in cluster.nodes:
+        node.kill()
     with tarfile.open(release.out / "data.tar.gz", "w:gz") as archive:
         for node in cluster.nodes:
             archive.add(node.data_dir, node.name)

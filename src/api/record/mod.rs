@@ -25,14 +25,16 @@ const THUMBNAIL_BYTES_MAX: usize = 16 * 1024;
 /// Records do not tell smaller secrets apart by their size.
 const SIZE_CLASS_BYTES_MIN: u64 = 1024;
 
-/// How durably a record is stored. In a response, this is the current level. In a stored record, it
-/// is the level at the time the record was first acknowledged.
+/// Where a record was stored when it was acknowledged.
 /// - `quorum`: On stable storage of a majority of the voters.
-/// - `local`: On stable storage of one node in solo mode.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+/// - `none`: Nowhere. A node in solo mode has made no record of an embed.
+/// - `local`: On one node. Only records from the solo mode of version 0.3.0 or earlier have this.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Durability {
     Quorum,
+    #[default]
+    None,
     Local,
 }
 
@@ -121,7 +123,7 @@ impl Record {
         }
     }
 
-    /// Returns the key under which the ledger and the journal store this record.
+    /// Returns the key under which the ledger stores this record.
     pub fn key(&self) -> RecordKey {
         RecordKey { test_run: self.test_run.clone(), id: self.id.clone() }
     }
@@ -213,6 +215,7 @@ impl Record {
         };
         require(self.time_ms <= TIME_MS_MAX, "time_ms is after the year 9999")?;
         require(self.test_run.is_none(), "it is a test record")?;
+        require(self.durability != Durability::None, "it was never acknowledged")?;
         let fits_method = self.mark.is_some() == (self.method == Method::Mark)
             && self.erasure.is_some() == (self.method == Method::Erasure)
             && (self.pdq.is_none() || self.has_image());

@@ -42,8 +42,8 @@ const WIDTH: usize = 80;
 /// (SIGSTOP), isolate (drops peer traffic), isolate-oneway (drops it in one random direction),
 /// disk-slow (each write takes 800 ms), disk-full (writes fail for lack of space), transfer
 /// (leadership transfer). Other faults: rolling-restart (SIGTERM to each node in turn),
-/// kill-both-followers (forces the leader into solo mode) and wipe (deletes a follower's data
-/// directory). The last two need local nodes.
+/// kill-both-followers (the leader must then embed in solo mode, and acknowledge no record) and wipe
+/// (deletes a follower's data directory). The last two need local nodes.
 ///
 /// During a leader fault, the drill also sends a probe write to each surviving node every 5 ms,
 /// without waiting for responses. In the table, 1ST COMMIT is the time until a write sent after

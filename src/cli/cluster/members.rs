@@ -9,17 +9,17 @@ use stegcluster_api::admin::{
     FormClusterRequest, InviteRequest, MembersAction, MembersRequest, TransferRequest,
 };
 use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus, Role};
-use stegcluster_api::ident::{FORMAT, NodeName, counted};
+use stegcluster_api::ident::NodeName;
 use stegcluster_api::machine::is_loopback;
 use stegcluster_cluster::view::VOTERS_MAX;
-use stegcluster_ops::client::{Client, ClientError, Server, StopSignal, missing_files_advice};
+use stegcluster_ops::client::{Client, ClientError, Server, StopSignal};
 use stegcluster_ops::health;
 use stegcluster_platform::clock::{self, Instant};
 use stegcluster_platform::config::nodes::{PORT_DEFAULT, RAFT_PORT_OFFSET};
 use stegcluster_platform::config::resolve::CLUSTER_DEFAULT;
 use stegcluster_platform::executable::shell_word;
 
-use crate::servers::{ServersArgs, confirm_format, require_quorum};
+use crate::servers::{ServersArgs, require_quorum};
 use crate::{duration, exit, output};
 
 /// Invite, add, remove or replace members of the cluster
@@ -99,19 +99,14 @@ enum MembersCommand {
     },
     /// Remove a node permanently, or withdraw its invitation; a leader transfers leadership first
     ///
-    /// The node stops accepting writes, drains its journal, and exits. If the leader fails
-    /// meanwhile, the next one finishes the removal.
+    /// The node need not respond. If it runs, it exits. Its data directory may then be deleted. The
+    /// removal is rejected if the remaining voters would have no responding majority.
     #[command(after_help = "Examples:
-  stegcluster members remove n2
-  stegcluster members remove n2 --force")]
+  stegcluster members remove n2")]
     Remove {
         /// The node's name
         #[arg(value_name = "NODE")]
         node: NodeName,
-        /// Remove a node that cannot drain its journal, for example because it is down. Its
-        /// solo-mode records then return only by `stegcluster drain`
-        #[arg(long)]
-        force: bool,
     },
     /// Add a new node, then remove an old one
     #[command(after_help = "Examples:
@@ -123,9 +118,6 @@ enum MembersCommand {
         /// The new node and its client address
         #[arg(value_name = "NAME=HOST[:PORT]")]
         new: NewNode,
-        /// Remove the old node even if it cannot drain its journal, as in `members remove`
-        #[arg(long)]
-        force: bool,
     },
     /// Bootstrap a new cluster without some of its configured nodes
     ///
@@ -192,8 +184,8 @@ pub fn run(args: MembersArgs) -> Result<exit::Code> {
             }
         }
         MembersCommand::Add { node } => change.add(node, TargetRole::Member)?,
-        MembersCommand::Remove { node, force } => change.remove(node, *force)?,
-        MembersCommand::Replace { old, new, force } => change.replace(old, new, *force)?,
+        MembersCommand::Remove { node } => change.remove(node)?,
+        MembersCommand::Replace { old, new } => change.replace(old, new)?,
         MembersCommand::Form { without } => change.form(without)?,
     }
     if args.json {
@@ -275,27 +267,26 @@ impl MemberChange {
         Ok(())
     }
 
-    fn replace(&self, old: &NodeName, new: &NewNode, force: bool) -> Result<()> {
+    fn replace(&self, old: &NodeName, new: &NewNode) -> Result<()> {
         ensure!(
             *old != new.name,
-            "a node with the same name replaces {old} by itself: stop {old}, run `stegcluster \
-             drain` on its data directory if that still exists, and start the new node with an \
-             empty data directory"
+            "a node with the same name replaces {old} by itself: stop {old}, and start the new node \
+             with an empty data directory"
         );
         let status = self.status()?;
-        let is_down = !find_member(&status, old)?.healthy;
-        if !force {
-            check_drain(find_member(&status, old)?)?;
-        }
+        let is_down = match find_node(&status, old) {
+            Some(node) if node.raft_id.is_some() => !node.healthy,
+            _ => bail!("{old} is not a member; see stegcluster status"),
+        };
         // If the old node is down, it may block the new node's promotion to voter. In that case,
         // remove the old node while the new one is still a learner.
         if is_down {
             self.add(new, TargetRole::Learner)?;
-            self.remove(old, force)?;
+            self.remove(old)?;
             return self.add(new, TargetRole::Member);
         }
         self.add(new, TargetRole::Member)?;
-        self.remove(old, force)
+        self.remove(old)
     }
 
     fn invite(&self, names: &[NodeName], validity: Duration) -> Result<Vec<InvitedNode>> {
@@ -332,7 +323,7 @@ impl MemberChange {
         {
             return self.log_result(&describe_member(node));
         }
-        self.submit(MembersAction::Add, name, false)?;
+        self.submit(MembersAction::Add, name)?;
         let mut last_line = String::new();
         let mut log = |text: String| {
             if text != last_line {
@@ -362,11 +353,10 @@ impl MemberChange {
             }
             ensure!(
                 own.cluster_uuid.is_none() || own.cluster_uuid == status.cluster_uuid,
-                "{name} belongs to another cluster; stop it, keep its solo-mode records with \
-                 `stegcluster drain`, and start it with an empty data directory and with this \
-                 cluster in its --peers"
+                "{name} belongs to another cluster; stop it, and start it with an empty data \
+                 directory and with this cluster in its --peers"
             );
-            if own.own().is_some_and(|own| own.mode == NodeMode::Rejected) {
+            if own.refused {
                 log(format!("waiting for {name}: {}", own.warnings.join("; ")));
                 return Ok(false);
             }
@@ -391,49 +381,28 @@ impl MemberChange {
         })
     }
 
-    fn remove(&self, name: &NodeName, force: bool) -> Result<()> {
+    fn remove(&self, name: &NodeName) -> Result<()> {
         let status = self.status()?;
         if status.invited.contains(name) {
-            return self.withdraw(name, force);
+            return self.withdraw(name);
         }
-        if let Some(node) = find_node(&status, name)
-            && let Some(advice) = missing_files_advice([node].into_iter())
-        {
-            // Such a node may have the only copy of its records in memory.
-            ensure!(
-                node.journal == 0,
-                "{name} holds {} from solo mode: {advice}",
-                counted(node.journal, "record")
-            );
-            self.log(&advice);
-        }
-        // With --force, the leader decides: it also knows a node that died while it was joining.
-        if !force {
-            check_drain(find_member(&status, name)?)?;
-            // A leader of version 0.2.0 would not wait for the journal.
-            ensure!(
-                confirm_format(&self.client, &self.stop, FORMAT)?,
-                "the members cannot change during an upgrade: start all nodes with this version"
-            );
-        }
+        ensure!(
+            find_node(&status, name).is_some_and(|node| node.raft_id.is_some()),
+            "{name} is not a member, and is not invited; see stegcluster status"
+        );
         if status.leader_id.as_ref() == Some(name) {
             self.log(&format!("{name} leads: transferring leadership first"));
             let request = TransferRequest { to: None };
             self.log(&self.client.transfer(&request)?.done);
         }
-        self.submit(MembersAction::Remove, name, force)?;
+        self.submit(MembersAction::Remove, name)?;
         self.wait(&format!("waiting for {name} to be removed"), |status| {
             Ok(find_node(status, name).is_none_or(|node| node.raft_id.is_none()))
         })?;
         self.log_result(&format!("{name} is removed"))?;
-        if force {
-            self.log(&format!(
-                "{name} may hold records that only it has. If its data directory still exists, \
-                 stop the node, and add them: stegcluster drain --data-dir DIR"
-            ));
-        } else {
-            self.log(&format!("{name} has drained its journal, and stops by itself"));
-        }
+        self.log(&format!(
+            "if {name} still runs, it stops by itself; its data directory may be deleted"
+        ));
         self.log(&format!(
             "if somebody else may have the disk of {name}, it still gives access. Replace the \
              cluster's secret and any CA, then all tokens, then run `keys rotate` and \
@@ -442,8 +411,8 @@ impl MemberChange {
         Ok(())
     }
 
-    fn withdraw(&self, name: &NodeName, force: bool) -> Result<()> {
-        self.submit(MembersAction::Remove, name, force)?;
+    fn withdraw(&self, name: &NodeName) -> Result<()> {
+        self.submit(MembersAction::Remove, name)?;
         let goal = format!("waiting for the invitation of {name} to end");
         self.wait(&goal, |status| Ok(!status.invited.contains(name)))?;
         self.log(&format!("{name} may no longer join"));
@@ -462,8 +431,8 @@ impl MemberChange {
         })
     }
 
-    fn submit(&self, action: MembersAction, name: &NodeName, force: bool) -> Result<()> {
-        let request = MembersRequest { action, node: name.clone(), force };
+    fn submit(&self, action: MembersAction, name: &NodeName) -> Result<()> {
+        let request = MembersRequest { action, node: name.clone() };
         self.log(&self.client.members(&request)?.done);
         Ok(())
     }
@@ -485,13 +454,6 @@ fn find_node<'a>(status: &'a ClusterStatus, name: &NodeName) -> Option<&'a NodeS
     status.nodes.iter().find(|node| node.id == *name)
 }
 
-fn find_member<'a>(status: &'a ClusterStatus, name: &NodeName) -> Result<&'a NodeStatus> {
-    match find_node(status, name) {
-        Some(node) if node.raft_id.is_some() => Ok(node),
-        _ => bail!("{name} is not a member, and is not invited; see stegcluster status"),
-    }
-}
-
 /// Returns true if `node` is a voter or a non-voting member, and works.
 fn has_joined(status: &ClusterStatus, node: &NodeStatus) -> bool {
     is_working_member(node) && !awaits_vote(status, node)
@@ -511,22 +473,6 @@ fn awaits_vote(status: &ClusterStatus, node: &NodeStatus) -> bool {
 fn describe_member(node: &NodeStatus) -> String {
     let role = if node.voter { "a voter" } else { "a non-voting member: five others vote" };
     format!("{} is {role}", node.id)
-}
-
-/// Fails if `node` could not drain its journal now, so that its removal would not end.
-fn check_drain(node: &NodeStatus) -> Result<()> {
-    let name = &node.id;
-    let problem = match node.mode {
-        _ if !node.responds => "does not respond",
-        NodeMode::Solo => "is in solo mode",
-        _ if !node.healthy => "is unhealthy",
-        _ => return Ok(()),
-    };
-    bail!(
-        "{name} {problem}, and may hold records that only it has. Bring it back, so that it can \
-         drain its journal. Or repeat this command with --force, and add its records later with \
-         `stegcluster drain`"
-    )
 }
 
 /// Returns the command that starts the new node on its machine.

@@ -14,7 +14,7 @@ use stegcluster_ops::client::{Client, RetryPolicy, Server, StopSignal};
 use stegcluster_platform::datadir::default_copy_path;
 use stegcluster_platform::net::lookup::lookup;
 use stegcluster_server::node::recover::SurvivingNode;
-use stegcluster_server::node::salvage::{SalvageOutcome, SalvageReport, salvage};
+use stegcluster_server::node::salvage::{SalvageReport, salvage};
 
 use crate::files::EscapedPath as _;
 use crate::servers::{AuthArgs, ServersArgs};
@@ -26,9 +26,8 @@ use crate::{exit, output, process, term};
 /// merely stopped, start them. Stop the surviving node first. Without --majority-is-lost, this
 /// command only prints its plan. With it, the command backs up the data directory, then makes the
 /// node the only member of a new cluster, with all its log entries. Records stored only on the lost
-/// nodes are gone. Any other surviving data directory may have records from solo mode: add them to
-/// the new cluster with `stegcluster drain`. The other nodes can then rejoin with empty data
-/// directories. Never start them with their old ones, which belong to the old cluster.
+/// nodes are gone. The other nodes can then rejoin with empty data directories. Never start them with
+/// their old ones, which belong to the old cluster.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster recover --data-dir data/n1 --dry-run
@@ -67,7 +66,7 @@ pub struct RecoverArgs {
 struct RecoveryReport {
     /// False after `--dry-run`.
     recovered: bool,
-    /// The records in the node's ledger, or in its journal if it belongs to no cluster.
+    /// The records in the node's ledger.
     records: u64,
     /// The records that a salvage is known to have lost. More may be lost.
     known_lost_records: usize,
@@ -90,13 +89,11 @@ impl RecoveryReport {
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What to do with the other nodes after a recovery.
-const DRAIN_ADVICE: &str = "Any other surviving data directory may have records from solo mode. Once \
-                            the new cluster runs, stop each other node, and run `stegcluster drain \
-                            --data-dir DIR` on its directory. Only then give it an empty data \
-                            directory, with which it can join. Never start it with the old one. \
-                            If the nodes joined by invitation, start the recovered node without --invitation, \
-                            and give each other node a new invitation from `stegcluster members invite`. \
-                            In an empty directory, `serve --init` would create a second cluster.";
+const REJOIN_ADVICE: &str = "If the cluster had other nodes, stop each, and give it an empty data \
+    directory, with which it can join. Never start it with the old one. If the nodes joined by \
+    invitation, start the recovered node without --invitation, and give each other node a new \
+    invitation from `stegcluster members invite`. In an empty directory, `serve --init` would create \
+    a second cluster.";
 
 /// Prints the recovery plan, and executes it if `--majority-is-lost` is set.
 ///
@@ -113,29 +110,11 @@ fn recover(args: &RecoverArgs) -> anyhow::Result<RecoveryReport> {
     let dir = &args.data_dir;
     let backup = args.backup.clone().unwrap_or_else(|| default_copy_path(dir));
     if args.accept_corruption {
-        let outcome = salvage(dir, &backup, args.id.as_ref())?;
-        let report = match &outcome {
-            SalvageOutcome::Ledger(report) => describe_salvage(report),
-            SalvageOutcome::Journal { records, has_key } => format!(
-                "solo-mode records: {records} kept; lost ones cannot be counted\n\
-                 watermark keys: {} kept\n\
-                 this node belongs to no cluster yet; start it as before\n",
-                u8::from(*has_key)
-            ),
-        };
-        output::print(&format!("{}{report}", describe_copy(&backup)));
-        // Only a node with peers counts its journal.
-        if let SalvageOutcome::Ledger(SalvageReport { journal_records: Some(_), .. }) = outcome {
-            print_drain_advice();
-        }
-        return Ok(match outcome {
-            SalvageOutcome::Ledger(SalvageReport { ledger, .. }) => {
-                RecoveryReport::recovered(ledger.head.records, ledger.lost.len(), &backup)
-            }
-            SalvageOutcome::Journal { records, .. } => {
-                RecoveryReport::recovered(records, 0, &backup)
-            }
-        });
+        let report = salvage(dir, &backup, args.id.as_ref())?;
+        output::print(&format!("{}{}", describe_copy(&backup), describe_salvage(&report)));
+        print_rejoin_advice();
+        let ledger = report.ledger;
+        return Ok(RecoveryReport::recovered(ledger.head.records, ledger.lost.len(), &backup));
     }
     let survivor = SurvivingNode::open(dir)?;
     output::print(&describe(dir, &survivor));
@@ -146,7 +125,7 @@ fn recover(args: &RecoverArgs) -> anyhow::Result<RecoveryReport> {
     check_safety(&survivor, &peers)?;
     output::print(&plan(&backup, &survivor));
     if args.dry_run {
-        print_drain_advice();
+        print_rejoin_advice();
         output::print("dry run: nothing was changed\n");
         let records = survivor.summary.records;
         return Ok(RecoveryReport {
@@ -168,12 +147,12 @@ fn recover(args: &RecoverArgs) -> anyhow::Result<RecoveryReport> {
         recovered.cluster,
         counted(recovered.summary.records, "record")
     ));
-    print_drain_advice();
+    print_rejoin_advice();
     Ok(RecoveryReport::recovered(recovered.summary.records, 0, &recovered.backup))
 }
 
-fn print_drain_advice() {
-    let lines = term::wrapped(DRAIN_ADVICE, term::columns().unwrap_or(WIDTH), 0);
+fn print_rejoin_advice() {
+    let lines = term::wrapped(REJOIN_ADVICE, term::columns().unwrap_or(WIDTH), 0);
     output::print(&(lines.join("\n") + "\n"));
 }
 
@@ -203,9 +182,7 @@ fn describe_salvage(report: &SalvageReport) -> String {
             "the newest records and keys may be lost: the last writes cannot be verified".into(),
         );
     }
-    if let Some(records) = report.journal_records {
-        lines.push(format!("solo-mode records: {records} kept; lost ones cannot be counted"));
-    }
+    lines.extend(report.old_journal_warning.clone());
     lines.push(format!("watermark keys: {} kept", ledger.keys));
     let change = match unchanged == ledger.old_records {
         true => format!("unchanged up to record {unchanged}"),
@@ -285,11 +262,8 @@ fn describe_peer(member: &Member, status: Option<&ClusterStatus>) -> String {
         return format!("{name} at {address}: no response\n");
     };
     format!(
-        "{name} at {address}: responds; its log ends with entry {} of term {}\n\
-         {name} has {} in its journal, and may accept more; they need `stegcluster drain`\n",
-        own.last_log.index,
-        own.last_log.term,
-        counted(own.journal, "record")
+        "{name} at {address}: responds; its log ends with entry {} of term {}\n",
+        own.last_log.index, own.last_log.term
     )
 }
 

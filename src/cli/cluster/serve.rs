@@ -85,7 +85,8 @@ fn set_flags(layer: &mut Layer, flags: &[Flag<'_>]) -> Result<(), ConfigError> {
 /// line for each other one. Such a node later starts with the same line, or with no flags. Or give
 /// every node the same --peers or --config; they form a cluster once all of them are up.
 ///
-/// After --solo-after without a quorum, a node serves in solo mode until the quorum returns.
+/// After --solo-after without a quorum, a node serves in solo mode until the quorum returns: it embeds
+/// and extracts, but makes no records.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   stegcluster serve

@@ -212,6 +212,34 @@ mod tests {
     }
 
     #[test]
+    fn solo_node_is_the_leader_although_the_last_leader_is_down() {
+        let mut solo = status("n2", Role::Leader, 3);
+        (solo.quorum, solo.leader_id) = (false, None);
+        solo.nodes[1].mode = NodeMode::Solo;
+        solo.nodes[0].role = Role::Leader;
+        solo.nodes[0].responds = false;
+        let nodes = assess(&[Ok(solo)]).status.unwrap().nodes;
+        assert_eq!([nodes[0].role, nodes[1].role], [Role::Unknown, Role::Leader]);
+    }
+
+    #[test]
+    fn node_that_its_peers_refuse_shows_its_warning_and_is_not_down() {
+        let mut leader = status("n1", Role::Leader, 3);
+        leader.nodes[1].healthy = false;
+        leader.nodes[1].responds = false;
+        let mut refused = status("n2", Role::Leader, 3);
+        (refused.quorum, refused.leader_id) = (false, None);
+        refused.nodes[1].mode = NodeMode::Solo;
+        refused.warnings.push("this node's peers refuse it: another secret".into());
+        refused.refused = true;
+        let text = text(&[Ok(leader), Ok(refused)], usize::MAX);
+        assert!(
+            text.contains("n2: this node's peers refuse it") && !text.contains("DOWN"),
+            "{text}"
+        );
+    }
+
+    #[test]
     fn node_without_a_ledger_has_not_diverged() {
         let mut leader = status("n1", Role::Leader, 2);
         leader.nodes[0].ledger_head = Some(stegcluster_types::Digest::default());

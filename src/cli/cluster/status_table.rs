@@ -71,16 +71,15 @@ fn state(node: &NodeStatus) -> String {
         _ if !node.responds => "DOWN".to_owned(),
         _ if node.is_missing_files() => NodeCondition::MissingFiles.to_string(),
         NodeMode::Failed => node.condition.unwrap_or_default().to_string(),
-        NodeMode::Normal if !node.healthy => node.condition.unwrap_or_default().to_string(),
-        NodeMode::Normal if node.journal > 0 => "draining".to_owned(),
+        NodeMode::Normal if !node.healthy => match node.condition {
+            None | Some(NodeCondition::Healthy) => "unhealthy".to_owned(),
+            Some(condition) => condition.to_string(),
+        },
         NodeMode::Normal if !node.voter && node.raft_id.is_some() => "non-voting".to_owned(),
         NodeMode::Normal => "up".to_owned(),
-        NodeMode::Forming
-        | NodeMode::Joining
-        | NodeMode::Solo
-        | NodeMode::Leaving
-        | NodeMode::Rejected
-        | NodeMode::Faulted => node.mode.to_string(),
+        NodeMode::Forming | NodeMode::Joining | NodeMode::Solo | NodeMode::Faulted => {
+            node.mode.to_string()
+        }
     }
 }
 
@@ -198,14 +197,13 @@ fn cell(column: &Column, node: &NodeStatus) -> String {
 fn notes(report: &HealthReport, status: &ClusterStatus) -> Vec<StyledLine> {
     let mut notes: Vec<StyledLine> =
         status.warnings.iter().map(|warning| (warning.clone(), Style::Warning)).collect();
-    // Skip this hint during bootstrap, after a move and for a rejected node. The warnings then give
-    // better advice.
-    let is_rejected = status.own().is_some_and(|own| own.mode == NodeMode::Rejected);
+    // Skip this hint during bootstrap, after a move, and if a node's peers refuse it. The warnings then
+    // give better advice.
     let has_moved = status.nodes.iter().any(|node| node.new_ip.is_some());
     if report.health == Health::NoQuorum
         && status.cluster_uuid.is_some()
         && !has_moved
-        && !is_rejected
+        && !status.refused
     {
         notes.push((ClientError::no_quorum(status).to_string(), Style::Bad));
     }
@@ -226,20 +224,6 @@ fn notes(report: &HealthReport, status: &ClusterStatus) -> Vec<StyledLine> {
             && leader.is_suspect()
         {
             notes.push((format!("{id}'s detector: {leader}"), Style::Warning));
-        }
-        if node.journal > 0 {
-            let records = counted(node.journal, "record");
-            let outlook = match node.mode {
-                NodeMode::Rejected => "; stop it, and add them with `stegcluster drain`",
-                NodeMode::Normal | NodeMode::Joining | NodeMode::Leaving
-                    if node.responds && node.leader.is_some() =>
-                {
-                    ", draining into the ledger"
-                }
-                _ => ", waiting for a quorum",
-            };
-            let note = format!("{id}: {records} only on its disk{outlook}");
-            notes.push((note, Style::Warning));
         }
         for denial in &node.denied {
             let by = &denial.by;

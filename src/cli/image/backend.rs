@@ -154,8 +154,10 @@ impl Backend {
         let mut response = worker.send(|first| nodes.client.embed(first, id, request))?;
         let image = response.stego_image_b64.take().context("the response has no image")?;
         let image = decode_base64(&image)?;
-        // Only a node of version 0.2.0 sends no record. It keeps the position without a warning.
-        if response.record.is_none() && has_position(&image) {
+        // A node of version 0.2.0 does not send the record that it made. It keeps the position without a
+        // warning.
+        let is_old_node = response.record.is_none() && response.durability != Durability::None;
+        if is_old_node && has_position(&image) {
             let warning = Warning::from(&EmbedWarning::Position);
             response
                 .summary
@@ -166,10 +168,12 @@ impl Backend {
         Ok(EmbedOutput {
             image,
             record_note: match response.durability {
+                Durability::None => "no quorum, so not recorded".to_owned(),
                 Durability::Quorum => {
                     let location = if nodes.is_single_node { "the only node" } else { "a quorum" };
                     format!("record {}, stored on {location}", response.request_id)
                 }
+                // Only a node of version 0.3.0 or older responds with this.
                 Durability::Local => format!(
                     "record {}, stored only on {} until it reaches a quorum",
                     response.request_id, response.node

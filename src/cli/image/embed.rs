@@ -1,9 +1,11 @@
 //! `stegcluster embed`: embeds files in cover images.
 
 use std::path::{Path, PathBuf};
+use std::sync::Once;
 
 use anyhow::Result;
 use parking_lot::Mutex;
+use stegcluster_api::codec::NO_RECORD;
 use stegcluster_api::ident::RecordId;
 use stegcluster_imaging::decode::probe;
 use stegcluster_ops::advice::warning_text;
@@ -12,7 +14,7 @@ use stegcluster_platform::clock;
 use stegcluster_stego::MethodOptions;
 use stegcluster_stego::Passphrase;
 use stegcluster_types::analysis::StegoQuality;
-use stegcluster_types::{Metadata, Method, OutputFormat};
+use stegcluster_types::{Metadata, Method, OutputFormat, Warning};
 
 use super::analyze;
 use super::backend::{Backend, EmbedOutput};
@@ -272,9 +274,20 @@ impl Embedder<'_> {
         let warnings = embedded.summary.warnings;
         worker.defer(move || {
             output::print(&text);
-            warnings.iter().for_each(|warning| output::warn(&target, &warning_text(warning)));
+            warnings.iter().for_each(|warning| print_warning(&target, warning));
         });
         Ok(())
+    }
+}
+
+/// Prints a warning about the stego image `target`. A batch says only once that a node has no quorum.
+fn print_warning(target: &Path, warning: &Warning) {
+    static NO_RECORD_PRINTED: Once = Once::new();
+    let print = || output::warn(target, &warning_text(warning));
+    if warning.code == NO_RECORD {
+        NO_RECORD_PRINTED.call_once(print);
+    } else {
+        print();
     }
 }
 

@@ -16,7 +16,7 @@ use stegcluster_api::ident::RecordId;
 use stegcluster_api::limits::RECORDS_PAGE;
 use stegcluster_api::problem::Code;
 use stegcluster_api::recipients::{ListedRecipient, RecipientList};
-use stegcluster_api::record::{Durability, MarkOptions, Recipient, Record, Title};
+use stegcluster_api::record::{MarkOptions, Recipient, Record, Title};
 use stegcluster_imaging::decode::ImageFile;
 use stegcluster_imaging::format::FileFormat;
 use stegcluster_ops::advice::warning_text;
@@ -37,6 +37,7 @@ use crate::{exit, output};
 ///
 /// Each copy gets an invisible watermark, and a ledger record that names the recipient. If a copy
 /// leaks, `stegcluster trace` finds the record, even after scaling, cropping or a screenshot.
+/// Without a quorum, no copy is made.
 ///
 /// A copy of one image is named like photo.press.jpg. With several images, each recipient gets a
 /// directory, in which the copies keep their names; only a single --for without --out puts them
@@ -460,11 +461,6 @@ impl Marker<'_> {
             let mut counts = self.counts.lock();
             counts.written += 1;
             counts.weak += usize::from(is_weak);
-        }
-        if response.durability == Durability::Local {
-            let node = &response.record.record.node;
-            let message = format!("only {node} has the record until a quorum returns");
-            response.warnings.push(Warning::new("not_replicated", message));
         }
         self.print_json(source, &path, &response, worker)?;
         outcome.written.push(path);

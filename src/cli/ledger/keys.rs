@@ -43,8 +43,8 @@ enum KeysCommand {
     /// Retire the active key, and mark with a new one
     ///
     /// Do this if somebody else may have a node's disk, but replace the cluster's secret, any CA and
-    /// all tokens first: see "Revoke a node" in SECURITY.md. A node in solo mode uses the old key
-    /// until it reconnects. Run this on the host of a member, and make a backup afterwards.
+    /// all tokens first: see "Revoke a node" in SECURITY.md. Run this on the host of a member,
+    /// and make a backup afterwards.
     #[command(after_help = "Examples:
   stegcluster keys rotate
   stegcluster keys rotate --json")]

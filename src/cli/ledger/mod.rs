@@ -2,8 +2,6 @@
 //! subcommand of `records`.
 
 pub mod backup;
-pub mod drain;
 mod forget;
 pub mod keys;
 pub mod records;
-mod upload;

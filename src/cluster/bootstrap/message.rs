@@ -122,9 +122,6 @@ pub struct JoinRequest {
     pub raft_id: Option<RaftId>,
     /// The `cluster` setting. Version 0.2.0 does not send it.
     pub cluster_name: Option<String>,
-    /// True if the node is leaving, and its journal is closed and empty.
-    #[serde(default)]
-    pub is_drained: bool,
     /// The cluster and the Raft id that the data directory had before it became corrupt.
     pub former: Option<(ClusterUuid, RaftId)>,
 }
@@ -139,7 +136,6 @@ impl JoinRequest {
             raft_addr: config.raft_advertise.clone(),
             raft_id: None,
             cluster_name: Some(config.cluster_name.clone()),
-            is_drained: false,
             former: None,
         }
     }

@@ -18,7 +18,6 @@ use stegcluster_platform::observe::events::{EventBus, EventKind};
 use stegcluster_platform::observe::warnings::Warnings;
 #[cfg(feature = "simulation")]
 use stegcluster_platform::sim::mutation::{self, Bug};
-use tokio::sync::watch;
 
 use super::acceptor::{ACCEPT, BootstrapError, PREPARE, PaxosAcceptor};
 use super::message::{AcceptRequest, HelloResponse, JoinGrant, JoinRequest, PaxosVote};
@@ -26,7 +25,7 @@ use super::verify::{HELLO, HELLO_TIMEOUT};
 use super::{BootstrapConfig, Founder, MemberIdentity, join};
 use crate::peer::PeerError;
 use crate::peer::link::{Lane, LinkPool};
-use crate::state::{Refusal, RefusalTally};
+use crate::state::{REFUSED, refusal_warning};
 use crate::view::majority;
 
 /// The interval between discovery rounds.
@@ -53,8 +52,6 @@ pub struct Bootstrap {
     pub links: LinkPool,
     pub events: EventBus,
     pub warnings: Warnings,
-    /// Set while this node's peers refuse it.
-    pub refusal: watch::Sender<Option<Refusal>>,
 }
 
 /// The result of one discovery round.
@@ -65,6 +62,8 @@ struct PeerDiscovery {
     /// The configured nodes that are not in `present`. The value describes a problem that an
     /// operator must fix, such as a wrong setting.
     missing: BTreeMap<NodeName, Option<String>>,
+    /// Why a peer refuses this node. `None` if none does, or if another peer accepts it.
+    refusal: Option<String>,
 }
 
 /// Logs the discovered peers, and the first failed attempts to gather all nodes.
@@ -154,9 +153,8 @@ impl Bootstrap {
         let me = self.acceptor.identity();
         let started = clock::now();
         let mut progress = ProgressLog::default();
-        let mut tally = RefusalTally::new(&self.refusal);
         let membership = loop {
-            let PeerDiscovery { present, missing } = self.discover(&mut tally).await;
+            let PeerDiscovery { present, missing, refusal } = self.discover().await;
             progress.update(&me.node, &present, peers.len() + 1, started.elapsed());
             #[cfg(feature = "simulation")]
             if mutation::is_active(Bug::FormByMajority)
@@ -179,9 +177,7 @@ impl Bootstrap {
                         return Err(error);
                     }
                     Err(BootstrapError::Peer(error)) if error.is_refusal() => {
-                        // The node's state has the warning.
-                        tally.refuse_by_leader(error);
-                        tally.publish();
+                        self.warnings.set(REFUSED, refusal_warning(error));
                         self.warnings.clear(WARNING);
                         tokio::time::sleep(REFUSED_INTERVAL).await;
                         continue;
@@ -207,14 +203,14 @@ impl Bootstrap {
                 }
                 "all configured nodes have responded, and are forming a cluster".to_owned()
             };
-            tally.publish();
+            self.warnings.update(REFUSED, refusal.map(refusal_warning));
             if started.elapsed() >= WARN_AFTER {
                 self.warnings.set(WARNING, warning);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         };
         self.warnings.clear(WARNING);
-        tally.clear();
+        self.warnings.clear(REFUSED);
         self.warnings.clear(VOTE_WARNING);
         Ok(membership)
     }
@@ -228,8 +224,7 @@ impl Bootstrap {
     /// is missing, the participants are not a majority, or no Paxos round succeeds.
     pub async fn form_without(&self, without: &BTreeSet<NodeName>) -> Result<(), BootstrapError> {
         for _ in 0..ATTEMPTS {
-            let mut unpublished = RefusalTally::new(&self.refusal);
-            let PeerDiscovery { present, mut missing } = self.discover(&mut unpublished).await;
+            let PeerDiscovery { present, mut missing, .. } = self.discover().await;
             missing.retain(|name, _| !without.contains(name));
             let reason = if let Some(member) = present.iter().find(|hello| hello.has_cluster()) {
                 format!("{} belongs to a cluster, which the others join by themselves", member.name)
@@ -270,8 +265,8 @@ impl Bootstrap {
         self.adopt(config).await
     }
 
-    /// Sends a hello request to every configured peer, and notes the responses in `tally`.
-    async fn discover(&self, tally: &mut RefusalTally) -> PeerDiscovery {
+    /// Sends a hello request to every configured peer.
+    async fn discover(&self) -> PeerDiscovery {
         let me = self.acceptor.hello();
         let ours = &self.acceptor.config.cluster_name;
         let instance = self.acceptor.identity().instance;
@@ -280,13 +275,14 @@ impl Bootstrap {
         });
         let mut present = Vec::new();
         let mut missing = BTreeMap::new();
+        let mut refusal = None;
         for (peer, response) in join_all(requests).await {
             let name = peer.name.clone();
             let cause = match response {
                 Ok(HelloResponse { cluster_name: Some(theirs), .. }) if theirs != *ours => {
                     let cause =
                         format!("its cluster is called {theirs}, and this node's is called {ours}");
-                    tally.refuse(&peer.raft_addr, format!("{name}: {cause}"));
+                    refusal = Some(format!("{name}: {cause}"));
                     Some(cause)
                 }
                 Ok(hello) if hello.name != name => {
@@ -296,12 +292,11 @@ impl Bootstrap {
                     Some(format!("its --peers are {}", join_names(&hello.configured)))
                 }
                 Ok(hello) => {
-                    tally.accept(&peer.raft_addr);
                     present.push(hello);
                     continue;
                 }
                 Err(error) if error.is_refusal() => {
-                    tally.refuse(&peer.raft_addr, &error);
+                    refusal = Some(error.to_string());
                     Some(error.to_string())
                 }
                 Err(error @ PeerError::Rejected { .. }) => Some(error.to_string()),
@@ -309,8 +304,11 @@ impl Bootstrap {
             };
             missing.insert(name, cause);
         }
+        if !present.is_empty() {
+            refusal = None;
+        }
         present.push(me);
-        PeerDiscovery { present, missing }
+        PeerDiscovery { present, missing, refusal }
     }
 
     async fn call<Q: Serialize, A: DeserializeOwned>(

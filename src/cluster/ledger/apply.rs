@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use stegcluster_api::ident::RecordId;
-use stegcluster_api::record::{Durability, Record, Watermark, WatermarkId};
+use stegcluster_api::record::{Record, Watermark, WatermarkId};
 use stegcluster_platform::auth::WatermarkKey;
 
 use super::chain::{ChainHead, encode_link};
@@ -179,13 +179,6 @@ pub(super) fn put_record(
     let head = head.next(record);
     batch.put(Column::Ledger, keys::link(generation, head.records), encode_link(head, &record.id));
     batch.put(Column::Ledger, keys::record(generation, &record.id), json);
-    // A restore cannot see other nodes' journals, so a forged record may have this watermark. The
-    // drained record comes later, and wins.
-    if let Some(mark) = &record.mark
-        && record.durability == Durability::Local
-    {
-        batch.put(Column::Ledger, keys::solo_watermark(generation, mark.id), record.id.as_str());
-    }
     for index in keys::indexes(generation, record) {
         batch.put(Column::Ledger, index, Vec::new());
     }

@@ -79,7 +79,7 @@ pub(super) fn table(
     for Member { raft_id, name, .. } in members {
         let raft_id = *raft_id;
         let membership = if retired.contains(&raft_id) {
-            Membership::Leaving { raft_id }
+            Membership::Removed
         } else {
             let own = assigned.iter().find(|(_, it)| it.raft_id == raft_id);
             Membership::Active { raft_id, instance: own.map(|(instance, _)| *instance) }
@@ -131,7 +131,7 @@ mod tests {
             table_after(&log[..entries], members).status(&name(3), RaftId(3))
         };
         assert_eq!(status(1, &FOUNDERS), IdStatus::Active);
-        assert_eq!(status(2, &FOUNDERS), IdStatus::Leaving);
+        assert_eq!(status(2, &FOUNDERS), IdStatus::Removed);
         assert_eq!(status(3, &FOUNDERS[..2]), IdStatus::Removed);
     }
 

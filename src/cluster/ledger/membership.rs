@@ -2,13 +2,13 @@
 //! with [`MembershipTable::after`], which has all transitions.
 //!
 //! ```text
-//!              Invite                    Join                  Leave
-//!  (no entry) ───────▶ Invited ───────────────────▶ Active ──────────▶ Leaving
-//!      │                ▲  │                        ▲ │ ▲ │               │
-//!      └────────────────│──│────────── Join ────────┘ │ └─┘ Join          │
-//!                Invite │  │ Remove                   │ Remove            │ Remove
-//!                       │  ▼                          │                   │
-//!                      Removed ◀──────────────────────┴───────────────────┘
+//!              Invite                    Join
+//!  (no entry) ───────▶ Invited ───────────────────▶ Active
+//!      │                ▲  │                        ▲ │ ▲ │
+//!      └────────────────│──│────────── Join ────────┘ │ └─┘ Join
+//!                Invite │  │ Remove                   │ Remove
+//!                       │  ▼                          │
+//!                      Removed ◀──────────────────────┘
 //! ```
 //!
 //! The table is the only source of these facts. Raft's configuration follows it
@@ -39,10 +39,8 @@ pub enum Membership {
         /// The data directory that asked for the id. `None` for a founder.
         instance: Option<InstanceUuid>,
     },
-    /// The node accepts no records, and drains its journal as a member.
-    Leaving {
-        raft_id: RaftId,
-    },
+    /// Version 0.3.0 stored `leaving` during a removal.
+    #[serde(alias = "leaving")]
     Removed,
 }
 
@@ -55,7 +53,7 @@ impl Membership {
     /// Returns the Raft id of the node that has the name.
     pub fn raft_id(self) -> Option<RaftId> {
         match self {
-            Self::Active { raft_id, .. } | Self::Leaving { raft_id } => Some(raft_id),
+            Self::Active { raft_id, .. } => Some(raft_id),
             Self::Invited { .. } | Self::Removed => None,
         }
     }
@@ -71,10 +69,9 @@ pub enum Change {
         invitation: Option<InvitationTerms>,
     },
     /// Gives the name and a new Raft id to a data directory. This replaces an active node.
-    Join {
-        instance: InstanceUuid,
-    },
-    Leave,
+    Join { instance: InstanceUuid },
+    /// Version 0.3.0 began a removal with `leave`.
+    #[serde(alias = "leave")]
     Remove,
 }
 
@@ -88,11 +85,6 @@ pub enum ChangeError {
          {0}=HOST:PORT"
     )]
     Removed(NodeName),
-    #[error(
-        "{0} is still leaving this cluster. Start it with its old data directory, so that it can \
-         drain its journal, or run: stegcluster members remove {0} --force"
-    )]
-    Leaving(NodeName),
     #[error("{0} is a member already; invite another name, or remove {0} first")]
     IsMember(NodeName),
     #[error("{0} is the last member of this cluster")]
@@ -106,7 +98,6 @@ pub enum IdStatus {
     #[default]
     Unknown,
     Active,
-    Leaving,
     Removed,
     /// Another data directory has taken the name.
     Replaced,
@@ -153,13 +144,11 @@ impl MembershipTable {
         if raft_id >= self.next_raft_id {
             return IdStatus::Unknown;
         }
-        let membership = self.get(name);
-        match membership.and_then(Membership::raft_id) {
+        match self.get(name).and_then(Membership::raft_id) {
             None => IdStatus::Removed,
             Some(holder) if holder > raft_id => IdStatus::Replaced,
             // Version 0.2.0 assigns an id some time before the table lists it: see `legacy`.
             Some(holder) if holder < raft_id => IdStatus::Unknown,
-            Some(_) if matches!(membership, Some(Membership::Leaving { .. })) => IdStatus::Leaving,
             Some(_) => IdStatus::Active,
         }
     }
@@ -169,12 +158,8 @@ impl MembershipTable {
     /// # Errors
     /// See [`ChangeError`].
     pub fn after(&self, name: &NodeName, change: Change) -> Result<Membership, ChangeError> {
-        use Membership::{Active, Invited, Leaving, Removed};
+        use Membership::{Active, Invited, Removed};
         match (change, self.get(name)) {
-            (Change::Invite { .. } | Change::Join { .. }, Some(Leaving { .. })) => {
-                Err(ChangeError::Leaving(name.clone()))
-            }
-
             (Change::Invite { invitation }, None) => Ok(Invited { is_new: true, invitation }),
             (Change::Invite { invitation }, Some(Removed)) => {
                 Ok(Invited { is_new: false, invitation })
@@ -197,16 +182,11 @@ impl MembershipTable {
                 Ok(Active { raft_id: self.next_raft_id, instance: Some(instance) })
             }
 
-            (Change::Leave | Change::Remove, None) => Err(ChangeError::Unknown(name.clone())),
-            (Change::Leave | Change::Remove, Some(Active { .. })) if self.active_count() == 1 => {
+            (Change::Remove, None) => Err(ChangeError::Unknown(name.clone())),
+            (Change::Remove, Some(Active { .. })) if self.active_count() == 1 => {
                 Err(ChangeError::LastMember(name.clone()))
             }
-            (Change::Leave, Some(Active { raft_id, .. } | Leaving { raft_id })) => {
-                Ok(Leaving { raft_id })
-            }
-            (Change::Leave, Some(Invited { .. } | Removed)) | (Change::Remove, Some(_)) => {
-                Ok(Removed)
-            }
+            (Change::Remove, Some(_)) => Ok(Removed),
         }
     }
 
@@ -233,11 +213,6 @@ impl MembershipTable {
     /// become free, so that empty nodes can take them. Removed names stay barred.
     pub fn keep_only(&mut self, name: NodeName, raft_id: RaftId) {
         self.names.retain(|_, membership| !matches!(membership, Membership::Active { .. }));
-        for membership in self.names.values_mut() {
-            if matches!(membership, Membership::Leaving { .. }) {
-                *membership = Membership::Removed;
-            }
-        }
         self.insert(name, Membership::Active { raft_id, instance: None });
         assert_eq!(self.active_count(), 1, "a recovered cluster has one member");
     }
@@ -303,11 +278,6 @@ pub(crate) mod tests {
     #[test]
     fn removed_name_needs_an_invitation_and_its_old_id_stays_dismissed() {
         let mut table = founded(3);
-        change(&mut table, 3, Change::Leave);
-        assert_eq!(table.status(&name(3), RaftId(3)), IdStatus::Leaving);
-        for refused in [Change::Invite { invitation: None }, join(7)] {
-            assert_eq!(table.after(&name(3), refused), Err(ChangeError::Leaving(name(3))));
-        }
         change(&mut table, 3, Change::Remove);
         assert_eq!(table.after(&name(3), join(7)), Err(ChangeError::Removed(name(3))));
         change(&mut table, 3, Change::Invite { invitation: None });
@@ -338,10 +308,16 @@ pub(crate) mod tests {
     #[test]
     fn last_member_stays() {
         let mut table = founded(2);
-        change(&mut table, 1, Change::Leave);
-        for last in [Change::Leave, Change::Remove] {
-            assert_eq!(table.after(&name(2), last), Err(ChangeError::LastMember(name(2))));
-        }
+        change(&mut table, 1, Change::Remove);
+        assert_eq!(table.after(&name(2), Change::Remove), Err(ChangeError::LastMember(name(2))));
+    }
+
+    #[test]
+    fn removal_that_the_previous_release_began_is_complete() {
+        let leave: Change = serde_json::from_str(r#"{"change":"leave"}"#).unwrap();
+        assert_eq!(leave, Change::Remove);
+        let leaving = serde_json::from_str::<Membership>(r#"{"state":"leaving","raft_id":3}"#);
+        assert_eq!(leaving.unwrap(), Membership::Removed);
     }
 
     #[test]
@@ -358,7 +334,7 @@ pub(crate) mod tests {
     #[test]
     fn recovery_frees_the_names_of_lost_members_only() {
         let mut table = founded(4);
-        change(&mut table, 3, Change::Leave);
+        change(&mut table, 3, Change::Remove);
         change(&mut table, 4, Change::Remove);
         table.keep_only(name(1), RaftId(1));
         assert_eq!(table.after(&name(2), join(7)).unwrap().raft_id(), Some(RaftId(5)));

@@ -44,7 +44,6 @@ pub(crate) mod keys {
     const WATERMARK: u8 = b'm';
     const KEY_USE: u8 = b'K';
     const TOMBSTONE: u8 = b'E';
-    const SOLO_WATERMARK: u8 = b'S';
     /// The index of perceptual hashes.
     const PDQ: u8 = b'l';
     /// The index for [`super::listing`].
@@ -139,12 +138,6 @@ pub(crate) mod keys {
     /// Returns the common prefix of the index keys for erasure records that list `erased`.
     pub fn tombstones(generation: u32, erased: WatermarkId) -> Vec<u8> {
         [self::generation(generation).as_slice(), &[TOMBSTONE], &erased.0.to_be_bytes()].concat()
-    }
-
-    /// Returns the key whose value is the id of the last solo mode record with this watermark.
-    pub fn solo_watermark(generation: u32, watermark: WatermarkId) -> Vec<u8> {
-        let watermark = watermark.0.to_be_bytes();
-        [self::generation(generation).as_slice(), &[SOLO_WATERMARK], &watermark].concat()
     }
 
     /// Returns the common prefix of all links of the chain: see [`super::chain`].

@@ -151,11 +151,21 @@ impl Ledger {
     /// # Errors
     /// The store failed, or a record is corrupt.
     pub fn by_watermark(&self, watermark: WatermarkId) -> Result<Option<Record>, StoreError> {
-        let key = |state: &LedgerState| keys::solo_watermark(state.generation, watermark);
-        match self.read(|view, state| view.get(Column::Ledger, &key(state)))? {
-            Some(id) => self.get(&parse_id(&id)?),
-            None => self.by_prefix(|generation| keys::watermark_prefix(generation, watermark)),
+        self.by_prefix(|generation| keys::watermark_prefix(generation, watermark))
+    }
+
+    /// Returns the active key, and each retired key that marked a recorded copy.
+    ///
+    /// # Errors
+    /// The store failed, or a record is corrupt.
+    pub fn keys_in_use(&self) -> Result<Vec<WatermarkKey>, StoreError> {
+        let mut keys = self.watermark_keys()?;
+        if keys.len() > 1 {
+            let ids: Vec<_> = keys.iter().map(WatermarkKey::id).collect();
+            let used = self.used_keys(&ids)?;
+            keys.retain(|key| key.id() == ids[0] || used.contains(&key.id()));
         }
+        Ok(keys)
     }
 
     /// Returns those of `ids` that marked at least one recorded copy.
@@ -181,15 +191,16 @@ impl Ledger {
         self.read(|_, state| Ok(Some(record.time_ms) <= state.restored_until_ms))
     }
 
-    /// Scans all perceptual hashes. Returns the distance and record id of each hash for which
-    /// `distance` returns `Some`, unsorted.
+    /// Scans all perceptual hashes. Returns up to `limit` records with a similar one, nearest first.
+    /// `distance` returns `None` to exclude a hash.
     ///
     /// # Errors
-    /// The store failed, or the index is corrupt.
+    /// The store failed, or its data is corrupt.
     pub fn similar(
         &self,
         distance: &dyn Fn(&PdqHash) -> Option<u32>,
-    ) -> Result<Vec<(u32, RecordId)>, StoreError> {
+        limit: usize,
+    ) -> Result<Vec<Record>, StoreError> {
         let mut found = Vec::new();
         self.scan_index(keys::pdqs, |pdq, id| {
             if let Some(distance) = distance(&PdqHash(Digest(pdq))) {
@@ -197,7 +208,10 @@ impl Ledger {
             }
             Ok(())
         })?;
-        Ok(found)
+        // Break ties by newest first: generated ids increase with time.
+        found.sort_by(|a, b| a.0.cmp(&b.0).then_with(|| b.1.cmp(&a.1)));
+        let records = found.iter().take(limit).map(|(_, id)| self.get(id));
+        records.filter_map(Result::transpose).collect()
     }
 
     /// Scans an index whose keys are `prefix`, `N` bytes and a record id.

@@ -14,10 +14,10 @@ use super::{Outcome, RestoreStatus, keys};
 use crate::store::{Reader, StoreError};
 
 /// How many derived ids to try after an id conflict. Only deliberate collisions can exhaust them.
-pub const CONFLICT_IDS_MAX: u32 = 16;
+const CONFLICT_IDS_MAX: u32 = 16;
 
 /// Derives a deterministic replacement id for a record whose id is taken.
-pub fn conflict_id(record: &Record, attempt: u32) -> RecordId {
+fn conflict_id(record: &Record, attempt: u32) -> RecordId {
     let Record { cover_sha256, stego_sha256, .. } = record;
     record.derived_id("conflict", &format!("{cover_sha256} {stego_sha256} {attempt}"))
 }
@@ -42,8 +42,8 @@ impl Applier<'_> {
 }
 
 impl Ledger {
-    /// Replaces each record from solo mode by its retry, if this ledger has one. A restore then
-    /// finds it present, as a drain would. Call this before proposing `records`.
+    /// Replaces each record from the solo mode of an earlier version by its retry, if this ledger has
+    /// one. A restore then finds it present. Call this before proposing `records`.
     ///
     /// # Errors
     /// The store failed, or a record is corrupt.
@@ -82,17 +82,17 @@ impl Ledger {
 }
 
 /// The ledger that records are restored into.
-pub(super) struct RestoreTarget<'a> {
-    pub reader: &'a dyn Reader,
-    pub generation: u32,
+struct RestoreTarget<'a> {
+    reader: &'a dyn Reader,
+    generation: u32,
     /// Records that `reader` does not show yet.
-    pub pending: &'a BTreeMap<RecordId, Record>,
+    pending: &'a BTreeMap<RecordId, Record>,
 }
 
 impl RestoreTarget<'_> {
     /// Returns whether to add `record`. Gives it the id that it has or gets in this ledger, and
     /// erases the fields that this ledger has erased. Fails only if the store does.
-    pub fn place(&self, record: &mut Record) -> Result<RestoreStatus, StoreError> {
+    fn place(&self, record: &mut Record) -> Result<RestoreStatus, StoreError> {
         let status = self.assign_id(record)?;
         if status != RestoreStatus::Added {
             return Ok(status);
@@ -113,8 +113,7 @@ impl RestoreTarget<'_> {
         pending.map_or_else(|| get(self.reader, self.generation, id), |record| Ok(Some(record)))
     }
 
-    /// Returns the ids that `record` may have in this ledger. They are the ids that the drain
-    /// tries, so a record that is both restored and drained is stored once.
+    /// Returns the ids that `record` may have in this ledger.
     fn candidate_ids(
         &self,
         record: &Record,
@@ -129,7 +128,7 @@ impl RestoreTarget<'_> {
 
     /// Returns the stored record of the same request as `record`. If the client repeated that
     /// request on another node, its time and its node differ.
-    pub fn find_retry(&self, record: &Record) -> Result<Option<Record>, StoreError> {
+    fn find_retry(&self, record: &Record) -> Result<Option<Record>, StoreError> {
         for id in self.candidate_ids(record)? {
             let Some(stored) = self.get(&id)? else { break };
             if stored.is_same_embed(&Record { id, ..record.clone() }) {
@@ -192,7 +191,7 @@ impl RestoreTarget<'_> {
     }
 }
 
-/// Compares records, apart from what an erasure, a new id or the journal can change.
+/// Compares records, apart from what an erasure, a new id or an old journal can change.
 fn is_same(a: &Record, b: &Record) -> bool {
     a.redacted() == Record { id: a.id.clone(), durability: a.durability, ..b.redacted() }
 }
@@ -305,15 +304,5 @@ pub(crate) mod tests {
             ledger.repeat_erasures(&mut proposed).unwrap();
             assert_eq!(proposed, [anna.redacted()]);
         }
-    }
-
-    #[test]
-    fn drained_record_wins_over_a_forgery_that_was_restored_first() {
-        let solo = |name| Record { durability: Durability::Local, ..mark_record("m", name) };
-        let (anna, bob) = (solo("anna"), solo("bob"));
-        assert!(!anna.is_same_embed(&bob), "the drain must not drop its record");
-        let [ledger, _] = restored(&[(&Record { id: "a".parse().unwrap(), ..bob }, Added)]);
-        apply_all(&*ledger.store, vec![Command::Put { record: anna.clone() }]);
-        assert_eq!(traced(&ledger, &anna).unwrap(), "anna");
     }
 }

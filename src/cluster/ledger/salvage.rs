@@ -13,7 +13,6 @@ use std::os::unix::fs::FileExt as _;
 use crate::store::CarvedEntry;
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::record::{KeyId, Record, WatermarkId};
-use stegcluster_platform::auth::WatermarkKey;
 use stegcluster_types::Digest;
 
 use super::apply::Applier;
@@ -343,20 +342,11 @@ impl LedgerSalvage {
 }
 
 /// Returns the record in `entry`, if the entry is a record of a ledger.
-pub fn ledger_record(entry: CarvedEntry<'_>) -> Option<Record> {
+fn ledger_record(entry: CarvedEntry<'_>) -> Option<Record> {
     if !entry.key.starts_with(&keys::records(generation_of(entry)?)) {
         return None;
     }
     serde_json::from_slice(entry.value).ok()
-}
-
-/// Returns the watermark keys in `entry`, if the entry is a ledger's state or its copy.
-pub fn ledger_keys(entry: CarvedEntry<'_>) -> Vec<WatermarkKey> {
-    let is_copy = generation_of(entry).is_some_and(|it| entry.key == keys::state_copy(it));
-    if !is_copy && (entry.column, entry.key) != (Column::Meta, STATE_KEY) {
-        return Vec::new();
-    }
-    serde_json::from_slice::<LedgerState>(entry.value).unwrap_or_default().watermark_keys
 }
 
 fn generation_of(entry: CarvedEntry<'_>) -> Option<u32> {
@@ -387,6 +377,7 @@ fn spool_error(error: std::io::Error) -> StoreError {
 #[cfg(test)]
 mod tests {
     use stegcluster_fixtures::records::{mark_record, record};
+    use stegcluster_platform::auth::WatermarkKey;
 
     use super::*;
     use crate::ledger::apply::tests::apply_all;

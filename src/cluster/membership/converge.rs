@@ -4,12 +4,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use stegcluster_api::ident::{FORMAT, NodeName, RaftId};
-#[cfg(feature = "simulation")]
-use stegcluster_platform::sim::mutation::{self, Bug};
+use stegcluster_api::ident::{FORMAT, RaftId};
 
 use super::table_changes::{FormatVeto, Members, MembersError, NodeReports, format_blocker};
-use crate::ledger::membership::{Change, IdStatus, Membership, MembershipTable};
+use crate::ledger::membership::{IdStatus, MembershipTable};
 use crate::raft::{ConfigChange, Consensus};
 use crate::view::{Member, RaftConfig, VOTERS_MAX, majority};
 
@@ -36,8 +34,6 @@ enum Step {
     Configure(ConfigChange),
     /// The leader itself must go.
     TransferLeadership,
-    /// The leaving node has drained its journal, and Raft has dropped it.
-    FinishRemoval(NodeName),
 }
 
 /// Returns the next step towards the table, or `None` if there is none or it has to wait.
@@ -50,7 +46,6 @@ fn next_step(table: &MembershipTable, config: &RaftConfig, seen: &Observations) 
     // A node that may have moved comes first: the other steps need its responses.
     update_node(table, config, seen)
         .or_else(|| drop_node(table, config, voters, seen))
-        .or_else(|| finish_removal(table, config))
         .or_else(|| add_learner(table, config, seen))
         .or_else(|| demote(voters, seen))
         .or_else(|| promote(table, config, voters, seen))
@@ -59,23 +54,12 @@ fn next_step(table: &MembershipTable, config: &RaftConfig, seen: &Observations) 
 fn update_node(table: &MembershipTable, config: &RaftConfig, seen: &Observations) -> Option<Step> {
     for listed in &config.members {
         let Some(report) = seen.reports.get(&listed.raft_id) else { continue };
-        let reported = Member { voter: listed.voter, ..report.member.clone() };
+        let reported = Member { voter: listed.voter, ..report.clone() };
         if reported != *listed && !table.status(&listed.name, listed.raft_id).is_dismissed() {
             return Some(Step::Configure(ConfigChange::SetNode(reported)));
         }
     }
     None
-}
-
-/// Returns true if `member` is dismissed, or is leaving and has drained its journal.
-fn must_go(table: &MembershipTable, member: &Member, seen: &Observations) -> bool {
-    match table.status(&member.name, member.raft_id) {
-        IdStatus::Removed | IdStatus::Replaced => true,
-        #[cfg(feature = "simulation")]
-        IdStatus::Leaving if mutation::is_active(Bug::LeaveWithJournal) => true,
-        IdStatus::Leaving => seen.reports.get(&member.raft_id).is_some_and(|it| it.is_drained),
-        IdStatus::Active | IdStatus::Unknown => false,
-    }
 }
 
 /// A voter that must go first becomes a learner. A replaced voter goes before its successor comes:
@@ -86,7 +70,8 @@ fn drop_node(
     voters: &BTreeSet<RaftId>,
     seen: &Observations,
 ) -> Option<Step> {
-    for member in config.members.iter().filter(|member| must_go(table, member, seen)) {
+    let must_go = |member: &&Member| table.status(&member.name, member.raft_id).is_dismissed();
+    for member in config.members.iter().filter(must_go) {
         if !member.voter {
             return Some(Step::Configure(ConfigChange::RemoveLearner(member.raft_id)));
         }
@@ -110,22 +95,13 @@ fn without_voter(voters: &BTreeSet<RaftId>, voter: RaftId, seen: &Observations) 
     Some(Step::Configure(ConfigChange::SetVoters(remaining)))
 }
 
-fn finish_removal(table: &MembershipTable, config: &RaftConfig) -> Option<Step> {
-    table.entries().find_map(|(name, membership)| match membership {
-        Membership::Leaving { raft_id } if config.member(raft_id).is_none() => {
-            Some(Step::FinishRemoval(name.clone()))
-        }
-        _ => None,
-    })
-}
-
 /// A node's report shows that it has started Raft, and where it runs.
 fn add_learner(table: &MembershipTable, config: &RaftConfig, seen: &Observations) -> Option<Step> {
     let is_missing = |member: &&Member| {
         table.status(&member.name, member.raft_id) == IdStatus::Active
             && config.members.iter().all(|listed| listed.name != member.name)
     };
-    let missing = seen.reports.values().map(|report| &report.member).find(is_missing)?;
+    let missing = seen.reports.values().find(is_missing)?;
     Some(Step::Configure(ConfigChange::SetNode(missing.clone())))
 }
 
@@ -193,7 +169,7 @@ pub async fn converge(members: Members, consensus: Consensus) {
         }
         let table = std::sync::Arc::clone(&tables.borrow_and_update());
         members.reports.send_if_modified(|reports| {
-            reports.retain(|id, report| !table.status(&report.member.name, *id).is_dismissed());
+            reports.retain(|id, report| !table.status(&report.name, *id).is_dismissed());
             false
         });
         let config = consensus.raft_config();
@@ -272,11 +248,6 @@ async fn take_step(members: &Members) -> Result<Progress, MembersError> {
         Some(Step::TransferLeadership) => {
             consensus.transfer_leadership(None).await?;
         }
-        Some(Step::FinishRemoval(name)) => {
-            members
-                .change(consensus, &table, &name, Change::Remove, FormatVeto::AllBut(&name))
-                .await?;
-        }
     }
     Ok(Progress::Stepped)
 }
@@ -303,9 +274,9 @@ fn log_change(config: &RaftConfig, change: &ConfigChange) {
 
 #[cfg(test)]
 mod tests {
-    use super::super::table_changes::NodeReport;
     use super::*;
     use crate::ledger::membership::tests::{change, founded, join, name};
+    use crate::ledger::membership::{Change, Membership};
     use crate::view::testing::member;
 
     /// A table, and a configuration that follows it. `n1` leads.
@@ -333,17 +304,13 @@ mod tests {
             }
         }
 
-        fn report(&mut self, node: u64, is_drained: bool) {
-            let id = self.table.get(&name(node)).and_then(Membership::raft_id).unwrap();
-            let member = Member { voter: false, ..member(id.0, name(node).as_str()) };
-            self.seen.reports.insert(id, NodeReport { member, is_drained });
-            self.seen.responding.insert(id);
-            self.seen.caught_up.insert(id);
-        }
-
         fn join(&mut self, node: u64) {
             change(&mut self.table, node, join(u128::from(node)));
-            self.report(node, false);
+            let id = self.table.get(&name(node)).and_then(Membership::raft_id).unwrap();
+            let member = Member { voter: false, ..member(id.0, name(node).as_str()) };
+            self.seen.reports.insert(id, member);
+            self.seen.responding.insert(id);
+            self.seen.caught_up.insert(id);
         }
 
         /// Takes all possible steps. Returns the Raft ids of the voters, and those of the learners.
@@ -365,9 +332,6 @@ mod tests {
                     Step::TransferLeadership => {
                         self.seen.leader = RaftId(self.seen.leader.0 % 2 + 1)
                     }
-                    Step::FinishRemoval(name) => {
-                        self.table.apply(name.clone(), self.table.get(&name), Change::Remove);
-                    }
                 }
             }
             [true, false].map(|voter| {
@@ -378,16 +342,15 @@ mod tests {
     }
 
     #[test]
-    fn leaving_node_stays_a_voter_until_it_has_drained_its_journal() {
-        for node in [1, 3] {
+    fn removed_node_is_dropped_whether_it_responds_or_leads() {
+        for (node, responds) in [(1, true), (3, true), (3, false)] {
             let mut model = Model::founded(3);
-            change(&mut model.table, node, Change::Leave);
-            model.report(node, false);
-            assert_eq!(model.converge()[0], [1, 2, 3]);
-            model.report(node, true);
+            change(&mut model.table, node, Change::Remove);
+            if !responds {
+                model.seen.responding.remove(&RaftId(node));
+            }
             let others: Vec<u64> = (1..=3).filter(|id| *id != node).collect();
             assert_eq!(model.converge(), [others, vec![]]);
-            assert_eq!(model.table.get(&name(node)), Some(Membership::Removed));
         }
     }
 

@@ -1,8 +1,8 @@
 //! Keeps one node in line with the membership table. Every member runs this, the leader too. Begin
 //! with [`Follower::run`].
 //!
-//! A node reports to the leader while Raft's configuration lacks it or its addresses, and while it
-//! is leaving. It also reports while it has no quorum: a node that was removed or replaced in its
+//! A node reports to the leader while Raft's configuration lacks it or its addresses.
+//! It also reports while it has no quorum: a node that was removed or replaced in its
 //! absence never receives that log entry, so it must ask.
 
 use std::collections::BTreeSet;
@@ -13,17 +13,14 @@ use futures_util::stream::FuturesUnordered;
 use stegcluster_api::ident::RaftId;
 use stegcluster_platform::clock::{self, Instant};
 use stegcluster_platform::observe::events::{EventBus, EventKind};
-use tokio::sync::watch;
+use stegcluster_platform::observe::warnings::Warnings;
 
 use crate::bootstrap::message::{JoinRequest, JoinResponse};
 use crate::bootstrap::{PaxosAcceptor, send_join};
 use crate::ledger::membership::IdStatus;
 use crate::raft::Consensus;
-use crate::solo::Journal;
-use crate::state::{Dismissal, NodeState, Place, Refusal, RefusalTally, StateChannel};
-use crate::store::StoreError;
-use crate::submit::Submitter;
-use crate::view::{LeaderView, publish};
+use crate::state::{Dismissal, NodeState, Place, REFUSED, StateChannel, refusal_warning};
+use crate::view::LeaderView;
 
 /// A node without a quorum reports at this interval. It is longer than a failover, and well below
 /// the timeout for solo mode.
@@ -37,67 +34,31 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct Follower {
     pub acceptor: PaxosAcceptor,
     pub consensus: Consensus,
-    pub submitter: Submitter,
-    pub journal: Journal,
     pub state: StateChannel,
-    /// Set while this node's peers refuse it.
-    pub refusal: watch::Sender<Option<Refusal>>,
+    pub warnings: Warnings,
     pub events: EventBus,
 }
 
 impl Follower {
-    /// Runs until this node must stop, and returns why. The caller must then close the journal.
-    ///
-    /// # Errors
-    /// The disk failed.
+    /// Runs until this node must stop, and returns why.
     ///
     /// # Cancel safety
     /// Safe: each step is idempotent.
-    pub async fn run(&self) -> Result<Dismissal, StoreError> {
-        let mut has_reported_drained = false;
+    pub async fn run(&self) -> Dismissal {
         let mut has_joined = self.is_placed();
         let started = clock::now();
-        let mut tally = RefusalTally::new(&self.refusal);
         loop {
-            self.update_journal().await?;
             if !has_joined && self.is_placed() {
                 has_joined = true;
                 self.announce_join();
             }
-            let is_leaving = self.consensus.own_status() == IdStatus::Leaving;
-            let is_drained =
-                is_leaving && self.journal.is_closed() && self.journal.size().records == 0;
-            assert!(
-                !has_reported_drained || self.journal.size().records == 0,
-                "a journal stays empty once the leader has heard that it is"
-            );
-            has_reported_drained |= is_drained;
-
             if self.is_settled() && self.state.get().has_quorum() {
-                tally.clear();
-            } else if let Some(dismissal) = self.report(is_drained, started, &mut tally).await {
-                return Ok(dismissal);
+                self.warnings.clear(REFUSED);
+            } else if let Some(dismissal) = self.report(started).await {
+                return dismissal;
             }
-            self.wait_for_next_report(has_joined, &mut tally).await;
+            self.wait_for_next_report(has_joined).await;
         }
-    }
-
-    /// Closes the journal of a node that is leaving, dismissed or refused, so that a restart does not
-    /// bring solo mode back. Opens it again only if a linearizable read shows that the node is active.
-    async fn update_journal(&self) -> Result<(), StoreError> {
-        let status = self.consensus.own_status();
-        let is_refused = matches!(self.state.get(), NodeState::Rejected(Refusal::Peers { .. }));
-        if status == IdStatus::Leaving || status.is_dismissed() || is_refused {
-            return self.journal.close().await;
-        }
-        if self.journal.is_closed()
-            && self.state.get().has_quorum()
-            && self.submitter.barrier().await.is_ok()
-            && self.consensus.own_status() == IdStatus::Active
-        {
-            self.journal.reopen().await?;
-        }
-        Ok(())
     }
 
     /// Returns true if the leader needs no report from this node.
@@ -109,7 +70,7 @@ impl Follower {
         });
         // A node without a Raft port may run on a copy of a live member's data.
         let is_listed = is_current || !config.has_raft_port();
-        is_listed && self.consensus.own_status() == IdStatus::Active && !self.journal.is_closed()
+        is_listed && self.consensus.own_status() == IdStatus::Active
     }
 
     fn place(&self) -> Place {
@@ -127,7 +88,7 @@ impl Follower {
         self.events.emit(self.consensus.view().term, EventKind::Joined { node });
     }
 
-    async fn wait_for_next_report(&self, has_joined: bool, tally: &mut RefusalTally) {
+    async fn wait_for_next_report(&self, has_joined: bool) {
         let mut tables = self.consensus.tables();
         if !self.is_settled() || !has_joined {
             // Ignore the result: both a timeout and a new table are reasons to look again.
@@ -141,7 +102,7 @@ impl Follower {
                 if tokio::time::timeout(ISOLATED_INTERVAL, regained).await.is_err() {
                     return;
                 }
-                tally.clear();
+                self.warnings.clear(REFUSED);
             }
         };
         let mut views = self.consensus.views();
@@ -155,52 +116,35 @@ impl Follower {
 
     /// Sends a report to all nodes that this one knows. Returns why it must stop, unless a leader
     /// contradicts that.
-    async fn report(
-        &self,
-        is_drained: bool,
-        started: Instant,
-        tally: &mut RefusalTally,
-    ) -> Option<Dismissal> {
+    async fn report(&self, started: Instant) -> Option<Dismissal> {
         let me = self.consensus.me();
         let request = JoinRequest {
             raft_id: Some(me),
-            is_drained,
             ..JoinRequest::new(&self.acceptor.config, self.acceptor.identity().instance)
         };
         let view = self.consensus.view();
         let addrs = self.contacts(&view, me);
         let request = &request;
-        let send = |addr| async move {
-            (addr, send_join(self.consensus.links(), addr, request, REPORT_TIMEOUT).await)
-        };
+        let send = |addr| send_join(self.consensus.links(), addr, request, REPORT_TIMEOUT);
         let mut responses: FuturesUnordered<_> =
             addrs.iter().map(String::as_str).map(send).collect();
-        let is_non_voter = |addr| view.members.iter().any(|it| it.raft_addr == addr && !it.voter);
         let mut dismissal = None;
-        while let Some((addr, response)) = responses.next().await {
+        let mut refusals = BTreeSet::new();
+        while let Some(response) = responses.next().await {
             match response {
                 Ok(JoinResponse::Admitted) => {
-                    tally.clear();
+                    self.warnings.clear(REFUSED);
                     return None;
                 }
-                Ok(response) => match response.dismissal() {
-                    Some(told) => {
-                        // Reject writes now: a silent node may take a second to time out.
-                        publish(&self.refusal, Some(Refusal::Dismissed(told.clone())));
-                        dismissal = Some(told);
-                    }
-                    // Non-voting nodes can never give this node a quorum.
-                    None if is_non_voter(addr) => tally.ignore(addr),
-                    None => tally.accept(addr),
-                },
-                Err(error) if error.is_refusal() => tally.refuse(addr, error),
+                Ok(response) => dismissal = dismissal.or(response.dismissal()),
+                Err(error) if error.is_refusal() => _ = refusals.insert(error.to_string()),
                 Err(_) => {}
             }
         }
         // The other founders of a new cluster learn its secret a moment after this node.
         let is_forming = view.applied == 0 && started.elapsed() < ISOLATED_INTERVAL;
-        if dismissal.is_none() && !is_forming {
-            tally.publish();
+        if dismissal.is_none() && !is_forming && !self.state.get().has_quorum() {
+            self.warnings.update(REFUSED, refusals.first().map(refusal_warning));
         }
         dismissal
     }

@@ -9,7 +9,7 @@ use stegcluster_api::ident::{InstanceUuid, NodeName, RaftId};
 use stegcluster_platform::auth::{InvitationId, KeyKind, SecretText};
 use stegcluster_platform::datadir::SECRET_FILE;
 
-use super::table_changes::{FormatVeto, Members, MembersError, NodeReport};
+use super::table_changes::{FormatVeto, Members, MembersError};
 use crate::bootstrap::message::{HelloResponse, JOIN, JoinGrant, JoinRequest, JoinResponse};
 use crate::bootstrap::verify::{HELLO, HELLO_TIMEOUT, PeerVerifier};
 use crate::ledger::membership::{Change, IdStatus, Membership, MembershipTable};
@@ -80,7 +80,7 @@ impl JoinHandler<'_> {
                 config.id
             )));
         }
-        // This refusal needs no leader, so the node does not enter solo mode for lack of one.
+        // This refusal needs no leader, so the node learns its cause even while there is none.
         let known = consensus.table();
         let is_taken = known.get(name).and_then(Membership::raft_id).is_some();
         if is_anonymous && is_taken && !self.has_new_name(&known) {
@@ -132,11 +132,7 @@ impl JoinHandler<'_> {
             Err(error) => return self.respond_to(error),
         };
         if replaced.is_some() {
-            tracing::warn!(
-                peer = %name,
-                "a node has replaced the member with its name. If the old data directory still \
-                 exists elsewhere, add its solo-mode records with `stegcluster drain`"
-            );
+            tracing::warn!(peer = %name, "a node has replaced the member with its name");
         }
         let secret =
             if envelope.is_unauthenticated() { Some(self.reveal_secret().await?) } else { None };
@@ -190,7 +186,7 @@ impl JoinHandler<'_> {
         Err(Rejection::forbidden(reason))
     }
 
-    /// Notes the node's addresses and journal for `converge`, or tells the node to stop.
+    /// Notes the node's addresses for `converge`, or tells the node to stop.
     async fn take_report(&self, raft_id: RaftId) -> JoinResult {
         let Self { members, consensus, join } = self;
         // This needs no leader. But the node must keep running while the quorum may depend on it.
@@ -218,8 +214,7 @@ impl JoinHandler<'_> {
                 return Ok(self.redirect());
             }
             return Err(Rejection::forbidden(format!(
-                "Raft id {raft_id} was not assigned to {}. Stop it, run `stegcluster drain`, and \
-                 start it with an empty data directory",
+                "Raft id {raft_id} was not assigned to {}. Start it with an empty data directory",
                 join.name
             )));
         }
@@ -237,10 +232,9 @@ impl JoinHandler<'_> {
             raft_addr: join.raft_addr.clone(),
             voter: false,
         };
-        let report = NodeReport { member, is_drained: join.is_drained };
         members
             .reports
-            .send_if_modified(|reports| reports.insert(raft_id, report.clone()) != Some(report));
+            .send_if_modified(|reports| reports.insert(raft_id, member.clone()) != Some(member));
         Ok(JoinResponse::Admitted)
     }
 
@@ -296,7 +290,7 @@ impl JoinHandler<'_> {
         let mut addrs = BTreeSet::new();
         addrs.extend(consensus.raft_config().member(holder).map(|it| it.raft_addr.clone()));
         addrs.extend(consensus.view().member(holder).map(|it| it.raft_addr.clone()));
-        addrs.extend(members.reports.borrow().get(&holder).map(|it| it.member.raft_addr.clone()));
+        addrs.extend(members.reports.borrow().get(&holder).map(|it| it.raft_addr.clone()));
         let link = consensus.links().to_member(holder, &join.raft_addr, Lane::Service);
         let hellos = addrs.iter().map(|addr| hello(link.redirected(addr, &join.name)));
         let is_other_process = |hello: &HelloResponse| {

@@ -17,8 +17,8 @@ use crate::ledger::membership::{Change, ChangeError, IdStatus, Membership, Membe
 use crate::raft::{Consensus, ConsensusCell, ProposeError, TransferError};
 use crate::view::{Member, majority};
 
-/// How long a removal waits for the node to drain its journal and leave. The removal then
-/// continues without the request.
+/// How long a removal waits for Raft to drop the node. The removal then continues
+/// without the request.
 pub const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
 const REMOVAL_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long a member's advertised format is trusted. After that, the member may have restarted with
@@ -36,7 +36,7 @@ pub enum MembersError {
     Table(#[from] ChangeError),
     #[error(
         "the members cannot change during an upgrade: {member} runs an older version, or does not \
-         respond. Start it with this version, or remove it with --force"
+         respond. Start it with this version, or remove it"
     )]
     MixedVersions { member: NodeName },
     #[error(
@@ -59,15 +59,10 @@ pub enum MembersError {
     )]
     QuorumLoss { name: NodeName, voters: usize, alive: usize },
     #[error(
-        "{name} does not respond, and may have records that only it has. Start it, or remove it \
-         with --force, and then add its records with `stegcluster drain`"
+        "{name} is removed, but the voters that respond cannot do without it yet. The leader \
+         finishes the removal; see stegcluster status"
     )]
-    Unreachable { name: NodeName },
-    #[error(
-        "{name} is leaving, and has not drained its journal yet. The removal continues; see \
-         stegcluster status"
-    )]
-    StillLeaving { name: NodeName },
+    RemovalPending { name: NodeName },
     #[error("the leader cannot leave: {0}")]
     Transfer(#[from] TransferError),
     #[error("the membership change failed: {0}")]
@@ -83,16 +78,8 @@ impl From<ProposeError> for MembersError {
     }
 }
 
-/// What a node has last told this leader about itself.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct NodeReport {
-    /// The node with its current addresses.
-    pub member: Member,
-    /// Its journal is closed and empty.
-    pub is_drained: bool,
-}
-
-pub(super) type NodeReports = BTreeMap<RaftId, NodeReport>;
+/// Each node with the addresses that it has last told this leader.
+pub(super) type NodeReports = BTreeMap<RaftId, Member>;
 
 /// Which members may keep the format from rising.
 #[derive(Debug, Clone, Copy)]
@@ -173,27 +160,22 @@ impl Members {
     }
 
     /// Removes the node `name`, or withdraws its invitation, and waits until Raft has dropped it.
-    /// The node first drains its journal, unless `force` is set.
+    /// The node need not respond.
     ///
     /// # Errors
     /// See [`MembersError`].
     ///
     /// # Cancel safety
     /// Safe: a removal that has begun is finished by this leader or by a later one.
-    pub async fn remove(&self, name: &NodeName, force: bool) -> Result<(), MembersError> {
+    pub async fn remove(&self, name: &NodeName) -> Result<(), MembersError> {
         let consensus = self.leader().await?;
         let table = consensus.table();
         let raft_id = table.get(name).and_then(Membership::raft_id);
-        let (change, veto) = if force {
-            (Change::Remove, FormatVeto::RunningBut(name))
-        } else {
-            (Change::Leave, FormatVeto::All)
-        };
-        table.after(name, change)?;
+        table.after(name, Change::Remove)?;
         if let Some(raft_id) = raft_id {
-            check_removal(consensus, &table, name, raft_id, force).await?;
+            check_removal(consensus, &table, name, raft_id).await?;
         }
-        self.change(consensus, &table, name, change, veto).await?;
+        self.change(consensus, &table, name, Change::Remove, FormatVeto::RunningBut(name)).await?;
 
         let Some(raft_id) = raft_id else { return Ok(()) };
         let expelled = async {
@@ -202,11 +184,10 @@ impl Members {
             }
         };
         let waited = tokio::time::timeout(REMOVAL_TIMEOUT, expelled).await;
-        waited.map_err(|_| MembersError::StillLeaving { name: name.clone() })
+        waited.map_err(|_| MembersError::RemovalPending { name: name.clone() })
     }
 
-    /// Succeeds if a change may be forwarded to `leader`. Version 0.2.0 would remove a node without
-    /// waiting for its journal.
+    /// Succeeds if a change may be forwarded to `leader`.
     ///
     /// # Errors
     /// [`MembersError::MixedVersions`].
@@ -314,7 +295,6 @@ async fn check_removal(
     table: &MembershipTable,
     name: &NodeName,
     raft_id: RaftId,
-    force: bool,
 ) -> Result<(), MembersError> {
     if raft_id == consensus.me() {
         return Err(MembersError::IsLeader { name: name.clone() });
@@ -329,9 +309,6 @@ async fn check_removal(
     if alive < majority(voters) {
         return Err(MembersError::QuorumLoss { name: name.clone(), voters, alive });
     }
-    if !force && !responding.contains(&raft_id) {
-        return Err(MembersError::Unreachable { name: name.clone() });
-    }
     Ok(())
 }
 
@@ -339,7 +316,6 @@ fn describe(membership: Membership) -> String {
     match membership {
         Membership::Invited { .. } => "may join, at an operator's request".to_owned(),
         Membership::Active { raft_id, .. } => format!("joins as member {raft_id}"),
-        Membership::Leaving { .. } => "is leaving, at an operator's request".to_owned(),
         Membership::Removed => "is removed".to_owned(),
     }
 }

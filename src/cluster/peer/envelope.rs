@@ -217,8 +217,7 @@ pub enum EnvelopeError {
     WrongMember { from: NodeName, to: RaftId },
     #[error(
         "{from} belongs to cluster {theirs}, this node to {ours}; correct the peer addresses. To \
-         move a node to the other cluster, stop it, run `stegcluster drain` on its data directory, \
-         and start it with an empty one"
+         move a node to the other cluster, start it with an empty data directory"
     )]
     WrongCluster { from: NodeName, ours: ClusterUuid, theirs: ClusterUuid },
 }

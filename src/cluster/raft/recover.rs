@@ -13,7 +13,6 @@ use openraft::entry::RaftEntry;
 use openraft::vote::RaftLeaderId as _;
 use openraft::{EntryPayload, Membership};
 use stegcluster_api::ident::{FORMAT, LogPosition, Term};
-use stegcluster_api::record::Record;
 
 use super::log_store::{COMMITTED_KEY, PURGED_KEY, VOTE_KEY, key, read_range};
 use super::members::to_node;
@@ -95,20 +94,6 @@ pub fn inspect(reader: &dyn Reader) -> Result<RaftSummary, StoreError> {
         records: stored.state.head.records,
         unapplied: stored.unapplied.len() as u64,
     })
-}
-
-/// Returns the records of the log entries that the ledger lacks, without test records. A client may
-/// have their acknowledgement, although this node never heard of their commit.
-///
-/// # Errors
-/// The store failed, or its data is corrupt.
-pub fn unapplied_records(reader: &dyn Reader) -> Result<Vec<Record>, StoreError> {
-    let entries = load_state(reader)?.unapplied.into_iter();
-    let records = entries.filter_map(|entry| match entry.payload {
-        EntryPayload::Normal(Command::Put { record } | Command::Restore { record }) => Some(record),
-        _ => None,
-    });
-    Ok(records.filter(|record| record.test_run.is_none()).collect())
 }
 
 /// Returns the changes that apply every entry of the log and make `me` the only member. The caller
@@ -291,14 +276,6 @@ mod tests {
         assert_eq!(inspect(&store).unwrap(), after);
         let ledger = Ledger::new(std::sync::Arc::new(store));
         assert_eq!(ledger.page(None, 10).unwrap().0, [record("a", "a"), record("b", "b")]);
-    }
-
-    #[test]
-    fn unapplied_records_are_those_that_the_ledger_lacks() {
-        let store = survivor();
-        assert_eq!(unapplied_records(&store).unwrap(), [record("a", "a"), record("b", "b")]);
-        store.write(rewrite(&store, &member(1)).unwrap(), WriteDurability::Synced).unwrap();
-        assert_eq!(unapplied_records(&store).unwrap(), []);
     }
 
     #[test]

@@ -45,9 +45,8 @@ pub enum NodeError {
     /// A write or fsync failed. The state on disk is unknown, so a retry is unsafe.
     #[error(
         "{}: {cause}; this node can no longer store records safely, and stops. Check the kernel \
-         log, repair the disk, and restart the node. If the disk cannot be repaired, run \
-         `stegcluster drain` on what is readable of the directory, and then start the node with an \
-         empty data directory to rejoin its cluster", dir.display()
+         log, repair the disk, and restart the node. If the disk cannot be repaired, start the \
+         node with an empty data directory to rejoin its cluster", dir.display()
     )]
     DiskFailed { dir: PathBuf, cause: String },
     /// The node's files were deleted or replaced. It keeps running, for a backup.
@@ -61,26 +60,20 @@ pub enum NodeError {
     #[error(
         "{dir}: this node's data is corrupt or lost: {cause}. There are no peers to restore it \
          from, so the node does not start, and leaves the directory unchanged. Keep the readable \
-         data: stegcluster recover --data-dir {dir} --accept-corruption. Or keep this directory \
-         for `stegcluster drain`, and restore a backup into an empty directory (stegcluster \
-         backup restore)", dir = dir.display()
+         data: stegcluster recover --data-dir {dir} --accept-corruption. Or restore a backup \
+         into an empty directory (stegcluster backup restore)", dir = dir.display()
     )]
     Corrupt { dir: PathBuf, cause: String },
     /// The disk had too many corruption incidents.
     #[error(
         "{}: corrupt for the {times}th time ({cause}); this machine's disk or memory is probably \
-         faulty. Run `stegcluster drain` on the directory, replace the faulty part, and start the \
-         node with an empty data directory", dir.display()
+         faulty. Replace the faulty part, and start the node with an empty data directory",
+        dir.display()
     )]
     BadDisk { dir: PathBuf, times: usize, cause: String },
     /// The node was removed or replaced, or is a second machine with a member's name.
-    #[error("{cause}; {}", dismissal_hint(dir, cause, *records))]
-    Dismissed {
-        dir: PathBuf,
-        cause: Dismissal,
-        /// The number of records in the node's journal. The ledger may lack them.
-        records: u64,
-    },
+    #[error("{cause}; {}", dismissal_hint(dir, cause))]
+    Dismissed { dir: PathBuf, cause: Dismissal },
     /// Raft failed while the node was running. The node must not vote with a state that it cannot
     /// trust.
     #[error("this node had to stop: {0}")]
@@ -88,22 +81,15 @@ pub enum NodeError {
 }
 
 /// Returns advice on what to do with a dismissed node's data directory.
-fn dismissal_hint(dir: &Path, cause: &Dismissal, records: u64) -> String {
-    let dir = dir.display();
-    if records == 0 {
-        let name = match cause {
-            Dismissal::Removed => "",
-            Dismissal::Replaced | Dismissal::NameInUse { .. } => " and with another --id",
-        };
-        return format!(
-            "its journal is empty, so `stegcluster drain` has nothing to add. To use this machine \
-             again, start it with an empty data directory instead of {dir}{name}, and run \
-             stegcluster members invite or members add"
-        );
-    }
+fn dismissal_hint(dir: &Path, cause: &Dismissal) -> String {
+    let name = match cause {
+        Dismissal::Removed => "",
+        Dismissal::Replaced | Dismissal::NameInUse { .. } => " and with another --id",
+    };
     format!(
-        "records from solo mode are only in {dir} ({records} in all): keep that directory, and add \
-         them to the cluster with `stegcluster drain --data-dir {dir}`"
+        "{} may be deleted, unless a warning above says to keep it. To use this machine again, start it with \
+         an empty data directory{name}, and run stegcluster members invite or members add",
+        dir.display()
     )
 }
 

@@ -38,10 +38,9 @@ use crate::peer::envelope::LocalPeer;
 use crate::peer::link::LinkPool;
 use crate::peer::routes::{Privilege, Routes};
 use crate::raft::{self, Consensus, ConsensusCell, TransferError};
-use crate::solo::{Drain, Journal};
-use crate::state::{Dismissal, Refusal, StateChannel};
+use crate::state::{Dismissal, StateChannel};
 use crate::store::{Disk, LogWriter, Store, StoreError};
-use crate::submit::{CodecBacklog, FallbackLedger, Submitter};
+use crate::submit::{ClusterLedger, CodecBacklog, Submitter};
 use crate::view::LeaderView;
 
 pub use self::error::NodeError;
@@ -66,10 +65,7 @@ pub struct Replica {
     pub suspicion: Suspicion,
     pub health: Health,
     pub state: StateChannel,
-    /// What the node's peers have last told it, if they refuse it. Read `state` instead.
-    refusal: watch::Sender<Option<Refusal>>,
     pub members: Members,
-    pub journal: Journal,
     /// The state of the store's disk. The default value always reports a healthy disk.
     pub disk: Disk,
     pub warnings: Warnings,
@@ -85,10 +81,10 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// Opens the journal and creates all parts. Starts nothing yet. May block on the disk.
+    /// Creates all parts. Starts nothing yet. May block on the disk.
     ///
     /// # Errors
-    /// The data directory or the journal cannot be read.
+    /// The data directory cannot be read.
     pub fn open(
         config: &ServeConfig,
         rt: RaftRt,
@@ -101,10 +97,6 @@ impl Replica {
         let metrics = Arc::new(Metrics::new());
         let writer = LogWriter::start(Arc::clone(&store), Arc::clone(&metrics))
             .map_err(NodeError::Runtime)?;
-        let own_writer = writer.clone();
-        let own_metrics = Arc::clone(&metrics);
-        let journal = Journal::open(Arc::clone(&store), own_writer, rt.clone(), own_metrics)
-            .map_err(|cause| NodeError::Store { dir: datadir.store(), cause })?;
         let sender = LocalPeer::new(config.id.clone());
         sender.require_format(datadir.identity().format);
         let consensus = ConsensusCell::default();
@@ -119,8 +111,6 @@ impl Replica {
             suspicion: Suspicion::default(),
             health: Health::default(),
             state: StateChannel::default(),
-            refusal: watch::Sender::default(),
-            journal,
             disk: Disk::default(),
             warnings: Warnings::default(),
             codec_backlog: CodecBacklog::default(),
@@ -158,12 +148,11 @@ impl Replica {
         submitter.clone()
     }
 
-    /// Returns a ledger handle that falls back to the journal in solo mode.
-    pub fn ledger(&self) -> FallbackLedger {
-        FallbackLedger {
+    /// Returns the service layer's access to the ledger.
+    pub fn ledger(&self) -> ClusterLedger {
+        ClusterLedger {
             submitter: self.submitter(),
             state: self.state.clone(),
-            journal: self.journal.clone(),
             store: Arc::clone(&self.store),
         }
     }
@@ -175,7 +164,6 @@ impl Replica {
             links: self.links.clone(),
             events: self.events.clone(),
             warnings: self.warnings.clone(),
-            refusal: self.refusal.clone(),
         }
     }
 
@@ -207,7 +195,6 @@ impl Replica {
         }
         self.start_detector();
         self.rt.spawn_until_stop("state", state::publish(self.clone()));
-        self.rt.spawn_until_stop("drain", self.drain().run());
         self.rt.spawn_until_stop("test runs", test_runs::expire(self.clone()));
         self.rt.spawn_until_stop("leadership", leadership::report(self.clone()));
         let Some(listener) = listener else { return };
@@ -236,17 +223,6 @@ impl Replica {
         self.rt.spawn("Raft port", async move {
             net::serve::serve(listener, &gate, security, peers, stop, service).await;
         });
-    }
-
-    fn drain(&self) -> Drain {
-        Drain {
-            journal: self.journal.clone(),
-            sink: Arc::new(self.submitter()),
-            state: self.state.clone(),
-            rt: self.rt.clone(),
-            events: self.events.clone(),
-            metrics: Arc::clone(&self.metrics),
-        }
     }
 
     fn start_detector(&self) {
@@ -295,7 +271,7 @@ impl Replica {
         let formed = formed.map_err(|error| NodeError::Failed(error.to_string()))?;
         let membership = match formed {
             None => return Ok(()),
-            Some(Err(BootstrapError::Dismissed(cause))) => return Err(self.leave(cause).await),
+            Some(Err(BootstrapError::Dismissed(cause))) => return Err(self.dismissed(cause)),
             Some(formed) => formed?,
         };
         let started = self.start_consensus(membership).await;
@@ -403,26 +379,15 @@ impl Replica {
         let follower = Follower {
             acceptor: self.bootstrap_state.clone(),
             consensus,
-            submitter: self.submitter(),
-            journal: self.journal.clone(),
             state: self.state.clone(),
-            refusal: self.refusal.clone(),
+            warnings: self.warnings.clone(),
             events: self.events.clone(),
         };
-        match follower.run().await {
-            Ok(cause) => self.leave(cause).await,
-            Err(cause) => self.on_disk_error(&cause),
-        }
+        self.dismissed(follower.run().await)
     }
 
-    /// Closes the journal, and returns the error that reports its records.
-    async fn leave(&self, cause: Dismissal) -> NodeError {
-        self.refusal.send_replace(Some(Refusal::Dismissed(cause.clone())));
-        if let Err(error) = self.journal.close().await {
-            return self.on_disk_error(&error);
-        }
-        let records = self.journal.real_records();
-        NodeError::Dismissed { dir: self.config.data_dir.clone(), cause, records }
+    fn dismissed(&self, cause: Dismissal) -> NodeError {
+        NodeError::Dismissed { dir: self.config.data_dir.clone(), cause }
     }
 
     /// Transfers leadership if this node leads other voters. Logs `cause` and any failure.

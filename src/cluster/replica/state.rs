@@ -1,5 +1,5 @@
 //! Collects the facts that decide the node's state, and publishes the state. `crate::state` has the
-//! rules, and `solo::rules` the timer for solo mode. Begin with [`publish`].
+//! rules, and `crate::solo` the timer for solo mode. Begin with [`publish`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,16 +9,11 @@ use futures_util::stream::FuturesUnordered;
 use stegcluster_api::cluster::{NodeCondition, NodeMode};
 use stegcluster_platform::clock::{self, Instant};
 use stegcluster_platform::observe::events::EventKind;
-#[cfg(feature = "simulation")]
-use stegcluster_platform::sim::mutation::{self, Bug};
 
 use super::Replica;
 use crate::detector::Liveness;
 use crate::solo::{QuorumSample, SoloRules, SoloTimings, SoloTransition};
 use crate::state::{NodeFacts, NodeState, Place};
-
-/// The key of the warning that says why the node is rejected.
-const WARNING: &str = "rejected";
 
 /// Publishes the node's state until the node stops.
 ///
@@ -42,34 +37,26 @@ pub async fn publish(replica: Replica) {
     let mut views = replica.views.subscribe();
     let mut suspicions = replica.suspicion.subscribe();
     let mut conditions = replica.health.subscribe();
-    let mut refusals = replica.refusal.subscribe();
     replica.metrics.node_mode.with_label_values(&[NodeMode::default().to_string()]).set(1);
     loop {
         let now = clock::now();
         log_lost_election(&replica, &mut lost_term);
         let sample = sample_quorum(&replica, now);
-        let mut facts = collect_facts(&replica, &sample, now);
-        if replica.config.solo_after.is_some() && facts.place.has_solo_mode() {
+        if replica.config.solo_after.is_some() {
             if let Some(SoloTransition::Begin { isolated: elapsed }) = rules.tick(now, &sample) {
                 isolated = Some(elapsed);
             }
-            if probes.is_empty() && rules.should_probe(now, &sample) {
+            // A new member knows its leader's address only once it has a snapshot or a log.
+            let can_probe = probes.is_empty() && replica.views.borrow().leader_member().is_some();
+            if can_probe && rules.should_probe(now, &sample) {
                 let probe = submitter.probe_quorum(replica.links.extended(probe_timeout));
                 probes.push(async move { (now, probe.await) });
             }
-        } else {
-            rules = SoloRules::new(solo_timings, now);
-            isolated = None;
         }
-        facts.is_isolated = isolated.is_some();
+        let facts =
+            NodeFacts { is_isolated: isolated.is_some(), ..collect_facts(&replica, &sample, now) };
         enter(&replica, NodeState::derive(&facts), isolated.unwrap_or_default());
 
-        let next_table = async {
-            match replica.consensus.get() {
-                Some(consensus) => consensus.tables().changed().await,
-                None => std::future::pending().await,
-            }
-        };
         tokio::select! {
             () = tokio::time::sleep_until(rules.next_tick(now)) => {}
             Some((sent_at, has_quorum)) = probes.next() => {
@@ -80,8 +67,6 @@ pub async fn publish(replica: Replica) {
             Ok(()) = views.changed() => {}
             Ok(()) = suspicions.changed() => {}
             Ok(()) = conditions.changed() => {}
-            Ok(()) = refusals.changed() => {}
-            Ok(()) = next_table => {}
         }
     }
 }
@@ -89,7 +74,6 @@ pub async fn publish(replica: Replica) {
 /// Returns when this node last had evidence of a quorum. A leader has it from acknowledgements, and
 /// a follower from the messages of its leader.
 fn sample_quorum(replica: &Replica, now: Instant) -> QuorumSample {
-    let can_write = replica.health.condition() != NodeCondition::StuckDisk;
     let view = Arc::clone(&replica.views.borrow());
     // A leader that this node considers dead does not count, even if its messages still arrive.
     let is_leader_dead = matches!(replica.suspicion.liveness(), Liveness::Dead(_));
@@ -100,35 +84,23 @@ fn sample_quorum(replica: &Replica, now: Instant) -> QuorumSample {
         }
         Some(_) | None => None,
     };
-    QuorumSample { last_contact, is_leader: view.is_leader(), can_write }
+    QuorumSample { last_contact, is_leader: view.is_leader() }
 }
 
 fn collect_facts(replica: &Replica, sample: &QuorumSample, now: Instant) -> NodeFacts {
     let lease = Duration::from_millis(replica.config.timings.election_timeout_max_ms);
+    let condition = replica.health.condition();
     let has_quorum =
         sample.last_contact.is_some_and(|at| now.saturating_duration_since(at) < lease)
-            && (sample.can_write || !sample.is_leader)
+            && !(sample.is_leader && condition == NodeCondition::StuckDisk)
             && replica.views.borrow().is_committing()
             && !replica.links.faults().is_isolated();
-    let mut facts = NodeFacts {
-        condition: replica.health.condition(),
-        refusal: replica.refusal.borrow().clone(),
-        is_journal_closed: replica.journal.is_closed(),
-        has_quorum,
-        ..NodeFacts::default()
+    let place = match replica.consensus.get() {
+        Some(consensus) => Place::of(consensus.me(), &consensus.raft_config()),
+        None if replica.links.sender().cluster().is_some() => Place::Pending,
+        None => Place::NoCluster,
     };
-    if let Some(consensus) = replica.consensus.get() {
-        facts.id_status = consensus.own_status();
-        facts.has_diverged = !consensus.diverged_peers().is_empty();
-        facts.place = Place::of(consensus.me(), &consensus.raft_config());
-    } else if replica.links.sender().cluster().is_some() {
-        facts.place = Place::Pending;
-    }
-    #[cfg(feature = "simulation")]
-    if mutation::is_active(Bug::SoloDespiteRefusal) {
-        facts.refusal = None;
-    }
-    facts
+    NodeFacts { condition, place, has_quorum, ..NodeFacts::default() }
 }
 
 /// Publishes `state`, and reports a change. The node has had no quorum for `isolated`.
@@ -141,38 +113,23 @@ fn enter(replica: &Replica, state: NodeState, isolated: Duration) {
     metrics.node_mode.with_label_values(&[before.mode().to_string()]).set(0);
     metrics.node_mode.with_label_values(&[state.mode().to_string()]).set(1);
     metrics.solo.set(i64::from(state == NodeState::Solo));
-    match &state {
-        NodeState::Rejected(refusal) => {
-            replica.warnings.set(WARNING, format!("{refusal}. It accepts no writes"));
-        }
-        _ => replica.warnings.clear(WARNING),
-    }
     replica.state.set(state.clone());
 
     let node = replica.config.id.clone();
-    let records = replica.journal.size().records;
     if before == NodeState::Solo {
-        if matches!(state, NodeState::Rejected(_) | NodeState::Failed(_)) {
-            tracing::warn!(records, "leaving solo mode: this node cannot drain its journal");
-        } else {
-            tracing::warn!(records, "quorum restored: leaving solo mode");
+        if !matches!(state, NodeState::Failed(_)) {
+            tracing::warn!("quorum restored: leaving solo mode");
         }
-        replica.emit(EventKind::SoloEnded { node, records });
+        replica.emit(EventKind::SoloEnded { node });
     } else if state == NodeState::Solo {
         let term = replica.views.borrow().term.0;
         tracing::warn!(
             elapsed_ms = clock::millis(isolated),
             "no quorum: entering solo mode. This node is isolated (no peers responding) or in a \
              minority, and grace period passed. Becoming LEADER anyway for term {term}, of \
-             itself only: it stores records in its journal"
+             itself only: it embeds and extracts, but makes no records"
         );
         replica.emit(EventKind::SoloStarted { node });
-    }
-    if state.mode() == NodeMode::Leaving && before.mode() != NodeMode::Leaving {
-        tracing::warn!(
-            records,
-            "an operator is removing this node: it drains its journal, and exits"
-        );
     }
 }
 

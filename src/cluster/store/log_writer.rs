@@ -1,4 +1,4 @@
-//! Writes the Raft log and the journal on a dedicated thread. All writes that arrive during one
+//! Writes the Raft log on a dedicated thread. All writes that arrive during one
 //! fsync share the next (group commit). A callback reports when a write is durable. Begin with
 //! [`LogWriter`].
 
@@ -66,17 +66,6 @@ struct WriterThread {
     receiver: mpsc::Receiver<WriteJob>,
 }
 
-/// A reserved slot in the writer's queue. See [`LogWriter::reserve`].
-pub struct WritePermit(mpsc::OwnedPermit<WriteJob>);
-
-impl WritePermit {
-    /// Queues a durable write, and calls `callback` with its result. Never waits.
-    pub fn write(self, batch: Batch, callback: WriteCallback) {
-        let callbacks = vec![callback];
-        self.0.send(WriteJob { batch, synced: true, callbacks, ..WriteJob::default() });
-    }
-}
-
 impl LogWriter {
     /// Starts the thread. It exits when the last clone is dropped and everything is written.
     ///
@@ -133,21 +122,11 @@ impl LogWriter {
         self.jobs.closed().await;
     }
 
-    /// Waits for a free slot in the queue and reserves it. The caller can then queue a write
-    /// without waiting, for example while it holds a lock.
-    ///
-    /// # Errors
-    /// The writer has stopped.
-    pub async fn reserve(&self) -> Result<WritePermit> {
-        self.jobs.clone().reserve_owned().await.map(WritePermit).map_err(|_| stopped())
-    }
-
     /// Queues a durable write, and calls `callback` with its result.
     pub async fn write(&self, batch: Batch, callback: WriteCallback) {
-        match self.reserve().await {
-            Ok(permit) => permit.write(batch, callback),
-            Err(error) => callback(Err(error)),
-        }
+        let Ok(slot) = self.jobs.reserve().await else { return callback(Err(stopped())) };
+        let callbacks = vec![callback];
+        slot.send(WriteJob { batch, synced: true, callbacks, ..WriteJob::default() });
     }
 
     /// Queues a write and waits until it is durable.
@@ -228,7 +207,7 @@ impl WriterThread {
             self.metrics.raft_group_commit_writes.observe((merged + 1) as f64);
         }
         if let Err(error) = &result {
-            tracing::error!(cause = %error, "the Raft log and the journal cannot be written");
+            tracing::error!(cause = %error, "the Raft log cannot be written");
             // Writes without a callback contain no log entries, so their failure leaves no gap.
             if is_awaited {
                 self.failed = Some(error.clone());

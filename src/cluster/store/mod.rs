@@ -17,7 +17,7 @@ use serde::de::DeserializeOwned;
 use stegcluster_platform::datadir::is_disk_full;
 
 pub use disk::{Disk, FreeSpace, WatchedStore};
-pub use log_writer::{LogWriter, WritePermit};
+pub use log_writer::LogWriter;
 pub use memory::MemoryStore;
 
 /// The result of a store operation.
@@ -83,7 +83,7 @@ pub enum Column {
     Meta,
     /// Ledger records, and their index by digest.
     Ledger,
-    /// Records that were acknowledged in solo mode and are not in the ledger yet.
+    /// Records that version 0.3.0 or earlier acknowledged in solo mode. Nothing adds to it.
     Journal,
 }
 

@@ -14,7 +14,7 @@ use futures_util::future::join_all;
 use http::StatusCode;
 use parking_lot::{Mutex, MutexGuard};
 use stegcluster_api::limits::SUBMIT_TIMEOUT;
-use stegcluster_api::record::{Durability, Record};
+use stegcluster_api::record::Record;
 use stegcluster_platform::clock;
 use stegcluster_platform::rt::RaftRt;
 use tokio::sync::{Notify, oneshot};
@@ -23,7 +23,6 @@ use crate::ledger::{Command, Outcome};
 use crate::peer::PeerError;
 use crate::peer::link::Link;
 use crate::raft::{Consensus, ProposeError};
-use crate::solo::Receipt;
 
 /// The route for an array of records. The response has one [`PutResponse`] for each.
 pub(super) const PUT_ALL: &str = "/service/put-all";
@@ -82,6 +81,15 @@ impl From<PeerError> for AttemptError {
             _ => Self::Retry,
         }
     }
+}
+
+/// The acknowledgement of a record that a quorum has stored.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct Receipt {
+    /// The record that is stored under this id: the submitted one, or an earlier one.
+    pub record: Record,
+    /// True if there was already a record with this id.
+    pub replayed: bool,
 }
 
 /// The result for one record of a [`PUT_ALL`] request. Errors are retryable.
@@ -335,8 +343,7 @@ async fn propose(consensus: &Consensus, mut batch: Vec<PendingPut>) {
         for (pending, outcome) in std::mem::take(&mut batch).into_iter().zip(outcomes) {
             match outcome {
                 Ok(Outcome::Put { record, replayed }) => {
-                    let durability = Durability::Quorum;
-                    pending.respond(Ok(Receipt { record, replayed, durability }));
+                    pending.respond(Ok(Receipt { record, replayed }));
                 }
                 // Unreachable: `Command::Put` always yields `Outcome::Put`.
                 Ok(_) => pending.respond(Err(AttemptError::Stopped)),
@@ -418,8 +425,7 @@ mod tests {
                     if records.iter().any(|record| record.id.as_str().contains(STUCK)) {
                         std::future::pending::<()>().await;
                     }
-                    let durability = Durability::Quorum;
-                    let receipt = |record| Receipt { record, replayed: false, durability };
+                    let receipt = |record| Receipt { record, replayed: false };
                     records.into_iter().map(receipt).collect::<Vec<_>>()
                 }
             }

@@ -4,20 +4,20 @@
 //! leader changes, the node waits and retries under the same record id, so that the client sees a
 //! slower response instead of an error.
 //!
-//! A record passes three steps. `fallback` sends it to the local journal if there is no quorum.
+//! A record passes three steps. `access` rejects it if the node is in solo mode.
 //! Otherwise this file finds the leader and retries, and `batch` proposes it with other records.
 
+mod access;
 mod batch;
-mod fallback;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
 
-pub use self::batch::CodecBacklog;
+pub use self::access::{ClusterLedger, LedgerAccess, LedgerFuture};
 use self::batch::{AttemptError, Batcher, LeaderHandle, NO_QUORUM, PUT_ALL, PutResponse};
-pub use self::fallback::{FallbackLedger, LedgerAccess, LedgerFuture};
+pub use self::batch::{CodecBacklog, Receipt};
 use stegcluster_api::cluster::NodeCondition;
 use stegcluster_platform::clock;
 
@@ -27,10 +27,7 @@ use crate::ledger::{Command, Outcome};
 use crate::peer::link::{Lane, LinkPool};
 use crate::peer::routes::{Access, Rejection, Routes};
 use crate::raft::{Consensus, ConsensusCell};
-use crate::solo::JournalError;
-pub use crate::solo::Receipt;
-use crate::state::Refusal;
-use stegcluster_api::ident::{NodeName, RecordId, Term, counted};
+use stegcluster_api::ident::{NodeName, RecordId, Term};
 use stegcluster_api::limits::{READ_TIMEOUT, SUBMIT_TIMEOUT};
 use stegcluster_api::record::Record;
 
@@ -49,30 +46,15 @@ const BACKOFF_MAX: Duration = Duration::from_millis(16);
 /// The outcome of a submitted record is unknown: a retry under the same id is safe.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum SubmitError {
-    #[error(
-        "this node does not belong to a cluster yet; `stegcluster status` shows what is missing"
-    )]
+    #[error("this node does not belong to a cluster yet")]
     NotReady,
     #[error("no quorum responded within {} ms", waited.as_millis())]
     NoQuorum { waited: Duration, leader: Option<NodeName> },
     /// The request failed fast, because it cannot succeed in this node's condition.
     #[error("this node is unhealthy ({condition}); try another node")]
     Unhealthy { condition: NodeCondition },
-    /// The client requires a quorum, and there is none.
-    #[error(
-        "this node reaches no quorum and is in solo mode; try another node, write without \
-         X-Durability: quorum, or read with ?consistency=stale"
-    )]
+    #[error("this node reaches no quorum, and is in solo mode")]
     Solo,
-    #[error(
-        "this node is still moving {} from its journal to the ledger; try again shortly",
-        counted(records, "record")
-    )]
-    Draining { records: u64 },
-    #[error("{0}; try another node")]
-    Rejected(Refusal),
-    #[error(transparent)]
-    Journal(#[from] JournalError),
     #[error("this node is stopping")]
     Stopped,
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus};
+use stegcluster_api::cluster::{ClusterStatus, NodeStatus};
 use stegcluster_api::machine::{LEFTOVER_ADVICE, has_leftover_cluster};
 use stegcluster_api::problem::{Code, Problem};
 use stegcluster_platform::clock;
@@ -133,10 +133,11 @@ impl ClientError {
         let all = nodes.count();
         let up = all - down.len();
         let needed = all / 2 + 1;
+        let count = status.quorum_count();
         let advice = if has_leftover_cluster(status) {
             format!("a data directory belongs to another cluster; {LEFTOVER_ADVICE}")
-        } else if status.own().is_some_and(|own| own.mode == NodeMode::Rejected) {
-            "the nodes run, but refuse each other; `stegcluster doctor` says why".to_owned()
+        } else if status.refused {
+            format!("{count}. The nodes run, but refuse each other; `stegcluster doctor` says why")
         } else if matches!(&status.nodes[..], [only] if !only.voter) {
             "this node has not joined its cluster yet; `stegcluster doctor` says why".to_owned()
         } else if down.is_empty() || (is_formed && up >= needed) {
@@ -145,14 +146,13 @@ impl ClientError {
                 .to_owned()
         } else if is_formed {
             format!(
-                "{up} of {all} voters respond, and {needed} are needed. Start or reconnect \
-                 {names}. Until then, read with --stale. If their disks are lost, see \
-                 `stegcluster recover --help`"
+                "{count}. Start or reconnect {names}. Until then, read with --stale. If their disks \
+                 are lost, see `stegcluster recover --help`"
             )
         } else {
             format!(
-                "the cluster forms only when all {all} nodes run. Start {names}, or see \
-                 `stegcluster members form --help`. Until then, read with --stale"
+                "{count}. Start {names}, or see `stegcluster members form --help`. Until then, read \
+                 with --stale"
             )
         };
         Self::NoQuorum { advice }
@@ -173,10 +173,7 @@ impl ClientError {
     pub fn suggests_no_quorum(&self) -> bool {
         matches!(
             self,
-            Self::Rejected {
-                code: Some(Code::NoQuorum | Code::NotReady | Code::Unavailable | Code::JournalFull),
-                ..
-            }
+            Self::Rejected { code: Some(Code::NoQuorum | Code::NotReady | Code::Unavailable), .. }
         )
     }
 

@@ -34,13 +34,14 @@ pub use watchdog::SlowRequestHook;
 use bodies::{MultipartForm, commit, embed_form, image_form, page, record};
 use parking_lot::{Mutex, MutexGuard};
 use retry::{ServerState, backoff, jittered, next_attempt, pick_of_two, retry_delay};
-use stegcluster_api::cluster::{ClusterStatus, NodeReport, NodeStatus, Role};
+use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeReport, NodeStatus, Role};
 use stegcluster_api::codec::{
-    Consistency, EmbedResponse, ExtractResponse, IDEMPOTENCY_KEY, MarkResponse, RecordView,
-    RecordsResponse,
+    Consistency, DURABILITY, EmbedResponse, ExtractResponse, IDEMPOTENCY_KEY, MarkResponse,
+    RecordView, RecordsResponse,
 };
 use stegcluster_api::filter::RecordFilter;
 use stegcluster_api::ident::{RecordId, Term};
+use stegcluster_api::problem::Code;
 use stegcluster_api::record::{Durability, Recipient, Record, Title};
 use stegcluster_api::trace::TraceResponse;
 use stegcluster_platform::auth::SecretText;
@@ -66,7 +67,8 @@ pub struct RetryPolicy {
     /// Timeout for the request, including all retries.
     pub total_timeout: Duration,
     /// How long to retry while no server accepts connections or has a quorum. After that, all
-    /// further requests fail fast. `None` disables this circuit breaker.
+    /// further requests fail fast. Nodes in solo mode have waited already, so a request that they all
+    /// reject fails at once. `None` disables this circuit breaker.
     pub outage_timeout: Option<Duration>,
     /// Maximum number of attempts per request.
     pub attempts_max: u32,
@@ -103,7 +105,7 @@ pub struct Response<T> {
     /// Number of attempts, including the successful one.
     pub attempts: u32,
     pub elapsed: Duration,
-    /// Durability of the written record, if the server reported it.
+    /// Only for a raw stego image: whether the server made a record of the embed.
     pub durability: Option<Durability>,
 }
 
@@ -322,6 +324,8 @@ impl Client {
             // A file name would become the default title.
             .named_file("file", "", request.image);
         let request = form.post("/api/mark").header(IDEMPOTENCY_KEY, id.as_str());
+        // Without this header, a node of version 0.3.0 would make a copy in solo mode.
+        let request = request.header(DURABILITY, "quorum");
         self.send(first, &request.header("accept", "application/json"), RawResponse::json)
     }
 
@@ -349,9 +353,7 @@ impl Client {
 
     /// Stores a record without an image: the smallest possible write.
     pub fn commit(&self, first: usize, id: &RecordId) -> RetryResult<Record> {
-        let response: Response<Record> =
-            self.send(first, &commit(self.test_run.as_ref(), id), RawResponse::json)?;
-        Ok(Response { durability: Some(response.value.durability), ..response })
+        self.send(first, &commit(self.test_run.as_ref(), id), RawResponse::json)
     }
 
     /// Like [`Client::commit`], but makes a single attempt on `server`.
@@ -397,7 +399,7 @@ impl Client {
         self.send_once(server, &RawRequest::get("/cluster/status"), timeout)
     }
 
-    /// Succeeds if a write to `server` reaches a quorum, or with `accept_solo`, its journal.
+    /// Succeeds if a write to `server` reaches a quorum. `accept_solo` also accepts solo mode.
     pub fn ready(
         &self,
         server: &Server,
@@ -544,7 +546,7 @@ impl Client {
             if !refused {
                 refused_since = clock::now();
             }
-            self.detect_outage(&error, started, refused_since);
+            self.detect_outage(&error, attempts, started, refused_since);
             last = error;
             if !last.is_retryable() {
                 break;
@@ -557,18 +559,34 @@ impl Client {
 
     /// Opens the circuit breaker once an outage exceeds [`RetryPolicy::outage_timeout`].
     ///
-    /// `started` is when the request began. `refused_since` is when connections began to fail.
-    fn detect_outage(&self, error: &ClientError, started: Instant, refused_since: Instant) {
+    /// The request began at `started`, and has failed `attempts` times. `refused_since` is when
+    /// connections began to fail.
+    fn detect_outage(
+        &self,
+        error: &ClientError,
+        attempts: u32,
+        started: Instant,
+        refused_since: Instant,
+    ) {
         let Some(timeout) = self.policy.outage_timeout else { return };
         if matches!(error, ClientError::NotSent { .. }) && refused_since.elapsed() >= timeout {
             self.outage.get_or_init(|| error.clone());
-        } else if error.suggests_no_quorum() && started.elapsed() >= timeout {
-            let statuses: Vec<_> =
-                self.statuses(QUORUM_CHECK_TIMEOUT).into_iter().flatten().collect();
-            let best = statuses.iter().max_by_key(|status| (status.quorum, status.term));
-            if let Some(status) = best.filter(|status| !status.quorum) {
-                self.outage.get_or_init(|| ClientError::no_quorum(status));
-            }
+            return;
+        }
+        let is_overdue = error.suggests_no_quorum() && started.elapsed() >= timeout;
+        let may_be_solo = matches!(error, ClientError::Rejected { code: Some(Code::NoQuorum), .. })
+            && attempts as usize >= self.servers.len();
+        if !is_overdue && !may_be_solo {
+            return;
+        }
+        let statuses: Vec<_> = self.statuses(QUORUM_CHECK_TIMEOUT).into_iter().flatten().collect();
+        let is_solo =
+            |status: &ClusterStatus| status.own().is_some_and(|own| own.mode == NodeMode::Solo);
+        if let Some(best) = statuses.iter().max_by_key(|status| (status.quorum, status.term))
+            && !best.quorum
+            && (is_overdue || statuses.iter().all(is_solo))
+        {
+            self.outage.get_or_init(|| ClientError::no_quorum(best));
         }
     }
 

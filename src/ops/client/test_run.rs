@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde::de::IgnoredAny;
-use stegcluster_api::codec::{DURABILITY, EndTestRunResponse, TestRecordsResponse};
+use stegcluster_api::codec::{EndTestRunResponse, TestRecordsResponse};
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::percent_encode;
 use stegcluster_platform::clock;
@@ -37,7 +37,6 @@ impl TestRun {
             scope.spawn(|| {
                 for server in servers.iter().cycle().take_while(|_| !done.wait(RENEW_INTERVAL)) {
                     let request = commit(Some(&self.0), &clock::uuid_v7().into());
-                    let request = request.header(DURABILITY, "quorum");
                     // Ignore errors: the next server may respond, and no run expires in an outage.
                     drop(client.send_once::<IgnoredAny>(server, &request, TIMEOUT));
                 }

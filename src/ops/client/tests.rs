@@ -146,6 +146,32 @@ fn a_retry_goes_to_another_server_with_the_same_key() {
 }
 
 #[test]
+fn write_fails_at_once_if_every_node_is_in_solo_mode() {
+    let node = |name: &str| NodeStatus {
+        voter: true,
+        responds: name == "n1",
+        mode: NodeMode::Solo,
+        ..NodeStatus::unknown(name.parse().unwrap(), "a:1", "a:2")
+    };
+    let status = ClusterStatus {
+        node: "n1".parse().ok(),
+        nodes: ["n1", "n2", "n3"].map(node).into(),
+        ..ClusterStatus::default()
+    };
+    let solo = MockServer::start(vec![
+        respond("503 Service Unavailable", "", r#"{"error":"x","code":"no_quorum"}"#),
+        respond("200 OK", "", &serde_json::to_string(&status).unwrap()),
+    ]);
+    let outage_timeout = Some(Duration::from_secs(60));
+    let policy = RetryPolicy { outage_timeout, ..RetryPolicy::default() };
+    let client =
+        Client::new(Servers::new([solo.server.clone()]).unwrap(), policy, StopSignal::new());
+    let error = client.commit(0, &id()).unwrap_err();
+    assert_eq!(error.attempts, 1);
+    assert!(error.to_string().contains("1 of 3 nodes responds, and 2 are needed"), "{error}");
+}
+
+#[test]
 fn slow_file_goes_to_no_other_server_unless_the_first_is_dead() {
     // The mock is free again as soon as the client has hung up.
     let slow = MockAction::Trickle(

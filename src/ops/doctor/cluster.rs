@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use itertools::Itertools as _;
 use stegcluster_api::cluster::{ClusterStatus, NodeCondition, NodeMode, NodeReport, NodeStatus};
-use stegcluster_api::ident::counted;
 use stegcluster_api::machine::{address_changes, has_leftover_cluster};
 use stegcluster_platform::datadir::DiskSpace;
 
@@ -121,15 +120,12 @@ fn cause(error: &ClientError) -> String {
 fn raft_ports(probes: &[NodeProbe], moved: &[&NodeStatus], findings: &mut Findings) {
     let mut unreachable: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let mut reached = BTreeSet::new();
-    // The ports of a rejected node are open. Its own finding has the advice.
-    let rejected =
-        probes.iter().filter_map(NodeProbe::own).filter(|own| own.mode == NodeMode::Rejected);
-    let rejected: BTreeSet<&str> = rejected.map(|own| own.id.as_str()).collect();
-    for (reporter, status) in statuses(probes).filter(|(reporter, _)| !rejected.contains(reporter))
-    {
+    // The ports of a node that its peers refuse are open. Its own finding has the advice.
+    let refused = statuses(probes).filter(|(_, status)| status.refused);
+    let refused: BTreeSet<&str> = refused.map(|(name, _)| name).collect();
+    for (reporter, status) in statuses(probes).filter(|(reporter, _)| !refused.contains(reporter)) {
         for node in status.nodes.iter().filter(|node| node.id.as_str() != reporter) {
-            if moved.iter().any(|moved| moved.id == node.id) || rejected.contains(node.id.as_str())
-            {
+            if moved.iter().any(|moved| moved.id == node.id) || refused.contains(node.id.as_str()) {
                 continue;
             }
             let port = format!("{}, {}", node.id, address(node, node.raft_port));
@@ -248,7 +244,7 @@ fn warnings(probes: &[NodeProbe], findings: &mut Findings) {
     }
 }
 
-/// Checks a node's disk, open files, health and journal.
+/// Checks a node's disk, open files and health.
 fn node_health(probe: &NodeProbe, moved: &[&NodeStatus], findings: &mut Findings) {
     let Some(name) = probe.name() else { return };
     let Some(own) = probe.own() else { return };
@@ -295,19 +291,8 @@ fn node_health(probe: &NodeProbe, moved: &[&NodeStatus], findings: &mut Findings
         let advice = format!("POST /admin/faults/end on {name} clears injected faults");
         findings.problem(format!("health of {name}"), "a fault is injected", advice);
     }
-    if own.mode == NodeMode::Rejected {
-        let advice = "its warning says why. Correct its settings; or stop it, and add its records to \
-                      the cluster with `stegcluster drain`";
+    if probe.status.as_ref().is_ok_and(|status| status.refused) {
+        let advice = "its warning says why; correct its settings, or stop it";
         findings.problem(format!("membership of {name}"), "its peers refuse it", advice);
-    }
-    if own.journal > 0 {
-        let text =
-            format!("this node's disk has the only copy of {}", counted(own.journal, "record"));
-        let advice = if own.mode == NodeMode::Rejected {
-            "the node cannot add them to the ledger; keep its disk for `stegcluster drain`"
-        } else {
-            "the node adds them to the ledger once it reaches a quorum; until then, do not lose its disk"
-        };
-        findings.warn(format!("journal of {name}"), text, advice);
     }
 }

@@ -1,7 +1,7 @@
 //! Reports the current leader, or diagnoses why there is none.
 
 use itertools::Itertools as _;
-use stegcluster_api::cluster::{ClusterStatus, DenialReason, NodeMode, NodeStatus};
+use stegcluster_api::cluster::{ClusterStatus, DenialReason, NodeStatus};
 use stegcluster_api::ident::LogPosition;
 use stegcluster_api::machine::{LEFTOVER_ADVICE, has_leftover_cluster};
 
@@ -22,8 +22,7 @@ pub fn check(probes: &[NodeProbe], findings: &mut Findings) {
         Health::Conflict => findings.problem(
             "leader",
             "two leaders of one term, nodes of different clusters, or different ledgers",
-            "see stegcluster status; back up a node, and run `stegcluster drain` on its data \
-             directory, before you give it an empty one",
+            "see stegcluster status; back up a node before you give it an empty data directory",
         ),
         Health::Healthy | Health::Degraded => report_leader(best, findings),
         Health::NoQuorum | Health::Unreachable => report_no_leader(best, &statuses, findings),
@@ -64,10 +63,10 @@ fn report_no_leader(best: &ClusterStatus, statuses: &[&ClusterStatus], findings:
         findings.problem("leader", text, LEFTOVER_ADVICE);
         return;
     }
-    let rejected = nodes.iter().filter(|own| own.mode == NodeMode::Rejected);
-    let rejected = rejected.map(|own| &own.id).join(", ");
-    if !rejected.is_empty() {
-        let text = format!("no quorum: the peers of {rejected} run, but refuse it");
+    let refused = statuses.iter().filter(|status| status.refused);
+    let refused = refused.filter_map(|status| status.node.as_ref()).join(", ");
+    if !refused.is_empty() {
+        let text = format!("no quorum: the peers of {refused} run, but refuse it");
         findings.problem("leader", text, "fix the cause in its warning; see above");
         return;
     }

@@ -46,9 +46,11 @@ pub enum ClientRole {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "outcome", rename_all = "lowercase")]
 pub enum OpResult {
-    /// An acknowledged write. `local` marks a solo mode write, which other nodes may see only
-    /// later.
-    Ok { digest: Digest, local: bool },
+    /// An acknowledged write.
+    Ok { digest: Digest },
+    /// An embed that a node in solo mode served without acknowledging a record.
+    #[serde(rename = "no_record")]
+    NoRecord,
     /// A successful read. `digest` is `None` if the record does not exist.
     Found { digest: Option<Digest> },
     /// A write that definitely had no effect, or any failed read.
@@ -77,9 +79,10 @@ pub struct Operation {
 }
 
 impl Operation {
-    /// Returns true for an acknowledged load write.
-    pub(super) fn is_acked_load(&self) -> bool {
-        self.role == ClientRole::Load && matches!(self.result, OpResult::Ok { .. })
+    /// Returns true for a load write that succeeded, with or without a record.
+    pub(super) fn is_served_load(&self) -> bool {
+        self.role == ClientRole::Load
+            && matches!(self.result, OpResult::Ok { .. } | OpResult::NoRecord)
     }
 }
 
@@ -93,7 +96,7 @@ pub(super) fn time_buckets(operations: &[Operation], has_load: bool) -> Vec<Time
     for op in operations.iter().filter(|op| op.role == role) {
         series.advance(op.completed);
         match op.result {
-            OpResult::Ok { .. } | OpResult::Found { .. } => {
+            OpResult::Ok { .. } | OpResult::NoRecord | OpResult::Found { .. } => {
                 series.success(op.completed - op.invoked)
             }
             OpResult::Failed { .. } | OpResult::Unknown { .. } => series.failure(),
@@ -118,6 +121,7 @@ pub(super) struct Invocation {
 /// Numbers of load writes, by outcome.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct WriteCounts {
+    /// Includes embeds without a record.
     pub ok: u64,
     /// Does not include writes of unknown outcome.
     pub failed: u64,
@@ -131,7 +135,7 @@ impl WriteCounts {
     fn count(&mut self, op: &Operation) {
         self.retried += u64::from(op.attempts > 1);
         match op.result {
-            OpResult::Ok { .. } | OpResult::Found { .. } => self.ok += 1,
+            OpResult::Ok { .. } | OpResult::NoRecord | OpResult::Found { .. } => self.ok += 1,
             OpResult::Failed { .. } => self.failed += 1,
             OpResult::Unknown { .. } => self.unknown += 1,
         }
@@ -218,22 +222,22 @@ impl History {
         self.lock().operations.clone()
     }
 
-    /// Returns when the first workload write sent at or after `from` was acknowledged.
+    /// Returns when the first workload write sent at or after `from` succeeded.
     pub(super) fn first_response(&self, from: Instant) -> Option<Instant> {
         let since = from.saturating_duration_since(self.started);
         let state = self.lock();
-        let is_acked = |op: &&Operation| op.is_acked_load() && op.invoked >= since;
-        let first = state.operations.iter().filter(is_acked).map(|op| op.completed).min();
+        let is_served = |op: &&Operation| op.is_served_load() && op.invoked >= since;
+        let first = state.operations.iter().filter(is_served).map(|op| op.completed).min();
         first.map(|completed| self.started + completed)
     }
 
-    /// Returns the longest interval without an acknowledged workload write. Considers all intervals
-    /// that end after `from`, including the one from the last acknowledgement until now.
+    /// Returns the longest interval without a successful workload write. Considers all intervals
+    /// that end after `from`, including the one from the last success until now.
     pub(super) fn longest_gap(&self, from: Instant) -> Duration {
         let state = self.lock();
-        let acked = state.operations.iter().filter(|op| op.is_acked_load());
-        let acked = acked.map(|op| self.started + op.completed);
-        longest_gap(acked.chain([clock::now()]).collect(), from).unwrap_or_default()
+        let served = state.operations.iter().filter(|op| op.is_served_load());
+        let served = served.map(|op| self.started + op.completed);
+        longest_gap(served.chain([clock::now()]).collect(), from).unwrap_or_default()
     }
 }
 
@@ -251,8 +255,11 @@ pub(super) fn longest_gap(mut acks: Vec<Instant>, from: Instant) -> Option<Durat
 /// Returns every record whose write was acknowledged.
 pub fn acked(operations: &[Operation]) -> Vec<AckedWrite> {
     let acked = |op: &Operation| match op.result {
-        OpResult::Ok { digest, .. } => Some(AckedWrite { id: op.id.clone(), digest }),
-        OpResult::Found { .. } | OpResult::Failed { .. } | OpResult::Unknown { .. } => None,
+        OpResult::Ok { digest } => Some(AckedWrite { id: op.id.clone(), digest }),
+        OpResult::NoRecord
+        | OpResult::Found { .. }
+        | OpResult::Failed { .. }
+        | OpResult::Unknown { .. } => None,
     };
     operations.iter().filter_map(acked).collect()
 }
@@ -266,11 +273,12 @@ mod tests {
         let history = History::default();
         let id = |text: &str| text.parse::<RecordId>().unwrap();
         let digest = Digest::sha256(b"x");
-        let ok = OpResult::Ok { digest, local: false };
+        let ok = OpResult::Ok { digest };
         let started = clock::now();
         for (role, name, attempts, result) in [
             (ClientRole::Load, "a", 2, ok.clone()),
             (ClientRole::Load, "b", 1, OpResult::Unknown { cause: "reset".into() }),
+            (ClientRole::Load, "solo", 1, OpResult::NoRecord),
             (ClientRole::Probe, "c", 1, ok.clone()),
             (ClientRole::Probe, "d", 1, OpResult::Failed { cause: "no".into() }),
         ] {
@@ -278,7 +286,7 @@ mod tests {
             history.complete(op, Some(0), attempts, result);
         }
         let counts = history.counts();
-        assert_eq!(counts, WriteCounts { ok: 1, failed: 0, unknown: 1, retried: 1 });
+        assert_eq!(counts, WriteCounts { ok: 2, failed: 0, unknown: 1, retried: 1 });
         let writes = acked(&history.operations());
         assert_eq!(writes, ["a", "c"].map(|name| AckedWrite { id: id(name), digest }));
         assert!(history.first_response(started).is_some());

@@ -1,6 +1,5 @@
 //! Reads the drill's records from every node.
 
-use stegcluster_api::codec::TestRecordsResponse;
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::ledger_check::LedgerDump;
 
@@ -11,28 +10,16 @@ use crate::client::{Client, Server, TestRun};
 /// # Errors
 /// A node cannot be read.
 pub(super) fn read_all(client: &Client, run: &TestRun) -> Result<Vec<LedgerDump>, String> {
-    // A read waits until the node's solo mode records have reached the ledger. Read from all nodes
-    // first, so that every dump includes those records.
-    client.servers().iter().try_for_each(|server| page(client, server, run, None).map(drop))?;
     client.servers().iter().map(|server| read(client, server, run)).collect()
-}
-
-fn page(
-    client: &Client,
-    server: &Server,
-    run: &TestRun,
-    after: Option<&RecordId>,
-) -> Result<TestRecordsResponse, String> {
-    let read = || client.test_records(server, run, after);
-    // Retry once, because a pooled connection may be stale after the node's restart.
-    read().or_else(|_| read()).map_err(|error| error.to_string())
 }
 
 fn read(client: &Client, server: &Server, run: &TestRun) -> Result<LedgerDump, String> {
     let mut entries = Vec::new();
-    let mut after = None;
+    let mut after: Option<RecordId> = None;
     loop {
-        let response = page(client, server, run, after.as_ref())?;
+        let page = || client.test_records(server, run, after.as_ref());
+        // Retry once, because a pooled connection may be stale after the node's restart.
+        let response = page().or_else(|_| page()).map_err(|error| error.to_string())?;
         let records = response.records.into_iter().map(|view| view.record);
         entries.extend(records.map(|record| (record.id, record.stego_sha256)));
         match response.next {

@@ -7,7 +7,7 @@
 //!
 //! - An acknowledged write took effect between its invocation and its completion.
 //! - A write of unknown outcome took effect at any time after its invocation, or never.
-//! - A solo mode write took effect at any time after its invocation.
+//! - So did an embed without a record, which may have been waiting for its commit when solo mode began.
 //! - A failed write had no effect, so no read may find its record.
 //! - A failed read is ignored.
 
@@ -66,7 +66,7 @@ pub fn check(operations: &[Operation]) -> LinearizabilityCheck {
 
 /// Returns true if all operations agree on the digest and the write has a linearization point:
 /// - after the invocation of the first write, and of every read that missed the record;
-/// - before the completion of every quorum write, and of every read that found the record.
+/// - before the completion of every acknowledged write, and of every read that found the record.
 fn is_linearizable(operations: &[&Operation]) -> bool {
     let mut digests = Vec::new();
     let mut first_write = Duration::MAX;
@@ -74,19 +74,19 @@ fn is_linearizable(operations: &[&Operation]) -> bool {
     let mut visible_by = Duration::MAX;
     for op in operations {
         match &op.result {
-            OpResult::Ok { digest, local } => {
+            OpResult::Ok { digest } => {
                 digests.push(digest);
                 first_write = first_write.min(op.invoked);
-                if !local {
-                    visible_by = visible_by.min(op.completed);
-                }
+                visible_by = visible_by.min(op.completed);
             }
             OpResult::Found { digest: Some(digest) } => {
                 digests.push(digest);
                 visible_by = visible_by.min(op.completed);
             }
             OpResult::Found { digest: None } => last_miss = last_miss.max(op.invoked),
-            OpResult::Unknown { .. } => first_write = first_write.min(op.invoked),
+            OpResult::NoRecord | OpResult::Unknown { .. } => {
+                first_write = first_write.min(op.invoked)
+            }
             OpResult::Failed { .. } => {}
         }
     }
@@ -100,7 +100,7 @@ fn counterexample(id: &RecordId, operations: &[&Operation]) -> String {
     let describe = |op: &&Operation| {
         let ms = |at: Duration| format!("{:.1}", at.as_secs_f64() * 1e3);
         let outcome = match &op.result {
-            OpResult::Ok { local: true, .. } => "written on one node",
+            OpResult::NoRecord => "embedded without a record",
             OpResult::Ok { .. } => "written",
             OpResult::Found { digest: Some(_) } => "read",
             OpResult::Found { digest: None } => "read as missing",
@@ -143,7 +143,7 @@ mod tests {
     }
 
     fn put(invoked: u64, completed: u64) -> Operation {
-        operation(invoked, completed, OpResult::Ok { digest: digest(), local: false })
+        operation(invoked, completed, OpResult::Ok { digest: digest() })
     }
 
     fn found(invoked: u64, completed: u64) -> Operation {
@@ -204,10 +204,11 @@ mod tests {
     }
 
     #[test]
-    fn solo_write_may_become_visible_later() {
-        let local = operation(10, 20, OpResult::Ok { digest: digest(), local: true });
-        assert_eq!(check(&[local.clone(), missing(30, 40), found(50, 60)]).violations, 0);
-        assert_eq!(check(&[local, found(50, 60), missing(70, 80)]).violations, 1);
+    fn embed_without_a_record_takes_effect_late_or_never() {
+        let embed = operation(10, 20, OpResult::NoRecord);
+        assert_eq!(check(&[embed.clone(), missing(30, 40)]).violations, 0);
+        assert_eq!(check(&[embed.clone(), missing(30, 40), found(50, 60)]).violations, 0);
+        assert_eq!(check(&[embed, found(50, 60), missing(70, 80)]).violations, 1);
     }
 
     #[test]

@@ -142,7 +142,7 @@ pub fn run(
     };
     let linear = linearizability::check(&operations);
     let conflicts = leaders.conflicts();
-    let latency = |op: &Operation| op.is_acked_load().then(|| millis(op.completed - op.invoked));
+    let latency = |op: &Operation| op.is_served_load().then(|| millis(op.completed - op.invoked));
     let summary = DrillSummary {
         counts: history.counts(),
         acked: verdict.acked,

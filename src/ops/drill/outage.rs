@@ -6,22 +6,22 @@ use std::time::Duration;
 use rand::seq::IteratorRandom as _;
 use stegcluster_api::admin::Direction;
 use stegcluster_api::cluster::{ClusterStatus, NodeMode};
-use stegcluster_api::record::Durability;
 use stegcluster_platform::clock::{self, Instant, millis};
 
 use super::faults::FaultKind;
+use super::history::OpResult;
 use super::iteration::{Drill, IterationOutcome, started_after};
 use super::target::{FaultTarget, STOP_TIMEOUT};
 use super::timeline::{IterationReport, Timeline};
-use super::workload::commit;
+use super::workload::{commit, embed};
 use super::{DrillError, Result};
 use crate::client::Server;
 use crate::fleet::{is_stable, poll_until};
 
-/// Number of solo mode writes required before the followers are restarted.
-const SOLO_WRITES_MIN: u32 = 20;
-/// Longer than a node takes to switch to solo mode.
-const SOLO_WRITE_TIMEOUT: Duration = Duration::from_secs(9);
+/// How many embeds and commits the node in solo mode gets before the followers are restarted.
+const SOLO_PROBES: u32 = 20;
+/// The timeout of each such commit. The node should reject it at once.
+const SOLO_COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The state at the start of an iteration.
 struct Baseline {
@@ -67,8 +67,8 @@ impl Drill<'_> {
         IterationReport { timeline: timeline.into_milestones(), ..report }
     }
 
-    /// Kills all followers, writes to the leader in solo mode, restarts the followers, and waits
-    /// until every node has those writes.
+    /// Kills all followers, checks the leader in solo mode, restarts the followers, and waits until
+    /// every node has caught up.
     pub fn kill_followers(&mut self, status: &ClusterStatus) -> Result<IterationOutcome> {
         let kind = FaultKind::KillBothFollowers;
         let baseline = self.baseline(kind, status)?;
@@ -82,62 +82,62 @@ impl Drill<'_> {
         }
         let killed = clock::now();
         let mut timeline = Timeline::new(fault, format!("{} followers killed", followers.len()));
-        let mut report = IterationReport::default();
-        let solo = self.write_solo(&survivor, &mut timeline, &mut report);
+        let lost =
+            self.await_node(&survivor, self.plan.failover_timeout, |status, _| !status.quorum);
+        let detect_ms = lost.map(|lost| timeline.ms(lost));
+        let solo = match lost {
+            Some(lost) => {
+                timeline.at(lost, "quorum lost");
+                self.check_solo(&baseline.leader, &mut timeline)
+            }
+            None => Err("the survivor did not detect the loss of quorum".to_owned()),
+        };
         if solo.is_ok() {
             self.await_load();
         }
         let restarted = clock::now();
         self.target.fleet(kind)?.start_all()?;
         timeline.at(restarted, "followers started");
-        let drained = solo.and_then(|()| self.await_drain(&survivor, restarted, &mut timeline));
-        let rejoin = drained.as_ref().ok().map(|drained| millis(*drained - restarted));
-        let caught_up_ms = rejoin.map(|_| timeline.ms(clock::now()));
-        let base = self.build_report(&baseline, killed, timeline);
-        let report = IterationReport {
-            detect_ms: report.detect_ms,
-            first_commit_ms: report.first_commit_ms,
-            rejoin_ms: rejoin,
-            caught_up_ms,
-            ..base
-        };
-        Ok(IterationOutcome { report, failure: drained.err() })
+        let rejoined = solo.and_then(|()| self.await_quorum(&survivor, restarted, &mut timeline));
+        let rejoin_ms = rejoined.as_ref().ok().map(|rejoined| millis(*rejoined - restarted));
+        let caught_up_ms = rejoin_ms.map(|_| timeline.ms(clock::now()));
+        let report = self.build_report(&baseline, killed, timeline);
+        let report = IterationReport { detect_ms, rejoin_ms, caught_up_ms, ..report };
+        Ok(IterationOutcome { report, failure: rejoined.err() })
     }
 
-    /// Waits until `survivor` is in solo mode, then writes [`SOLO_WRITES_MIN`] records to it.
-    fn write_solo(
-        &self,
-        survivor: &Server,
+    /// Waits until `survivor` is in solo mode. Then checks that it serves embeds, and acknowledges no
+    /// record.
+    fn check_solo(
+        &mut self,
+        survivor: &FaultTarget,
         timeline: &mut Timeline,
-        report: &mut IterationReport,
     ) -> Result<(), String> {
+        let server = self.client.servers().nth(survivor.index);
         let timeout = self.plan.failover_timeout;
-        let lost = self.await_node(survivor, timeout, |status, _| !status.quorum);
-        let lost = lost.ok_or("the survivor did not detect the loss of quorum")?;
-        report.detect_ms = Some(timeline.ms(lost));
-        timeline.at(lost, "quorum lost");
-        let solo = self.await_node(survivor, timeout, |_, own| own.mode == NodeMode::Solo);
+        let solo = self.await_node(server, timeout, |_, own| own.mode == NodeMode::Solo);
         timeline.at(solo.ok_or("the survivor did not switch to solo mode")?, "solo mode");
-        let deadline = clock::now() + timeout;
-        let mut local = 0;
-        let done = poll_until(deadline, &self.interrupt.forced, || {
-            let durability = commit(&self.client, self.history, survivor, SOLO_WRITE_TIMEOUT);
-            if durability == Some(Durability::Local) {
-                local += 1;
-                if local == 1 {
-                    let now = clock::now();
-                    report.first_commit_ms = Some(timeline.ms(now));
-                    timeline.at(now, "first solo write");
-                }
+        for probe in 0..SOLO_PROBES {
+            let embedded = embed(&self.client, self.history, survivor.index);
+            if let OpResult::Failed { cause } | OpResult::Unknown { cause } = &embedded {
+                return Err(format!("the survivor did not embed in solo mode: {cause}"));
             }
-            (local >= SOLO_WRITES_MIN).then_some(())
-        });
-        done.ok_or_else(|| format!("the survivor acknowledged only {local} solo writes"))
+            if probe == 0 {
+                timeline.at(clock::now(), "first solo embed");
+            }
+            if embedded != OpResult::NoRecord
+                || commit(&self.client, self.history, server, SOLO_COMMIT_TIMEOUT)
+            {
+                self.violations
+                    .push(format!("{} acknowledged a record without a quorum", survivor.name));
+                break;
+            }
+        }
+        Ok(())
     }
 
-    /// Waits until a quorum is back, the journal is empty and every node has caught up. Returns the
-    /// time when this happened.
-    fn await_drain(
+    /// Waits until a quorum is back and every node has caught up. Returns the time when this happened.
+    fn await_quorum(
         &self,
         survivor: &Server,
         restarted: Instant,
@@ -148,8 +148,6 @@ impl Drill<'_> {
             status.quorum && own.mode == NodeMode::Normal
         });
         timeline.at(quorum.ok_or("quorum was not restored in time")?, "quorum back");
-        let drained = self.await_node(survivor, timeout, |_, own| own.journal == 0);
-        timeline.at(drained.ok_or("the journal was not drained in time")?, "journal drained");
         self.await_sync(restarted + timeout, timeline)
     }
 
@@ -167,7 +165,7 @@ impl Drill<'_> {
             let committed = commit_index?;
             let is_current = |status: &Option<ClusterStatus>| {
                 let own = status.as_ref().and_then(ClusterStatus::own);
-                own.is_some_and(|own| own.applied >= committed && own.journal == 0)
+                own.is_some_and(|own| own.applied >= committed)
             };
             (is_stable(&statuses) && statuses.iter().all(is_current)).then(clock::now)
         });

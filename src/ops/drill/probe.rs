@@ -125,7 +125,7 @@ impl FailoverProbe<'_> {
             }
             let sent = clock::now();
             // A node without a leader holds the write for up to `SUBMIT_TIMEOUT`.
-            if commit(self.client, self.history, server, SUBMIT_TIMEOUT).is_some() {
+            if commit(self.client, self.history, server, SUBMIT_TIMEOUT) {
                 observer.record_ack(sent, clock::now());
             }
         }

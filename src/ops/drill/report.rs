@@ -49,7 +49,7 @@ pub struct DrillSummary {
     /// The longest time without a successful write in the whole drill. Without load, the longest
     /// gap of any iteration.
     pub max_gap_ms: f64,
-    /// 99th percentile latency of acknowledged load writes.
+    /// 99th percentile latency of successful load writes.
     pub p99_ms: Option<f64>,
     /// True if Ctrl-C ended the drill early.
     pub interrupted: bool,

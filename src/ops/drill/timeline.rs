@@ -25,12 +25,11 @@ pub struct IterationReport {
     pub detect_ms: Option<f64>,
     /// From the fault until a survivor showed a new leader.
     pub elect_ms: Option<f64>,
-    /// From the fault until a survivor acknowledged a new write. If all followers were killed:
-    /// until the first solo mode write.
+    /// From the fault until a survivor acknowledged a new write. `None` if all followers were killed.
     pub first_commit_ms: Option<f64>,
-    /// From the fault until the first new load write was acknowledged.
+    /// From the fault until the first new load write succeeded.
     pub first_response_ms: Option<f64>,
-    /// The longest interval around the fault without an acknowledged write. Counts the workload's
+    /// The longest interval around the fault without a successful write. Counts the workload's
     /// writes, or the failover probe's writes if there is no workload.
     pub client_gap_ms: Option<f64>,
     /// How long the failed node took to catch up, from its first response after the fault. If the

@@ -73,10 +73,7 @@ impl Workload<'_> {
         let op = self.history.invoke(ClientRole::Load, kind, id.clone());
         let WriteOutcome { server, attempts, result } = if kind == OpKind::Embed {
             let request = EmbedRequest { secret: &secret, ..EmbedRequest::default() };
-            classify(client.embed_image(first, &id, &request), |response| {
-                let local = response.durability == Some(Durability::Local);
-                OpResult::Ok { digest: Digest::sha256(&response.value), local }
-            })
+            classify(client.embed_image(first, &id, &request), embedded)
         } else {
             classify(client.commit(first, &id), |response| acked(&response.value))
         };
@@ -112,13 +109,13 @@ struct WriteOutcome {
 
 fn classify<T>(
     result: Result<Response<T>, RetryError>,
-    acknowledged: impl FnOnce(&Response<T>) -> OpResult,
+    on_success: impl FnOnce(&Response<T>) -> OpResult,
 ) -> WriteOutcome {
     match result {
         Ok(response) => WriteOutcome {
             server: Some(response.server_index),
             attempts: response.attempts,
-            result: acknowledged(&response),
+            result: on_success(&response),
         },
         Err(error) => WriteOutcome {
             server: None,
@@ -129,7 +126,15 @@ fn classify<T>(
 }
 
 fn acked(record: &Record) -> OpResult {
-    OpResult::Ok { digest: record.stego_sha256, local: record.durability == Durability::Local }
+    OpResult::Ok { digest: record.stego_sha256 }
+}
+
+fn embedded(response: &Response<Vec<u8>>) -> OpResult {
+    if response.durability == Some(Durability::None) {
+        OpResult::NoRecord
+    } else {
+        OpResult::Ok { digest: Digest::sha256(&response.value) }
+    }
 }
 
 fn failed(error: &ClientError, outcome_unknown: bool) -> OpResult {
@@ -137,21 +142,32 @@ fn failed(error: &ClientError, outcome_unknown: bool) -> OpResult {
     if outcome_unknown { OpResult::Unknown { cause } } else { OpResult::Failed { cause } }
 }
 
-/// Writes a small record at `server`, without retries. Returns its durability if it was
-/// acknowledged.
+/// Writes a small record at `server`, without retries. Returns true if it was acknowledged.
 pub(super) fn commit(
     client: &Client,
     history: &History,
     server: &Server,
     timeout: Duration,
-) -> Option<Durability> {
+) -> bool {
     let index = client.servers().iter().position(|known| known == server);
     let id = RecordId::from(clock::uuid_v7());
     let op = history.invoke(ClientRole::Probe, OpKind::Commit, id.clone());
-    let (durability, result) = match client.commit_once(server, &id, timeout) {
-        Ok(record) => (Some(record.durability), acked(&record)),
-        Err(error) => (None, failed(&error, error.outcome_unknown())),
+    let result = match client.commit_once(server, &id, timeout) {
+        Ok(record) => acked(&record),
+        Err(error) => failed(&error, error.outcome_unknown()),
     };
+    let is_acked = matches!(result, OpResult::Ok { .. });
     history.complete(op, index, 1, result);
-    durability
+    is_acked
+}
+
+/// Embeds a small secret, starting at the server with the index `first`.
+pub(super) fn embed(client: &Client, history: &History, first: usize) -> OpResult {
+    let id = RecordId::from(clock::uuid_v7());
+    let op = history.invoke(ClientRole::Probe, OpKind::Embed, id.clone());
+    let request = EmbedRequest { secret: b"drill", ..EmbedRequest::default() };
+    let WriteOutcome { server, attempts, result } =
+        classify(client.embed_image(first, &id, &request), embedded);
+    history.complete(op, server, attempts, result.clone());
+    result
 }

@@ -170,6 +170,7 @@ impl LoadGenerator<'_> {
             completed: now,
             outcome: Err(RequestFailure { cause, outcome_unknown: false }),
             verified: None,
+            no_record: false,
             server: None,
             attempts: 0,
         }

@@ -49,6 +49,8 @@ impl GroupStats {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 pub struct RequestCounts {
     pub ok: u64,
+    /// Successful embeds of which a node in solo mode made no record. They also count as `ok`.
+    pub no_record: u64,
     /// Includes requests of unknown outcome.
     pub failed: u64,
     pub unknown: u64,
@@ -193,6 +195,7 @@ impl LoadStats {
         match &sample.outcome {
             Ok(()) => {
                 self.counts.ok += 1;
+                self.counts.no_record += u64::from(sample.no_record);
                 self.latency.record(latency);
                 self.service.record(sample.completed.saturating_duration_since(sample.sent));
                 self.seconds.success(latency);
@@ -254,6 +257,7 @@ mod tests {
             completed,
             outcome,
             verified: None,
+            no_record: false,
             server: Some(server),
             attempts: 1,
         }
@@ -321,6 +325,14 @@ mod tests {
         assert_eq!((totals.counts.ok, totals.counts.failed, totals.counts.unknown), (0, 1, 1));
         assert_eq!((totals.counts.verified, totals.counts.mismatched), (0, 1));
         assert_eq!(totals.by_mode[&LoadMode::Commit].failed, 1);
+    }
+
+    #[test]
+    fn embed_without_a_record_counts_as_a_success() {
+        let meter = LoadMeter::start();
+        meter.record(&RequestSample { no_record: true, ..sample(&meter, 5, 1, Ok(()), 0) });
+        let counts = meter.totals().counts;
+        assert_eq!((counts.ok, counts.no_record, counts.failed), (1, 1, 0));
     }
 
     #[test]

@@ -37,6 +37,8 @@ pub struct RequestSample {
     pub outcome: Result<(), RequestFailure>,
     /// Whether the result was correct. `None` if it was not read back.
     pub verified: Option<bool>,
+    /// True if a node in solo mode served the embed, and made no record of it.
+    pub no_record: bool,
     /// Index of the server that responded, or else of the first one tried. `None` if the request
     /// was never sent.
     pub server: Option<usize>,
@@ -85,6 +87,7 @@ impl RequestContext<'_> {
             completed: sent,
             outcome: Ok(()),
             verified: None,
+            no_record: false,
             server,
             attempts: 0,
         };
@@ -150,17 +153,13 @@ fn mismatch(actual: &[u8], secret: &[u8]) -> Option<String> {
 }
 
 impl RequestSample {
-    /// Records the responding server and the attempt count. A solo mode write counts as a failure.
+    /// Notes the responding server, the attempt count, and whether an embed made no record.
     fn record<T>(&mut self, result: Result<Response<T>, RetryError>) -> Result<T, RequestFailure> {
         match result {
             Ok(response) => {
                 self.server = Some(response.server_index);
                 self.attempts = self.attempts.max(response.attempts);
-                if response.durability == Some(Durability::Local) {
-                    let cause =
-                        "no quorum: only one node stored the record; see `stegcluster status`";
-                    return Err(RequestFailure { cause: cause.to_owned(), outcome_unknown: false });
-                }
+                self.no_record |= response.durability == Some(Durability::None);
                 Ok(response.value)
             }
             Err(RetryError { last, attempts, outcome_unknown, .. }) => {

@@ -64,7 +64,7 @@ pub fn lock(dir: &Path) -> Result<Lock, DataDirError> {
         .truncate(false)
         .open(&path)
         .map_err(io_error("write", &path))?;
-    acquire(dir, &file, File::try_lock)?;
+    acquire(dir, &file)?;
     let write = |file: &mut File| {
         file.set_len(0)?;
         file.rewind()?;
@@ -76,26 +76,11 @@ pub fn lock(dir: &Path) -> Result<Lock, DataDirError> {
     Ok(file)
 }
 
-/// Keeps nodes out of `dir`, and writes nothing. Returns `None` if it has no lock file.
-pub fn lock_for_reading(dir: &Path) -> Result<Option<Lock>, DataDirError> {
-    let path = dir.join(LOCK_FILE);
-    let file = match File::open(&path) {
-        Err(cause) if cause.kind() == io::ErrorKind::NotFound => return Ok(None),
-        opened => opened.map_err(io_error("read", &path))?,
-    };
-    acquire(dir, &file, File::try_lock_shared)?;
-    Ok(Some(file))
-}
-
-/// Calls `try_lock` on the lock `file` of `dir`, until it succeeds or [`LOCK_TIMEOUT`] has passed.
-fn acquire(
-    dir: &Path,
-    file: &File,
-    try_lock: fn(&File) -> Result<(), TryLockError>,
-) -> Result<(), DataDirError> {
+/// Tries to lock the lock `file` of `dir`, until that succeeds or [`LOCK_TIMEOUT`] has passed.
+fn acquire(dir: &Path, file: &File) -> Result<(), DataDirError> {
     let deadline = clock::now() + LOCK_TIMEOUT;
     loop {
-        match try_lock(file) {
+        match file.try_lock() {
             Ok(()) => return Ok(()),
             Err(TryLockError::WouldBlock) if clock::now() < deadline => sleep_blocking(LOCK_POLL),
             Err(TryLockError::WouldBlock) => {

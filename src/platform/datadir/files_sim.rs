@@ -17,10 +17,6 @@ pub fn open_dir(path: &Path) -> Result<Lock, DataDirError> {
 
 pub use open_dir as lock;
 
-pub fn lock_for_reading(path: &Path) -> Result<Option<Lock>, DataDirError> {
-    lock(path).map(Some)
-}
-
 pub fn lock_holder(_dir: &Path) -> Option<String> {
     None
 }

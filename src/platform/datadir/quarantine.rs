@@ -41,15 +41,13 @@ pub(super) struct CorruptionMarker {
 /// The disk failed.
 pub(super) fn mark_corrupt(dir: &Path, cause: &str) -> Result<(), DataDirError> {
     let identity: Option<Identity> = load_json(&dir.join(IDENTITY_FILE)).unwrap_or_default();
-    let subdir = match load(dir)? {
-        None => unused_subdir(dir),
-        // The node rejoined after an earlier corruption, and its new database is corrupt too. Keep
-        // the earlier subdirectory, because its journal has not been recovered yet.
-        Some(marker) if identity.is_some_and(|identity| marker.has_rejoined(&identity)) => {
-            marker.subdir
-        }
-        Some(_) => return Ok(()),
-    };
+    // A node that has rejoined needs a new marker, because its new database is corrupt too.
+    if let Some(marker) = load(dir)?
+        && !identity.is_some_and(|identity| marker.has_rejoined(&identity))
+    {
+        return Ok(());
+    }
+    let subdir = unused_subdir(dir);
     save_json(dir, MARKER_FILE, &CorruptionMarker { cause: cause.to_owned(), subdir, rejoin: None })
 }
 
@@ -174,12 +172,8 @@ impl QuarantinedDir {
     /// # Errors
     /// The disk failed. The next start continues the work.
     pub fn finish(self) -> Result<PathBuf, DataDirError> {
-        let mut subdir = self.marker.subdir(&self.path);
+        let subdir = self.marker.subdir(&self.path);
         let Some(identity) = &self.marker.rejoin else { return Ok(subdir) };
-        if self.path.join(STORE_DIR).exists() && subdir.join(STORE_DIR).exists() {
-            // A second incident must not overwrite the data of the first: see `mark_corrupt`.
-            subdir = self.path.join(unused_subdir(&self.path));
-        }
         fs::create_dir_all(&subdir).map_err(io_error("create", &subdir))?;
         for name in QUARANTINED_FILES {
             let from = self.path.join(name);

@@ -72,19 +72,8 @@ pub enum EventKind {
     SoloStarted {
         node: NodeName,
     },
-    /// The node regained a quorum. `records` is the size of its undrained journal.
+    /// The node regained a quorum.
     SoloEnded {
-        node: NodeName,
-        records: u64,
-    },
-    /// All records acknowledged in solo mode are now in the ledger.
-    JournalDrained {
-        node: NodeName,
-        records: u64,
-    },
-    /// Two different embeds were acknowledged with the same id. The one that committed later got a
-    /// new id. Only the node's log has the ids, because the `monitor` role may see events.
-    RecordConflict {
         node: NodeName,
     },
     Fault {

@@ -94,12 +94,8 @@ metrics! {
     raft_group_commit_writes: Histogram::with_opts(), "Log writes that shared one fsync.";
     ledger_records_total: IntCounter::with_opts(), "Records that this process applied to the ledger.";
     test_records: IntGauge::with_opts(), "Records of benchmarks and drills that are not deleted yet.";
-    node_mode: IntGaugeVec::new(["mode"]), "1 for the mode that this node is in: forming, joining, normal, solo, leaving, rejected or failed.";
+    node_mode: IntGaugeVec::new(["mode"]), "1 for the mode that this node is in: forming, joining, normal, solo or failed.";
     solo: IntGauge::with_opts(), "1 while this node is in solo mode.";
-    journal_records: IntGauge::with_opts(), "Records in the journal, which wait for a quorum.";
-    journal_bytes: IntGauge::with_opts(), "Size of the records in the journal.";
-    journal_drained_total: IntCounter::with_opts(), "Records moved from the journal to the ledger.";
-    journal_conflicts_total: IntCounter::with_opts(), "Drained records that got a new id because of an id conflict.";
     peer_requests_total: IntCounterVec::new(["peer", "message", "outcome"]), "Messages to peers: ok, rejected or lost.";
     detector_missed_probes_total: IntCounter::with_opts(), "Leader probes that timed out.";
     detector_probe_grace_seconds: Gauge::with_opts(), "Time added to the probe timeout to compensate for scheduler lag.";

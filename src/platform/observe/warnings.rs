@@ -63,6 +63,11 @@ impl Warnings {
         }
     }
 
+    /// Returns true if there is a warning for `subject`.
+    pub fn has(&self, subject: &'static str) -> bool {
+        self.by_subject.lock().contains_key(subject)
+    }
+
     /// Returns all warnings, sorted by subject.
     pub fn list(&self) -> Vec<String> {
         let warnings = self.by_subject.lock();

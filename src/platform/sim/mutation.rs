@@ -11,18 +11,14 @@ pub enum Bug {
     AcknowledgeBeforeFsync,
     /// A leader serves a linearizable read without confirming its leadership.
     ReadWithoutIndex,
-    /// Journal records get new ids when they are drained to the ledger.
-    DrainUnderNewIds,
+    /// A node in solo mode acknowledges a record.
+    AcknowledgeInSolo,
     /// Saving a vote skips the fsync, so openraft treats unsynced entries as durable.
     CountUnsyncedEntries,
     /// Two snapshot imports write into the same generation of the ledger.
     ReuseGeneration,
     /// A learner becomes a voter before it has caught up.
     AdmitEarly,
-    /// The leader drops a leaving node before it has drained its journal.
-    LeaveWithJournal,
-    /// A node that its peers refuse still enters solo mode.
-    SoloDespiteRefusal,
     /// A linearizable read counts responses to messages sent before the read started.
     TrustOldResponses,
     /// A majority of the configured nodes is enough to form the first cluster.

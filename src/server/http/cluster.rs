@@ -22,7 +22,7 @@ struct Liveness {
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct ReadyQuery {
-    /// Also accept a node in solo mode, which stores a write only on its own disk.
+    /// Also accept a node in solo mode, which embeds and extracts, but makes no records.
     #[serde(default)]
     #[param(default = false)]
     solo: bool,
@@ -34,7 +34,7 @@ struct Readiness {
     status: &'static str,
     #[schema(required)]
     leader: Option<NodeName>,
-    /// True in solo mode, where records are acknowledged with `local` durability.
+    /// True in solo mode, in which the node makes no records.
     solo: bool,
 }
 

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use http::StatusCode;
+use stegcluster_api::cluster::ClusterStatus;
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::limits;
 use stegcluster_api::problem::{Code, CoverSize, Problem};
-use stegcluster_cluster::solo::JournalError;
 use stegcluster_cluster::store::StoreError;
 use stegcluster_cluster::submit::SubmitError;
 use stegcluster_imaging::ImageError;
@@ -154,8 +154,9 @@ fn classify(error: &HttpError) -> (StatusCode, Code) {
         HttpError::NotReady(NotReady::Solo | NotReady::NoQuorum) => {
             (S::SERVICE_UNAVAILABLE, Code::NoQuorum)
         }
-        HttpError::NotReady(NotReady::Unhealthy(_) | NotReady::Leaving | NotReady::Rejected)
-        | HttpError::Stuck => (S::SERVICE_UNAVAILABLE, Code::Unavailable),
+        HttpError::NotReady(NotReady::Unhealthy(_)) | HttpError::Stuck => {
+            (S::SERVICE_UNAVAILABLE, Code::Unavailable)
+        }
     }
 }
 
@@ -192,26 +193,17 @@ fn classify_service(error: &ServiceError) -> (StatusCode, Code) {
         ServiceError::UnknownOriginal { .. } => (S::UNPROCESSABLE_ENTITY, Code::UnknownOriginal),
         ServiceError::Panicked => (S::INTERNAL_SERVER_ERROR, Code::Internal),
         ServiceError::Stopping
-        | ServiceError::Submit(
-            SubmitError::NotReady | SubmitError::Stopped | SubmitError::Draining { .. },
-        )
+        | ServiceError::Submit(SubmitError::NotReady | SubmitError::Stopped)
         | ServiceError::Admin(AdminError::NotReady(_) | AdminError::Stopped) => {
             (S::SERVICE_UNAVAILABLE, Code::NotReady)
         }
-        ServiceError::Submit(
-            SubmitError::Rejected(_) | SubmitError::Journal(JournalError::Closed),
-        )
-        | ServiceError::Admin(AdminError::Unavailable(_) | AdminError::Unconfirmed(_)) => {
+        ServiceError::Admin(AdminError::Unavailable(_) | AdminError::Unconfirmed(_)) => {
             (S::SERVICE_UNAVAILABLE, Code::Unavailable)
-        }
-        ServiceError::Submit(SubmitError::Journal(JournalError::Full { .. })) => {
-            (S::SERVICE_UNAVAILABLE, Code::JournalFull)
         }
         ServiceError::Submit(
             SubmitError::NoQuorum { .. } | SubmitError::Unhealthy { .. } | SubmitError::Solo,
         ) => (S::SERVICE_UNAVAILABLE, Code::NoQuorum),
-        ServiceError::Submit(SubmitError::Journal(JournalError::Store(error)))
-        | ServiceError::Store(error) => classify_store(error),
+        ServiceError::Store(error) => classify_store(error),
         ServiceError::Admin(AdminError::Rejected(_)) => (S::BAD_REQUEST, Code::BadRequest),
         ServiceError::Admin(AdminError::NotLeader) => (S::SERVICE_UNAVAILABLE, Code::NotLeader),
         ServiceError::Admin(AdminError::Busy) => (S::SERVICE_UNAVAILABLE, Code::Busy),
@@ -271,14 +263,30 @@ fn classify_stego(error: &StegoError) -> (StatusCode, Code) {
     }
 }
 
+/// Returns true if the request failed because this node reaches no quorum.
+fn needs_more_nodes(error: &HttpError) -> bool {
+    matches!(
+        error,
+        HttpError::Service(ServiceError::Submit(
+            SubmitError::Solo | SubmitError::NoQuorum { .. } | SubmitError::NotReady
+        ))
+    )
+}
+
 /// Turns an error into a response, with details that help the client to act. `queue` is the
-/// expected wait for a codec thread.
-pub fn respond(error: &HttpError, queue: Duration) -> Response {
+/// expected wait for a codec thread, and `cluster` is this node's status.
+pub fn respond(error: &HttpError, queue: Duration, cluster: &ClusterStatus) -> Response {
     let (status, code) = classify(error);
     if status == StatusCode::INTERNAL_SERVER_ERROR {
         tracing::error!(cause = %error, "a request failed");
     }
     let mut problem = Problem::new(code, error.to_string());
+    if needs_more_nodes(error) {
+        problem.error = format!(
+            "{error}: {}. Start or reconnect the others, or use another node",
+            cluster.quorum_count()
+        );
+    }
     let mut header = None;
     match error {
         HttpError::Service(ServiceError::Stego(StegoError::CoverTooSmall {
@@ -333,6 +341,10 @@ mod tests {
     use stegcluster_types::{Method, MethodCapacity};
 
     use super::*;
+
+    fn respond(error: &HttpError, queue: Duration) -> Response {
+        super::respond(error, queue, &ClusterStatus::default())
+    }
 
     fn too_small() -> StegoError {
         let (method, capacity_bytes, safe_bytes) = (Method::Lsb, 99, None);
@@ -410,9 +422,6 @@ mod tests {
             (SubmitError::NoQuorum { waited, leader: None }.into(), 503, true),
             (SubmitError::Unhealthy { condition: NodeCondition::StuckDisk }.into(), 503, true),
             (SubmitError::Solo.into(), 503, true),
-            (SubmitError::Draining { records: 1 }.into(), 503, true),
-            (SubmitError::Journal(JournalError::Full { records: 1, bytes: 1 }).into(), 503, true),
-            (SubmitError::Journal(StoreError::Io("x".into()).into()).into(), 500, false),
             (AdminError::Rejected("x".into()).into(), 400, false),
             (AdminError::Unavailable("x".into()).into(), 503, true),
             (AdminError::NotLeader.into(), 503, true),
@@ -488,8 +497,8 @@ mod tests {
         let service = |error: ServiceError| HttpError::Service(error);
         for (error, code) in [
             (NotReady::Behind.into(), Code::NotReady),
-            (service(SubmitError::Draining { records: 1 }.into()), Code::NotReady),
-            (NotReady::Rejected.into(), Code::Unavailable),
+            (service(SubmitError::NotReady.into()), Code::NotReady),
+            (NotReady::Unhealthy(NodeCondition::FailedDisk).into(), Code::Unavailable),
             (HttpError::Stuck, Code::Unavailable),
             (service(AdminError::Unavailable("n2 is down".into()).into()), Code::Unavailable),
         ] {

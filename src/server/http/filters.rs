@@ -39,8 +39,9 @@ pub struct WriteOptions {
     /// The record's id, chosen by the client. Requests with the same id and input give one record.
     #[param(rename = "Idempotency-Key", nullable = false)]
     pub id: Option<RecordId>,
-    /// With `quorum`, a node in solo mode responds with 503 instead of acknowledging locally.
-    #[param(rename = "X-Durability", required = false, default = "local")]
+    /// With `quorum`, a node in solo mode rejects an embed instead of making it without a record.
+    /// `local` means the same as `none`. All other writes always need a quorum.
+    #[param(rename = "X-Durability", required = false, default = "none")]
     pub min_durability: Durability,
     /// Makes the record a test record of this run, which listings and backups leave out. The cluster
     /// deletes a run 40 seconds after its last record. `/api/v1/mark` rejects this header.
@@ -118,9 +119,9 @@ pub fn write_options() -> BoxedFilter<(WriteOptions,)> {
             id_in(IDEMPOTENCY_KEY).transpose().map_err(HttpError::invalid("Idempotency-Key"))?;
         let test_run = id_in(TEST_RUN).transpose().map_err(HttpError::invalid("X-Test-Run"))?;
         let min_durability = match headers.get(DURABILITY).map(HeaderValue::as_bytes) {
-            None | Some(b"local") => Durability::Local,
+            None | Some(b"none" | b"local") => Durability::None,
             Some(b"quorum") => Durability::Quorum,
-            _ => return Err(HttpError::BadRequest("X-Durability is `quorum` or `local`".into())),
+            _ => return Err(HttpError::BadRequest("X-Durability is `quorum` or `none`".into())),
         };
         Ok(WriteOptions { id, min_durability, test_run, by })
     };

@@ -4,7 +4,9 @@
 use http::{HeaderMap, StatusCode};
 use itertools::Itertools as _;
 use serde::{Deserialize, Serialize};
-use stegcluster_api::codec::{EmbedResponse, ExtractResponse, MarkResponse, RecordView, copy_name};
+use stegcluster_api::codec::{
+    EmbedResponse, ExtractResponse, MarkResponse, NO_RECORD, RecordView, copy_name,
+};
 use stegcluster_api::ident::{NodeName, RecordId};
 use stegcluster_api::limits::BODY_BYTES_MAX;
 use stegcluster_api::percent_encode;
@@ -105,13 +107,24 @@ fn attachment(name: &str) -> String {
     format!("attachment;{fallback} filename*=UTF-8\'\'{}", percent_encode(name))
 }
 
-/// Adds the record's metadata to an image response.
-fn record_headers(response: &mut Response, service: &Service, receipt: &Receipt) {
-    reply::header(response, "x-request-id", &receipt.record.id);
+/// Returns where the record of an embed is stored.
+fn durability(receipt: Option<&Receipt>) -> Durability {
+    if receipt.is_some() { Durability::Quorum } else { Durability::None }
+}
+
+/// Adds the request's metadata to the response with the image `sha256`.
+fn record_headers(
+    response: &mut Response,
+    service: &Service,
+    id: &RecordId,
+    sha256: Digest,
+    receipt: Option<&Receipt>,
+) {
+    reply::header(response, "x-request-id", id);
     reply::header(response, "x-node", &service.deps().node);
-    reply::header(response, "x-durability", receipt.durability);
-    reply::header(response, "x-stego-sha256", receipt.record.stego_sha256);
-    reply::header(response, "x-replayed", receipt.replayed);
+    reply::header(response, "x-durability", durability(receipt));
+    reply::header(response, "x-stego-sha256", sha256);
+    reply::header(response, "x-replayed", receipt.is_some_and(|receipt| receipt.replayed));
 }
 
 fn warning_header(response: &mut Response, warnings: &[Warning]) {
@@ -131,10 +144,10 @@ fn warning_header(response: &mut Response, warnings: &[Warning]) {
 /// Any node can process the request; only the record goes to the leader. A request may queue for up
 /// to 30 seconds by default. Send `Accept: image/*` to get the raw image, with the metadata in
 /// headers. A client that accepts only `image/png` gets a PNG. After 503 `no_quorum` the outcome is
-/// unknown: retry with the same `Idempotency-Key`. After `solo_after` without a quorum, a node
-/// acknowledges records with `local` durability.
+/// unknown: retry with the same `Idempotency-Key`.
 ///
-/// Responds once the record is on disk: on a quorum, or on this node if the durability is `local`.
+/// Responds once a quorum has the record on disk. After `solo_after` without a quorum, a node makes
+/// no record: `record` is null, `durability` is `none`, and there is the warning `no_record`.
 #[utoipa::path(
     post, path = "/api/v1/embed", tag = "Images", params(WriteOptions),
     request_body(content = inline(EmbedForm), content_type = "multipart/form-data"),
@@ -179,7 +192,7 @@ pub async fn embed(
         format: representation.format(fields.parsed("format")?),
         bits: fields.parsed("bits")?,
         metadata: metadata(&mut fields)?.into(),
-        min_durability,
+        needs_record: min_durability == Durability::Quorum,
         report: fields.flag("report")?.unwrap_or(false),
         robust,
         by,
@@ -194,15 +207,14 @@ pub async fn embed(
     if !as_json {
         return Ok(vary(image_response(&service, embedded)));
     }
-    let Receipt { record, replayed, durability } = embedded.receipt;
     let body = EmbedResponse {
-        request_id: record.id.clone(),
-        record: Some(record.into()),
+        summary: summary(&embedded),
+        request_id: embedded.id,
         node: service.deps().node.clone(),
-        summary: embedded.outcome.summary(),
         stego_image_b64: None,
-        durability,
-        replayed,
+        durability: durability(embedded.receipt.as_ref()),
+        replayed: embedded.receipt.as_ref().is_some_and(|receipt| receipt.replayed),
+        record: embedded.receipt.map(|receipt| receipt.record.into()),
     };
     let body = ClientBody::new(&headers, body);
     let file = embedded.outcome.stego.file;
@@ -210,20 +222,29 @@ pub async fn embed(
     Ok(vary(reply::json_with_guard(body.await, embedded.memory)))
 }
 
+fn summary(embedded: &EmbedResult) -> EmbedSummary {
+    let mut summary = embedded.outcome.summary();
+    if embedded.receipt.is_none() {
+        let message = "this node has no quorum, so it made no record of this embed";
+        summary.warnings.push(Warning::new(NO_RECORD, message));
+    }
+    summary
+}
+
 fn image_response(service: &Service, embedded: EmbedResult) -> Response {
-    let EmbedResult { receipt, outcome, memory } = embedded;
-    let EmbedSummary { secret_size_bytes: secret_bytes, warnings, .. } = outcome.summary();
+    let EmbedSummary { method, secret_size_bytes: secret_bytes, warnings, .. } = summary(&embedded);
+    let EmbedResult { id, receipt, outcome, memory } = embedded;
     let StegoImage { file, cover_info, .. } = outcome.stego;
-    let media_type = Format::for_method(receipt.record.method).media_type();
+    let media_type = Format::for_method(method).media_type();
     let mut response = reply::bytes(StatusCode::OK, media_type, reply::with_guard(file, memory));
     warning_header(&mut response, &warnings);
-    record_headers(&mut response, service, &receipt);
+    record_headers(&mut response, service, &id, outcome.sha256, receipt.as_ref());
     reply::header(&mut response, "x-secret-size-bytes", secret_bytes);
     reply::header(&mut response, "x-cover-width", cover_info.width);
     reply::header(&mut response, "x-cover-height", cover_info.height);
     reply::header(&mut response, "x-cover-channels", cover_info.channels);
     reply::header(&mut response, "x-lsb-per-channel", cover_info.lsb_per_channel);
-    reply::header(&mut response, "x-method", receipt.record.method);
+    reply::header(&mut response, "x-method", method);
     reply::header(&mut response, "x-capacity-bytes", cover_info.capacity_bytes);
     response
 }
@@ -288,9 +309,8 @@ pub async fn extract(service: Service, headers: HeaderMap, form: Form) -> HttpRe
 /// comparing copies reveals their differences. After 503 `no_quorum` the outcome is unknown: retry
 /// with the same `Idempotency-Key`.
 ///
-/// Responds once the record is on disk: on a quorum, or on this node if the durability is `local`.
-/// The node checks the watermark first, and responds with 422 `cannot_mark` if it is unreadable. A
-/// JPEG keeps its format and quality.
+/// Responds once a quorum has the record on disk. The node checks the watermark first, and responds
+/// with 422 `cannot_mark` if it is unreadable. A JPEG keeps its format and quality.
 #[utoipa::path(
     post, path = "/api/v1/mark", tag = "Images", params(WriteOptions),
     request_body(content = inline(MarkForm), content_type = "multipart/form-data"),
@@ -319,7 +339,7 @@ pub async fn mark(
     headers: HeaderMap,
     (mut fields, permit): Form,
 ) -> HttpResult {
-    let WriteOptions { id, min_durability, test_run: None, by } = options else {
+    let WriteOptions { id, test_run: None, by, .. } = options else {
         let cause = "a watermarked copy always needs a real record; omit X-Test-Run";
         return Err(HttpError::BadRequest(cause.into()));
     };
@@ -335,14 +355,14 @@ pub async fn mark(
         background: fields.parsed("background")?,
         keep_metadata: metadata(&mut fields)?.and_then(Metadata::to_keep),
     };
-    let request = MarkRequest { id, image, recipient, title, options, min_durability, as_json, by };
+    let request = MarkRequest { id, image, recipient, title, options, as_json, by };
     let MarkResult { receipt, file, robustness, checks, warnings, memory } =
         service.mark(request, permit).await?;
     let media_type = sniff_mime(&file);
     if as_json {
         let body = MarkResponse {
             record: receipt.record.into(),
-            durability: receipt.durability,
+            durability: Durability::Quorum,
             replayed: receipt.replayed,
             media_type: media_type.to_owned(),
             robustness,
@@ -355,7 +375,8 @@ pub async fn mark(
         return Ok(vary(reply::json_with_guard(service.blocking(json).await, memory)));
     }
     let mut response = reply::bytes(StatusCode::OK, media_type, reply::with_guard(file, memory));
-    record_headers(&mut response, &service, &receipt);
+    let record = &receipt.record;
+    record_headers(&mut response, &service, &record.id, record.stego_sha256, Some(&receipt));
     reply::header(&mut response, "x-robustness", robustness);
     warning_header(&mut response, &warnings);
     if let Some((name, recipient)) =
@@ -512,12 +533,8 @@ pub async fn compare(service: Service, (mut fields, permit): Form) -> HttpResult
     ),
 )]
 pub async fn commit(service: Service, options: WriteOptions) -> HttpResult {
-    let receipt =
-        service.commit(options.id, options.min_durability, options.by, options.test_run).await?;
-    let Receipt { mut record, replayed, durability } = receipt;
-    // Report the current durability. The stored field of a record from solo mode still says `local`
-    // after replication.
-    record.durability = durability;
+    let Receipt { record, replayed } =
+        service.commit(options.id, options.by, options.test_run).await?;
     Ok(reply::ok(&CommitResponse { record: record.into(), replayed }))
 }
 

@@ -114,8 +114,9 @@ impl ServerState {
         if let Err(HttpError::Service(error)) = &result {
             self.service.count_rejected(error);
         }
-        let mut response =
-            result.unwrap_or_else(|error| error::respond(&error, self.service.estimated_wait()));
+        let mut response = result.unwrap_or_else(|error| {
+            error::respond(&error, self.service.estimated_wait(), &self.service.status())
+        });
         if CODEC_ROUTES.contains(&route) && response.status().is_success() {
             // A client that knows several nodes uses this to choose the least busy one.
             let busy_ms = self.service.estimated_wait().as_millis() as u64;
@@ -190,7 +191,7 @@ impl ClientService {
         let is_public = head.method == Method::OPTIONS
             || auth::required_role(&head.method, head.uri.path()).is_none();
         let mut response = match too_long {
-            Some(error) => error::respond(&error, Duration::ZERO),
+            Some(error) => error::respond(&error, Duration::ZERO, &Default::default()),
             None => self.dispatch(head, upload.clone()).await,
         };
         // Anybody can get these responses, and then stall the upload or leave the response unread.

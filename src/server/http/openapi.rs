@@ -251,7 +251,7 @@ fn shared_responses() -> Value {
         (500, &[Internal], "a bug, or a disk that cannot be read"),
         (
             503,
-            &[Busy, NotReady, Unavailable, NoQuorum, JournalFull, NotLeader, Faulted],
+            &[Busy, NotReady, Unavailable, NoQuorum, NotLeader, Faulted],
             "try another node, or retry later",
         ),
     ];

@@ -102,7 +102,7 @@ fn parse<T: FromStr<Err: Display>>(
 ///
 /// JSON lines: a header, one line per record in commit order, and a last line with the number of
 /// records and the CRC-32 of all previous lines. A missing last line indicates truncation.
-/// A stale export includes the node's journal. Responds with 400 if the keys cannot be sealed.
+/// Responds with 400 if the keys cannot be sealed.
 ///
 /// A node whose files are missing may have lost the cluster's secret too. It then seals the keys
 /// with `X-Backup-Secret`, if that has at least 16 bytes. All other nodes ignore the header.

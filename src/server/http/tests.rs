@@ -19,10 +19,9 @@ use serde_json::Value;
 use stegcluster_api::cluster::{ClusterStatus, NodeStatus};
 use stegcluster_api::ident::{RecordId, Term};
 use stegcluster_api::limits::CONCURRENT_PAGES_MAX;
-use stegcluster_api::record::{Durability, Record};
+use stegcluster_api::record::Record;
 use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_cluster::ledger::{Command, Outcome};
-use stegcluster_cluster::solo::Journal;
 use stegcluster_cluster::submit::{LedgerAccess, LedgerFuture, Receipt};
 use stegcluster_imaging::cache::CoverCache;
 use stegcluster_platform::auth::Keyring;
@@ -45,8 +44,8 @@ use crate::service::{RequestStats, ServiceDeps, WorkKind};
 struct NullLedger;
 
 impl LedgerAccess for NullLedger {
-    fn put(&self, record: Record, durability: Durability) -> LedgerFuture<'_, Receipt> {
-        Box::pin(async move { Ok(Receipt { record, replayed: false, durability }) })
+    fn put(&self, record: Record) -> LedgerFuture<'_, Receipt> {
+        Box::pin(async move { Ok(Receipt { record, replayed: false }) })
     }
 
     fn propose(&self, commands: Vec<Command>) -> LedgerFuture<'_, Vec<Outcome>> {
@@ -62,10 +61,6 @@ impl LedgerAccess for NullLedger {
     }
 
     fn ledger(&self) -> Option<Ledger> {
-        None
-    }
-
-    fn journal(&self) -> Option<Journal> {
         None
     }
 }
@@ -584,7 +579,8 @@ async fn headers_of_a_commit_are_checked() {
         ("x-test-run", "", StatusCode::BAD_REQUEST),
         ("x-durability", "quorum", StatusCode::OK),
         ("x-durability", "local", StatusCode::OK),
-        ("x-durability", "none", StatusCode::BAD_REQUEST),
+        ("x-durability", "none", StatusCode::OK),
+        ("x-durability", "all", StatusCode::BAD_REQUEST),
     ] {
         let response = send_from(&routes, "post", "/api/commit", &[(name, value)], client).await;
         assert_eq!(response.status(), expected, "{name}: {value}");
@@ -1149,8 +1145,44 @@ async fn health_readiness_and_leadership_are_distinct() {
 }
 
 #[tokio::test]
+async fn solo_node_embeds_without_a_record_and_rejects_all_that_needs_one() {
+    let fixture = Fixture::new();
+    fixture.node.status.send_modify(|status| {
+        let node = |name: &str| stegcluster_api::cluster::NodeStatus {
+            voter: true,
+            responds: name == "n1",
+            ..stegcluster_api::cluster::NodeStatus::unknown(name.parse().unwrap(), "a:1", "a:2")
+        };
+        std::sync::Arc::make_mut(status).nodes = ["n1", "n2", "n3"].map(node).into();
+    });
+    fixture.node.ledger.is_solo.store(true, std::sync::atomic::Ordering::SeqCst);
+    let secret: &[Field<'_>] = &[("file", b"secret")];
+    let json = fixture.form("/api/v1/embed", &[], secret).await.json();
+    assert_eq!(json.get("record"), Some(&serde_json::Value::Null), "{json}");
+    assert_eq!(json["durability"], "none");
+    assert_eq!(json["warnings"].as_array().unwrap().last().unwrap()["code"], "no_record");
+    let image = fixture.form("/api/v1/embed", &[("accept", "image/png")], secret).await;
+    assert_eq!(image.header("x-durability"), "none");
+    assert!(image.header("x-warning").contains("made no record"));
+
+    let copy: &[Field<'_>] = &[("file", &image.body), ("for", b"anna")];
+    for (path, durability, fields) in [
+        ("/api/v1/embed", "quorum", secret),
+        ("/api/v1/mark", "local", copy),
+        ("/api/commit", "none", secret),
+    ] {
+        let rejected = fixture.form(path, &[("x-durability", durability)], fields).await;
+        let json = rejected.json();
+        assert_eq!((rejected.status(), json["code"].as_str()), (503, Some("no_quorum")));
+        let error = json["error"].as_str().unwrap();
+        assert!(error.contains("1 of 3 nodes responds, and 2 are needed"), "{path}: {error}");
+    }
+    assert_eq!(fixture.node.ledger.records(), []);
+}
+
+#[tokio::test]
 async fn only_a_caught_up_member_is_ready_unless_solo_mode_is_accepted() {
-    use stegcluster_api::cluster::NodeMode::{Forming, Joining, Leaving, Normal, Rejected, Solo};
+    use stegcluster_api::cluster::NodeMode::{Forming, Joining, Normal, Solo};
     let fixture = Fixture::new();
     let cluster = Some(stegcluster_api::ident::ClusterUuid(clock::uuid_v4()));
     for (mode, cluster_uuid, voter, is_caught_up, expected) in [
@@ -1161,10 +1193,8 @@ async fn only_a_caught_up_member_is_ready_unless_solo_mode_is_accepted() {
         (Solo, cluster, true, false, [503, 200]),
         (Solo, None, false, false, [503, 200]),
         (Normal, cluster, false, true, [200, 200]),
-        (Leaving, cluster, true, true, [503, 503]),
-        (Rejected, cluster, true, true, [503, 503]),
     ] {
-        fixture.node.set_leader(matches!(mode, Normal | Joining | Leaving).then_some("n2"));
+        fixture.node.set_leader(matches!(mode, Normal | Joining).then_some("n2"));
         fixture.node.status.send_modify(|status| {
             let status = std::sync::Arc::make_mut(status);
             status.cluster_uuid = cluster_uuid;

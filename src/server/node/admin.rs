@@ -169,19 +169,16 @@ async fn run_on_leader(replica: &Replica, op: &AdminOp, timeout: Duration) -> Ad
 async fn run_as_leader(replica: &Replica, consensus: &Consensus, op: &AdminOp) -> AdminResult {
     match op {
         AdminOp::TransferLeader(request) => transfer(replica, consensus, request.to.as_ref()).await,
-        AdminOp::Members(MembersRequest { action: MembersAction::Add, force: true, .. }) => {
-            Err(AdminError::Rejected("force can be given for remove only".to_owned()))
-        }
-        AdminOp::Members(MembersRequest { action: MembersAction::Add, node, force: false }) => {
+        AdminOp::Members(MembersRequest { action: MembersAction::Add, node }) => {
             replica.members.add(node).await?;
             Ok(format!("{node} may join").into())
         }
-        AdminOp::Members(MembersRequest { action: MembersAction::Remove, node, force }) => {
-            replica.members.remove(node, *force).await?;
+        AdminOp::Members(MembersRequest { action: MembersAction::Remove, node }) => {
+            replica.members.remove(node).await?;
             Ok(format!("{node} was removed").into())
         }
         AdminOp::Invite(request) => invite(replica, request).await,
-        AdminOp::Fail(_) | AdminOp::Restore(_) | AdminOp::Form(_) | AdminOp::ConfirmErasure(_) => {
+        AdminOp::Fail(_) | AdminOp::Restore(_) | AdminOp::Form(_) | AdminOp::ConfirmErasure => {
             Err(AdminError::Rejected("this request is not for the leader".to_owned()))
         }
     }
@@ -265,7 +262,7 @@ impl From<MembersError> for AdminError {
         match error {
             MembersError::NotLeader => Self::NotLeader,
             MembersError::Conflict { .. }
-            | MembersError::StillLeaving { .. }
+            | MembersError::RemovalPending { .. }
             | MembersError::Stopped(_) => Self::NotReady(error.to_string()),
             MembersError::Transfer(_) => Self::Unavailable(error.to_string()),
             other => Self::Rejected(other.to_string()),
@@ -301,8 +298,8 @@ impl AdminExecutor {
                 run_on_leader(replica, &op, MEMBERS_TIMEOUT).await
             }
             (AdminOp::Form(request), None) => form(replica, request).await,
-            (AdminOp::ConfirmErasure(step), None) => {
-                self.scrubber.confirm(*step).await.map(|()| "confirmed".to_owned().into())
+            (AdminOp::ConfirmErasure, None) => {
+                self.scrubber.confirm().await.map(|()| "confirmed".to_owned().into())
             }
         };
         let started = result.is_ok() && other.is_none();

@@ -9,6 +9,7 @@ mod liveness;
 mod machine;
 mod missing_files;
 mod non_members;
+mod old_journal;
 mod readiness;
 pub mod recover;
 mod rejoin;
@@ -21,7 +22,6 @@ mod security;
 mod setup;
 pub mod signals;
 mod status;
-pub mod stranded;
 #[cfg(test)]
 mod testing;
 mod usage;
@@ -31,6 +31,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use old_journal::OldJournal;
 use restart::RestartRequest;
 use runtimes::Runtimes;
 use security::NodeCredentials;
@@ -198,10 +199,7 @@ fn run_until(
     let result = runtimes.block_on(async {
         let node =
             Node::open(&config, &runtimes, datadir, (cover, credentials), disk, &mut store).await?;
-        let journal = node.replica.journal.clone();
-        let result = node.run(&config, stop, restart).await;
-        warn_about_journal(&config.data_dir, journal.real_records());
-        result
+        node.run(&config, stop, restart).await
     });
     let disk_failed = result.as_ref().is_err_and(NodeError::is_disk);
     if disk_failed && let Some(store) = &store {
@@ -225,17 +223,6 @@ fn run_until(
     }
     drop(locked);
     result
-}
-
-/// Warns if a node stops with `records` in its journal.
-fn warn_about_journal(dir: &Path, records: u64) {
-    if records > 0 {
-        tracing::warn!(
-            records, dir = %dir.display(),
-            "this node stops with records from solo mode in its journal; keep its data directory \
-             until it runs in its cluster again, or until `stegcluster drain` has added them"
-        );
-    }
 }
 
 /// Logs the data directory's full path, and makes the directory private.
@@ -292,6 +279,8 @@ struct Node {
     cover: Bytes,
     access: AccessControl,
     credentials: NodeCredentials,
+    /// `None` unless an earlier version has left records in a journal.
+    old_journal: Option<OldJournal>,
 }
 
 impl Node {
@@ -319,6 +308,11 @@ impl Node {
         let watched = disk.clone();
         let store = runtimes.raft.blocking(move || open_store(&opened, watched)).await?;
         *database = Some(Arc::clone(&store));
+        let opened = Arc::clone(&store);
+        let dir = config.data_dir.clone();
+        let old_journal = runtimes.raft.blocking(move || OldJournal::find(opened, dir)).await;
+        let old_journal =
+            old_journal.map_err(|cause| NodeError::Store { dir: datadir.store(), cause })?;
         let settings = config.clone();
         let rt = runtimes.raft.clone();
         let opening = move || Replica::open(&settings, rt, store, datadir);
@@ -345,7 +339,17 @@ impl Node {
         let backlog = replica.codec_backlog.clone();
         let pool = Pool::new(config.codec_threads, memory_bytes, metrics, backlog);
         let runtimes = runtimes.clone();
-        Ok(Self { replica, runtimes, raft_listener, client_port, pool, cover, access, credentials })
+        Ok(Self {
+            replica,
+            runtimes,
+            raft_listener,
+            client_port,
+            pool,
+            cover,
+            access,
+            credentials,
+            old_journal,
+        })
     }
 
     async fn run(
@@ -450,6 +454,11 @@ impl Node {
             secret: self.credentials.secret.clone(),
             ca: config.security.tls.as_ref().map(|files| files.ca.clone()),
         });
+        if let Some(journal) = self.old_journal {
+            let submitting =
+                journal.submit(service.clone(), self.replica.state, self.replica.warnings);
+            client_rt.spawn_until_stop("old journal", submitting);
+        }
         let clients = ServeLimits {
             connections_max: config.connections_max.min(net::connection_budget()),
             connections_per_client_max: config.connections_per_client_max,
@@ -550,29 +559,30 @@ fn watch_free_space(disk: Disk, dir: &Path, stop: CancellationToken) -> std::io:
     std::thread::Builder::new().name("disk-space".into()).spawn(poll).map(drop)
 }
 
-/// Opens the database. After a quarantine, also salvages the old journal.
+/// Opens the database, and completes a quarantine.
 fn open_store(datadir: &DataDir, disk: Disk) -> Result<Arc<dyn Store>, NodeError> {
-    let salvage_dir = datadir.salvage_dir();
+    let quarantine_dir = datadir.quarantine_dir();
     let store = {
         use crate::rocks::{RequiredFiles, RocksStore};
         // After corruption, the node begins with an empty database.
-        let exists = datadir.identity().cluster_uuid.is_some() && salvage_dir.is_none();
+        let exists = datadir.identity().cluster_uuid.is_some() && quarantine_dir.is_none();
         let required = RequiredFiles { store: exists, seq_file: exists };
         RocksStore::open_requiring(&datadir.store(), required)
             .map_err(|cause| NodeError::Store { dir: datadir.store(), cause })?
     };
     let store = Arc::new(WatchedStore::new(store, disk));
-    if let Some(salvage_dir) = salvage_dir {
-        rejoin::salvage_journal(&salvage_dir, &*store)
-            .map_err(|cause| NodeError::from_store(datadir.path(), &cause))?;
+    if let Some(quarantine_dir) = quarantine_dir {
+        if let Some(warning) = old_journal::warning_for_corrupt_store(&quarantine_dir) {
+            tracing::error!("{warning}");
+        }
         datadir.clear_marker()?;
     }
     // Ignore errors: the list is informational, and other code reports an unreadable disk.
     for dir in old_copies(datadir.path()).unwrap_or_default() {
         tracing::warn!(
             dir = %dir.display(),
-            "this directory has an old copy of the node's data. Stop the node, and run `stegcluster \
-             drain` on its data directory before you delete the copy"
+            "this directory has an old copy of the node's data. Delete it once the cluster is \
+             healthy"
         );
     }
     Ok(store)

@@ -9,7 +9,6 @@ use stegcluster_cluster::replica::Replica;
 use stegcluster_cluster::state::NodeState;
 
 const NOT_JOINED_WARNING: &str = "not joined";
-const LEAVING_WARNING: &str = "leaving";
 const UNLISTED_WARNING: &str = "unlisted";
 
 /// Returns the entry of `name` in this node's membership table.
@@ -25,14 +24,12 @@ fn names(replica: &Replica, is_wanted: impl Fn(Membership) -> bool) -> Vec<NodeN
     entries.map(|(name, _)| name.clone()).collect()
 }
 
-/// Returns the names that may join now.
+/// Returns the names that may join now, or whose node has been admitted, and that Raft lacks.
 pub fn invited(replica: &Replica) -> Vec<NodeName> {
-    names(replica, |it| matches!(it, Membership::Invited { .. }) && !it.is_expired())
-}
-
-/// Returns the nodes that are still leaving.
-pub fn leaving(replica: &Replica) -> Vec<NodeName> {
-    names(replica, |it| matches!(it, Membership::Leaving { .. }))
+    let view = Arc::clone(&replica.views.borrow());
+    let mut names = names(replica, |it| it != Membership::Removed && !it.is_expired());
+    names.retain(|name| view.members.iter().all(|member| member.name != *name));
+    names
 }
 
 /// Returns the nodes that have a Raft id, but have not reported to a leader since they got it.
@@ -44,7 +41,14 @@ pub fn unlisted(replica: &Replica) -> Vec<NodeName> {
     )
 }
 
-/// Warns of nodes that have not joined, and of nodes that are still leaving.
+/// Returns true while Raft's configuration still has a node that was removed or replaced.
+pub fn has_dismissed_member(replica: &Replica) -> bool {
+    let Some(consensus) = replica.consensus.get() else { return false };
+    let table = consensus.table();
+    consensus.view().members.iter().any(|it| table.status(&it.name, it.raft_id).is_dismissed())
+}
+
+/// Warns of nodes that have not joined.
 pub fn update_warnings(replica: &Replica) {
     // Any other node may not know the current members.
     if !matches!(replica.state.get(), NodeState::Member { .. }) {
@@ -59,21 +63,14 @@ pub fn update_warnings(replica: &Replica) {
     replica.warnings.update_for_nodes(NOT_JOINED_WARNING, missing, |missing| {
         format!(
             "configured, but not a member: {missing}. Delete each from --peers or cluster.yaml. Or \
-             run `stegcluster drain` on its old data directory, if it has one, and start it with an \
-             empty data directory"
+             start it with an empty data directory"
         )
     });
     let others = unlisted(replica).into_iter().filter(|name| *name != replica.config.id);
     replica.warnings.update_for_nodes(UNLISTED_WARNING, others, |unlisted| {
         format!(
             "admitted, but not yet running as a member: {unlisted}. If this lasts, start each. If one \
-             never runs again, use `stegcluster members remove --force`"
-        )
-    });
-    replica.warnings.update_for_nodes(LEAVING_WARNING, leaving(replica), |leaving| {
-        format!(
-            "leaving: {leaving}. A node is removed once it has drained its journal. If it never \
-             runs again, use `stegcluster members remove --force`"
+             never runs again, use `stegcluster members remove`"
         )
     });
 }

@@ -43,13 +43,14 @@ pub struct RecoveryReport {
 pub enum RecoverError {
     #[error("{node} belongs to no cluster yet; if its data is corrupt, use --accept-corruption")]
     NoCluster { node: String },
+    #[error("{node} never belonged to a cluster, so it has no ledger; {advice}")]
+    NoLedger { node: String, advice: String },
     #[error("the log of {node} does not list it as a member: it was removed, or never joined")]
     NotMember { node: String },
     #[error("{node} is already a single-node cluster; start it, or use --accept-corruption")]
     SingleNode { node: String },
     #[error(
-        "{}: the data is beyond repair ({cause}); keep it for `stegcluster drain`, and restore a \
-         backup into an empty directory",
+        "{}: the data is beyond repair ({cause}); restore a backup into an empty directory",
         dir.display()
     )]
     Unrecoverable { dir: PathBuf, cause: StoreError },

@@ -6,11 +6,7 @@
 //!
 //! A rejoining node never bootstraps a cluster. Otherwise a majority of corrupt nodes could agree
 //! on an empty ledger.
-//!
-//! Undrained solo-mode records exist only on this node, so the readable ones are salvaged into the
-//! new journal.
 
-use std::path::Path;
 use std::time::Duration;
 
 use stegcluster_api::ident::{FORMAT_OLDEST, InstanceUuid};
@@ -18,18 +14,14 @@ use stegcluster_cluster::bootstrap::{self, BootstrapError, JoinGrant, JoinReques
 use stegcluster_cluster::peer::envelope::LocalPeer;
 use stegcluster_cluster::peer::link::LinkPool;
 use stegcluster_cluster::replica::NodeError;
-use stegcluster_cluster::solo;
-use stegcluster_cluster::store::{MemoryStore, Store, StoreError};
 use stegcluster_platform::clock;
 use stegcluster_platform::config::ServeConfig;
-use stegcluster_platform::datadir::{
-    DataDirError, Identity, QuarantinedDir, SECRET_FILE, STORE_DIR,
-};
+use stegcluster_platform::datadir::{DataDirError, Identity, QuarantinedDir, SECRET_FILE};
 use stegcluster_platform::net::faults::FaultGate;
 use tokio_util::sync::CancellationToken;
 
+use super::old_journal;
 use super::runtimes::Runtimes;
-use super::salvage::carve_journal;
 use super::security::NodeCredentials;
 
 /// Delay between requests for a new Raft id.
@@ -127,9 +119,10 @@ fn request_identity(
         Some(Ok(grant)) => grant,
         Some(Err(cause)) => {
             let dir = config.data_dir.clone();
-            let records =
-                count_journal(&dir).map_err(|error| NodeError::from_store(&dir, &error))?;
-            return Err(NodeError::Dismissed { dir, cause, records });
+            if let Some(warning) = old_journal::warning_for_corrupt_store(&dir) {
+                tracing::error!("{warning}");
+            }
+            return Err(NodeError::Dismissed { dir, cause });
         }
         None => return Ok(None),
     };
@@ -145,67 +138,4 @@ fn request_identity(
         cluster_uuid: Some(grant.cluster),
         raft_id: Some(grant.raft_id),
     }))
-}
-
-/// Returns the number of readable entries in the journal of the corrupt data directory `dir`.
-fn count_journal(dir: &Path) -> Result<u64, StoreError> {
-    let journal = carve_journal(&dir.join(STORE_DIR))?;
-    Ok(solo::salvage(&journal, &MemoryStore::default())?.0)
-}
-
-/// Copies the journal from the quarantined `salvage_dir` to `store`. Read errors are only logged,
-/// because the original data is kept. May block on the disk.
-///
-/// # Errors
-/// The disk is full, or `store` could not be written. Try again at the next start.
-pub fn salvage_journal(salvage_dir: &Path, store: &dyn Store) -> Result<(), StoreError> {
-    let (records, read) = match carve_journal(&salvage_dir.join(STORE_DIR)) {
-        Ok(journal) => solo::salvage(&journal, store)?,
-        Err(error) => (0, Err(error)),
-    };
-    match read {
-        Ok(()) => tracing::warn!(
-            records, dir = %salvage_dir.display(),
-            "salvaged the intact solo-mode records; any in a corrupt block are lost"
-        ),
-        Err(error) => tracing::error!(
-            records, dir = %salvage_dir.display(), cause = %error,
-            "solo-mode records may be lost: part of the corrupt data is unreadable"
-        ),
-    }
-    Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use stegcluster_cluster::store::{Batch, Column, Disk, WriteDurability};
-    use stegcluster_fixtures::records::record;
-    use stegcluster_platform::datadir::DataDir;
-
-    use super::super::open_store;
-    use super::*;
-
-    #[test]
-    fn salvage_is_retried_after_a_full_disk() {
-        let dir = tempfile::tempdir().unwrap();
-        let open = |disk| {
-            let datadir = DataDir::open(dir.path(), &"n1".parse().unwrap()).unwrap();
-            (open_store(&datadir, disk), datadir.salvage_dir().is_some(), datadir.identity())
-        };
-        let (store, _, previous) = open(Disk::default());
-        let mut batch = Batch::default();
-        batch.put_json(Column::Journal, *b"ra", "a record", &record("a", "a")).unwrap();
-        store.unwrap().write(batch, WriteDurability::Synced).unwrap();
-
-        let mut quarantine = QuarantinedDir::open(dir.path(), "a bad block").unwrap();
-        let instance = InstanceUuid(clock::uuid_v4());
-        quarantine.set_new_identity(Identity { instance, ..previous }).unwrap();
-        quarantine.finish().unwrap();
-        let full = Disk::default();
-        full.fill(Duration::from_secs(3600));
-        let (result, pending, _) = open(full);
-        assert!(matches!(result, Err(NodeError::DiskFull { .. })) && pending);
-        let (store, pending, _) = open(Disk::default());
-        assert!(store.unwrap().get(Column::Journal, b"ra").unwrap().is_some() && !pending);
-    }
 }

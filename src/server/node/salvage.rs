@@ -3,20 +3,15 @@
 //!
 //! The node becomes a new single-node cluster, because it may have lost votes and entries.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
 use stegcluster_api::ident::{ClusterUuid, InstanceUuid, NodeName, RaftId};
-use stegcluster_api::record::Record;
 use stegcluster_cluster::bootstrap::{self, Founder};
 use stegcluster_cluster::ledger::query::Ledger;
-use stegcluster_cluster::ledger::salvage::{LedgerReport, LedgerSalvage, ledger_record};
+use stegcluster_cluster::ledger::salvage::{LedgerReport, LedgerSalvage};
 use stegcluster_cluster::raft::recover::RaftSalvage;
 use stegcluster_cluster::replica::NodeError;
-use stegcluster_cluster::solo;
-use stegcluster_cluster::store::{
-    Batch, Column, Disk, MemoryStore, Store, StoreError, WriteDurability,
-};
+use stegcluster_cluster::store::{Disk, StoreError, WriteDurability};
 use stegcluster_cluster::view::Member;
 use stegcluster_platform::auth::{ClusterSecret, SecretText};
 use stegcluster_platform::clock;
@@ -25,17 +20,9 @@ use stegcluster_platform::datadir::{
     SECRET_FILE, STORE_DIR,
 };
 
+use super::old_journal;
 use super::recover::{OpenMode, RecoverError, check_owner, open, verify};
 use crate::rocks::carve;
-
-/// The result of [`salvage`].
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum SalvageOutcome {
-    /// The node is the only member of a new cluster.
-    Ledger(SalvageReport),
-    /// The node was never a member, so it had only a solo journal.
-    Journal { records: u64, has_key: bool },
-}
 
 /// What was salvaged from a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,8 +32,8 @@ pub struct SalvageReport {
     pub ledger: LedgerReport,
     /// False if the newest writes may be lost without a trace.
     pub has_last_write: bool,
-    /// The number of salvaged solo-mode records. `None` if the node had no peers and no journal.
-    pub journal_records: Option<u64>,
+    /// Present if the corrupt store has records from the solo mode of an earlier version.
+    pub old_journal_warning: Option<String>,
     /// True if all copies of the generated cluster secret were corrupt, and a new one was saved.
     pub lost_secret: bool,
 }
@@ -55,17 +42,23 @@ pub struct SalvageReport {
 /// used only if the identity file is lost.
 ///
 /// # Errors
-/// The directory is in use, the disk failed, or no part of the ledger is readable.
+/// The directory is in use, the disk failed, the node never had a ledger, or no part of it is
+/// readable.
 pub fn salvage(
     path: &Path,
     backup: &Path,
     name: Option<&NodeName>,
-) -> Result<SalvageOutcome, RecoverError> {
+) -> Result<SalvageReport, RecoverError> {
     if ![IDENTITY_FILE, DURABLE_SEQ_FILE].iter().any(|file| path.join(file).exists()) {
         return Err(DataDirError::NotDataDir { path: path.to_owned() }.into());
     }
     check_owner(path)?;
     let dir = CorruptDir::open(path)?;
+    if let Some(Identity { cluster_uuid: None, node, .. }) = &dir.identity {
+        let advice = old_journal::warning_for_corrupt_store(path)
+            .unwrap_or_else(|| format!("{} may be deleted", path.display()));
+        return Err(RecoverError::NoLedger { node: node.to_string(), advice });
+    }
     let failed = |cause: StoreError| match cause.is_corruption() {
         true => RecoverError::Unrecoverable { dir: path.to_owned(), cause },
         false => NodeError::Store { dir: path.to_owned(), cause }.into(),
@@ -75,13 +68,6 @@ pub fn salvage(
 
     // Read the copy, in which unreadable sectors are zeros.
     let old_store = backup.join(STORE_DIR);
-    if let Some(identity @ Identity { cluster_uuid: None, .. }) = dir.identity.clone() {
-        let outcome = rebuild_journal(&old_store, &dir.create_new_store()?).map_err(failed)?;
-        let datadir = dir.into_data_dir(identity);
-        datadir.install_new_store()?;
-        super::open_store(&datadir, Disk::default())?;
-        return Ok(outcome);
-    }
     let spool = tempfile::tempfile_in(path).map_err(|error| StoreError::Io(error.to_string()));
     let mut ledger = LedgerSalvage::new(spool.map_err(failed)?);
     let mut raft = RaftSalvage::default();
@@ -97,10 +83,9 @@ pub fn salvage(
         let store = open(&new_store, OpenMode::Create)?;
         let ledger = ledger.rebuild(&*store)?;
         store.write(raft.rebuild(&*store, &me)?, WriteDurability::Synced)?;
-        let (journal_records, _) = solo::salvage(&carve_journal(&old_store)?, &*store)?;
-        Ok((ledger, journal_records, Ledger::new(store.into()).version()?))
+        Ok((ledger, Ledger::new(store.into()).version()?))
     };
-    let (ledger, journal_records, format) = build().map_err(failed)?;
+    let (ledger, format) = build().map_err(failed)?;
 
     let identity = dir.identity.clone().unwrap_or_else(|| Identity {
         format,
@@ -120,19 +105,9 @@ pub fn salvage(
     let datadir = DataDir::open(path, &me.name)?;
     let store = super::open_store(&datadir, Disk::default())?;
     verify(&*store).map_err(failed)?;
-    let journal_records = Some(journal_records).filter(|it| *it > 0 || raft.members().len() > 1);
+    let old_journal_warning = old_journal::warning_for_corrupt_store(backup);
     let node = me.name;
-    let report =
-        SalvageReport { node, cluster, ledger, has_last_write, journal_records, lost_secret };
-    Ok(SalvageOutcome::Ledger(report))
-}
-
-/// Creates a store in `new` with only the intact journal entries of `old`.
-fn rebuild_journal(old: &Path, new: &Path) -> Result<SalvageOutcome, StoreError> {
-    let store = open(new, OpenMode::Create)?;
-    let (records, _) = solo::salvage(&carve_journal(old)?, &*store)?;
-    let has_key = store.get(Column::Journal, solo::WATERMARK_KEY)?.is_some();
-    Ok(SalvageOutcome::Journal { records, has_key })
+    Ok(SalvageReport { node, cluster, ledger, has_last_write, old_journal_warning, lost_secret })
 }
 
 /// Returns this node as a voter. Each of the sources may be lost.
@@ -171,81 +146,4 @@ fn repair_secret(datadir: &DataDir) -> Result<bool, RecoverError> {
     let is_lost = secret.is_none();
     datadir.save_secret(&secret.unwrap_or_else(SecretText::generate).to_file())?;
     Ok(is_lost)
-}
-
-/// Returns the intact journal entries of the corrupt store in `dir`, without the drained records.
-pub(super) fn carve_journal(dir: &Path) -> Result<MemoryStore, StoreError> {
-    let mut entries = Vec::new();
-    carve(dir, &mut |entry| {
-        if entry.column == Column::Journal || entry.key == solo::WATERMARK_KEY {
-            entries.push((entry.order, entry.key.to_vec(), entry.value.to_vec()));
-        }
-        Ok(())
-    })?;
-    entries.sort();
-    let mut batch = Batch::default();
-    let mut records = BTreeMap::new();
-    for (_, key, value) in entries {
-        match serde_json::from_slice::<Record>(&value) {
-            Ok(record) if record.test_run.is_some() => continue,
-            Ok(record) => drop(records.insert(record.id.clone(), (record.redacted(), key.clone()))),
-            Err(_) => {}
-        }
-        batch.put(Column::Journal, key, value);
-    }
-    // Carving also finds deleted entries. A record was drained if the ledger has it.
-    if !records.is_empty() {
-        carve(dir, &mut |entry| {
-            if let Some(applied) = ledger_record(entry)
-                && let Some((record, key)) = records.get(&applied.id)
-                && *record == applied.redacted()
-            {
-                batch.delete(Column::Journal, key.clone());
-            }
-            Ok(())
-        })?;
-    }
-    let journal = MemoryStore::default();
-    journal.write(batch, WriteDurability::Buffered)?;
-    Ok(journal)
-}
-
-#[cfg(test)]
-mod tests {
-    use stegcluster_cluster::ledger::Command;
-    use stegcluster_cluster::ledger::apply::Applier;
-    use stegcluster_cluster::ledger::state::LedgerState;
-    use stegcluster_cluster::store::Reader as _;
-    use stegcluster_fixtures::records::record;
-    use stegcluster_platform::auth::WatermarkKey;
-
-    use super::*;
-
-    #[test]
-    fn journal_keeps_its_key_and_drops_drained_records() {
-        let temp = tempfile::tempdir().unwrap();
-        let (dir, journal) = (temp.path().join(STORE_DIR), MemoryStore::default());
-        let (key, mut batch) = (WatermarkKey::generate(), Batch::default());
-        batch.put_json(Column::Journal, solo::WATERMARK_KEY, "", &key).unwrap();
-        for id in ["a", "b"] {
-            batch.put_json(Column::Journal, format!("r{id}"), "", &record(id, id)).unwrap();
-        }
-        journal.write(batch, WriteDurability::Synced).unwrap();
-        let store = open(&dir, OpenMode::Create).unwrap();
-        solo::salvage(&journal, &*store).unwrap().1.unwrap();
-        let mut applier = Applier::new(&*store, LedgerState::load(&*store).unwrap());
-        applier.apply(Command::Put { record: record("a", "a") }).unwrap();
-        store.write(applier.finish().unwrap().0, WriteDurability::Synced).unwrap();
-        drop(store);
-
-        let mut files = dir.read_dir().unwrap().map(|entry| entry.unwrap().path());
-        let wal = files.find(|path| path.extension().is_some_and(|it| it == "log")).unwrap();
-        let (mut bytes, key) = (std::fs::read(&wal).unwrap(), String::from(key));
-        let at = bytes.windows(key.len()).rposition(|it| it == key.as_bytes()).unwrap();
-        bytes[at] ^= 1;
-        std::fs::write(wal, bytes).unwrap();
-        let carved = carve_journal(&dir).unwrap();
-        let has = |key| carved.get(Column::Journal, key).unwrap().is_some();
-        assert_eq!([solo::WATERMARK_KEY, b"ra", b"rb"].map(has), [true, false, true]);
-    }
 }

@@ -24,7 +24,7 @@ use stegcluster_platform::clock;
 use stegcluster_platform::datadir::old_copies;
 use tokio::sync::Notify;
 
-use crate::service::admin::{AdminError, ErasureStep};
+use crate::service::admin::AdminError;
 
 const ROUTE: &str = "/node/scrub";
 /// Stores the number of erasures that this node's files no longer contain.
@@ -69,7 +69,11 @@ impl Scrubber {
         let this = self.clone();
         routes.json(ROUTE, Access::Members, move |_, index: Option<u64>| {
             let this = this.clone();
-            async move { Ok(this.progress(index).await) }
+            async move {
+                // Before an erasure, a node of version 0.3.0 also asks without an index.
+                let Some(index) = index else { return Ok(ScrubProgress::Done) };
+                Ok(this.progress(index).await)
+            }
         });
         let this = self.clone();
         self.replica.rt.spawn_until_stop("scrub", async move {
@@ -117,13 +121,8 @@ impl Scrubber {
         self.finished.load(Ordering::Relaxed) >= index
     }
 
-    /// Requests a scrub up to the log `index`, and returns its progress. Without an index, only
-    /// checks that the journal is drained.
-    async fn progress(&self, index: Option<u64>) -> ScrubProgress {
-        if self.replica.journal.real_records() > 0 {
-            return ScrubProgress::Blocked("has not drained its solo journal".into());
-        }
-        let Some(index) = index else { return ScrubProgress::Done };
+    /// Requests a scrub up to the log `index`, and returns its progress.
+    async fn progress(&self, index: u64) -> ScrubProgress {
         if self.replica.views.borrow().applied < index {
             return ScrubProgress::Blocked("has not applied the erasure".into());
         }
@@ -144,18 +143,14 @@ impl Scrubber {
         })
     }
 
-    /// Waits until every member has completed `step`, for all that this node has applied.
+    /// Waits until every member has scrubbed its files, for all that this node has applied.
     ///
     /// # Errors
     /// [`AdminError::Unconfirmed`] lists the members that did not.
-    pub async fn confirm(&self, step: ErasureStep) -> Result<(), AdminError> {
+    pub async fn confirm(&self) -> Result<(), AdminError> {
         let consensus = self.replica.consensus.get().ok_or(AdminError::Stopped)?;
-        let index = match step {
-            ErasureStep::Drain => None,
-            ErasureStep::Scrub => Some(consensus.applied_index().await),
-        };
-        let index =
-            index.transpose().map_err(|error| AdminError::Unavailable(error.to_string()))?;
+        let index = consensus.applied_index().await;
+        let index = index.map_err(|error| AdminError::Unavailable(error.to_string()))?;
         let view = consensus.view();
         let failures = view.members.iter().map(|member| async {
             let reason =
@@ -169,12 +164,7 @@ impl Scrubber {
         Err(AdminError::Unconfirmed(failures.into_iter().flatten().collect()))
     }
 
-    async fn wait_for(
-        &self,
-        member: &Member,
-        is_me: bool,
-        index: Option<u64>,
-    ) -> Result<(), String> {
+    async fn wait_for(&self, member: &Member, is_me: bool, index: u64) -> Result<(), String> {
         let started = clock::now();
         let mut last_running = started;
         while started.elapsed() < SCRUB_TIMEOUT {

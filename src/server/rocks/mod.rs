@@ -156,24 +156,6 @@ impl RocksStore {
         Self::read_only(dir, DBRecoveryMode::TolerateCorruptedTailRecords)
     }
 
-    /// Like [`Self::open_read_only`], but also checks that no synced write is missing. No node may
-    /// be using the store.
-    ///
-    /// # Errors
-    /// The store does not exist, is unreadable, corrupt or incomplete.
-    pub fn open_verified(dir: &Path) -> Result<Self> {
-        let seq_path = durable_seq::path_for(dir);
-        let durable = durable_seq::read(&seq_path)?.ok_or_else(|| missing_seq_file(&seq_path))?;
-        // A torn tail was never acknowledged, so it does not matter whether RocksDB reads it.
-        wal::check(dir, Some(&durable), || Self::first_live_log(dir))?;
-        let store = Self::open_read_only(dir)?;
-        let found = store.db.latest_sequence_number();
-        if durable.writes > found {
-            return Err(StoreError::Lost { expected: durable.writes, found });
-        }
-        Ok(store)
-    }
-
     fn read_only(dir: &Path, mode: DBRecoveryMode) -> Result<Self> {
         wal::check_types(dir)?;
         let mut attempt = 1;

@@ -20,18 +20,8 @@ pub enum AdminOp {
     Members(MembersRequest),
     Invite(InviteRequest),
     Form(FormClusterRequest),
-    /// Waits until every member has completed the step.
-    ConfirmErasure(ErasureStep),
-}
-
-/// What an erasure needs from each member.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum ErasureStep {
-    /// Before the erasure: its solo journal is empty.
-    Drain,
-    /// After the erasure: its files have no erased names.
-    Scrub,
+    /// Waits until every member has removed the erased names from its files.
+    ConfirmErasure,
 }
 
 impl AdminOp {
@@ -44,7 +34,7 @@ impl AdminOp {
             | Self::Members(_)
             | Self::Invite(_)
             | Self::Form(_)
-            | Self::ConfirmErasure(_) => None,
+            | Self::ConfirmErasure => None,
         }
     }
 }
@@ -81,7 +71,7 @@ pub enum AdminError {
     /// The operation will be possible once the cluster has finished something else.
     #[error("{0}")]
     NotReady(String),
-    /// These members did not complete an [`ErasureStep`], for these reasons.
+    /// These members have not removed the erased names, for these reasons.
     #[error("not every member has confirmed the erasure")]
     Unconfirmed(BTreeMap<NodeName, String>),
     #[error("this node is not the leader")]

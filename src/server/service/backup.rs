@@ -22,8 +22,8 @@ const CHUNKS_MAX: usize = 4;
 pub type ExportChunk = io::Result<Bytes>;
 
 impl Service {
-    /// Streams a backup of this node's ledger, journal and keys. A linearizable export first waits
-    /// for the read barrier, which drains the journal. Dropping the receiver cancels the export.
+    /// Streams a backup of this node's ledger and keys. A linearizable export first waits for the
+    /// read barrier. Dropping the receiver cancels the export.
     /// `offered` is the client's secret, for a node that has lost its own with its files.
     ///
     /// # Errors
@@ -34,21 +34,17 @@ impl Service {
         consistency: Consistency,
         offered: Option<ClusterSecret>,
     ) -> Result<mpsc::Receiver<ExportChunk>> {
-        let known = self.ledger_view(consistency).await?;
+        let ledger = self.ledger_view(consistency).await?;
         let secret = self.backup_secret(offered).await?;
-        let solo = self.deps().ledger.journal();
         let template =
             Record::blank(clock::uuid_v7().into(), self.deps().node.clone(), clock::unix_ms());
         let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
         let rt = self.deps().rt.clone();
         self.deps().rt.spawn("export", async move {
             rt.produce(sender, move |send| {
-                // Read the journal first, so that a concurrent drain cannot cause a miss.
-                let journal = known.pending().collect();
-                let journal_key = solo.and_then(|solo| solo.watermark_key().cloned());
-                let input = BackupInput { secret, journal, journal_key, template };
+                let input = BackupInput { secret, template };
                 let mut write = |chunk: Vec<u8>| send(Ok(chunk.into()));
-                if let Err(error) = known.committed().backup(input, &mut write) {
+                if let Err(error) = ledger.backup(input, &mut write) {
                     tracing::error!(cause = %error, "failed to export the ledger");
                     send(Err(error.into()));
                 }
@@ -104,7 +100,6 @@ impl Service {
     /// and a prefix of the records may be in the ledger.
     pub async fn restore(&self, mut records: Vec<Record>) -> Result<RestoreResponse> {
         records.iter().try_for_each(Record::validate)?;
-        // The read waits for the drain, so the state machine sees the copies in this node's journal.
         let ledger = self.ledger_view(Consistency::Linearizable).await?;
         let format = self.format().await?;
         if let Some(record) = records.iter().find(|record| record.format() > format) {
@@ -113,13 +108,13 @@ impl Service {
         }
         let ids: Vec<_> = records.iter().map(|record| record.id.clone()).collect();
         let prepare = move || {
-            ledger.committed().replace_retried(&mut records)?;
-            ledger.committed().repeat_erasures(&mut records).map(|()| records)
+            ledger.replace_retried(&mut records)?;
+            ledger.repeat_erasures(&mut records).map(|()| records)
         };
         let records = self.blocking(prepare).await?;
         let commands = records.into_iter().map(|record| Command::Restore { record });
         let outcomes = self.propose(commands.collect()).await?;
-        let head = self.read(Consistency::Stale, |known| known.committed().head()).await?.hash;
+        let head = self.read(Consistency::Stale, |ledger| ledger.head()).await?.hash;
         let mut response = RestoreResponse { head, ..RestoreResponse::default() };
         for (original, outcome) in ids.into_iter().zip(outcomes) {
             match outcome {

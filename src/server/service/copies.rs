@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use itertools::Itertools as _;
 use stegcluster_api::filter::RecordFilter;
 use stegcluster_api::record::{Parent, Record, WatermarkId};
-use stegcluster_cluster::solo::KnownRecords;
+use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_cluster::store::StoreError;
 use stegcluster_platform::auth::WatermarkKey;
 use stegcluster_types::{Digest, PdqHash};
@@ -28,14 +28,14 @@ const CORNER_STEPS: f64 = 100.0;
 
 /// The copies in one view of the ledger.
 pub(super) struct LedgerCopies {
-    pub ledger: KnownRecords,
+    pub ledger: Ledger,
     keys: Vec<WatermarkKey>,
     codecs: Arc<WatermarkCodecs>,
 }
 
 impl Service {
     /// Returns the copies in `ledger`, with the keys that marked them.
-    pub(super) async fn copy_index(&self, ledger: KnownRecords) -> Result<LedgerCopies> {
+    pub(super) async fn copy_index(&self, ledger: Ledger) -> Result<LedgerCopies> {
         let codecs = Arc::clone(&self.inner.watermarks);
         let index = move || ledger.keys_in_use().map(|keys| LedgerCopies { ledger, keys, codecs });
         Ok(self.blocking(index).await?)
@@ -60,8 +60,7 @@ impl LedgerCopies {
     /// Returns true if the ledger has at least one copy.
     fn has_copies(&self) -> Result<bool, StoreError> {
         let keys: Vec<_> = self.keys.iter().map(WatermarkKey::id).collect();
-        let is_pending = self.ledger.pending().any(|record| record.mark.is_some());
-        Ok(is_pending || !self.ledger.committed().used_keys(&keys)?.is_empty())
+        Ok(!self.ledger.used_keys(&keys)?.is_empty())
     }
 
     /// Returns the copies that the file with this digest contains, or `None` if only a search of

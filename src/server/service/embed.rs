@@ -1,4 +1,5 @@
-//! Embeds a secret in a cover, and commits a record before responding.
+//! Embeds a secret in a cover, and commits a record before responding. A node in solo mode makes
+//! no record.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,8 +8,8 @@ use bytes::Bytes;
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::filter::RecordFilter;
 use stegcluster_api::ident::{RecordId, TokenName};
-use stegcluster_api::record::{Durability, Record};
-use stegcluster_cluster::submit::Receipt;
+use stegcluster_api::record::Record;
+use stegcluster_cluster::submit::{Receipt, SubmitError};
 use stegcluster_imaging::decode::{CoverFile, ProbedFile};
 use stegcluster_imaging::metadata::MetadataPolicy;
 use stegcluster_platform::clock;
@@ -42,8 +43,8 @@ pub struct EmbedRequest {
     pub format: OutputFormat,
     /// LSBs to use per sample. Defaults to 1, or more for a large secret in the default cover.
     pub bits: Option<u8>,
-    /// The weakest durability that the client accepts.
-    pub min_durability: Durability,
+    /// True if the client prefers an error to an embed without a record.
+    pub needs_record: bool,
     /// Which of the cover's metadata the stego image keeps.
     pub metadata: MetadataPolicy,
     /// Whether to compute a quality report.
@@ -58,10 +59,13 @@ pub struct EmbedRequest {
     pub test_run: Option<RecordId>,
 }
 
-/// An acknowledged embed.
+/// A finished embed.
 #[derive(Debug)]
 pub struct EmbedResult {
-    pub receipt: Receipt,
+    /// The id of the request, and of its record.
+    pub id: RecordId,
+    /// `None` in solo mode.
+    pub receipt: Option<Receipt>,
     pub outcome: EmbedOutcome,
     /// The memory reserved for the response.
     pub memory: Reservation,
@@ -101,11 +105,10 @@ impl Service {
     pub async fn embed(&self, request: EmbedRequest, mut permit: Permit) -> Result<EmbedResult> {
         let id = request.id.clone().unwrap_or_else(|| clock::uuid_v7().into());
         let secret_bytes = request.secret.len() as u64;
-        let min_durability = request.min_durability;
         let as_json = request.as_json;
         let identity =
             EmbedIdentity { id, by: request.by.clone(), test_run: request.test_run.clone() };
-        let seed = self.new_seed(&identity, min_durability).await?;
+        let seed = self.new_seed(&identity).await?;
         let choice = self.choose_cover(&request, permit.timeout()).await?;
         let input = Arc::new(EmbedInput { request, choice, body_bytes: permit.bytes() });
         let mut output = self.run_embed(&input, seed.clone(), &mut permit).await?;
@@ -124,30 +127,37 @@ impl Service {
             pdq: output.outcome.stego.pdq,
             ..Record::blank(identity.id.clone(), self.deps().node.clone(), clock::unix_ms())
         };
-        let receipt = self.put(record, min_durability).await?;
-        if !describes(&receipt.record, &input, &output) {
+        let receipt = match self.put(record).await {
+            Ok(receipt) => Some(receipt),
+            Err(ServiceError::Submit(SubmitError::Solo)) if !input.request.needs_record => None,
+            Err(error) => return Err(error),
+        };
+        if let Some(Receipt { record, .. }) = &receipt
+            && !describes(record, &input, &output)
+        {
             // The id has an earlier record. The new image has none, and must not leave the node.
             let mut seeds = Vec::new();
-            if has_same_cover(&receipt.record, &input) {
-                seeds = self.earlier_seeds(&identity, &receipt.record).await?;
+            if has_same_cover(record, &input) {
+                seeds = self.earlier_seeds(&identity, record).await?;
                 seeds.retain(|earlier| *earlier != seed);
             }
-            output = self.repeat_embed(&receipt.record, &input, seeds, output).await?;
+            output = self.repeat_embed(record, &input, seeds, output).await?;
         }
-        if let Some(risk) = self.cover_risk(&input, &receipt.record).await {
+        let id = receipt.as_ref().map_or(identity.id, |receipt| receipt.record.id.clone());
+        if let Some(risk) = self.cover_risk(&input, &id).await {
             output.outcome.stego.add_cover_risk(risk);
         }
         drop(input);
         let EmbedOutput { outcome, mut memory } = output;
         memory.shrink(response_bytes(outcome.stego.file.len() as u64, as_json));
-        Ok(EmbedResult { receipt, outcome, memory })
+        Ok(EmbedResult { id, receipt, outcome, memory })
     }
 
-    /// Returns what this node knows against the cover of `record`: it is public, a stego image, or
+    /// Returns what this node knows against the cover of the embed `id`: it is public, a stego image, or
     /// the cover of another record. Every token that may embed may also read records.
     ///
-    /// The record is committed already, so this needs no quorum and never fails.
-    async fn cover_risk(&self, input: &EmbedInput, record: &Record) -> Option<Risk> {
+    /// The embed is done already, so this needs no quorum and never fails.
+    async fn cover_risk(&self, input: &EmbedInput, id: &RecordId) -> Option<Risk> {
         let EmbedInput { request, choice, .. } = input;
         if request.passphrase.is_none() || request.test_run.is_some() || choice.is_common {
             return None;
@@ -157,12 +167,12 @@ impl Service {
         }
         let ledger = self.ledger_view(Consistency::Stale).await.ok()?;
         let filter = RecordFilter { image: Some(choice.sha256), ..RecordFilter::default() };
-        // One of the two may be `record`.
+        // One of the two may be the record of this embed.
         let uses = self.deps().rt.blocking(move || ledger.list(&filter, None, 2)).await.ok()?;
         if uses.iter().any(|other| other.mark.is_none() && other.stego_sha256 == choice.sha256) {
             return Some(Risk::OverwrittenSecret);
         }
-        uses.iter().any(|other| other.id != record.id).then_some(Risk::ReusedCover)
+        uses.iter().any(|other| other.id != *id).then_some(Risk::ReusedCover)
     }
 
     /// Reproduces the image of `record` with one of `seeds`, if `input` is a retry of the request

@@ -6,14 +6,14 @@ use percent_encoding::percent_decode_str;
 use stegcluster_api::erasure::ForgetResponse;
 use stegcluster_api::ident::{NodeName, RecordId, TokenName};
 use stegcluster_api::limits::RECORDS_PAGE_MAX;
-use stegcluster_api::record::{Durability, Erasure, NameSearch, Occurrence, Recipient, Record};
+use stegcluster_api::record::{Erasure, NameSearch, Occurrence, Recipient, Record};
 use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_cluster::store::StoreError;
 use stegcluster_cluster::submit::SubmitError;
 use stegcluster_platform::clock;
 use stegcluster_types::Method;
 
-use super::admin::{AdminError, AdminOp, ErasureStep};
+use super::admin::{AdminError, AdminOp};
 use super::{Result, Service, ServiceError};
 
 /// The longest list in [`ForgetResponse::ids_with_name`] and [`ForgetResponse::similar`].
@@ -30,13 +30,9 @@ impl Service {
         let service = self.clone();
         self.detached("erasure", async move {
             let _running = service.inner.erasing.try_lock().map_err(|_| AdminError::Busy)?;
-            service.deps().ledger.barrier().await?;
-            // A record in a solo journal must reach the ledger before it can be erased.
-            let undrained = service.unconfirmed(ErasureStep::Drain, &by).await?;
             let mut response = service.erase(name, &by).await?;
             service.deps().ledger.barrier().await?;
-            response.unconfirmed = undrained;
-            response.unconfirmed.extend(service.unconfirmed(ErasureStep::Scrub, &by).await?);
+            response.unconfirmed = service.unconfirmed(by).await?;
             response.complete = response.unconfirmed.is_empty()
                 && response.ids_with_name.is_empty()
                 && response.similar.is_empty();
@@ -45,13 +41,9 @@ impl Service {
         .await
     }
 
-    /// Returns the members that have not completed `step`, with their reasons.
-    async fn unconfirmed(
-        &self,
-        step: ErasureStep,
-        by: &Option<TokenName>,
-    ) -> Result<BTreeMap<NodeName, String>> {
-        match self.execute(AdminOp::ConfirmErasure(step), by.clone()).await {
+    /// Returns the members that have not scrubbed their files, with their reasons.
+    async fn unconfirmed(&self, by: Option<TokenName>) -> Result<BTreeMap<NodeName, String>> {
+        match self.execute(AdminOp::ConfirmErasure, by).await {
             Err(ServiceError::Admin(AdminError::Unconfirmed(members))) => Ok(members),
             result => result.map(|_| BTreeMap::new()),
         }
@@ -75,7 +67,7 @@ impl Service {
                 Record::blank(clock::uuid_v7().into(), self.deps().node.clone(), clock::unix_ms());
             let record =
                 Record { method: Method::Erasure, erasure: Some(erasure), by: by.clone(), ..blank };
-            self.submit(record, Durability::Quorum).await?;
+            self.submit(record).await?;
         }
     }
 }

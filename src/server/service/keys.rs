@@ -7,11 +7,9 @@ use std::cmp::Reverse;
 use std::time::{Duration, UNIX_EPOCH};
 
 use stegcluster_api::admin::WatermarkKeysRequest;
-use stegcluster_api::cluster::NodeCondition;
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::keys::{KeyInfo, KeysResponse};
-use stegcluster_api::limits::SUBMIT_TIMEOUT;
-use stegcluster_api::record::{Durability, KeyId};
+use stegcluster_api::record::KeyId;
 use stegcluster_cluster::ledger::{Command, Outcome};
 use stegcluster_cluster::submit::SubmitError;
 use stegcluster_platform::auth::WatermarkKey;
@@ -57,27 +55,14 @@ impl Service {
         self.keys(Consistency::Linearizable).await
     }
 
-    /// Returns the key for a new watermark, and creates the first one. Outside solo mode, this is
-    /// never a key that was retired before the call.
-    pub(super) async fn active_watermark_key(
-        &self,
-        min_durability: Durability,
-    ) -> Result<WatermarkKey> {
+    /// Returns the key for a new watermark, and creates the first one. This is never a key that
+    /// was retired before the call.
+    pub(super) async fn active_watermark_key(&self) -> Result<WatermarkKey> {
         self.deps().ledger.catch_up().await?;
         if let Some(key) = self.watermark_keys().await?.into_iter().next() {
             return Ok(key);
         }
-        let added = self.replace_key(None).await;
-        if matches!(added, Err(ServiceError::Submit(SubmitError::Solo)))
-            && min_durability == Durability::Local
-            && let Some(journal) = self.deps().ledger.journal()
-        {
-            let created =
-                tokio::time::timeout(SUBMIT_TIMEOUT, journal.create_watermark_key()).await;
-            let stuck = SubmitError::Unhealthy { condition: NodeCondition::StuckDisk };
-            return Ok(created.map_err(|_| stuck)?.map_err(SubmitError::from)?);
-        }
-        added?;
+        self.replace_key(None).await?;
         // Read the key back, because another node may have committed its own key first.
         Ok(self.watermark_keys().await?.into_iter().next().ok_or(SubmitError::NotReady)?)
     }
@@ -106,7 +91,7 @@ impl Service {
         Ok(self.propose(commands.collect()).await?.len())
     }
 
-    /// Returns the keys in this node's ledger and journal, the active one first.
+    /// Returns the keys in this node's ledger, the active one first.
     pub(super) async fn watermark_keys(&self) -> Result<Vec<WatermarkKey>> {
         self.read(Consistency::Stale, |ledger| ledger.watermark_keys()).await
     }
@@ -167,9 +152,9 @@ mod tests {
     #[tokio::test]
     async fn node_that_may_have_missed_a_rotation_does_not_use_its_key() {
         let TestService { service, ledger, .. } = TestService::new();
-        service.active_watermark_key(Durability::Local).await.unwrap();
+        service.active_watermark_key().await.unwrap();
         ledger.without_quorum.store(true, Ordering::SeqCst);
-        assert!(service.active_watermark_key(Durability::Local).await.is_err());
+        assert!(service.active_watermark_key().await.is_err());
     }
 
     #[tokio::test]

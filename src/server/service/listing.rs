@@ -5,7 +5,7 @@ use stegcluster_api::filter::RecordFilter;
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::limits::{RECORDS_PAGE_MAX, SEARCH_RECORDS_MAX};
 use stegcluster_api::record::{NameSearch, Occurrence, Record, folded};
-use stegcluster_cluster::solo::KnownRecords;
+use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_types::Digest;
 
 use super::{Result, Service, ServiceError};
@@ -45,14 +45,14 @@ impl Service {
                 Some(text) => search(&ledger, &filter, &text, after, limit)?,
             };
             let records = records.into_iter().map(RecordView::from).collect();
-            Ok(RecordsResponse { records, next, total: ledger.count()?, consistency })
+            Ok(RecordsResponse { records, next, total: ledger.head()?.records, consistency })
         };
         self.deps().rt.blocking(read).await
     }
 }
 
 fn list(
-    ledger: &KnownRecords,
+    ledger: &Ledger,
     filter: &RecordFilter,
     after: Option<&Record>,
     limit: usize,
@@ -66,7 +66,7 @@ fn list(
 }
 
 fn search(
-    ledger: &KnownRecords,
+    ledger: &Ledger,
     filter: &RecordFilter,
     text: &str,
     mut after: Option<Record>,

@@ -9,7 +9,7 @@ use stegcluster_api::codec::Consistency;
 use stegcluster_api::ident::{RecordId, TokenName};
 use stegcluster_api::machine::clock_warning;
 use stegcluster_api::record::{
-    Commitments, Durability, MarkOptions, Parent, Recipient, Record, Title, Watermark, WatermarkId,
+    Commitments, MarkOptions, Parent, Recipient, Record, Title, Watermark, WatermarkId,
 };
 use stegcluster_cluster::store::StoreError;
 use stegcluster_cluster::submit::{Receipt, SubmitError};
@@ -38,8 +38,6 @@ pub struct MarkRequest {
     pub recipient: Recipient,
     pub title: Option<Title>,
     pub options: MarkOptions,
-    /// The weakest durability that the client accepts.
-    pub min_durability: Durability,
     /// True if the response is JSON, which needs extra memory for base64.
     pub as_json: bool,
     /// The name of the client's token, if the node requires tokens.
@@ -114,10 +112,9 @@ impl Service {
     /// A codec or pool error means that no record was committed. After a ledger error the outcome
     /// is unknown, and a retry with the same id is safe.
     pub async fn mark(&self, request: MarkRequest, mut permit: Permit) -> Result<MarkResult> {
-        let MarkRequest { id, image, recipient, title, options, min_durability, as_json, by } =
-            request;
+        let MarkRequest { id, image, recipient, title, options, as_json, by } = request;
         let id = id.unwrap_or_else(|| clock::uuid_v7().into());
-        let key = self.active_watermark_key(min_durability).await?;
+        let key = self.active_watermark_key().await?;
         let upload = Arc::new(self.inspect(image, &mut permit).await?);
         let mark_id = WatermarkId::from_random(clock::uuid_v4());
         let input = WatermarkInput { upload, mark_id, recipient, title, options, as_json };
@@ -137,7 +134,7 @@ impl Service {
         };
         let record = record.in_format(self.format().await?);
         self.reject_erased(&record).await?;
-        let receipt = self.put(record, min_durability).await?;
+        let receipt = self.put(record).await?;
         let WatermarkOutput { mut copy, mut memory, .. } = output;
         if receipt.record.mark.as_ref().is_none_or(|mark| mark.id != mark_id) {
             // The id has an earlier record. The new copy has none, and must not leave the node.
@@ -457,7 +454,6 @@ mod tests {
             recipient: recipient.parse().unwrap(),
             title: None,
             options: MarkOptions::default(),
-            min_durability: Durability::Local,
             as_json: false,
             by: None,
         }

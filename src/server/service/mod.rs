@@ -80,7 +80,7 @@ pub struct ServiceDeps {
     /// Runs the service's own tasks. Cancelling its token also ends open event streams.
     pub rt: ClientRt,
     pub node: NodeName,
-    /// Access to the ledger. A real node uses `FallbackLedger`.
+    /// Access to the ledger. A real node uses `ClusterLedger`.
     pub ledger: Arc<dyn LedgerAccess>,
     pub pool: Pool,
     /// The cover for requests without one.

@@ -2,8 +2,8 @@
 
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::ident::{RecordId, TokenName};
-use stegcluster_api::record::{Durability, Record};
-use stegcluster_cluster::solo::KnownRecords;
+use stegcluster_api::record::Record;
+use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_cluster::store::StoreError;
 use stegcluster_cluster::submit::{Receipt, SubmitError};
 use stegcluster_platform::clock;
@@ -24,43 +24,36 @@ impl Service {
     /// Returns the cluster's data format, as far as this node knows. It never falls, so every member
     /// can read a record in this format.
     pub(super) async fn format(&self) -> Result<u32> {
-        self.read(Consistency::Stale, |known| known.committed().version()).await
+        self.read(Consistency::Stale, |ledger| ledger.version()).await
     }
 
     /// Runs `read` against the local ledger on a blocking thread. A linearizable read first waits
-    /// for the read barrier. A stale read also sees the solo journal.
+    /// for the read barrier.
     pub(super) async fn read<T: Send + 'static>(
         &self,
         consistency: Consistency,
-        read: impl FnOnce(&KnownRecords) -> Result<T, StoreError> + Send + 'static,
+        read: impl FnOnce(&Ledger) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T> {
         let ledger = self.ledger_view(consistency).await?;
         Ok(self.deps().rt.blocking(move || read(&ledger)).await?)
     }
 
     /// Returns this node's copy of the ledger, once the copy is as fresh as `consistency` requires.
-    pub(super) async fn ledger_view(&self, consistency: Consistency) -> Result<KnownRecords> {
+    pub(super) async fn ledger_view(&self, consistency: Consistency) -> Result<Ledger> {
         if consistency == Consistency::Linearizable {
             self.deps().ledger.barrier().await?;
         }
-        let ledger = self.deps().ledger.ledger().ok_or(SubmitError::NotReady)?;
-        let stale = consistency == Consistency::Stale;
-        let journal = if stale { self.deps().ledger.journal() } else { None };
-        Ok(KnownRecords::new(ledger, journal))
+        Ok(self.deps().ledger.ledger().ok_or(SubmitError::NotReady)?)
     }
 
-    /// Stores `record` with at least `min_durability`, or returns the existing record with the same
-    /// id. Runs to completion even if this future is dropped.
+    /// Commits `record`, or returns the existing record with the same id. Runs to completion
+    /// even if this future is dropped.
     ///
     /// # Errors
     /// [`ServiceError::IdempotencyConflict`] if the existing record describes another embed. After
     /// a ledger error, the outcome is unknown, and a retry with the same id is safe.
-    pub(super) async fn submit(
-        &self,
-        record: Record,
-        min_durability: Durability,
-    ) -> Result<Receipt> {
-        let receipt = self.put(record.clone(), min_durability).await?;
+    pub(super) async fn submit(&self, record: Record) -> Result<Receipt> {
+        let receipt = self.put(record.clone()).await?;
         let expected = Record { id: receipt.record.id.clone(), ..record };
         if !receipt.record.is_same_embed(&expected) {
             return Err(ServiceError::IdempotencyConflict { id: expected.id });
@@ -72,14 +65,14 @@ impl Service {
     ///
     /// Idempotency keys are scoped to their token: this never returns another token's record. If
     /// another token has the id, the record gets the id from [`Record::scoped_to_token`].
-    pub(super) async fn put(&self, record: Record, min_durability: Durability) -> Result<Receipt> {
+    pub(super) async fn put(&self, record: Record) -> Result<Receipt> {
         let service = self.clone();
         self.detached("record", async move {
             let ledger = &service.deps().ledger;
             let by = record.by.clone();
-            let mut receipt = ledger.put(record.clone(), min_durability).await?;
+            let mut receipt = ledger.put(record.clone()).await?;
             if receipt.record.by != by {
-                receipt = ledger.put(record.scoped_to_token(), min_durability).await?;
+                receipt = ledger.put(record.scoped_to_token()).await?;
             }
             if receipt.record.by != by {
                 return Err(ServiceError::IdempotencyConflict { id: receipt.record.id });
@@ -96,7 +89,6 @@ impl Service {
     pub async fn commit(
         &self,
         id: Option<RecordId>,
-        min_durability: Durability,
         by: Option<TokenName>,
         test_run: Option<RecordId>,
     ) -> Result<Receipt> {
@@ -106,6 +98,6 @@ impl Service {
             test_run,
             ..Record::blank(id, self.deps().node.clone(), clock::unix_ms())
         };
-        self.submit(record, min_durability).await
+        self.submit(record).await
     }
 }

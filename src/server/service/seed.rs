@@ -7,11 +7,12 @@
 use std::cmp::Reverse;
 
 use stegcluster_api::ident::{RecordId, TokenName};
-use stegcluster_api::record::{Durability, Record};
+use stegcluster_api::record::Record;
+use stegcluster_cluster::submit::SubmitError;
 use stegcluster_platform::auth::{ClusterSecret, WatermarkKey};
 use stegcluster_types::Digest;
 
-use super::{Result, Service};
+use super::{Result, Service, ServiceError};
 
 const SEED_LABEL: &[u8] = b"stegcluster embed seed";
 /// How many watermark keys from before a record a retry tries. Each costs one embed. The record's
@@ -50,20 +51,26 @@ impl Seed {
 impl Service {
     /// Returns the seed for a new record. Prefers the active watermark key to the cluster secret,
     /// because the ledger keeps replaced keys. Creates a watermark key if this node has neither.
-    pub(super) async fn new_seed(
-        &self,
-        embed: &EmbedIdentity,
-        min_durability: Durability,
-    ) -> Result<Seed> {
+    pub(super) async fn new_seed(&self, embed: &EmbedIdentity) -> Result<Seed> {
         if let Some(seed) = self.seed_from_known_keys(embed).await? {
             return Ok(seed);
         }
+        match self.seed_from_cluster(embed).await {
+            // A node in solo mode makes no record, so no retry needs to repeat this seed.
+            Err(ServiceError::Submit(SubmitError::Solo)) => {
+                Ok(Seed::derive(WatermarkKey::generate().as_bytes(), embed))
+            }
+            seed => seed,
+        }
+    }
+
+    async fn seed_from_cluster(&self, embed: &EmbedIdentity) -> Result<Seed> {
         // A node that is still joining gets its keys from the cluster.
         self.deps().ledger.catch_up().await?;
         if let Some(seed) = self.seed_from_known_keys(embed).await? {
             return Ok(seed);
         }
-        Ok(Seed::derive(self.active_watermark_key(min_durability).await?.as_bytes(), embed))
+        Ok(Seed::derive(self.active_watermark_key().await?.as_bytes(), embed))
     }
 
     /// Returns the seeds with which `record` may have been made, the most likely one first.

@@ -134,7 +134,6 @@ impl Service {
             data_dir: data_dir.display().to_string(),
             secret_file: secret_file.display().to_string(),
             start_command,
-            journal: self.deps().ledger.journal().map_or(0, |journal| journal.real_records()),
             disk_free_bytes: space.map(|space| space.free),
             disk_bytes: space.map(|space| space.total),
             open_files_max: getrlimit(Resource::Nofile).current,

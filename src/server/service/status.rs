@@ -25,14 +25,10 @@ const HEALTH_GAUGES: [&str; 5] = [
 pub enum NotReady {
     #[error("it is unhealthy ({0})")]
     Unhealthy(NodeCondition),
-    #[error("it is in solo mode, so a write reaches only its own disk (?solo=true accepts that)")]
+    #[error("it is in solo mode, so it makes no records (?solo=true accepts that)")]
     Solo,
     #[error("it is still joining its cluster")]
     Joining,
-    #[error("it is leaving its cluster")]
-    Leaving,
-    #[error("its peers refuse it")]
-    Rejected,
     #[error("it reaches no quorum")]
     NoQuorum,
     #[error("it has not caught up with the leader")]
@@ -77,12 +73,10 @@ impl Service {
         let is_caught_up = self.deps().is_caught_up.load(Ordering::Relaxed);
         match own.mode {
             NodeMode::Faulted => Err(NotReady::NoQuorum),
-            NodeMode::Rejected => Err(NotReady::Rejected),
             NodeMode::Failed => Err(NotReady::Unhealthy(condition)),
             _ if !own.healthy => Err(NotReady::Unhealthy(condition)),
             NodeMode::Forming => Err(NotReady::NoQuorum),
             NodeMode::Joining => Err(NotReady::Joining),
-            NodeMode::Leaving => Err(NotReady::Leaving),
             NodeMode::Solo if accept_solo => Ok(status),
             NodeMode::Solo => Err(NotReady::Solo),
             NodeMode::Normal if !status.quorum => Err(NotReady::NoQuorum),

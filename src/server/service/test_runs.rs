@@ -14,8 +14,7 @@ impl Service {
     /// [`ServiceError::RecordNotFound`], or the read barrier or the store failed.
     pub async fn test_record(&self, run: RecordId, id: RecordId) -> Result<Record> {
         let key = RecordKey { test_run: Some(run), id: id.clone() };
-        let found =
-            self.read(Consistency::Linearizable, move |known| known.committed().by_key(&key));
+        let found = self.read(Consistency::Linearizable, move |ledger| ledger.by_key(&key));
         found.await?.ok_or(ServiceError::RecordNotFound { id })
     }
 
@@ -28,8 +27,8 @@ impl Service {
         run: RecordId,
         after: Option<RecordId>,
     ) -> Result<Vec<Record>> {
-        self.read(Consistency::Linearizable, move |known| {
-            known.committed().test_records(&run, after.as_ref(), RECORDS_PAGE_MAX)
+        self.read(Consistency::Linearizable, move |ledger| {
+            ledger.test_records(&run, after.as_ref(), RECORDS_PAGE_MAX)
         })
         .await
     }

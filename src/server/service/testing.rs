@@ -8,12 +8,11 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus};
 use stegcluster_api::ident::RecordId;
-use stegcluster_api::record::{Durability as Recorded, Record};
+use stegcluster_api::record::Record;
 use stegcluster_cluster::ledger::apply::Applier;
 use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_cluster::ledger::state::LedgerState;
 use stegcluster_cluster::ledger::{Command, Outcome};
-use stegcluster_cluster::solo::Journal;
 use stegcluster_cluster::store::{MemoryStore, Store, WriteDurability};
 use stegcluster_cluster::submit::{LedgerAccess, LedgerFuture, Receipt, SubmitError};
 use stegcluster_imaging::cache::CoverCache;
@@ -39,12 +38,17 @@ pub(crate) struct MemoryLedger {
     write_lock: Mutex<()>,
     /// While true, every commit and every barrier fails.
     pub(crate) without_quorum: AtomicBool,
+    /// While true, they fail as in solo mode.
+    pub(crate) is_solo: AtomicBool,
     /// If set, each commit waits for a permit of this semaphore.
     pub(crate) permits: Option<tokio::sync::Semaphore>,
 }
 
 impl MemoryLedger {
     fn check(&self) -> Result<(), SubmitError> {
+        if self.is_solo.load(Ordering::SeqCst) {
+            return Err(SubmitError::Solo);
+        }
         if self.without_quorum.load(Ordering::SeqCst) {
             return Err(SubmitError::NoQuorum { waited: Duration::ZERO, leader: None });
         }
@@ -61,7 +65,7 @@ impl MemoryLedger {
     }
 
     pub(crate) async fn insert(&self, record: Record) {
-        LedgerAccess::put(self, record, Recorded::Quorum).await.unwrap();
+        LedgerAccess::put(self, record).await.unwrap();
     }
 
     pub(crate) fn records(&self) -> Vec<Record> {
@@ -70,16 +74,14 @@ impl MemoryLedger {
 }
 
 impl LedgerAccess for MemoryLedger {
-    fn put(&self, record: Record, _min_durability: Recorded) -> LedgerFuture<'_, Receipt> {
+    fn put(&self, record: Record) -> LedgerFuture<'_, Receipt> {
         Box::pin(async move {
             self.check()?;
             if let Some(permits) = &self.permits {
                 permits.acquire().await.map_err(|_| SubmitError::Stopped)?.forget();
             }
             match self.apply(Command::Put { record }) {
-                Outcome::Put { record, replayed } => {
-                    Ok(Receipt { record, replayed, durability: Recorded::Quorum })
-                }
+                Outcome::Put { record, replayed } => Ok(Receipt { record, replayed }),
                 other => panic!("a put had the outcome {other:?}"),
             }
         })
@@ -108,10 +110,6 @@ impl LedgerAccess for MemoryLedger {
 
     fn ledger(&self) -> Option<Ledger> {
         Some(Ledger::new(self.store.clone()))
-    }
-
-    fn journal(&self) -> Option<Journal> {
-        None
     }
 }
 

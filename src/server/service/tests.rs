@@ -33,7 +33,7 @@ fn request(id: Option<&str>, secret: &'static [u8]) -> EmbedRequest {
         method: Some(Method::Lsb),
         format: OutputFormat::Auto,
         bits: Some(1),
-        min_durability: Durability::Local,
+        needs_record: false,
         metadata: MetadataPolicy::Drop,
         report: false,
         robust: false,
@@ -55,10 +55,11 @@ async fn embed_is_recorded_and_can_be_extracted() {
     let mut with_passphrase = request(None, b"attack at dawn");
     with_passphrase.passphrase = Some(Passphrase::new("open".into()).unwrap());
     let embedded = service.embed(with_passphrase, admit(service).await).await.unwrap();
-    assert_eq!(embedded.receipt.record.durability, Durability::Quorum);
+    let record = embedded.receipt.unwrap().record;
+    assert_eq!(record.durability, Durability::Quorum);
     let png = embedded.outcome.stego.file.clone();
-    assert_eq!(embedded.receipt.record.stego_sha256, Digest::sha256(&png));
-    assert_eq!(fixture.ledger.records(), std::slice::from_ref(&embedded.receipt.record));
+    assert_eq!(record.stego_sha256, Digest::sha256(&png));
+    assert_eq!(fixture.ledger.records(), std::slice::from_ref(&record));
 
     let passphrase = Passphrase::new("open".into()).unwrap();
     let permit = admit(service).await;
@@ -69,10 +70,7 @@ async fn embed_is_recorded_and_can_be_extracted() {
 
     let permit = admit(service).await;
     let traced = service.trace(blind(png), permit).await.unwrap();
-    assert_eq!(
-        (traced.matched, traced.records),
-        (MatchKind::Exact, vec![embedded.receipt.record.into()])
-    );
+    assert_eq!((traced.matched, traced.records), (MatchKind::Exact, vec![record.into()]));
 }
 
 #[tokio::test]
@@ -112,7 +110,7 @@ async fn robust_embed_is_recorded_as_jpeg_and_a_retry_returns_the_same_image() {
         service.embed(request, admit(service).await).await
     };
     let first = embed(b"attack at dawn").await.unwrap();
-    assert_eq!(first.receipt.record.method, Method::Jpeg);
+    assert_eq!(first.receipt.as_ref().unwrap().record.method, Method::Jpeg);
     assert_eq!(
         embed(b"attack at dawn").await.unwrap().outcome.stego.file,
         first.outcome.stego.file
@@ -159,10 +157,11 @@ async fn the_same_id_gives_one_record_and_the_same_image() {
         async |secret| service.embed(request(Some("key-1"), secret), admit(service).await).await;
     let first = embed(b"secret").await.unwrap();
     let again = embed(b"secret").await.unwrap();
-    assert_eq!((first.receipt.replayed, again.receipt.replayed), (false, true));
+    let [first_receipt, again_receipt] = [&first, &again].map(|it| it.receipt.as_ref().unwrap());
+    assert_eq!((first_receipt.replayed, again_receipt.replayed), (false, true));
     assert_eq!(
-        (&first.outcome.stego.file, &first.receipt.record),
-        (&again.outcome.stego.file, &again.receipt.record)
+        (&first.outcome.stego.file, &first_receipt.record),
+        (&again.outcome.stego.file, &again_receipt.record)
     );
     // The second embed found the cover and its compressed rows in the cache.
     let lookups = &service.deps().metrics.cover_lookups_total;
@@ -171,8 +170,7 @@ async fn the_same_id_gives_one_record_and_the_same_image() {
     assert!(service.deps().metrics.covers_bytes.get() > 0);
     let other = embed(b"another secret").await;
     assert!(matches!(other, Err(ServiceError::IdempotencyConflict { .. })));
-    let commit =
-        service.commit(Some("key-1".parse().unwrap()), Durability::Local, None, None).await;
+    let commit = service.commit(Some("key-1".parse().unwrap()), None, None).await;
     assert!(matches!(commit, Err(ServiceError::IdempotencyConflict { .. })));
     assert_eq!(fixture.ledger.records().len(), 1);
 }
@@ -181,7 +179,7 @@ async fn the_same_id_gives_one_record_and_the_same_image() {
 async fn empty_image_matches_no_record() {
     let fixture = TestService::new();
     let service = &fixture.service;
-    service.commit(None, Durability::Local, None, None).await.unwrap();
+    service.commit(None, None, None).await.unwrap();
     let permit = admit(service).await;
     let traced = service.trace(blind(Bytes::new()), permit).await;
     assert!(matches!(traced, Err(ServiceError::Image(ImageError::NotAnImage { .. }))));
@@ -193,8 +191,7 @@ async fn disconnected_client_leaves_a_complete_record() {
     ledger.permits = Some(Semaphore::new(0));
     let fixture = TestService::with_ledger(ledger);
     let service = &fixture.service;
-    let mut commit =
-        Box::pin(service.commit(Some("key-1".parse().unwrap()), Durability::Local, None, None));
+    let mut commit = Box::pin(service.commit(Some("key-1".parse().unwrap()), None, None));
     assert!(futures_util::poll!(&mut commit).is_pending());
     drop(commit);
     fixture.ledger.permits.as_ref().unwrap().add_permits(1);
@@ -208,7 +205,7 @@ async fn without_a_quorum_only_stale_reads_succeed() {
     let fixture = TestService::new();
     let service = &fixture.service;
     let id = "key-1".parse().unwrap();
-    let committed = service.commit(Some(id), Durability::Local, None, None).await.unwrap().record;
+    let committed = service.commit(Some(id), None, None).await.unwrap().record;
     fixture.ledger.without_quorum.store(true, Ordering::SeqCst);
     let rejected = service.record(committed.id.clone(), Consistency::Linearizable).await;
     assert!(matches!(rejected, Err(ServiceError::Submit(SubmitError::NoQuorum { .. }))));
@@ -224,7 +221,7 @@ async fn pages_end_exactly_at_the_last_record() {
     let service = &fixture.service;
     for number in 0..4 {
         let id = format!("r{number}").parse().unwrap();
-        service.commit(Some(id), Durability::Local, None, None).await.unwrap();
+        service.commit(Some(id), None, None).await.unwrap();
     }
     let mut after = None;
     let mut sizes = Vec::new();

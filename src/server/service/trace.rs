@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use itertools::Itertools as _;
-use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus};
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::record::{ChainHead, Record, Title, WatermarkId};
 use stegcluster_api::trace::{
     CopyScore, DetailObjection, DetectionMode, Lead, LeadKind, MatchKind, TraceGeometry,
     TraceResponse, TracedImage, what_names_prove,
 };
-use stegcluster_cluster::solo::KnownRecords;
+use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_imaging::ImageError;
 use stegcluster_imaging::decode::ImageInfo;
 use stegcluster_platform::clock;
@@ -175,7 +174,9 @@ impl Service {
         response
             .warnings
             .extend(unknown.iter().map(|error| Warning::new("unknown_original", error)));
-        mention_unread_nodes(&mut response, &self.status());
+        if consistency == Consistency::Stale && !self.status().quorum {
+            mention_unread_nodes(&mut response);
+        }
         Ok(Traced {
             response: TraceResponse { head, ..response }.with_findings(has_originals),
             infos,
@@ -250,11 +251,10 @@ impl Lookup {
             return Err(error.clone());
         }
         let ledger = &index.ledger;
-        let committed = index.ledger.committed();
         let exact = digest.map(|digest| ledger.by_stego_digest(&digest)).transpose()?.flatten();
-        let is_restored = exact.as_ref().map(|it| committed.may_be_restored(it)).transpose()?;
+        let is_restored = exact.as_ref().map(|it| ledger.may_be_restored(it)).transpose()?;
         let is_trusted = is_restored == Some(false);
-        Ok(Self { head: committed.head()?, exact, is_trusted, originals, unknown })
+        Ok(Self { head: ledger.head()?, exact, is_trusted, originals, unknown })
     }
 }
 
@@ -276,24 +276,14 @@ fn response(sha256: Digest) -> TraceResponse {
     }
 }
 
-/// If a record is missing from `traced`, names the nodes that may have it. A node in solo mode may
-/// even have the only copy of the watermark's key, so that no watermark is found.
-fn mention_unread_nodes(traced: &mut TraceResponse, status: &ClusterStatus) {
-    let is_unread = |node: &&NodeStatus| {
-        let has_own_records = !node.responds || node.journal > 0 || node.mode == NodeMode::Solo;
-        has_own_records && Some(&node.id) != status.node.as_ref()
-    };
-    let nodes = status.nodes.iter().filter(is_unread).map(|node| &node.id).join(", ");
-    if nodes.is_empty() {
-        return;
-    }
-    let hint = format!(
-        "the copy may be recorded only on {nodes} (unreachable, or with records from solo mode); \
-         trace it again when the cluster is healthy"
-    );
+/// If a record is missing from `traced`, says that other nodes may have it. They may also have a newer
+/// watermark key, so that no watermark is found.
+fn mention_unread_nodes(traced: &mut TraceResponse) {
+    let hint = "this node has no quorum, so it may lack the copy's record; trace it again when the \
+                cluster is healthy";
     let is_unrecorded = |lead: &Lead| lead.kind == LeadKind::Unrecorded;
     if !traced.is_traced() && !traced.leads.iter().any(is_unrecorded) {
-        traced.warnings.push(Warning::new("nodes_not_read", &hint));
+        traced.warnings.push(Warning::new("nodes_not_read", hint));
     }
     for lead in traced.leads.iter_mut().filter(|lead| is_unrecorded(lead)) {
         lead.message = format!("{IS_UNRECORDED}; {hint}");
@@ -363,7 +353,7 @@ fn describe(
             }
         };
         traced.leads.extend(similar.into_iter().unique_by(|it| it.cover_sha256).map(describe));
-        traced.ledger_empty = traced.leads.is_empty() && ledger.count()? == 0;
+        traced.ledger_empty = traced.leads.is_empty() && ledger.head()?.records == 0;
     }
     Ok(TraceResponse { matched: verdict(&traced), ..traced })
 }
@@ -394,7 +384,7 @@ struct NamedCopy {
 /// Adds `image` and its leads to `traced`, and its named copies with their scores to `named`.
 fn describe_image(
     image: &LocatedImage,
-    ledger: &KnownRecords,
+    ledger: &Ledger,
     traced: &mut TraceResponse,
     named: &mut Vec<NamedCopy>,
 ) -> Result<()> {
@@ -536,7 +526,7 @@ fn stray_lead(
     id: WatermarkId,
     stray: Stray,
     originals: &[Digest],
-    ledger: &KnownRecords,
+    ledger: &Ledger,
 ) -> Result<Lead> {
     let Some(record) = ledger.by_watermark(id)?.filter(|_| stray != Stray::Unrecorded) else {
         let message =
@@ -590,20 +580,9 @@ fn in_chain_order(mut named: Vec<NamedCopy>) -> Vec<Record> {
 mod tests {
     use super::*;
 
-    /// Returns the status that n1 reports, after `change` was applied to the healthy node n2.
-    fn status(change: fn(&mut NodeStatus)) -> ClusterStatus {
-        let mut nodes = ["n1", "n2"].map(|name| {
-            let node = NodeStatus::unknown(name.parse().unwrap(), "a:1", "a:2");
-            NodeStatus { responds: true, mode: NodeMode::Normal, ..node }
-        });
-        nodes[0].journal = 1;
-        change(&mut nodes[1]);
-        ClusterStatus { node: "n1".parse().ok(), nodes: nodes.into(), ..ClusterStatus::default() }
-    }
-
     #[test]
-    fn missing_record_is_attributed_to_the_nodes_that_may_have_it() {
-        let nothing = response(Digest::sha256(b""));
+    fn missing_record_is_attributed_to_the_lack_of_a_quorum() {
+        let mut nothing = response(Digest::sha256(b""));
         let message = "forged".to_owned();
         let lead = Lead {
             kind: LeadKind::Unrecorded,
@@ -613,23 +592,11 @@ mod tests {
             record: None,
             message,
         };
-        let unrecorded = TraceResponse { leads: vec![lead], ..nothing.clone() };
-        let explained = |traced: &TraceResponse, change| {
-            let mut traced = traced.clone();
-            mention_unread_nodes(&mut traced, &status(change));
-            traced
-        };
-        let changes: [fn(&mut NodeStatus); 3] = [
-            |node| node.responds = false,
-            |node| node.journal = 1,
-            |node| node.mode = NodeMode::Solo,
-        ];
-        for change in changes {
-            let message = &explained(&unrecorded, change).leads[0].message;
-            assert!(message.contains("only on n2 (") && !message.contains("forged"), "{message}");
-            assert!(explained(&nothing, change).warnings[0].message.contains("only on n2 ("));
-        }
-        assert_eq!(explained(&unrecorded, |_| {}), unrecorded);
-        assert_eq!(explained(&nothing, |_| {}), nothing);
+        let mut unrecorded = TraceResponse { leads: vec![lead], ..nothing.clone() };
+        mention_unread_nodes(&mut unrecorded);
+        let message = &unrecorded.leads[0].message;
+        assert!(message.contains("has no quorum") && !message.contains("forged"), "{message}");
+        mention_unread_nodes(&mut nothing);
+        assert!(nothing.warnings[0].message.contains("has no quorum"));
     }
 }

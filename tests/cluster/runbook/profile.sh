@@ -94,10 +94,8 @@ expires_soon() {
   [ $((first - $(date +%s))) -lt $((14 * 86400)) ]
 }
 
-# commit [ID [DURABILITY]]: writes a record, by default to a quorum.
-commit() {
-  api /api/commit -X POST ${1:+-H "Idempotency-Key: $1"} -H "X-Durability: ${2:-quorum}"
-}
+# commit [ID]: writes a record.
+commit() { api /api/commit -X POST ${1:+-H "Idempotency-Key: $1"}; }
 
 # has ID...: checks that the ledger has these records.
 has() { for id; do api "/api/records/$id"; done; }

@@ -628,6 +628,43 @@ describe("three nodes", () => {
   });
 });
 
+test("a node in solo mode embeds and extracts without records, and does not mark", async (context) => {
+  const cluster = await Cluster.start(3, { only: 1 });
+  context.after(() => cluster.stop());
+  await until("n1 to be in solo mode", async () => (await cluster.status("n1")).nodes.some((node) => node.mode === "solo"));
+  await withPage(cluster.url("n1"), {}, async (page) => {
+    await textIs(page, "#banner", /^n1 reaches no quorum and is in solo mode\. It embeds and extracts, but makes no records\./);
+    await show(page, "embed");
+    await page.setInputFiles("#embed-secret input", text("letter.txt"));
+    await page.setInputFiles("#embed-cover input", png);
+    await page.click("#embed-form button[type=submit]");
+    await textIs(page, "#embed-details", /^Recordnone, because the node has no quorumCreated byn1/);
+    await textIs(page, "#embed-warnings", /made no record of this embed/);
+    const image = await download(page, "#embed-download");
+
+    await show(page, "extract");
+    await page.setInputFiles("#extract-image input", { name: image.name, mimeType: "image/png", buffer: image.bytes });
+    await page.click("#extract-form button[type=submit]");
+    await textIs(page, "#extracted-text", /größer als ein Satz/);
+
+    await show(page, "mark");
+    await page.setInputFiles("#mark-image input", png);
+    await page.fill("#mark-names", "anna");
+    await page.click("#mark-form button[type=submit]");
+    await textIs(page, "#mark-message", /n1 reports: .*1 of 3 nodes responds, and 2 are needed/);
+    await textIs(page, "#mark-summary", /^Marked 0 of 1 /);
+
+    await show(page, "load");
+    await page.selectOption("#bench-mode", "embed");
+    await page.selectOption("#bench-form select[name=unit]", "requests");
+    await page.fill("#bench-clients", "2");
+    await page.fill("#bench-amount", "3");
+    await page.click("#bench-start");
+    await textIs(page, "#bench-state", /^done$/);
+    assert.match(await page.textContent("#bench-details"), /^Requests6 ok, 0 failed/);
+  });
+});
+
 test("copies are listed by recipient and image, also without crypto.subtle", async (context) => {
   const cluster = await Cluster.start(1);
   context.after(() => cluster.stop());
@@ -707,7 +744,7 @@ describe("batches and formats", () => {
         const request = { id: init.headers["Idempotency-Key"], recipient: init.body.get("for"), name: init.body.get("file").name };
         if (await onMark(request)) await new Promise((_, reject) => init.signal.addEventListener("abort", () => reject(init.signal.reason)));
         const image_b64 = btoa(`${request.name} for ${request.recipient}`);
-        return Response.json({ image_b64, media_type: "image/jpeg", record: { id: request.id }, robustness: "strong", warnings: [], durability: "quorum" });
+        return Response.json({ image_b64, media_type: "image/jpeg", record: { id: request.id }, robustness: "strong", warnings: [] });
       };
     });
     await page.reload();

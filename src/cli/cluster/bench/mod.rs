@@ -51,6 +51,7 @@ const RESERVED_FDS: u64 = 128;
 /// attempts. Ctrl-C stops the run and prints a partial report.
 ///
 /// All records are test records: they stay out of listings and backups, and are deleted afterwards.
+/// A node in solo mode embeds without a record, which counts as a success. A commit needs a quorum.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster bench --local 3 --clients 20 --reqs 200

@@ -7,7 +7,7 @@ use stegcluster_ops::load::histogram::Percentiles;
 use stegcluster_ops::load::meter::RequestCounts;
 use stegcluster_ops::load::report::GroupReport;
 
-use crate::output::{ms, table};
+use crate::output::{count, ms, table};
 
 /// Warn if requests are sent more than this far behind schedule, at the 99th percentile. Shorter
 /// delays may be timer jitter.
@@ -17,11 +17,16 @@ const LEADER_CHANGES_MAX: usize = 10;
 
 pub(super) fn render(report: &BenchReport) -> String {
     let mut text = header(report);
-    let RequestCounts { ok, failed, unknown, retried, verified, mismatched } = report.counts;
+    let RequestCounts { ok, no_record, failed, unknown, retried, verified, mismatched } =
+        report.counts;
     let percent = report.error_rate * 100.0;
     text += &format!(
         "ok {ok}, failed {failed} ({percent:.2} %), unknown {unknown}, retried {retried}\n"
     );
+    if no_record > 0 {
+        let embeds = count(no_record as usize, "embed", "embeds");
+        text += &format!("{embeds} made no record, because the node had no quorum\n");
+    }
     if verified + mismatched > 0 {
         text += &format!("read back and compared: {verified} right, {mismatched} wrong\n");
     }
@@ -112,6 +117,14 @@ fn breakdown(header: &str, all: &BTreeMap<String, GroupReport>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn report_counts_the_embeds_without_a_record() {
+        let mut report = BenchReport::default();
+        assert!(!render(&report).contains("no record"));
+        report.counts.no_record = 7;
+        assert!(render(&report).contains("7 embeds made no record"));
+    }
 
     #[test]
     fn report_states_the_latency_origin() {

@@ -39,6 +39,10 @@ pub fn html(report: &BenchReport, slices: &[TimeBucket]) -> String {
             count(report.elections as usize, "election", "elections")
         ),
     ];
+    if report.counts.no_record > 0 {
+        let embeds = count(report.counts.no_record as usize, "embed", "embeds");
+        findings.push(format!("{embeds} made no record, because the node had no quorum."));
+    }
     if !report.node_losses.is_empty() {
         let nodes = report.node_losses.iter().map(|loss| &loss.node).unique().join(", ");
         findings.push(format!(

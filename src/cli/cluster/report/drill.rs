@@ -31,17 +31,16 @@ const COLUMNS: [(&str, &str); 7] = [
     ("Failed", "The writes that got no acknowledgement, even after their retries on other nodes."),
 ];
 
-const TIMELINE_TERMS: [(&str, &str); 4] = [
+const TIMELINE_TERMS: [(&str, &str); 3] = [
     (
         "first commit",
         "The first write of the table above. The drill sends such small writes to time the failover.",
     ),
     (
         "first response",
-        "The first acknowledgement for one of the clients. It comes later if a client must first retry, or hide a file.",
+        "The first success for one of the clients. It comes later if a client must first retry, or hide a file.",
     ),
-    ("solo mode", "A node without a majority stores writes only on its own disk, in its journal."),
-    ("journal drained", "The node has handed those records to the others."),
+    ("solo mode", "A node without a majority still hides files in images, but makes no records."),
 ];
 
 /// Returns the page.

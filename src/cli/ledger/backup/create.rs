@@ -16,7 +16,6 @@ use stegcluster_cluster::ledger::backup::{self, BackupHeader, BackupSummary};
 use stegcluster_ops::client::{Client, ClientError, Server, Servers};
 use stegcluster_ops::discovery::{Cluster, STATUS_TIMEOUT};
 use stegcluster_platform::auth::{ClusterSecret, SecretText};
-use stegcluster_platform::clock;
 
 use super::verify;
 use crate::files::EscapedPath as _;
@@ -48,7 +47,7 @@ pub struct CreateArgs {
     /// Overwrite an existing file
     #[arg(long, short)]
     force: bool,
-    /// Save the ledger and the journal of the first node that responds, even without a quorum
+    /// Save the ledger of the first node that responds, even without a quorum
     #[arg(long)]
     stale: bool,
     /// Print JSON instead of text
@@ -79,9 +78,6 @@ struct CreatedBackup<'a> {
 const PIPED_NAME: &str = "backup";
 /// Timeout for the start of the backup stream.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long to wait for the nodes to drain their journals.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
-const DRAIN_POLL: Duration = Duration::from_millis(200);
 
 /// A member's state just before the backup.
 struct MemberState {
@@ -104,7 +100,7 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
     let (client, stop) =
         connect(sources(args, &cluster)?.with_relays(cluster.relays()), ATTEMPT_TIMEOUT);
     let client = client.with_attempt_timeout(ATTEMPT_TIMEOUT);
-    let mut members = survey(&cluster, &client);
+    let members = survey(&cluster, &client);
     let is_out = |secret: &String| {
         let secret = Path::new(secret).canonicalize().ok();
         let out = args.out.canonicalize().ok();
@@ -118,13 +114,6 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
     let without_files: Vec<Server> = without_files.filter_map(|it| it.server.clone()).collect();
     if !args.stale && without_files.is_empty() {
         require_quorum(client.servers(), &stop)?;
-        let deadline = clock::now() + DRAIN_TIMEOUT;
-        while members.iter().any(|it| it.status.responds && it.status.journal > 0)
-            && clock::now() < deadline
-            && !stop.wait(DRAIN_POLL)
-        {
-            members = survey(&cluster.refresh(STATUS_TIMEOUT), &client);
-        }
     }
     let context = || format!("cannot write {}", args.out.escaped());
     // Write to a temporary file, and rename it only after verification.
@@ -176,9 +165,12 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
     let head = verify::describe_head(&header);
     let out = if files::is_stdout(out) { "standard output".to_owned() } else { out.escaped() };
     output::print(&format!("{records}, {bytes} bytes, written to {out}; {head}\n"));
-    let source = source.first().copied();
-    print_secret(&header, source, secret_file.as_deref());
-    print_notes(source, &others, args.stale || without_files.contains(server));
+    print_secret(&header, source.first().copied(), secret_file.as_deref());
+    if (args.stale || without_files.contains(server)) && !others.is_empty() {
+        output::eprint(
+            "warning: this was a stale read; other nodes may have newer records or keys",
+        );
+    }
     problems.iter().for_each(|problem| output::error(&format!("incomplete backup: {problem}")));
     Ok(if is_complete { exit::OK } else { exit::FAILED })
 }
@@ -285,15 +277,9 @@ fn save_secret(secret: &SecretText, header: &BackupHeader, file: &Path) -> Resul
 fn survey(cluster: &Cluster, client: &Client) -> Vec<MemberState> {
     let reachable = cluster.nodes.iter().filter_map(|(server, status)| {
         let status = status.own()?.clone();
-        let mut member = MemberState { status, server: Some(server.clone()), secret_file: None };
-        match client.report(server, STATUS_TIMEOUT) {
-            Ok(report) => {
-                member.status.journal = report.journal;
-                member.secret_file = Some(report.secret_file);
-            }
-            Err(_) => member.status.responds = false,
-        }
-        Some(member)
+        let secret_file =
+            client.report(server, STATUS_TIMEOUT).ok().map(|report| report.secret_file);
+        Some(MemberState { status, server: Some(server.clone()), secret_file })
     });
     let last_seen = |status| MemberState { status, server: None, secret_file: None };
     reachable.chain(cluster.unreachable().cloned().map(last_seen)).collect()
@@ -310,17 +296,15 @@ fn sources(args: &CreateArgs, cluster: &Cluster) -> Result<Servers> {
 
 /// Describes the records that `other` is known to have, and that the backup lacks.
 fn missing_records(other: &NodeStatus, header: &BackupHeader) -> Option<String> {
-    let NodeStatus { id, journal, records, .. } = other;
+    let NodeStatus { id, records, .. } = other;
     let committed = header.committed;
     let has_other_head = other.ledger_head.is_some_and(|head| head != committed.hash);
-    let cause = if other.responds && *journal > 0 {
-        format!("it lacks {} from the journal of {id}", counted(journal, "record"))
-    } else if *records >= committed.records && has_other_head {
-        format!("the ledger of {id} has records that the backup lacks")
-    } else {
-        return None;
-    };
-    Some(format!("{cause}; reconnect the nodes, or also back up {id} with --stale and --servers"))
+    (*records >= committed.records && has_other_head).then(|| {
+        format!(
+            "the ledger of {id} has records that the backup lacks; reconnect the nodes, or also back \
+             up {id} with --stale and --servers"
+        )
+    })
 }
 
 /// Says which secret to keep. `own_file` has the secret that was created for this backup, if any.
@@ -340,26 +324,6 @@ fn print_secret(header: &BackupHeader, source: Option<&MemberState>, own_file: O
             counted(header.key_ids.len(), "watermark key"),
             file.as_deref().unwrap_or("that secret"),
         ));
-    }
-}
-
-/// Says what could not be checked.
-fn print_notes(source: Option<&MemberState>, others: &[&MemberState], stale: bool) {
-    // The peers may not have noticed yet that a member is down.
-    for other in others.iter().filter(|other| other.server.is_none() || !other.status.responds) {
-        output::eprint(&format!(
-            "warning: {} does not respond; if its journal has records from solo mode, the backup \
-             lacks them",
-            other.status.id
-        ));
-    }
-    if source.is_none() {
-        output::eprint("warning: the server sent no status, so other journals were not checked");
-    }
-    if stale && !others.is_empty() {
-        output::eprint(
-            "warning: this was a stale read; other nodes may have newer records or keys",
-        );
     }
 }
 

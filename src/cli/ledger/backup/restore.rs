@@ -3,18 +3,20 @@
 use std::fs::File;
 use std::io::{self, BufReader, Seek as _};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use indicatif::ProgressBar;
 use stegcluster_api::admin::{RestoreResponse, WatermarkKeysRequest};
 use stegcluster_api::ident::counted;
+use stegcluster_api::limits::{RECORDS_PAGE_MAX, RESTORE_BYTES_MAX};
+use stegcluster_api::record::Record;
 use stegcluster_cluster::ledger::backup::{self, BackupHeader, BackupSummary};
 use stegcluster_ops::client::Client;
 use stegcluster_ops::discovery::STATUS_TIMEOUT;
 
 use super::verify;
 use crate::files::{EscapedPath as _, is_stdin, is_stream, pipe_buffer};
-use crate::ledger::upload::{ATTEMPT_TIMEOUT, RecordUpload};
 use crate::servers::{ServersArgs, confirm_format, connect, require_quorum};
 use crate::{exit, interrupt, output};
 
@@ -48,6 +50,9 @@ pub struct RestoreArgs {
     #[arg(long)]
     json: bool,
 }
+
+/// Timeout for adding one page of records.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Verifies the backup, then adds its keys, and then its records.
 ///
@@ -145,4 +150,56 @@ fn summary(header: &BackupHeader, total: &RestoreResponse) -> String {
         counted(header.state.head.records, "record"),
         conflicts.len()
     )
+}
+
+/// Sends records in pages, one page at a time.
+#[derive(Default)]
+struct RecordUpload {
+    /// The unsent records, as JSON lines.
+    page: Vec<u8>,
+    page_records: usize,
+    /// The number of recipients that the erasure records list.
+    erased_names: usize,
+    total: RestoreResponse,
+}
+
+impl RecordUpload {
+    /// Adds a record to the page, and sends the page if it is full.
+    fn push(&mut self, client: &Client, record: Record) -> Result<()> {
+        if let Some(erasure) = &record.erasure {
+            self.erased_names += erasure.recipients.len();
+        }
+        serde_json::to_writer(&mut self.page, &record)?;
+        self.page.push(b'\n');
+        self.page_records += 1;
+        // A valid record is far smaller than the other half.
+        if self.page_records == RECORDS_PAGE_MAX || self.page.len() > RESTORE_BYTES_MAX / 2 {
+            self.flush(client)?;
+        }
+        Ok(())
+    }
+
+    /// Sends the page, even if it is empty.
+    fn flush(&mut self, client: &Client) -> Result<()> {
+        let response = client.restore_records(std::mem::take(&mut self.page))?;
+        self.page_records = 0;
+        self.total.added += response.added;
+        self.total.present += response.present;
+        self.total.conflicts.extend(response.conflicts);
+        self.total.renamed.extend(response.renamed);
+        self.total.head = response.head;
+        Ok(())
+    }
+
+    /// Names the records that got another id, and those that were skipped.
+    fn print_exceptions(&self) {
+        for (id, new) in &self.total.renamed {
+            output::eprint(&format!("record {id} has the id {new} in this ledger"));
+        }
+        for id in &self.total.conflicts {
+            output::error(&format!(
+                "skipped record {id}: the ledger has another record of its copy"
+            ));
+        }
+    }
 }

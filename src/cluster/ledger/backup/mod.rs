@@ -1,8 +1,8 @@
 //! The backup file. `write` makes one, and `read` verifies one. Begin with [`BackupHeader`].
 //!
 //! The framing is that of [`super::export`]: a header, one line per record, and a trailer. The
-//! committed records come first. An uncommitted tail may continue their hash chain: the node's
-//! journal, and erasure records for names whose own erasure record was lost.
+//! committed records come first. An uncommitted tail may continue their hash chain: erasure records
+//! for names whose own erasure record was lost. Earlier versions also put a node's journal there.
 
 mod read;
 #[cfg(test)]

@@ -23,13 +23,12 @@ fn copy(id: &str) -> Record {
     record
 }
 
-fn backup(committed: &[Record], journal: &[Record]) -> String {
+fn backup(records: &[Record]) -> String {
     let store = Arc::new(MemoryStore::default());
-    apply_all(&*store, committed.iter().cloned().map(|record| Command::Put { record }).collect());
+    apply_all(&*store, vec![Command::AddWatermarkKey { key: key() }]);
+    apply_all(&*store, records.iter().cloned().map(|record| Command::Put { record }).collect());
     let input = BackupInput {
         secret: ClusterSecret::from_bytes(b"the secret of this cluster"),
-        journal: journal.to_vec(),
-        journal_key: Some(key()),
         template: record("template", ""),
     };
     let mut bytes = Vec::new();
@@ -63,19 +62,14 @@ fn with_trailer(body: impl AsRef<[u8]>) -> Vec<u8> {
 }
 
 #[test]
-fn journal_follows_the_committed_records_without_duplicates() {
-    let (committed, solo) = ([copy("b"), copy("a")], copy("c"));
-    let taken_id = Record { id: committed[1].id.clone(), ..copy("d") };
-    let test = Record { test_run: Some(solo.id.clone()), ..record("e", "e") };
-    let journal = [committed[0].clone(), solo.clone(), taken_id.clone(), test];
-    let (records, count) = verify(backup(&committed, &journal)).unwrap();
-    assert_eq!((&records[..2], count, records.len()), (&committed[..], 2, 4));
-    assert_eq!((&records[2], &records[3].mark), (&solo, &taken_id.mark));
+fn records_are_in_the_order_of_their_commits() {
+    let committed = vec![copy("b"), copy("a")];
+    assert_eq!(verify(backup(&committed)).unwrap(), (committed, 2));
 }
 
 #[test]
 fn every_byte_is_covered_despite_a_recomputed_checksum() {
-    let file = backup(&[copy("a")], &[record("b", "b")]);
+    let file = backup(&[copy("a"), record("b", "b")]);
     let body = body(&file).as_bytes();
     assert_eq!(with_trailer(body), file.as_bytes());
     for at in 0..body.len() {
@@ -95,9 +89,9 @@ fn every_byte_is_covered_despite_a_recomputed_checksum() {
 fn header_names_the_newest_format_of_the_records() {
     let old = || copy("a").in_format(3);
     for (file, format, other) in [
-        (backup(&[old()], &[record("b", "b")]), 3, 4),
-        (backup(&[copy("b"), old()], &[]), 4, 3),
-        (backup(&[old()], &[copy("b")]), 4, 3),
+        (backup(&[old(), record("b", "b")]), 3, 4),
+        (backup(&[copy("b"), old()]), 4, 3),
+        (backup(&[old(), copy("b")]), 4, 3),
     ] {
         let start = |format| format!("{{\"format\":{format},");
         assert!(file.starts_with(&start(format)), "{file}");
@@ -111,7 +105,7 @@ fn header_names_the_newest_format_of_the_records() {
 
 #[test]
 fn removed_or_moved_records_are_detected() {
-    let file = backup(&[copy("a"), copy("b")], &[copy("c")]);
+    let file = backup(&[copy("a"), copy("b"), copy("c")]);
     let lines: Vec<_> = file.split_inclusive('\n').collect();
     for order in [&[0, 2, 1, 3][..], &[0, 2, 3], &[0, 1, 2]] {
         let forged = with_trailer(order.iter().map(|line| lines[*line]).collect::<String>());
@@ -122,11 +116,11 @@ fn removed_or_moved_records_are_detected() {
 #[test]
 fn erased_name_needs_an_erasure_record() {
     let (anna, json) = ([copy("a")], |record: &Record| serde_json::to_string(record).unwrap());
-    let forged = body(&backup(&anna, &[])).replace(&json(&anna[0]), &json(&anna[0].redacted()));
+    let forged = body(&backup(&anna)).replace(&json(&anna[0]), &json(&anna[0].redacted()));
     assert!(matches!(verify(with_trailer(forged)), Err(BackupError::Stripped { .. })));
-    assert_eq!(verify(backup(&[copy("a"), erasure_of("a")], &[])).unwrap().0.len(), 2);
+    assert_eq!(verify(backup(&[copy("a"), erasure_of("a")])).unwrap().0.len(), 2);
     let orphans: Vec<_> = (0..70).map(|id| copy(&id.to_string()).redacted()).collect();
-    let (records, committed) = verify(backup(&orphans, &[])).unwrap();
+    let (records, committed) = verify(backup(&orphans)).unwrap();
     assert!(committed == 70 && records[70].erasure.is_some());
 }
 
@@ -134,16 +128,19 @@ fn erased_name_needs_an_erasure_record() {
 fn valid_chain_that_cannot_be_restored_is_rejected() {
     let a = copy("a");
     for (other, cause) in [
-        (record("a", "b"), "lines 2 and 3"),
         (record("b", "a"), "lines 3 and 2"),
         (Record { mark: a.mark.clone(), ..copy("b") }, "lines 2 and 3"),
         (mark_record("b", "bob"), "lacks the watermark key"),
         (Record { time_ms: u64::MAX, ..copy("b") }, "year 9999"),
     ] {
-        let error = verify(backup(&[], &[a.clone(), other])).unwrap_err().to_string();
+        let error = verify(backup(&[a.clone(), other])).unwrap_err().to_string();
         assert!(error.contains(cause), "{error}");
     }
-    verify(backup(&[record("a", "same"), record("b", "same")], &[])).unwrap();
+    // The ledger holds each id once, but the erasure record in the tail can repeat one.
+    let erasure_id = record("template", "").derived_id("backup", "0");
+    let twice = backup(&[Record { id: erasure_id, ..a.redacted() }]);
+    assert!(verify(twice).unwrap_err().to_string().contains("lines 2 and 3"));
+    verify(backup(&[record("a", "same"), record("b", "same")])).unwrap();
 }
 
 #[test]
@@ -151,7 +148,7 @@ fn other_files_and_endless_lines_are_rejected() {
     assert!(matches!(verify("[3]\n"), Err(BackupError::NotABackup)));
     let old = verify("{\"format\":1,\"mark_keys\":[]}\n");
     assert!(matches!(old, Err(BackupError::UnsupportedFormat { found: 1 })));
-    let file = backup(&[], &[]);
+    let file = backup(&[]);
     let mut endless = BufReader::new(body(&file).as_bytes().chain(repeat(b' ')));
     let result = read(&mut endless, &mut |_, _| Ok(()));
     assert!(matches!(result, Err(BackupError::InvalidLine { line: 2, .. })));

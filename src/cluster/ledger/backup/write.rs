@@ -11,21 +11,15 @@ use stegcluster_types::{Digest, Method};
 use super::{BackupHeader, BackupState, UnlistedErasures};
 use crate::ledger::chain::parse_link;
 use crate::ledger::export::{Sink, write_stream};
-use crate::ledger::keys::range_end;
+use crate::ledger::keys::{self, range_end};
 use crate::ledger::query::{Ledger, get};
-use crate::ledger::restore::RestoreTarget;
 use crate::ledger::state::LedgerState;
-use crate::ledger::{RestoreStatus, keys};
 use crate::store::{Column, Reader, StoreError, try_scan};
 
 /// What a backup needs besides the ledger.
 pub struct BackupInput {
     /// Seals the keys. Without it the file has no keys, and does not verify if a record needs one.
     pub secret: Option<ClusterSecret>,
-    /// The records in the node's journal.
-    pub journal: Vec<Record>,
-    /// The key that the node created in solo mode.
-    pub journal_key: Option<WatermarkKey>,
     /// A blank record with a unique id: the template for erasure records in the tail.
     pub template: Record,
 }
@@ -35,10 +29,9 @@ impl Ledger {
     ///
     /// # Errors
     /// The store failed, or a record is corrupt.
-    pub fn backup(&self, mut input: BackupInput, sink: Sink<'_>) -> Result<(), StoreError> {
+    pub fn backup(&self, input: BackupInput, sink: Sink<'_>) -> Result<(), StoreError> {
         self.store.view(&mut |view| {
             let state = LedgerState::load(view)?;
-            let mut tail = undrained(view, state.generation, std::mem::take(&mut input.journal))?;
             let mut format = FORMAT_OLDEST;
             let mut unlisted = UnlistedErasures::default();
             let mut visit = |record: &Record| {
@@ -46,10 +39,8 @@ impl Ledger {
                 unlisted.visit(record);
             };
             visit_committed(view, state.generation, &mut visit)?;
-            tail.iter().for_each(visit);
-            tail.extend(missing_erasures(unlisted, &input.template));
-            let mut keys = state.watermark_keys.clone();
-            keys.extend(input.journal_key.take().filter(|key| !keys.contains(key)));
+            let tail = missing_erasures(unlisted, &input.template);
+            let keys = &state.watermark_keys;
             let head = tail.iter().fold(state.head, |head, record| head.next(record));
             let mut header = BackupHeader {
                 format,
@@ -65,29 +56,12 @@ impl Ledger {
             {
                 header.secret_fingerprint = Some(secret.fingerprint());
                 header.key_ids = keys.iter().map(WatermarkKey::id).collect();
-                header.watermark_keys = WatermarkKey::seal_all(&keys, secret);
+                header.watermark_keys = WatermarkKey::seal_all(keys, secret);
             }
             header.sha256 = header.digest();
             write_stream(view, &state, &header, &tail, false, sink)
         })
     }
-}
-
-/// Returns the records of `journal` that the ledger lacks, under the ids that a drain gives them.
-fn undrained(
-    reader: &dyn Reader,
-    generation: u32,
-    journal: Vec<Record>,
-) -> Result<Vec<Record>, StoreError> {
-    let target = RestoreTarget { reader, generation, pending: &BTreeMap::new() };
-    let mut records = Vec::new();
-    for mut record in journal.into_iter().filter(|record| record.test_run.is_none()) {
-        let is_retry = target.find_retry(&record)?.is_some();
-        if !is_retry && target.place(&mut record)? != RestoreStatus::Present {
-            records.push(record);
-        }
-    }
-    Ok(records)
 }
 
 /// Calls `visit` with each committed record, in the order of the chain.

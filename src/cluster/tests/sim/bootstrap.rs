@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stegcluster_api::ident::{ClusterUuid, NodeName};
-use stegcluster_api::record::Durability;
 use stegcluster_platform::sim::{self, process, random};
 
 use crate::clients;
@@ -66,8 +65,8 @@ fn lost_disk_does_not_let_a_second_cluster_form() {
         ensure(&cluster, uuid(&cluster, n1).is_none(), "a cluster formed without n3");
         ensure(&cluster, form_without(&cluster, n2, n3).await.is_ok(), "bootstrap failed");
         sim::advance(Duration::from_secs(5)).await;
-        let put = clients::put_new(&cluster, &cluster.hosts[n1], Durability::Quorum).await;
-        ensure(&cluster, put == Some(Durability::Quorum), "the two nodes accept no writes");
+        let is_acknowledged = clients::put_new(&cluster, &cluster.hosts[n1]).await;
+        ensure(&cluster, is_acknowledged, "the two nodes accept no writes");
         let first = uuid(&cluster, n2);
         // Wait until n2 knows that the record is committed.
         sim::advance(Duration::from_secs(1)).await;
@@ -99,7 +98,7 @@ fn nodes_that_start_long_after_each_other_form_one_cluster_with_all_records() {
             ensure(&cluster, !formed, "a cluster formed before all nodes started");
             cluster.hosts[host].start();
             sim::advance(Duration::from_secs(60)).await;
-            clients::put_new(&cluster, &cluster.hosts[host], Durability::Local).await;
+            clients::put_new(&cluster, &cluster.hosts[host]).await;
         }
         check_final_state(&cluster).await;
     });
@@ -158,8 +157,8 @@ fn members_form_bootstraps_the_cluster_and_the_missing_node_joins_later() {
         ensure(&cluster, form_without(&cluster, one, other).await.is_err(), "left out a live node");
         ensure(&cluster, form_without(&cluster, one, missing).await.is_ok(), "bootstrap failed");
         sim::advance(Duration::from_secs(2)).await;
-        let put = clients::put_new(&cluster, &cluster.hosts[other], Durability::Quorum).await;
-        ensure(&cluster, put.is_some(), "the two nodes accept no writes");
+        let is_acknowledged = clients::put_new(&cluster, &cluster.hosts[other]).await;
+        ensure(&cluster, is_acknowledged, "the two nodes accept no writes");
         cluster.hosts[missing].start();
         liveness::await_healthy(&cluster).await;
         check_final_state(&cluster).await;

@@ -6,12 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use stegcluster_api::ident::RecordId;
-use stegcluster_api::record::{Durability, Record};
-use stegcluster_cluster::solo::KnownRecords;
+use stegcluster_api::record::Record;
 use stegcluster_cluster::state::NodeState;
-use stegcluster_cluster::submit::{FallbackLedger, LedgerAccess, SubmitError};
+use stegcluster_cluster::submit::{ClusterLedger, LedgerAccess, SubmitError};
 use stegcluster_platform::clock;
-use stegcluster_platform::sim::random::Rng;
 use stegcluster_platform::sim::{self, process, random};
 use stegcluster_types::Digest;
 
@@ -27,8 +25,6 @@ const SHORT_TIMEOUT: Duration = Duration::from_millis(300);
 /// Percentage of embeds that use a shared id, which changes every [`SHARED_ID_PERIOD`] embeds.
 const SHARED_ID_PERCENT: u64 = 15;
 const SHARED_ID_PERIOD: u32 = 6;
-/// Percentage of embeds that must be acknowledged by a quorum.
-const QUORUM_PERCENT: u64 = 20;
 
 /// Set when the run ends, so that the clients stop.
 pub type StopFlag = Arc<AtomicBool>;
@@ -63,7 +59,7 @@ pub async fn write(cluster: Arc<Cluster>, client: u32, stop: StopFlag) {
             continue;
         }
         number += 1;
-        let (shared, min) = random::draw(|r| (r.chance(SHARED_ID_PERCENT), random_durability(r)));
+        let shared = random::draw(|r| r.chance(SHARED_ID_PERCENT));
         let id = if shared {
             format!("both-{:05}", number / SHARED_ID_PERIOD)
         } else {
@@ -72,15 +68,14 @@ pub async fn write(cluster: Arc<Cluster>, client: u32, stop: StopFlag) {
         let embed = format!("{client} {number}");
         let record = process::enter(host.ip, || record(id.parse().unwrap(), &embed, host));
         cluster.checks.lock().records.submit(&record);
-        let mut done = put(&cluster, host, record.clone(), min).await.is_some();
+        let mut done = put(&cluster, host, record.clone()).await.is_some();
         while !done && !stop.load(Ordering::Relaxed) && random::draw(|r| r.chance(50)) {
             pause(1, 100).await;
-            let min = random::draw(random_durability);
             // As with a real retry, the record names the node that handles it.
             let other = random_host(&cluster);
             let repeated = Record { node: other.name.clone(), ..record.clone() };
             cluster.checks.lock().records.submit(&repeated);
-            done = put(&cluster, other, repeated, min).await.is_some();
+            done = put(&cluster, other, repeated).await.is_some();
         }
     }
 }
@@ -92,26 +87,16 @@ pub async fn write_many(cluster: Arc<Cluster>, records: usize) {
         let id = format!("many-{number:05}").parse().unwrap();
         let record = process::enter(host.ip, || record(id, "", host));
         cluster.checks.lock().records.submit(&record);
-        put(&cluster, host, record, Durability::Local)
+        put(&cluster, host, record)
     });
     futures_util::future::join_all(puts).await;
 }
 
-fn random_durability(rng: &mut Rng) -> Durability {
-    if rng.chance(QUORUM_PERCENT) { Durability::Quorum } else { Durability::Local }
-}
-
 /// Tries once to write a record. Returns `None` if the host is down or the outcome is unknown.
-pub async fn put(
-    cluster: &Cluster,
-    host: &Arc<Host>,
-    record: Record,
-    min: Durability,
-) -> Option<PutOutcome> {
+pub async fn put(cluster: &Cluster, host: &Arc<Host>, record: Record) -> Option<PutOutcome> {
     let ledger = host.running()?.ledger;
     let submitted = record.clone();
-    let task =
-        process::spawn_on(host.ip, async move { LedgerAccess::put(&ledger, record, min).await });
+    let task = process::spawn_on(host.ip, async move { LedgerAccess::put(&ledger, record).await });
     // As with a real client disconnect, the timeout does not cancel the write.
     let response = tokio::time::timeout(TIMEOUT, task).await;
     let mut checks = cluster.checks.lock();
@@ -121,16 +106,15 @@ pub async fn put(
     let Ok(Ok(Ok(response))) = response else {
         trace::line(format_args!("{name} put {id}: unknown"));
         checks.records.unknown += 1;
+        checks.solo.rejected_writes +=
+            u32::from(matches!(response, Ok(Ok(Err(SubmitError::Solo)))));
         checks.reads.unknown(id);
         return None;
     };
-    let (outcome, violations) = checks.records.check_response(name, &submitted, min, &response);
+    let (outcome, violations) = checks.records.check_response(name, &submitted, &response);
     trace::line(format_args!("{name} put {id}: {outcome:?}"));
     checks.report(violations);
-    match response.durability {
-        Durability::Quorum => checks.reads.visible(id),
-        Durability::Local => checks.reads.visible_on(name, id),
-    }
+    checks.reads.visible(id);
     Some(outcome)
 }
 
@@ -150,30 +134,24 @@ pub async fn read_once(cluster: &Cluster, host: &Arc<Host>) -> bool {
 
 async fn read_with_timeout(timeout: Duration, cluster: &Cluster, host: &Arc<Host>) -> bool {
     let Some(running) = host.running() else { return false };
-    let expected = cluster.checks.lock().reads.begin(host.name.as_str());
+    let expected = cluster.checks.lock().reads.begin();
     let ledger = running.ledger;
     let state = running.replica.state;
     let task = process::spawn_on(host.ip, async move {
-        let missing = read_stale(&ledger, &expected.own);
-        if let Err(error) = LedgerAccess::barrier(&ledger).await {
-            return (missing, Err(matches!(error, SubmitError::Solo)));
-        }
+        LedgerAccess::barrier(&ledger).await?;
         let is_solo = state.get() == NodeState::Solo;
-        (missing, Ok(read_ledger(&ledger, &expected).map(|read| (is_solo, read))))
+        Ok(read_ledger(&ledger, &expected).map(|read| (is_solo, read)))
     });
-    let Ok(Ok((stale, read))) = tokio::time::timeout(timeout, task).await else {
+    let Ok(Ok(read)) = tokio::time::timeout(timeout, task).await else {
         return false;
     };
     let name = host.name.as_str();
     let mut checks = cluster.checks.lock();
-    if let Some(id) = stale {
-        checks.report([format!("a stale read on {name} missed its own record {id}")]);
-    }
     let (is_solo, ReadResult { missing, found }) = match read {
         Ok(Some(read)) => read,
         Ok(None) => return false,
-        Err(is_solo) => {
-            checks.solo.rejected_reads += u32::from(is_solo);
+        Err::<_, SubmitError>(error) => {
+            checks.solo.rejected_reads += u32::from(matches!(error, SubmitError::Solo));
             return false;
         }
     };
@@ -194,10 +172,10 @@ struct ReadResult {
 }
 
 /// Looks up the expected records in this node's ledger. Returns `None` on a disk error.
-fn read_ledger(ledger: &FallbackLedger, expected: &ReadSet) -> Option<ReadResult> {
+fn read_ledger(ledger: &ClusterLedger, expected: &ReadSet) -> Option<ReadResult> {
     let ledger = LedgerAccess::ledger(ledger)?;
     let mut read = ReadResult { missing: Vec::new(), found: Vec::new() };
-    for id in expected.visible.iter().chain(&expected.own) {
+    for id in &expected.visible {
         if ledger.get(id).ok()?.is_none() {
             read.missing.push(id.clone());
         }
@@ -210,23 +188,13 @@ fn read_ledger(ledger: &FallbackLedger, expected: &ReadSet) -> Option<ReadResult
     Some(read)
 }
 
-/// Returns the first id in `own` that is neither in the ledger nor in the journal.
-fn read_stale(ledger: &FallbackLedger, own: &[RecordId]) -> Option<RecordId> {
-    let local = LedgerAccess::ledger(ledger)?;
-    let records = KnownRecords::new(local, LedgerAccess::journal(ledger));
-    own.iter().find(|id| matches!(records.get(id), Ok(None))).cloned()
-}
-
-/// Writes a new record through `host`. Returns its durability if it was acknowledged.
-pub async fn put_new(cluster: &Cluster, host: &Arc<Host>, min: Durability) -> Option<Durability> {
+/// Writes a new record through `host`. Returns true if it was acknowledged.
+pub async fn put_new(cluster: &Cluster, host: &Arc<Host>) -> bool {
     let number = cluster.checks.lock().records.submitted();
     let id: RecordId = format!("new-{}-{number:05}", host.name).parse().unwrap();
     let record = process::enter(host.ip, || record(id, "", host));
     cluster.checks.lock().records.submit(&record);
-    match put(cluster, host, record, min).await? {
-        PutOutcome::Acknowledged(durability) => Some(durability),
-        PutOutcome::Conflict => None,
-    }
+    put(cluster, host, record).await == Some(PutOutcome::Acknowledged)
 }
 
 /// Returns a node's stored record count, and all records in its ledger.

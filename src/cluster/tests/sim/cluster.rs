@@ -103,12 +103,6 @@ impl Cluster {
         self.hosts.iter().position(|host| host.name == name)
     }
 
-    /// Returns how many journal entries the running processes have moved to the ledger.
-    pub fn drained(&self) -> u64 {
-        let running = self.hosts.iter().filter_map(|host| host.running());
-        running.map(|running| running.replica.metrics.journal_drained_total.get()).sum()
-    }
-
     /// Restarts exited processes, as a supervisor and an operator would.
     pub fn restart_exited(&self) {
         self.retire_dismissed();
@@ -118,7 +112,7 @@ impl Cluster {
         self.invite_missing();
     }
 
-    /// Drains and wipes each node that has stopped because it was removed or replaced. If that node
+    /// Wipes each node that has stopped because it was removed or replaced. If that node
     /// has lost its name to the twin, the twin goes too, so that the host can return.
     fn retire_dismissed(&self) {
         if let Some((twin, original)) = self.twins()
@@ -126,9 +120,7 @@ impl Cluster {
             && (twin.is_dismissed() || original.is_dismissed())
         {
             twin.kill();
-            let stranded = twin.retire();
-            // The original host has acknowledged the records that came with its disk.
-            self.checks.lock().records.wiped(original.name.as_str(), &stranded);
+            twin.retire();
         }
         for host in self.hosts.iter().filter(|host| host.is_dismissed()) {
             host.retire();

@@ -3,8 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use stegcluster_api::record::Durability;
-use stegcluster_cluster::membership::MembersError;
 use stegcluster_platform::sim::net::LinkQuality;
 use stegcluster_platform::sim::{self, disk, net, process, random};
 
@@ -311,8 +309,7 @@ impl Fault {
 /// Timeout for a membership change.
 const ADMIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Removes a member like `stegcluster members remove`, transferring leadership first if needed. Uses
-/// `--force` only for a node that does not respond.
+/// Removes a member like `stegcluster members remove`, transferring leadership first if needed.
 pub async fn remove(cluster: &Cluster, host: usize) {
     let leaving = &cluster.hosts[host];
     for _ in 0..2 {
@@ -332,17 +329,9 @@ pub async fn remove(cluster: &Cluster, host: usize) {
             continue;
         }
         let pending = Arc::clone(&cluster.changes);
-        let checks = Arc::clone(&cluster.checks);
         let removing = process::spawn_on(ip, async move {
             let _pending = pending;
-            checks.lock().forced_removals.remove(&name);
-            match replica.members.remove(&name, false).await {
-                Err(MembersError::Unreachable { .. }) => {
-                    checks.lock().forced_removals.insert(name.clone());
-                    replica.members.remove(&name, true).await
-                }
-                result => result,
-            }
+            replica.members.remove(&name).await
         });
         // After a timeout the removal may still take effect. The removed node then exits by itself.
         let result = tokio::time::timeout(ADMIN_TIMEOUT, removing).await;
@@ -372,7 +361,7 @@ async fn replace(cluster: &Cluster, return_after: Duration) {
 async fn clone(cluster: &Cluster) {
     let (twin, host) = cluster.twins().unwrap();
     let copy = host.copy_disk();
-    if clients::put_new(cluster, host, Durability::Quorum).await.is_some() {
+    if clients::put_new(cluster, host).await {
         sim::advance(Duration::from_secs(4)).await;
         twin.install_copy(copy);
         let twin = Arc::clone(twin);
@@ -391,7 +380,7 @@ async fn clone(cluster: &Cluster) {
 async fn roll_back(cluster: &Cluster, host: usize) {
     let host = &cluster.hosts[host];
     let copy = host.copy_disk();
-    if clients::put_new(cluster, host, Durability::Quorum).await.is_some() {
+    if clients::put_new(cluster, host).await {
         sim::advance(Duration::from_secs(4)).await;
         host.kill();
         sim::advance(Duration::from_millis(20)).await;

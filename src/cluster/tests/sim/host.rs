@@ -21,7 +21,7 @@ use stegcluster_cluster::raft::recover;
 use stegcluster_cluster::replica::{NodeError, Replica};
 use stegcluster_cluster::state::NodeState;
 use stegcluster_cluster::store::{Column, MemoryStore, Reader as _, Store, WriteDurability};
-use stegcluster_cluster::submit::FallbackLedger;
+use stegcluster_cluster::submit::ClusterLedger;
 use stegcluster_cluster::view::Member;
 use stegcluster_platform::config::{PeerConfig, ServeConfig, SnapshotConfig, Timings};
 use stegcluster_platform::datadir::DataDir;
@@ -32,7 +32,7 @@ use stegcluster_platform::sim::{self, disk, process};
 use tokio_util::sync::CancellationToken;
 
 use crate::disk::SimStore;
-use crate::properties::{Checks, membership};
+use crate::properties::Checks;
 use crate::trace;
 
 const RAFT_PORT: u16 = 5001;
@@ -43,7 +43,7 @@ const CLIENT_PORT: u16 = 8081;
 pub struct NodeHandle {
     pub replica: Replica,
     /// The ledger interface that clients use.
-    pub ledger: FallbackLedger,
+    pub ledger: ClusterLedger,
     pub stop: CancellationToken,
 }
 
@@ -55,13 +55,13 @@ struct ProcessState {
     started: bool,
     /// The machine has no power.
     off: bool,
-    /// The host is not a member: either an unused spare, or removed with its journal drained.
+    /// The host is not a member: either an unused spare, or removed.
     outside: bool,
     /// The disk was rolled back, and the node has not detected it yet.
     rolled_back: bool,
     /// The node detected a rollback, and must restart as a new member.
     needs_repair: bool,
-    /// The node has stopped because it was removed or replaced, and has reported its journal.
+    /// The node has stopped because it was removed or replaced.
     dismissed: bool,
 }
 
@@ -224,11 +224,6 @@ impl Host {
         }
     }
 
-    /// Returns the number of records that are still in this host's journal.
-    pub fn journal_len(&self) -> usize {
-        journal_records(self.store.lock().unwrap().contents()).len()
-    }
-
     /// Returns true if the host belongs to no cluster.
     pub fn is_outside(&self) -> bool {
         self.process.lock().unwrap().outside
@@ -253,7 +248,7 @@ impl Host {
             if !self.is_wanted() {
                 return;
             }
-            self.erase(&[]);
+            self.wipe();
         }
         if self.process.lock().unwrap().needs_repair {
             self.wipe();
@@ -273,7 +268,7 @@ impl Host {
             name: self.name.clone(),
             others: self.others.clone(),
             config: self.config.lock().unwrap().clone(),
-            store: Arc::clone(&store),
+            store,
             process: Arc::clone(&self.process),
             generation,
             checks: Arc::clone(&self.checks),
@@ -289,16 +284,7 @@ impl Host {
             let result = main.await;
             let mut process = shared.lock().unwrap();
             if process.generation == generation && process.started {
-                if let Ok(Err(NodeError::Dismissed { cause, records, .. })) = &result {
-                    process.dismissed = true;
-                    let stored = journal_records(store.contents()).len() as u64;
-                    let mut checks = checks.lock();
-                    let was_forced = checks.forced_removals.contains(&name);
-                    checks.stranded += records;
-                    checks.report(membership::check_dismissal(
-                        &name, cause, *records, stored, was_forced,
-                    ));
-                }
+                process.dismissed |= matches!(result, Ok(Err(NodeError::Dismissed { .. })));
                 if let Ok(Err(NodeError::Corrupt { cause, .. })) = &result {
                     process.needs_repair = true;
                     if !process.rolled_back {
@@ -356,26 +342,17 @@ impl Host {
         sim::net::power_on(self.ip);
     }
 
-    /// Replaces the disk with an empty one. The process must be stopped.
-    pub fn wipe(&self) {
-        let lost = journal_records(self.store.lock().unwrap().contents());
-        self.erase(&lost);
-    }
-
-    /// Does what an operator does with a stopped node: runs `drain` on its directory, and wipes it.
-    /// Returns the records that `drain` would add. The ledger need not have them in the simulation.
-    pub fn retire(&self) -> Vec<Record> {
-        let stranded = journal_records(self.store.lock().unwrap().contents());
-        self.erase(&stranded);
+    /// Does what an operator does with a node that was removed or replaced: wipes it.
+    pub fn retire(&self) {
+        self.wipe();
         self.process.lock().unwrap().outside = !self.is_wanted();
-        stranded
     }
 
     /// Moves this host's disk into `twin`, and leaves an empty one. The process must be stopped.
     pub fn move_disk_to(&self, twin: &Self) {
         let store = Arc::clone(&self.store.lock().unwrap());
         twin.install_disk(store, disk::files(self.ip));
-        self.erase(&[]);
+        self.wipe();
     }
 
     /// Puts an older copy of another host's disk into this twin.
@@ -428,8 +405,8 @@ impl Host {
         }
     }
 
-    /// Empties the disk. Acknowledged records may be lost only if they are in `allowed_losses`.
-    fn erase(&self, allowed_losses: &[Record]) {
+    /// Replaces the disk with an empty one. The process must be stopped.
+    pub fn wipe(&self) {
         disk::replace(self.ip);
         *self.store.lock().unwrap() = Arc::default();
         {
@@ -442,9 +419,6 @@ impl Host {
             process.needs_repair = false;
         }
         self.update_addresses();
-        let mut checks = self.checks.lock();
-        checks.records.wiped(self.name.as_str(), allowed_losses);
-        checks.reads.forget(self.name.as_str());
     }
 
     /// Simulates `stegcluster recover`, which makes this host the only member. The process must be
@@ -475,20 +449,9 @@ impl Host {
     }
 }
 
-/// Returns the records in a disk's journal. No process may have the journal open.
-fn journal_records(store: &Arc<MemoryStore>) -> Vec<Record> {
-    let mut records = Vec::new();
-    let read = store.scan(Column::Journal, b"r", b"s", &mut |_, json| {
-        records.push(serde_json::from_slice(json).unwrap());
-        ControlFlow::Continue(())
-    });
-    read.unwrap();
-    records
-}
-
-/// Returns all records on a disk: in its ledger, its log and its journal.
+/// Returns all records on a disk: in its ledger and its log.
 fn all_records(store: &Arc<MemoryStore>) -> Vec<Record> {
-    let mut records = journal_records(store);
+    let mut records = Vec::new();
     let from = 0_u64.to_be_bytes();
     let to = u64::MAX.to_be_bytes();
     let read = store.scan(Column::Log, &from, &to, &mut |_, json| {
@@ -572,7 +535,6 @@ async fn observe(
     let mut was_solo = false;
     // Drop `replica` below: it holds a sender that would keep the channel open.
     let links = replica.links.clone();
-    let metrics = Arc::clone(&replica.metrics);
     drop(replica);
     checks.lock().solo.on_leave(node);
     loop {
@@ -596,7 +558,6 @@ async fn observe(
                 let mut checks = checks.lock();
                 if is_solo && !was_solo {
                     checks.solo.on_enter(node, &views, is_unreachable());
-                    checks.report(membership::check_solo(node, &views.borrow()));
                 } else if !is_solo {
                     checks.solo.on_leave(node);
                 }
@@ -604,7 +565,5 @@ async fn observe(
             }
         }
     }
-    let mut checks = checks.lock();
-    checks.solo.on_leave(node);
-    checks.solo.drained += metrics.journal_drained_total.get();
+    checks.lock().solo.on_leave(node);
 }

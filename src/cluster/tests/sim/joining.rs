@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stegcluster_api::admin::Direction;
-use stegcluster_api::record::Durability;
 use stegcluster_cluster::view::LeaderView;
 use stegcluster_platform::clock;
 use stegcluster_platform::config::SnapshotConfig;
@@ -30,7 +29,7 @@ pub async fn cluster_with_joiner(snapshots: SnapshotConfig) -> Arc<Cluster> {
     cluster.hosts.iter().for_each(|host| host.start());
     liveness::await_healthy(&cluster).await;
     for _ in 0..80 {
-        clients::put_new(&cluster, &cluster.hosts[0], Durability::Quorum).await.unwrap();
+        assert!(clients::put_new(&cluster, &cluster.hosts[0]).await);
     }
     let settings = HostSettings { snapshots, solo_after: None, spare: false };
     let checks = Arc::clone(&cluster.checks);
@@ -78,9 +77,9 @@ async fn expect_steady_writes(
     let mut last = clock::now();
     let mut longest = Duration::ZERO;
     while clock::now() < end {
-        let put = clients::put_new(cluster, &cluster.hosts[host], Durability::Quorum).await;
+        let is_acknowledged = clients::put_new(cluster, &cluster.hosts[host]).await;
         longest = longest.max(last.elapsed());
-        if put.is_some() {
+        if is_acknowledged {
             last = clock::now();
         }
         sim::advance(Duration::from_millis(50)).await;

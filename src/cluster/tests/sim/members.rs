@@ -1,16 +1,15 @@
-//! Tests membership changes: each one survives the loss of the leader, and no record that was
-//! acknowledged in solo mode is stranded in silence.
+//! Tests membership changes: each one survives the loss of the leader, and a node that has
+//! lost its place acknowledges nothing.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use stegcluster_api::record::Durability;
 use stegcluster_cluster::ledger::membership::MembershipTable;
 use stegcluster_cluster::state::NodeState;
 use stegcluster_platform::clock;
 use stegcluster_platform::config::SnapshotConfig;
 use stegcluster_platform::sim::net::LinkQuality;
-use stegcluster_platform::sim::{self, disk, process};
+use stegcluster_platform::sim::{self, process};
 
 use crate::clients;
 use crate::cluster::Cluster;
@@ -22,8 +21,6 @@ use crate::run::{check_final_state, scenario, spawn};
 use crate::schedule::SPARES;
 
 const SOLO_AFTER: Duration = Duration::from_secs(5);
-/// Records that a member acknowledges while it is isolated.
-const SOLO_RECORDS: u64 = 20;
 /// The host that has a twin. It does not lead a new cluster.
 const TWINNED: usize = 2;
 
@@ -59,17 +56,12 @@ fn ensure(cluster: &Cluster, condition: bool, message: &str) {
     }
 }
 
-/// Isolates `host`, and lets it acknowledge [`SOLO_RECORDS`].
-async fn fill_journal(cluster: &Cluster, host: usize) {
+/// Isolates `host` until it is in solo mode.
+async fn make_solo(cluster: &Cluster, host: usize) {
     Fault::Isolate(host).begin(cluster).await;
     let host = &cluster.hosts[host];
     wait_until(|| state(host) == Some(NodeState::Solo)).await;
-    for _ in 0..SOLO_RECORDS {
-        assert_eq!(
-            clients::put_new(cluster, host, Durability::Local).await,
-            Some(Durability::Local)
-        );
-    }
+    ensure(cluster, !clients::put_new(cluster, host).await, "a solo node acknowledged a record");
 }
 
 /// A membership change, from its first log entry to its last.
@@ -77,7 +69,7 @@ async fn fill_journal(cluster: &Cluster, host: usize) {
 enum MembershipChange {
     Add,
     Remove,
-    RemoveByForce,
+    RemoveStopped,
     Replace,
 }
 
@@ -86,7 +78,7 @@ impl MembershipChange {
         match self {
             Self::Add => Fault::Add(cluster.founders).begin(&cluster).await,
             Self::Remove => faults::remove(&cluster, TWINNED).await,
-            Self::RemoveByForce => {
+            Self::RemoveStopped => {
                 cluster.hosts[TWINNED].kill();
                 faults::remove(&cluster, TWINNED).await;
             }
@@ -142,15 +134,15 @@ async fn kill_leader_during(
 
 #[test]
 fn each_change_survives_the_loss_of_the_leader_after_each_of_its_entries() {
-    use MembershipChange::{Add, Remove, RemoveByForce, Replace};
+    use MembershipChange::{Add, Remove, RemoveStopped, Replace};
     // With six founders, a non-voter takes the place of the voter that goes.
     for (founders, change, entries_min) in [
         (3, Add, 4),
         (5, Add, 3),
-        (3, Remove, 4),
-        (6, Remove, 5),
-        (3, RemoveByForce, 3),
-        (6, RemoveByForce, 4),
+        (3, Remove, 3),
+        (6, Remove, 4),
+        (3, RemoveStopped, 3),
+        (6, RemoveStopped, 4),
         (3, Replace, 5),
         (6, Replace, 5),
     ] {
@@ -180,45 +172,21 @@ fn each_change_survives_the_loss_of_the_leader_after_each_of_its_entries() {
     }
 }
 
-/// Removes a node that has just returned from solo mode, and whose disk slows its drain down.
-pub async fn remove_a_node_with_a_journal(_seed: u64) -> Outcome {
-    let cluster = start(3).await;
-    let host = &cluster.hosts[TWINNED];
-    fill_journal(&cluster, TWINNED).await;
-    disk::slow_down(host.ip, 100, 100);
-    Fault::Isolate(TWINNED).end(&cluster).await;
-    wait_until(|| state(host) != Some(NodeState::Solo)).await;
-    faults::remove(&cluster, TWINNED).await;
-    wait_until(|| host.is_dismissed()).await;
-    let was_forced = !cluster.checks.lock().forced_removals.is_empty();
-    ensure(&cluster, !was_forced, "the removal needed force");
-    disk::repair(host.ip);
-    check_final_state(&cluster).await;
-    (cluster, Duration::ZERO)
-}
-
 #[test]
-fn leaving_node_drains_its_journal_as_a_member() {
-    for_seeds(10, remove_a_node_with_a_journal);
-}
-
-#[test]
-fn node_that_was_removed_in_its_absence_reports_its_journal_and_never_journals_again() {
+fn node_that_was_removed_in_its_absence_stops_and_acknowledges_nothing_after_a_restart() {
     for_seeds(10, |_| async {
         let cluster = start(3).await;
         let host = &cluster.hosts[TWINNED];
-        fill_journal(&cluster, TWINNED).await;
+        make_solo(&cluster, TWINNED).await;
         faults::remove(&cluster, TWINNED).await;
         Fault::Isolate(TWINNED).end(&cluster).await;
         wait_until(|| host.is_dismissed()).await;
-        let stranded = cluster.checks.lock().stranded;
-        ensure(&cluster, stranded == SOLO_RECORDS, "the node did not report its journal");
 
         Fault::Isolate(TWINNED).begin(&cluster).await;
         host.restart_dismissed();
         sim::advance(SOLO_AFTER * 2).await;
-        let put = clients::put_new(&cluster, host, Durability::Local).await;
-        ensure(&cluster, put.is_none(), "a removed node acknowledged a record after a restart");
+        let is_acknowledged = clients::put_new(&cluster, host).await;
+        ensure(&cluster, !is_acknowledged, "a removed node acknowledged a record after a restart");
         (cluster, Duration::ZERO)
     });
 }
@@ -228,15 +196,13 @@ fn replaced_machine_stops_even_while_its_successor_is_unreachable() {
     for_seeds(10, |_| async {
         let cluster = start(3).await;
         let (twin, successor) = cluster.twins().unwrap();
-        fill_journal(&cluster, TWINNED).await;
+        make_solo(&cluster, TWINNED).await;
         Fault::Replace(10_000).begin(&cluster).await;
         Fault::Isolate(TWINNED).end(&cluster).await;
         wait_until(|| state(successor) == Some(NodeState::Member { has_quorum: true })).await;
         let member = successor.member();
         Fault::Isolate(TWINNED).begin(&cluster).await;
         wait_until(|| twin.is_dismissed()).await;
-        let stranded = cluster.checks.lock().stranded;
-        ensure(&cluster, stranded == SOLO_RECORDS, "the old machine did not report its journal");
         Fault::Isolate(TWINNED).end(&cluster).await;
         check_final_state(&cluster).await;
         ensure(&cluster, successor.member() == member, "the successor lost its place");
@@ -266,7 +232,7 @@ fn clone_of_a_running_member_stops() {
 }
 
 /// Loses three of five disks, and recovers one survivor while the other is in solo mode.
-pub async fn recover_beside_a_second_survivor(_seed: u64) -> Outcome {
+async fn recover_beside_a_second_survivor(_seed: u64) -> Outcome {
     /// Covers a round of reports that had begun during the partition, and the next one.
     const REFUSAL_DELAY: Duration = Duration::from_secs(4);
     let cluster = start(5).await;
@@ -274,54 +240,48 @@ pub async fn recover_beside_a_second_survivor(_seed: u64) -> Outcome {
     for lost in &cluster.hosts[2..5] {
         lost.kill();
     }
-    fill_journal(&cluster, 1).await;
+    make_solo(&cluster, 1).await;
     cluster.checks.lock().lost_cluster = survivor.member().map(|(lost, _)| lost);
     cluster.hosts[0].kill();
     sim::advance(Duration::from_millis(20)).await;
     cluster.hosts[0].recover();
     cluster.hosts[0].start();
     Fault::Isolate(1).end(&cluster).await;
-    // The refusal must also outlast the next partition.
-    for _ in 0..2 {
-        sim::advance(REFUSAL_DELAY).await;
-        let put = clients::put_new(&cluster, survivor, Durability::Local).await;
-        ensure(&cluster, put.is_none(), "the survivor journals although its peers refuse it");
-        Fault::Isolate(1).begin(&cluster).await;
-    }
-    Fault::Isolate(1).end(&cluster).await;
+    sim::advance(REFUSAL_DELAY).await;
+    let is_acknowledged = clients::put_new(&cluster, survivor).await;
+    ensure(&cluster, !is_acknowledged, "the survivor acknowledged a record");
+    let warnings = survivor.running().unwrap().replica.warnings.list();
+    let is_refused = warnings.iter().any(|warning| warning.contains("peers refuse it"));
+    ensure(&cluster, is_refused, "the survivor does not say that its peers refuse it");
 
     survivor.kill();
-    let stranded = survivor.retire().len() as u64;
-    ensure(&cluster, stranded >= SOLO_RECORDS, "the survivor lost its journal");
+    survivor.retire();
     cluster.hosts[2..5].iter().for_each(|lost| lost.wipe());
     check_final_state(&cluster).await;
     (cluster, Duration::ZERO)
 }
 
 #[test]
-fn second_survivor_of_a_recovery_accepts_no_solo_writes() {
+fn second_survivor_of_a_recovery_says_that_it_is_refused() {
     for_seeds(10, recover_beside_a_second_survivor);
 }
 
 #[test]
-fn non_voters_serve_requests_have_no_solo_mode_and_may_all_stop() {
+fn non_voters_serve_requests_have_solo_mode_and_may_all_stop() {
     for_seeds(5, |_| async {
         let cluster = start(7).await;
         for host in &cluster.hosts[5..7] {
-            let put = clients::put_new(&cluster, host, Durability::Quorum).await;
+            let is_acknowledged = clients::put_new(&cluster, host).await;
             let has_read = clients::read_once(&cluster, host).await;
-            ensure(&cluster, put.is_some() && has_read, "a non-voter does not serve");
+            ensure(&cluster, is_acknowledged && has_read, "a non-voter does not serve");
         }
-        Fault::Isolate(6).begin(&cluster).await;
-        sim::advance(SOLO_AFTER * 2).await;
-        let put = clients::put_new(&cluster, &cluster.hosts[6], Durability::Local).await;
-        ensure(&cluster, put.is_none(), "a non-voter acknowledged a record alone");
+        make_solo(&cluster, 6).await;
         Fault::Isolate(6).end(&cluster).await;
 
         cluster.hosts[3..7].iter().for_each(|host| host.kill());
         sim::advance(SOLO_AFTER).await;
-        let put = clients::put_new(&cluster, &cluster.hosts[0], Durability::Quorum).await;
-        ensure(&cluster, put.is_some(), "four extra nodes took the first three with them");
+        let is_acknowledged = clients::put_new(&cluster, &cluster.hosts[0]).await;
+        ensure(&cluster, is_acknowledged, "four extra nodes took the first three with them");
         check_final_state(&cluster).await;
         (cluster, Duration::ZERO)
     });

@@ -9,7 +9,6 @@ use stegcluster_platform::sim::mutation::Bug;
 
 use crate::cluster::Cluster;
 use crate::faults::Fault;
-use crate::members;
 use crate::properties::liveness;
 use crate::run::{RunOptions, RunResult, run, scenario};
 use crate::schedule::FaultMix;
@@ -105,9 +104,8 @@ fn an_acknowledgement_before_the_fsync_is_caught() {
 }
 
 #[test]
-fn a_drain_under_new_ids_is_caught() {
-    let expected = ["nobody submitted", "lost", "missed"];
-    assert_caught(Bug::DrainUnderNewIds, FaultMix::Solo, &expected);
+fn an_acknowledgement_in_solo_mode_is_caught() {
+    assert_caught(Bug::AcknowledgeInSolo, FaultMix::Solo, &["lost", "missed", "created twice"]);
 }
 
 #[test]
@@ -129,26 +127,6 @@ fn two_snapshots_in_one_generation_are_caught() {
 #[test]
 fn a_voter_that_has_not_caught_up_is_caught() {
     assert_caught(Bug::AdmitEarly, FaultMix::Members, &["became a voter"]);
-}
-
-#[test]
-fn a_removed_node_that_keeps_its_journal_is_caught() {
-    let expected = ["removed without force"];
-    assert_caught_in_scenario(
-        Bug::LeaveWithJournal,
-        &expected,
-        members::remove_a_node_with_a_journal,
-    );
-}
-
-#[test]
-fn solo_mode_on_a_refused_node_is_caught() {
-    let expected = ["although its peers refuse it"];
-    assert_caught_in_scenario(
-        Bug::SoloDespiteRefusal,
-        &expected,
-        members::recover_beside_a_second_survivor,
-    );
 }
 
 /// Starts two of three fresh nodes. Then one of them stops, the other loses its disk, and the third

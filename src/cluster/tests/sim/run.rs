@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use stegcluster_api::record::{Durability, Record};
+use stegcluster_api::record::Record;
 use stegcluster_platform::clock;
 use stegcluster_platform::sim::mutation::Bug;
 use stegcluster_platform::sim::net::LinkQuality;
@@ -49,14 +49,10 @@ pub struct RunStats {
     pub unknown: u32,
     /// Number of times a node entered solo mode.
     pub solos: u32,
-    /// Records acknowledged in solo mode.
-    pub acked_solo: usize,
-    /// Journal entries that reached the ledger.
-    pub drained: u64,
-    /// Records that stopped nodes reported as stranded.
-    pub stranded: u64,
-    /// Ids under which two embeds were acknowledged.
+    /// Writes rejected because another embed has their id.
     pub conflicts: u32,
+    /// Writes rejected in solo mode.
+    pub rejected_writes: u32,
     /// Linearizable reads rejected in solo mode.
     pub rejected_reads: u32,
     /// Raft state checks on isolated nodes in solo mode.
@@ -166,10 +162,8 @@ fn collect_result(cluster: &Cluster, simulated: Duration, recovery_max: Duration
         acked: checks.records.acked(),
         unknown: checks.records.unknown,
         solos: checks.solo.activations,
-        acked_solo: checks.records.acked_solo(),
-        drained: checks.solo.drained + cluster.drained(),
-        stranded: checks.stranded,
-        conflicts: checks.records.conflicts,
+        conflicts: checks.records.rejected,
+        rejected_writes: checks.solo.rejected_writes,
         rejected_reads: checks.solo.rejected_reads,
         solo_checks: checks.solo.compared,
         reads: checks.reads.completed,
@@ -309,7 +303,7 @@ async fn run_episode(cluster: &Arc<Cluster>, episode: &Episode) {
         let shared = Arc::clone(cluster);
         let host = Arc::clone(&cluster.hosts[leader]);
         let writing = spawn(async move {
-            clients::put_new(&shared, &host, Durability::Local).await;
+            clients::put_new(&shared, &host).await;
         });
         cluster.write_tasks.lock().unwrap().push(writing);
         sim::advance(Duration::from_millis(random::draw(|r| r.range(0..=3)))).await;
@@ -378,7 +372,7 @@ pub async fn check_final_state(cluster: &Cluster) {
     sim::advance(SLOW_WRITE_MAX).await;
     liveness::await_healthy(cluster).await;
     for host in cluster.members() {
-        if clients::put_new(cluster, host, Durability::Local).await != Some(Durability::Quorum) {
+        if !clients::put_new(cluster, host).await {
             cluster.checks.violation(format!("{} cannot write after all faults", host.name));
         }
     }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stegcluster_api::ident::{RaftId, Term};
-use stegcluster_api::record::Durability;
 use stegcluster_platform::clock;
 use stegcluster_platform::config::TimingPreset;
 use stegcluster_platform::sim::net::{self, LinkQuality};
@@ -43,7 +42,7 @@ where
                 // Wait until every follower has opened its watch connection to the leader.
                 sim::advance(Duration::from_millis(500)).await;
                 for host in &cluster.hosts {
-                    clients::put_new(&cluster, host, Durability::Quorum).await;
+                    clients::put_new(&cluster, host).await;
                 }
                 body(Arc::clone(&cluster), cluster.leader().unwrap()).await;
             }
@@ -63,7 +62,7 @@ pub fn ensure(cluster: &Cluster, condition: bool, message: impl FnOnce() -> Stri
 pub async fn failover_ms(cluster: &Arc<Cluster>, failed: usize) -> f64 {
     let started = clock::now();
     let survivor = cluster.hosts[(failed + 1) % cluster.hosts.len()].clone();
-    while clients::put_new(cluster, &survivor, Durability::Quorum).await.is_none() {}
+    while !clients::put_new(cluster, &survivor).await {}
     clock::millis(started.elapsed())
 }
 
@@ -239,7 +238,7 @@ fn stopping_node_serves_no_stale_reads() {
         // This follower receives entries, but applies them late.
         Fault::SlowDisk((leader + 1) % 3, 400).begin(&cluster).await;
         for _ in 0..3 {
-            clients::put_new(&cluster, &cluster.hosts[leader], Durability::Quorum).await;
+            clients::put_new(&cluster, &cluster.hosts[leader]).await;
         }
         let reading = {
             let cluster = Arc::clone(&cluster);
@@ -258,12 +257,12 @@ fn stopping_node_serves_no_stale_reads() {
 async fn embed_until(cluster: Arc<Cluster>, host: Arc<Host>, until: clock::Instant) {
     while clock::now() < until {
         sim::advance(Duration::from_millis(random::draw(|r| r.range(20..=150)))).await;
-        clients::put_new(&cluster, &host, Durability::Local).await;
+        clients::put_new(&cluster, &host).await;
     }
 }
 
 #[test]
-fn both_sides_of_a_partition_embed_for_a_minute_and_nothing_is_lost_or_duplicated() {
+fn only_the_majority_side_of_a_partition_acknowledges_and_nothing_is_lost_or_duplicated() {
     with_cluster(3, |cluster, leader| async move {
         // Isolate the leader in some runs and a follower in others.
         let isolated = random::draw(|r| (leader + r.range(0..=2) as usize) % 3);
@@ -278,20 +277,17 @@ fn both_sides_of_a_partition_embed_for_a_minute_and_nothing_is_lost_or_duplicate
             ensure(&cluster, client.await.is_ok(), || "a client panicked".into());
         }
         let (majority, minority) = {
-            let records = &cluster.checks.lock().records;
-            (records.acked() - known, records.acked_solo())
+            let checks = cluster.checks.lock();
+            (checks.records.acked() - known, checks.solo.rejected_writes)
         };
         ensure(&cluster, majority >= 800 && minority >= 400, || {
-            format!("only {majority} and {minority} embeds on the two sides in a minute")
+            format!("only {majority} writes acknowledged, and {minority} rejected in a minute")
         });
         let healed = clock::now();
         Fault::Isolate(isolated).end(&cluster).await;
         liveness::await_healthy(&cluster).await;
         let ms = clock::millis(healed.elapsed());
-        println!("{majority} and {minority} embeds on the two sides; healed after {ms} ms");
-        ensure(&cluster, cluster.drained() == minority as u64, || {
-            format!("{} of {minority} journal entries were drained", cluster.drained())
-        });
+        println!("{majority} writes acknowledged, and {minority} rejected; healed after {ms} ms");
         crate::run::check_final_state(&cluster).await;
     });
 }
@@ -299,8 +295,11 @@ fn both_sides_of_a_partition_embed_for_a_minute_and_nothing_is_lost_or_duplicate
 /// Returns the simulated milliseconds until a new record is acknowledged.
 pub async fn put_ms(cluster: Arc<Cluster>, host: Arc<Host>) -> Option<f64> {
     let started = clock::now();
-    let put = clients::put_new(&cluster, &host, Durability::Quorum).await;
-    put.map(|_| clock::millis(started.elapsed()))
+    if clients::put_new(&cluster, &host).await {
+        Some(clock::millis(started.elapsed()))
+    } else {
+        None
+    }
 }
 
 #[test]

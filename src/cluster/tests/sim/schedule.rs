@@ -203,7 +203,7 @@ impl Schedule {
                     reaction = Some(Fault::Recover(host));
                 }
                 (15..=17, _) if state.healthy && self.members.contains(&self.twin_of) => {
-                    // Often the old machine has records from solo mode.
+                    // Often the old machine is in solo mode.
                     if self.rng.chance(60) {
                         faults.insert(0, Fault::Isolate(self.twin_of));
                     }

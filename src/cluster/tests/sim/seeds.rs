@@ -63,9 +63,7 @@ impl Totals {
         total.acked += stats.acked;
         total.unknown += stats.unknown;
         total.solos += stats.solos;
-        total.acked_solo += stats.acked_solo;
-        total.drained += stats.drained;
-        total.stranded += stats.stranded;
+        total.rejected_writes += stats.rejected_writes;
         total.conflicts += stats.conflicts;
         total.rejected_reads += stats.rejected_reads;
         total.solo_checks += stats.solo_checks;
@@ -87,16 +85,17 @@ impl Totals {
         let Self { runs, stats } = self;
         println!(
             "{runs} runs in {:.1} s ({:.0} per minute), {:.0} s simulated: {} records acknowledged \
-             by a quorum, {} unknown, {} durability checks, {} snapshots, {} linearizable reads, \
+             by a quorum, {} unknown, {} id conflicts, \
+             {} durability checks, {} snapshots, {} linearizable reads, \
              {} elections, {} votes, {} stable periods, {} \"can lose\" checks, recovered within \
-             {:.1} s, faults {:?}; solo mode: {} activations, {} records acknowledged, {} drained, \
-             {} reported as stranded, \
-             {} id conflicts, {} linearizable reads rejected, {} Raft state checks",
+             {:.1} s, faults {:?}; solo mode: {} activations, {} writes rejected, \
+             {} linearizable reads rejected, {} Raft state checks",
             elapsed.as_secs_f64(),
             *runs as f64 * 60.0 / elapsed.as_secs_f64(),
             stats.simulated.as_secs_f64(),
             stats.acked,
             stats.unknown,
+            stats.conflicts,
             stats.durability_checks,
             stats.snapshots,
             stats.reads,
@@ -107,10 +106,7 @@ impl Totals {
             stats.recovery_max.as_secs_f64(),
             stats.faults,
             stats.solos,
-            stats.acked_solo,
-            stats.drained,
-            stats.stranded,
-            stats.conflicts,
+            stats.rejected_writes,
             stats.rejected_reads,
             stats.solo_checks,
         );
@@ -170,12 +166,8 @@ fn every_property_holds_for_all_seeds() {
     let stats = totals.stats;
     assert!(stats.acked > 0 && stats.reads > 0 && stats.votes > 0 && stats.stable_periods > 0);
     if totals.runs >= COVERAGE_RUNS {
-        assert!(
-            stats.solos > 0 && stats.acked_solo > 0 && stats.drained > 0,
-            "solo mode was never exercised"
-        );
+        assert!(stats.solos > 0 && stats.rejected_writes > 0, "solo mode was never exercised");
         assert!(stats.conflicts > 0 && stats.rejected_reads > 0 && stats.solo_checks > 0);
-        assert!(stats.stranded > 0, "no node stopped with a journal");
         assert!(stats.losses > 0, "\"can lose\" was never tested");
         assert_eq!(stats.faults.len(), FAULT_KINDS, "not every kind of fault: {:?}", stats.faults);
     }

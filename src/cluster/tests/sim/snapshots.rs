@@ -8,7 +8,6 @@ use bytes::Bytes;
 use futures_util::stream;
 use serde_json::{Value, json};
 use stegcluster_api::admin::Direction;
-use stegcluster_api::record::Durability;
 use stegcluster_api::traffic::RpcKind;
 use stegcluster_cluster::ledger::Command;
 use stegcluster_cluster::ledger::export::export;
@@ -90,7 +89,7 @@ fn follower_ledger_survives_interrupted_snapshots() {
             let target = IsolatedPeer { name: to.name.clone(), raft_addr: to.raft_addr.clone() };
             replica.links.faults().block_peers(vec![target], Direction::Both);
             for _ in 0..1500 {
-                clients::put_new(&cluster, &leader, Durability::Quorum).await.unwrap();
+                assert!(clients::put_new(&cluster, &leader).await);
             }
 
             let body = snapshot(&replica);
@@ -112,7 +111,7 @@ fn follower_ledger_survives_interrupted_snapshots() {
 
             replica.links.faults().restore();
             liveness::await_healthy(&cluster).await;
-            clients::put_new(&cluster, &behind, Durability::Quorum).await;
+            clients::put_new(&cluster, &behind).await;
             clients::read_once(&cluster, &behind).await;
             let expected = clients::ledger_of(&leader);
             let stored = clients::ledger_of(&behind);
@@ -169,7 +168,7 @@ fn large_snapshot_reaches_a_slow_node_during_writes() {
         let started = clock::now();
         let stored = || clients::ledger_of(newcomer).map_or(0, |(count, _)| count);
         while stored() == 0 && started.elapsed() < Duration::from_secs(500) {
-            clients::put_new(&cluster, &host, Durability::Quorum).await.unwrap();
+            assert!(clients::put_new(&cluster, &host).await);
             sim::advance(Duration::from_secs(1)).await;
             // Without pacing, the queue of this link would grow to many seconds.
             let view = replica.views.borrow().clone();

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use stegcluster_api::record::Durability;
 use stegcluster_platform::clock;
 use stegcluster_platform::sim::{self, disk, process};
 
@@ -29,14 +28,14 @@ fn campaigning_follower_acknowledges_no_unsynced_entry() {
             let putting = {
                 let cluster = Arc::clone(&cluster);
                 let host = Arc::clone(&cluster.hosts[leader]);
-                spawn(async move { clients::put_new(&cluster, &host, Durability::Quorum).await })
+                spawn(async move { clients::put_new(&cluster, &host).await })
             };
             // Freeze the leader after the slow follower has received the entry.
             sim::advance(Duration::from_millis(8)).await;
             process::freeze(cluster.hosts[leader].ip);
             sim::advance(Duration::from_millis(frozen_ms)).await;
             process::thaw(cluster.hosts[leader].ip);
-            let acknowledged = putting.await.unwrap().is_some();
+            let acknowledged = putting.await.unwrap();
             let ms = started.elapsed().as_millis();
             ensure(&cluster, !acknowledged || ms >= u128::from(FSYNC_MS), || {
                 format!("acknowledged after {ms} ms, when only the leader had the record on disk")

@@ -8,7 +8,7 @@ use stegcluster_api::cluster::{
 };
 use stegcluster_api::ident::{NodeName, RaftId, Term};
 use stegcluster_api::machine::address_changes;
-use stegcluster_cluster::state::NodeState;
+use stegcluster_cluster::state::{NodeState, REFUSED};
 use stegcluster_cluster::view::{LeaderView, VOTERS_MAX};
 use stegcluster_platform::auth::ClusterSecret;
 use stegcluster_platform::clock;
@@ -36,7 +36,7 @@ impl StatusPublisher {
         own.mode = self.mode(&state);
         let condition = self.replica.health.condition();
         let disk_healthy = matches!(condition, NodeCondition::Healthy | NodeCondition::NoQuorum);
-        own.healthy = disk_healthy && !matches!(own.mode, NodeMode::Faulted | NodeMode::Rejected);
+        own.healthy = disk_healthy && own.mode != NodeMode::Faulted;
         own.responds = true;
         self.machine.lock().describe(&mut own);
         own.condition = Some(condition);
@@ -65,7 +65,6 @@ impl StatusPublisher {
             let responding = peers.values().filter(|peer| peer.last_error.is_none());
             own.role = role_without_cluster(&own, responding.flat_map(|peer| &peer.status));
         }
-        own.journal = self.replica.journal.size().records;
         // Do not publish the fingerprint of a secret that authenticates peers.
         let secret = self.credentials.secret.secret().filter(|_| self.credentials.tls.is_some());
         own.secret_fingerprint = secret.as_ref().map(ClusterSecret::fingerprint);
@@ -92,11 +91,17 @@ impl StatusPublisher {
         let view = Arc::clone(&self.replica.views.borrow());
         // A solo node reports no leader, even if it still receives heartbeats.
         let leader = if own.mode == NodeMode::Solo { None } else { view.leader_member() };
+        let is_solo_leader = own.mode == NodeMode::Solo && own.role == Role::Leader;
         let mut nodes = vec![own];
         for (name, (http_addr, raft_addr)) in self.peer_addrs() {
             let peer = peers.get(&name).cloned().unwrap_or_default();
             let link = links::status(&self.replica, &raft_addr);
-            nodes.push(peer_status(name, &http_addr, &raft_addr, peer, link, &view));
+            let mut node = peer_status(name, &http_addr, &raft_addr, peer, link, &view);
+            // The leader that Raft remembers may have stopped long ago.
+            if is_solo_leader && node.role == Role::Leader {
+                node.role = Role::Unknown;
+            }
+            nodes.push(node);
         }
         nodes.sort_by(|a, b| a.id.cmp(&b.id));
         let warnings = &self.replica.warnings;
@@ -118,11 +123,10 @@ impl StatusPublisher {
         let is_healthy = |node: &NodeStatus| {
             let is_member = view.members.iter().any(|member| member.name == node.id);
             let has_place = node.voter || view.voters().count() >= VOTERS_MAX;
-            !is_member
-                || (node.healthy && has_place && node.mode == NodeMode::Normal && node.journal == 0)
+            !is_member || (node.healthy && has_place && node.mode == NodeMode::Normal)
         };
-        let is_changing = !non_members::leaving(&self.replica).is_empty()
-            || !non_members::unlisted(&self.replica).is_empty();
+        let is_changing = !non_members::unlisted(&self.replica).is_empty()
+            || non_members::has_dismissed_member(&self.replica);
         let healthy = quorum
             && !is_changing
             && can_lose == spare(view.voters().count())
@@ -141,6 +145,7 @@ impl StatusPublisher {
             can_lose,
             healthy,
             warnings: [self.credentials.warnings(), self.replica.warnings.list()].concat(),
+            refused: self.replica.warnings.has(REFUSED),
             access: if config.tokens.is_some() { AuthMode::Tokens } else { AuthMode::Open },
             nodes,
             invited: non_members::invited(&self.replica),

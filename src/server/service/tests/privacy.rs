@@ -4,7 +4,7 @@ use std::io::Cursor;
 
 use bytes::Bytes;
 use image::{DynamicImage, ImageFormat};
-use stegcluster_api::record::{Durability, MarkOptions, Record};
+use stegcluster_api::record::{MarkOptions, Record};
 use stegcluster_cluster::ledger::Command;
 use stegcluster_fixtures::images::noise;
 use stegcluster_imaging::cache::CoverCache;
@@ -41,7 +41,7 @@ fn request(method: Method) -> EmbedRequest {
         method: Some(method),
         format: OutputFormat::Auto,
         bits: None,
-        min_durability: Durability::Local,
+        needs_record: false,
         metadata: MetadataPolicy::Auto,
         report: false,
         robust: false,
@@ -80,7 +80,7 @@ async fn right_guess_does_not_reproduce_a_record_with_any_method() {
             let passphrase = || text.map(|text| Passphrase::new(text.into()).unwrap());
             let request = || EmbedRequest { passphrase: passphrase(), ..request(method) };
             let embedded = embed(&TestService::new().service, request()).await.unwrap();
-            let record = embedded.receipt.record;
+            let record = embedded.receipt.unwrap().record;
             assert_ne!(record.stego_sha256, Digest::sha256(&public_image(&request())), "{method}");
             assert_eq!((record.secret_bytes, record.stego_bytes), (1024, 0));
             let extracted = codec.extract(&embedded.outcome.stego.file, passphrase().as_ref());
@@ -128,7 +128,7 @@ async fn retry_gives_the_same_image_after_key_rotations() {
     }
     for (number, image) in images.iter().enumerate() {
         let again = embed(&service, numbered(number)).await.unwrap();
-        assert!(again.receipt.replayed && again.outcome.stego.file == image, "{number}");
+        assert!(again.receipt.unwrap().replayed && again.outcome.stego.file == image, "{number}");
         let other = EmbedRequest { secret: Bytes::from_static(b"4712"), ..numbered(number) };
         let rejected = embed(&service, other).await;
         assert!(matches!(rejected, Err(ServiceError::IdempotencyConflict { .. })));
@@ -148,9 +148,15 @@ async fn retry_gives_the_same_image_while_the_secret_is_replaced() {
     std::fs::rename(&new_file, &file).unwrap();
     assert!(ahead.service.deps().secret.reload(&file).unwrap());
     let first = embed(&ahead.service, request(Method::Lsb)).await.unwrap();
-    behind.service.propose(vec![Command::Put { record: first.receipt.record }]).await.unwrap();
+    behind
+        .service
+        .propose(vec![Command::Put { record: first.receipt.unwrap().record }])
+        .await
+        .unwrap();
     let again = embed(&behind.service, request(Method::Lsb)).await.unwrap();
-    assert!(again.receipt.replayed && again.outcome.stego.file == first.outcome.stego.file);
+    assert!(
+        again.receipt.unwrap().replayed && again.outcome.stego.file == first.outcome.stego.file
+    );
 }
 
 #[tokio::test]
@@ -192,7 +198,6 @@ async fn mark(image: Bytes, options: MarkOptions) -> (Bytes, Vec<String>) {
         recipient: "anna".parse().unwrap(),
         title: None,
         options,
-        min_durability: Durability::Local,
         as_json: false,
         by: None,
     };

@@ -21,7 +21,7 @@ pub const RECOVERY_TIMEOUT: Duration = Duration::from_secs(15);
 pub const NOT_HEALTHY: &str = "not healthy";
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Returns the agreed leader and term, if the cluster is healthy and all journals are drained.
+/// Returns the agreed leader and term, if the cluster is healthy.
 pub fn healthy_leader(cluster: &Cluster) -> Option<(RaftId, Term)> {
     let is_changing = Arc::strong_count(&cluster.changes) > 1
         || cluster.hosts.iter().any(|host| !host.is_wanted() && !host.is_outside());
@@ -30,7 +30,6 @@ pub fn healthy_leader(cluster: &Cluster) -> Option<(RaftId, Term)> {
         let replica = running.replica;
         let view = replica.views.borrow();
         replica.state.get() == NodeState::Member { has_quorum: true }
-            && replica.journal.size().records == 0
             && view.is_committing()
             && view.can_lose() == spare
             && replica.consensus.get().is_some_and(|it| has_only_active_members(it, &view))
@@ -95,7 +94,7 @@ pub async fn await_healthy(cluster: &Cluster) -> Option<(RaftId, Term)> {
 
 fn describe(host: &Arc<crate::host::Host>) -> String {
     let Some(running) = host.running() else {
-        return format!("{} is down, with {} journal records", host.name, host.journal_len());
+        return format!("{} is down", host.name);
     };
     let view = running.replica.views.borrow().clone();
     let members: Vec<_> = view
@@ -104,14 +103,12 @@ fn describe(host: &Arc<crate::host::Host>) -> String {
         .map(|m| format!("{}{}{}", m.name, m.raft_id, if m.voter { "" } else { " learner" }))
         .collect();
     format!(
-        "{} (member {:?}) sees leader {:?} of term {}, members {}, {:?}, {} in the \
-         journal",
+        "{} (member {:?}) sees leader {:?} of term {}, members {}, {:?}",
         host.name,
         view.me.map(|me| me.0),
         view.leader.map(|leader| leader.0),
         view.term,
         members.join(" "),
         running.replica.state.get(),
-        running.replica.journal.size().records
     )
 }

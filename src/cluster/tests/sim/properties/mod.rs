@@ -6,7 +6,6 @@ mod durability;
 mod leaders;
 mod lease;
 pub mod liveness;
-pub mod membership;
 mod reads;
 mod records;
 mod solo;
@@ -14,7 +13,6 @@ mod terms;
 pub mod tolerance;
 mod voters;
 
-use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use stegcluster_api::ident::{ClusterUuid, NodeName};
@@ -53,10 +51,6 @@ pub struct Checkers {
     pub losses: u32,
     /// The cluster that `recover` has replaced. A survivor may still run in it.
     pub lost_cluster: Option<ClusterUuid>,
-    /// The nodes whose latest removal was forced, so that they may leave with a journal.
-    pub forced_removals: BTreeSet<NodeName>,
-    /// The number of records that stopped nodes have reported as stranded.
-    pub stranded: u64,
     violations: Vec<String>,
 }
 

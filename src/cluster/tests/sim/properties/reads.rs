@@ -1,9 +1,8 @@
 //! Checks read consistency. Records are immutable, so only their presence matters.
 //!
-//! - A linearizable read sees every record that was committed or read before it started.
-//! - Every read, even a stale one, sees the records that its node acknowledged in solo mode.
+//! A linearizable read sees every record that was committed or read before it started.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::record::Record;
@@ -21,8 +20,6 @@ pub struct ReadChecker {
     known: BTreeSet<RecordId>,
     /// Submitted records with an unknown outcome.
     unknown: Vec<RecordId>,
-    /// The records that each node acknowledged in solo mode, in order.
-    own: BTreeMap<String, Vec<RecordId>>,
     pub completed: u32,
 }
 
@@ -31,8 +28,6 @@ pub struct ReadSet {
     pub visible: Vec<RecordId>,
     /// Records with an unknown outcome. The read may or may not see them.
     pub unknown: Vec<RecordId>,
-    /// Records that this node acknowledged in solo mode.
-    pub own: Vec<RecordId>,
 }
 
 /// Returns the newest ids and a random sample of older ones.
@@ -48,19 +43,6 @@ fn sample(all: &[RecordId]) -> Vec<RecordId> {
 }
 
 impl ReadChecker {
-    /// Registers a record that `node` acknowledged in solo mode.
-    pub fn visible_on(&mut self, node: &str, id: &RecordId) {
-        let own = self.own.entry(node.to_owned()).or_default();
-        if !own.contains(id) {
-            own.push(id.clone());
-        }
-    }
-
-    /// Drops the solo records of `node` after its disk is lost.
-    pub fn forget(&mut self, node: &str) {
-        self.own.remove(node);
-    }
-
     /// Keeps only the records that survived `recover`.
     pub fn retain(&mut self, records: &[Record]) {
         let left: BTreeSet<&RecordId> = records.iter().map(|record| &record.id).collect();
@@ -83,11 +65,10 @@ impl ReadChecker {
         }
     }
 
-    /// Returns the records that a read starting now on `node` must check.
-    pub fn begin(&self, node: &str) -> ReadSet {
+    /// Returns the records that a read starting now must check.
+    pub fn begin(&self) -> ReadSet {
         let unknown = self.unknown.iter().rev().take(OLD_SAMPLES).cloned().collect();
-        let own = self.own.get(node).map_or_else(Vec::new, |own| sample(own));
-        ReadSet { visible: sample(&self.visible), unknown, own }
+        ReadSet { visible: sample(&self.visible), unknown }
     }
 
     /// Completes a read: marks `found` as visible, and returns a violation if any are `missing`.

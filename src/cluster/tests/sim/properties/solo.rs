@@ -1,5 +1,5 @@
 //! Checks that solo mode does not change Raft state. An isolated node's term, log, commit index and
-//! membership must stay the same while it acknowledges records.
+//! membership must stay the same.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,8 +29,8 @@ pub struct SoloChecker {
     pub activations: u32,
     /// Number of Raft state comparisons.
     pub compared: u32,
-    /// Entries that were moved from a journal to the ledger.
-    pub drained: u64,
+    /// Writes rejected in solo mode.
+    pub rejected_writes: u32,
     /// Linearizable reads rejected in solo mode.
     pub rejected_reads: u32,
 }

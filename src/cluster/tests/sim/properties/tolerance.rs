@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use stegcluster_api::record::Durability;
 use stegcluster_cluster::peer::ROUND_TRIPS_PER_REQUEST;
 use stegcluster_platform::clock;
 use stegcluster_platform::sim::{self, random};
@@ -58,8 +57,8 @@ pub async fn writes_commit(cluster: &Cluster) -> bool {
     let bursts = cluster.hosts.iter().map(|host| {
         Box::pin(async move {
             while started.elapsed() < RECOVERY_TIMEOUT {
-                let puts = (0..BURST).map(|_| clients::put_new(cluster, host, Durability::Quorum));
-                if host.running().is_some() && join_all(puts).await.iter().all(Option::is_some) {
+                let puts = (0..BURST).map(|_| clients::put_new(cluster, host));
+                if host.running().is_some() && !join_all(puts).await.contains(&false) {
                     return Ok(());
                 }
                 sim::advance(SAMPLE_INTERVAL).await;

@@ -54,7 +54,7 @@ const ADVICE = {
   busy: "The node is busy. Try again in a second.",
   not_ready: "Try again in a moment.",
   unavailable: "The Cluster view shows which nodes are up, and which one leads.",
-  no_quorum: "A majority of the nodes must reach each other. The Cluster view shows which are missing.",
+  no_quorum: "The Cluster view shows which nodes are missing.",
   faulted: "Restore the node under Load and drill, or use another node.",
   not_an_image: "Choose a PNG, JPEG, WebP, GIF, TIFF, BMP, AVIF, HEIC or JPEG XL file.",
   too_large: "Choose a smaller file.",
@@ -62,7 +62,6 @@ const ADVICE = {
   idempotency_conflict: "Press the button once more: it uses a new id.",
   unauthorized: "Enter a token with enough rights.",
   forbidden: "Enter a token with enough rights.",
-  journal_full: "The node's solo journal is full. Bring the other nodes back.",
 };
 
 /** Returns true if the Embed view has this method. */

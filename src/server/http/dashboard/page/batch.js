@@ -112,8 +112,7 @@ export class Batch {
       if (error.code === "idempotency_conflict") return send(renewRecordId(key));
       throw error;
     });
-    const { image_b64, media_type, record, robustness, warnings, durability } = response;
-    if (durability !== "quorum") warnings.push("only one node has the record, until it reaches a quorum");
+    const { image_b64, media_type, record, robustness, warnings } = response;
     const { blob, crc } = contentOf(decodeBase64(image_b64), media_type);
     await this.store(key, blob);
     stored.set(key, { key, original: file.name, type: media_type, size: blob.size, crc, record, isWeak: robustness !== "strong", warnings, isDownloaded: false });

@@ -66,9 +66,8 @@ function showTiles(all) {
   tile("spare", status.quorum ? String(spare) : NONE, !status.quorum ? "no quorum to lose" : spare > 0 ? `more ${spare === 1 ? "node" : "nodes"} may fail` : single ? "the only node" : "no further loss", status.quorum && spare === 0 && !single ? "warn" : "");
   const records = Math.max(0, ...all.map((node) => node.records));
   const commit = Math.max(0, ...all.map((node) => node.commit));
-  const waiting = all.reduce((sum, node) => sum + node.journal, 0);
   const unit = records === 1 ? "record" : "records";
-  tile("ledger", number(records), waiting ? `${unit}, ${number(waiting)} waiting for a quorum` : `${unit}, log index ${number(commit)}`, waiting ? "warn" : "");
+  tile("ledger", number(records), `${unit}, log index ${number(commit)}`);
   const qps = all.reduce((sum, node) => sum + (node.healthy ? node.qps_1m : 0), 0);
   const p95 = Math.max(0, ...all.filter((node) => node.healthy).map((node) => node.p95_ms));
   tile("load", `${rate(qps)}/s`, p95 > 0 ? `requests, p95 ${millis(p95)}` : "no requests this minute");
@@ -131,7 +130,7 @@ function fillRow(row, node) {
   setClass(row.role, `pill ${isLeader ? "leader" : node.role === "Candidate" ? "warn" : ""}`);
   row.mode.hidden = node.mode === "normal" || node.role === "Unknown";
   setText(row.mode, node.mode);
-  setClass(row.mode, `pill ${["faulted", "rejected", "failed"].includes(node.mode) ? "bad" : "warn"}`);
+  setClass(row.mode, `pill ${["faulted", "failed"].includes(node.mode) ? "bad" : "warn"}`);
   setText(row.health, node.responds && node.condition && node.condition !== "healthy" ? node.condition : node.healthy ? "healthy" : "down");
   setClass(row.health, `pill ${!node.healthy ? "bad" : node.condition && node.condition !== "healthy" ? "warn" : "good"}`);
   setText(row.detail, detailOf(node));
@@ -148,7 +147,6 @@ function detailOf(node) {
   if (node.isSelfReported) return "self-reported";
   if (!node.healthy) return node.last_error ?? "";
   if (node.transferring) return "transferring leadership";
-  if (node.journal) return `${plural(node.journal, "record")} pending`;
   return node.role === "Leader" ? "" : node.detector;
 }
 
@@ -176,10 +174,11 @@ function summary(all) {
   const me = status.nodes.find((node) => node.id === status.node);
   const warnings = (status.warnings ?? []).map(sentence).join(" ");
   if (silent) return ["bad", `No node responds. This page shows the state at ${silentSince}; retrying.`];
-  if (["stuck runtime", "missing files"].includes(me?.condition) || me?.mode === "rejected") return ["bad", warnings];
+  if (["stuck runtime", "missing files"].includes(me?.condition)) return ["bad", warnings];
+  // The warnings may say why there is no quorum, for example that the node's peers refuse it.
+  if (me?.mode === "solo") return ["warn", `${me.id} reaches no quorum and is in solo mode. It embeds and extracts, but makes no records. ${warnings}`.trim()];
   if (!status.cluster_uuid && warnings) return ["warn", warnings];
-  if (me?.mode === "solo") return ["warn", `${me.id} reaches no quorum and is in solo mode. It drains its journal when the others are back.`];
-  if (!status.quorum) return ["bad", "No quorum: writes wait until a majority of the voters reach each other."];
+  if (!status.quorum) return ["bad", `No quorum: writes wait until a majority of the voters reach each other. ${warnings}`.trim()];
   const faulted = all.filter((node) => node.mode === "faulted").map((node) => node.id);
   const isHomeDown = state.home !== null && state.primary !== state.home;
   const isReported = (node) => node.mode === "faulted" || (isHomeDown && node.id === state.home);
@@ -191,10 +190,6 @@ function summary(all) {
   const spare = status.can_lose > 0 ? `${status.can_lose} more may fail` : "the next loss costs the quorum";
   if (faulted.length) return ["warn", `Fault injected: ${list(faulted)}. Restore it under Load and drill.${also}`];
   if (down.length) return ["warn", `${also.trim()} ${sentence(spare)}`];
-  const draining = all.filter((node) => node.journal > 0).map((node) => node.id);
-  if (draining.length) return ["warn", `Records are still in the journal of ${list(draining)}, and not yet in the ledger.`];
-  const leaving = all.filter((node) => node.mode === "leaving").map((node) => node.id);
-  if (leaving.length) return ["warn", `Leaving the cluster: ${list(leaving)}.`];
   if (!status.healthy) return ["warn", `Degraded: not all nodes vote and reach each other. ${sentence(spare)}`];
   if (warnings) return ["quiet", warnings];
   const voters = all.filter((node) => node.voter).length;

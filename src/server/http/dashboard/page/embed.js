@@ -199,7 +199,7 @@ async function send(submit) {
   // The estimators of the report cannot detect a robust secret, although others can.
   if (form.elements.report.checked && !isRobust()) data.set("report", "true");
   delete message.dataset.about;
-  showBusy(message, "Embedding the file, and waiting for a quorum to commit the record…");
+  showBusy(message, "Embedding the file…");
   const started = performance.now();
   await withLocked(form, async () => {
     try {
@@ -235,8 +235,8 @@ async function show(body, original, elapsed_ms) {
   const { changed, psnr } = (await difference(original, own, stego)) ?? {};
   const total = cover_info.width * cover_info.height * cover_info.channels;
   setDetails(byId("embed-details"), [
-    ["Record", code(body.request_id)],
-    ["Stored by", body.durability === "quorum" ? "a quorum" : "only this node, until it reaches a quorum"],
+    ["Record", body.record ? code(body.request_id) : "none, because the node has no quorum"],
+    ["Stored by", body.durability === "quorum" ? "a quorum" : null],
     ["Created by", `${body.node}, in ${Math.round(elapsed_ms)} ms including the network`],
     ["Method", body.robust ? "robust" : body.method + (body.method === "lsb" ? `, ${plural(cover_info.lsb_per_channel, "bit")} per sample` : "")],
     ["Secret", body.robust ? bytes(body.secret_size_bytes) : `${bytes(body.secret_size_bytes)} of ${bytes(cover_info.capacity_bytes)}`],

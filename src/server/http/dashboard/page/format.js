@@ -118,11 +118,7 @@ export function describe(change) {
     case "solo_started":
       return as("solo", "warn", `${node} reaches no quorum and is in solo mode`, node);
     case "solo_ended":
-      return as("solo", "good", `${node} reaches a quorum again, with ${plural(change.records, "record")} in its journal`, node);
-    case "journal_drained":
-      return as("solo", "good", `${plural(change.records, "record")} of ${node} drained into the ledger`, node);
-    case "record_conflict":
-      return as("solo", "bad", `Two embeds under one id: both are stored, and the log of ${node} has their ids`, node);
+      return as("solo", "good", `${node} reaches a quorum again`, node);
     case "fault":
       return as("fault", "bad", `Fault injected at ${node}: ${change.action}`, `${node} ${change.action}`);
     case "restored":

@@ -58,7 +58,7 @@ async function load(from = after, before = cursors) {
 function show({ records, next: following, total, consistency }) {
   next = following ?? null;
   rows.replaceChildren(...records.map(row));
-  if (!records.length) rows.append(h("tr", {}, h("td", { colspan: 8, class: "quiet" }, emptyText(total))));
+  if (!records.length) rows.append(h("tr", {}, h("td", { colspan: 7, class: "quiet" }, emptyText(total))));
   const stale = consistency === "stale" ? ", possibly stale (there is no quorum)" : "";
   setText(byId("records-total"), `${plural(total, "record")} in the ledger${stale}`);
   setText(byId("records-page"), `Page ${cursors.length + 1}`);
@@ -90,7 +90,6 @@ function row(record) {
     cell("By", record.node),
     cell("Method", record.method),
     cell("Image", record.stego_bytes ? bytes(record.stego_bytes) : NONE, "n"),
-    cell("Stored by", h("span", { class: record.durability === "quorum" ? "pill" : "pill warn" }, record.durability)),
   );
 }
 

@@ -1,5 +1,8 @@
 //! Decides when solo mode begins and ends. Does no I/O. Begin with [`SoloRules::tick`].
 //!
+//! In solo mode, a node serves what needs no record, instead of waiting for a quorum. It stores
+//! nothing, and does not change Raft's term, log or members.
+//!
 //! Two signals indicate a quorum. *Contact* is passive: a quorum acknowledged this leader, or this
 //! follower received a message from its leader. A *probe* is a request that only a leader with a
 //! quorum can serve.
@@ -39,8 +42,6 @@ pub struct QuorumSample {
     /// True on the leader. It needs no routine quorum probes, because its followers'
     /// acknowledgements already prove two-way connectivity.
     pub is_leader: bool,
-    /// True if the disk accepts writes. A node that cannot store a record must not acknowledge it.
-    pub can_write: bool,
 }
 
 /// A change of solo mode.
@@ -96,7 +97,7 @@ impl SoloRules {
                 self.paused = Duration::ZERO;
             }
         }
-        if self.solo || !sample.can_write || now < self.deadline() {
+        if self.solo || now < self.deadline() {
             return None;
         }
         self.solo = true;
@@ -202,8 +203,7 @@ mod tests {
             while self.now - self.started < until {
                 let at = self.now - self.started;
                 let contact = contact(at).map(|contact| self.started + contact);
-                let sample =
-                    QuorumSample { last_contact: contact, is_leader: false, can_write: true };
+                let sample = QuorumSample { last_contact: contact, is_leader: false };
                 let step = self.rules.tick(self.now, &sample);
                 self.record(step);
                 if self.rules.should_probe(self.now, &sample) {
@@ -296,19 +296,6 @@ mod tests {
         let contact = |at| if at > ms(70_200) { Some(last_heartbeat(at)) } else { None };
         run.until(ms(90_000), contact, |_| true);
         assert_eq!(run.steps, []);
-    }
-
-    #[test]
-    fn node_with_a_stuck_disk_does_not_go_solo() {
-        let mut run = Harness::new();
-        let mut sample = QuorumSample { last_contact: None, is_leader: false, can_write: false };
-        assert_eq!(run.rules.tick(run.now + AFTER, &sample), None);
-        sample.can_write = true;
-        // The five seconds before the first tick count as a process pause, not as isolation.
-        assert_eq!(run.rules.tick(run.now + AFTER + ms(900), &sample), None);
-        run.now += AFTER + ms(900);
-        run.until(ms(30_000), |_| None, |_| true);
-        assert_eq!(run.begins(), [10_000]);
     }
 
     proptest! {

@@ -202,7 +202,7 @@ def embed(binary, cover, suffix, secret_bytes, seed):
     secret.write_bytes(random.Random(seed).randbytes(secret_bytes))
     key.write_text(f"passphrase {seed}\n")
     subprocess.run([binary, "embed", "--offline", secret, "--cover", cover, "--passphrase-file",
-                    key, "--id", f"photo-{seed}", "--out", result, "--force"],
+                    key, "--idempotency-key", f"photo-{seed}", "--out", result, "--force"],
                    check=True, capture_output=True)
     return result
 

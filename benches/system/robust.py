@@ -222,7 +222,8 @@ class Offline:
 
     def embed(self, cover, secret):
         """Writes `stego`. Returns the warnings, or None if the cover was rejected."""
-        flags = ["--robust", "--cover", cover, "--out", self.stego, "--force", "--json", "--id", "benchmark"]
+        flags = ["--robust", "--cover", cover, "--out", self.stego, "--force", "--json",
+                 "--idempotency-key", "benchmark"]
         response = self.run("embed", "-", *flags, stdin=secret)
         return response and [warning["message"] for warning in json.loads(response)["warnings"]]
 

@@ -69,18 +69,18 @@ class Stegcluster:
         self.random = random.Random(1)
 
     def run(self, command, *arguments, secret=b""):
-        line = [self.binary, command, "--offline", "--cover", self.cover, *arguments]
+        line = [self.binary, command, "--offline", *arguments]
         return subprocess.run(line, input=secret, capture_output=True, check=True).stdout
 
     def select(self, pixels):
         """Makes `pixels` the cover, and returns its row of `capacity` for `adaptive`."""
         self.cover.write_bytes(detectability.png(pixels))
-        methods = json.loads(self.run("capacity", "--passphrase", "--json"))["methods"]
+        methods = json.loads(self.run("capacity", self.cover, "--encrypted", "--json"))["methods"]
         return next(row for row in methods if row["method"] == "adaptive")
 
     def embed(self, secret_bytes):
-        file = self.run("embed", "-", "--passphrase-file", self.key, "--out", "-",
-                        "--method", self.method, "--id", f"embed-{self.random.getrandbits(64)}",
+        file = self.run("embed", "-", "--cover", self.cover, "--passphrase-file", self.key, "--out", "-",
+                        "--method", self.method, "--idempotency-key", f"embed-{self.random.getrandbits(64)}",
                         secret=self.random.randbytes(secret_bytes))
         return Image.open(io.BytesIO(file))
 

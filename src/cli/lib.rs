@@ -10,6 +10,7 @@ mod cluster;
 mod duration;
 pub mod exit;
 mod files;
+mod flag_order;
 mod help;
 mod image;
 mod init;
@@ -19,7 +20,6 @@ mod output;
 mod process;
 pub mod reference;
 mod servers;
-mod spellings;
 mod term;
 
 use std::process::ExitCode;
@@ -129,7 +129,7 @@ pub fn run() -> ExitCode {
     if args.first().is_some_and(|name| HiddenCommand::has_subcommand(&name.to_string_lossy())) {
         command = HiddenCommand::augment_subcommands(command);
     } else {
-        args = spellings::normalise(args);
+        args = flag_order::normalise(args);
     }
     let matches = command.get_matches_from(std::iter::once(program).chain(args));
     let result = match HiddenCommand::from_arg_matches(&matches) {

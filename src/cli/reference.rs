@@ -183,8 +183,8 @@ fn configuration(roff: &mut Roff) {
     for setting in SETTINGS {
         roff.control("TP", []);
         let mut names = vec![bold(setting.key)];
-        if setting.has_variable() {
-            names.extend([roman(", "), bold(setting.variable())]);
+        if let Some(variable) = setting.variable() {
+            names.extend([roman(", "), bold(variable)]);
         }
         roff.text(names);
         roff.text([roman(setting.about)]);

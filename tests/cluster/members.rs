@@ -173,7 +173,9 @@ fn node_with_another_secret_is_refused_until_it_has_the_right_one() {
 #[test]
 fn nodes_with_different_cluster_names_never_merge() {
     let mut cluster = Cluster::configured(3, SHORT_SOLO);
-    cluster.nodes[2].env.push(("STEGCLUSTER_CLUSTER", "other".into()));
+    let config = cluster.dir().join("other.yaml");
+    fs::write(&config, "cluster: other\n").unwrap();
+    cluster.nodes[2].env.push(("STEGCLUSTER_CONFIG", config));
     (0..3).for_each(|index| cluster.start(index));
     assert_refused(&cluster, 2, "its cluster is called stegcluster");
 

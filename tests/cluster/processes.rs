@@ -89,7 +89,7 @@ fn child_of(parent: u32) -> Option<Pid> {
 fn faults_work_on_process_1() {
     let Some(mut cluster) = containers(3, &["remote_admin=true"]) else { return };
     let servers = format!("--servers=127.0.0.1:{}", cluster.nodes[0].http_port);
-    let faults = [("stop", None), ("crash", Some(137)), ("term", Some(6))];
+    let faults = [("freeze", None), ("crash", Some(137)), ("term", Some(6))];
     for (signal, code) in faults {
         let leader = cluster.wait_healthy();
         let args = ["kill-leader", &servers, "--signal", signal].map(str::to_owned);

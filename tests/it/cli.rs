@@ -82,6 +82,45 @@ fn usage_error_exits_with_2_and_a_hint() {
 }
 
 #[test]
+fn old_spellings_are_rejected() {
+    // The last word of each line is the old one.
+    for line in [
+        "verify",
+        "restore",
+        "backup --out",
+        "backup verify --secret-file",
+        "backup restore --secret-file",
+        "members list",
+        "members remove --timeout-s",
+        "records export",
+        "status --timeout-ms",
+        "status --interval-ms",
+        "serve --print-config --secret-file",
+        "certs init --days",
+        "capacity --cover",
+        "capacity --passphrase",
+        "capacity -p",
+        "embed --id",
+        "embed --report",
+        "embed --keep-metadata",
+        "mark --keep-metadata",
+        "kill-leader --servers=127.0.0.1:1 --force",
+        "kill-leader --servers=127.0.0.1:1 --signal kill",
+        "kill-leader --servers=127.0.0.1:1 --signal stop",
+        "kill-leader --stop-ms",
+        "failover-drill --servers=127.0.0.1:1 --force",
+        "failover-drill --html",
+        "failover-drill --rounds",
+    ] {
+        let args: Vec<&str> = line.split(' ').collect();
+        let output = stegcluster(&args, &[]);
+        let text = stderr(&output);
+        assert_eq!(output.status.code(), Some(2), "{line}: {text}");
+        assert!(text.contains(&format!("'{}'", args.last().unwrap())), "{line}: {text}");
+    }
+}
+
+#[test]
 fn invalid_config_prints_one_line_and_exits_with_2() {
     let table: &[ErrorCase] = &[
         (
@@ -96,8 +135,8 @@ fn invalid_config_prints_one_line_and_exits_with_2() {
         ),
         (
             &["serve"],
-            &[("STEGCLUSTER_CODEC_THREADS", "many")],
-            "stegcluster: STEGCLUSTER_CODEC_THREADS: codec_threads: \"many\" is not an integer from 1 to 1024",
+            &[("STEGCLUSTER_LISTEN", "8081")],
+            "stegcluster: STEGCLUSTER_LISTEN: listen: \"8081\" is not HOST or HOST:PORT, such as 10.0.0.1:8081",
         ),
         (
             &["serve", "--config", "/nowhere/cluster.yaml"],

@@ -9,7 +9,7 @@ fn embedded() -> Workspace {
     dir.write("letters/.hidden/run", "second");
     dir.write(&format!("letters/{}", "\u{e9}".repeat(100)), "");
     dir.ok("mkdir letters/empty out; chmod 755 letters/.hidden/run");
-    dir.ok("$EMBED letters/ --method spread --id one --out a.png");
+    dir.ok("$EMBED letters/ --method spread --idempotency-key one --out a.png");
     dir
 }
 
@@ -37,7 +37,7 @@ fn a_directory_of_version_0_2_0_is_not_unpacked() {
 fn the_image_does_not_depend_on_times_modes_or_the_path() {
     let dir = embedded();
     dir.ok("touch -d 2001-02-03 letters letters/a.txt; chmod 640 letters/a.txt");
-    dir.ok("$EMBED letters/empty/.. --method spread --id one --out b.png; cmp a.png b.png");
+    dir.ok("$EMBED letters/empty/.. --method spread --idempotency-key one --out b.png; cmp a.png b.png");
 }
 
 #[test]

@@ -66,7 +66,7 @@ pub struct FailoverDrillArgs {
     #[arg(long, short)]
     yes: bool,
     /// Proceed even if losing the leader breaks the quorum
-    #[arg(long, alias = "force")]
+    #[arg(long)]
     allow_outage: bool,
     /// Also show the stages of each failover, the medians, and the checks
     #[arg(long, short)]
@@ -74,9 +74,6 @@ pub struct FailoverDrillArgs {
     /// Number of faults [default: 5, or one for each of --faults if those are more]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     iterations: Option<u32>,
-    /// Inject each fault this many times, instead of --iterations
-    #[arg(long, hide = true, value_name = "N", conflicts_with = "iterations", value_parser = clap::value_parser!(u32).range(1..=100_000))]
-    rounds: Option<u32>,
     // Spelling out `std::vec::Vec` makes clap pass the whole list to `parse_faults` as one value.
     /// The faults to cause, separated by commas, or all: crash, term, freeze, isolate,
     /// isolate-oneway, disk-slow, disk-full, transfer, kill-both-followers, rolling-restart, wipe
@@ -234,11 +231,8 @@ impl FailoverDrillArgs {
 
     fn plan(&self) -> DrillPlan {
         let faults = self.faults.clone();
-        let in_rounds = self.rounds.map(|rounds| rounds.saturating_mul(faults.len() as u32));
         DrillPlan {
-            iterations: in_rounds
-                .or(self.iterations)
-                .unwrap_or(ITERATIONS_DEFAULT.max(faults.len() as u32)),
+            iterations: self.iterations.unwrap_or(ITERATIONS_DEFAULT.max(faults.len() as u32)),
             faults,
             clients: self.load as usize,
             pace_ms: self.pace_ms,

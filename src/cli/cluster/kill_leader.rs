@@ -40,7 +40,7 @@ pub struct KillLeaderArgs {
     #[arg(long)]
     wait: bool,
     /// Proceed even if losing the leader breaks the quorum
-    #[arg(long, alias = "force")]
+    #[arg(long)]
     allow_outage: bool,
     /// With --signal freeze: the time until the leader resumes
     #[arg(long, value_name = "TIME", default_value = "2s", value_parser = duration::parse_nonzero)]
@@ -56,10 +56,8 @@ pub struct KillLeaderArgs {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum, Serialize)]
 #[serde(rename_all = "lowercase")]
 enum KillSignal {
-    #[value(alias = "kill")]
     Crash,
     Term,
-    #[value(alias = "stop")]
     Freeze,
 }
 

@@ -43,7 +43,7 @@ pub struct RecoverArgs {
     /// Salvage a corrupt data directory: keep the readable records, report the lost ones, and form a
     /// single-node cluster. If the other nodes have a quorum, just start the node instead, and it
     /// repairs its data from them
-    #[arg(long, alias = "damage-is-accepted", conflicts_with_all = ["majority_is_lost", "dry_run"])]
+    #[arg(long, conflicts_with_all = ["majority_is_lost", "dry_run"])]
     accept_corruption: bool,
     /// The node's name. Needed only if the node had peers and its identity.json is corrupt
     #[arg(long, value_name = "NAME", requires = "accept_corruption")]

@@ -159,7 +159,7 @@ pub struct ServeArgs {
     #[arg(long, value_name = "FILE")]
     tls_key: Option<String>,
     /// File with a random secret of 32 bytes or more, for peer authentication without certificates
-    #[arg(long = "cluster-secret-file", alias = "secret-file", value_name = "FILE")]
+    #[arg(long = "cluster-secret-file", value_name = "FILE")]
     secret_file: Option<String>,
     /// Start although the node last ran with certificates, a secret file or tokens that it now
     /// lacks. Later starts no longer require them, so use this flag only once

@@ -27,7 +27,7 @@ pub struct CapacityArgs {
     #[arg(value_name = "COVER")]
     covers: Vec<PathBuf>,
     /// Show the capacity for a file that is encrypted with a passphrase
-    #[arg(long, alias = "passphrase", short_alias = 'p')]
+    #[arg(long)]
     encrypted: bool,
     /// Also test how much the cover holds with `embed --robust`; takes about a second
     #[arg(long)]

@@ -83,14 +83,14 @@ pub struct EmbedArgs {
     #[command(flatten)]
     passphrase: PassphraseArgs,
     /// The id of the new record. Use the same key again to retry an embed whose outcome is unknown
-    #[arg(long, alias = "id", value_name = "KEY")]
+    #[arg(long, value_name = "KEY")]
     idempotency_key: Option<RecordId>,
     /// The cover's metadata to keep: all, no-location or none [default: all if cover and result are
     /// JPEGs, so that the file looks untouched, but no-location with --robust; otherwise none]
     #[arg(long, value_name = "WHICH")]
     metadata: Option<Metadata>,
     /// Also show distortion and steganalysis estimates
-    #[arg(long, short, alias = "report")]
+    #[arg(long, short)]
     verbose: bool,
     /// Print a line of JSON for each secret
     #[arg(long)]

@@ -54,9 +54,6 @@ enum RecordsCommand {
         /// Print a line of JSON for each record
         #[arg(long)]
         json: bool,
-        /// Print each record without the object around it, as `records export` did
-        #[arg(long, hide = true, requires = "json")]
-        bare: bool,
     },
     /// Show one record
     Get {
@@ -126,14 +123,12 @@ const NO_EXACT_MATCH: &str = "no record matches; --image finds only an original 
 pub fn run(args: RecordsArgs) -> anyhow::Result<exit::Code> {
     let connect = || args.servers.client(Duration::from_secs(30)).map(|(client, _)| client);
     match args.action {
-        RecordsCommand::List { limit, all, scan, json, bare } => {
+        RecordsCommand::List { limit, all, scan, json } => {
             let limit = if all { usize::MAX } else { limit };
-            match (json, bare) {
-                (false, _) => print_table(&connect()?, &scan, limit)?,
-                (true, false) => print_lines(&connect()?, &scan, limit, json_line)?,
-                (true, true) => print_lines(&connect()?, &scan, limit, |record| {
-                    Ok(serde_json::to_string(record)? + "\n")
-                })?,
+            if json {
+                print_lines(&connect()?, &scan, limit)?;
+            } else {
+                print_table(&connect()?, &scan, limit)?;
             }
         }
         RecordsCommand::Get { id, stale, json } => {
@@ -179,18 +174,13 @@ fn print_table(client: &Client, scan: &ScanArgs, limit: usize) -> anyhow::Result
     Ok(())
 }
 
-/// Prints the `line` of up to `limit` records, page by page. Fails if they cannot be written, because a
+/// Prints up to `limit` records as lines of JSON, page by page. Fails if they cannot be written, because a
 /// truncated export would look complete.
-fn print_lines(
-    client: &Client,
-    scan: &ScanArgs,
-    limit: usize,
-    line: fn(&RecordView) -> anyhow::Result<String>,
-) -> anyhow::Result<()> {
+fn print_lines(client: &Client, scan: &ScanArgs, limit: usize) -> anyhow::Result<()> {
     let mut count = 0;
     let result = for_each_page(client, scan, &scan.filter()?, limit, |page| {
         count += page.len();
-        let lines: String = page.iter().map(line).try_collect()?;
+        let lines: String = page.iter().map(json_line).try_collect()?;
         io::stdout()
             .write_all(output::sanitize(&lines).as_bytes())
             .context("cannot write the records")

@@ -21,16 +21,19 @@ pub struct Setting {
 }
 
 impl Setting {
-    /// Returns this setting's environment variable. `nodes` uses `STEGCLUSTER_PEERS`, like its
-    /// flag.
-    pub fn variable(&self) -> String {
+    /// Returns this setting's environment variable, if it has one. `nodes` uses `STEGCLUSTER_PEERS`,
+    /// like its flag.
+    pub fn variable(&self) -> Option<String> {
+        if !KEYS_WITH_VARIABLE.contains(&self.key) {
+            return None;
+        }
         let name = if self.key == key::NODES { "peers" } else { self.key };
-        format!("STEGCLUSTER_{}", name.to_ascii_uppercase().replace('.', "_"))
+        Some(format!("STEGCLUSTER_{}", name.to_ascii_uppercase().replace('.', "_")))
     }
 
-    /// Returns false if [`Self::variable`] is only left over from version 0.2.0, and gets a warning.
-    pub fn has_variable(&self) -> bool {
-        KEYS_WITH_VARIABLE.contains(&self.key)
+    /// Returns the setting whose environment variable is `name`.
+    pub fn with_variable(name: &str) -> Option<&'static Self> {
+        SETTINGS.iter().find(|setting| setting.variable().as_deref() == Some(name))
     }
 }
 
@@ -213,16 +216,12 @@ impl Layer {
             {
                 continue;
             }
-            let Some(setting) = SETTINGS.iter().find(|setting| setting.variable() == name) else {
-                layer.warnings.push(format!("{name} is set but is not a serve setting"));
+            let Some(setting) = Setting::with_variable(&name) else {
+                layer.warnings.push(format!(
+                    "{name} is set, but serve ignores it; put settings into cluster.yaml, or use --set"
+                ));
                 continue;
             };
-            if !setting.has_variable() {
-                let key = setting.key;
-                layer.warnings.push(format!(
-                    "the next release will ignore {name}; put {key} into cluster.yaml, or use --set"
-                ));
-            }
             layer.insert(Source::Variable(name), setting.key, &value)?;
         }
         Ok(layer)
@@ -571,24 +570,18 @@ log: {format: json, filter: debug}
     }
 
     #[test]
-    fn old_and_unknown_variables_warn_and_old_ones_still_apply() {
-        let known = SETTINGS.iter().map(|setting| match setting.key {
-            key::NODES => (setting.variable(), "n1=a:4000".to_owned()),
-            _ => (setting.variable(), "x".to_owned()),
-        });
-        let other = [("STEGCLUSTER_PORT", "1"), ("STEGCLUSTER_SERVERS", "x"), ("HOME", "/")];
-        let other = other.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    fn unknown_variables_warn_and_do_not_apply() {
+        let known = SETTINGS.iter().filter_map(Setting::variable);
+        let known = known.map(|name| (name, "n1=a:4000".to_owned()));
+        let other = ["STEGCLUSTER_PORT", "STEGCLUSTER_COVER", "STEGCLUSTER_SERVERS", "HOME"];
+        let other = other.map(|name| (name.to_owned(), "1".to_owned()));
         let layer = Layer::from_environment(known.chain(other)).unwrap();
-        assert_eq!(layer.values.len() + 1, SETTINGS.len());
-        let (unknown, old) = layer.warnings.split_last().unwrap();
-        assert_eq!(unknown, "STEGCLUSTER_PORT is set but is not a serve setting");
-        assert_eq!(old.len(), SETTINGS.len() - KEYS_WITH_VARIABLE.len());
-        assert!(
-            old[0]
-                .starts_with("the next release will ignore STEGCLUSTER_CLUSTER; put cluster into")
-        );
-        let misses = layer.value(key::PROBE_MISSES).unwrap();
-        assert_eq!(misses.source.to_string(), "STEGCLUSTER_TIMINGS_PROBE_MISSES");
+        assert_eq!(layer.values.len() + 1, KEYS_WITH_VARIABLE.len());
+        let rest = "is set, but serve ignores it; put settings into cluster.yaml, or use --set";
+        let expected = ["PORT", "COVER"].map(|name| format!("STEGCLUSTER_{name} {rest}"));
+        assert_eq!(layer.warnings, expected);
+        let filter = layer.value(key::LOG_FILTER).unwrap();
+        assert_eq!(filter.source.to_string(), "STEGCLUSTER_LOG_FILTER");
     }
 
     #[test]

@@ -421,18 +421,18 @@ codec_threads: 3
     #[test]
     fn flags_override_environment_overrides_file_overrides_defaults() {
         let listen = "127.0.0.1:9001";
-        let environment = [("STEGCLUSTER_CLUSTER", "from-env"), ("STEGCLUSTER_ID", "n3")];
+        let environment = [("STEGCLUSTER_DATA_DIR", "/from-env"), ("STEGCLUSTER_ID", "n3")];
         let mut input = layers(&[], &environment, FILE);
-        assert_eq!(resolve(&input).unwrap().config.cluster_name, "from-env");
-        input.flags = layers(&[("cluster", "from-flag"), ("listen", listen)], &[], "").flags;
+        assert_eq!(resolve(&input).unwrap().config.data_dir.to_str(), Some("/from-env"));
+        input.flags = layers(&[("data_dir", "/from-flag"), ("listen", listen)], &[], "").flags;
         let resolved = resolve(&input).unwrap();
-        assert_eq!(resolved.config.cluster_name, "from-flag");
+        assert_eq!(resolved.config.data_dir.to_str(), Some("/from-flag"));
         assert_eq!(resolved.config.id.as_str(), "n3");
         let source = |key: &str| {
             let entry = resolved.values.iter().find(|entry| entry.key == key);
             entry.unwrap_or_else(|| panic!("{key} is not shown")).source.to_string()
         };
-        assert_eq!(source(key::CLUSTER), "--cluster");
+        assert_eq!(source(key::DATA_DIR), "--data_dir");
         assert_eq!(source(key::ID), "STEGCLUSTER_ID");
         assert_eq!(source(key::LISTEN), "--listen");
         assert_eq!(source(key::PROBE_MISSES), "cluster.yaml line 9");
@@ -455,7 +455,7 @@ codec_threads: 3
             Layers::default(),
             layers(&[("id", "n1")], &[], FILE),
             layers(&[("cluster", "1e3")], &[], ""),
-            layers(&[("cluster", "a \"b\": #c")], &[("STEGCLUSTER_COVER", "my cover.png")], ""),
+            layers(&[("cluster", "a \"b\": #c")], &[("STEGCLUSTER_DATA_DIR", "my data")], ""),
             layers(&[("nodes", "n1=[::1]:8081,n2=[::1]:8082/9"), ("solo_after", "1m 5s")], &[], ""),
         ] {
             let first = resolve(&input).unwrap();

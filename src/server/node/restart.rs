@@ -14,7 +14,7 @@ use std::time::Duration;
 use stegcluster_cluster::replica::NodeError;
 use stegcluster_cluster::store::Disk;
 use stegcluster_platform::config::join::Entry;
-use stegcluster_platform::config::raw::SETTINGS;
+use stegcluster_platform::config::raw::Setting;
 use stegcluster_platform::config::resolve::CONFIG_VARIABLE;
 use stegcluster_platform::config::{JoinConfig, ServeConfig};
 use stegcluster_platform::executable::{self, shell_word};
@@ -81,8 +81,7 @@ fn shell_command(
     invitation: Option<&str>,
 ) -> String {
     let is_secret = |text: &str| invitation.is_some_and(|it| text.to_lowercase().contains(it));
-    let is_setting =
-        |name: &str| name == CONFIG_VARIABLE || SETTINGS.iter().any(|it| it.variable() == name);
+    let is_setting = |name: &str| name == CONFIG_VARIABLE || Setting::with_variable(name).is_some();
     let variables = variables.filter(|(name, value)| is_setting(name) && !is_secret(value));
     let mut words: Vec<String> =
         variables.map(|(name, value)| format!("{name}={}", shell_word(&value))).collect();

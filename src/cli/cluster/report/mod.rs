@@ -27,7 +27,7 @@ const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'";
 #[derive(Debug, clap::Args)]
 pub struct ReportArgs {
     /// Also write a report with a chart, as one web page that prints well; replaces that file
-    #[arg(long, alias = "html", value_name = "FILE.html", value_parser = output::html_path)]
+    #[arg(long, value_name = "FILE.html", value_parser = output::html_path)]
     report: Option<PathBuf>,
 }
 

@@ -35,7 +35,7 @@ pub struct VerifyArgs {
     #[arg(long, value_name = "HASH")]
     head: Option<SavedHead>,
     /// Also check that this secret decrypts the watermark keys
-    #[arg(long = "cluster-secret-file", alias = "secret-file", value_name = "FILE")]
+    #[arg(long = "cluster-secret-file", value_name = "FILE")]
     secret_file: Option<PathBuf>,
     /// Print a line of JSON for each backup
     #[arg(long)]

@@ -255,30 +255,30 @@ class Attacker:
 
     async def guesses(self, node, _attempt):
         async with connection(node.http_port, HONEST_ADDRESS) as (reader, writer):
-            writer.write(request_head("/api/trace", 0, "image/png", token=secrets.token_hex(16)))
+            writer.write(request_head("/api/v1/trace", 0, "image/png", token=secrets.token_hex(16)))
             return await read_status(reader)
 
     async def slow_tiff(self, node, attempt):
         tiff = self.tiffs[attempt % len(self.tiffs)]
         async with connection(node.http_port) as (reader, writer):
-            writer.write(request_head("/api/trace", len(tiff), "image/tiff") + tiff)
+            writer.write(request_head("/api/v1/trace", len(tiff), "image/tiff") + tiff)
             return await read_status(reader, RESPONSE_TIMEOUT_S if attempt % 2 else 2)
 
     async def slow_xmp(self, node, _attempt):
         async with connection(node.http_port) as (reader, writer):
-            writer.write(request_head("/api/mark", len(self.xmp_form), FORM_TYPE) + self.xmp_form)
+            writer.write(request_head("/api/v1/mark", len(self.xmp_form), FORM_TYPE) + self.xmp_form)
             return await read_status(reader)
 
     async def tiny_forms(self, node, _attempt):
         fields = b"".join(form_part(name, b"1") for name in ["file", *["original"] * 16])
         async with connection(node.http_port) as (reader, writer):
-            writer.write(request_head("/api/trace", 3_000_000, FORM_TYPE) + fields + f"--{BOUNDARY}\r\n".encode())
+            writer.write(request_head("/api/v1/trace", 3_000_000, FORM_TYPE) + fields + f"--{BOUNDARY}\r\n".encode())
             return await read_status(reader)
 
     async def slow_uploads(self, node, _attempt):
         seconds = 50
         async with connection(node.http_port) as (reader, writer):
-            writer.write(request_head("/api/trace", seconds * TRICKLE_BYTES_PER_S, "image/png"))
+            writer.write(request_head("/api/v1/trace", seconds * TRICKLE_BYTES_PER_S, "image/png"))
             for _ in range(seconds):
                 writer.write(bytes(TRICKLE_BYTES_PER_S))
                 with contextlib.suppress(asyncio.TimeoutError):
@@ -334,7 +334,7 @@ def mark_and_trace(node, deadline):
 
     def attempt(route, body, content_type, expected=b""):
         started = time.monotonic()
-        status, response = honest_request(node, f"/api/{route}", body, content_type)
+        status, response = honest_request(node, f"/api/v1/{route}", body, content_type)
         is_success = status == 200 and expected in response
         failure = None if is_success else f"{status} {response[:120]}"
         attempts.append(Attempt(route, time.monotonic() - started, failure))
@@ -381,7 +381,7 @@ def cluster_state(cluster):
     deadline = time.monotonic() + HONEST_TIMEOUT_S
     while time.monotonic() < deadline:
         if all(honest_request(node, "/readyz")[0] == 200 for node in cluster.nodes):
-            statuses = [json.loads(honest_request(node, "/cluster/status")[1]) for node in cluster.nodes]
+            statuses = [json.loads(honest_request(node, "/api/v1/status")[1]) for node in cluster.nodes]
             names = {node["id"] for status in statuses for node in status["nodes"]}
             return max(status["term"] for status in statuses), names
         time.sleep(0.2)
@@ -410,7 +410,7 @@ def remove_last_node(args, cluster, directory):
     """Removes a node from the cluster, and returns what is on its disk."""
     cluster_state(cluster)
     node = cluster.nodes[-1]
-    status = json.loads(honest_request(node, "/cluster/status")[1])
+    status = json.loads(honest_request(node, "/api/v1/status")[1])
     raft_id = next(member["raft_id"] for member in status["nodes"] if member["id"] == node.name)
     token_file = write_private(directory / "admin-token", ADMIN_TOKEN)
     remove = [args.binary, "members", "remove", node.name, f"--servers={cluster.nodes[0].url}"]

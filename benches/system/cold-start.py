@@ -71,7 +71,7 @@ def main():
                     started = time.monotonic()
                     cluster.start(node, args.stegcluster)
                     ready = time_until_ok(node, "/readyz", started)
-                    read = time_until_ok(node, "/api/records?limit=1", started)
+                    read = time_until_ok(node, "/api/v1/records?limit=1", started)
                     slowest = max(slowest, ready, read)
                     print(f"start {start + 1} after {stop_signal}: ready after {ready:.0f} ms, first record "
                           f"after {read:.0f} ms", flush=True)

@@ -206,7 +206,7 @@ class NodeEmbedder:
             b'--%s\r\nContent-Disposition: form-data; name="%s"\r\n\r\n%s\r\n'
             % (BOUNDARY, name.encode(), value) for name, value in fields) + b"--%s--" % BOUNDARY
         connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=60)
-        connection.request("POST", "/api/embed", body, {
+        connection.request("POST", "/api/v1/embed", body, {
             "Content-Type": f"multipart/form-data; boundary={BOUNDARY.decode()}",
             "Accept": "image/png"})
         response = connection.getresponse()

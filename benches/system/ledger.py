@@ -5,7 +5,7 @@ One node commits records over HTTP (`POST /api/commit`) until it reaches each si
 each size, the script stops the node with SIGKILL and with SIGTERM, removes its files from the page
 cache, and starts it again. It measures the time until /readyz returns 200 and until a linearizable
 read returns the first record. It also prints the size of the data directory, the memory after the
-start, and the time to read the whole ledger (`/api/ledger`, as backups and snapshots do).
+start, and the time to read the whole ledger (`/admin/backup`, as backups and snapshots do).
 
     benches/system/ledger.py --stegcluster target/release/stegcluster --sizes 250000,500000,1000000
 """
@@ -33,13 +33,13 @@ def start(cluster, node, binary, stop_signal):
     cold.evict_page_cache(node.data_dir)
     started = time.monotonic()
     cluster.start(node, binary)
-    return cold.time_until_ok(node, "/readyz", started), cold.time_until_ok(node, "/api/records?limit=1", started)
+    return cold.time_until_ok(node, "/readyz", started), cold.time_until_ok(node, "/api/v1/records?limit=1", started)
 
 
 def export(node):
     """Reads the whole ledger. Returns the seconds that this took, and the number of bytes."""
     started, total = time.monotonic(), 0
-    with urllib.request.urlopen(f"{node.url}/api/ledger?consistency=stale", timeout=600) as response:
+    with urllib.request.urlopen(f"{node.url}/admin/backup?consistency=stale", timeout=600) as response:
         while chunk := response.read(1 << 20):
             total += len(chunk)
     return time.monotonic() - started, total

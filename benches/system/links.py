@@ -111,7 +111,7 @@ class Member(Node):
 
 
 class StegclusterMember(Member):
-    """Reads /metrics, not /cluster/status: a reader of the status makes the nodes poll each other more often."""
+    """Reads /metrics, not /api/v1/status: a reader of the status makes the nodes poll each other more often."""
 
     PORT = 8081
 

@@ -111,7 +111,7 @@ class Node:
 
     def status(self):
         try:
-            code, body = fetch(f"{self.url}/cluster/status", timeout=2)
+            code, body = fetch(f"{self.url}/api/v1/status", timeout=2)
             return json.loads(body) if code == 200 else None
         except OSError:
             return None
@@ -121,7 +121,7 @@ class Node:
         them."""
         ids, after = [], ""
         while True:
-            path = f"/api/records?consistency=stale&limit=1000{after}"
+            path = f"/api/v1/records?consistency=stale&limit=1000{after}"
             code, body = fetch(self.url + path)
             if code != 200:
                 raise SystemExit(f"{self.name}: {code} {body[:200]}")
@@ -210,25 +210,26 @@ def single_node(binary, flags=()):
 
 
 def post_form(node, route, fields, accept="*/*", headers=None):
-    """Sends `fields`, a dict of bytes, to /api/ROUTE as a multipart form. Returns the status and the body."""
+    """Sends `fields`, a dict of bytes, to /api/v1/ROUTE as a multipart form. Returns the status and the body."""
     boundary = os.urandom(16).hex().encode()
     part = b'--%s\r\nContent-Disposition: form-data; name="%s"; filename="a"\r\n\r\n%s\r\n'
     body = b"".join(part % (boundary, name.encode(), value) for name, value in fields.items())
     content_type = f"multipart/form-data; boundary={boundary.decode()}"
     headers = {"Content-Type": content_type, "Accept": accept, **(headers or {})}
-    return fetch(f"{node.url}/api/{route}", body + b"--%s--\r\n" % boundary, headers, timeout=300)
+    return fetch(f"{node.url}/api/v1/{route}", body + b"--%s--\r\n" % boundary, headers, timeout=300)
 
 
 def fill(node, records, mode="commit", clients=64):
     """Adds real records by `commit` or `embed`; `bench` deletes its own. Returns records per second."""
     head = b'--boundary\r\nContent-Disposition: form-data; name="file"; filename="secret"\r\n\r\n'
     headers = {"Content-Type": "multipart/form-data; boundary=boundary", "Accept": "image/*"}
+    path = {"commit": "/api/commit", "embed": "/api/v1/embed"}[mode]
 
     def write(client):
         connection = http.client.HTTPConnection(node.url.removeprefix("http://"), timeout=60)
         for _ in range(client, records, clients):
             body = head + os.urandom(1024) + b"\r\n--boundary--\r\n" if mode == "embed" else None
-            connection.request("POST", f"/api/{mode}", body, headers if body else {})
+            connection.request("POST", path, body, headers if body else {})
             response = connection.getresponse()
             text = response.read()
             if response.status != 200:

@@ -54,7 +54,7 @@ def get(url, timeout=5):
 
 
 def latest_term(cluster):
-    return max(json.loads(get(f"{node.url}/cluster/status"))["term"] for node in cluster.nodes)
+    return max(json.loads(get(f"{node.url}/api/v1/status"))["term"] for node in cluster.nodes)
 
 
 def memory_mib(cluster):
@@ -89,7 +89,7 @@ def first_embed(port):
     """Sends one embed. Returns the seconds until the response, and its status."""
     body = (b"--B\r\nContent-Disposition: form-data; name=\"file\"\r\n\r\nfirst\r\n--B--\r\n")
     request = urllib.request.Request(
-        f"http://127.0.0.1:{port}/api/embed", body,
+        f"http://127.0.0.1:{port}/api/v1/embed", body,
         {"Content-Type": "multipart/form-data; boundary=B", "Accept": "image/png"})
     started = time.monotonic()
     try:

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Compares the time of ledger queries with a thousand records and with a million.
 
-Two single nodes get mark records through POST /admin/records. The records are variants of a real
+Two single nodes get mark records through POST /admin/backup/restore. The records are variants of a real
 one, without its thumbnail and perceptual hash. Each query alternates between the nodes, and must
 return the same number of records on both. The script prints the median times, and fails if the large
 ledger takes more than three times as long while its files are in the page cache. It also prints the
@@ -81,7 +81,7 @@ def template(node, binary, directory):
     """Marks a copy, and returns its record as a format string."""
     mark = [binary, "mark", PHOTO, "--for=first", f"--out={directory}", f"--servers={node.url}"]
     subprocess.run(mark, check=True, stdout=subprocess.DEVNULL)
-    record = json.loads(fetch(f"{node.url}/api/ledger")[1].splitlines()[1])
+    record = json.loads(fetch(f"{node.url}/admin/backup")[1].splitlines()[1])
     del record["pdq"], record["mark"]["thumbnail"]
     record.update(id="r%(number)09d", time_ms="TIME", cover_sha256="%(cover)s", stego_sha256="%(copy)s")
     record["mark"].update({"id": "%(copy).16s", "for": "%(name)s", "title": "%(image)s.jpg"})
@@ -96,7 +96,7 @@ def seed(node, record, size):
 
     def post(first):
         body = "\n".join(map(line, range(first, first + BATCH))).encode()
-        code, response = fetch(f"{node.url}/admin/records", body, timeout=120)
+        code, response = fetch(f"{node.url}/admin/backup/restore", body, timeout=120)
         if code != 200 or json.loads(response)["added"] != BATCH:
             raise SystemExit(f"cannot add records: {code} {response[:300]}")
 
@@ -108,7 +108,7 @@ def seed(node, record, size):
 
 def query_ms(connection, query, count):
     started = time.perf_counter()
-    connection.request("GET", f"/api/records?{query}")
+    connection.request("GET", f"/api/v1/records?{query}")
     body = connection.getresponse().read()
     elapsed = time.perf_counter() - started
     records = json.loads(body).get("records")

@@ -57,7 +57,7 @@ RUNTIMES = ("raft", "client")
 RUNTIME_THREADS_MAX = 64
 
 
-def inject(node, body, path="/admin/fail"):
+def inject(node, body, path="/admin/faults"):
     code, response = fetch(
         node.url + path, data=json.dumps(body).encode(),
         headers={"Content-Type": "application/json"},

@@ -265,12 +265,12 @@ def embeds(args, directory, cluster, leader, rows):
         headers = {
             "Content-Type": f"multipart/form-data; boundary={BOUNDARY}", "Accept": "image/png",
         }
-        code, png = fetch(f"{leader.url}/api/embed", body, headers)
+        code, png = fetch(f"{leader.url}/api/v1/embed", body, headers)
         if code != 200:
             raise SystemExit(f"embed: {code} {png[:300]}")
         size = len(png)
         head = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
-        request = (f"POST /api/embed HTTP/1.1\r\nHost: bench\r\n{head}"
+        request = (f"POST /api/v1/embed HTTP/1.1\r\nHost: bench\r\n{head}"
                    f"Content-Length: {len(body)}\r\n\r\n").encode() + body
         for clients in args.clients or (1, 20):
             baseline = loopback_baseline(size, clients, args.seconds)

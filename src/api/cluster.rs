@@ -47,7 +47,7 @@ pub enum NodeMode {
 
 display_as_json!(NodeMode);
 
-/// Response to `GET /cluster/status`: the state of all nodes, as one node sees it.
+/// Response to `GET /api/v1/status`: the state of all nodes, as one node sees it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct ClusterStatus {
     pub cluster_name: String,
@@ -111,7 +111,7 @@ pub struct TrafficReport {
 }
 
 /// A node's last known state. Most fields have default values until the first contact. The
-/// "reporting node" is the one that served `GET /cluster/status`.
+/// "reporting node" is the one that served `GET /api/v1/status`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct NodeStatus {
     pub id: NodeName,

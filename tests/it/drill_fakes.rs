@@ -111,20 +111,20 @@ impl FakeCluster {
         let ok = |value: serde_json::Value| (200, value.to_string().into_bytes());
         let missing = (404, br#"{"error":"no such record","code":"not_found"}"#.to_vec());
         match path.split('?').next().unwrap_or_default() {
-            "/cluster/status" => ok(json!(self.status(number, &state))),
+            "/api/v1/status" => ok(json!(self.status(number, &state))),
             "/admin/transfer-leader" => {
                 state.elect_next();
                 ok(json!({"node": name(number), "done": "transferred leadership"}))
             }
-            "/admin/fail" => {
+            "/admin/faults" => {
                 state.stop_requested[number] = Some(clock::now());
                 if state.leader == number {
                     state.elect_next();
                 }
                 ok(json!({"node": name(number), "done": "stopping"}))
             }
-            "/admin/restore" => ok(json!({"node": name(number), "done": "restored"})),
-            "/api/embed" => {
+            "/admin/faults/end" => ok(json!({"node": name(number), "done": "restored"})),
+            "/api/v1/embed" => {
                 let image = format!("image of {key}").into_bytes();
                 state.commit(key, number, Method::Lsb, &image);
                 (200, image)

@@ -90,7 +90,7 @@ class Client:
         return result
 
     def mark(self, file, recipient):
-        status, body = self.post("/api/mark", [("file", file), ("for", recipient)])
+        status, body = self.post("/api/v1/mark", [("file", file), ("for", recipient)])
         if status != 200:
             raise MarkError(f"cannot mark a copy for {recipient}: {status} {body}")
         # Older builds call the field `picture_b64`.
@@ -106,7 +106,7 @@ class Client:
 
     def trace(self, file, originals=(), attempts=ATTEMPTS_MAX):
         fields = [("file", file), *(("original", path.read_bytes()) for path in originals)]
-        return self.post("/api/trace", fields, attempts)
+        return self.post("/api/v1/trace", fields, attempts)
 
 
 def named(response):

@@ -27,13 +27,13 @@ impl Client {
         request: FailRequest,
     ) -> ClientResult<AdminResponse> {
         let request = FailRequest { node: Some(node.clone()), ..request };
-        self.admin(Some((node, server)), "/admin/fail", json(&request))
+        self.admin(Some((node, server)), "/admin/faults", json(&request))
     }
 
     /// Clears the faults injected by [`Client::fail`].
     pub fn restore(&self, node: &NodeName, server: &Server) -> ClientResult<AdminResponse> {
         let request = RestoreRequest { node: Some(node.clone()) };
-        self.admin(Some((node, server)), "/admin/restore", json(&request))
+        self.admin(Some((node, server)), "/admin/faults/end", json(&request))
     }
 
     /// Transfers leadership through any member. `RetryPolicy::attempt_timeout` must cover the
@@ -66,7 +66,7 @@ impl Client {
     /// Writes the records of a backup, given as JSON lines, into the ledger. Nodes accept at most
     /// [`RECORDS_PAGE_MAX`](stegcluster_api::limits::RECORDS_PAGE_MAX) records at a time.
     pub fn restore_records(&self, lines: Vec<u8>) -> ClientResult<RestoreResponse> {
-        self.idempotent_admin("/admin/records", &lines)
+        self.idempotent_admin("/admin/backup/restore", &lines)
     }
 
     /// Adds a backup's watermark keys to the ledger.
@@ -74,7 +74,7 @@ impl Client {
         &self,
         request: &WatermarkKeysRequest,
     ) -> ClientResult<AdminResponse> {
-        self.idempotent_admin("/admin/mark-keys", &json(request))
+        self.idempotent_admin("/admin/keys/restore", &json(request))
     }
 
     /// Lists the watermark keys.
@@ -87,7 +87,7 @@ impl Client {
     pub fn rotate_key(&self) -> ClientResult<KeysResponse> {
         let keys = self.keys(Consistency::Linearizable).map_err(|error| error.last)?.value.keys;
         let retire = Some(keys.iter().filter(|key| key.active).map(|key| key.id).collect());
-        self.idempotent_admin("/admin/rotate-key", &json(&RotateKeyRequest { retire }))
+        self.idempotent_admin("/admin/keys/rotate", &json(&RotateKeyRequest { retire }))
     }
 
     /// Like [`Self::admin`], but retries during an outage, such as a failover.

@@ -51,7 +51,7 @@ pub(super) fn embed_form(
         form = form.file("cover", cover);
     }
     let form = form.named_file("file", request.name.unwrap_or_default(), request.secret);
-    identified(form.post("/api/embed"), run, id)
+    identified(form.post("/api/v1/embed"), run, id)
 }
 
 pub(super) fn image_form(path: &str, image: &[u8], passphrase: Option<&str>) -> RawRequest {
@@ -59,7 +59,7 @@ pub(super) fn image_form(path: &str, image: &[u8], passphrase: Option<&str>) -> 
 }
 
 pub(super) fn record(run: Option<&RecordId>, id: &RecordId) -> RawRequest {
-    let base = run.map_or_else(|| "/api".to_owned(), test_run_path);
+    let base = run.map_or_else(|| "/api/v1".to_owned(), test_run_path);
     RawRequest::get(format!("{base}/records/{}", percent_encode(id.as_str())))
 }
 
@@ -73,7 +73,7 @@ pub(super) fn page(
     fn parameter(name: &str, value: Option<impl ToString>) -> String {
         value.map_or_else(String::new, |it| format!("&{name}={}", percent_encode(&it.to_string())))
     }
-    let path = format!("/api/records?limit={limit}&consistency={consistency}")
+    let path = format!("/api/v1/records?limit={limit}&consistency={consistency}")
         + &parameter("after", after)
         + &parameter("for", filter.recipient.as_ref())
         + &parameter("image", filter.image)

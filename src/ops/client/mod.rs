@@ -270,7 +270,7 @@ impl Client {
         image: &[u8],
         passphrase: Option<&str>,
     ) -> RetryResult<ExtractResponse> {
-        let request = image_form("/api/extract", image, passphrase);
+        let request = image_form("/api/v1/extract", image, passphrase);
         self.send(first, &request.header("accept", "application/json"), RawResponse::json)
     }
 
@@ -281,7 +281,7 @@ impl Client {
         image: &[u8],
         passphrase: Option<&str>,
     ) -> RetryResult<Vec<u8>> {
-        let request = image_form("/api/extract", image, passphrase)
+        let request = image_form("/api/v1/extract", image, passphrase)
             .header("accept", "application/octet-stream");
         self.send(first, &request, |response| Ok(response.body))
     }
@@ -297,12 +297,14 @@ impl Client {
         robust: bool,
     ) -> RetryResult<CapacityResponse> {
         let request = match cover {
-            None => RawRequest::get(format!("/api/capacity?encrypted={encrypted}&robust={robust}")),
+            None => {
+                RawRequest::get(format!("/api/v1/capacity?encrypted={encrypted}&robust={robust}"))
+            }
             Some(cover) => MultipartForm::new()
                 .text("encrypted", Some(encrypted))
                 .text("robust", Some(robust))
                 .file("cover", cover)
-                .post("/api/capacity"),
+                .post("/api/v1/capacity"),
         };
         self.send(first, &request, RawResponse::json)
     }
@@ -323,7 +325,7 @@ impl Client {
             .text("keep_metadata", request.metadata.and_then(Metadata::to_keep))
             // A file name would become the default title.
             .named_file("file", "", request.image);
-        let request = form.post("/api/mark").header(IDEMPOTENCY_KEY, id.as_str());
+        let request = form.post("/api/v1/mark").header(IDEMPOTENCY_KEY, id.as_str());
         // Without this header, a node of version 0.3.0 would make a copy in solo mode.
         let request = request.header(DURABILITY, "quorum");
         self.send(first, &request.header("accept", "application/json"), RawResponse::json)
@@ -337,7 +339,7 @@ impl Client {
         originals: &[Vec<u8>],
         consistency: Consistency,
     ) -> RetryResult<TraceResponse> {
-        let path = format!("/api/trace?consistency={consistency}");
+        let path = format!("/api/v1/trace?consistency={consistency}");
         let form = MultipartForm::new().file("file", image);
         let form = originals.iter().fold(form, |form, original| form.file("original", original));
         self.send(first, &form.post(&path), |response| {
@@ -396,7 +398,7 @@ impl Client {
 
     /// Returns the cluster's status as `server` sees it.
     pub fn status(&self, server: &Server, timeout: Duration) -> ClientResult<ClusterStatus> {
-        self.send_once(server, &RawRequest::get("/cluster/status"), timeout)
+        self.send_once(server, &RawRequest::get("/api/v1/status"), timeout)
     }
 
     /// Succeeds if a write to `server` reaches a quorum. `accept_solo` also accepts solo mode.
@@ -440,7 +442,7 @@ impl Client {
         secret: Option<&SecretText>,
         sink: &mut dyn std::io::Write,
     ) -> ClientResult<u64> {
-        let path = format!("/api/ledger?consistency={consistency}");
+        let path = format!("/admin/backup?consistency={consistency}");
         let timeout = self.policy.attempt_timeout;
         let header = secret.map(|secret| (stegcluster_api::codec::BACKUP_SECRET, secret.expose()));
         let open = |server: &Server, token| {

@@ -304,7 +304,7 @@ fn an_embed_sends_its_fields_and_its_key() {
     };
     assert_eq!(client.embed_image(0, &id(), &request).unwrap().value, b"png");
     let sent = good.requests().remove(0);
-    assert!(sent.starts_with("POST /api/embed HTTP/1.1\r\n"));
+    assert!(sent.starts_with("POST /api/v1/embed HTTP/1.1\r\n"));
     let parts = [
         "accept: image/*",
         "name=\"format\"\r\n\r\njpeg",
@@ -328,10 +328,10 @@ fn ids_are_escaped_in_paths() {
     let good = MockServer::start(vec![respond("200 OK", "", &record_json())]);
     let client = client(&[&good.server]);
     client.record(0, &"a?b#c%d".parse().unwrap()).unwrap();
-    assert!(good.requests()[0].starts_with("GET /api/records/a%3Fb%23c%25d "));
+    assert!(good.requests()[0].starts_with("GET /api/v1/records/a%3Fb%23c%25d "));
     let after: RecordId = "x&y".parse().unwrap();
     let path = page(&RecordFilter::default(), Some(&after), 10, Consistency::Stale).path;
-    assert_eq!(path, "/api/records?limit=10&consistency=stale&after=x%26y");
+    assert_eq!(path, "/api/v1/records?limit=10&consistency=stale&after=x%26y");
 }
 
 #[test]

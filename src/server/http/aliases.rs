@@ -7,12 +7,10 @@ use serde::Serialize;
 use serde_json::Value;
 
 /// The `User-Agent` of the commands that fail on a warning that is an object. Their path does not
-/// identify them, because newer commands use the same paths.
+/// identify them, because the commands of 0.3.0 use the same paths.
 const OLD_COMMANDS: [&str; 2] = ["stegcluster/0.1.0", "stegcluster/0.2.0"];
 
 /// Each old path, and the current one. Whatever follows the path stays, such as a record's id.
-///
-/// Our own commands and the dashboard use the old paths, which nodes of version 0.2.0 know too.
 pub const ALIASES: [(&str, &str); 14] = [
     ("/api/capacity", "/api/v1/capacity"),
     ("/api/embed", "/api/v1/embed"),

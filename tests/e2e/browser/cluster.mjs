@@ -73,7 +73,7 @@ export class Cluster {
   }
 
   async status(id) {
-    const response = await fetch(`${this.url(id)}/cluster/status`, { signal: AbortSignal.timeout(2000) });
+    const response = await fetch(`${this.url(id)}/api/v1/status`, { signal: AbortSignal.timeout(2000) });
     return response.json();
   }
 

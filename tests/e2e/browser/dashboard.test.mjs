@@ -64,7 +64,7 @@ function unzip(bytes) {
 }
 
 async function restore(cluster, record) {
-  const response = await fetch(`${cluster.url("n1")}/admin/records`, { method: "POST", body: JSON.stringify(record) });
+  const response = await fetch(`${cluster.url("n1")}/admin/backup/restore`, { method: "POST", body: JSON.stringify(record) });
   assert.ok(response.ok, await response.text());
 }
 
@@ -200,7 +200,7 @@ describe("three nodes", () => {
       await page.waitForSelector("#mark-summary");
       const names = await page.$$eval("#mark-copies li > button", (buttons) => buttons.map((button) => button.ariaLabel));
       assert.deepEqual(names, ["Download photo.press.jpg", "Download photo.legal.jpg"]);
-      const { id } = (await (await fetch(`${cluster.url("n2")}/api/records?for=press`)).json()).records[0];
+      const { id } = (await (await fetch(`${cluster.url("n2")}/api/v1/records?for=press`)).json()).records[0];
       assert.equal(await page.textContent(`#mark-copies [aria-label="Record ${id}"]`), `…${id.slice(-12)}`);
       await textIs(page, "#mark-shown", /^The copy for press$/);
       await page.click("#mark-flip");
@@ -369,7 +369,7 @@ describe("three nodes", () => {
     await withPage(cluster.url("n1"), {}, async (page) => {
       await textIs(page, "#live", /^live from n1$/);
       const ids = [];
-      await page.route("**/api/embed", (route) => {
+      await page.route("**/api/v1/embed", (route) => {
         ids.push(route.request().headers()["idempotency-key"]);
         return route.fulfill({ status: 500, json: { error: "the test rejects" } });
       });
@@ -535,7 +535,7 @@ describe("three nodes", () => {
     await withPage(cluster.url("n3"), {}, async (page) => {
       await textIs(page, "#banner", /^All 3 nodes healthy/);
       await show(page, "load");
-      const total = async () => (await (await fetch(`${cluster.url("n1")}/api/records?limit=1`)).json()).total;
+      const total = async () => (await (await fetch(`${cluster.url("n1")}/api/v1/records?limit=1`)).json()).total;
       const before = await total();
       const ended = page.waitForResponse("**/api/test-runs/*/end");
       await page.selectOption("#bench-mode", "commit");
@@ -716,7 +716,7 @@ describe("batches and formats", () => {
 
   after(() => cluster.stop());
 
-  const total = async () => (await (await fetch(`${cluster.url("n1")}/api/records?limit=1`)).json()).total;
+  const total = async () => (await (await fetch(`${cluster.url("n1")}/api/v1/records?limit=1`)).json()).total;
 
   async function mark(page, summary) {
     await page.click("#mark-form button[type=submit]");
@@ -728,7 +728,7 @@ describe("batches and formats", () => {
   const fakeImage = (name) => ({ name, mimeType: "image/jpeg", buffer: Buffer.from(name) });
 
   /**
-   * Responds to `/api/mark` without marking, and returns the requests as `{id, recipient, name}`. A
+   * Responds to `/api/v1/mark` without marking, and returns the requests as `{id, recipient, name}`. A
    * request for which `isHeld` returns true gets no response.
    */
   async function fakeMarking(page, isHeld = () => false) {
@@ -740,7 +740,7 @@ describe("batches and formats", () => {
     await page.context().addInitScript(() => {
       const send = fetch;
       globalThis.fetch = async (url, init) => {
-        if (!url.endsWith("/api/mark")) return send(url, init);
+        if (!url.endsWith("/api/v1/mark")) return send(url, init);
         const request = { id: init.headers["Idempotency-Key"], recipient: init.body.get("for"), name: init.body.get("file").name };
         if (await onMark(request)) await new Promise((_, reject) => init.signal.addEventListener("abort", () => reject(init.signal.reason)));
         const image_b64 = btoa(`${request.name} for ${request.recipient}`);
@@ -804,7 +804,7 @@ describe("batches and formats", () => {
       const rows = all.get("manifest.csv").toString().trim().split("\r\n").slice(1);
       assert.equal(rows.length, 4);
       for (const [recipient, , file, id, zip] of rows.map((row) => row.split(","))) {
-        const record = await (await fetch(`${cluster.url("n1")}/api/records/${id}`)).json();
+        const record = await (await fetch(`${cluster.url("n1")}/api/v1/records/${id}`)).json();
         const copy = unzip(all.get(zip)).get(file.replace(`${recipient}/`, ""));
         assert.deepEqual([record.mark.for, record.stego_sha256], [recipient, createHash("sha256").update(copy).digest("hex")]);
       }
@@ -890,7 +890,7 @@ describe("batches and formats", () => {
       await textIs(page, "#mark-image", /2 files, 2 bytes/);
       await page.fill("#mark-names", "anna");
       const ids = [];
-      await page.route("**/api/mark", (route) => {
+      await page.route("**/api/v1/mark", (route) => {
         ids.push(route.request().headers()["idempotency-key"]);
         return ids.length === 1 ? route.abort() : route.fulfill({ status: 403, json: { error: "wrong role", code: "forbidden" } });
       });
@@ -908,7 +908,7 @@ describe("batches and formats", () => {
       await page.evaluate(() => {
         const send = fetch;
         globalThis.fetch = (url, init) => {
-          if (url.endsWith("/api/mark")) globalThis.fields = [...init.body].filter(([name]) => name !== "file").join(" ");
+          if (url.endsWith("/api/v1/mark")) globalThis.fields = [...init.body].filter(([name]) => name !== "file").join(" ");
           return send(url, init);
         };
       });
@@ -934,13 +934,13 @@ describe("batches and formats", () => {
     const form = new FormData();
     form.set("file", new Blob([PNG_COVER]));
     form.set("for", "anna");
-    const marked = await (await fetch(`${cluster.url("n1")}/api/mark`, { method: "POST", body: form, headers: { Accept: "application/json" } })).json();
+    const marked = await (await fetch(`${cluster.url("n1")}/api/v1/mark`, { method: "POST", body: form, headers: { Accept: "application/json" } })).json();
     const { record } = marked;
     const traced = { match: "mark", sha256: "0".repeat(64), records: [record], leads: [], images: [], file_record: { ...record, mark: undefined, method: "lsb" }, findings: [finding([0], [], [])], warnings: [{ code: "frames_ignored", message: "only one frame was searched" }] };
     const heic = { name: "phone.heic", mimeType: "image/heic", buffer: SECRET };
     await withPage(cluster.url("n1"), {}, async (page) => {
-      await page.route("**/api/mark", (route) => route.fulfill({ json: { ...marked, robustness: "weak", warnings: [{ code: "weak_watermark", message: "the watermark is weak", remedy: "use_png" }] } }));
-      await page.route("**/api/trace*", (route) => route.fulfill({ json: traced }));
+      await page.route("**/api/v1/mark", (route) => route.fulfill({ json: { ...marked, robustness: "weak", warnings: [{ code: "weak_watermark", message: "the watermark is weak", remedy: "use_png" }] } }));
+      await page.route("**/api/v1/trace*", (route) => route.fulfill({ json: traced }));
       assert.equal(await page.locator("input[accept]").count(), 0);
       await show(page, "mark");
       await page.setInputFiles("#mark-image input", heic);
@@ -971,7 +971,7 @@ describe("batches and formats", () => {
       { ...nothing, match: "forgery", findings: [finding([], [], [0])] },
     ];
     await withPage(cluster.url("n1"), { width: 400 }, async (page) => {
-      await page.route("**/api/trace*", (route) => route.fulfill({ json: responses.shift() }));
+      await page.route("**/api/v1/trace*", (route) => route.fulfill({ json: responses.shift() }));
       await show(page, "trace");
       await page.setInputFiles("#trace-image input", png);
       await textIs(page, ".traced .verdict", /^This comes from the copies for anna and <b>bob$/);
@@ -1015,7 +1015,7 @@ describe("batches and formats", () => {
     ];
     const findings = [finding([0], [1], []), finding([], [0], [1]), finding([], [], [0])];
     await withPage(cluster.url("n1"), {}, async (page) => {
-      await page.route("**/api/trace*", (route) => route.fulfill({ json: { ...NOT_FOUND, match: "mark", records: [anna], images: [located(bob, false), located(anna, true)], leads, findings } }));
+      await page.route("**/api/v1/trace*", (route) => route.fulfill({ json: { ...NOT_FOUND, match: "mark", records: [anna], images: [located(bob, false), located(anna, true)], leads, findings } }));
       await show(page, "trace");
       await page.setInputFiles("#trace-image input", png);
       await textIs(page, "#trace-verdict", /^1 image traced, 2 other findings$/);
@@ -1035,12 +1035,12 @@ describe("batches and formats", () => {
     await withPage(cluster.url("n1"), {}, async (page) => {
       const batches = [];
       const originalsIn = (route) => [...route.request().postData().matchAll(/name="original"; filename="(.*?)"/g)].map((match) => match[1]);
-      await page.route("**/api/records?*", (route) => route.fulfill({ json: { records: [{ ...anna, cover_sha256: new URL(route.request().url()).searchParams.get("image") }] } }));
-      await page.route("**/api/trace*", (route) => {
+      await page.route("**/api/v1/records?*", (route) => route.fulfill({ json: { records: [{ ...anna, cover_sha256: new URL(route.request().url()).searchParams.get("image") }] } }));
+      await page.route("**/api/v1/trace*", (route) => {
         batches.push(originalsIn(route));
         return route.fulfill({ json: batches.at(-1).includes("20.jpg") ? { ...NOT_FOUND, match: "mark", records: [anna], images: [located(anna, true)], findings: [finding([0], [0], [])] } : NOT_FOUND });
       });
-      await page.route("**/api/report*", (route) => route.fulfill({ contentType: "text/html", body: originalsIn(route).join() }));
+      await page.route("**/api/v1/report*", (route) => route.fulfill({ contentType: "text/html", body: originalsIn(route).join() }));
       await show(page, "trace");
       await page.setInputFiles("#trace-original input", files);
       await page.setInputFiles("#trace-image input", fakeImage("leak.jpg"));
@@ -1118,7 +1118,7 @@ test("a node with tokens requires one, and each token allows its role", async ()
   const cluster = await Cluster.start(1, { flags: ["--tokens", file] });
   try {
     await until("the node to listen", async () => (await fetch(`${cluster.url("n1")}/healthz`)).ok);
-    assert.equal((await fetch(`${cluster.url("n1")}/cluster/status`)).status, 401);
+    assert.equal((await fetch(`${cluster.url("n1")}/api/v1/status`)).status, 401);
     await withPage(cluster.url("n1"), {}, async (page) => {
       await textIs(page, "#token-why", /requires an access token/);
       await page.click("#token-cancel");
@@ -1159,7 +1159,7 @@ describe("behind nginx", () => {
     await show(page, "embed");
     await page.setInputFiles("#embed-secret input", text("letter.txt"));
     await page.setInputFiles("#embed-cover input", cover);
-    const [response] = await Promise.all([page.waitForResponse(/api\/embed/), page.click("#embed-form button[type=submit]")]);
+    const [response] = await Promise.all([page.waitForResponse(/api\/v1\/embed/), page.click("#embed-form button[type=submit]")]);
     assert.equal(response.status(), 200);
     await textIs(page, "#embed-details", /a quorum/);
   }
@@ -1175,7 +1175,7 @@ describe("behind nginx", () => {
         await foreign.goto(`http://evil.example.com:${port}/`);
         const request = { method: "POST", headers: { "X-Requested-With": "stegcluster", "Idempotency-Key": "forged" } };
         await assert.rejects(foreign.evaluate((args) => fetch(...args), [`${url}api/commit`, request]));
-        assert.equal((await fetch(`${cluster.url("n1")}/api/records/forged`)).status, 404);
+        assert.equal((await fetch(`${cluster.url("n1")}/api/v1/records/forged`)).status, 404);
       }),
     );
   });

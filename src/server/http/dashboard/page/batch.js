@@ -21,7 +21,7 @@ const stopsBatch = (error) => error.name === "AbortError" || error instanceof St
 const stored = new Map();
 
 export class Batch {
-  /** @param {object} options the other fields of the form for `/api/mark`. */
+  /** @param {object} options the other fields of the form for `/api/v1/mark`. */
   constructor(files, recipients, options) {
     this.options = options;
     this.files = files;
@@ -106,7 +106,7 @@ export class Batch {
     body.set("file", file);
     body.set("for", recipient.name);
     for (const [name, value] of Object.entries(this.options)) if (value) body.set(name, value);
-    const send = (id) => requestJson("/api/mark", { method: "POST", body, signal, headers: { "Idempotency-Key": id } });
+    const send = (id) => requestJson("/api/v1/mark", { method: "POST", body, signal, headers: { "Idempotency-Key": id } });
     const response = await send(recordIdFor(key)).catch((error) => {
       // The node cannot repeat the earlier copy, for example because its record was erased.
       if (error.code === "idempotency_conflict") return send(renewRecordId(key));

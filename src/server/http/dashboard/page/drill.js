@@ -71,11 +71,11 @@ async function fail(action, node) {
   if (chosen === null) return;
   const body = { action, node };
   if (chosen) body.duration_ms = Number(chosen);
-  await sendAdmin(`${action} ${node}`, "/admin/fail", body, node);
+  await sendAdmin(`${action} ${node}`, "/admin/faults", body, node);
 }
 
 async function restore(node) {
-  await sendAdmin(`restore ${node}`, "/admin/restore", { node }, null);
+  await sendAdmin(`restore ${node}`, "/admin/faults/end", { node }, null);
 }
 
 async function transfer(node) {

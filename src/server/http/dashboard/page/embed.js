@@ -68,9 +68,9 @@ async function fetchCapacity() {
       const data = new FormData();
       data.set("cover", blob);
       for (const [name, value] of new URLSearchParams(key)) data.set(name, value);
-      body = await requestJson("/api/capacity", { method: "POST", body: data });
+      body = await requestJson("/api/v1/capacity", { method: "POST", body: data });
     } else {
-      body = await requestJson(`/api/capacity?${key}`);
+      body = await requestJson(`/api/v1/capacity?${key}`);
     }
     if (version !== coverVersion) return;
     capacities[key] = body;
@@ -203,7 +203,7 @@ async function send(submit) {
   const started = performance.now();
   await withLocked(form, async () => {
     try {
-      const body = await requestJson("/api/embed", { method: "POST", body: data, headers: { "Idempotency-Key": embedId } });
+      const body = await requestJson("/api/v1/embed", { method: "POST", body: data, headers: { "Idempotency-Key": embedId } });
       embedId = newId();
       await show(body, original, performance.now() - started);
       message.hidden = true;

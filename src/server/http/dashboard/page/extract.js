@@ -44,7 +44,7 @@ async function extract() {
   const data = new FormData();
   data.set("file", stego.file);
   if (form.elements.passphrase.value) data.set("passphrase", form.elements.passphrase.value);
-  const response = await request("/api/extract", { method: "POST", body: data, headers: { Accept: "application/octet-stream" } });
+  const response = await request("/api/v1/extract", { method: "POST", body: data, headers: { Accept: "application/octet-stream" } });
   const blob = await response.blob();
   const type = (response.headers.get("x-recovered-mime") ?? "application/octet-stream").split(";")[0].trim();
   const [image, text, link] = [byId("extracted-image"), byId("extracted-text"), byId("extracted-download")];

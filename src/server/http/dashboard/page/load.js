@@ -27,13 +27,13 @@ const writeHeaders = () => ({ "Idempotency-Key": newId(), "X-Test-Run": load.id 
 function embed(node, signal) {
   const body = new FormData();
   body.set("file", SECRET);
-  return request("/api/embed", { node, signal, method: "POST", body, headers: { Accept: "image/png", ...writeHeaders() } });
+  return request("/api/v1/embed", { node, signal, method: "POST", body, headers: { Accept: "image/png", ...writeHeaders() } });
 }
 
 function extract(node, signal, image) {
   const body = new FormData();
   body.set("file", image);
-  return request("/api/extract", { node, signal, method: "POST", body, headers: { Accept: "application/octet-stream" } });
+  return request("/api/v1/extract", { node, signal, method: "POST", body, headers: { Accept: "application/octet-stream" } });
 }
 
 const WORKLOADS = {

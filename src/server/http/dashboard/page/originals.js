@@ -65,7 +65,7 @@ async function roleOf(sha256, { isStale, signal }) {
   let role = "unknown";
   // Embeds may use the file too, so this may take several pages.
   for (;;) {
-    const { records, next } = await requestJson(`/api/records?${parameters}`, { signal });
+    const { records, next } = await requestJson(`/api/v1/records?${parameters}`, { signal });
     const marked = records.filter((record) => record.mark);
     if (marked.some((record) => record.cover_sha256 === sha256)) return "original";
     if (marked.some((record) => record.stego_sha256 === sha256)) role = "copy";
@@ -84,7 +84,7 @@ async function roleOf(sha256, { isStale, signal }) {
 async function traceInBatches(query, originals, freeBytes) {
   const send = async (batch) => {
     const files = batch.map((original) => original.file);
-    return { batch, response: await requestJson(...traceRequest("/api/trace", "application/json", query, files)) };
+    return { batch, response: await requestJson(...traceRequest("/api/v1/trace", "application/json", query, files)) };
   };
   query.onProgress("Tracing the image…");
   if (firstBatch(originals, freeBytes).length === originals.length) return send(originals);

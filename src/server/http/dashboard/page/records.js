@@ -42,7 +42,7 @@ async function load(from = after, before = cursors) {
     // next part.
     do {
       if (page) parameters.set("after", page.next);
-      page = await requestJson(`/api/records?${parameters}`);
+      page = await requestJson(`/api/v1/records?${parameters}`);
       if (current !== generation) return;
     } while (!page.records.length && page.next);
     message.hidden = true;

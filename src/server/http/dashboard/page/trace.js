@@ -74,7 +74,7 @@ async function downloadReport() {
   showBusy(reportMessage, "Writing the report…");
   reportButton.disabled = true;
   try {
-    const response = await request(...traceRequest("/api/report", "text/html", query, sent));
+    const response = await request(...traceRequest("/api/v1/report", "text/html", query, sent));
     saveBlob(await response.blob(), `${query.file.name.replace(/\.[^.]*$/, "")}.report.html`);
     reportMessage.hidden = true;
   } catch (error) {

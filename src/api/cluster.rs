@@ -185,7 +185,6 @@ pub struct NodeStatus {
     /// Records in the node's ledger.
     pub records: u64,
     /// Records of benchmarks and drills that are not deleted yet. They are not in `records`.
-    #[serde(default)]
     pub test_records: u64,
     /// The last hash in the ledger's hash chain. Nodes with the same number of records must have
     /// the same hash.
@@ -213,7 +212,6 @@ pub struct NodeStatus {
     pub time_ms: Option<u64>,
     /// How far the node's clock is ahead of the median of all nodes, or how far it has jumped forward
     /// in the last hour, in milliseconds. Negative if it is behind.
-    #[serde(default)]
     pub clock_error_ms: i64,
     pub version: String,
 }
@@ -501,8 +499,8 @@ pub struct NodeReport {
     #[schema(required)]
     pub node: Option<NodeName>,
     pub version: String,
-    /// The operating system, such as `linux` or `macos`. Nodes before version 0.3.0 do not send it.
-    pub os: Option<String>,
+    /// The operating system, such as `linux` or `macos`.
+    pub os: String,
     /// The cluster's data format, as far as this node knows. It rises once all members can read the
     /// new one. Null if the node cannot read its ledger yet.
     #[schema(required)]

@@ -63,7 +63,6 @@ pub struct ExtractResponse {
     #[schema(required)]
     pub recovered_name: Option<String>,
     /// What the user should know about the image.
-    #[serde(default)]
     pub warnings: Vec<Warning>,
     /// The secret in standard base64.
     // The server adds this field after it has serialized the others.

@@ -33,6 +33,5 @@ pub struct ForgetResponse {
     /// Up to 10 erased records whose id, an idempotency key, contains the name. Ids cannot be erased.
     pub ids_with_name: Vec<RecordId>,
     /// Up to 10 records that keep a title or a recipient which may be another spelling of the name.
-    #[serde(default)]
     pub similar: Vec<RecordId>,
 }

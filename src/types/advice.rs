@@ -45,14 +45,17 @@ impl Remedy {
 
 /// What the user should know about a successful result.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
-#[serde(from = "ReceivedWarning")]
 pub struct Warning {
     /// A stable name, such as `location_kept` or `weak_watermark`. New releases may add codes.
     pub code: String,
     /// The warning in English, for a person to read.
     pub message: String,
     /// Present if another request avoids the warning.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "Remedy::deserialize_known"
+    )]
     pub remedy: Option<Remedy>,
 }
 
@@ -63,39 +66,16 @@ impl Warning {
     }
 }
 
-/// A warning from a node of any version.
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum ReceivedWarning {
-    Object {
-        code: String,
-        message: String,
-        #[serde(default, deserialize_with = "Remedy::deserialize_known")]
-        remedy: Option<Remedy>,
-    },
-    /// Version 0.2.0 sends only the message.
-    Message(String),
-}
-
-impl From<ReceivedWarning> for Warning {
-    fn from(received: ReceivedWarning) -> Self {
-        match received {
-            ReceivedWarning::Object { code, message, remedy } => Self { code, message, remedy },
-            ReceivedWarning::Message(message) => Self::new("unknown", message),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn warnings_of_older_and_newer_releases_are_read() {
-        let json = r#"[{"code":"location_kept","message":"a","remedy":"remove_location"},{"code":"visible","message":"b","remedy":"new"},"c"]"#;
+    fn unknown_remedy_counts_as_absent() {
+        let json = r#"[{"code":"location_kept","message":"a","remedy":"remove_location"},{"code":"visible","message":"b","remedy":"new"},{"code":"plain","message":"c"}]"#;
         let kept =
             Warning { remedy: Some(Remedy::RemoveLocation), ..Warning::new("location_kept", "a") };
-        let expected = [kept, Warning::new("visible", "b"), Warning::new("unknown", "c")];
+        let expected = [kept, Warning::new("visible", "b"), Warning::new("plain", "c")];
         assert_eq!(serde_json::from_str::<Vec<Warning>>(json).unwrap(), expected);
     }
 }

@@ -33,7 +33,6 @@ pub struct RateEstimates {
     #[schema(minimum = 0, maximum = 1)]
     pub ws_from_top: f64,
     /// True if the image has a secret that can be extracted without a passphrase.
-    #[serde(default)]
     pub extractable: bool,
     pub verdict: Verdict,
     /// The estimated fraction of samples that carry a payload bit, if the estimators found one. It is

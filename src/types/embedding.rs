@@ -162,7 +162,6 @@ pub struct EmbedSummary {
     pub method: Method,
     /// True if the secret survives a messenger. The method is then `jpeg`, as in the record, and
     /// `cover_info.capacity_bytes` considers only the cover's size.
-    #[serde(default)]
     pub robust: bool,
     pub cover_info: CoverInfo,
     pub secret_size_bytes: u64,

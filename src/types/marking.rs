@@ -58,7 +58,7 @@ pub enum Metadata {
 }
 
 impl Metadata {
-    /// Converts the older boolean `keep_metadata`.
+    /// Converts `keep_metadata` of a watermarked copy's record.
     pub fn from_keep(keep: bool) -> Self {
         if keep { Self::All } else { Self::None }
     }
@@ -131,8 +131,6 @@ pub struct RobustnessCheck {
     /// True if the score is at least 10, which is enough to trace the copy.
     pub detected: bool,
     /// True if the score is that of detection with the original. Only a page is checked that way.
-    #[serde(default)]
-    #[schema(required)]
     pub with_original: bool,
 }
 

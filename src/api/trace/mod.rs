@@ -50,8 +50,6 @@ pub struct TraceResponse {
     pub images: Vec<TracedImage>,
     /// Groups `records`, `images` and `leads` by the image that they are about. Findings with a name come
     /// first.
-    #[serde(default)]
-    #[schema(required)]
     pub findings: Vec<Finding>,
     /// Present if another trace could say more, about a finding or about a file without any.
     #[serde(

@@ -14,13 +14,11 @@ use stegcluster_api::problem::Code;
 use stegcluster_api::record::Durability;
 use stegcluster_imaging::cache::CoverCache;
 use stegcluster_imaging::decode::{CoverFile, ImageFile};
-use stegcluster_imaging::metadata::has_position;
 use stegcluster_ops::client::{Client, ClientError, EmbedRequest, RetryError, StopSignal};
 use stegcluster_stego::{
-    Codec, CoverNeeds, EmbedOutcome, EmbedParams, EmbedWarning, JobOptions, Passphrase, Risk,
-    StegoError,
+    Codec, CoverNeeds, EmbedOutcome, EmbedParams, JobOptions, Passphrase, Risk, StegoError,
 };
-use stegcluster_types::{CapacityResponse, Digest, EmbedSummary, Remedy, Warning};
+use stegcluster_types::{CapacityResponse, Digest, EmbedSummary, Warning};
 
 use super::dispatch::Worker;
 use crate::servers::{ImageClient, ServersArgs};
@@ -154,16 +152,6 @@ impl Backend {
         let mut response = worker.send(|first| nodes.client.embed(first, id, request))?;
         let image = response.stego_image_b64.take().context("the response has no image")?;
         let image = decode_base64(&image)?;
-        // A node of version 0.2.0 does not send the record that it made. It keeps the position without a
-        // warning.
-        let is_old_node = response.record.is_none() && response.durability != Durability::None;
-        if is_old_node && has_position(&image) {
-            let warning = Warning::from(&EmbedWarning::Position);
-            response
-                .summary
-                .warnings
-                .push(Warning { remedy: Some(Remedy::RemoveMetadata), ..warning });
-        }
         let json = serde_json::to_value(&response)?;
         Ok(EmbedOutput {
             image,

@@ -6,7 +6,7 @@ use stegcluster_api::filter::RecordFilter;
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::percent_encode;
 use stegcluster_platform::clock;
-use stegcluster_types::{Metadata, OutputFormat};
+use stegcluster_types::OutputFormat;
 
 use super::EmbedRequest;
 use super::transport::RawRequest;
@@ -41,9 +41,7 @@ pub(super) fn embed_form(
         .text("method", request.method)
         .text("bits", request.bits)
         .text("format", Some(request.format).filter(|format| *format != OutputFormat::Auto))
-        // A node of version 0.2.0 knows only `keep_metadata`.
-        .text("keep_metadata", request.metadata.and_then(Metadata::to_keep))
-        .text("metadata", request.metadata.filter(|metadata| *metadata == Metadata::NoLocation))
+        .text("metadata", request.metadata)
         .text("report", request.report.then_some(true))
         .text("robust", request.robust.then_some(true))
         .text("passphrase", request.passphrase);

@@ -321,8 +321,7 @@ impl Client {
             .text("title", request.title)
             .text("format", Some(request.format))
             .text("background", request.background)
-            // A node of version 0.2.0 does not know `metadata`.
-            .text("keep_metadata", request.metadata.and_then(Metadata::to_keep))
+            .text("metadata", request.metadata)
             // A file name would become the default title.
             .named_file("file", "", request.image);
         let request = form.post("/api/v1/mark").header(IDEMPOTENCY_KEY, id.as_str());
@@ -342,15 +341,7 @@ impl Client {
         let path = format!("/api/v1/trace?consistency={consistency}");
         let form = MultipartForm::new().file("file", image);
         let form = originals.iter().fold(form, |form, original| form.file("original", original));
-        self.send(first, &form.post(&path), |response| {
-            let traced: TraceResponse = response.json()?;
-            // A node of version 0.2.0 sends no findings.
-            Ok(if traced.findings.is_empty() {
-                traced.with_findings(!originals.is_empty())
-            } else {
-                traced
-            })
-        })
+        self.send(first, &form.post(&path), RawResponse::json)
     }
 
     /// Stores a record without an image: the smallest possible write.

@@ -312,7 +312,7 @@ fn an_embed_sends_its_fields_and_its_key() {
         "the secret",
         "the cover",
         "name=\"passphrase\"",
-        "name=\"keep_metadata\"\r\n\r\ntrue",
+        "name=\"metadata\"\r\n\r\nall",
         "name=\"report\"\r\n\r\ntrue",
         "name=\"robust\"\r\n\r\ntrue",
         "key-1",

@@ -112,8 +112,7 @@ pub fn agent(connect_timeout: Duration, servers: &Servers, stop: &StopSignal) ->
         .middleware(DnsMiddleware::new(connect_timeout, servers, stop))
         .max_idle_connections(IDLE_CONNECTIONS_MAX)
         .max_idle_connections_per_host(IDLE_CONNECTIONS_MAX)
-        // Nodes send warnings as mere sentences to an earlier release, which has no such comment.
-        .user_agent(concat!("stegcluster/", env!("CARGO_PKG_VERSION"), " (api v1)"));
+        .user_agent(concat!("stegcluster/", env!("CARGO_PKG_VERSION")));
     let config = match &servers.token {
         Some(token) => config.middleware(token.clone()),
         None => config,

@@ -10,7 +10,7 @@ use stegcluster_platform::datadir::DiskSpace;
 use super::address::moved_nodes;
 use super::election;
 use super::findings::{Findings, Severity};
-use super::host::{FSYNCS_PER_FAILOVER, LINUX, free_space, open_files, sandbox};
+use super::host::{FSYNCS_PER_FAILOVER, free_space, open_files, sandbox};
 use super::probe::NodeProbe;
 use crate::client::{ClientError, TransportError};
 use crate::health::address;
@@ -252,7 +252,7 @@ fn node_health(probe: &NodeProbe, moved: &[&NodeStatus], findings: &mut Findings
         if let (Some(free), Some(total)) = (report.disk_free_bytes, report.disk_bytes) {
             free_space(&format!("free space of {name}"), DiskSpace { free, total }, findings);
         }
-        let os = report.os.as_deref().unwrap_or(LINUX);
+        let os = &report.os;
         open_files(&format!("open files of {name}"), os, report.open_files_max, findings);
         if let Some(lacks) = &report.sandbox_lacks {
             sandbox(&format!("decoder sandbox of {name}"), os, lacks, findings);

@@ -32,7 +32,7 @@ pub(super) const FSYNCS_PER_FAILOVER: f64 = 5.0;
 /// Slower fsyncs delay every failover and every write noticeably.
 const SAMPLE_FSYNC_SLOW_MS: f64 = 20.0;
 /// The value of [`OS`] on Linux.
-pub(super) const LINUX: &str = "linux";
+const LINUX: &str = "linux";
 
 /// Checks everything that this node needs to start.
 pub fn check(config: &ServeConfig, findings: &mut Findings) {

@@ -1,14 +1,7 @@
-//! What clients from before `/api/v1` still need: their paths, and warnings as sentences. A request gets
-//! its current path before it is authorized and routed. Begin with [`current_uri`].
+//! The paths from before `/api/v1`. A request gets its current path before it is authorized and routed.
+//! Begin with [`current_uri`].
 
-use http::header::USER_AGENT;
-use http::{HeaderMap, Uri};
-use serde::Serialize;
-use serde_json::Value;
-
-/// The `User-Agent` of the commands that fail on a warning that is an object. Their path does not
-/// identify them, because the commands of 0.3.0 use the same paths.
-const OLD_COMMANDS: [&str; 2] = ["stegcluster/0.1.0", "stegcluster/0.2.0"];
+use http::Uri;
 
 /// Each old path, and the current one. Whatever follows the path stays, such as a record's id.
 pub const ALIASES: [(&str, &str); 14] = [
@@ -36,30 +29,4 @@ pub fn current_uri(uri: &Uri) -> Option<Uri> {
         let is_whole_segment = rest.is_empty() || rest.starts_with(['/', '?']);
         if is_whole_segment { format!("{current}{rest}").parse().ok() } else { None }
     })
-}
-
-/// A response with the field `warnings`, in the form that its client can read.
-#[derive(Serialize)]
-#[serde(untagged)]
-pub enum ClientBody<T> {
-    Current(T),
-    /// Each warning is only its message.
-    Old(Value),
-}
-
-impl<T: Serialize> ClientBody<T> {
-    /// Prepares `body` for the client whose request has `headers`.
-    pub fn new(headers: &HeaderMap, body: T) -> Self {
-        let agent = headers.get(USER_AGENT);
-        if !agent.is_some_and(|agent| OLD_COMMANDS.iter().any(|old| agent == old)) {
-            return Self::Current(body);
-        }
-        let mut json = serde_json::to_value(body).expect("API types serialize to JSON");
-        if let Some(Value::Array(warnings)) = json.get_mut("warnings") {
-            for warning in warnings {
-                *warning = warning["message"].take();
-            }
-        }
-        Self::Old(json)
-    }
 }

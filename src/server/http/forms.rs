@@ -58,9 +58,6 @@ pub struct EmbedForm {
     /// robust secret in a JPEG; otherwise `none`. A retry must send the same value.
     #[schema(nullable = false)]
     metadata: Option<Metadata>,
-    /// The older form of `metadata`: true is `all`, and false is `none`.
-    #[schema(deprecated)]
-    keep_metadata: Option<bool>,
     /// Also report the changes, and what steganalysis would find (`quality`). Needs a JSON
     /// response. This takes about as long as decoding and encoding both images.
     #[schema(default = false)]
@@ -98,9 +95,6 @@ pub struct MarkForm {
     /// Default: `no-location`. Previews are always removed.
     #[schema(nullable = false)]
     metadata: Option<Metadata>,
-    /// The older form of `metadata`: true is `all`, and false is `none`.
-    #[schema(deprecated)]
-    keep_metadata: Option<bool>,
 }
 
 #[derive(ToSchema)]

@@ -21,7 +21,6 @@ use stegcluster_types::{
 };
 use utoipa::{IntoParams, ToSchema};
 
-use super::aliases::ClientBody;
 use super::body::Upload;
 use super::error::HttpError;
 use super::filters::{self, Form, WriteOptions};
@@ -87,16 +86,6 @@ fn passphrase(fields: &mut Fields) -> Result<Option<Passphrase>, HttpError> {
         return Err(HttpError::BadRequest(cause.into()));
     }
     Ok(Some(passphrase))
-}
-
-/// Reads the field `metadata`, or its older form `keep_metadata`.
-fn metadata(fields: &mut Fields) -> Result<Option<Metadata>, HttpError> {
-    match (fields.parsed("metadata")?, fields.flag("keep_metadata")?) {
-        (Some(_), Some(_)) => {
-            Err(HttpError::BadRequest("send `metadata` without `keep_metadata`".into()))
-        }
-        (metadata, keep) => Ok(metadata.or(keep.map(Metadata::from_keep))),
-    }
 }
 
 /// Returns a `Content-Disposition` value with `filename*` (RFC 6266, section 4.1). Plain ASCII
@@ -191,7 +180,7 @@ pub async fn embed(
         method: fields.parsed("method")?,
         format: representation.format(fields.parsed("format")?),
         bits: fields.parsed("bits")?,
-        metadata: metadata(&mut fields)?.into(),
+        metadata: fields.parsed::<Metadata>("metadata")?.into(),
         needs_record: min_durability == Durability::Quorum,
         report: fields.flag("report")?.unwrap_or(false),
         robust,
@@ -216,7 +205,6 @@ pub async fn embed(
         replayed: embedded.receipt.as_ref().is_some_and(|receipt| receipt.replayed),
         record: embedded.receipt.map(|receipt| receipt.record.into()),
     };
-    let body = ClientBody::new(&headers, body);
     let file = embedded.outcome.stego.file;
     let body = service.blocking(move || reply::json_with_base64(&body, "stego_image_b64", &file));
     Ok(vary(reply::json_with_guard(body.await, embedded.memory)))
@@ -296,7 +284,6 @@ pub async fn extract(service: Service, headers: HeaderMap, form: Form) -> HttpRe
         warnings,
         recovered_b64: String::new(),
     };
-    let body = ClientBody::new(&headers, body);
     let body = service.blocking(move || reply::json_with_base64(&body, "recovered_b64", &secret));
     Ok(vary(reply::json_with_guard(body.await, memory)))
 }
@@ -353,7 +340,7 @@ pub async fn mark(
     let options = MarkOptions {
         format: representation.format(fields.parsed("format")?),
         background: fields.parsed("background")?,
-        keep_metadata: metadata(&mut fields)?.and_then(Metadata::to_keep),
+        keep_metadata: fields.parsed::<Metadata>("metadata")?.and_then(Metadata::to_keep),
     };
     let request = MarkRequest { id, image, recipient, title, options, as_json, by };
     let MarkResult { receipt, file, robustness, checks, warnings, memory } =
@@ -370,7 +357,6 @@ pub async fn mark(
             warnings,
             image_b64: String::new(),
         };
-        let body = ClientBody::new(&headers, body);
         let json = move || reply::json_with_base64(&body, "image_b64", &file);
         return Ok(vary(reply::json_with_guard(service.blocking(json).await, memory)));
     }
@@ -410,12 +396,7 @@ pub async fn mark(
         (status = 422),
     ),
 )]
-pub async fn trace(
-    service: Service,
-    query: ReadQuery,
-    headers: HeaderMap,
-    upload: Upload,
-) -> HttpResult {
+pub async fn trace(service: Service, query: ReadQuery, upload: Upload) -> HttpResult {
     let (image, originals, permit) = if upload.boundary().is_some() {
         let known = forms::field_names::<TraceForm>();
         let (mut fields, permit) = filters::read_form(service.clone(), upload, known).await?;
@@ -426,8 +407,7 @@ pub async fn trace(
         (service.unless_evicted(reading).await??, Vec::new(), permit)
     };
     let request = TraceRequest { image, originals, consistency: query.consistency };
-    let body = service.trace(request, permit).await?;
-    Ok(reply::ok(&ClientBody::new(&headers, body)))
+    Ok(reply::ok(&service.trace(request, permit).await?))
 }
 
 /// Traces an image, and returns the evidence as a self-contained web page.

@@ -50,7 +50,7 @@ fn api_routes() -> Vec<Route> {
     let embed = write().and(headers()).and(form::<EmbedForm>()).then(embed);
     let extract = post().and(headers()).and(form::<ExtractForm>()).then(extract);
     let mark = write().and(headers()).and(form::<MarkForm>()).then(mark);
-    let trace = post().and(query()).and(headers()).and(upload()).then(trace);
+    let trace = post().and(query()).and(upload()).then(trace);
     let report = post().and(query()).and(form::<TraceForm>()).then(images::report);
     let recipients = post().and(form::<RecipientsForm>()).then(recipients);
     let compare = post().and(form::<CompareForm>()).then(compare);

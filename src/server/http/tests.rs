@@ -872,9 +872,9 @@ async fn cover_metadata_is_kept_only_if_requested() {
     let mut writer = encoder.write_header().unwrap();
     writer.write_image_data(&[7; 64 * 64 * 3]).unwrap();
     writer.finish().unwrap();
-    for (keep, kept) in [(None, false), (Some("false"), false), (Some("true"), true)] {
+    for (keep, kept) in [(None, false), (Some("none"), false), (Some("all"), true)] {
         let mut fields: Vec<Field<'_>> = vec![("file", b"hidden"), ("cover", &cover)];
-        fields.extend(keep.map(|keep| ("keep_metadata", keep.as_bytes())));
+        fields.extend(keep.map(|keep| ("metadata", keep.as_bytes())));
         let response = fixture.form("/api/v1/embed", &[("accept", "image/png")], &fields).await;
         let found = response.body.windows(14).any(|bytes| bytes == b"somebody known");
         assert_eq!(found, kept, "{keep:?}");
@@ -922,9 +922,6 @@ async fn a_jpeg_cover_gives_a_jpeg() {
     let json = fixture.form("/api/v1/embed", &[], &fields[..2]).await.json();
     assert_eq!((&json["format"], &json["method"]), (&"png".into(), &"lsb".into()));
     assert_eq!(json["warnings"][0]["code"], "became_png", "{json}");
-    let old_command = [("user-agent", "stegcluster/0.2.0")];
-    let old = fixture.form("/api/embed", &old_command, &fields[..2]).await.json();
-    assert_eq!(old["warnings"][0], json["warnings"][0]["message"]);
     let (status, code, error) = fixture.form("/api/v1/embed", &[], fields).await.problem();
     assert_eq!((status, &*code), (413, "cover_too_small"));
     assert!(error.contains("reveals that it was changed"), "{error}");

@@ -128,7 +128,7 @@ impl Service {
         NodeReport {
             node: Some(self.deps().node.clone()),
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            os: Some(std::env::consts::OS.to_owned()),
+            os: std::env::consts::OS.to_owned(),
             format: self.format().await.ok(),
             settings,
             data_dir: data_dir.display().to_string(),

@@ -17,7 +17,7 @@ use stegcluster_ops::discovery::STATUS_TIMEOUT;
 
 use super::verify;
 use crate::files::{EscapedPath as _, is_stdin, is_stream, pipe_buffer};
-use crate::servers::{ServersArgs, confirm_format, connect, require_quorum};
+use crate::servers::{ServersArgs, connect, require_quorum};
 use crate::{exit, interrupt, output};
 
 /// Restore keys and records from a backup into a running cluster
@@ -79,13 +79,6 @@ pub fn run(args: &RestoreArgs) -> Result<exit::Code> {
     let servers = cluster.servers_for_secrets()?.with_relays(cluster.relays());
     let (client, stop) = connect(servers, ATTEMPT_TIMEOUT);
     require_quorum(client.servers(), &stop)?;
-    // A node of an older version would accept the records, but drop the fields that it does not know.
-    ensure!(
-        confirm_format(&client, &stop, header.format)?,
-        "nothing was restored: the backup has format {}, and no node confirms that the cluster has \
-         it; upgrade all nodes first",
-        header.format
-    );
     let client = client.with_attempt_timeout(ATTEMPT_TIMEOUT);
     require(restore_keys(&client, &header, args))?;
 

@@ -94,7 +94,6 @@ const isParent = (parent, child) => child.mark?.parents?.some(({ id }) => id ===
 
 /** Returns the findings of a response, with the `records`, `images` and `leads` that their indexes stand for. */
 function findings(response) {
-  if (!response.findings) throw Object.assign(new Error("the node that responded runs an older version"), { advice: "Open the dashboard of that node, or upgrade it." });
   const resolve = (finding, field) => finding[field].map((index) => response[field][index]);
   return response.findings.map((finding) => ({ records: resolve(finding, "records"), images: resolve(finding, "images"), leads: resolve(finding, "leads") }));
 }

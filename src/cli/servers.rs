@@ -6,7 +6,6 @@ use std::sync::Once;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use stegcluster_api::ident::FORMAT_OLDEST;
 use stegcluster_ops::client::{
     Client, ClientError, RetryPolicy, Server, Servers, StopSignal, TestRun, Token,
 };
@@ -16,7 +15,6 @@ use stegcluster_ops::fleet::{Fleet, FleetConfig};
 use stegcluster_ops::quorum;
 use stegcluster_platform::auth::RootCerts;
 use stegcluster_platform::auth::issue::CA_CERT;
-use stegcluster_platform::clock;
 use stegcluster_platform::config::raw::{Layer, key};
 use stegcluster_platform::config::resolve::CONFIG_VARIABLE;
 use zeroize::Zeroizing;
@@ -28,9 +26,6 @@ use super::{interrupt, output};
 /// How long to retry while the cluster is unreachable or has no quorum. Outlasts an election, a
 /// restart and the default `solo_after`.
 pub const OUTAGE_TIMEOUT: Duration = Duration::from_secs(6);
-/// How long to wait for the cluster's format to rise. A new cluster raises it just after its start.
-const FORMAT_TIMEOUT: Duration = Duration::from_secs(5);
-const FORMAT_POLL: Duration = Duration::from_millis(100);
 
 /// Which servers to use, and how to authenticate.
 #[derive(Debug, Clone, clap::Args)]
@@ -297,25 +292,6 @@ pub fn connect(servers: Servers, timeout: Duration) -> (Client, StopSignal) {
 /// [`ClientError::NoQuorum`].
 pub fn require_quorum(servers: &Servers, stop: &StopSignal) -> Result<(), ClientError> {
     quorum::require(servers, stop, output::show_slow_request)
-}
-
-/// Returns true once a node confirms that the cluster has at least the format `needed`, and false
-/// after [`FORMAT_TIMEOUT`].
-///
-/// # Errors
-/// The user interrupted the command.
-pub fn confirm_format(client: &Client, stop: &StopSignal, needed: u32) -> anyhow::Result<bool> {
-    let confirms = |server| {
-        client.report(server, STATUS_TIMEOUT).is_ok_and(|report| report.format >= Some(needed))
-    };
-    let deadline = clock::now() + FORMAT_TIMEOUT;
-    while needed > FORMAT_OLDEST && !client.servers().iter().any(confirms) {
-        if clock::now() >= deadline {
-            return Ok(false);
-        }
-        anyhow::ensure!(!stop.wait(FORMAT_POLL), interrupt::error());
-    }
-    Ok(true)
 }
 
 /// Selects the target of a benchmark or drill: a running cluster, or temporary local nodes.

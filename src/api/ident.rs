@@ -14,7 +14,9 @@ use uuid::Uuid;
 /// it when an older release could misread something new. `replica::version` then upgrades a running
 /// cluster. Versions 0.1.0 and 0.2.0 have format 3.
 pub const FORMAT: u32 = 4;
-/// The oldest format that this release can read. Nodes write it until all members know a newer one.
+/// The format of the previous release, 0.3.0. Every node that can run beside this one reads it.
+pub const FORMAT_PREVIOUS: u32 = 4;
+/// The oldest format of the data directories and backups that this release can read.
 pub const FORMAT_OLDEST: u32 = 3;
 
 /// The error for a text that is not a valid [`NodeName`] or [`RecordId`].

@@ -205,7 +205,7 @@ impl DataDir {
             Some(json) => parse_identity(path, json)?,
             None => {
                 let identity = Identity {
-                    format: FORMAT_OLDEST,
+                    format: FORMAT,
                     node: node.clone(),
                     instance: InstanceUuid(clock::uuid_v4()),
                     cluster_uuid: None,
@@ -475,7 +475,7 @@ mod tests {
         let mut identity = first.identity();
         assert_eq!(
             (identity.format, identity.cluster_uuid, identity.raft_id),
-            (FORMAT_OLDEST, None, None)
+            (FORMAT, None, None)
         );
         identity.raft_id = Some(RaftId(7));
         identity.cluster_uuid = Some(ClusterUuid(clock::uuid_v4()));

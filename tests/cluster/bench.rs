@@ -43,7 +43,6 @@ fn open_loop_shows_a_pause_of_one_second_in_the_percentiles() {
     // The pause must be the only source of latency, so the node's syncs return at once. On a disk
     // that takes 15 ms to sync, four clients cannot even keep up with the rate.
     let Some(cluster) = faulty_cluster(1) else { return };
-    cluster.wait_for_format();
     inject(&cluster, 0, "sync / 0 1000000 lie");
     // The pause stalls only four in-flight requests, but delays 200 scheduled ones.
     let args = "--mode commit --rate 200 --duration 5s --clients 4 --json";

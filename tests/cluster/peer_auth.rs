@@ -646,6 +646,7 @@ fn compromised_member_cannot_replace_others_or_delete_records() {
         let join = serde_json::json!({
             "name": name, "instance": "00000000-0000-4000-8000-000000000000",
             "http_addr": "127.0.0.1:1", "raft_addr": "127.0.0.1:2", "raft_id": third.raft_id,
+            "cluster_name": status.cluster_name,
         });
         let text = post(leader, "/bootstrap/join", &join.to_string());
         assert!(text.starts_with("HTTP/1.1 403"), "{text}");

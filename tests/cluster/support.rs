@@ -479,7 +479,6 @@ impl Cluster {
             cluster.start(index);
         }
         cluster.wait_healthy();
-        cluster.wait_for_format();
         cluster
     }
 

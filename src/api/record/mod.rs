@@ -158,24 +158,6 @@ impl Record {
         }
     }
 
-    /// Returns a new record as a cluster with this `format` writes it. Never convert a record that
-    /// was acknowledged: its hash would change.
-    #[must_use]
-    pub fn in_format(mut self, format: u32) -> Self {
-        if format < FORMAT_WITH_OPTIONS
-            && let Some(mark) = &mut self.mark
-            && let Some(signal) = mark.signal.take()
-        {
-            mark.options = None;
-            self.secret_bytes = match signal {
-                Signal::OneBand => 0,
-                Signal::TwoBands => 1,
-                Signal::Strokes => 2,
-            };
-        }
-        self
-    }
-
     /// Returns true if the record lacks the exact sizes of its secret and its stego image. Only the
     /// embeds of version 0.1.0 have them.
     pub fn hides_sizes(&self) -> bool {
@@ -316,18 +298,17 @@ mod tests {
     #[test]
     fn format_3_has_the_bytes_of_earlier_releases() {
         for (signal, code) in [(Signal::OneBand, 0), (Signal::TwoBands, 1), (Signal::Strokes, 2)] {
-            let old = copy(Some(signal), Some(OPTIONS)).in_format(3);
+            let old = Record { secret_bytes: code, ..copy(None, None) };
             let expected = released_json()
                 .replace(r#""secret_bytes":0"#, &format!(r#""secret_bytes":{code}"#));
             assert_eq!(serde_json::to_string(&old).unwrap(), expected);
             assert_eq!((old.signal(), old.format(), old.validate()), (Some(signal), 3, Ok(())));
-            assert_eq!(old.clone().in_format(4), old);
         }
     }
 
     #[test]
     fn format_4_has_fields_that_the_chain_covers_and_an_erasure_keeps() {
-        let new = copy(Some(Signal::Strokes), Some(OPTIONS)).in_format(4);
+        let new = copy(Some(Signal::Strokes), Some(OPTIONS));
         let json = serde_json::to_string(&new.redacted()).unwrap();
         let fields = r#""signal":"strokes","options":{"format":"png","background":"white","keep_metadata":false}"#;
         assert!(json.contains(fields) && json.contains(r#""secret_bytes":0"#), "{json}");

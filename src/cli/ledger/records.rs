@@ -298,7 +298,7 @@ fn details(RecordView { record, time, signal }: &RecordView) -> String {
 
 #[cfg(test)]
 mod tests {
-    use stegcluster_fixtures::records::{child_record, mark_record, record};
+    use stegcluster_fixtures::records::{child_record, in_format_3, mark_record, record};
     use stegcluster_types::{Method, Signal};
 
     use super::*;
@@ -312,8 +312,9 @@ mod tests {
 
     #[test]
     fn signal_is_shown_instead_of_its_code() {
-        for format in [3, 4] {
-            let view = RecordView::from(mark_record("a", "anna").in_format(format));
+        let copy = mark_record("a", "anna");
+        for (format, record) in [(3, in_format_3(copy.clone())), (4, copy)] {
+            let view = RecordView::from(record);
             assert_eq!((view.signal, view.record.secret_bytes), (Some(Signal::TwoBands), 0));
             let text = details(&view);
             assert!(text.contains("signal    two_bands\n"), "{text}");

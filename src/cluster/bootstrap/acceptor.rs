@@ -165,7 +165,7 @@ impl PaxosAcceptor {
             instance_digest: instance_digest(identity.instance),
             http_addr: self.config.advertise.clone(),
             raft_addr: self.config.raft_advertise.clone(),
-            cluster_name: Some(self.config.cluster_name.clone()),
+            cluster_name: self.config.cluster_name.clone(),
             cluster: identity.cluster_uuid,
             chosen: self.chosen(),
         }

@@ -75,8 +75,8 @@ pub struct HelloResponse {
     pub instance_digest: Digest,
     pub http_addr: String,
     pub raft_addr: String,
-    /// The `cluster` setting. Version 0.2.0 does not send it.
-    pub cluster_name: Option<String>,
+    /// The `cluster` setting.
+    pub cluster_name: String,
     /// All nodes in the node's configuration, itself included.
     pub configured: BTreeSet<NodeName>,
     /// Set once the node belongs to a cluster.
@@ -120,8 +120,8 @@ pub struct JoinRequest {
     pub raft_addr: String,
     /// The node's Raft id. Set once the node is ready to receive log entries.
     pub raft_id: Option<RaftId>,
-    /// The `cluster` setting. Version 0.2.0 does not send it.
-    pub cluster_name: Option<String>,
+    /// The `cluster` setting.
+    pub cluster_name: String,
     /// The cluster and the Raft id that the data directory had before it became corrupt.
     pub former: Option<(ClusterUuid, RaftId)>,
 }
@@ -135,7 +135,7 @@ impl JoinRequest {
             http_addr: config.advertise.clone(),
             raft_addr: config.raft_advertise.clone(),
             raft_id: None,
-            cluster_name: Some(config.cluster_name.clone()),
+            cluster_name: config.cluster_name.clone(),
             former: None,
         }
     }

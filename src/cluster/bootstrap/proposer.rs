@@ -279,7 +279,7 @@ impl Bootstrap {
         for (peer, response) in join_all(requests).await {
             let name = peer.name.clone();
             let cause = match response {
-                Ok(HelloResponse { cluster_name: Some(theirs), .. }) if theirs != *ours => {
+                Ok(HelloResponse { cluster_name: theirs, .. }) if theirs != *ours => {
                     let cause =
                         format!("its cluster is called {theirs}, and this node's is called {ours}");
                     refusal = Some(format!("{name}: {cause}"));

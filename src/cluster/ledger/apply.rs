@@ -64,7 +64,7 @@ impl<'a> Applier<'a> {
             }
             Command::RaiseFormat { version, members } => {
                 // A second proposal may be based on an older table.
-                if version > self.state.format() {
+                if version > self.state.version {
                     self.state.raise_format(version, members);
                 }
                 Ok(Outcome::Membership)

@@ -1,7 +1,8 @@
 //! Reads the membership as format 3 (versions 0.1.0 and 0.2.0) stored it. Begin with [`table`].
 //!
 //! That format has no table. The ledger lists the assigned and the retired Raft ids, and Raft's
-//! configuration has the rest. Old logs, and a leader that still runs 0.2.0, change those lists.
+//! configuration has the rest. The entries of old logs change those lists. A new cluster has none, so
+//! its first table lists just the founders.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -147,7 +147,7 @@ impl MembershipTable {
         match self.get(name).and_then(Membership::raft_id) {
             None => IdStatus::Removed,
             Some(holder) if holder > raft_id => IdStatus::Replaced,
-            // Version 0.2.0 assigns an id some time before the table lists it: see `legacy`.
+            // Format 3 assigned an id some time before the table listed it: see `legacy`.
             Some(holder) if holder < raft_id => IdStatus::Unknown,
             Some(_) => IdStatus::Active,
         }

@@ -121,7 +121,7 @@ impl Ledger {
     ///
     /// # Errors
     /// The store failed.
-    pub fn version(&self) -> Result<u32, StoreError> {
+    pub fn format(&self) -> Result<u32, StoreError> {
         self.read(|_, state| Ok(state.format()))
     }
 

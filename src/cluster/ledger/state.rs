@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use stegcluster_api::ident::{FORMAT_OLDEST, InstanceUuid, RaftId};
+use stegcluster_api::ident::{FORMAT_PREVIOUS, InstanceUuid, RaftId};
 use stegcluster_platform::auth::WatermarkKey;
 
 use super::chain::{ChainHead, head_at};
@@ -40,8 +40,8 @@ pub struct LedgerState {
     /// Only in format 3: the members that an operator removed.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) retired: BTreeSet<RaftId>,
-    /// The cluster's data format version, which every member supports. 0 until the first
-    /// upgrade.
+    /// The cluster's data format version, which every member supports. 0 until a leader has
+    /// stored the membership table.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub version: u32,
     /// The first key is active: new watermarks use it. The others are retired, and only trace.
@@ -74,9 +74,9 @@ impl LedgerState {
         }
     }
 
-    /// Returns the cluster's data format.
+    /// Returns the format that the nodes write.
     pub fn format(&self) -> u32 {
-        self.version.max(FORMAT_OLDEST)
+        self.version.max(FORMAT_PREVIOUS)
     }
 
     /// Raises the format to `version`, and replaces the lists of format 3 with `members`.

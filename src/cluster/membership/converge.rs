@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use stegcluster_api::ident::{FORMAT, RaftId};
 
-use super::table_changes::{FormatVeto, Members, MembersError, NodeReports, format_blocker};
+use super::table_changes::{Members, MembersError, NodeReports, next_format};
 use crate::ledger::membership::{IdStatus, MembershipTable};
 use crate::raft::{ConfigChange, Consensus};
 use crate::view::{Member, RaftConfig, VOTERS_MAX, majority};
@@ -24,8 +24,6 @@ struct Observations {
     responding: BTreeSet<RaftId>,
     caught_up: BTreeSet<RaftId>,
     reports: NodeReports,
-    /// A member may still run version 0.2.0, in which every member expects a vote.
-    has_old_format: bool,
 }
 
 /// The leader's next action.
@@ -105,10 +103,10 @@ fn add_learner(table: &MembershipTable, config: &RaftConfig, seen: &Observations
     Some(Step::Configure(ConfigChange::SetNode(missing.clone())))
 }
 
-/// A cluster has too many voters if it was formed with them, or comes from version 0.2.0. The
+/// A cluster has too many voters if it was formed with them, or has data of version 0.2.0. The
 /// earliest members keep their votes.
 fn demote(voters: &BTreeSet<RaftId>, seen: &Observations) -> Option<Step> {
-    if voters.len() <= VOTERS_MAX || seen.has_old_format {
+    if voters.len() <= VOTERS_MAX {
         return None;
     }
     let latest = *voters.last()?;
@@ -174,16 +172,13 @@ pub async fn converge(members: Members, consensus: Consensus) {
         });
         let config = consensus.raft_config();
         let all: BTreeSet<RaftId> = config.members.iter().map(|member| member.raft_id).collect();
-        let has_old_format = *consensus.formats().borrow() < FORMAT;
         let best_case = Observations {
             leader: consensus.me(),
             responding: all.clone(),
             caught_up: all,
             reports: reports.borrow_and_update().clone(),
-            has_old_format,
         };
-        let can_raise_format =
-            has_old_format && format_blocker(&consensus, FormatVeto::All).is_none();
+        let can_raise_format = next_format(&consensus).is_some();
 
         if can_raise_format || next_step(&table, &config, &best_case).is_some() {
             let cause = match take_step(&members).await {
@@ -198,7 +193,7 @@ pub async fn converge(members: Members, consensus: Consensus) {
             if attempts == STALLED_ATTEMPTS {
                 tracing::warn!(cause, "a membership change is waiting; see stegcluster status");
             }
-        } else if !has_old_format {
+        } else if *consensus.formats().borrow() >= FORMAT {
             attempts = 0;
             tokio::select! {
                 changed = views.changed() => if changed.is_err() { return },
@@ -222,17 +217,12 @@ enum Progress {
 
 async fn take_step(members: &Members) -> Result<Progress, MembersError> {
     let consensus = members.leader().await?;
-    match members.raise_format(consensus, FormatVeto::All).await {
-        Ok(()) | Err(MembersError::MixedVersions { .. }) => {}
-        Err(error) => return Err(error),
-    }
+    members.raise_format(consensus).await?;
     let view = consensus.view();
     let responding = consensus.responding(view.members.iter()).await;
     let caught_up = responding.iter().copied().filter(|id| consensus.is_caught_up(*id)).collect();
     let reports = members.reports.borrow().clone();
-    let has_old_format = *consensus.formats().borrow() < FORMAT;
-    let seen =
-        Observations { leader: consensus.me(), responding, caught_up, reports, has_old_format };
+    let seen = Observations { leader: consensus.me(), responding, caught_up, reports };
     // Another leader may have changed the configuration during the poll.
     if consensus.view().term != view.term {
         return Err(MembersError::NotLeader);
@@ -295,7 +285,6 @@ mod tests {
                 responding: ids.clone(),
                 caught_up: ids.clone(),
                 reports: NodeReports::new(),
-                has_old_format: false,
             };
             Self {
                 table: founded(founders),
@@ -398,11 +387,8 @@ mod tests {
     }
 
     #[test]
-    fn surplus_voter_keeps_its_vote_during_an_upgrade_and_while_writes_need_it() {
+    fn surplus_voter_keeps_its_vote_while_writes_need_it() {
         let mut model = Model::founded(7);
-        model.seen.has_old_format = true;
-        assert_eq!(model.converge()[0].len(), 7);
-        model.seen.has_old_format = false;
         model.seen.responding.retain(|id| !matches!(id.0, 2 | 3));
         assert_eq!(model.converge()[0].len(), 7);
         model.seen.responding.insert(RaftId(2));

@@ -9,7 +9,7 @@ use stegcluster_api::ident::{InstanceUuid, NodeName, RaftId};
 use stegcluster_platform::auth::{InvitationId, KeyKind, SecretText};
 use stegcluster_platform::datadir::SECRET_FILE;
 
-use super::table_changes::{FormatVeto, Members, MembersError};
+use super::table_changes::{Members, MembersError};
 use crate::bootstrap::message::{HelloResponse, JOIN, JoinGrant, JoinRequest, JoinResponse};
 use crate::bootstrap::verify::{HELLO, HELLO_TIMEOUT, PeerVerifier};
 use crate::ledger::membership::{Change, IdStatus, Membership, MembershipTable};
@@ -124,10 +124,7 @@ impl JoinHandler<'_> {
             }
         }
 
-        let raft_id = match members
-            .change(consensus, &table, name, change, FormatVeto::AllBut(name))
-            .await
-        {
+        let raft_id = match members.change(consensus, &table, name, change).await {
             Ok(membership) => membership.raft_id().expect("a node that has joined has a Raft id"),
             Err(error) => return self.respond_to(error),
         };
@@ -139,13 +136,12 @@ impl JoinHandler<'_> {
         Ok(JoinResponse::Granted(JoinGrant { cluster: consensus.cluster(), raft_id, secret }))
     }
 
-    /// Rejects a node that is meant for another cluster, or that could not read this one's log.
+    /// Rejects a node that is meant for another cluster.
     fn check_cluster(&self) -> Result<(), Rejection> {
         let JoinRequest { name, cluster_name, former, .. } = self.join;
         let ours = &self.members.acceptor.config.cluster_name;
         let reason = match (cluster_name, former) {
-            (None, _) => format!("{name} runs an older version. Upgrade it, so that it can join"),
-            (Some(theirs), _) if theirs != ours => {
+            (theirs, _) if theirs != ours => {
                 format!("this cluster is called {ours}, and that of {name} is called {theirs}")
             }
             (_, Some((cluster, _))) if *cluster != self.consensus.cluster() => {

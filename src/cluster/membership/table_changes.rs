@@ -1,13 +1,10 @@
 //! Changes the membership table. Only the leader can do this. Begin with [`Members::remove`].
-//!
-//! The table exists only in format 4. So a change first raises the format, and is refused while a
-//! member may still run version 0.2.0.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use stegcluster_api::ident::{FORMAT, NodeName, RaftId};
+use stegcluster_api::ident::{FORMAT, FORMAT_PREVIOUS, NodeName, RaftId};
 use stegcluster_platform::auth::{Invitation, InvitationTerms, PeerAuth};
 use tokio::sync::watch;
 
@@ -34,11 +31,6 @@ pub enum MembersError {
     Conflict { name: NodeName },
     #[error(transparent)]
     Table(#[from] ChangeError),
-    #[error(
-        "the members cannot change during an upgrade: {member} runs an older version, or does not \
-         respond. Start it with this version, or remove it"
-    )]
-    MixedVersions { member: NodeName },
     #[error(
         "{leader} was started without --init or --peers, so no other node can reach it. Restart it \
          with the same data directory and with --init. Or give it and {name} the same --peers \
@@ -80,18 +72,6 @@ impl From<ProposeError> for MembersError {
 
 /// Each node with the addresses that it has last told this leader.
 pub(super) type NodeReports = BTreeMap<RaftId, Member>;
-
-/// Which members may keep the format from rising.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum FormatVeto<'a> {
-    /// Each member that has not recently advertised the new format.
-    All,
-    /// The same, except for the node that is about to be replaced or removed.
-    AllBut(&'a NodeName),
-    /// Only another member that has recently advertised an old format. Otherwise two lost nodes
-    /// would block each other's removal.
-    RunningBut(&'a NodeName),
-}
 
 /// Changes the membership whenever this node leads. Cheap to clone.
 #[derive(Clone)]
@@ -155,7 +135,7 @@ impl Members {
             return Err(MembersError::NoRaftPort { leader: config.id.clone(), name: name.clone() });
         }
         let change = Change::Invite { invitation };
-        self.change(consensus, &consensus.table(), name, change, FormatVeto::All).await?;
+        self.change(consensus, &consensus.table(), name, change).await?;
         Ok(())
     }
 
@@ -175,7 +155,7 @@ impl Members {
         if let Some(raft_id) = raft_id {
             check_removal(consensus, &table, name, raft_id).await?;
         }
-        self.change(consensus, &table, name, Change::Remove, FormatVeto::RunningBut(name)).await?;
+        self.change(consensus, &table, name, Change::Remove).await?;
 
         let Some(raft_id) = raft_id else { return Ok(()) };
         let expelled = async {
@@ -185,17 +165,6 @@ impl Members {
         };
         let waited = tokio::time::timeout(REMOVAL_TIMEOUT, expelled).await;
         waited.map_err(|_| MembersError::RemovalPending { name: name.clone() })
-    }
-
-    /// Succeeds if a change may be forwarded to `leader`.
-    ///
-    /// # Errors
-    /// [`MembersError::MixedVersions`].
-    pub fn check_forwarding(consensus: &Consensus, leader: &Member) -> Result<(), MembersError> {
-        if advertised_format(consensus, leader).is_some_and(|format| format < FORMAT) {
-            return Err(MembersError::MixedVersions { member: leader.name.clone() });
-        }
-        Ok(())
     }
 
     /// Returns this node's Raft instance once a quorum has confirmed that it leads, and its table
@@ -214,14 +183,14 @@ impl Members {
         table: &MembershipTable,
         name: &NodeName,
         change: Change,
-        veto: FormatVeto<'_>,
     ) -> Result<Membership, MembersError> {
         let expected = table.get(name);
         let wanted = table.after(name, change)?;
         if expected == Some(wanted) {
             return Ok(wanted);
         }
-        self.raise_format(consensus, veto).await?;
+        // The ledger stores its table with its first format.
+        self.raise_format(consensus).await?;
         consensus
             .propose(Command::ChangeMembership { name: name.clone(), expected, change })
             .await?;
@@ -236,57 +205,32 @@ impl Members {
         Ok(membership)
     }
 
-    /// Raises the cluster's format to [`FORMAT`], unless it has that. The caller has used
+    /// Raises the cluster's format to the newest one that all members read. The caller has used
     /// [`Self::leader`].
-    pub(super) async fn raise_format(
-        &self,
-        consensus: &Consensus,
-        veto: FormatVeto<'_>,
-    ) -> Result<(), MembersError> {
-        if *consensus.formats().borrow() >= FORMAT {
-            return Ok(());
-        }
-        if let Some(member) = format_blocker(consensus, veto) {
-            return Err(MembersError::MixedVersions { member });
-        }
+    pub(super) async fn raise_format(&self, consensus: &Consensus) -> Result<(), MembersError> {
+        let Some(version) = next_format(consensus) else { return Ok(()) };
         let mut members = MembershipTable::clone(&consensus.table());
         let founders = self.acceptor.chosen().into_iter().flat_map(|config| config.founders);
         members.add_removed_founders(founders.map(|founder| founder.name));
-        consensus.propose(Command::RaiseFormat { version: FORMAT, members }).await?;
+        consensus.propose(Command::RaiseFormat { version, members }).await?;
         Ok(())
     }
 }
 
-/// Returns a member that keeps the format from rising, if there is one.
-pub(super) fn format_blocker(consensus: &Consensus, veto: FormatVeto<'_>) -> Option<NodeName> {
+/// Returns the newest format that all members read, if the ledger has an older one.
+pub(super) fn next_format(consensus: &Consensus) -> Option<u32> {
     let view = consensus.view();
-    let blocks = |member: &&Member| match (veto, advertised_format(consensus, member)) {
-        (FormatVeto::AllBut(name) | FormatVeto::RunningBut(name), _) if member.name == *name => {
-            false
-        }
-        (_, Some(format)) => format < FORMAT,
-        (FormatVeto::RunningBut(_), None) => false,
-        (FormatVeto::All | FormatVeto::AllBut(_), None) => true,
-    };
-    if let Some(member) = view.members.iter().find(blocks) {
-        return Some(member.name.clone());
-    }
-    // An entry that no quorum can read would stop all commits.
-    let (ready, others): (Vec<_>, Vec<_>) =
-        view.voters().partition(|voter| advertised_format(consensus, voter) >= Some(FORMAT));
-    if ready.len() < view.quorum_size() {
-        return others.first().map(|voter| voter.name.clone());
-    }
-    None
+    let others = view.members.iter().filter(|member| member.raft_id != consensus.me());
+    let common = others.map(|member| newest_format(consensus, member)).fold(FORMAT, u32::min);
+    if common > *consensus.formats().borrow() { Some(common) } else { None }
 }
 
-/// Returns the newest format that `member` can read, if it has recently said so.
-fn advertised_format(consensus: &Consensus, member: &Member) -> Option<u32> {
-    if member.raft_id == consensus.me() {
-        return Some(FORMAT);
+/// Returns the newest format that `member` certainly reads.
+fn newest_format(consensus: &Consensus, member: &Member) -> u32 {
+    match consensus.links().peer_version(&member.raft_addr) {
+        Some(version) if version.at.elapsed() < FORMAT_AGE_MAX => version.newest,
+        Some(_) | None => FORMAT_PREVIOUS,
     }
-    let version = consensus.links().peer_version(&member.raft_addr)?;
-    Some(version.newest).filter(|_| version.at.elapsed() < FORMAT_AGE_MAX)
 }
 
 /// Succeeds if the member `name` can leave now.

@@ -1,20 +1,18 @@
 //! The envelope of every message between nodes: sender, cluster, wire format, checksum. Begin with
 //! [`LocalPeer::write_envelope`] and [`LocalPeer::read_envelope`].
 //!
-//! A node reads a range of wire formats, and announces the newest of them in every message and
-//! response. A node that announces nothing reads only the oldest format. Each node writes the
-//! newest format that both nodes can read, or its oldest one until it knows the peer's range. So
-//! nodes of two neighbouring versions can work together during an upgrade.
+//! A node writes its messages in the format of the previous release, so that both can work together
+//! during an upgrade. It also announces the newest format that it reads, in every message and
+//! response.
 //!
 //! Each message has a CRC-32 of its body, because TCP's checksum misses about one corrupt packet in
 //! ten thousand, and does not cover corruption in memory.
 
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use http::HeaderMap;
 use http::header::HeaderValue;
-use stegcluster_api::ident::{ClusterUuid, FORMAT, FORMAT_OLDEST, NodeName, RaftId};
+use stegcluster_api::ident::{ClusterUuid, FORMAT, FORMAT_PREVIOUS, NodeName, RaftId};
 use stegcluster_platform::auth::{CertNames, KeyKind};
 
 const FROM: &str = "x-stegcluster-from";
@@ -26,41 +24,17 @@ const WIRE: &str = "x-stegcluster-wire";
 const WIRE_NEWEST: &str = "x-stegcluster-wire-newest";
 const CRC: &str = "x-stegcluster-crc32";
 
-/// This node's identity in the peer protocol: name, cluster and wire formats. Cheap to clone.
+/// This node's identity in the peer protocol: its name and its cluster. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct LocalPeer {
     name: NodeName,
     member: Arc<OnceLock<(ClusterUuid, RaftId)>>,
-    newest: u32,
-    /// The oldest accepted wire format. It is raised once all members support a newer one.
-    oldest: Arc<AtomicU32>,
 }
 
 impl LocalPeer {
     /// Creates the identity of a node that has no cluster yet.
     pub fn new(name: NodeName) -> Self {
-        Self::with_format(name, FORMAT)
-    }
-
-    /// Like [`Self::new`], but with `newest` as the newest wire format, to emulate another version.
-    pub fn with_format(name: NodeName, newest: u32) -> Self {
-        let oldest = Arc::new(AtomicU32::new(FORMAT_OLDEST));
-        Self { name, member: Arc::default(), newest, oldest }
-    }
-
-    /// Rejects formats older than `oldest` from now on.
-    pub fn require_format(&self, oldest: u32) {
-        self.oldest.fetch_max(oldest.min(self.newest), Ordering::AcqRel);
-    }
-
-    fn oldest(&self) -> u32 {
-        self.oldest.load(Ordering::Acquire)
-    }
-
-    /// Returns the wire format to write to a peer. `theirs` is the newest format that the peer
-    /// reads, or `None` if unknown.
-    pub fn format_for(&self, theirs: Option<u32>) -> u32 {
-        theirs.unwrap_or(FORMAT_OLDEST).clamp(self.oldest(), self.newest)
+        Self { name, member: Arc::default() }
     }
 
     /// Returns this node's name.
@@ -80,15 +54,12 @@ impl LocalPeer {
 
     /// Adds this node's newest wire format to the headers.
     pub fn announce(&self, headers: &mut HeaderMap) {
-        if self.newest > FORMAT_OLDEST {
-            headers.insert(WIRE_NEWEST, HeaderValue::from(self.newest));
-        }
+        headers.insert(WIRE_NEWEST, HeaderValue::from(FORMAT));
     }
 
-    /// Writes the envelope for a message in wire format `wire`. If `to` is given, any other member
-    /// rejects the message.
-    pub fn write_envelope(&self, headers: &mut HeaderMap, to: Option<RaftId>, wire: u32) {
-        headers.insert(WIRE, HeaderValue::from(wire));
+    /// Writes the envelope of a message. If `to` is given, any other member rejects the message.
+    pub fn write_envelope(&self, headers: &mut HeaderMap, to: Option<RaftId>) {
+        headers.insert(WIRE, HeaderValue::from(FORMAT_PREVIOUS));
         self.announce(headers);
         if let Ok(name) = HeaderValue::from_str(self.name.as_str()) {
             headers.insert(FROM, name);
@@ -124,10 +95,10 @@ impl LocalPeer {
             let names = names.iter().map(NodeName::as_str).collect::<Vec<_>>().join(", ");
             return Err(EnvelopeError::WrongName { from, names });
         }
-        let oldest = self.oldest();
-        let newest = self.newest;
-        if !(oldest..=newest).contains(&wire) {
-            return Err(EnvelopeError::WireFormat { from, theirs: wire, oldest, newest });
+        // Version 0.3.0 labels its first message with format 3, but announces that it reads format 4.
+        let newest = newest_format(headers).unwrap_or(wire);
+        if wire > FORMAT || newest < FORMAT_PREVIOUS {
+            return Err(EnvelopeError::WireFormat { from, theirs: wire });
         }
         let crc = get_checksum(headers);
         let theirs = match text(CLUSTER) {
@@ -156,10 +127,10 @@ impl LocalPeer {
     }
 }
 
-/// Returns the newest wire format that `headers` announce, or the oldest format by default.
-pub fn newest_format(headers: &HeaderMap) -> u32 {
+/// Returns the newest wire format that `headers` announce.
+pub fn newest_format(headers: &HeaderMap) -> Option<u32> {
     let text = headers.get(WIRE_NEWEST).and_then(|value| value.to_str().ok());
-    text.and_then(|text| text.parse().ok()).unwrap_or(FORMAT_OLDEST)
+    text.and_then(|text| text.parse().ok())
 }
 
 /// Sets the header with the body's CRC-32.
@@ -178,7 +149,7 @@ pub struct Envelope {
     pub from: NodeName,
     /// `None` from a node that belongs to no cluster yet.
     pub cluster: Option<ClusterUuid>,
-    /// `None` from a node that belongs to no cluster yet, or that runs version 0.2.0.
+    /// `None` from a node that belongs to no cluster yet.
     pub raft_id: Option<RaftId>,
     /// The kind of key with which the sender has connected.
     pub key: KeyKind,
@@ -205,11 +176,11 @@ pub enum EnvelopeError {
     #[error("the sender claims to be {from}, but its certificate is for {names}")]
     WrongName { from: NodeName, names: String },
     #[error(
-        "{from} writes wire format {theirs}, and this node, stegcluster {}, reads {oldest} to \
-         {newest}; run a version on {from} that knows one of them",
+        "{from} writes wire format {theirs}, and this node, stegcluster {}, works only with the \
+         previous release and the next one; see UPGRADE.md",
         env!("CARGO_PKG_VERSION")
     )]
-    WireFormat { from: NodeName, theirs: u32, oldest: u32, newest: u32 },
+    WireFormat { from: NodeName, theirs: u32 },
     #[error(
         "{from} sent this to member {to}, but this node is another member: an address has \
          changed, or its disk was wiped"
@@ -220,17 +191,6 @@ pub enum EnvelopeError {
          move a node to the other cluster, start it with an empty data directory"
     )]
     WrongCluster { from: NodeName, ours: ClusterUuid, theirs: ClusterUuid },
-}
-
-impl EnvelopeError {
-    /// Returns true if the sender, which reads formats up to `their_newest`, will repeat its request
-    /// in this node's format. A node that has just started begins with its oldest one.
-    pub fn is_negotiation(&self, their_newest: u32) -> bool {
-        match self {
-            Self::WireFormat { theirs, oldest, .. } => theirs < oldest && their_newest >= *oldest,
-            _ => false,
-        }
-    }
 }
 
 #[cfg(test)]
@@ -257,7 +217,7 @@ mod tests {
         ];
         for (theirs, ours, accepted) in cases {
             let mut headers = HeaderMap::new();
-            sender("n2", theirs).write_envelope(&mut headers, None, FORMAT_OLDEST);
+            sender("n2", theirs).write_envelope(&mut headers, None);
             let result = sender("n1", ours).read_envelope(&headers, &None);
             assert_eq!(result.is_ok(), accepted, "{theirs:?} to {ours:?}: {result:?}");
         }
@@ -270,7 +230,7 @@ mod tests {
     #[test]
     fn name_must_match_the_certificate() {
         let mut headers = HeaderMap::new();
-        sender("n2", None).write_envelope(&mut headers, None, FORMAT);
+        sender("n2", None).write_envelope(&mut headers, None);
         for (names, accepted) in
             [(vec!["n2"], true), (vec!["n3", "n2"], true), (vec!["n3"], false), (vec![], false)]
         {
@@ -281,45 +241,24 @@ mod tests {
         }
     }
 
-    /// The format of the next version.
-    const NEXT: u32 = FORMAT + 1;
-
     #[test]
-    fn unsupported_format_error_names_both_versions() {
-        let read = |node: &LocalPeer, wire| {
+    fn only_a_peer_that_shares_a_format_is_accepted() {
+        for (wire, newest, is_accepted) in [
+            (3, None, false),
+            (3, Some(4), true),
+            (FORMAT, Some(FORMAT + 1), true),
+            (FORMAT + 1, Some(FORMAT + 2), false),
+        ] {
             let mut headers = HeaderMap::new();
-            sender("n2", None).write_envelope(&mut headers, None, wire);
-            node.read_envelope(&headers, &None)
-        };
-        let next = LocalPeer::with_format("n1".parse().unwrap(), NEXT);
-        assert!((FORMAT_OLDEST..=NEXT).all(|wire| read(&next, wire).is_ok()));
-        let text = read(&next, NEXT + 1).unwrap_err().to_string();
-        assert!(text.contains(&format!("writes wire format {}", NEXT + 1)), "{text}");
-        assert!(text.contains(&format!("reads {FORMAT_OLDEST} to {NEXT}")), "{text}");
-        next.require_format(NEXT);
-        assert!(read(&next, FORMAT_OLDEST).is_err() && read(&next, NEXT).is_ok());
-    }
-
-    #[test]
-    fn wire_format_is_negotiated_per_peer() {
-        const OLD: u32 = FORMAT_OLDEST;
-        let n1 = LocalPeer::with_format("n1".parse().unwrap(), NEXT);
-        assert_eq!(
-            [None, Some(OLD), Some(NEXT), Some(99)].map(|t| n1.format_for(t)),
-            [OLD, OLD, NEXT, NEXT]
-        );
-        n1.require_format(NEXT);
-        assert_eq!(
-            [None, Some(OLD), Some(NEXT)].map(|theirs| n1.format_for(theirs)),
-            [NEXT, NEXT, NEXT]
-        );
-        let old = LocalPeer::with_format("n1".parse().unwrap(), OLD);
-        assert_eq!(old.format_for(Some(NEXT)), OLD);
-        let mut headers = HeaderMap::new();
-        old.announce(&mut headers);
-        assert_eq!(newest_format(&headers), OLD);
-        n1.announce(&mut headers);
-        assert_eq!(newest_format(&headers), NEXT);
+            headers.insert(FROM, HeaderValue::from_static("n2"));
+            headers.insert(WIRE, HeaderValue::from(wire));
+            if let Some(newest) = newest {
+                headers.insert(WIRE_NEWEST, HeaderValue::from(newest));
+            }
+            let result = sender("n1", None).read_envelope(&headers, &None);
+            let rejection = EnvelopeError::WireFormat { from: "n2".parse().unwrap(), theirs: wire };
+            assert_eq!(result.err(), if is_accepted { None } else { Some(rejection) });
+        }
     }
 
     #[test]
@@ -328,7 +267,7 @@ mod tests {
             [(Some("a"), "a", true), (Some("b"), "a", false), (None, "a", false)]
         {
             let mut headers = HeaderMap::new();
-            sender("n2", None).write_envelope(&mut headers, None, FORMAT);
+            sender("n2", None).write_envelope(&mut headers, None);
             if let Some(text) = crc {
                 put_checksum(&mut headers, crc32fast::hash(text.as_bytes()));
             }
@@ -341,7 +280,7 @@ mod tests {
     fn message_for_another_raft_id_is_rejected() {
         for (to, accepted) in [(None, true), (Some(1), true), (Some(2), false)] {
             let mut headers = HeaderMap::new();
-            sender("n2", Some(1)).write_envelope(&mut headers, to.map(RaftId), FORMAT);
+            sender("n2", Some(1)).write_envelope(&mut headers, to.map(RaftId));
             let result = sender("n1", Some(1)).read_envelope(&headers, &None);
             assert_eq!(result.is_ok(), accepted, "{to:?}: {result:?}");
         }

@@ -356,7 +356,7 @@ impl Link {
         });
         let rpc = async {
             let sent = self.send(Method::POST, path, body.boxed_unsync(), None).await?;
-            let response = sent.response.map(|body| {
+            let response = sent.map(|body| {
                 body.map_frame(move |frame| {
                     notify();
                     if let Some(data) = frame.data_ref() {
@@ -427,9 +427,7 @@ impl Link {
         result
     }
 
-    /// Sends one request. If the peer rejects the wire format because its version has changed,
-    /// sends the request again in the right format. This is safe, because the peer did not process
-    /// the first one.
+    /// Sends one request with the checksum of its body.
     pub(super) async fn send_bytes(
         &self,
         method: Method,
@@ -437,12 +435,8 @@ impl Link {
         bytes: Bytes,
     ) -> Result<Response<Incoming>, PeerError> {
         let crc = crc32fast::hash(&bytes);
-        let body = || Full::new(bytes.clone()).map_err(|never| match never {}).boxed_unsync();
-        let sent = self.send(method.clone(), path, body(), Some(crc)).await?;
-        if sent.wrong_format && sent.response.status() == StatusCode::FORBIDDEN {
-            return Ok(self.send(method, path, body(), Some(crc)).await?.response);
-        }
-        Ok(sent.response)
+        let body = Full::new(bytes).map_err(|never| match never {}).boxed_unsync();
+        self.send(method, path, body, Some(crc)).await
     }
 
     /// Sends one request. The response carries its [`PooledConnection`] as an extension, and `read`
@@ -453,7 +447,7 @@ impl Link {
         path: &str,
         body: Body,
         crc: Option<u32>,
-    ) -> Result<RawResponse, PeerError> {
+    ) -> Result<Response<Incoming>, PeerError> {
         self.apply_faults(TrafficFlow::Out).await;
         // A connection that was opened without the cluster secret must not be reused once this
         // node knows the secret.
@@ -475,9 +469,7 @@ impl Link {
         let headers = request.headers_mut();
         let host = http::HeaderValue::from_str(&self.addr).map_err(|e| self.unreachable(e))?;
         headers.insert(http::header::HOST, host);
-        let newest = self.links.peer_version(&self.addr).map(|version| version.newest);
-        let wire = self.links.sender.format_for(newest);
-        self.links.sender.write_envelope(headers, self.to, wire);
+        self.links.sender.write_envelope(headers, self.to);
         if let Some(crc) = crc {
             envelope::put_checksum(headers, crc);
         }
@@ -492,13 +484,13 @@ impl Link {
         if matches!(self.lane, Lane::Probe | Lane::Check | Lane::Measurement) {
             self.record_round_trip(sent);
         }
-        let newest = envelope::newest_format(response.headers());
-        self.links.record_version(&self.addr, newest);
-        let wrong_format = self.links.sender.format_for(Some(newest)) != wire;
+        if let Some(newest) = envelope::newest_format(response.headers()) {
+            self.links.record_version(&self.addr, newest);
+        }
         let connection = Arc::new(Mutex::new(Some((key, connection))));
         let pooled = PooledConnection { connection, is_reusable };
         response.extensions_mut().insert(pooled);
-        Ok(RawResponse { response, wrong_format })
+        Ok(response)
     }
 
     pub(super) async fn apply_faults(&self, direction: TrafficFlow) {
@@ -627,13 +619,6 @@ fn traffic_outcome<T>(result: &Result<T, PeerError>) -> RpcOutcome {
     }
 }
 
-/// A response whose body has not been read yet.
-pub(super) struct RawResponse {
-    pub response: Response<Incoming>,
-    /// The peer's response shows that the request should have used another wire format.
-    wrong_format: bool,
-}
-
 /// The connection of a response, and whether it may be used again.
 #[derive(Clone)]
 struct PooledConnection {
@@ -644,72 +629,21 @@ struct PooledConnection {
 #[cfg(test)]
 #[cfg(not(feature = "simulation"))]
 mod tests {
-    use http::HeaderMap;
-    use tokio_util::sync::CancellationToken;
-
     use super::*;
     use crate::peer::routes::{Access, Routes};
     use crate::peer::testing;
 
-    const OLDEST: u32 = stegcluster_api::ident::FORMAT_OLDEST;
-    /// The format of the next version.
-    const NEWEST: u32 = stegcluster_api::ident::FORMAT + 1;
-
-    /// Starts a peer that reads wire formats from `oldest` to `newest`, until the token is
-    /// cancelled.
-    async fn peer(rt: &RaftRt, newest: u32, oldest: u32) -> (String, CancellationToken) {
+    #[tokio::test]
+    async fn response_announces_the_newest_format_of_the_peer() {
+        let rt = RaftRt::new(tokio::runtime::Handle::current());
         let mut routes = Routes::default();
         routes.json("/double", Access::Joiners, |_, n: u64| async move { Ok(2 * n) });
-        let sender = LocalPeer::with_format("n2".parse().unwrap(), newest);
-        sender.require_format(oldest);
-        testing::serve(rt, routes, sender).await
-    }
-
-    #[tokio::test]
-    async fn adjacent_versions_negotiate_a_common_format() {
-        let rt = RaftRt::new(tokio::runtime::Handle::current());
-        for (mine, theirs, required, works) in [
-            (NEWEST, NEWEST, OLDEST, true),
-            (NEWEST, OLDEST, OLDEST, true),
-            (OLDEST, NEWEST, OLDEST, true),
-            // The peer's cluster already requires the new format. A new node adapts, but an old one
-            // is rejected.
-            (NEWEST, NEWEST, NEWEST, true),
-            (OLDEST, NEWEST, NEWEST, false),
-        ] {
-            let (addr, _stop) = peer(&rt, theirs, required).await;
-            let sender = LocalPeer::with_format("n1".parse().unwrap(), mine);
-            let links = LinkPool::new(rt.clone(), sender, FaultGate::default());
-            let link = links.to(addr.clone(), Lane::Service);
-            for number in 0..3_u64 {
-                let result = link.call::<_, u64>("/double", &number, PEER_DIAL_TIMEOUT).await;
-                assert_eq!(result.is_ok(), works, "{mine} to {theirs}: {result:?}");
-                match result {
-                    Ok(response) => assert_eq!(response, 2 * number),
-                    Err(error) => {
-                        let text = error.to_string();
-                        assert!(text.contains(&format!("writes wire format {OLDEST},")), "{text}");
-                    }
-                }
-            }
-            assert_eq!(links.peer_version(&addr).unwrap().newest, theirs);
-        }
-    }
-
-    #[tokio::test]
-    async fn request_to_a_downgraded_peer_is_retried_in_its_format() {
-        let rt = RaftRt::new(tokio::runtime::Handle::current());
-        let links = LinkPool::new(
-            rt.clone(),
-            LocalPeer::with_format("n1".parse().unwrap(), NEWEST),
-            FaultGate::default(),
-        );
-        let (addr, _stop) = peer(&rt, OLDEST, OLDEST).await;
-        // The cached version predates the peer's downgrade.
-        links.record_version(&addr, NEWEST);
+        let (addr, _stop) =
+            testing::serve(&rt, routes, LocalPeer::new("n2".parse().unwrap())).await;
+        let links = LinkPool::new(rt, LocalPeer::new("n1".parse().unwrap()), FaultGate::default());
+        assert!(links.peer_version(&addr).is_none());
         let link = links.to(addr.clone(), Lane::Service);
         assert_eq!(link.call::<_, u64>("/double", &4, PEER_DIAL_TIMEOUT).await.unwrap(), 8);
-        assert_eq!(links.peer_version(&addr).unwrap().newest, OLDEST);
-        assert_eq!(envelope::newest_format(&HeaderMap::new()), OLDEST);
+        assert_eq!(links.peer_version(&addr).unwrap().newest, stegcluster_api::ident::FORMAT);
     }
 }

@@ -248,9 +248,7 @@ impl PeerService {
                 envelope
             }
             Err(error) => {
-                if !error.is_negotiation(envelope::newest_format(&parts.headers)) {
-                    routes.rejections.log(caller.addr, &error);
-                }
+                routes.rejections.log(caller.addr, &error);
                 return reject(Rejection::forbidden(error));
             }
         };

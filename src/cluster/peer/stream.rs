@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use http::{HeaderValue, Method, StatusCode};
+use http::{Method, StatusCode};
 use hyper::body::Incoming;
 use serde::de::DeserializeOwned;
 use stegcluster_api::traffic::RpcKind;
@@ -18,11 +18,6 @@ use tokio::sync::mpsc;
 use super::PeerError;
 use super::frames::{FrameError, FrameReader};
 use super::link::Link;
-use super::routes::PeerResponse;
-
-/// The response header with which a peer announces that it reads compressed frames.
-const ACCEPT_FRAMES: &str = "x-stegcluster-accept-frames";
-const DEFLATE: &str = "deflate";
 
 /// Capacity of the outgoing queue. The sender blocks when it is full.
 const QUEUED_FRAMES_MAX: usize = 2;
@@ -43,13 +38,6 @@ pub struct StreamReceiver {
     delayed: Option<Bytes>,
 }
 
-/// Announces in the response to a stream that this node reads compressed frames. A leader of version
-/// 0.2.0 compresses only then.
-pub fn accept_compression(mut response: PeerResponse) -> PeerResponse {
-    response.headers_mut().insert(ACCEPT_FRAMES, HeaderValue::from_static(DEFLATE));
-    response
-}
-
 impl Link {
     /// Opens a stream to `path`. The frame `first` is sent with the request, which saves a round
     /// trip. The peer must accept the stream within the [extended](Self::extended) `timeout`.
@@ -68,7 +56,7 @@ impl Link {
         let kind = self.kind(path);
         self.counts.sent(kind);
         let opening = async {
-            let response = self.send(Method::POST, path, body, None).await?.response;
+            let response = self.send(Method::POST, path, body, None).await?;
             match response.status() {
                 StatusCode::OK => Ok(response),
                 status => Err(self.rejected(status, "it does not accept a stream".to_owned())),

@@ -310,7 +310,8 @@ impl Consensus {
         self.membership.table.subscribe()
     }
 
-    /// Subscribes to the data format of the local ledger.
+    /// Subscribes to the format that the local ledger has stored. It is 0 in a new ledger, and in one
+    /// of format 3.
     pub fn formats(&self) -> watch::Receiver<u32> {
         self.membership.format.subscribe()
     }

@@ -32,7 +32,6 @@ use crate::detector::{LastContact, Suspicion};
 use crate::peer::envelope::Envelope;
 use crate::peer::frames::{FrameReader, encode_frame};
 use crate::peer::routes::{Access, PeerResponse, Rejection, RequestBody, Routes, streamed};
-use crate::peer::stream::accept_compression;
 
 /// Holds the [`Consensus`] handle once the node belongs to a cluster.
 pub type ConsensusCell = Arc<OnceLock<Consensus>>;
@@ -125,11 +124,9 @@ fn mount_votes(
         // dead in this term.
         let view = consensus.view();
         let is_leader_dead = view.leader.is_some_and(|leader| suspicion.is_dead(leader, view.term));
-        let is_unnamed_transfer =
-            message.leadership_transfer && rpc.leadership_transfer_from.is_none();
         // openraft ignores the lease of a leader that has asked for the election.
         let leader_vote = view.leader.map(|leader| Vote::new_committed(view.term.0, leader.0));
-        if is_leader_dead || is_unnamed_transfer {
+        if is_leader_dead {
             rpc.leadership_transfer_from = leader_vote;
         }
         #[cfg(feature = "simulation")]
@@ -268,7 +265,7 @@ fn handle_append_stream(
     let responses = responses.take_until(ended.clone().cancelled_owned());
     // End `requests` when the response is dropped, or openraft's task could wait forever.
     let guard = ended.drop_guard();
-    accept_compression(streamed(responses.then(move |result| {
+    streamed(responses.then(move |result| {
         let _guard = &guard;
         permits.add_permits(1);
         let faults = faults.clone();
@@ -278,7 +275,7 @@ fn handle_append_stream(
             let response = AppendResponse::from(result.map_err(io::Error::other)?);
             encode_frame(&response).map_err(io::Error::other)
         }
-    })))
+    }))
 }
 
 /// An incoming stream of `AppendEntries` requests.

@@ -45,8 +45,6 @@ const RETRY_INTERVAL: Duration =
     Duration::from_millis(if cfg!(feature = "simulation") { 10 } else { 200 });
 const HEADER_BYTES_MAX: usize = 64 * 1024;
 
-/// The first byte of the response. Without it, a leader of version 0.2.0 would not pace the transfer.
-const ACKNOWLEDGING: u8 = b'\n';
 /// The follower sends this byte for every [`BYTES_PER_ACK`] bytes of the ledger that it has read.
 const ACK: u8 = b'\t';
 const BYTES_PER_ACK: usize = 1024;
@@ -201,8 +199,7 @@ pub fn mount(routes: &mut Routes, cell: &ConsensusCell, contact: &LastContact) {
             });
             task.await.unwrap_or_else(|error| Err(error.to_string()))
         };
-        let start = stream::iter([Ok(Bytes::from_static(&[ACKNOWLEDGING]))]);
-        Ok(streamed(start.chain(report_progress(installing, reading))))
+        Ok(streamed(report_progress(installing, reading)))
     });
 }
 
@@ -330,7 +327,6 @@ mod tests {
     fn window_opens_although_the_last_bytes_are_never_acknowledged() {
         let mut pacing = Pacing::default();
         pacing.on_sent(40 * BYTES_PER_ACK + 7);
-        pacing.on_received(&[ACKNOWLEDGING]);
         pacing.on_received(&[ACK; 39]);
         assert!(!pacing.is_open());
         pacing.on_received(&[ACK]);

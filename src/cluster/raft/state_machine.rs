@@ -119,7 +119,7 @@ impl MembershipCache {
     fn update(&self, state: &LedgerState, position: &AppliedState) {
         let raft_members = members_of(position.membership.membership());
         publish(&self.table, Arc::new(state.table(&raft_members)));
-        publish(&self.format, state.format());
+        publish(&self.format, state.version);
     }
 }
 

@@ -94,8 +94,8 @@ impl From<AppendResult<TypeConfig>> for AppendResponse {
 pub struct VoteMessage {
     #[serde(flatten)]
     pub request: VoteRequest<TypeConfig>,
-    /// True if the leader has asked for this election. Version 0.2.0 has only this field, and not
-    /// the request's `leadership_transfer_from`.
+    /// True if the leader has asked for this election. No node reads this, but version 0.3.0
+    /// rejects a request without it.
     pub leadership_transfer: bool,
 }
 

@@ -98,7 +98,6 @@ impl Replica {
         let writer = LogWriter::start(Arc::clone(&store), Arc::clone(&metrics))
             .map_err(NodeError::Runtime)?;
         let sender = LocalPeer::new(config.id.clone());
-        sender.require_format(datadir.identity().format);
         let consensus = ConsensusCell::default();
         Ok(Self {
             links: LinkPool::new(rt.clone(), sender, FaultGate::default()),

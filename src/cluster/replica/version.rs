@@ -1,9 +1,8 @@
 //! Follows the cluster to a new format.
 //!
-//! A new binary keeps writing the old format, so that an operator can roll back. Every peer
-//! response advertises the newest supported format. Once all members support it, the leader commits
-//! `Command::RaiseFormat` (`membership::converge`). From then on, nodes write the new format and
-//! reject messages in the old one. An old binary cannot read that entry.
+//! Every peer response advertises the newest format that its node reads. Once all members read a
+//! newer one, the leader commits `Command::RaiseFormat` (`membership::converge`). Each node then
+//! raises the format of its data directory, so that an older binary rejects that directory.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +23,6 @@ pub async fn run(replica: Replica, consensus: Consensus) {
     if consensus.formats().wait_for(|format| *format >= FORMAT).await.is_err() {
         return;
     }
-    replica.links.sender().require_format(FORMAT);
     loop {
         let datadir = Arc::clone(&replica.datadir);
         let raise = move || {
@@ -33,8 +31,7 @@ pub async fn run(replica: Replica, consensus: Consensus) {
                 datadir.save_identity(&Identity { format: FORMAT, ..identity })?;
                 tracing::info!(
                     version = FORMAT,
-                    "all members can read this version's formats: this node writes them from now \
-                     on, and older versions reject its data directory"
+                    "raised the format of the data directory: older versions now reject it"
                 );
             }
             Ok::<_, stegcluster_platform::datadir::DataDirError>(())

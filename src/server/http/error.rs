@@ -177,7 +177,6 @@ fn classify_service(error: &ServiceError) -> (StatusCode, Code) {
         | ServiceError::NoSecret
         | ServiceError::SecretFileChanged { .. }
         | ServiceError::InvalidRecord(_)
-        | ServiceError::NewerFormat { .. }
         | ServiceError::WatermarkKey(_)
         | ServiceError::UnknownKey { .. } => (S::BAD_REQUEST, Code::BadRequest),
         ServiceError::Stego(error) => classify_stego(error),

@@ -13,7 +13,7 @@ use stegcluster_api::admin::{
 use stegcluster_api::ident::{NodeName, TokenName};
 use stegcluster_api::limits::INVITATION_VALIDITY_MAX;
 use stegcluster_cluster::bootstrap::BootstrapError;
-use stegcluster_cluster::membership::{Members, MembersError, REMOVAL_TIMEOUT};
+use stegcluster_cluster::membership::{MembersError, REMOVAL_TIMEOUT};
 use stegcluster_cluster::peer::link::{Lane, Link};
 use stegcluster_cluster::peer::routes::{Access, Rejection, Routes};
 use stegcluster_cluster::raft::{Consensus, TransferError};
@@ -149,9 +149,6 @@ async fn run_on_leader(replica: &Replica, op: &AdminOp, timeout: Duration) -> Ad
         if let Err(AdminError::NotLeader) = &response
             && let Some(leader) = leader
         {
-            if matches!(op, AdminOp::Members(_) | AdminOp::Invite(_)) {
-                Members::check_forwarding(consensus, leader)?;
-            }
             let link = replica.links.to_member(leader.raft_id, &leader.raft_addr, Lane::Service);
             response = forward(&link, &leader.name, LEADER_ROUTE, op, timeout).await;
         }

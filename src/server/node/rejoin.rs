@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use stegcluster_api::ident::{FORMAT_OLDEST, InstanceUuid};
+use stegcluster_api::ident::{FORMAT, InstanceUuid};
 use stegcluster_cluster::bootstrap::{self, BootstrapError, JoinGrant, JoinRequest};
 use stegcluster_cluster::peer::envelope::LocalPeer;
 use stegcluster_cluster::peer::link::LinkPool;
@@ -132,7 +132,7 @@ fn request_identity(
         secret.repair(&path).map_err(|cause| DataDirError::Io { action: "write", path, cause })?;
     }
     Ok(Some(Identity {
-        format: FORMAT_OLDEST,
+        format: FORMAT,
         node: config.id.clone(),
         instance,
         cluster_uuid: Some(grant.cluster),

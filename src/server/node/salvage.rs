@@ -5,9 +5,8 @@
 
 use std::path::Path;
 
-use stegcluster_api::ident::{ClusterUuid, InstanceUuid, NodeName, RaftId};
+use stegcluster_api::ident::{ClusterUuid, FORMAT, InstanceUuid, NodeName, RaftId};
 use stegcluster_cluster::bootstrap::{self, Founder};
-use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_cluster::ledger::salvage::{LedgerReport, LedgerSalvage};
 use stegcluster_cluster::raft::recover::RaftSalvage;
 use stegcluster_cluster::replica::NodeError;
@@ -83,12 +82,12 @@ pub fn salvage(
         let store = open(&new_store, OpenMode::Create)?;
         let ledger = ledger.rebuild(&*store)?;
         store.write(raft.rebuild(&*store, &me)?, WriteDurability::Synced)?;
-        Ok((ledger, Ledger::new(store.into()).version()?))
+        Ok(ledger)
     };
-    let (ledger, format) = build().map_err(failed)?;
+    let ledger = build().map_err(failed)?;
 
     let identity = dir.identity.clone().unwrap_or_else(|| Identity {
-        format,
+        format: FORMAT,
         node: me.name.clone(),
         instance: InstanceUuid(clock::uuid_v4()),
         cluster_uuid: None,

@@ -96,16 +96,11 @@ impl Service {
     /// [`stegcluster_cluster::ledger::restore`]. Safe to repeat, and to cancel.
     ///
     /// # Errors
-    /// A record is invalid or too new for the cluster, and none was added. Or there is no quorum,
+    /// A record is invalid, and none was added. Or there is no quorum,
     /// and a prefix of the records may be in the ledger.
     pub async fn restore(&self, mut records: Vec<Record>) -> Result<RestoreResponse> {
         records.iter().try_for_each(Record::validate)?;
         let ledger = self.ledger_view(Consistency::Linearizable).await?;
-        let format = self.format().await?;
-        if let Some(record) = records.iter().find(|record| record.format() > format) {
-            let id = record.id.clone();
-            return Err(ServiceError::NewerFormat { id, needed: record.format(), format });
-        }
         let ids: Vec<_> = records.iter().map(|record| record.id.clone()).collect();
         let prepare = move || {
             ledger.replace_retried(&mut records)?;
@@ -127,29 +122,5 @@ impl Service {
             }
         }
         Ok(response)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use stegcluster_fixtures::records::mark_record;
-
-    use super::super::testing::TestService;
-    use super::*;
-
-    #[tokio::test]
-    async fn new_records_are_restored_only_once_the_format_has_risen() {
-        let TestService { service, ledger, .. } = &TestService::new();
-        let records = vec![mark_record("a", "anna").in_format(3), mark_record("b", "bob")];
-        let error = service.restore(records.clone()).await.unwrap_err();
-        assert!(matches!(error, ServiceError::NewerFormat { needed: 4, format: 3, .. }), "{error}");
-        assert_eq!((ledger.records().len(), service.node_report().await.format), (0, Some(3)));
-
-        service
-            .propose(vec![Command::RaiseFormat { version: 4, members: Default::default() }])
-            .await
-            .unwrap();
-        assert_eq!(service.restore(records).await.unwrap().added, 2);
-        assert_eq!(service.node_report().await.format, Some(4));
     }
 }

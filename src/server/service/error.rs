@@ -66,11 +66,6 @@ pub enum ServiceError {
     SecretFileChanged { cause: String },
     #[error(transparent)]
     InvalidRecord(#[from] InvalidRecord),
-    #[error(
-        "record {id} has format {needed}, and the cluster still has format {format}; upgrade all \
-         nodes, and then restore it"
-    )]
-    NewerFormat { id: RecordId, needed: u32, format: u32 },
     #[error(transparent)]
     WatermarkKey(#[from] WatermarkKeyError),
     #[error("there is no watermark key {id}; see `stegcluster keys list`")]

@@ -132,7 +132,6 @@ impl Service {
             mark: Some(Watermark { parents, ..output.mark }),
             ..Record::blank(id, self.deps().node.clone(), clock::unix_ms())
         };
-        let record = record.in_format(self.format().await?);
         self.reject_erased(&record).await?;
         let receipt = self.put(record).await?;
         let WatermarkOutput { mut copy, mut memory, .. } = output;
@@ -465,21 +464,20 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn copy_has_its_options_once_the_format_has_risen() {
-        let fixture = TestService::new();
+    async fn copy_has_its_options_and_an_old_record_without_them_is_repeated() {
+        let earlier = TestService::new();
         let image = Bytes::from_static(stegcluster_stego::default_cover());
-        let old = mark(&fixture, "old", &image, "anna").await.unwrap();
-        assert_eq!((old.receipt.record.format(), old.receipt.record.secret_bytes), (3, 1));
+        let made = mark(&earlier, "old", &image, "anna").await.unwrap();
+        let old = stegcluster_fixtures::records::in_format_3(made.receipt.record);
+        let key = earlier.service.watermark_keys().await.unwrap().remove(0);
 
-        fixture
-            .service
-            .propose(vec![Command::RaiseFormat { version: 4, members: Default::default() }])
-            .await
-            .unwrap();
+        let fixture = TestService::new();
+        let commands = vec![Command::AddWatermarkKey { key }, Command::Put { record: old.clone() }];
+        fixture.service.propose(commands).await.unwrap();
         let retry = mark(&fixture, "old", &image, "anna").await.unwrap();
-        assert!(retry.receipt.record == old.receipt.record && retry.file == old.file);
+        assert!(retry.receipt.record == old && retry.file == made.file);
         let new = mark(&fixture, "new", &image, "anna").await.unwrap().receipt.record;
-        assert_eq!((new.signal(), new.secret_bytes), (old.receipt.record.signal(), 0));
+        assert_eq!((new.signal(), new.secret_bytes), (old.signal(), 0));
         assert_eq!(new.mark.unwrap().options, Some(MarkOptions::default()));
 
         // These options give the same file, but the record would not describe the request.

@@ -21,12 +21,6 @@ impl Service {
         found.ok_or(ServiceError::RecordNotFound { id })
     }
 
-    /// Returns the cluster's data format, as far as this node knows. It never falls, so every member
-    /// can read a record in this format.
-    pub(super) async fn format(&self) -> Result<u32> {
-        self.read(Consistency::Stale, |ledger| ledger.version()).await
-    }
-
     /// Runs `read` against the local ledger on a blocking thread. A linearizable read first waits
     /// for the read barrier.
     pub(super) async fn read<T: Send + 'static>(

@@ -9,6 +9,7 @@ use hdrhistogram::Histogram;
 use parking_lot::Mutex;
 use rustix::process::{Resource, getrlimit};
 use stegcluster_api::cluster::NodeReport;
+use stegcluster_api::codec::Consistency;
 use stegcluster_imaging::subprocess::{self, Confinement};
 use stegcluster_platform::clock::{self, Instant};
 use stegcluster_platform::datadir;
@@ -129,7 +130,7 @@ impl Service {
             node: Some(self.deps().node.clone()),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             os: std::env::consts::OS.to_owned(),
-            format: self.format().await.ok(),
+            format: self.read(Consistency::Stale, |ledger| ledger.format()).await.ok(),
             settings,
             data_dir: data_dir.display().to_string(),
             secret_file: secret_file.display().to_string(),

@@ -3,7 +3,7 @@
 use std::io::{BufReader, Read as _, repeat};
 use std::sync::Arc;
 
-use stegcluster_fixtures::records::{mark_record, record};
+use stegcluster_fixtures::records::{in_format_3, mark_record, record};
 use stegcluster_platform::auth::{ClusterSecret, WatermarkKey};
 
 use super::*;
@@ -87,7 +87,7 @@ fn every_byte_is_covered_despite_a_recomputed_checksum() {
 
 #[test]
 fn header_names_the_newest_format_of_the_records() {
-    let old = || copy("a").in_format(3);
+    let old = || in_format_3(copy("a"));
     for (file, format, other) in [
         (backup(&[old(), record("b", "b")]), 3, 4),
         (backup(&[copy("b"), old()]), 4, 3),

@@ -6,19 +6,19 @@
 //! - `converge` runs on each leader, and moves Raft's configuration towards the table. So whatever
 //!   one leader leaves unfinished, the next one finishes.
 //! - `join` handles the requests of nodes that want a Raft id, or that report to the leader.
-//! - `follower` sends those reports, and makes a node leave when the table says so.
+//! - `reporter` sends those reports, and makes a node leave when the table says so.
 //! - `admission` decides which peer routes a sender may use.
 //!
 //! [`MembershipTable`]: crate::ledger::membership::MembershipTable
 
 mod admission;
 mod converge;
-mod follower;
 mod join;
+mod reporter;
 mod table_changes;
 
 pub use admission::authorize;
 pub use converge::converge;
-pub use follower::Follower;
 pub use join::mount;
+pub use reporter::Reporter;
 pub use table_changes::{Members, MembersError, REMOVAL_TIMEOUT};

@@ -33,7 +33,7 @@ use tokio_util::sync::CancellationToken;
 use crate::bootstrap::{self, Bootstrap, BootstrapError, MemberIdentity};
 use crate::detector::health::Health;
 use crate::detector::{self, LastContact, Suspicion};
-use crate::membership::{self, Follower, Members};
+use crate::membership::{self, Members, Reporter};
 use crate::peer::envelope::LocalPeer;
 use crate::peer::link::LinkPool;
 use crate::peer::routes::{Privilege, Routes};
@@ -375,14 +375,14 @@ impl Replica {
 
     /// Runs until this node must leave its cluster, and returns the error with which it exits.
     async fn follow_membership(self, consensus: Consensus) -> NodeError {
-        let follower = Follower {
+        let reporter = Reporter {
             acceptor: self.bootstrap_state.clone(),
             consensus,
             state: self.state.clone(),
             warnings: self.warnings.clone(),
             events: self.events.clone(),
         };
-        self.dismissed(follower.run().await)
+        self.dismissed(reporter.run().await)
     }
 
     fn dismissed(&self, cause: Dismissal) -> NodeError {

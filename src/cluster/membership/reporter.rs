@@ -1,5 +1,5 @@
 //! Keeps one node in line with the membership table. Every member runs this, the leader too. Begin
-//! with [`Follower::run`].
+//! with [`Reporter::run`].
 //!
 //! A node reports to the leader while Raft's configuration lacks it or its addresses.
 //! It also reports while it has no quorum: a node that was removed or replaced in its
@@ -31,7 +31,7 @@ const PENDING_INTERVAL: Duration = Duration::from_millis(200);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The parts of a node that its membership concerns.
-pub struct Follower {
+pub struct Reporter {
     pub acceptor: PaxosAcceptor,
     pub consensus: Consensus,
     pub state: StateChannel,
@@ -39,7 +39,7 @@ pub struct Follower {
     pub events: EventBus,
 }
 
-impl Follower {
+impl Reporter {
     /// Runs until this node must stop, and returns why.
     ///
     /// # Cancel safety

@@ -68,8 +68,8 @@ impl PaxosState {
 #[derive(Clone)]
 pub struct PaxosAcceptor {
     pub(super) rt: RaftRt,
-    pub(crate) datadir: Arc<DataDir>,
-    pub(crate) config: Arc<ServeConfig>,
+    pub(super) datadir: Arc<DataDir>,
+    pub(super) config: Arc<ServeConfig>,
     state: Arc<Mutex<PaxosState>>,
 }
 
@@ -87,11 +87,11 @@ impl PaxosAcceptor {
         Ok(Self { rt, datadir, config, state: Arc::new(Mutex::new(state)) })
     }
 
-    pub(crate) fn identity(&self) -> Identity {
+    pub(super) fn identity(&self) -> Identity {
         self.datadir.identity()
     }
 
-    pub(crate) fn chosen(&self) -> Option<BootstrapConfig> {
+    pub(super) fn chosen(&self) -> Option<BootstrapConfig> {
         self.lock().chosen.clone()
     }
 

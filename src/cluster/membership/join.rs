@@ -26,7 +26,7 @@ const INVITE_ADVICE: &str = "For a new one, run on a member: stegcluster members
 /// Mounts the handler of join requests.
 pub fn mount(routes: &mut Routes, members: &Members, links: &LinkPool) {
     let members = members.clone();
-    let verifier = PeerVerifier::new(Arc::clone(&members.acceptor.config), links);
+    let verifier = PeerVerifier::new(Arc::clone(&members.config), links);
     routes.json(JOIN, Access::Anyone, move |envelope, join: JoinRequest| async move {
         if envelope.from != join.name {
             let reason = format!("{} tried to join as {}", envelope.from, join.name);
@@ -70,7 +70,7 @@ impl JoinHandler<'_> {
     async fn grant_id(&self, envelope: &Envelope, verifier: &PeerVerifier) -> JoinResult {
         let Self { members, consensus, join } = self;
         let name = &join.name;
-        let config = &members.acceptor.config;
+        let config = &members.config;
         self.check_cluster()?;
         let is_anonymous = envelope.key == KeyKind::WellKnown;
         if is_anonymous && let Err(cause) = verifier.verify(envelope, join.instance).await {
@@ -139,7 +139,7 @@ impl JoinHandler<'_> {
     /// Rejects a node that is meant for another cluster.
     fn check_cluster(&self) -> Result<(), Rejection> {
         let JoinRequest { name, cluster_name, former, .. } = self.join;
-        let ours = &self.members.acceptor.config.cluster_name;
+        let ours = &self.members.config.cluster_name;
         let reason = match (cluster_name, former) {
             (theirs, _) if theirs != ours => {
                 format!("this cluster is called {ours}, and that of {name} is called {theirs}")
@@ -264,7 +264,7 @@ impl JoinHandler<'_> {
     /// Returns true if the configuration of this node, or of another member, has the node's name.
     async fn is_configured(&self) -> bool {
         let name = &self.join.name;
-        if self.members.acceptor.config.peers.iter().any(|peer| peer.name == *name) {
+        if self.members.config.peers.iter().any(|peer| peer.name == *name) {
             return true;
         }
         let view = self.consensus.view();
@@ -278,7 +278,7 @@ impl JoinHandler<'_> {
     /// Returns the Raft address of the member `holder`, if it runs, and is not the sender.
     async fn find_running(&self, holder: RaftId) -> Option<String> {
         let Self { members, consensus, join } = self;
-        let config = &members.acceptor.config;
+        let config = &members.config;
         if holder == consensus.me() {
             let is_sender = join.raft_id == Some(holder) && join.raft_addr == config.raft_advertise;
             return if is_sender { None } else { Some(config.raft_advertise.clone()) };
@@ -298,7 +298,7 @@ impl JoinHandler<'_> {
     }
 
     async fn reveal_secret(&self) -> Result<SecretText, Rejection> {
-        let file = self.members.acceptor.datadir.path().join(SECRET_FILE);
+        let file = self.members.datadir.path().join(SECRET_FILE);
         let secret = self.consensus.rt().blocking(move || SecretText::read_current(&file)).await;
         let secret = secret.map_err(Rejection::unavailable)?;
         tracing::warn!(

@@ -6,17 +6,19 @@
 //! absence never receives that log entry, so it must ask.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use stegcluster_api::ident::RaftId;
+use stegcluster_api::ident::{InstanceUuid, RaftId};
 use stegcluster_platform::clock::{self, Instant};
+use stegcluster_platform::config::ServeConfig;
 use stegcluster_platform::observe::events::{EventBus, EventKind};
 use stegcluster_platform::observe::warnings::Warnings;
 
 use crate::bootstrap::message::{JoinRequest, JoinResponse};
-use crate::bootstrap::{PaxosAcceptor, send_join};
+use crate::bootstrap::send_join;
 use crate::ledger::membership::IdStatus;
 use crate::raft::Consensus;
 use crate::state::{Dismissal, NodeState, Place, REFUSED, StateChannel, refusal_warning};
@@ -32,7 +34,9 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The parts of a node that its membership concerns.
 pub struct Reporter {
-    pub acceptor: PaxosAcceptor,
+    pub config: Arc<ServeConfig>,
+    /// The id of this node's data directory.
+    pub instance: InstanceUuid,
     pub consensus: Consensus,
     pub state: StateChannel,
     pub warnings: Warnings,
@@ -63,7 +67,7 @@ impl Reporter {
 
     /// Returns true if the leader needs no report from this node.
     fn is_settled(&self) -> bool {
-        let config = &self.acceptor.config;
+        let config = &self.config;
         let view = self.consensus.view();
         let is_current = view.member(self.consensus.me()).is_some_and(|listed| {
             listed.http_addr == config.advertise && listed.raft_addr == config.raft_advertise
@@ -84,7 +88,7 @@ impl Reporter {
     fn announce_join(&self) {
         let role = if self.place() == Place::Voter { "a voter" } else { "a non-voting member" };
         tracing::info!("this node is {role} of the cluster");
-        let node = self.acceptor.config.id.clone();
+        let node = self.config.id.clone();
         self.events.emit(self.consensus.view().term, EventKind::Joined { node });
     }
 
@@ -118,10 +122,8 @@ impl Reporter {
     /// contradicts that.
     async fn report(&self, started: Instant) -> Option<Dismissal> {
         let me = self.consensus.me();
-        let request = JoinRequest {
-            raft_id: Some(me),
-            ..JoinRequest::new(&self.acceptor.config, self.acceptor.identity().instance)
-        };
+        let request =
+            JoinRequest { raft_id: Some(me), ..JoinRequest::new(&self.config, self.instance) };
         let view = self.consensus.view();
         let addrs = self.contacts(&view, me);
         let request = &request;
@@ -152,7 +154,7 @@ impl Reporter {
     /// Returns the Raft addresses of the members and the configured nodes. A node with an empty log
     /// knows no members.
     fn contacts(&self, view: &LeaderView, me: RaftId) -> BTreeSet<String> {
-        let config = &self.acceptor.config;
+        let config = &self.config;
         let mut addrs = BTreeSet::new();
         if !config.has_raft_port() {
             return addrs;

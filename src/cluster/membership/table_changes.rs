@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use stegcluster_api::ident::{FORMAT, FORMAT_PREVIOUS, NodeName, RaftId};
 use stegcluster_platform::auth::{Invitation, InvitationTerms, PeerAuth};
+use stegcluster_platform::config::ServeConfig;
+use stegcluster_platform::datadir::DataDir;
 use tokio::sync::watch;
 
-use crate::bootstrap::PaxosAcceptor;
+use crate::bootstrap;
 use crate::ledger::Command;
 use crate::ledger::membership::{Change, ChangeError, IdStatus, Membership, MembershipTable};
 use crate::raft::{Consensus, ConsensusCell, ProposeError, TransferError};
@@ -76,7 +78,8 @@ pub(super) type NodeReports = BTreeMap<RaftId, Member>;
 /// Changes the membership whenever this node leads. Cheap to clone.
 #[derive(Clone)]
 pub struct Members {
-    pub(super) acceptor: PaxosAcceptor,
+    pub(super) config: Arc<ServeConfig>,
+    pub(super) datadir: Arc<DataDir>,
     pub(super) cell: ConsensusCell,
     /// Only of nodes that the table has, and only while this node leads.
     pub(super) reports: watch::Sender<NodeReports>,
@@ -84,9 +87,10 @@ pub struct Members {
 
 impl Members {
     /// Creates the handle for the node whose Raft instance will be in `cell`.
-    pub fn new(acceptor: &PaxosAcceptor, cell: &ConsensusCell) -> Self {
+    pub fn new(config: &Arc<ServeConfig>, datadir: &Arc<DataDir>, cell: &ConsensusCell) -> Self {
         Self {
-            acceptor: acceptor.clone(),
+            config: Arc::clone(config),
+            datadir: Arc::clone(datadir),
             cell: Arc::clone(cell),
             reports: watch::Sender::default(),
         }
@@ -112,7 +116,7 @@ impl Members {
         validity: Duration,
     ) -> Result<Invitation, MembersError> {
         let consensus = self.leader().await?;
-        let config = &self.acceptor.config;
+        let config = &self.config;
         let has_files = config.security.secret_file.is_some() || config.tokens.is_some();
         let secret = match consensus.links().trust() {
             PeerAuth::Secret(keyring) if !has_files => keyring.secret(),
@@ -130,7 +134,7 @@ impl Members {
         name: &NodeName,
         invitation: Option<InvitationTerms>,
     ) -> Result<(), MembersError> {
-        let config = &self.acceptor.config;
+        let config = &self.config;
         if !config.has_raft_port() {
             return Err(MembersError::NoRaftPort { leader: config.id.clone(), name: name.clone() });
         }
@@ -209,8 +213,11 @@ impl Members {
     /// [`Self::leader`].
     pub(super) async fn raise_format(&self, consensus: &Consensus) -> Result<(), MembersError> {
         let Some(version) = next_format(consensus) else { return Ok(()) };
+        let datadir = Arc::clone(&self.datadir);
+        let founded =
+            consensus.rt().blocking(move || bootstrap::stored_config(datadir.path())).await;
         let mut members = MembershipTable::clone(&consensus.table());
-        let founders = self.acceptor.chosen().into_iter().flat_map(|config| config.founders);
+        let founders = founded.into_iter().flat_map(|config| config.founders);
         members.add_removed_founders(founders.map(|founder| founder.name));
         consensus.propose(Command::RaiseFormat { version, members }).await?;
         Ok(())

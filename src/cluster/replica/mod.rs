@@ -101,7 +101,7 @@ impl Replica {
         let consensus = ConsensusCell::default();
         Ok(Self {
             links: LinkPool::new(rt.clone(), sender, FaultGate::default()),
-            members: Members::new(&bootstrap_state, &consensus),
+            members: Members::new(&config, &datadir, &consensus),
             consensus,
             views: watch::Sender::default(),
             metrics,
@@ -376,7 +376,8 @@ impl Replica {
     /// Runs until this node must leave its cluster, and returns the error with which it exits.
     async fn follow_membership(self, consensus: Consensus) -> NodeError {
         let reporter = Reporter {
-            acceptor: self.bootstrap_state.clone(),
+            config: Arc::clone(&self.config),
+            instance: self.datadir.identity().instance,
             consensus,
             state: self.state.clone(),
             warnings: self.warnings.clone(),

@@ -12,7 +12,7 @@ use stegcluster_platform::datadir::SECRET_FILE;
 use super::table_changes::{Members, MembersError};
 use crate::bootstrap::message::{HelloResponse, JOIN, JoinGrant, JoinRequest, JoinResponse};
 use crate::bootstrap::verify::{HELLO, HELLO_TIMEOUT, PeerVerifier};
-use crate::ledger::membership::{Change, IdStatus, Membership, MembershipTable};
+use crate::ledger::membership::{Change, ChangeError, IdStatus, Membership, MembershipTable};
 use crate::peer::envelope::Envelope;
 use crate::peer::link::{Lane, Link, LinkPool};
 use crate::peer::routes::{Access, Rejection, Routes};
@@ -64,76 +64,102 @@ struct JoinHandler<'a> {
 }
 
 impl JoinHandler<'_> {
-    /// Commits a Raft id for the node. It replaces a member with its name, unless that one runs. A
-    /// node without the cluster secret gets it, but only with an invitation, or at a configured
-    /// address and under a name that the cluster has never had.
+    /// Commits a Raft id for the node, if it passes each check in turn. It replaces a member with its
+    /// name, unless that one runs. A node without the cluster secret also gets that secret.
     async fn grant_id(&self, envelope: &Envelope, verifier: &PeerVerifier) -> JoinResult {
         let Self { members, consensus, join } = self;
-        let name = &join.name;
-        let config = &members.config;
         self.check_cluster()?;
-        let is_anonymous = envelope.key == KeyKind::WellKnown;
-        if is_anonymous && let Err(cause) = verifier.verify(envelope, join.instance).await {
-            let advice = needs_secret(name).reason;
-            return Err(Rejection::forbidden(format!(
-                "{advice}. {} reports that {cause}",
-                config.id
-            )));
-        }
-        // This refusal needs no leader, so the node learns its cause even while there is none.
-        let known = consensus.table();
-        let is_taken = known.get(name).and_then(Membership::raft_id).is_some();
-        if is_anonymous && is_taken && !self.has_new_name(&known) {
-            return Err(needs_secret(name));
+        if envelope.key == KeyKind::WellKnown {
+            self.check_anonymous(envelope, verifier).await?;
         }
         if let Err(error) = members.leader().await {
             return self.respond_to(error);
         }
-
         let table = consensus.table();
         if let KeyKind::Invitation(id) = envelope.key {
             self.check_invitation(&table, id)?;
         }
-        let change = Change::Join { instance: join.instance };
-        let before = table.get(name);
-        if before.is_some_and(Membership::is_expired) {
-            let reason = format!("the invitation for {name} has expired. {INVITE_ADVICE}");
-            return Err(Rejection::forbidden(reason));
-        }
-        let after = table.after(name, change).map_err(Rejection::forbidden)?;
-        if is_anonymous && !self.has_new_name(&table) {
-            return Err(needs_secret(name));
-        }
-        if before.is_none() && !self.is_configured().await {
-            return Err(Rejection::forbidden(format!(
-                "no member of this cluster has {name} in its --peers. To admit it, run on a \
-                 member: stegcluster members add {name}=HOST:PORT"
-            )));
+        self.check_name(&table).await?;
+        if envelope.key == KeyKind::WellKnown && !self.has_new_name(&table) {
+            return Err(needs_secret(&join.name));
         }
         self.check_address()?;
-        let replaced =
-            if before == Some(after) { None } else { before.and_then(Membership::raft_id) };
-        if let Some(holder) = replaced {
-            // A holder that Raft never listed may be this node's own earlier attempt.
-            let is_successor = join.former.is_some_and(|(_, former)| former < holder);
-            if is_successor && consensus.is_listed(holder) {
-                return Ok(JoinResponse::Replaced);
-            }
-            if let Some(raft_addr) = self.find_running(holder).await {
-                return Ok(JoinResponse::NameInUse { raft_addr });
-            }
+        let holder = self.holder(&table);
+        if let Some(holder) = holder
+            && let Some(dismissal) = self.yield_to(holder).await
+        {
+            return Ok(dismissal);
         }
 
-        let raft_id = match members.change(consensus, &table, name, change).await {
+        let change = Change::Join { instance: join.instance };
+        let raft_id = match members.change(consensus, &table, &join.name, change).await {
             Ok(membership) => membership.raft_id().expect("a node that has joined has a Raft id"),
             Err(error) => return self.respond_to(error),
         };
-        if replaced.is_some() {
-            tracing::warn!(peer = %name, "a node has replaced the member with its name");
+        if holder.is_some() {
+            tracing::warn!(peer = %join.name, "a node has replaced the member with its name");
         }
         let secret =
             if envelope.is_unauthenticated() { Some(self.reveal_secret().await?) } else { None };
         Ok(JoinResponse::Granted(JoinGrant { cluster: consensus.cluster(), raft_id, secret }))
+    }
+
+    /// Rejects a node without any credential that is not at its configured address, or that claims a
+    /// member's name. This needs no leader, so the node learns the cause even while there is none.
+    async fn check_anonymous(
+        &self,
+        envelope: &Envelope,
+        verifier: &PeerVerifier,
+    ) -> Result<(), Rejection> {
+        let name = &self.join.name;
+        if let Err(cause) = verifier.verify(envelope, self.join.instance).await {
+            let advice = needs_secret(name).reason;
+            let me = &self.members.config.id;
+            return Err(Rejection::forbidden(format!("{advice}. {me} reports that {cause}")));
+        }
+        let table = self.consensus.table();
+        let is_taken = table.get(name).and_then(Membership::raft_id).is_some();
+        if is_taken && !self.has_new_name(&table) {
+            return Err(needs_secret(name));
+        }
+        Ok(())
+    }
+
+    /// Succeeds if the table or a member's configuration lets a node with this name join.
+    async fn check_name(&self, table: &MembershipTable) -> Result<(), Rejection> {
+        let name = &self.join.name;
+        let reason = match table.get(name) {
+            Some(invited) if invited.is_expired() => {
+                format!("the invitation for {name} has expired. {INVITE_ADVICE}")
+            }
+            Some(Membership::Removed) => ChangeError::Removed(name.clone()).to_string(),
+            None if !self.is_configured().await => format!(
+                "no member of this cluster has {name} in its --peers. To admit it, run on a \
+                 member: stegcluster members add {name}=HOST:PORT"
+            ),
+            None | Some(Membership::Invited { .. } | Membership::Active { .. }) => return Ok(()),
+        };
+        Err(Rejection::forbidden(reason))
+    }
+
+    /// Returns the Raft id of the other data directory that has the node's name.
+    fn holder(&self, table: &MembershipTable) -> Option<RaftId> {
+        match table.get(&self.join.name)? {
+            Membership::Active { raft_id, instance } if instance != Some(self.join.instance) => {
+                Some(raft_id)
+            }
+            Membership::Active { .. } | Membership::Invited { .. } | Membership::Removed => None,
+        }
+    }
+
+    /// Returns the response that dismisses the node, if `holder` keeps the name.
+    async fn yield_to(&self, holder: RaftId) -> Option<JoinResponse> {
+        // A holder that Raft never listed may be this node's own earlier attempt.
+        let is_successor = self.join.former.is_some_and(|(_, former)| former < holder);
+        if is_successor && self.consensus.is_listed(holder) {
+            return Some(JoinResponse::Replaced);
+        }
+        Some(JoinResponse::NameInUse { raft_addr: self.find_running(holder).await? })
     }
 
     /// Rejects a node that is meant for another cluster.

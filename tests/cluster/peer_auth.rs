@@ -631,7 +631,7 @@ fn compromised_member_cannot_replace_others_or_delete_records() {
         let crc = crc32fast::hash(body.as_bytes());
         let request = format!(
             "POST {path} HTTP/1.1\r\nHost: x\r\nx-stegcluster-wire: {FORMAT}\r\nx-stegcluster-from: n2\r\n\
-             x-stegcluster-cluster: {cluster}\r\nx-stegcluster-crc32: {crc}\r\n\
+             x-stegcluster-cluster: {cluster}\r\nx-stegcluster-member: 2\r\nx-stegcluster-crc32: {crc}\r\n\
              Content-Length: {}\r\nConnection: close\r\n\r\n{body}",
             body.len()
         );

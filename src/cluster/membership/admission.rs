@@ -2,7 +2,7 @@
 
 use stegcluster_platform::config::ServeConfig;
 
-use crate::ledger::membership::Membership;
+use crate::ledger::membership::{IdStatus, Membership};
 use crate::peer::envelope::Envelope;
 use crate::peer::routes::{Privilege, Rejection, SenderKind};
 use crate::raft::{ConsensusCell, Standing};
@@ -30,20 +30,21 @@ pub fn authorize(
     };
 
     let table = consensus.table();
-    if let Some(raft_id) = envelope.raft_id
-        && table.status(name, raft_id).is_dismissed()
-    {
-        // The entry that drops a voter from Raft's configuration may need that voter.
-        if privilege == Privilege::Consensus && consensus.is_listed(raft_id) {
-            return Ok(SenderKind::NonMember);
+    if let Some(raft_id) = envelope.raft_id {
+        match table.status(name, raft_id) {
+            IdStatus::Active => return Ok(SenderKind::Member),
+            IdStatus::Removed | IdStatus::Replaced => {
+                // The entry that drops a voter from Raft's configuration may need that voter.
+                let is_needed = privilege == Privilege::Consensus && consensus.is_listed(raft_id);
+                return if is_needed { Ok(SenderKind::NonMember) } else { refuse() };
+            }
+            IdStatus::Unknown => {}
         }
-        return refuse();
     }
 
     let is_removed = table.get(name) == Some(Membership::Removed);
     let is_configured = config.peers.iter().any(|peer| peer.name == *name);
     let is_allowed = match (privilege, consensus.standing(name)) {
-        (_, Standing::Member) => return Ok(SenderKind::Member),
         (Privilege::Member, _) | (Privilege::Consensus, Standing::Outsider) => false,
         (Privilege::Consensus | Privilege::Observe, Standing::Presumed) => true,
         (Privilege::Observe, Standing::Outsider) => is_configured && !is_removed,

@@ -1,8 +1,8 @@
-//! Decides whether a node that the local membership does not list may still be a member. Begin with
-//! [`Consensus::standing`].
+//! Decides whether a node that the local membership table does not know may still be a member. Begin
+//! with [`Consensus::standing`].
 //!
-//! The local membership may be stale, and only a leader can update it. So Raft must work with some
-//! nodes that this node does not know yet. Members send their [`Roster`] in each peer check.
+//! The local table may be stale, and only a leader can update it. So Raft must work with some nodes
+//! that this node does not know yet. Members send their [`Roster`] in each peer check.
 
 use std::collections::BTreeSet;
 
@@ -21,16 +21,14 @@ pub struct Roster {
     names: BTreeSet<NodeName>,
 }
 
-/// What this node knows about another node's membership.
+/// What Raft suggests about a node that the local membership table does not know.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Standing {
-    /// The local membership lists the node.
-    Member,
-    /// The local membership is known to be stale, and the node may be in a newer one.
+    /// The table may be behind Raft, which has or may have the node.
     Presumed,
     /// This node has no working leader, so it cannot tell.
     Unknown,
-    /// The local membership is current, and does not list the node.
+    /// This node is up to date, and Raft does not have the other node.
     Outsider,
 }
 
@@ -43,19 +41,18 @@ impl Consensus {
         Roster { index: position(stored.log_id().as_ref()).index, names }
     }
 
-    /// Returns what this node knows about the membership of `name`, without disk I/O.
+    /// Returns what Raft suggests about `name`, without disk I/O.
     pub fn standing(&self, name: &NodeName) -> Standing {
         let view = self.view();
-        if view.members.iter().any(|member| member.name == *name) {
-            return Standing::Member;
-        }
+        // A configuration counts as soon as it is in the log, and the table only once it is applied.
+        let is_listed = view.members.iter().any(|member| member.name == *name);
         // A new node replays old memberships before it reaches the one that lists it.
         let is_replaying = !view.members.is_empty() && view.member(self.me()).is_none();
         // The leader is newer than the membership, or is committing its own removal.
         let unlisted_leader = view.leader.filter(|leader| view.member(*leader).is_none());
         let addresses = self.ctx.links.addresses();
         let leads = unlisted_leader.is_some_and(|leader| addresses.has_announced(name, leader));
-        if is_replaying || leads || self.is_in_newer_roster(name) {
+        if is_listed || is_replaying || leads || self.is_in_newer_roster(name) {
             Standing::Presumed
         } else if view.has_leader && view.is_committing() && view.leader_member().is_some() {
             Standing::Outsider

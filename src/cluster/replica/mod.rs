@@ -8,7 +8,7 @@ mod test_runs;
 mod version;
 mod watchdog;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -18,7 +18,7 @@ use stegcluster_api::ident::Term;
 use stegcluster_api::limits;
 use stegcluster_platform::auth::PeerAuth;
 use stegcluster_platform::config::ServeConfig;
-use stegcluster_platform::datadir::DataDir;
+use stegcluster_platform::datadir::{DataDir, DataDirError};
 use stegcluster_platform::net::faults::FaultGate;
 use stegcluster_platform::net::handshake::PortSecurity;
 use stegcluster_platform::net::serve::ServeLimits;
@@ -55,29 +55,36 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// The consensus part of a node. Clones share their state.
 #[derive(Clone)]
 pub struct Replica {
+    pub config: Arc<ServeConfig>,
     pub rt: RaftRt,
     pub links: LinkPool,
     pub consensus: ConsensusCell,
+    pub members: Members,
     pub views: watch::Sender<Arc<LeaderView>>,
-    pub metrics: Arc<Metrics>,
-    pub events: EventBus,
-    pub contact: LastContact,
+    pub state: StateChannel,
     pub suspicion: Suspicion,
     pub health: Health,
-    pub state: StateChannel,
-    pub members: Members,
-    /// The state of the store's disk. The default value always reports a healthy disk.
+    /// The state of the store's disk.
     pub disk: Disk,
+    pub metrics: Arc<Metrics>,
+    pub events: EventBus,
     pub warnings: Warnings,
-    /// The server keeps this up to date.
-    pub codec_backlog: CodecBacklog,
+    contact: LastContact,
+    submitter: Submitter,
+    acceptor: bootstrap::PaxosAcceptor,
     store: Arc<dyn Store>,
     writer: LogWriter,
     datadir: Arc<DataDir>,
-    pub bootstrap_state: bootstrap::PaxosAcceptor,
-    pub config: Arc<ServeConfig>,
-    /// Shared by all clones, so that their records are batched together.
-    submitter: Arc<OnceLock<Submitter>>,
+}
+
+/// What a node gives its [`Replica`] besides the store. The default has a disk that is always
+/// healthy, accepts every peer, and does no image work.
+#[derive(Default)]
+pub struct NodeContext {
+    pub disk: Disk,
+    pub trust: PeerAuth,
+    /// The server keeps this up to date.
+    pub codec_backlog: CodecBacklog,
 }
 
 impl Replica {
@@ -90,36 +97,46 @@ impl Replica {
         rt: RaftRt,
         store: Arc<dyn Store>,
         datadir: Arc<DataDir>,
+        NodeContext { disk, trust, codec_backlog }: NodeContext,
     ) -> Result<Self, NodeError> {
         let config = Arc::new(config.clone());
-        let bootstrap_state =
+        let acceptor =
             bootstrap::PaxosAcceptor::new(rt.clone(), Arc::clone(&datadir), Arc::clone(&config))?;
         let metrics = Arc::new(Metrics::new());
         let writer = LogWriter::start(Arc::clone(&store), Arc::clone(&metrics))
             .map_err(NodeError::Runtime)?;
         let sender = LocalPeer::new(config.id.clone());
         let consensus = ConsensusCell::default();
+        let links = LinkPool::new(rt.clone(), sender, FaultGate::default()).with_trust(trust);
+        let views = watch::Sender::default();
+        let health = Health::default();
+        let submitter = Submitter::new(
+            Arc::clone(&consensus),
+            views.subscribe(),
+            links.clone(),
+            health.clone(),
+            codec_backlog,
+        );
         Ok(Self {
-            links: LinkPool::new(rt.clone(), sender, FaultGate::default()),
+            links,
             members: Members::new(&config, &datadir, &consensus),
             consensus,
-            views: watch::Sender::default(),
+            views,
             metrics,
             events: EventBus::new(config.id.clone()),
             contact: LastContact::default(),
             suspicion: Suspicion::default(),
-            health: Health::default(),
+            health,
             state: StateChannel::default(),
-            disk: Disk::default(),
+            disk,
             warnings: Warnings::default(),
-            codec_backlog: CodecBacklog::default(),
             rt,
             store,
             writer,
             datadir,
-            bootstrap_state,
+            acceptor,
             config,
-            submitter: Arc::default(),
+            submitter,
         })
     }
 
@@ -135,16 +152,7 @@ impl Replica {
 
     /// Returns the submitter, through which clients reach the ledger.
     pub fn submitter(&self) -> Submitter {
-        let submitter = self.submitter.get_or_init(|| {
-            Submitter::new(
-                Arc::clone(&self.consensus),
-                self.views.subscribe(),
-                self.links.clone(),
-                self.health.clone(),
-                self.codec_backlog.clone(),
-            )
-        });
-        submitter.clone()
+        self.submitter.clone()
     }
 
     /// Returns the service layer's access to the ledger.
@@ -159,11 +167,20 @@ impl Replica {
     /// Returns a handle that joins or bootstraps a cluster.
     pub fn bootstrap(&self) -> Bootstrap {
         Bootstrap {
-            acceptor: self.bootstrap_state.clone(),
+            acceptor: self.acceptor.clone(),
             links: self.links.clone(),
             events: self.events.clone(),
             warnings: self.warnings.clone(),
         }
+    }
+
+    /// Erases the generated secret from the bootstrap config, so that it can never come back into
+    /// use. Blocks on the disk.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn erase_generated_secret(&self) -> Result<(), DataDirError> {
+        self.acceptor.erase_secret()
     }
 
     /// Adds the peer routes.
@@ -174,7 +191,7 @@ impl Replica {
         let views = self.views.subscribe();
         let timings = &self.config.timings;
         detector::mount(routes, &self.links, &self.suspicion, &views, timings);
-        bootstrap::mount(routes, &self.bootstrap_state, &self.links);
+        bootstrap::mount(routes, &self.acceptor, &self.links);
         membership::mount(routes, &self.members, &self.links);
         self.submitter().mount(routes);
         routes.set_privilege("/raft/", Privilege::Consensus);

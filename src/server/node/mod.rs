@@ -38,7 +38,7 @@ use security::NodeCredentials;
 use status::StatusPublisher;
 use stegcluster_api::limits;
 use stegcluster_cluster::peer::routes::Routes;
-use stegcluster_cluster::replica::{NodeError, Replica};
+use stegcluster_cluster::replica::{NodeContext, NodeError, Replica};
 use stegcluster_cluster::store::{Disk, Store, WatchedStore};
 use stegcluster_imaging::cache::CoverCache;
 use stegcluster_platform::auth::access::AccessControl;
@@ -315,9 +315,14 @@ impl Node {
             old_journal.map_err(|cause| NodeError::Store { dir: datadir.store(), cause })?;
         let settings = config.clone();
         let rt = runtimes.raft.clone();
-        let opening = move || Replica::open(&settings, rt, store, datadir);
-        let mut replica = runtimes.raft.blocking(opening).await?;
-        replica.disk = disk.clone();
+        let context = NodeContext {
+            disk: disk.clone(),
+            trust: credentials.peers.clone(),
+            ..NodeContext::default()
+        };
+        let backlog = context.codec_backlog.clone();
+        let opening = move || Replica::open(&settings, rt, store, datadir, context);
+        let replica = runtimes.raft.blocking(opening).await?;
         warn_about_config(config, &replica.warnings);
         let settings = config.clone();
         let warnings = replica.warnings.clone();
@@ -333,10 +338,8 @@ impl Node {
             Ok::<_, NodeError>(access)
         };
         let access = runtimes.client.blocking(opening).await?;
-        replica.links = replica.links.clone().with_trust(credentials.peers.clone());
         let metrics = Arc::clone(&replica.metrics);
         let memory_bytes = config.request_bytes() - body_share(config.request_bytes());
-        let backlog = replica.codec_backlog.clone();
         let pool = Pool::new(config.codec_threads, memory_bytes, metrics, backlog);
         let runtimes = runtimes.clone();
         Ok(Self {

@@ -93,7 +93,7 @@ fn reload_secret(credentials: &NodeCredentials, replica: &Replica) -> Result<(),
         tracing::info!("replaced the cluster's secret; the old one no longer gives access");
     }
     if keyring.is_configured() {
-        replica.bootstrap_state.erase_secret()?;
+        replica.erase_generated_secret()?;
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use stegcluster_cluster::replica::Replica;
+use stegcluster_cluster::replica::{NodeContext, Replica};
 use stegcluster_cluster::store::MemoryStore;
 use stegcluster_platform::config::PeerConfig;
 use stegcluster_platform::config::resolve::{Layers, resolve};
@@ -18,5 +18,6 @@ pub fn unjoined_replica(dir: &Path, raft_addr: String) -> Replica {
     config.peers = vec![PeerConfig { name: "n2".parse().unwrap(), http_addr, raft_addr }];
     let datadir = Arc::new(DataDir::open(dir, &config.id).unwrap());
     let rt = RaftRt::new(tokio::runtime::Handle::current());
-    Replica::open(&config, rt, Arc::new(MemoryStore::default()), datadir).unwrap()
+    Replica::open(&config, rt, Arc::new(MemoryStore::default()), datadir, NodeContext::default())
+        .unwrap()
 }

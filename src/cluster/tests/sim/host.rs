@@ -18,7 +18,7 @@ use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_cluster::ledger::state::LedgerState;
 use stegcluster_cluster::peer::routes::Routes;
 use stegcluster_cluster::raft::recover;
-use stegcluster_cluster::replica::{NodeError, Replica};
+use stegcluster_cluster::replica::{NodeContext, NodeError, Replica};
 use stegcluster_cluster::state::NodeState;
 use stegcluster_cluster::store::{Column, MemoryStore, Reader as _, Store, WriteDurability};
 use stegcluster_cluster::submit::ClusterLedger;
@@ -488,7 +488,7 @@ impl NodeTask {
         sim::advance(Duration::from_millis(5)).await;
         let datadir = Arc::new(DataDir::open(&self.config.data_dir, &self.config.id)?);
         let disk = Arc::clone(&self.store);
-        let replica = Replica::open(&self.config, rt, self.store, datadir)?;
+        let replica = Replica::open(&self.config, rt, self.store, datadir, NodeContext::default())?;
         let mut routes = Routes::default();
         replica.mount(&mut routes);
         let stop = CancellationToken::new();

@@ -136,7 +136,6 @@ fn promote(
     };
     let mut enlarged = voters.clone();
     enlarged.insert(config.members.iter().find(is_ready)?.raft_id);
-    assert!(enlarged.len() == voters.len() + 1, "only a learner is promoted");
 
     // Writes must survive the next failure. Two voters cannot meet this rule, and are exempt.
     let spare = usize::from(enlarged.len() > 2);
@@ -232,6 +231,7 @@ async fn take_step(members: &Members) -> Result<Progress, MembersError> {
     match next_step(&table, &config, &seen) {
         None => return Ok(Progress::Waiting),
         Some(Step::Configure(change)) => {
+            check_invariants(&table, &config, &change);
             log_change(&config, &change);
             consensus.change_config(change).await?;
         }
@@ -240,6 +240,27 @@ async fn take_step(members: &Members) -> Result<Progress, MembersError> {
         }
     }
     Ok(Progress::Stepped)
+}
+
+/// Asserts what Raft's safety and the table demand of each change.
+fn check_invariants(table: &MembershipTable, config: &RaftConfig, change: &ConfigChange) {
+    match (change, config.voter_sets.as_slice()) {
+        (ConfigChange::SetNode(node), _) => assert!(
+            !table.status(&node.name, node.raft_id).is_dismissed(),
+            "a dismissed Raft id never comes back"
+        ),
+        (ConfigChange::SetVoters(new), [old]) => {
+            assert_eq!(new.symmetric_difference(old).count(), 1, "one voter changes at a time");
+            assert!(!new.is_empty(), "a cluster keeps a voter");
+            assert!(new.len() <= old.len().max(VOTERS_MAX), "no voter is added beyond the limit");
+        }
+        // This finishes a joint configuration.
+        (ConfigChange::SetVoters(_), _) => {}
+        (ConfigChange::RemoveLearner(id), sets) => assert!(
+            sets.iter().all(|voters| !voters.contains(id)),
+            "a voter becomes a learner before it goes"
+        ),
+    }
 }
 
 fn log_change(config: &RaftConfig, change: &ConfigChange) {

@@ -222,7 +222,9 @@ fn apply_entries(
     position: &mut AppliedState,
     entries: Vec<ApplyItem>,
 ) -> Result<ChainHead, StoreError> {
-    let mut applier = Applier::new(store, LedgerState::load(store)?);
+    let before = LedgerState::load(store)?;
+    let records_before = before.head.records;
+    let mut applier = Applier::new(store, before);
     let mut responses = Vec::with_capacity(entries.len());
     let mut records = 0;
     let mut has_changed_members = false;
@@ -266,6 +268,10 @@ fn apply_entries(
         responses.extend(responder.map(|responder| (responder, outcome)));
     }
     let (mut batch, state) = applier.finish()?;
+    assert!(
+        (records_before..=records_before + records).contains(&state.head.records),
+        "the ledger never shrinks, and gains only records that are reported as new"
+    );
     position.save(&mut batch)?;
     if has_changed_members {
         cache.update(&state, position);

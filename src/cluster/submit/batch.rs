@@ -343,6 +343,7 @@ async fn propose(consensus: &Consensus, mut batch: Vec<PendingPut>) {
         for (pending, outcome) in std::mem::take(&mut batch).into_iter().zip(outcomes) {
             match outcome {
                 Ok(Outcome::Put { record, replayed }) => {
+                    assert_eq!(record.id, pending.record.id, "each put gets its own outcome");
                     pending.respond(Ok(Receipt { record, replayed }));
                 }
                 // Unreachable: `Command::Put` always yields `Outcome::Put`.

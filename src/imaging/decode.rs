@@ -133,7 +133,10 @@ pub fn probe(image: &[u8]) -> Result<ImageInfo, ImageError> {
 /// none.
 #[cfg(feature = "subprocess")]
 pub fn probe_bytes(image: &[u8]) -> Option<u64> {
-    let format = sniff(image).ok().filter(|_| subprocess::is_enabled())?;
+    let format = sniff(image).ok()?;
+    if !subprocess::is_enabled() {
+        return None;
+    }
     let is_in_process = matches!(format, FileFormat::Png | FileFormat::Jpeg);
     (!is_in_process).then(|| subprocess::header_memory_bytes(image))
 }

@@ -127,7 +127,10 @@ impl SeedServers {
             (_, Some(local)) => local,
             (peers, None) => {
                 let fallback = self.via_fallback(timeout);
-                peers.filter(|_| fallback.is_absent()).unwrap_or(fallback)
+                match peers {
+                    Some(peers) if fallback.is_absent() => peers,
+                    Some(_) | None => fallback,
+                }
             }
         }
     }

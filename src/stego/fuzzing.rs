@@ -25,7 +25,9 @@ pub fn payload(input: &[u8]) {
     else {
         return;
     };
-    if let Some((head, noise)) = rest.split_first_chunk().filter(|_| mode & 128 != 0) {
+    if mode & 128 != 0
+        && let Some((head, noise)) = rest.split_first_chunk()
+    {
         return robust::read_forged([width, height], head, noise);
     }
     let shape = Shape {

@@ -143,9 +143,11 @@ impl DnsLan {
     fn wait_healthy(&self) -> usize {
         let leader_at = |index| {
             let status = self.status(index)?;
-            let leader = status
-                .leader_id
-                .filter(|_| status.healthy && status.can_lose == 1 && self.can_commit(index))?;
+            let leader = status.leader_id?;
+            let is_healthy = status.healthy && status.can_lose == 1 && self.can_commit(index);
+            if !is_healthy {
+                return None;
+            }
             ["n1", "n2", "n3"].iter().position(|name| *name == leader.as_str())
         };
         self.wait("all are healthy", || leader_at(0).and(leader_at(1)).and(leader_at(2)))

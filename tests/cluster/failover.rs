@@ -22,7 +22,10 @@ fn a_killed_leader_is_replaced_and_catches_up_when_it_returns() {
     cluster.kill(old);
     let new = cluster.wait("the survivors agree on a new leader", |cluster| {
         let status = cluster.running().next()?.client.status()?;
-        let leader = status.leader_id.filter(|_| status.quorum && status.term > term)?;
+        if !status.quorum || status.term <= term {
+            return None;
+        }
+        let leader = status.leader_id?;
         cluster.nodes.iter().position(|node| node.name == leader.as_str() && node.is_running())
     });
     assert_ne!(new, old);

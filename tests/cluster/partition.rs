@@ -95,7 +95,7 @@ impl Partition<'_> {
         (self.split)();
         std::thread::scope(|scope| {
             let client = |index: usize| {
-                let netns = self.netns.filter(|_| index == self.isolated);
+                let netns = if index == self.isolated { self.netns } else { None };
                 scope.spawn(move || match netns {
                     #[cfg(target_os = "linux")]
                     Some(netns) => in_netns(netns, || embed(index)),

@@ -44,7 +44,10 @@ fn frozen_leader_is_replaced_and_serves_no_stale_reads_on_resume() {
     let survivors: Vec<usize> = (0..3).filter(|index| *index != old).collect();
     let new = cluster.wait("a survivor leads", |cluster| {
         let status = cluster.nodes[survivors[0]].client.status()?;
-        let leader = status.leader_id.filter(|_| status.quorum && status.term > term)?;
+        if !status.quorum || status.term <= term {
+            return None;
+        }
+        let leader = status.leader_id?;
         cluster.nodes.iter().position(|node| node.name == leader.as_str())
     });
     assert_ne!(new, old);

@@ -610,9 +610,15 @@ impl Cluster {
                     .running()
                     .all(|other| find_node(&status, &other.name).is_some_and(settled));
                 let good = good && (status.healthy || !status.nodes.iter().all(settled));
-                leaders.insert(status.leader_id.filter(|_| good)?.to_string());
+                if !good {
+                    return None;
+                }
+                leaders.insert(status.leader_id?.to_string());
             }
-            let leader = leaders.pop_first().filter(|_| leaders.is_empty())?;
+            if leaders.len() > 1 {
+                return None;
+            }
+            let leader = leaders.pop_first()?;
             cluster.nodes.iter().position(|node| node.name == leader && node.is_running())
         })
     }

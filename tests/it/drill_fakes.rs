@@ -183,7 +183,7 @@ impl FakeCluster {
         ClusterStatus {
             node: name(number).parse().ok(),
             term: 1 + state.elections,
-            leader_id: name(state.leader).parse().ok().filter(|_| !is_leaderless),
+            leader_id: if is_leaderless { None } else { name(state.leader).parse().ok() },
             quorum: true,
             healthy: true,
             nodes: (0..NODES).map(node).collect(),

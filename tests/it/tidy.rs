@@ -1,5 +1,6 @@
 //! Lints the source tree: the layers within a crate, where a library may be used, test
-//! layout and orphaned files. `crate_graph` checks the dependencies between the crates.
+//! layout, conditions written as filters, and orphaned files. `crate_graph` checks the
+//! dependencies between the crates.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -177,6 +178,7 @@ fn check_file(file: &str, text: &str) -> Vec<String> {
     {
         problems.push(format!("{file}:{}: a test sleeps; wait for a condition", word.line));
     }
+    problems.extend(conditions_as_filters(file, &tokens(text)));
     if !in_library(file) || is_test_file(file) {
         return problems;
     }
@@ -309,6 +311,20 @@ fn wall_clock(file: &str, tokens: &[Token]) -> Vec<String> {
     named.map(|(word, line)| format!("{file}:{line}: {module} must not use {word}")).collect()
 }
 
+/// Reports each `filter` whose closure ignores its argument.
+fn conditions_as_filters(file: &str, tokens: &[Token]) -> Vec<String> {
+    let mut problems = Vec::new();
+    for window in tokens.windows(6) {
+        let [dot, method, open, left, argument, right] = window else { continue };
+        let is_filter = dot.is('.') && method.word() == Some("filter") && open.is('(');
+        if is_filter && left.is('|') && argument.word() == Some("_") && right.is('|') {
+            let line = method.line;
+            problems.push(format!("{file}:{line}: a filter ignores its item; use if or match"));
+        }
+    }
+    problems
+}
+
 /// Reports files that are never compiled, because no `mod` declaration reaches them.
 fn orphans(root: &Path, files: &BTreeSet<String>) -> Vec<String> {
     let mut reached = BTreeSet::new();
@@ -433,6 +449,7 @@ fn each_rule_finds_a_violation() {
         ("src/server/http/a_tests.rs", "", "unit tests belong inline or in tests.rs"),
         ("tests/it/a.rs", "fn a() {\n sleep_blocking(d) }", "tests/it/a.rs:3: a test sleeps"),
         ("tests/it/a.rs", "fn a() { std::thread::sleep(d) }", "tests/it/a.rs:2: a test sleeps"),
+        ("src/api/a.rs", "fn a() { b.filter(\n|_| c) }", "a.rs:2: a filter ignores its item"),
     ];
     for (file, source, expected) in table {
         let problems = check_file(file, &format!("{head}{source}\n"));
@@ -452,6 +469,7 @@ fn valid_source_passes() {
     let table = [
         ("src/cluster/raft/a.rs", "use crate::detector::X; use openraft::Raft;"),
         ("src/platform/clock.rs", "use crate::sim::X;"),
+        ("src/api/a.rs", "fn a() { b.filter(|c| c.d).map(|_| e) }"),
         ("src/server/service/a.rs", "fn a() -> u64 { clock::unix_ms() }"),
         ("src/cluster/raft/a.rs", "fn a() { clock::now(); }"),
         (

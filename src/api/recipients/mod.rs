@@ -181,7 +181,7 @@ fn decode(list: &[u8]) -> Result<String, ListError> {
     let utf16 = |unit: fn([u8; 2]) -> u16| {
         let (units, rest) = list.as_chunks();
         let units: Vec<u16> = units.iter().copied().map(unit).collect();
-        String::from_utf16(&units).ok().filter(|_| rest.is_empty())
+        if rest.is_empty() { String::from_utf16(&units).ok() } else { None }
     };
     let text = match list {
         [0xFF, 0xFE, ..] => utf16(u16::from_le_bytes),
@@ -202,7 +202,7 @@ fn qualify_namesakes(mut entries: Vec<Entry>) -> Result<Vec<Entry>, ListError> {
     }
     for entry in &mut entries {
         let has_namesake = emails[&entry.name.folded()].len() > 1;
-        if let Some(email) = entry.email.as_ref().filter(|_| has_namesake) {
+        if has_namesake && let Some(email) = &entry.email {
             let name = format!("{} <{email}>", entry.name).parse();
             entry.name = name.map_err(|error| LineFault::Name(error).at(entry.line))?;
         }

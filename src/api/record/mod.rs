@@ -172,8 +172,9 @@ impl Record {
     /// Returns the digests by which a listing finds this record: its original, its result, and the
     /// originals of its parents. Empty if it has no image.
     pub fn images(&self) -> impl Iterator<Item = Digest> {
-        let own = [self.cover_sha256, self.stego_sha256].into_iter().filter(|_| self.has_image());
-        own.chain(self.parents().iter().map(|parent| parent.image))
+        let own =
+            if self.has_image() { Some([self.cover_sha256, self.stego_sha256]) } else { None };
+        own.into_iter().flatten().chain(self.parents().iter().map(|parent| parent.image))
     }
 
     /// Returns the record with its recipient and title erased. The hash chain covers this form.

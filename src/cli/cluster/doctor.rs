@@ -85,7 +85,7 @@ pub fn run(args: DoctorArgs) -> anyhow::Result<exit::Code> {
         }
         let configured = std::path::absolute(&resolved.config.data_dir).unwrap_or_default();
         let last = local_node::last_saved().filter(|last| last.data_dir != configured);
-        if let Some(last) = last.filter(|_| !is_described) {
+        if !is_described && let Some(last) = last {
             host::check_last_used(&last.data_dir, &mut machine);
         }
         args.title(&resolved)

@@ -239,7 +239,7 @@ impl FailoverDrillArgs {
             secret_bytes: self.secret_bytes,
             seed: self.seed,
             slo: self.slo.clone().unwrap_or_default(),
-            downtime: DrillPlan::default().downtime.filter(|_| self.restart_cmd.is_none()),
+            downtime: if self.restart_cmd.is_some() { None } else { DrillPlan::default().downtime },
             ..DrillPlan::default()
         }
     }

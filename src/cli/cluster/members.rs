@@ -369,7 +369,9 @@ impl MemberChange {
                 Some(node) if node.role == Role::Learner || node.raft_id.is_some() => {
                     let mut text = format!("{name} is a learner, {} entries behind", node.lag);
                     let down = status.nodes.iter().find(|node| node.voter && !node.healthy);
-                    if let Some(down) = down.filter(|_| status.can_lose == 0) {
+                    if status.can_lose == 0
+                        && let Some(down) = down
+                    {
                         text.push_str(&format!("; bring {} back, or remove it", down.id));
                     }
                     log(text);
@@ -423,11 +425,13 @@ impl MemberChange {
         let request = FormClusterRequest { without: without.iter().cloned().collect() };
         self.log(&self.client.form(&request)?.done);
         self.wait("waiting for the new cluster to have a leader", |status| {
-            let leader = status.leader_id.as_ref().filter(|_| status.quorum);
-            if let Some(leader) = leader {
+            if status.quorum
+                && let Some(leader) = &status.leader_id
+            {
                 self.log_result(&format!("{leader} leads"))?;
+                return Ok(true);
             }
-            Ok(leader.is_some())
+            Ok(false)
         })
     }
 

@@ -125,7 +125,10 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
         "--robust gives a JPEG; name the output .jpg, and request no PNG"
     );
     // Only the names in a directory depend on this. The backend reports an invalid cover.
-    let info = cover.as_deref().filter(|_| args.out.is_dir()).and_then(|cover| probe(cover).ok());
+    let info = match cover.as_deref() {
+        Some(cover) if args.out.is_dir() => probe(cover).ok(),
+        Some(_) | None => None,
+    };
     let EmbedArgs { method, bits, robust, .. } = args;
     let options =
         MethodOptions { method, bits, format, robust, encrypted: args.passphrase.is_given() };
@@ -141,8 +144,10 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
     targets.iter().try_for_each(|target| check_overwrite(target, args.force))?;
     // The output falls back to PNG if the secret exceeds the JPEG capacity.
     let may_become_png = extension == "jpg" && !args.robust && args.out.is_dir();
-    for target in targets.iter().filter(|_| may_become_png) {
-        check_overwrite(&target.with_extension("png"), args.force)?;
+    if may_become_png {
+        for target in &targets {
+            check_overwrite(&target.with_extension("png"), args.force)?;
+        }
     }
     let backend = if args.offline {
         Backend::offline()

@@ -600,7 +600,10 @@ impl Marker<'_> {
 impl Place {
     /// Returns `None` for standard input.
     fn file_name(&self) -> Option<String> {
-        let name = self.path.file_name().filter(|_| !is_stdio(&self.path))?;
+        if is_stdio(&self.path) {
+            return None;
+        }
+        let name = self.path.file_name()?;
         Some(name.to_string_lossy().into_owned())
     }
 }

@@ -53,7 +53,7 @@ pub(super) fn read_header(file: &[u8]) -> Result<Header, ImageError> {
         header.working_bytes = header.working_bytes.saturating_add(tables);
     } else if !is_hdr && (image.original_icc().is_some() || cicp != Some(Cicp::SRGB)) {
         // The library only approximates the profile of samples that it does not convert.
-        let stored = image.original_icc().filter(|_| !metadata.xyb_encoded);
+        let stored = if metadata.xyb_encoded { None } else { image.original_icc() };
         header.metadata.icc_profile =
             Some(stored.map_or_else(|| image.rendered_icc(), <[u8]>::to_vec));
     }

@@ -444,8 +444,9 @@ impl<'a> Parser<'a> {
         }
         for section in &self.sections {
             let Section::Scan(scan) = section else { continue };
-            let luma = scan.luma();
-            if let Some(component) = luma.filter(|_| scan.band.end > 1) {
+            if let Some(component) = scan.luma()
+                && scan.band.end > 1
+            {
                 let best = HuffmanTable::optimal(&self.decoding[component.ac_table].counts);
                 // libjpeg optimises tables per scan, so a table that several scans share does not
                 // count as optimised.

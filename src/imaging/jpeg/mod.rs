@@ -300,7 +300,7 @@ impl Jpeg {
             Section::Scan(scan) => Some((scan, scan.luma()?.ac_table)),
             Section::Tables { .. } => None,
         });
-        scans.next().filter(|_| !self.file.frame.progressive)
+        if self.file.frame.progressive { None } else { scans.next() }
     }
 
     /// Re-optimises the luma AC table by updating its symbol counts for the `changed` blocks.

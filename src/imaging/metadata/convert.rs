@@ -169,7 +169,9 @@ impl AncillaryChunks {
             write_text(keyword, language, text, out);
         }
         let time = find(&self.identifying, b"tIME").filter(|time| time.len() == 7);
-        if let Some(time) = time.filter(|_| policy != MetadataPolicy::Drop) {
+        if policy != MetadataPolicy::Drop
+            && let Some(time) = time
+        {
             write(*b"tIME", out, |out| out.extend(time));
         }
         (chunks, filter.losses)
@@ -237,9 +239,10 @@ impl AncillaryChunks {
         let xmp = metadata.xmp.to_bytes(&mut filter);
         let flag = |part: &Option<Vec<u8>>, bit: u8| if part.is_some() { bit } else { 0 };
         let flags = flag(&profile, 0x20) | flag(&exif, 0x08) | flag(&xmp, 0x04);
-        let Some(mut header) = extended_header(file).filter(|_| flags != 0) else {
+        if flags == 0 {
             return file.to_vec();
-        };
+        }
+        let Some(mut header) = extended_header(file) else { return file.to_vec() };
         header[0] |= flags;
         // RFC 9649, section 2.7, gives this order.
         let mut chunks: Vec<(&[u8; 4], &[u8])> = vec![(b"VP8X", &header)];

@@ -83,13 +83,12 @@ impl<'a> Tiff<'a> {
             let field_type = self.number(at + 2, 2)? as u16;
             let size = self.number(at + 4, 4)?.saturating_mul(type_bytes(field_type));
             let offset = if size <= 4 { at + 8 } else { self.number(at + 8, 4)? };
-            let value = self.bytes.get(offset..).and_then(|rest| rest.get(..size));
-            Some(Entry {
-                tag,
-                field_type,
-                offset,
-                value: value.filter(|_| size > 0 && offset >= 8),
-            })
+            let value = if size > 0 && offset >= 8 {
+                self.bytes.get(offset..).and_then(|rest| rest.get(..size))
+            } else {
+                None
+            };
+            Some(Entry { tag, field_type, offset, value })
         })
     }
 }
@@ -201,7 +200,7 @@ impl Exif {
             (Ifd::Primary, Some(4)),
             (Ifd::Exif, exif),
             (Ifd::Interop, exif.and_then(|pointer| find(pointer, INTEROP_POINTER))),
-            (Ifd::Gps, gps.filter(|_| filter.policy == MetadataPolicy::Keep)),
+            (Ifd::Gps, if filter.policy == MetadataPolicy::Keep { gps } else { None }),
         ];
         for (ifd, pointer) in ifds {
             // Each tag is examined once, because thousands of entries can share a large value.

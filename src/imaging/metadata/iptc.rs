@@ -182,8 +182,8 @@ fn split_resource(bytes: &[u8]) -> Option<(Resource<'_>, &[u8])> {
     let rest = &bytes[size_at + 4..];
     let (value, rest) = rest.split_at(size.min(rest.len()));
     // Some writers omit the padding.
-    let padded = rest.strip_prefix(&[0]).filter(|_| size % 2 == 1);
-    Some((Resource { id, value }, padded.unwrap_or(rest)))
+    let rest = if size % 2 == 1 { rest.strip_prefix(&[0]).unwrap_or(rest) } else { rest };
+    Some((Resource { id, value }, rest))
 }
 
 /// Returns the first dataset, and the bytes after it.

@@ -100,7 +100,9 @@ pub(super) struct RawMetadata<'a> {
 impl<'a> RawMetadata<'a> {
     pub fn new(file: &'a [u8]) -> Self {
         fn push<T>(list: &mut Vec<T>, count_max: usize, item: Option<T>) {
-            list.extend(item.filter(|_| list.len() < count_max));
+            if list.len() < count_max {
+                list.extend(item);
+            }
         }
         let mut raw = Self::default();
         let mut is_header = true;
@@ -135,8 +137,12 @@ impl<'a> RawMetadata<'a> {
         // Some programs store XMP and IPTC in TIFF tags instead.
         let tiff = raw.exif.first().and_then(|exif| Tiff::new(exif));
         let tag = |tag: u16| tiff?.find(4, tag)?.value;
-        raw.xmp.extend(tag(TIFF_XMP).filter(|_| raw.xmp.is_empty()));
-        raw.photoshop.extend(tag(TIFF_IPTC).filter(|_| raw.photoshop.is_empty()));
+        if raw.xmp.is_empty() {
+            raw.xmp.extend(tag(TIFF_XMP));
+        }
+        if raw.photoshop.is_empty() {
+            raw.photoshop.extend(tag(TIFF_IPTC));
+        }
         raw
     }
 

@@ -225,7 +225,10 @@ impl Xmp {
     /// have an allow-listed prefix.
     pub fn add_missing(&mut self, name: &str, texts: &[String]) {
         let texts: Vec<_> = texts.iter().filter(|text| !text.trim().is_empty()).collect();
-        let Some(first) = texts.first().filter(|_| !self.has(name)) else { return };
+        let Some(first) = texts.first() else { return };
+        if self.has(name) {
+            return;
+        }
         let list = |kind: &str| {
             let items = texts.iter().map(|text| format!("<rdf:li>{}</rdf:li>", escape(text)));
             format!("<rdf:{kind}>{}</rdf:{kind}>", items.collect::<String>())

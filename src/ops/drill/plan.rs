@@ -124,7 +124,12 @@ impl Slo {
             SloMetric::Count(name) => (count(name), ""),
             SloMetric::Percent(name) => {
                 let writes: f64 = ["ok", "failed", "unknown"].into_iter().filter_map(count).sum();
-                (count(name).filter(|_| writes > 0.0).map(|count| count * 100.0 / writes), "%")
+                let percent = if writes > 0.0 {
+                    count(name).map(|count| count * 100.0 / writes)
+                } else {
+                    None
+                };
+                (percent, "%")
             }
         };
         match value {

@@ -73,7 +73,8 @@ impl RequestContext<'_> {
         let mode = plan.mix.pick(rng);
         let server = Some(first % client.servers().len());
         // Generate the input before the clock starts, to exclude it from the latency.
-        let image = images.choose(rng).filter(|_| mode == LoadMode::Extract);
+        let drawn = images.choose(rng);
+        let image = if mode == LoadMode::Extract { drawn } else { None };
         let secret = match image {
             Some(input) => Cow::Borrowed(&input.secret[..]),
             None => plan.corpus.secret(rng, plan.secret_bytes),

@@ -84,13 +84,14 @@ impl ClusterSecret {
         let line = bytes.trim_ascii();
         let is_word = (LINE_BYTES_MIN..SECTOR_BYTES).contains(&line.len())
             && line.iter().all(u8::is_ascii_graphic);
-        Self::from_bytes(line).filter(|_| is_word).ok_or_else(|| {
-            let cause = format!(
-                "a new secret is one line of {LINE_BYTES_MIN} or more characters, without spaces; \
-                 openssl rand -hex 32 makes one"
-            );
-            CredentialError::unusable(file, cause)
-        })
+        if is_word && let Some(secret) = Self::from_bytes(line) {
+            return Ok(secret);
+        }
+        let cause = format!(
+            "a new secret is one line of {LINE_BYTES_MIN} or more characters, without spaces; \
+             openssl rand -hex 32 makes one"
+        );
+        Err(CredentialError::unusable(file, cause))
     }
 
     /// Reads the secret with this fingerprint from a file in either format: a node's checksummed

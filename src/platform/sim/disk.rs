@@ -120,8 +120,10 @@ pub async fn delay() {
 /// Writes are serialised. Writes queued during an fsync share the next one, like RocksDB's group
 /// commit. Data becomes readable only after the delay.
 pub fn write<T>(synced: bool, write: impl FnOnce() -> T) -> T {
-    let host = process::try_host().filter(|_| thread::can_block());
-    let _guard = host.map(|host| thread::block_on(begin_write(host, synced)));
+    let _guard = match process::try_host() {
+        Some(host) if thread::can_block() => Some(thread::block_on(begin_write(host, synced))),
+        Some(_) | None => None,
+    };
     write()
 }
 

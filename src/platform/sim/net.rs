@@ -211,7 +211,8 @@ fn send(pipe: &Arc<Mutex<Pipe>>, mut segment: Segment) {
         let peer_rebooted = !net.kernel(to.0).off && net.kernel(to.0).boot != to.1;
         let bytes = if let Segment::Data(bytes) = &segment { bytes.len() } else { 0 };
         let dropped = bytes > SMALL_BYTES_MAX && net.link(from.0, to.0).drops_large;
-        (sender_down, peer_rebooted, net.arrival(from.0, to.0, bytes).filter(|_| !dropped))
+        let arrival = net.arrival(from.0, to.0, bytes);
+        (sender_down, peer_rebooted, if dropped { None } else { arrival })
     });
     if sender_down {
         return;

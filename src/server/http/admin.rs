@@ -177,7 +177,7 @@ async fn execute(admin: AdminRequest, operation: AdminOp) -> HttpResult {
             let status = admin.service.status();
             // A node that has just lost the leadership must not redirect clients to itself.
             let is_remote = status.leader_id.as_ref() != Some(node);
-            let address = status.leader_address.clone().filter(|_| is_remote);
+            let address = if is_remote { status.leader_address.clone() } else { None };
             let target = address.as_ref().zip(admin.redirect_path);
             Err(HttpError::NotLeader {
                 leader: status.leader_id.clone(),

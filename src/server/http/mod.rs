@@ -195,7 +195,9 @@ impl ClientService {
             None => self.dispatch(head, upload.clone()).await,
         };
         // Anybody can get these responses, and then stall the upload or leave the response unread.
-        if let Some(handle) = handle.filter(|_| is_public || response.status().is_client_error()) {
+        if let Some(handle) = handle
+            && (is_public || response.status().is_client_error())
+        {
             handle.allow_eviction();
         }
         let headers = response.headers_mut();
@@ -216,9 +218,10 @@ impl ClientService {
             Err(error) => return reject(error),
         };
         let from_page = matches!(origin, Origin::Page(_));
-        let mut response = match origin::preflight(&head).filter(|_| from_page) {
-            Some(preflight) => preflight,
-            None => self.route(head, upload, from_page).await.unwrap_or_else(reject),
+        let mut response = if from_page && let Some(preflight) = origin::preflight(&head) {
+            preflight
+        } else {
+            self.route(head, upload, from_page).await.unwrap_or_else(reject)
         };
         origin::add_cors_headers(&mut response, &origin);
         response

@@ -304,7 +304,7 @@ impl AdminExecutor {
         let _ = reply.send(result);
         if started && let AdminOp::Fail(request) = op {
             // A supervised node leaves the restart to its supervisor.
-            let downtime = request.restart_after_ms.filter(|_| !replica.config.supervise);
+            let downtime = if replica.config.supervise { None } else { request.restart_after_ms };
             let downtime = downtime.map(Duration::from_millis);
             if request.action == FaultAction::Term {
                 self.restart.get_or_init(|| downtime);

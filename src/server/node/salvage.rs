@@ -121,7 +121,7 @@ fn identify(
     {
         members.extend(config.founders.iter().map(Founder::to_member));
     }
-    let only = members.first().filter(|_| members.len() == 1).map(|only| &only.name);
+    let only = if let [only] = members.as_slice() { Some(&only.name) } else { None };
     let name = identity.map(|identity| &identity.node).or(name).or(only);
     let name = name.ok_or_else(|| RecoverError::UnknownName(path.join(IDENTITY_FILE)))?;
     let old = members.iter().rfind(|member| member.name == *name);

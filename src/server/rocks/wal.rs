@@ -97,9 +97,9 @@ pub fn check(
     for (index, (_, log)) in logs.iter().enumerate() {
         let bytes = fs::read(log).map_err(failed)?;
         let zeros = |sector: &[u8]| sector.len() == SECTOR_BYTES && sector.iter().all(|b| *b == 0);
-        let hole = bytes.chunks(SECTOR_BYTES).position(zeros).filter(|_| after_power_cut);
+        let hole = if after_power_cut { bytes.chunks(SECTOR_BYTES).position(zeros) } else { None };
         let written = hole.map_or(bytes.len(), |sector| sector * SECTOR_BYTES);
-        let mut want = next.filter(|_| after_power_cut);
+        let mut want = if after_power_cut { next } else { None };
         let end = scan(&bytes[..written], |first, next_seq| {
             let follows = want.is_none_or(|want| want == first);
             want = if follows { Some(next_seq) } else { want };

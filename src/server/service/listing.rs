@@ -61,7 +61,7 @@ fn list(
     let mut records = ledger.list(filter, after, limit + 1)?;
     let has_more = records.len() > limit;
     records.truncate(limit);
-    let next = records.last().filter(|_| has_more).map(|record| record.id.clone());
+    let next = if has_more { records.last().map(|record| record.id.clone()) } else { None };
     Ok((records, next))
 }
 

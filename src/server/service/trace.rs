@@ -247,7 +247,9 @@ impl Lookup {
                 None => unknown.push(ServiceError::UnknownOriginal { sha256: file.sha256 }),
             }
         }
-        if let Some(error) = unknown.first().filter(|_| originals.is_empty()) {
+        if originals.is_empty()
+            && let Some(error) = unknown.first()
+        {
             return Err(error.clone());
         }
         let ledger = &index.ledger;
@@ -511,7 +513,7 @@ fn unproved(
 
 fn lead(kind: LeadKind, record: Record, message: impl Into<String>) -> Lead {
     let has_watermark = !matches!(kind, LeadKind::Similar | LeadKind::Original);
-    let mark = record.mark.as_ref().map(|mark| mark.id).filter(|_| has_watermark);
+    let mark = if has_watermark { record.mark.as_ref().map(|mark| mark.id) } else { None };
     Lead {
         kind,
         image: None,
@@ -528,7 +530,9 @@ fn stray_lead(
     originals: &[Digest],
     ledger: &Ledger,
 ) -> Result<Lead> {
-    let Some(record) = ledger.by_watermark(id)?.filter(|_| stray != Stray::Unrecorded) else {
+    let stored = ledger.by_watermark(id)?;
+    let record = if stray == Stray::Unrecorded { None } else { stored };
+    let Some(record) = record else {
         let message =
             format!("{IS_UNRECORDED}; the copy may be newer than a restored backup, or forged");
         return Ok(Lead {

@@ -230,8 +230,11 @@ impl Passphrase {
         };
         // No version counted the ending of a file's only line, so it needs no older reading.
         let mut lines = text.lines();
-        let only_line = lines.next().filter(|_| lines.all(str::is_empty));
-        Self::new(only_line.unwrap_or(&text).to_owned())
+        let passphrase: &str = match lines.next() {
+            Some(only_line) if lines.all(str::is_empty) => only_line,
+            Some(_) | None => &text,
+        };
+        Self::new(passphrase.to_owned())
     }
 
     fn verbatim(text: Text, kind: PassphraseKind) -> Self {

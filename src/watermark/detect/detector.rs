@@ -313,7 +313,8 @@ impl Detector {
         [0, 1, 2, 4].into_iter().find_map(|dof| {
             fit = fit.refine(&self.pattern, region.spectrum(), &WARP_BASIS[..dof]);
             // A better fit gives a better geometry, so the first one serves only as a candidate.
-            self.decode(region, &fit, undecoded).filter(|_| dof > 0)
+            let detection = self.decode(region, &fit, undecoded);
+            if dof > 0 { detection } else { None }
         })
     }
 

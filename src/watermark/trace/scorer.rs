@@ -368,7 +368,8 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
         let patterns = self.score_patterns(seen.frame, &residual, copies);
         // An original has already aligned the suspect better than a pattern can.
         let is_blind = seen.mode() == Mode::Blind;
-        let guide = patterns.strongest.filter(|_| is_blind && precision == Precision::Approximate);
+        let needs_guide = is_blind && precision == Precision::Approximate;
+        let guide = if needs_guide { patterns.strongest } else { None };
         if let Some(StrongestPattern { key, id, score }) = guide {
             let detector = self.index.detector(key);
             let word = id.map(|id| detector.code.encode(id));

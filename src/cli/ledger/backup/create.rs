@@ -261,8 +261,10 @@ pub(super) fn own_secret_file(file: &Path, header: &BackupHeader) -> Option<Path
 fn save_secret(secret: &SecretText, header: &BackupHeader, file: &Path) -> Result<Option<PathBuf>> {
     let fingerprint =
         ClusterSecret::from_bytes(secret.expose().as_bytes()).map(|it| it.fingerprint());
-    let path = own_secret_file(file, header).filter(|_| header.secret_fingerprint == fingerprint);
-    let Some(path) = path else { return Ok(None) };
+    if header.secret_fingerprint != fingerprint {
+        return Ok(None);
+    }
+    let Some(path) = own_secret_file(file, header) else { return Ok(None) };
     let save = || {
         let mut temporary = files::temp_sibling(&path, 0o600)?;
         writeln!(temporary, "{}", secret.expose())?;

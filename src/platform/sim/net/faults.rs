@@ -143,10 +143,13 @@ pub fn power_on(host: IpAddr) {
     for pipe in pipes {
         let (to, back) = {
             let pipe = pipe.lock();
-            (pipe.to.0, pipe.back.upgrade().filter(|_| !pipe.queue.is_empty()))
+            let back = if pipe.queue.is_empty() { None } else { pipe.back.upgrade() };
+            (pipe.to.0, back)
         };
         // Reset old connections on which a peer is still retransmitting.
-        if let Some(back) = back.filter(|_| to == host) {
+        if to == host
+            && let Some(back) = back
+        {
             send_reset(&back);
         }
     }

@@ -66,7 +66,8 @@ impl StatusPublisher {
             own.role = role_without_cluster(&own, responding.flat_map(|peer| &peer.status));
         }
         // Do not publish the fingerprint of a secret that authenticates peers.
-        let secret = self.credentials.secret.secret().filter(|_| self.credentials.tls.is_some());
+        let secret =
+            if self.credentials.tls.is_some() { self.credentials.secret.secret() } else { None };
         own.secret_fingerprint = secret.as_ref().map(ClusterSecret::fingerprint);
         // The exception is a new secret: the operator must see that all nodes have the same one.
         let new_secret = self.credentials.secret.new_secret();

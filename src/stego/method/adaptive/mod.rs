@@ -510,11 +510,12 @@ impl<'a> StcDecoder<'a> {
                 let first = columns.len();
                 for (i, cell) in cells.by_ref().take(count).enumerate() {
                     let lsbs = cell.gather(&self.lsbs);
-                    match columns.get_mut(first + i % WIDTH_MAX).filter(|_| i >= WIDTH_MAX) {
-                        Some(column) => {
-                            column.iter_mut().zip(lsbs).for_each(|(column, lsb)| *column ^= lsb);
-                        }
-                        None => columns.push(lsbs),
+                    if i >= WIDTH_MAX
+                        && let Some(column) = columns.get_mut(first + i % WIDTH_MAX)
+                    {
+                        column.iter_mut().zip(lsbs).for_each(|(column, lsb)| *column ^= lsb);
+                    } else {
+                        columns.push(lsbs);
                     }
                 }
             }

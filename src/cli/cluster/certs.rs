@@ -368,7 +368,7 @@ fn show(files: &[PathBuf]) -> anyhow::Result<String> {
             let date = humantime::format_rfc3339_seconds;
             line("valid", &format!("{} to {}", date(info.not_before), date(info.not_after)));
             if let Some(warning) = info.warning("this") {
-                line("WARNING", &warning);
+                line("WARNING", &warning.to_string());
             }
         }
     }

@@ -15,7 +15,7 @@ use stegcluster_platform::clock;
 use stegcluster_platform::config::join::Entry;
 use stegcluster_platform::config::{JoinConfig, PeerConfig};
 use stegcluster_platform::observe::events::{EventBus, EventKind};
-use stegcluster_platform::observe::warnings::Warnings;
+use stegcluster_platform::observe::warnings::{NodeRemedy, NodeWarning, Warnings};
 #[cfg(feature = "simulation")]
 use stegcluster_platform::sim::mutation::{self, Bug};
 
@@ -169,7 +169,7 @@ impl Bootstrap {
             }
             let members: Vec<&HelloResponse> =
                 present.iter().filter(|hello| hello.has_cluster()).collect();
-            let warning = if !members.is_empty() {
+            let warning: NodeWarning = if !members.is_empty() {
                 let addrs: Vec<String> = members.iter().map(|it| it.raft_addr.clone()).collect();
                 match self.join(&addrs).await {
                     Ok(membership) => break membership,
@@ -183,7 +183,7 @@ impl Bootstrap {
                         continue;
                     }
                     // Show the reason: usually, an operator must fix something.
-                    Err(BootstrapError::Peer(PeerError::Rejected { reason, .. })) => reason,
+                    Err(BootstrapError::Peer(PeerError::Rejected { reason, .. })) => reason.into(),
                     Err(cause) => {
                         tracing::debug!(%cause, "could not join yet");
                         let names = join_names(members.iter().map(|member| &member.name));
@@ -191,6 +191,7 @@ impl Bootstrap {
                             "this node joins the cluster of {names} as soon as that cluster has a \
                              leader: start a majority of its members"
                         )
+                        .into()
                     }
                 }
             } else if !missing.is_empty() {
@@ -201,7 +202,7 @@ impl Bootstrap {
                 if peers.iter().all(|peer| me.node < peer.name) {
                     self.propose(present, &BTreeSet::new()).await?;
                 }
-                "all configured nodes have responded, and are forming a cluster".to_owned()
+                "all configured nodes have responded, and are forming a cluster".to_owned().into()
             };
             self.warnings.update(REFUSED, refusal.map(refusal_warning));
             if started.elapsed() >= WARN_AFTER {
@@ -451,23 +452,25 @@ pub(super) fn choose(
 }
 
 /// Returns a warning with the missing nodes and the remedy. `total` counts the configured nodes.
-fn missing_nodes_warning(missing: &BTreeMap<NodeName, Option<String>>, total: usize) -> String {
+fn missing_nodes_warning(
+    missing: &BTreeMap<NodeName, Option<String>>,
+    total: usize,
+) -> NodeWarning {
     let with_reason = |(name, cause): (&NodeName, &Option<String>)| match cause {
         Some(cause) => format!("{name} ({cause})"),
         None => name.to_string(),
     };
     let nodes: Vec<String> = missing.iter().map(with_reason).collect();
     let nodes = nodes.join(", ");
-    let mut text = format!(
+    let fact = format!(
         "no cluster yet: it forms once all {total} configured nodes are up. Start the missing \
          ones: {nodes}"
     );
     if missing.len() * 2 < total {
-        let without = join_names(missing.keys()).replace(' ', "");
-        text += ". Only if these will never start, and never belonged to a cluster: stegcluster ";
-        text += &format!("members form --without {without}");
+        NodeWarning::with_remedy(fact, NodeRemedy::FormWithout(missing.keys().cloned().collect()))
+    } else {
+        fact.into()
     }
-    text
 }
 
 fn join_names<'a>(names: impl IntoIterator<Item = &'a NodeName>) -> String {

@@ -74,12 +74,10 @@ fn peer_auth(config: &ServeConfig, findings: &mut Findings) {
     let security = &config.security;
     let advice = "the node will not start like this";
     let warnings = match (&security.tls, &security.secret_file) {
-        (Some(files), _) => {
-            Tls::read(config.id.clone(), files.clone()).map(|tls| ("certificates", tls.warnings()))
-        }
-        (None, Some(file)) => {
-            ClusterSecret::read(file).map(|(_, warnings)| ("the cluster's secret", warnings))
-        }
+        (Some(files), _) => Tls::read(config.id.clone(), files.clone())
+            .map(|tls| ("certificates", texts(&tls.warnings()))),
+        (None, Some(file)) => ClusterSecret::read(file)
+            .map(|(_, warnings)| ("the cluster's secret", texts(&warnings))),
         (None, None) => {
             findings.ok(SUBJECT, "by a secret that the nodes generate at bootstrap");
             return;
@@ -94,6 +92,10 @@ fn peer_auth(config: &ServeConfig, findings: &mut Findings) {
             }
         }
     }
+}
+
+fn texts(warnings: &[impl ToString]) -> Vec<String> {
+    warnings.iter().map(ToString::to_string).collect()
 }
 
 fn ports(config: &ServeConfig, owner: Option<&str>, findings: &mut Findings) {

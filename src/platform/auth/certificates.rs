@@ -1,5 +1,6 @@
 //! Reads and parses certificates and keys in PEM files (RFC 7468), for clients and servers.
 
+use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -62,28 +63,74 @@ impl CertInfo {
 
     /// Returns a warning if the certificate expires soon, has expired or is not valid yet. `what`
     /// is the certificate's name in the warning.
-    pub fn warning(&self, what: &str) -> Option<String> {
-        let now = from_unix((clock::unix_ms() / 1000).cast_signed());
-        let until = humantime::format_rfc3339_seconds(self.not_after);
-        if let Ok(early) = self.not_before.duration_since(now)
-            && !early.is_zero()
-        {
-            let from = humantime::format_rfc3339_seconds(self.not_before);
-            return Some(format!(
-                "{what} is valid only from {from}: is this machine's clock right?"
-            ));
+    pub fn warning(&self, what: &str) -> Option<CertWarning> {
+        let what = what.to_owned();
+        let now = now();
+        if now < self.not_before {
+            return Some(CertWarning::NotYetValid { what, from: self.not_before });
         }
         let Ok(left) = self.not_after.duration_since(now) else {
-            return Some(format!("{what} expired on {until}: nobody accepts it; replace it"));
+            return Some(CertWarning::Expired { what, until: self.not_after });
         };
         let lifetime = self.not_after.duration_since(self.not_before).unwrap_or_default();
-        (left < WARN_BEFORE.min(lifetime / WARN_LIFETIME_DIVISOR)).then(|| {
-            let days = left.as_secs() / 86_400;
-            let hours = left.as_secs() / 3600;
-            let left = if days > 1 { format!("{days} days") } else { format!("{hours} hours") };
-            format!("{what} expires in {left}, on {until}; replace the file, no restart is needed")
-        })
+        if left < WARN_BEFORE.min(lifetime / WARN_LIFETIME_DIVISOR) {
+            Some(CertWarning::Expiring { what, until: self.not_after })
+        } else {
+            None
+        }
     }
+}
+
+/// A problem with a certificate or its key. `what` is the certificate's name in the text.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CertWarning {
+    /// Other users can read the key. Contains the text of the warning.
+    ExposedKey(String),
+    NotYetValid {
+        what: String,
+        from: SystemTime,
+    },
+    /// Only the text has the remaining time, so the warning stays equal to itself as time passes.
+    Expiring {
+        what: String,
+        until: SystemTime,
+    },
+    Expired {
+        what: String,
+        until: SystemTime,
+    },
+}
+
+impl fmt::Display for CertWarning {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let date = humantime::format_rfc3339_seconds;
+        match self {
+            Self::ExposedKey(text) => f.write_str(text),
+            Self::NotYetValid { what, from } => {
+                let from = date(*from);
+                write!(f, "{what} is valid only from {from}: is this machine's clock right?")
+            }
+            Self::Expiring { what, until } => {
+                let left = until.duration_since(now()).unwrap_or_default();
+                let days = left.as_secs() / 86_400;
+                let hours = left.as_secs() / 3600;
+                let left = if days > 1 { format!("{days} days") } else { format!("{hours} hours") };
+                write!(
+                    f,
+                    "{what} expires in {left}, on {}; replace the file, no restart is needed",
+                    date(*until)
+                )
+            }
+            Self::Expired { what, until } => {
+                write!(f, "{what} expired on {}: nobody accepts it; replace it", date(*until))
+            }
+        }
+    }
+}
+
+/// Returns the time in whole seconds, which is the resolution of a certificate.
+fn now() -> SystemTime {
+    from_unix((clock::unix_ms() / 1000).cast_signed())
 }
 
 fn from_unix(unix_seconds: i64) -> SystemTime {
@@ -195,7 +242,7 @@ mod tests {
             (2, 10, Some("it is valid only from ")),
         ];
         for (from, until, expected) in table {
-            let warning = info(from, until).warning("it");
+            let warning = info(from, until).warning("it").map(|warning| warning.to_string());
             match expected {
                 None => assert_eq!(warning, None, "{from} {until}"),
                 Some(prefix) => {

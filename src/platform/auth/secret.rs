@@ -19,6 +19,7 @@ use zeroize::Zeroizing;
 
 use super::CredentialError;
 use crate::clock;
+use crate::observe::warnings::{NodeRemedy, NodeWarning};
 
 /// Shorter secrets are rejected, because they could be guessed.
 pub const SECRET_BYTES_MIN: usize = 16;
@@ -51,7 +52,7 @@ impl ClusterSecret {
     ///
     /// # Errors
     /// The file cannot be read, or the secret is shorter than [`SECRET_BYTES_MIN`].
-    pub fn read(file: &Path) -> Result<(Self, Vec<String>), CredentialError> {
+    pub fn read(file: &Path) -> Result<(Self, Vec<NodeWarning>), CredentialError> {
         let bytes = super::read(file)?;
         let secret = Self::from_bytes(bytes.trim_ascii()).ok_or_else(|| {
             let length = bytes.trim_ascii().len();
@@ -62,14 +63,14 @@ impl ClusterSecret {
             );
             CredentialError::unusable(file, cause)
         })?;
-        let mut warnings = Vec::from_iter(super::permission_warning(file));
+        let mut warnings = Vec::from_iter(super::permission_warning(file).map(NodeWarning::from));
         if bytes.trim_ascii().len() < LINE_BYTES_MIN {
-            warnings.push(format!(
+            let fact = format!(
                 "the cluster secret in {} is short, and whoever sees one handshake can test guesses \
-                 offline. Replace it on all nodes with the output of `openssl rand -hex 32`; see \
-                 \"Revoke a node\" in SECURITY.md",
+                 offline",
                 file.display()
-            ));
+            );
+            warnings.push(NodeWarning::with_remedy(fact, NodeRemedy::ReplaceSecret));
         }
         Ok((secret, warnings))
     }

@@ -20,7 +20,7 @@ use stegcluster_api::ident::NodeName;
 use tokio_util::sync::CancellationToken;
 
 use super::certificates::{
-    CertInfo, NODE_URI, node_names, provider, read_chain, read_key, root_store,
+    CertInfo, CertWarning, NODE_URI, node_names, provider, read_chain, read_key, root_store,
 };
 use super::verify::NodeVerifier;
 use super::{CredentialError, permission_warning, tls_errors};
@@ -66,7 +66,7 @@ struct TlsConfigs {
     /// Each certificate, with the label that warnings use for it. The node's own comes first.
     certs: Vec<(String, CertInfo)>,
     expiries: Vec<(&'static str, SystemTime)>,
-    warnings: Vec<String>,
+    warnings: Vec<CertWarning>,
 }
 
 /// The result of [`Tls::reload`].
@@ -127,7 +127,7 @@ impl Tls {
 
     /// Returns warnings for the operator: keys that other users can read, and certificates that
     /// expire soon.
-    pub fn warnings(&self) -> Vec<String> {
+    pub fn warnings(&self) -> Vec<CertWarning> {
         let current = self.current();
         let expiring = current.certs.iter().filter_map(|(what, info)| info.warning(what));
         current.warnings.iter().cloned().chain(expiring).collect()
@@ -200,7 +200,7 @@ fn load(node: &NodeName, files: &TlsFiles) -> Result<TlsConfigs, CredentialError
     let ca = read_chain(&files.ca)?;
     let roots = root_store(&files.ca, &ca)?;
     let chain = read_chain(&files.cert)?;
-    let mut warnings: Vec<String> = permission_warning(&files.key).into_iter().collect();
+    let mut warnings = Vec::from_iter(permission_warning(&files.key).map(CertWarning::ExposedKey));
     let verifier = verify_own_chain(node, files, roots, &chain)?;
     let describe = |what: String, certificate: &CertificateDer<'_>, file: &Path| {
         let info = CertInfo::from_der(certificate)
@@ -224,7 +224,7 @@ fn load(node: &NodeName, files: &TlsFiles) -> Result<TlsConfigs, CredentialError
             let chain = read_chain(cert)?;
             certs.push(describe(format!("{node}'s certificate for clients"), &chain[0], cert)?);
             expiries.extend(expiry("client", &chain));
-            warnings.extend(permission_warning(key));
+            warnings.extend(permission_warning(key).map(CertWarning::ExposedKey));
             (chain, key)
         }
     };

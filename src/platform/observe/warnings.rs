@@ -1,25 +1,98 @@
-//! Warnings for the operator, which the node's status shows until they are cleared.
+//! Warnings for the operator, which the node's status shows until they are cleared. Begin with
+//! [`Warnings`].
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 
+use itertools::Itertools as _;
 use parking_lot::Mutex;
+use stegcluster_api::ident::NodeName;
 
 use super::log;
+
+/// A `stegcluster` command or a page of the documentation that helps with a warning.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum NodeRemedy {
+    /// Form the cluster without these nodes.
+    FormWithout(Vec<NodeName>),
+    RemoveMember,
+    ReplaceSecret,
+    ResolveDivergence,
+    RescueSoloRecords,
+}
+
+impl fmt::Display for NodeRemedy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::FormWithout(nodes) => write!(
+                f,
+                "Only if these will never start, and never belonged to a cluster: stegcluster \
+                 members form --without {}",
+                nodes.iter().join(",")
+            ),
+            Self::RemoveMember => {
+                f.write_str("If one never runs again, use `stegcluster members remove`")
+            }
+            Self::ReplaceSecret => f.write_str(
+                "Replace it on all nodes with the output of `openssl rand -hex 32`; see \
+                 \"Revoke a node\" in SECURITY.md",
+            ),
+            Self::ResolveDivergence => {
+                f.write_str("Keep all data directories, and see \"Diverged ledgers\" in RUNBOOK.md")
+            }
+            Self::RescueSoloRecords => f.write_str(
+                "If it cannot return to its cluster, see \"Records from solo mode\" in UPGRADE.md",
+            ),
+        }
+    }
+}
+
+/// A fact that the operator should know, and perhaps a remedy. A `String` converts to a warning
+/// without a remedy.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NodeWarning {
+    /// Has no final full stop. It names no command and no page, unless it quotes an error.
+    fact: String,
+    remedy: Option<NodeRemedy>,
+}
+
+impl NodeWarning {
+    /// Creates a warning that shows `remedy` as a sentence after `fact`.
+    pub fn with_remedy(fact: String, remedy: NodeRemedy) -> Self {
+        Self { fact, remedy: Some(remedy) }
+    }
+}
+
+impl From<String> for NodeWarning {
+    fn from(fact: String) -> Self {
+        Self { fact, remedy: None }
+    }
+}
+
+impl fmt::Display for NodeWarning {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.remedy {
+            Some(remedy) => write!(f, "{}. {remedy}", self.fact),
+            None => f.write_str(&self.fact),
+        }
+    }
+}
 
 /// At most one warning per subject. Clones share their state.
 #[derive(Debug, Clone, Default)]
 pub struct Warnings {
-    by_subject: Arc<Mutex<BTreeMap<&'static str, String>>>,
+    by_subject: Arc<Mutex<BTreeMap<&'static str, NodeWarning>>>,
 }
 
 impl Warnings {
     /// Sets the warning for `subject`, and logs it if it is new.
-    pub fn set(&self, subject: &'static str, message: String) {
+    pub fn set(&self, subject: &'static str, warning: impl Into<NodeWarning>) {
+        let warning: NodeWarning = warning.into();
         let mut warnings = self.by_subject.lock();
-        if warnings.get(subject) != Some(&message) {
-            tracing::warn!("{message}");
-            warnings.insert(subject, message);
+        if warnings.get(subject) != Some(&warning) {
+            tracing::warn!("{warning}");
+            warnings.insert(subject, warning);
         }
     }
 
@@ -28,21 +101,21 @@ impl Warnings {
         self.by_subject.lock().remove(subject);
     }
 
-    /// Sets the warning for `subject`, or removes it if `message` is `None`.
-    pub fn update(&self, subject: &'static str, message: Option<String>) {
-        match message {
-            Some(message) => self.set(subject, message),
+    /// Sets the warning for `subject`, or removes it if `warning` is `None`.
+    pub fn update(&self, subject: &'static str, warning: Option<impl Into<NodeWarning>>) {
+        match warning {
+            Some(warning) => self.set(subject, warning),
             None => self.clear(subject),
         }
     }
 
     /// Sets a warning about `nodes`, or removes it if there are none. `describe` gets their names as
     /// a list, such as `n1, n3`.
-    pub fn update_for_nodes(
+    pub fn update_for_nodes<W: Into<NodeWarning>>(
         &self,
         subject: &'static str,
         nodes: impl IntoIterator<Item = impl ToString>,
-        describe: impl FnOnce(String) -> String,
+        describe: impl FnOnce(String) -> W,
     ) {
         let names: Vec<String> = nodes.into_iter().map(|node| node.to_string()).collect();
         if names.is_empty() {
@@ -68,10 +141,10 @@ impl Warnings {
         self.by_subject.lock().contains_key(subject)
     }
 
-    /// Returns all warnings, sorted by subject.
+    /// Returns the texts of all warnings, sorted by subject.
     pub fn list(&self) -> Vec<String> {
         let warnings = self.by_subject.lock();
-        warnings.values().cloned().collect()
+        warnings.values().map(ToString::to_string).collect()
     }
 }
 
@@ -82,12 +155,22 @@ mod tests {
     #[test]
     fn a_warning_stays_until_it_is_cleared() {
         let warnings = Warnings::default();
-        warnings.set("b", "second".into());
-        warnings.set("a", "x".into());
-        warnings.clone().set("a", "first".into());
+        warnings.set("b", "second".to_owned());
+        warnings.set("a", "x".to_owned());
+        warnings.clone().set("a", "first".to_owned());
         assert_eq!(warnings.list(), ["first", "second"]);
         warnings.clear("b");
         assert_eq!(warnings.list(), ["first"]);
+    }
+
+    #[test]
+    fn a_remedy_follows_its_fact() {
+        let warnings = Warnings::default();
+        let remedy = NodeRemedy::FormWithout(vec!["n4".parse().unwrap(), "n5".parse().unwrap()]);
+        warnings.set("a", NodeWarning::with_remedy("missing: n4, n5".to_owned(), remedy));
+        let expected = "missing: n4, n5. Only if these will never start, and never belonged to a \
+                        cluster: stegcluster members form --without n4,n5";
+        assert_eq!(warnings.list(), [expected]);
     }
 
     #[test]

@@ -7,6 +7,7 @@ use stegcluster_api::ident::NodeName;
 use stegcluster_cluster::ledger::membership::Membership;
 use stegcluster_cluster::replica::Replica;
 use stegcluster_cluster::state::NodeState;
+use stegcluster_platform::observe::warnings::{NodeRemedy, NodeWarning};
 
 const NOT_JOINED_WARNING: &str = "not joined";
 const UNLISTED_WARNING: &str = "unlisted";
@@ -68,9 +69,9 @@ pub fn update_warnings(replica: &Replica) {
     });
     let others = unlisted(replica).into_iter().filter(|name| *name != replica.config.id);
     replica.warnings.update_for_nodes(UNLISTED_WARNING, others, |unlisted| {
-        format!(
-            "admitted, but not yet running as a member: {unlisted}. If this lasts, start each. If one \
-             never runs again, use `stegcluster members remove`"
-        )
+        let fact = format!(
+            "admitted, but not yet running as a member: {unlisted}. If this lasts, start each"
+        );
+        NodeWarning::with_remedy(fact, NodeRemedy::RemoveMember)
     });
 }

@@ -17,7 +17,7 @@ use stegcluster_cluster::store::{
 };
 use stegcluster_platform::auth::WatermarkKey;
 use stegcluster_platform::datadir::STORE_DIR;
-use stegcluster_platform::observe::warnings::Warnings;
+use stegcluster_platform::observe::warnings::{NodeRemedy, NodeWarning, Warnings};
 
 use crate::rocks::carve;
 use crate::service::{Service, ServiceError};
@@ -74,15 +74,14 @@ impl OldJournal {
         warnings: Warnings,
     ) -> impl Future<Output = ()> {
         // A node that was removed may exit before the future runs.
-        let warning = format!(
+        let fact = format!(
             "{} that an earlier version acknowledged in solo mode {} only in {}. This node adds them \
-             to the ledger once it has a quorum; keep the directory until then. If it cannot return \
-             to its cluster, see \"Records from solo mode\" in UPGRADE.md",
+             to the ledger once it has a quorum; keep the directory until then",
             counted(self.records, "record"),
             if self.records == 1 { "is" } else { "are" },
             self.data_dir.display()
         );
-        warnings.set(WARNING, warning);
+        warnings.set(WARNING, NodeWarning::with_remedy(fact, NodeRemedy::RescueSoloRecords));
         self.submit_with_quorum(service, state, warnings)
     }
 

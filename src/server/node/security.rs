@@ -16,6 +16,7 @@ use stegcluster_platform::config::join::Entry;
 use stegcluster_platform::config::{JoinConfig, ServeConfig};
 use stegcluster_platform::datadir::{self, DataDir, DataDirError, Protection, SECRET_FILE};
 use stegcluster_platform::observe::metrics::Metrics;
+use stegcluster_platform::observe::warnings::NodeWarning;
 use stegcluster_platform::rt::RaftRt;
 
 /// How often to check whether the certificates or the secret have changed. The files are small, and
@@ -108,10 +109,9 @@ pub struct NodeCredentials {
     /// The node's certificates, if it has any.
     pub tls: Option<Tls>,
     /// Warnings about the configured secret. They end when an operator replaces it.
-    secret_warnings: Arc<RwLock<Vec<String>>>,
+    secret_warnings: Arc<RwLock<Vec<NodeWarning>>>,
     /// Warnings that stay the same while the node runs.
     fixed: Arc<Vec<String>>,
-    warnings: Arc<RwLock<Vec<String>>>,
 }
 
 impl NodeCredentials {
@@ -173,9 +173,7 @@ impl NodeCredentials {
             tls,
             secret_warnings: Arc::new(RwLock::new(secret_warnings)),
             fixed: Arc::new(fixed),
-            warnings: Arc::default(),
         };
-        credentials.update_warnings();
         for warning in credentials.warnings() {
             tracing::warn!("{warning}");
         }
@@ -184,22 +182,11 @@ impl NodeCredentials {
 
     /// Returns the current warnings, for the node's status.
     pub fn warnings(&self) -> Vec<String> {
-        self.secret_warnings.read().iter().chain(&*self.warnings.read()).cloned().collect()
-    }
-
-    /// Recomputes the warnings, and returns those that were not present before.
-    fn update_warnings(&self) -> Vec<String> {
-        let mut current = self.fixed.to_vec();
-        current.extend(self.tls.iter().flat_map(Tls::warnings));
-        let mut known = self.warnings.write();
-        // Ignore the remaining time in "expires in ...". Otherwise the same warning would seem new
-        // each time.
-        let prefix = |warning: &String| warning.split(" expires ").next().map(str::to_owned);
-        let prefixes: Vec<_> = known.iter().map(prefix).collect();
-        let mut new = current.clone();
-        new.retain(|warning| !prefixes.contains(&prefix(warning)));
-        *known = current;
-        new
+        let mut texts: Vec<String> =
+            self.secret_warnings.read().iter().map(ToString::to_string).collect();
+        texts.extend(self.fixed.iter().cloned());
+        texts.extend(self.tls.iter().flat_map(Tls::warnings).map(|warning| warning.to_string()));
+        texts
     }
 
     /// Applies the operator's changes to the secret's files, until the node stops.
@@ -217,6 +204,8 @@ impl NodeCredentials {
     pub async fn reload_loop(self, rt: RaftRt, metrics: Arc<Metrics>) {
         let Some(tls) = self.tls.clone() else { return };
         let mut polls = 0_u32;
+        // `read` has logged the warnings at the start.
+        let mut logged = tls.warnings();
         loop {
             for (label, expiry) in tls.expiries() {
                 let seconds = expiry.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
@@ -237,12 +226,17 @@ impl NodeCredentials {
                 ),
             }
             polls = polls.wrapping_add(1);
-            let new = self.update_warnings();
-            let to_log =
-                if polls.is_multiple_of(POLLS_PER_REMINDER) { self.warnings() } else { new };
-            for warning in to_log {
-                tracing::warn!("{warning}");
+            let current = tls.warnings();
+            if polls.is_multiple_of(POLLS_PER_REMINDER) {
+                for warning in self.warnings() {
+                    tracing::warn!("{warning}");
+                }
+            } else {
+                for warning in current.iter().filter(|warning| !logged.contains(warning)) {
+                    tracing::warn!("{warning}");
+                }
             }
+            logged = current;
         }
     }
 }

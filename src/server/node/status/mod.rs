@@ -21,6 +21,7 @@ use stegcluster_cluster::replica::Replica;
 use stegcluster_platform::clock;
 use stegcluster_platform::observe::activity::ActivityFlag;
 use stegcluster_platform::observe::events::EventKind;
+use stegcluster_platform::observe::warnings::{NodeRemedy, NodeWarning};
 use tokio::sync::watch;
 
 use super::links;
@@ -343,10 +344,9 @@ impl StatusPublisher {
         let Some(consensus) = self.replica.consensus.get() else { return };
         let warnings = &self.replica.warnings;
         warnings.update_for_nodes("diverged", consensus.diverged_peers(), |peers| {
-            format!(
-                "the ledgers have diverged: this node has other records than {peers}. Keep all \
-                 data directories, and see \"Diverged ledgers\" in RUNBOOK.md"
-            )
+            let fact =
+                format!("the ledgers have diverged: this node has other records than {peers}");
+            NodeWarning::with_remedy(fact, NodeRemedy::ResolveDivergence)
         });
         warnings.update_for_nodes("mtu", consensus.mtu_black_holes(), |peers| {
             format!("large messages to {peers} are lost, small ones arrive: check the MTU")

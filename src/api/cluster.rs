@@ -364,7 +364,7 @@ impl ClusterStatus {
         QuorumCount {
             responding: nodes.iter().filter(|node| node.responds).count(),
             nodes: nodes.len(),
-            has_cluster: self.cluster_uuid.is_some(),
+            has_cluster: self.cluster_uuid.is_some() || nodes.iter().any(|it| it.raft_id.is_some()),
         }
     }
 }
@@ -377,13 +377,24 @@ pub struct QuorumCount {
     has_cluster: bool,
 }
 
+impl QuorumCount {
+    /// Returns true if it would help to start or to reconnect other nodes.
+    pub fn lacks_nodes(&self) -> bool {
+        self.responding < if self.has_cluster { self.majority() } else { self.nodes }
+    }
+
+    fn majority(&self) -> usize {
+        self.nodes / 2 + 1
+    }
+}
+
 impl std::fmt::Display for QuorumCount {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { responding, nodes, has_cluster } = *self;
         if nodes <= 1 && !has_cluster {
             return f.write_str("no cluster has admitted it yet");
         }
-        let needed = nodes / 2 + 1;
+        let needed = self.majority();
         let respond = if responding == 1 { "responds" } else { "respond" };
         let are = if needed == 1 { "is" } else { "are" };
         let total = counted(nodes, "node");

@@ -679,9 +679,9 @@ mod tests {
             quarantine.set_new_identity(Identity { instance, ..previous.clone() }).unwrap();
             quarantine.finish().unwrap();
         }
-        let dir = DataDir::open(temp.path(), &name("n1")).unwrap();
-        let quarantine_dir = dir.quarantine_dir().unwrap();
-        assert_eq!(fs::read(quarantine_dir.join("store/000001.sst")).unwrap(), b"first");
-        assert_eq!(old_copies(temp.path()).unwrap().len(), 2);
+        let mut copies = old_copies(temp.path()).unwrap();
+        copies.sort();
+        let read = |copy: &PathBuf| fs::read_to_string(copy.join("store/000001.sst")).unwrap();
+        assert_eq!(copies.iter().map(read).collect::<Vec<_>>(), ["first", "second"]);
     }
 }

@@ -353,8 +353,8 @@ impl MemberChange {
             }
             ensure!(
                 own.cluster_uuid.is_none() || own.cluster_uuid == status.cluster_uuid,
-                "{name} belongs to another cluster; stop it, and start it with an empty data \
-                 directory and with this cluster in its --peers"
+                "{name} belongs to another cluster; make a backup of that cluster, and start {name} \
+                 with an empty data directory and with this cluster in its --peers"
             );
             if own.refused {
                 log(format!("waiting for {name}: {}", own.warnings.join("; ")));
@@ -402,9 +402,7 @@ impl MemberChange {
             Ok(find_node(status, name).is_none_or(|node| node.raft_id.is_none()))
         })?;
         self.log_result(&format!("{name} is removed"))?;
-        self.log(&format!(
-            "if {name} still runs, it stops by itself; its data directory may be deleted"
-        ));
+        self.log(&format!("if {name} still runs, it stops by itself"));
         self.log(&format!(
             "if somebody else may have the disk of {name}, it still gives access. Replace the \
              cluster's secret and any CA, then all tokens, then run `keys rotate` and \

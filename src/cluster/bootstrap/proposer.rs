@@ -169,6 +169,12 @@ impl Bootstrap {
             }
             let members: Vec<&HelloResponse> =
                 present.iter().filter(|hello| hello.has_cluster()).collect();
+            // A silence does not end the warning. Among members, only a successful join does.
+            if let Some(cause) = refusal {
+                self.warnings.set(REFUSED, refusal_warning(cause));
+            } else if present.len() > 1 && members.is_empty() {
+                self.warnings.clear(REFUSED);
+            }
             let warning: NodeWarning = if !members.is_empty() {
                 let addrs: Vec<String> = members.iter().map(|it| it.raft_addr.clone()).collect();
                 match self.join(&addrs).await {
@@ -204,7 +210,6 @@ impl Bootstrap {
                 }
                 "all configured nodes have responded, and are forming a cluster".to_owned().into()
             };
-            self.warnings.update(REFUSED, refusal.map(refusal_warning));
             if started.elapsed() >= WARN_AFTER {
                 self.warnings.set(WARNING, warning);
             }

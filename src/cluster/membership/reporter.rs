@@ -145,8 +145,13 @@ impl Reporter {
         }
         // The other founders of a new cluster learn its secret a moment after this node.
         let is_forming = view.applied == 0 && started.elapsed() < ISOLATED_INTERVAL;
-        if dismissal.is_none() && !is_forming && !self.state.get().has_quorum() {
-            self.warnings.update(REFUSED, refusals.first().map(refusal_warning));
+        // The warning ends only with a quorum, so that it outlasts a silence of these peers.
+        if let Some(cause) = refusals.first()
+            && dismissal.is_none()
+            && !is_forming
+            && !self.state.get().has_quorum()
+        {
+            self.warnings.set(REFUSED, refusal_warning(cause));
         }
         dismissal
     }

@@ -46,11 +46,12 @@ pub async fn publish(replica: Replica) {
             if let Some(SoloTransition::Begin { isolated: elapsed }) = rules.tick(now, &sample) {
                 isolated = Some(elapsed);
             }
-            // A new member knows its leader's address only once it has a snapshot or a log.
-            let can_probe = probes.is_empty() && replica.views.borrow().leader_member().is_some();
-            if can_probe && rules.should_probe(now, &sample) {
+            if probes.is_empty() && rules.should_probe(now, &sample) {
+                // A node that is receiving its first snapshot hears a leader, but does not know that
+                // leader's address yet. It counts as joining, and not as isolated.
+                let is_joining = replica.views.borrow().leader_member().is_none();
                 let probe = submitter.probe_quorum(replica.links.extended(probe_timeout));
-                probes.push(async move { (now, probe.await) });
+                probes.push(async move { (now, is_joining || probe.await) });
             }
         }
         let facts =

@@ -51,7 +51,7 @@ pub enum SubmitError {
     #[error("no quorum responded within {} ms", waited.as_millis())]
     NoQuorum { waited: Duration, leader: Option<NodeName> },
     /// The request failed fast, because it cannot succeed in this node's condition.
-    #[error("this node is unhealthy ({condition}); try another node")]
+    #[error("this node is unhealthy ({condition})")]
     Unhealthy { condition: NodeCondition },
     #[error("this node reaches no quorum, and is in solo mode")]
     Solo,

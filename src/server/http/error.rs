@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use http::StatusCode;
-use stegcluster_api::cluster::ClusterStatus;
+use stegcluster_api::cluster::{ClusterStatus, NodeCondition};
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::limits;
 use stegcluster_api::problem::{Code, CoverSize, Problem};
@@ -262,14 +262,25 @@ fn classify_stego(error: &StegoError) -> (StatusCode, Code) {
     }
 }
 
-/// Returns true if the request failed because this node reaches no quorum.
-fn needs_more_nodes(error: &HttpError) -> bool {
-    matches!(
-        error,
-        HttpError::Service(ServiceError::Submit(
-            SubmitError::Solo | SubmitError::NoQuorum { .. } | SubmitError::NotReady
-        ))
-    )
+/// Returns the message for `error` with its advice. Without a quorum, it also counts the nodes.
+fn explain(error: &SubmitError, cluster: &ClusterStatus) -> String {
+    match error {
+        SubmitError::Solo
+        | SubmitError::NoQuorum { .. }
+        | SubmitError::NotReady
+        | SubmitError::Unhealthy { condition: NodeCondition::NoQuorum } => {
+            let count = cluster.quorum_count();
+            let advice = if count.lacks_nodes() {
+                "Start or reconnect the others"
+            } else {
+                "Run `stegcluster doctor` if this lasts"
+            };
+            format!("{error}: {count}. {advice}, or use another node")
+        }
+        SubmitError::Unhealthy { .. } | SubmitError::Stopped => {
+            format!("{error}; try another node")
+        }
+    }
 }
 
 /// Turns an error into a response, with details that help the client to act. `queue` is the
@@ -280,11 +291,8 @@ pub fn respond(error: &HttpError, queue: Duration, cluster: &ClusterStatus) -> R
         tracing::error!(cause = %error, "a request failed");
     }
     let mut problem = Problem::new(code, error.to_string());
-    if needs_more_nodes(error) {
-        problem.error = format!(
-            "{error}: {}. Start or reconnect the others, or use another node",
-            cluster.quorum_count()
-        );
+    if let HttpError::Service(ServiceError::Submit(cause)) = error {
+        problem.error = explain(cause, cluster);
     }
     let mut header = None;
     match error {
@@ -336,7 +344,6 @@ pub fn respond(error: &HttpError, queue: Duration, cluster: &ClusterStatus) -> R
 #[cfg(test)]
 mod tests {
     use http::header::{LOCATION, RETRY_AFTER};
-    use stegcluster_api::cluster::NodeCondition;
     use stegcluster_types::{Method, MethodCapacity};
 
     use super::*;

@@ -584,8 +584,8 @@ fn open_store(datadir: &DataDir, disk: Disk) -> Result<Arc<dyn Store>, NodeError
     for dir in old_copies(datadir.path()).unwrap_or_default() {
         tracing::warn!(
             dir = %dir.display(),
-            "this directory has an old copy of the node's data. Delete it once the cluster is \
-             healthy"
+            "this directory has an old copy of the node's data. Before you delete it, see \
+             \"Delete a data directory\" in OPERATE.md"
         );
     }
     Ok(store)

@@ -30,8 +30,8 @@ const WATERMARK_KEY: &[u8] = b"k";
 /// How many records are read, submitted and deleted together.
 const BATCH_RECORDS_MAX: usize = 256;
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// The key of this module's entry in [`Warnings`].
-const WARNING: &str = "old journal";
+/// The subject of the warning that lasts while the journal has records.
+pub const WARNING: &str = "old journal";
 
 /// A journal that has records. Cheap to clone.
 #[derive(Clone)]
@@ -173,21 +173,22 @@ fn scan(
     })
 }
 
-/// Returns a warning if the corrupt store in the directory `dir` has traces of a journal. Carving
-/// also finds deleted entries, so the ledger may have these records. Blocks on the disk.
+/// Returns a warning if the corrupt store in the directory `dir` has traces of a journal, or cannot
+/// be searched for them. Carving also finds deleted entries, so the ledger may have these records.
+/// Blocks on the disk.
 pub fn warning_for_corrupt_store(dir: &Path) -> Option<String> {
     let mut has_records = false;
-    // Ignore an error: the caller has reported the corruption, and keeps the files.
-    let _ = carve(&dir.join(STORE_DIR), &mut |entry| {
+    let store = dir.join(STORE_DIR);
+    let carved = carve(&store, &mut |entry| {
         has_records |= entry.column == Column::Journal && entry.key.starts_with(RECORDS);
         Ok(())
     });
-    if !has_records {
+    if !has_records && (carved.is_ok() || !store.exists()) {
         return None;
     }
     Some(format!(
-        "the corrupt data in {} has records that an earlier version acknowledged in solo mode, and \
-         the ledger may lack them. Keep that directory, and see \"Records from solo mode\" in \
+        "the corrupt data in {} may have records that an earlier version acknowledged in solo mode, \
+         and that the ledger lacks. Keep that directory, and see \"Records from solo mode\" in \
          UPGRADE.md",
         dir.display()
     ))

@@ -24,6 +24,7 @@ use stegcluster_platform::clock;
 use stegcluster_platform::datadir::old_copies;
 use tokio::sync::Notify;
 
+use super::old_journal;
 use crate::service::admin::AdminError;
 
 const ROUTE: &str = "/node/scrub";
@@ -123,6 +124,11 @@ impl Scrubber {
 
     /// Requests a scrub up to the log `index`, and returns its progress.
     async fn progress(&self, index: u64) -> ScrubProgress {
+        if self.replica.warnings.has(old_journal::WARNING) {
+            return ScrubProgress::Blocked(
+                "has records from solo mode that the ledger lacks".into(),
+            );
+        }
         if self.replica.views.borrow().applied < index {
             return ScrubProgress::Blocked("has not applied the erasure".into());
         }

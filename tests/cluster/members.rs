@@ -113,7 +113,7 @@ fn member_that_is_down_is_removed_in_one_step() {
     cluster.start(2);
     assert_eq!(cluster.wait_exit(2), DISMISSED);
     let log = cluster.nodes[2].log();
-    assert!(log.contains("was removed") && log.contains("may be deleted"), "{log}");
+    assert!(log.contains("was removed") && log.contains("an empty data directory"), "{log}");
 }
 
 #[test]

@@ -182,7 +182,6 @@ fn describe_salvage(report: &SalvageReport) -> String {
             "the newest records and keys may be lost: the last writes cannot be verified".into(),
         );
     }
-    lines.extend(report.old_journal_warning.clone());
     lines.push(format!("watermark keys: {} kept", ledger.keys));
     let change = match unchanged == ledger.old_records {
         true => format!("unchanged up to record {unchanged}"),

@@ -87,8 +87,8 @@ fn dismissal_hint(dir: &Path, cause: &Dismissal) -> String {
         Dismissal::Replaced | Dismissal::NameInUse { .. } => " and with another --id",
     };
     format!(
-        "{} may be deleted, unless a warning above says to keep it. To use this machine again, start it with \
-         an empty data directory{name}, and run stegcluster members invite or members add",
+        "to use this machine again, start it with an empty data directory instead of {}{name}, and \
+         run stegcluster members invite or members add",
         dir.display()
     )
 }

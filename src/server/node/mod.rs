@@ -393,6 +393,11 @@ impl Node {
             result = missing_files::run_replica(&replica, stop) => result,
             Ok(error) = listen_error => Err(NodeError::Listen(error)),
         };
+        if matches!(result, Err(NodeError::Dismissed { .. }))
+            && replica.warnings.has(old_journal::WARNING)
+        {
+            tracing::error!("{}", old_journal::keep_advice(&config.data_dir));
+        }
         if !result.as_ref().is_err_and(NodeError::is_disk) {
             replica.transfer_leadership("this node stops").await;
             tracing::info!("stopping");
@@ -575,9 +580,8 @@ fn open_store(datadir: &DataDir, disk: Disk) -> Result<Arc<dyn Store>, NodeError
     };
     let store = Arc::new(WatchedStore::new(store, disk));
     if let Some(quarantine_dir) = quarantine_dir {
-        if let Some(warning) = old_journal::warning_for_corrupt_store(&quarantine_dir) {
-            tracing::error!("{warning}");
-        }
+        old_journal::copy_from_corrupt(&quarantine_dir, &*store)
+            .map_err(|cause| NodeError::from_store(datadir.path(), &cause))?;
         datadir.clear_marker()?;
     }
     // Ignore errors: the list is informational, and other code reports an unreadable disk.

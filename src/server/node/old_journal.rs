@@ -13,7 +13,7 @@ use stegcluster_api::ident::counted;
 use stegcluster_api::record::Record;
 use stegcluster_cluster::state::{NodeState, StateChannel};
 use stegcluster_cluster::store::{
-    Batch, Column, Store, StoreError, WriteDurability, decode, load, try_scan,
+    Batch, CarvedEntry, Column, Store, StoreError, WriteDurability, decode, load, try_scan,
 };
 use stegcluster_platform::auth::WatermarkKey;
 use stegcluster_platform::datadir::STORE_DIR;
@@ -75,8 +75,8 @@ impl OldJournal {
     ) -> impl Future<Output = ()> {
         // A node that was removed may exit before the future runs.
         let fact = format!(
-            "{} that an earlier version acknowledged in solo mode {} only in {}. This node adds them \
-             to the ledger once it has a quorum; keep the directory until then",
+            "{} that an earlier version acknowledged in solo mode {} only in {}. This node updates \
+             the ledger once it has a quorum; keep the directory until then",
             counted(self.records, "record"),
             if self.records == 1 { "is" } else { "are" },
             self.data_dir.display()
@@ -173,31 +173,65 @@ fn scan(
     })
 }
 
-/// Returns a warning if the corrupt store in the directory `dir` has traces of a journal, or cannot
-/// be searched for them. Carving also finds deleted entries, so the ledger may have these records.
+/// Copies the intact entries of the journal in the corrupt data directory `dir` to `store`. Carving
+/// also finds deleted entries, which the ledger has already. Blocks on the disk.
+///
+/// # Errors
+/// `store` could not be written. An unreadable file in `dir` is only logged.
+pub fn copy_from_corrupt(dir: &Path, store: &dyn Store) -> Result<(), StoreError> {
+    let mut entries = Vec::new();
+    let collect =
+        |it: CarvedEntry<'_>| entries.push((it.order, it.key.to_vec(), it.value.to_vec()));
+    if let Err(cause) = carve_journal(dir, collect) {
+        tracing::error!(%cause, "{}", keep_advice(dir));
+    }
+    // Of two values under one key, the later one counts.
+    entries.sort();
+    let mut batch = Batch::default();
+    for (_, key, value) in entries {
+        batch.put(Column::Journal, key, value);
+    }
+    store.write(batch, WriteDurability::Synced)
+}
+
+/// Returns the advice to keep the corrupt data directory `dir`, unless it certainly has no journal.
 /// Blocks on the disk.
-pub fn warning_for_corrupt_store(dir: &Path) -> Option<String> {
+pub fn advice_for_corrupt(dir: &Path) -> Option<String> {
     let mut has_records = false;
+    let carved = carve_journal(dir, |entry| has_records |= entry.key.starts_with(RECORDS));
+    if has_records || carved.is_err() { Some(keep_advice(dir)) } else { None }
+}
+
+/// Returns the advice for a directory whose journal this node cannot submit.
+pub fn keep_advice(dir: &Path) -> String {
+    format!(
+        "keep {}: it may have records that an earlier version acknowledged in solo mode, and that the \
+         ledger lacks. See \"Records from solo mode\" in UPGRADE.md",
+        dir.display()
+    )
+}
+
+/// Visits each record and watermark key that carving finds in `dir`.
+fn carve_journal(dir: &Path, mut visit: impl FnMut(CarvedEntry<'_>)) -> Result<(), StoreError> {
     let store = dir.join(STORE_DIR);
+    if !store.exists() {
+        return Ok(());
+    }
     let carved = carve(&store, &mut |entry| {
-        has_records |= entry.column == Column::Journal && entry.key.starts_with(RECORDS);
+        // `Column::Meta` has a second copy of the key.
+        let is_record = entry.column == Column::Journal && entry.key.starts_with(RECORDS);
+        if is_record || entry.key == WATERMARK_KEY {
+            visit(entry);
+        }
         Ok(())
     });
-    if !has_records && (carved.is_ok() || !store.exists()) {
-        return None;
-    }
-    Some(format!(
-        "the corrupt data in {} may have records that an earlier version acknowledged in solo mode, \
-         and that the ledger lacks. Keep that directory, and see \"Records from solo mode\" in \
-         UPGRADE.md",
-        dir.display()
-    ))
+    carved.map(drop)
 }
 
 #[cfg(test)]
 mod tests {
     use stegcluster_api::record::Durability;
-    use stegcluster_cluster::store::MemoryStore;
+    use stegcluster_cluster::store::{MemoryStore, Reader as _};
     use stegcluster_fixtures::records::{mark_record, record};
 
     use super::super::recover::{OpenMode, open};
@@ -269,12 +303,17 @@ mod tests {
     }
 
     #[test]
-    fn journal_of_a_corrupt_store_is_reported() {
+    fn journal_of_a_corrupt_store_is_reported_and_copied() {
         let dir = tempfile::tempdir().unwrap();
         let store = open(&dir.path().join(STORE_DIR), OpenMode::Create).unwrap();
         write_journal(&*store, &[]);
-        assert_eq!(warning_for_corrupt_store(dir.path()), None);
+        assert_eq!(advice_for_corrupt(dir.path()), None);
         write_journal(&*store, &[record("a", "a")]);
-        assert!(warning_for_corrupt_store(dir.path()).is_some());
+        assert!(advice_for_corrupt(dir.path()).is_some());
+
+        let copy = Arc::new(MemoryStore::default());
+        copy_from_corrupt(dir.path(), &*copy).unwrap();
+        assert_eq!(find(&copy).unwrap().records, 1);
+        assert!(copy.get(Column::Journal, WATERMARK_KEY).unwrap().is_some());
     }
 }

@@ -119,8 +119,8 @@ fn request_identity(
         Some(Ok(grant)) => grant,
         Some(Err(cause)) => {
             let dir = config.data_dir.clone();
-            if let Some(warning) = old_journal::warning_for_corrupt_store(&dir) {
-                tracing::error!("{warning}");
+            if let Some(advice) = old_journal::advice_for_corrupt(&dir) {
+                tracing::error!("{advice}");
             }
             return Err(NodeError::Dismissed { dir, cause });
         }

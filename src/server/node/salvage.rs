@@ -31,8 +31,6 @@ pub struct SalvageReport {
     pub ledger: LedgerReport,
     /// False if the newest writes may be lost without a trace.
     pub has_last_write: bool,
-    /// Present if the corrupt store has records from the solo mode of an earlier version.
-    pub old_journal_warning: Option<String>,
     /// True if all copies of the generated cluster secret were corrupt, and a new one was saved.
     pub lost_secret: bool,
 }
@@ -54,7 +52,7 @@ pub fn salvage(
     check_owner(path)?;
     let dir = CorruptDir::open(path)?;
     if let Some(Identity { cluster_uuid: None, node, .. }) = &dir.identity {
-        let advice = old_journal::warning_for_corrupt_store(path)
+        let advice = old_journal::advice_for_corrupt(path)
             .unwrap_or_else(|| format!("{} may be deleted", path.display()));
         return Err(RecoverError::NoLedger { node: node.to_string(), advice });
     }
@@ -82,6 +80,7 @@ pub fn salvage(
         let store = open(&new_store, OpenMode::Create)?;
         let ledger = ledger.rebuild(&*store)?;
         store.write(raft.rebuild(&*store, &me)?, WriteDurability::Synced)?;
+        old_journal::copy_from_corrupt(backup, &*store)?;
         Ok(ledger)
     };
     let ledger = build().map_err(failed)?;
@@ -104,9 +103,8 @@ pub fn salvage(
     let datadir = DataDir::open(path, &me.name)?;
     let store = super::open_store(&datadir, Disk::default())?;
     verify(&*store).map_err(failed)?;
-    let old_journal_warning = old_journal::warning_for_corrupt_store(backup);
     let node = me.name;
-    Ok(SalvageReport { node, cluster, ledger, has_last_write, old_journal_warning, lost_secret })
+    Ok(SalvageReport { node, cluster, ledger, has_last_write, lost_secret })
 }
 
 /// Returns this node as a voter. Each of the sources may be lost.

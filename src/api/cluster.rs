@@ -364,7 +364,9 @@ impl ClusterStatus {
         QuorumCount {
             responding: nodes.iter().filter(|node| node.responds).count(),
             nodes: nodes.len(),
-            has_cluster: self.cluster_uuid.is_some() || nodes.iter().any(|it| it.raft_id.is_some()),
+            has_cluster: self.cluster_uuid.is_some()
+                || self.refused
+                || nodes.iter().any(|it| it.raft_id.is_some()),
         }
     }
 }
@@ -398,7 +400,11 @@ impl std::fmt::Display for QuorumCount {
         let respond = if responding == 1 { "responds" } else { "respond" };
         let are = if needed == 1 { "is" } else { "are" };
         let total = counted(nodes, "node");
-        write!(f, "{responding} of {total} {respond}, and {needed} {are} needed")?;
+        write!(f, "{responding} of {total} {respond}, and ")?;
+        if !has_cluster && responding >= needed {
+            return write!(f, "all {nodes} are needed to form a new cluster");
+        }
+        write!(f, "{needed} {are} needed")?;
         if !has_cluster {
             write!(f, "; a new cluster first needs all {nodes}")?;
         }
@@ -564,8 +570,12 @@ mod tests {
         assert_eq!(count(3, 3, &[0]), "1 of 3 nodes responds, and 2 are needed");
         assert_eq!(count(5, 7, &[0, 1, 5, 6]), "2 of 5 nodes respond, and 3 are needed");
         assert_eq!(
+            count(0, 3, &[0]),
+            "1 of 3 nodes responds, and 2 are needed; a new cluster first needs all 3"
+        );
+        assert_eq!(
             count(0, 3, &[0, 1]),
-            "2 of 3 nodes respond, and 2 are needed; a new cluster first needs all 3"
+            "2 of 3 nodes respond, and all 3 are needed to form a new cluster"
         );
         assert_eq!(count(0, 1, &[0]), "no cluster has admitted it yet");
     }

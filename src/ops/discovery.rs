@@ -414,15 +414,18 @@ impl Cluster {
         self.is_fallback && self.contacted().next().is_none()
     }
 
-    /// Returns the nodes that sent a status. If none did, returns the seeds, because a proxy may
+    /// Returns the usable nodes that sent a status. If none did, returns the seeds, because a proxy may
     /// block the status route but forward other requests.
     pub fn servers(&self) -> Servers {
         let is_seed = |server: &Server| self.seeds.iter().any(|seed| seed == server);
         // Peers that refuse a node may be strangers, who must not get a secret or a passphrase.
         let trusts_peers =
             self.nodes.iter().any(|(server, status)| is_seed(server) && !status.refused);
-        let nodes = self.nodes.iter().map(|(server, _)| server.clone());
-        let nodes = nodes.filter(|server| trusts_peers || is_seed(server));
+        // A peer without a cluster has no ledger, and takes this machine for a stranger.
+        let is_usable = |(server, status): &&(Server, ClusterStatus)| {
+            is_seed(server) || (trusts_peers && status.cluster_uuid.is_some())
+        };
+        let nodes = self.nodes.iter().filter(is_usable).map(|(server, _)| server.clone());
         self.seeds.with_list(nodes).unwrap_or_else(|| self.all_servers())
     }
 
@@ -651,7 +654,11 @@ mod tests {
     /// quorum.
     fn cluster(nodes: &[(&str, bool)], named: &[&str]) -> Cluster {
         let node = |(url, quorum): &(&str, bool)| {
-            (url.parse().unwrap(), ClusterStatus { quorum: *quorum, ..ClusterStatus::default() })
+            let cluster_uuid = Some(stegcluster_api::ident::ClusterUuid(clock::uuid_v4()));
+            (
+                url.parse().unwrap(),
+                ClusterStatus { quorum: *quorum, cluster_uuid, ..ClusterStatus::default() },
+            )
         };
         Cluster {
             local_nodes: None,
@@ -661,6 +668,14 @@ mod tests {
             nodes: nodes.iter().map(node).collect(),
             failures: Vec::new(),
         }
+    }
+
+    #[test]
+    fn peer_without_a_cluster_gets_no_work() {
+        let mut forming = cluster(&[(LOCAL, false), (REMOTE, false)], &[]);
+        assert_eq!(forming.servers().len(), 2);
+        forming.nodes.iter_mut().for_each(|(_, status)| status.cluster_uuid = None);
+        assert_eq!(forming.servers().to_string(), LOCAL);
     }
 
     #[test]

@@ -195,6 +195,8 @@ fn deployment_guide_passes_its_four_tests() {
         hosts.start(1, &serve(1));
         let waiting = ["not formed yet, waiting for n3", "8081 Leader solo", "8082 Candidate solo"];
         assert_80_cols(&hosts.wait(1, "stegcluster status", 5, &waiting));
+        let count = ["2 of 3 nodes respond, and all 3 are needed"];
+        hosts.check(1, "stegcluster records list", 5, &count);
         hosts.start(2, &serve(2));
         for host in 0..3 {
             assert_80_cols(&hosts.wait(host, "stegcluster status", 0, &["healthy", "can lose 1"]));

@@ -270,7 +270,9 @@ fn explain(error: &SubmitError, cluster: &ClusterStatus) -> String {
         | SubmitError::NotReady
         | SubmitError::Unhealthy { condition: NodeCondition::NoQuorum } => {
             let count = cluster.quorum_count();
-            let advice = if count.lacks_nodes() {
+            let advice = if cluster.refused {
+                "Its peers refuse it. Correct what `stegcluster status` names"
+            } else if count.lacks_nodes() {
                 "Start or reconnect the others"
             } else {
                 "Run `stegcluster doctor` if this lasts"

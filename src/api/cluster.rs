@@ -119,9 +119,6 @@ pub struct NodeStatus {
     pub raft_id: Option<u64>,
     /// The host in the node's client address.
     pub ip: String,
-    /// The address that the node's machine has instead of `ip`, for example from DHCP.
-    #[schema(required)]
-    pub new_ip: Option<String>,
     #[schema(maximum = 65535)]
     pub http_port: u16,
     #[schema(maximum = 65535)]
@@ -426,7 +423,6 @@ impl NodeStatus {
             id,
             raft_id: None,
             ip,
-            new_ip: None,
             http_port,
             raft_port,
             role: Role::Unknown,

@@ -5,21 +5,6 @@ use std::net::IpAddr;
 use crate::cluster::{ClusterStatus, NodeStatus};
 use crate::ident::{NodeName, counted};
 
-/// Returns a warning if the machines of some `nodes` have got other addresses.
-pub fn address_changes<'a>(nodes: impl IntoIterator<Item = &'a NodeStatus>) -> Option<String> {
-    let change = |node: &NodeStatus| {
-        Some(format!("{} has moved from {} to {}", node.id, node.ip, node.new_ip.as_ref()?))
-    };
-    let changes: Vec<String> = nodes.into_iter().filter_map(change).collect();
-    (!changes.is_empty()).then(|| {
-        format!(
-            "{}; restart each moved node with the new addresses in --peers or cluster.yaml. If it \
-             has no such list, restart it with --join and the current address of any member",
-            changes.join(", and ")
-        )
-    })
-}
-
 /// Returns what to say to a node that runs on the machine of `listed`, under another name.
 pub fn wrong_id(listed: &NodeName) -> String {
     format!("this machine has the address of {listed}; start its node with --id {listed}")

@@ -71,7 +71,7 @@ pub struct LeaderView {
     pub committed: u64,
     /// The log index up to which this node has applied entries.
     pub applied: u64,
-    /// The voters and learners, with their last announced addresses.
+    /// The voters and learners, each with the addresses at which it last responded.
     pub members: Vec<Member>,
     /// `None` without a recent report from the current leader.
     pub replication: Option<ReplicationHealth>,

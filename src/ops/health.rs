@@ -5,7 +5,6 @@ use serde::Serialize;
 use stegcluster_api::cluster::{
     ClusterStatus, LinkStatus, NodeCondition, NodeMode, NodeStatus, Role,
 };
-use stegcluster_api::machine::address_changes;
 use stegcluster_platform::config::nodes::Endpoint;
 
 use crate::client::ClientError;
@@ -87,8 +86,6 @@ fn merged(best: &ClusterStatus, statuses: &[&ClusterStatus]) -> ClusterStatus {
     let has_solo_node =
         statuses.iter().filter_map(|status| status.own()).any(|own| own.mode == NodeMode::Solo);
     for node in &mut merged.nodes {
-        let entries = statuses.iter().flat_map(|status| &status.nodes);
-        node.new_ip = entries.filter(|it| it.id == node.id).find_map(|it| it.new_ip.clone());
         let report = statuses.iter().find(|status| status.node.as_ref() == Some(&node.id));
         let Some(own) = report.and_then(|status| status.own()) else {
             // A leader that is down must not take the role from a solo node.
@@ -120,18 +117,14 @@ fn merged(best: &ClusterStatus, statuses: &[&ClusterStatus]) -> ClusterStatus {
     }
     // Group identical warnings, and list the nodes that report each.
     let mut reporters = std::collections::BTreeMap::<&str, Vec<_>>::new();
-    // A node may know only some of the new addresses, so one warning replaces theirs.
-    let moves = address_changes(&merged.nodes);
     for status in statuses {
-        let replaced = moves.as_ref().and(address_changes(&status.nodes));
-        for warning in status.warnings.iter().filter(|it| Some(*it) != replaced.as_ref()) {
+        for warning in &status.warnings {
             reporters.entry(warning).or_default().extend(status.node.as_ref());
         }
     }
     merged.warnings = reporters
         .iter()
         .map(|(warning, nodes)| format!("{}: {warning}", nodes.iter().join(", ")))
-        .chain(moves)
         .collect();
     merged.refused = statuses.iter().any(|status| status.refused);
     // Recompute the lag from the self-reported indexes, which are newer than those in `best`.

@@ -97,10 +97,9 @@ pub fn run(args: DoctorArgs) -> anyhow::Result<exit::Code> {
     let probes = probe::probe_all(&client, &discovered, timeout);
     // Without an id, the configuration may describe another machine.
     let is_local = is_described && (args.node.id.is_some() || resolved.config.data_dir.exists());
-    let configured = is_local.then_some(&resolved.config.advertise);
-    let local_nodes = discovered.local_nodes();
-    for advertised in local_nodes.iter().map(|node| &node.advertise).chain(configured).unique() {
-        address::check_local(advertised, &resolved.config.peers, &probes, &mut machine);
+    let config = &resolved.config;
+    if is_local && resolved.nodes_source.is_some() {
+        address::check_local(&config.id, &config.advertise, &config.peers, &probes, &mut machine);
     }
     let mut nodes = Findings::new("cluster");
     cluster::check(&probes, &mut nodes);

@@ -66,7 +66,6 @@ fn detector(node: &NodeStatus) -> String {
 /// Returns the node's state in a word or two.
 fn state(node: &NodeStatus) -> String {
     match node.mode {
-        _ if node.new_ip.is_some() => "moved".to_owned(),
         _ if node.condition == Some(NodeCondition::StuckRuntime) => "STUCK".to_owned(),
         _ if !node.responds => "DOWN".to_owned(),
         _ if node.is_missing_files() => NodeCondition::MissingFiles.to_string(),
@@ -197,19 +196,14 @@ fn cell(column: &Column, node: &NodeStatus) -> String {
 fn notes(report: &HealthReport, status: &ClusterStatus) -> Vec<StyledLine> {
     let mut notes: Vec<StyledLine> =
         status.warnings.iter().map(|warning| (warning.clone(), Style::Warning)).collect();
-    // Skip this hint during bootstrap, after a move, and if a node's peers refuse it. The warnings then
-    // give better advice.
-    let has_moved = status.nodes.iter().any(|node| node.new_ip.is_some());
-    if report.health == Health::NoQuorum
-        && status.cluster_uuid.is_some()
-        && !has_moved
-        && !status.refused
-    {
+    // Skip this hint during bootstrap, and if a node's peers refuse it. The warnings then give better
+    // advice.
+    if report.health == Health::NoQuorum && status.cluster_uuid.is_some() && !status.refused {
         notes.push((ClientError::no_quorum(status).to_string(), Style::Bad));
     }
     for node in &status.nodes {
         let id = &node.id;
-        if let (false, None, Some(last_error)) = (node.responds, &node.new_ip, &node.last_error) {
+        if let (false, Some(last_error)) = (node.responds, &node.last_error) {
             notes.push((format!("{id} is down: {last_error}"), Style::Bad));
         }
         if let (true, Some(condition)) = (node.responds, node.condition)
@@ -217,7 +211,7 @@ fn notes(report: &HealthReport, status: &ClusterStatus) -> Vec<StyledLine> {
         {
             notes.push((format!("{id} reports a problem: {condition}"), Style::Bad));
         }
-        if node.transferring {
+        if node.transferring && node.responds {
             notes.push((format!("{id} is transferring leadership"), Style::Warning));
         }
         if let (true, Some(leader)) = (node.healthy, node.detector)

@@ -13,6 +13,8 @@ use super::message::{AcceptRequest, HelloResponse, PaxosVote, instance_digest};
 use super::verify::{HELLO, PeerVerifier};
 use super::{Ballot, BootstrapConfig, PaxosState, STATE_FILE};
 use crate::peer::PeerError;
+use crate::peer::addresses::PeerAddresses;
+use crate::peer::link::LinkPool;
 use crate::peer::routes::{Access, Rejection, Routes};
 use crate::state::Dismissal;
 
@@ -70,6 +72,7 @@ pub struct PaxosAcceptor {
     pub(super) rt: RaftRt,
     pub(super) datadir: Arc<DataDir>,
     pub(super) config: Arc<ServeConfig>,
+    addresses: PeerAddresses,
     state: Arc<Mutex<PaxosState>>,
 }
 
@@ -79,12 +82,18 @@ impl PaxosAcceptor {
     /// # Errors
     /// The data directory cannot be read.
     pub fn new(
-        rt: RaftRt,
+        links: &LinkPool,
         datadir: Arc<DataDir>,
         config: Arc<ServeConfig>,
     ) -> Result<Self, BootstrapError> {
         let state = datadir.load(STATE_FILE)?.unwrap_or_default();
-        Ok(Self { rt, datadir, config, state: Arc::new(Mutex::new(state)) })
+        Ok(Self {
+            rt: links.rt().clone(),
+            datadir,
+            config,
+            addresses: links.addresses().clone(),
+            state: Arc::new(Mutex::new(state)),
+        })
     }
 
     pub(super) fn identity(&self) -> Identity {
@@ -163,8 +172,7 @@ impl PaxosAcceptor {
             configured: peers.chain([identity.node.clone()]).collect(),
             name: identity.node,
             instance_digest: instance_digest(identity.instance),
-            http_addr: self.config.advertise.clone(),
-            raft_addr: self.config.raft_advertise.clone(),
+            location: self.addresses.own(),
             cluster_name: self.config.cluster_name.clone(),
             cluster: identity.cluster_uuid,
             chosen: self.chosen(),

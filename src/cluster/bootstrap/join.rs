@@ -3,39 +3,69 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
+use itertools::Itertools as _;
+
 use super::acceptor::BootstrapError;
 use super::message::{JOIN, JoinGrant, JoinRequest, JoinResponse};
+use super::verify::hello;
 use crate::peer::PeerError;
 use crate::peer::link::{Lane, LinkPool};
 
 /// Includes the leader's checks of other nodes, and its commit.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Requests a Raft id from each of `addrs` in turn, following redirects to the leader. The returned
-/// id is committed.
+/// Requests a Raft id from each node that responds at one of `addrs`, and follows redirects to the
+/// leader. The returned id is committed.
 ///
 /// # Errors
-/// No node granted an id. Returns a refusal if there was one, and otherwise the last error.
+/// No node granted an id. The error has a member's response, if there was one.
 pub async fn request_raft_id(
     links: &LinkPool,
     join: &JoinRequest,
     addrs: &[String],
 ) -> Result<JoinGrant, BootstrapError> {
-    let mut failure = BootstrapError::Rejected("no node knows the leader".into());
-    for addr in addrs {
+    // Greet all at once, so that the silent addresses cost one timeout together.
+    let greet = async |addr| hello(&links.to(addr, Lane::Service)).await;
+    let mut unreached = Vec::new();
+    let mut failure = None;
+    for (addr, greeting) in addrs.iter().zip(join_all(addrs.iter().map(greet)).await) {
+        match greeting {
+            Ok(hello) if hello.has_cluster() => {}
+            Ok(_) => continue,
+            Err(error) => {
+                unreached.push(error);
+                continue;
+            }
+        }
         match send_join(links, addr, join, TIMEOUT).await {
             Ok(JoinResponse::Granted(grant)) => return Ok(grant),
             Ok(response) => {
                 if let Some(dismissal) = response.dismissal() {
                     return Err(BootstrapError::Dismissed(dismissal));
                 }
+                failure.get_or_insert_with(no_leader);
             }
-            Err(_) if matches!(&failure, BootstrapError::Peer(earlier) if earlier.is_refusal()) => {
-            }
-            Err(error) => failure = error.into(),
+            Err(_) if matches!(&failure, Some(BootstrapError::Peer(it)) if it.is_refusal()) => {}
+            Err(error) => failure = Some(error.into()),
         }
     }
-    Err(failure)
+    Err(failure.unwrap_or_else(|| summarise(unreached)))
+}
+
+fn no_leader() -> BootstrapError {
+    BootstrapError::Rejected(
+        "no node knows the leader; run `stegcluster status` on a member".into(),
+    )
+}
+
+/// Returns one error for the addresses at which no member responded. Whoever refuses the handshake
+/// may be a stranger, so a refusal is final only if it comes from every address.
+fn summarise(errors: Vec<PeerError>) -> BootstrapError {
+    if !errors.iter().map(PeerError::is_refusal).all_equal() {
+        return BootstrapError::Rejected(errors.iter().join("; "));
+    }
+    errors.into_iter().next().map_or_else(no_leader, BootstrapError::Peer)
 }
 
 /// Sends a join request to `addr`, following at most one redirect to the leader.

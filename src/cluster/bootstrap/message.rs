@@ -8,6 +8,8 @@ use stegcluster_platform::auth::SecretText;
 use stegcluster_platform::config::ServeConfig;
 use stegcluster_types::Digest;
 
+use crate::peer::addresses::Location;
+use crate::peer::link::LinkPool;
 use crate::state::Dismissal;
 use crate::view::Member;
 
@@ -73,8 +75,8 @@ pub struct Ballot {
 pub struct HelloResponse {
     pub name: NodeName,
     pub instance_digest: Digest,
-    pub http_addr: String,
-    pub raft_addr: String,
+    #[serde(flatten)]
+    pub location: Location,
     /// The `cluster` setting.
     pub cluster_name: String,
     /// All nodes in the node's configuration, itself included.
@@ -116,8 +118,8 @@ pub enum PaxosVote {
 pub struct JoinRequest {
     pub name: NodeName,
     pub instance: InstanceUuid,
-    pub http_addr: String,
-    pub raft_addr: String,
+    #[serde(flatten)]
+    pub location: Location,
     /// The node's Raft id. Set once the node is ready to receive log entries.
     pub raft_id: Option<RaftId>,
     /// The `cluster` setting.
@@ -131,12 +133,11 @@ pub struct JoinRequest {
 
 impl JoinRequest {
     /// Returns the request for a Raft id, from the data directory `instance`.
-    pub fn new(config: &ServeConfig, instance: InstanceUuid) -> Self {
+    pub fn new(config: &ServeConfig, instance: InstanceUuid, links: &LinkPool) -> Self {
         Self {
             name: config.id.clone(),
             instance,
-            http_addr: config.advertise.clone(),
-            raft_addr: config.raft_advertise.clone(),
+            location: links.addresses().own(),
             raft_id: None,
             cluster_name: config.cluster_name.clone(),
             is_drained: true,

@@ -176,7 +176,7 @@ impl Bootstrap {
                 self.warnings.clear(REFUSED);
             }
             let warning: NodeWarning = if !members.is_empty() {
-                let addrs: Vec<String> = members.iter().map(|it| it.raft_addr.clone()).collect();
+                let addrs: Vec<String> = peers.iter().map(|it| it.raft_addr.clone()).collect();
                 match self.join(&addrs).await {
                     Ok(membership) => break membership,
                     Err(error @ (BootstrapError::DataDir(_) | BootstrapError::Dismissed(_))) => {
@@ -291,7 +291,8 @@ impl Bootstrap {
                     refusal = Some(format!("{name}: {cause}"));
                     Some(cause)
                 }
-                Ok(hello) if hello.name != name => {
+                // The members of a cluster may have swapped their addresses.
+                Ok(hello) if hello.name != name && !hello.has_cluster() => {
                     Some(format!("the node there has --id {}", hello.name))
                 }
                 Ok(hello) if !hello.has_cluster() && hello.configured != me.configured => {
@@ -324,7 +325,8 @@ impl Bootstrap {
         message: &Q,
         timeout: Duration,
     ) -> Result<A, PeerError> {
-        self.links.to(&peer.raft_addr, Lane::Service).call(path, message, timeout).await
+        let link = self.links.to_node(&peer.name, &peer.raft_addr, Lane::Service);
+        link.call(path, message, timeout).await
     }
 
     /// Runs one Paxos round with all configured nodes except `without`. Returns true if a config
@@ -391,7 +393,8 @@ impl Bootstrap {
     }
 
     async fn join(&self, addrs: &[String]) -> Result<MemberIdentity, BootstrapError> {
-        let request = JoinRequest::new(&self.acceptor.config, self.acceptor.identity().instance);
+        let instance = self.acceptor.identity().instance;
+        let request = JoinRequest::new(&self.acceptor.config, instance, &self.links);
         let grant = join::request_raft_id(&self.links, &request, addrs).await?;
         tracing::info!(
             cluster = %grant.cluster, raft_id = grant.raft_id.0, "joining the cluster"
@@ -431,8 +434,8 @@ fn new_config(mut nodes: Vec<HelloResponse>) -> BootstrapConfig {
         raft_id: RaftId(id),
         name: hello.name,
         instance_digest: hello.instance_digest,
-        http_addr: hello.http_addr,
-        raft_addr: hello.raft_addr,
+        http_addr: hello.location.http_addr,
+        raft_addr: hello.location.raft_addr,
     });
     BootstrapConfig {
         cluster: ClusterUuid(clock::uuid_v4()),

@@ -16,10 +16,16 @@ use stegcluster_platform::config::ServeConfig;
 use super::message::{HelloResponse, instance_digest};
 use crate::peer::PeerError;
 use crate::peer::envelope::{Envelope, LocalPeer};
-use crate::peer::link::{Lane, LinkPool};
+use crate::peer::link::{Lane, Link, LinkPool};
 
 pub(crate) const HELLO: &str = "/bootstrap/hello";
 pub(crate) const HELLO_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Asks the node at the other end of `link` who it is. This does not send the own instance id,
+/// because a founder's id obtains the cluster secret.
+pub(crate) async fn hello(link: &Link) -> Result<HelloResponse, PeerError> {
+    link.call(HELLO, &None::<InstanceUuid>, HELLO_TIMEOUT).await
+}
 
 /// Why the sender of a request does not count as a configured node.
 #[derive(Debug, thiserror::Error)]
@@ -60,9 +66,8 @@ impl PeerVerifier {
             return Err(VerifyError::NotConfigured { name });
         };
         let links = if envelope.is_unauthenticated() { &self.anonymous_links } else { &self.links };
-        let link = links.to(&peer.raft_addr, Lane::Service);
-        // Do not send this node's instance id: a founder's id obtains the cluster secret.
-        match link.call::<_, HelloResponse>(HELLO, &None::<InstanceUuid>, HELLO_TIMEOUT).await {
+        let link = links.to_node(&peer.name, &peer.raft_addr, Lane::Service);
+        match hello(&link).await {
             Ok(hello)
                 if hello.name == name && hello.instance_digest == instance_digest(instance) =>
             {

@@ -23,6 +23,8 @@ struct Observations {
     leader: RaftId,
     responding: BTreeSet<RaftId>,
     caught_up: BTreeSet<RaftId>,
+    /// The members that respond, with their current addresses.
+    located: Vec<Member>,
     reports: NodeReports,
 }
 
@@ -41,7 +43,6 @@ fn next_step(table: &MembershipTable, config: &RaftConfig, seen: &Observations) 
     if config.voter_sets.len() > 1 {
         return Some(Step::Configure(ConfigChange::SetVoters(voters.clone())));
     }
-    // A node that may have moved comes first: the other steps need its responses.
     update_node(table, config, seen)
         .or_else(|| drop_node(table, config, voters, seen))
         .or_else(|| add_learner(table, config, seen))
@@ -49,15 +50,17 @@ fn next_step(table: &MembershipTable, config: &RaftConfig, seen: &Observations) 
         .or_else(|| promote(table, config, voters, seen))
 }
 
+/// The stored address is where a node looks first after its start.
 fn update_node(table: &MembershipTable, config: &RaftConfig, seen: &Observations) -> Option<Step> {
-    for listed in &config.members {
-        let Some(report) = seen.reports.get(&listed.raft_id) else { continue };
-        let reported = Member { voter: listed.voter, ..report.clone() };
-        if reported != *listed && !table.status(&listed.name, listed.raft_id).is_dismissed() {
-            return Some(Step::Configure(ConfigChange::SetNode(reported)));
-        }
-    }
-    None
+    let has_moved = |member: &&Member| {
+        let is_elsewhere = |listed: &Member| {
+            listed.raft_addr != member.raft_addr || listed.http_addr != member.http_addr
+        };
+        config.member(member.raft_id).is_some_and(is_elsewhere)
+            && !table.status(&member.name, member.raft_id).is_dismissed()
+    };
+    let moved = seen.located.iter().find(has_moved)?;
+    Some(Step::Configure(ConfigChange::SetNode(moved.clone())))
 }
 
 /// A voter that must go first becomes a learner. A replaced voter goes before its successor comes:
@@ -175,6 +178,7 @@ pub async fn converge(members: Members, consensus: Consensus) {
             leader: consensus.me(),
             responding: all.clone(),
             caught_up: all,
+            located: consensus.located_members(),
             reports: reports.borrow_and_update().clone(),
         };
         let can_raise_format = next_format(&consensus).is_some();
@@ -221,7 +225,8 @@ async fn take_step(members: &Members) -> Result<Progress, MembersError> {
     let responding = consensus.responding(view.members.iter()).await;
     let caught_up = responding.iter().copied().filter(|id| consensus.is_caught_up(*id)).collect();
     let reports = members.reports.borrow().clone();
-    let seen = Observations { leader: consensus.me(), responding, caught_up, reports };
+    let located = consensus.located_members();
+    let seen = Observations { leader: consensus.me(), responding, caught_up, located, reports };
     // Another leader may have changed the configuration during the poll.
     if consensus.view().term != view.term {
         return Err(MembersError::NotLeader);
@@ -266,7 +271,7 @@ fn check_invariants(table: &MembershipTable, config: &RaftConfig, change: &Confi
 fn log_change(config: &RaftConfig, change: &ConfigChange) {
     match change {
         ConfigChange::SetNode(member) if config.member(member.raft_id).is_some() => {
-            tracing::info!(peer = %member.name, addr = member.raft_addr, "the node has moved");
+            tracing::debug!(peer = %member.name, addr = member.raft_addr, "storing a new address");
         }
         ConfigChange::SetNode(member) => {
             tracing::info!(peer = %member.name, "adding the node as a learner");
@@ -305,6 +310,7 @@ mod tests {
                 leader: RaftId(1),
                 responding: ids.clone(),
                 caught_up: ids.clone(),
+                located: Vec::new(),
                 reports: NodeReports::new(),
             };
             Self {

@@ -5,14 +5,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use stegcluster_api::ident::{InstanceUuid, NodeName, RaftId};
+use stegcluster_api::ident::{NodeName, RaftId};
 use stegcluster_platform::auth::{InvitationId, KeyKind, SecretText};
 use stegcluster_platform::datadir::SECRET_FILE;
 
 use super::table_changes::{Members, MembersError};
 use crate::bootstrap::message::{HelloResponse, JOIN, JoinGrant, JoinRequest, JoinResponse};
-use crate::bootstrap::verify::{HELLO, HELLO_TIMEOUT, PeerVerifier};
+use crate::bootstrap::verify::{self, PeerVerifier};
 use crate::ledger::membership::{Change, ChangeError, IdStatus, Membership, MembershipTable};
+use crate::peer::addresses::{Location, PeerAnnouncement};
 use crate::peer::envelope::Envelope;
 use crate::peer::link::{Lane, Link, LinkPool};
 use crate::peer::routes::{Access, Rejection, Routes};
@@ -38,7 +39,7 @@ pub fn mount(routes: &mut Routes, members: &Members, links: &LinkPool) {
         let handler = JoinHandler { members: &members, consensus, join: &join };
         match join.raft_id {
             Some(_) if envelope.is_unauthenticated() => Err(needs_secret(&join.name)),
-            Some(raft_id) => handler.take_report(raft_id).await,
+            Some(raft_id) => handler.take_report(&envelope, raft_id).await,
             None => handler.grant_id(&envelope, &verifier).await,
         }
     });
@@ -53,7 +54,7 @@ fn needs_secret(name: &NodeName) -> Rejection {
 }
 
 async fn hello(link: Link) -> Option<HelloResponse> {
-    link.call(HELLO, &None::<InstanceUuid>, HELLO_TIMEOUT).await.ok()
+    verify::hello(&link).await.ok()
 }
 
 /// One join request, on the node that has received it.
@@ -83,7 +84,6 @@ impl JoinHandler<'_> {
         if envelope.key == KeyKind::WellKnown && !self.has_new_name(&table) {
             return Err(needs_secret(&join.name));
         }
-        self.check_address()?;
         let holder = self.holder(&table);
         if let Some(holder) = holder
             && let Some(dismissal) = self.yield_to(holder).await
@@ -209,7 +209,7 @@ impl JoinHandler<'_> {
     }
 
     /// Notes the node's addresses for `converge`, or tells the node to stop.
-    async fn take_report(&self, raft_id: RaftId) -> JoinResult {
+    async fn take_report(&self, envelope: &Envelope, raft_id: RaftId) -> JoinResult {
         let Self { members, consensus, join } = self;
         // This needs no leader. But the node must keep running while the quorum may depend on it.
         let status = consensus.table().status(&join.name, raft_id);
@@ -241,17 +241,19 @@ impl JoinHandler<'_> {
             )));
         }
 
-        self.check_address()?;
-        let config = consensus.raft_config();
-        let has_moved = config.member(raft_id).is_some_and(|it| it.raft_addr != join.raft_addr);
+        let location = &join.location;
+        let has_moved = view.member(raft_id).is_some_and(|it| it.raft_addr != location.raft_addr);
         if has_moved && let Some(raft_addr) = self.find_running(raft_id).await {
             return Ok(JoinResponse::NameInUse { raft_addr });
         }
+        // A node with an empty log sends no peer checks, so only its reports show where it is.
+        consensus
+            .record_request(envelope, &PeerAnnouncement { raft_id, location: location.clone() })?;
         let member = Member {
             raft_id,
             name: join.name.clone(),
-            http_addr: join.http_addr.clone(),
-            raft_addr: join.raft_addr.clone(),
+            http_addr: location.http_addr.clone(),
+            raft_addr: location.raft_addr.clone(),
             voter: false,
         };
         members
@@ -278,15 +280,6 @@ impl JoinHandler<'_> {
         }
     }
 
-    /// Rejects a node that claims the address of another member.
-    fn check_address(&self) -> Result<(), Rejection> {
-        let JoinRequest { name, raft_addr, .. } = self.join;
-        match self.consensus.address_holder(name, raft_addr) {
-            Some(holder) => Err(Rejection::unavailable(format!("{holder} runs at {raft_addr}"))),
-            None => Ok(()),
-        }
-    }
-
     /// Returns true if the configuration of this node, or of another member, has the node's name.
     async fn is_configured(&self) -> bool {
         let name = &self.join.name;
@@ -304,23 +297,24 @@ impl JoinHandler<'_> {
     /// Returns the Raft address of the member `holder`, if it runs, and is not the sender.
     async fn find_running(&self, holder: RaftId) -> Option<String> {
         let Self { members, consensus, join } = self;
-        let config = &members.config;
+        let is_sender = |it: &Location| join.raft_id.is_some() && it.is_same_node(&join.location);
         if holder == consensus.me() {
-            let is_sender = join.raft_id == Some(holder) && join.raft_addr == config.raft_advertise;
-            return if is_sender { None } else { Some(config.raft_advertise.clone()) };
+            let own = consensus.links().addresses().own();
+            return if is_sender(&own) { None } else { Some(own.raft_addr) };
         }
         let mut addrs = BTreeSet::new();
         addrs.extend(consensus.raft_config().member(holder).map(|it| it.raft_addr.clone()));
         addrs.extend(consensus.view().member(holder).map(|it| it.raft_addr.clone()));
         addrs.extend(members.reports.borrow().get(&holder).map(|it| it.raft_addr.clone()));
-        let link = consensus.links().to_member(holder, &join.raft_addr, Lane::Service);
+        let link = consensus.links().to_member(holder, &join.location.raft_addr, Lane::Service);
         let hellos = addrs.iter().map(|addr| hello(link.redirected(addr, &join.name)));
         let is_other_process = |hello: &HelloResponse| {
-            // A sender with a Raft id also responds at its old address, if only its name has changed.
-            let is_sender = join.raft_id.is_some() && hello.raft_addr == join.raft_addr;
-            hello.name == join.name && hello.cluster == Some(consensus.cluster()) && !is_sender
+            hello.name == join.name
+                && hello.cluster == Some(consensus.cluster())
+                && !is_sender(&hello.location)
         };
-        join_all(hellos).await.into_iter().flatten().find(is_other_process).map(|it| it.raft_addr)
+        let other = join_all(hellos).await.into_iter().flatten().find(is_other_process)?;
+        Some(other.location.raft_addr)
     }
 
     async fn reveal_secret(&self) -> Result<SecretText, Rejection> {
@@ -328,7 +322,7 @@ impl JoinHandler<'_> {
         let secret = self.consensus.rt().blocking(move || SecretText::read_current(&file)).await;
         let secret = secret.map_err(Rejection::unavailable)?;
         tracing::warn!(
-            peer = %self.join.name, addr = self.join.http_addr,
+            peer = %self.join.name, addr = self.join.location.http_addr,
             "a new node joined, and received the cluster's secret"
         );
         Ok(secret)

@@ -1,7 +1,7 @@
 //! Keeps one node in line with the membership table. Every member runs this, the leader too. Begin
 //! with [`Reporter::run`].
 //!
-//! A node reports to the leader while Raft's configuration lacks it or its addresses.
+//! A node reports to the leader while Raft's configuration lacks it.
 //! It also reports while it has no quorum: a node that was removed or replaced in its
 //! absence never receives that log entry, so it must ask.
 
@@ -67,13 +67,7 @@ impl Reporter {
 
     /// Returns true if the leader needs no report from this node.
     fn is_settled(&self) -> bool {
-        let config = &self.config;
-        let view = self.consensus.view();
-        let is_current = view.member(self.consensus.me()).is_some_and(|listed| {
-            listed.http_addr == config.advertise && listed.raft_addr == config.raft_advertise
-        });
-        // A node without a Raft port may run on a copy of a live member's data.
-        let is_listed = is_current || !config.has_raft_port();
+        let is_listed = self.consensus.view().member(self.consensus.me()).is_some();
         is_listed && self.consensus.own_status() == IdStatus::Active
     }
 
@@ -122,8 +116,8 @@ impl Reporter {
     /// contradicts that.
     async fn report(&self, started: Instant) -> Option<Dismissal> {
         let me = self.consensus.me();
-        let request =
-            JoinRequest { raft_id: Some(me), ..JoinRequest::new(&self.config, self.instance) };
+        let request = JoinRequest::new(&self.config, self.instance, self.consensus.links());
+        let request = JoinRequest { raft_id: Some(me), ..request };
         let view = self.consensus.view();
         let addrs = self.contacts(&view, me);
         let request = &request;
@@ -169,7 +163,7 @@ impl Reporter {
         addrs.extend(others.map(|member| member.raft_addr.clone()));
         // A leader without a lease may have been deposed and removed, so only the others can tell.
         if view.is_leader() && view.has_leader {
-            addrs.insert(config.raft_advertise.clone());
+            addrs.insert(self.consensus.links().addresses().own().raft_addr);
         }
         addrs
     }

@@ -8,6 +8,7 @@
 //! Each message has a CRC-32 of its body, because TCP's checksum misses about one corrupt packet in
 //! ten thousand, and does not cover corruption in memory.
 
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, OnceLock};
 
 use http::HeaderMap;
@@ -122,7 +123,14 @@ impl LocalPeer {
             (Some(ours), Some(theirs)) if ours != theirs => {
                 Err(EnvelopeError::WrongCluster { from, ours, theirs })
             }
-            _ => Ok(Envelope { from, cluster: theirs, raft_id, key: KeyKind::Cluster, crc }),
+            _ => Ok(Envelope {
+                from,
+                cluster: theirs,
+                raft_id,
+                key: KeyKind::Cluster,
+                source: Ipv4Addr::UNSPECIFIED.into(),
+                crc,
+            }),
         }
     }
 }
@@ -153,6 +161,8 @@ pub struct Envelope {
     pub raft_id: Option<RaftId>,
     /// The kind of key with which the sender has connected.
     pub key: KeyKind,
+    /// The address from which the sender has connected.
+    pub source: IpAddr,
     crc: Option<u32>,
 }
 

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use stegcluster_api::ident::{NodeName, RaftId};
@@ -28,7 +28,7 @@ use stegcluster_platform::observe::traffic::{PeerCounts, RpcOutcome, TrafficCoun
 use stegcluster_platform::rt::RaftRt;
 use tokio::sync::{Notify, oneshot, watch};
 
-use super::addresses::PeerAddresses;
+use super::addresses::{Location, PeerAddresses};
 use super::body::{BudgetShare, read_body};
 use super::envelope::{self, LocalPeer};
 use super::round_trip::{RTO_MAX, RoundTripEstimator};
@@ -54,7 +54,7 @@ pub enum Lane {
     Admin,
 }
 
-/// An address, a lane, and the name that the peer's certificate was checked against.
+/// An address, a lane, and the node that was expected there. An address may pass to another node.
 type PoolKey = (String, Lane, Option<NodeName>);
 type IdlePool = BTreeMap<PoolKey, Vec<Connection>>;
 
@@ -65,8 +65,6 @@ pub struct LinkPool {
     sender: LocalPeer,
     faults: FaultGate,
     trust: PeerAuth,
-    /// The node expected at each address, as far as it is known.
-    names: Arc<RwLock<BTreeMap<String, NodeName>>>,
     addresses: PeerAddresses,
     idle: Arc<Mutex<IdlePool>>,
     /// Notified whenever a connection becomes idle.
@@ -98,14 +96,12 @@ impl LinkPool {
     /// Creates an empty pool without peer authentication; see [`Self::with_trust`].
     pub fn new(rt: RaftRt, sender: LocalPeer, faults: FaultGate) -> Self {
         let trust = PeerAuth::Open;
-        let names = Arc::default();
         let idle = Arc::default();
         Self {
             rt,
             sender,
             faults,
             trust,
-            names,
             addresses: PeerAddresses::default(),
             idle,
             became_idle: Arc::default(),
@@ -137,20 +133,19 @@ impl LinkPool {
         matches!(&self.trust, PeerAuth::Secret(keyring) if !keyring.is_configured())
     }
 
-    /// Requires the certificate of the peer at `addr` to be for `name`. Has no effect without TLS.
-    pub fn expect_name(&self, addr: &str, name: &NodeName) {
-        let mut names = self.names.write();
-        if names.get(addr) != Some(name) {
-            names.insert(addr.to_owned(), name.clone());
-        }
+    /// Sets where this node is. This ends its requests and closes its idle connections, which would
+    /// hang if the machine has lost their source address.
+    pub fn move_to(&self, own: Location) {
+        self.close_all_idle();
+        self.addresses.set_own(own);
     }
 
-    fn expected_name(&self, addr: &str) -> Option<NodeName> {
-        let names = self.names.read();
-        self.addresses.owner(addr).or_else(|| names.get(addr).cloned())
+    /// Closes the idle connections to all peers.
+    pub fn close_all_idle(&self) {
+        self.idle.lock().clear();
     }
 
-    /// Returns the addresses that members have announced.
+    /// Returns the addresses of this node and of the members.
     pub fn addresses(&self) -> &PeerAddresses {
         &self.addresses
     }
@@ -189,18 +184,23 @@ impl LinkPool {
         &self.traffic
     }
 
-    /// Returns a link to the peer at `addr`. It connects only when something is sent.
+    /// Returns a link to whichever node is at `addr`. It connects only when something is sent.
     pub fn to(&self, addr: impl Into<String>, lane: Lane) -> Link {
         let addr = addr.into();
         let counts = self.traffic.peer(&addr);
-        Link { links: self.clone(), addr, lane, to: None, expected: None, counts }
+        Link { links: self.clone(), addr, lane, to: None, name: None, counts }
     }
 
-    /// Returns a link to `member` at its announced address, or else at `addr`. Any other member at
+    /// Like [`Self::to`], but if nodes have certificates, the peer must be `name`.
+    pub fn to_node(&self, name: &NodeName, addr: impl Into<String>, lane: Lane) -> Link {
+        Link { name: Some(name.clone()), ..self.to(addr, lane) }
+    }
+
+    /// Returns a link to `member` where it last responded, or else at `addr`. Any other member at
     /// that address rejects the messages.
     pub fn to_member(&self, member: RaftId, addr: impl Into<String>, lane: Lane) -> Link {
-        let addr = self.addresses.get(member).map_or_else(|| addr.into(), |now| now.raft_addr);
-        Link { to: Some(member), ..self.to(addr, lane) }
+        let addr = self.addresses.reached_at(member).unwrap_or_else(|| addr.into());
+        Link { to: Some(member), name: self.addresses.name_of(member), ..self.to(addr, lane) }
     }
 
     fn take_idle(&self, key: &PoolKey) -> Option<Connection> {
@@ -237,15 +237,15 @@ pub struct Link {
     addr: String,
     lane: Lane,
     to: Option<RaftId>,
-    /// The name that the peer must have. If `None`, [`LinkPool`] looks the name up by address.
-    expected: Option<NodeName>,
+    /// The name that the peer's certificate must have. `None` accepts any node.
+    name: Option<NodeName>,
     pub(super) counts: PeerCounts,
 }
 
 impl Link {
     /// Returns a link to the same member at `addr`, where the peer must be `name`.
     pub fn redirected(&self, addr: &str, name: &NodeName) -> Self {
-        Self { to: self.to, expected: Some(name.clone()), ..self.links.to(addr, self.lane) }
+        Self { to: self.to, ..self.links.to_node(name, addr, self.lane) }
     }
 
     /// Returns a link to the same peer on another lane.
@@ -253,15 +253,8 @@ impl Link {
         Self { lane, ..self.clone() }
     }
 
-    /// Returns the name that the peer's certificate must have.
-    fn expected_name(&self) -> Option<NodeName> {
-        let PeerAuth::Tls(_) = self.links.trust else { return None };
-        let named = self.expected.clone().or_else(|| self.links.addresses.name_of(self.to?));
-        named.or_else(|| self.links.expected_name(&self.addr))
-    }
-
     fn pool_key(&self) -> PoolKey {
-        (self.addr.clone(), self.lane, self.expected_name())
+        (self.addr.clone(), self.lane, self.name.clone())
     }
 
     /// Returns TCP's maximum segment size on this link, if it has an idle connection.
@@ -281,6 +274,18 @@ impl Link {
             Some(member) => self.links.to_member(member, &self.addr, self.lane),
             None => self.clone(),
         }
+    }
+
+    /// Waits until this node moves, or until the member moves away from this link's address. A
+    /// request could then only time out. Returns the error for that request. Cancel-safe.
+    pub(super) async fn wait_for_move(&self) -> PeerError {
+        let addresses = &self.links.addresses;
+        let ends = || {
+            let reached_at = self.to.and_then(|member| addresses.reached_at(member));
+            (addresses.own().raft_addr, reached_at.is_none_or(|addr| addr == self.addr))
+        };
+        addresses.wait_for_change(ends).await;
+        self.unreachable("an address has changed")
     }
 
     /// Returns the runtime that drives the connections.
@@ -412,8 +417,11 @@ impl Link {
 
     /// Returns false while an injected fault drops the messages from this peer.
     pub fn can_receive(&self) -> bool {
-        self.lane == Lane::Admin
-            || self.links.faults.allows(PeerRef::RaftAddr(&self.addr), TrafficFlow::In)
+        self.lane == Lane::Admin || self.links.faults.allows(self.peer_ref(), TrafficFlow::In)
+    }
+
+    fn peer_ref(&self) -> PeerRef<'_> {
+        self.name.as_ref().map_or(PeerRef::RaftAddr(&self.addr), PeerRef::Name)
     }
 
     async fn counted<T>(
@@ -495,7 +503,7 @@ impl Link {
 
     pub(super) async fn apply_faults(&self, direction: TrafficFlow) {
         if self.lane != Lane::Admin {
-            self.links.faults.wait_allowed(PeerRef::RaftAddr(&self.addr), direction).await;
+            self.links.faults.wait_allowed(self.peer_ref(), direction).await;
         }
     }
 

@@ -28,7 +28,7 @@ use stegcluster_platform::net::serve::{ConnInfo, PeerConn};
 use tokio::time::Interval;
 
 use super::body::{BodyBudget, BodyError, BudgetShare, read_body};
-use super::envelope::{self, Envelope, LocalPeer};
+use super::envelope::{self, Envelope, EnvelopeError, LocalPeer};
 
 /// A response to a peer.
 pub type PeerResponse = Response<Body>;
@@ -245,7 +245,12 @@ impl PeerService {
         let envelope = match sender.read_envelope(&parts.headers, &caller.cert_names) {
             Ok(mut envelope) => {
                 envelope.key = caller.key;
+                envelope.source = caller.addr.ip();
                 envelope
+            }
+            // A peer that searches for a member tries the addresses of the others too.
+            Err(error @ EnvelopeError::WrongMember { .. }) => {
+                return reject(Rejection::forbidden(error));
             }
             Err(error) => {
                 routes.rejections.log(caller.addr, &error);

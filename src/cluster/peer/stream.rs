@@ -91,13 +91,19 @@ impl StreamReceiver {
     /// Returns the next response, or `None` if the peer has closed the stream.
     ///
     /// # Errors
-    /// The connection broke, or the response cannot be read.
+    /// The connection broke, one of its ends has moved, or the response cannot be read.
     ///
     /// # Cancel safety
     /// Safe: a response that has arrived is kept for the next call.
     pub async fn recv<A: DeserializeOwned>(&mut self) -> Result<Option<A>, PeerError> {
         if self.delayed.is_none() {
-            self.delayed = self.responses.next().await.map_err(|error| match error {
+            let frame = tokio::select! {
+                biased;
+                frame = self.responses.next() => frame,
+                // An idle stream would otherwise swallow the next request.
+                error = self.link.wait_for_move() => return Err(error),
+            };
+            self.delayed = frame.map_err(|error| match error {
                 FrameError::Disconnected(_) => self.link.unreachable(error),
                 other => self.link.malformed(other),
             })?;

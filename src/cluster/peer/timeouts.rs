@@ -58,14 +58,21 @@ impl Link {
     /// so does the limit.
     ///
     /// # Errors
-    /// [`PeerError::Timeout`], or the error of `rpc`.
+    /// [`PeerError::Timeout`], [`PeerError::Unreachable`] if either end gets a new address, or the
+    /// error of `rpc`.
     pub async fn with_timeout<T>(
         &self,
         timeout: Duration,
         rpc: impl Future<Output = Result<T, PeerError>>,
     ) -> Result<T, PeerError> {
         let started = clock::now();
-        let mut rpc = std::pin::pin!(rpc);
+        let mut rpc = std::pin::pin!(async {
+            tokio::select! {
+                biased;
+                result = rpc => result,
+                error = self.wait_for_move() => Err(error),
+            }
+        });
         let mut limit = timeout;
         loop {
             if let Ok(result) = tokio::time::timeout_at(started + limit, &mut rpc).await {

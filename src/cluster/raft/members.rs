@@ -103,6 +103,13 @@ impl Consensus {
         matched.is_some_and(|matched| last.saturating_sub(matched.index()) <= LAG_MAX)
     }
 
+    /// Returns this node and the members that it reaches, with the addresses that they have now.
+    pub fn located_members(&self) -> Vec<Member> {
+        let members = self.raft_config().members.into_iter();
+        let reached = members.filter(|it| it.raft_id == self.me() || self.reaches(it.raft_id));
+        reached.filter_map(|it| Some(self.ctx.location(it.raft_id)?.apply_to(&it))).collect()
+    }
+
     /// Returns those of `members` that respond now, and this node.
     pub async fn responding<'a>(
         &self,

@@ -73,6 +73,7 @@ use crate::ledger::export::discard_unfinished;
 use crate::ledger::membership::{IdStatus, MembershipTable};
 use crate::ledger::query::Ledger;
 use crate::ledger::{Command, Outcome};
+use crate::peer::addresses::Location;
 use crate::peer::link::LinkPool;
 use crate::store::{Disk, LogWriter, Store, StoreError};
 use crate::view::{LeaderView, Member};
@@ -110,9 +111,6 @@ pub struct RaftContext {
     pub me: RaftId,
     pub cluster: ClusterUuid,
     pub cluster_name: String,
-    /// This node's addresses for clients and for peers, as `HOST:PORT`.
-    pub http_addr: String,
-    pub raft_addr: String,
     /// The other nodes according to this node's settings. `None` for a node without a Raft port.
     pub contacts: Option<Vec<Contact>>,
     pub timings: Timings,
@@ -124,6 +122,14 @@ pub struct RaftContext {
     pub metrics: Arc<Metrics>,
     /// The disk that `store` writes to.
     pub disk: Disk,
+}
+
+impl RaftContext {
+    /// Returns where `member` is: this node, or a peer that has responded since this node started.
+    fn location(&self, member: RaftId) -> Option<Location> {
+        let addresses = self.links.addresses();
+        if member == self.me { Some(addresses.own()) } else { addresses.location(member) }
+    }
 }
 
 /// A handle to this node's running Raft instance. Cheap to clone.
@@ -339,7 +345,8 @@ impl Consensus {
     /// Waits up to `timeout` until all founders can vote. Cancel-safe.
     pub async fn wait_for_founders(&self, founders: &[Member], timeout: Duration) {
         let ready = async |founder: &Member| {
-            while self.locate(founder).await.is_err() {
+            self.links().addresses().bind(founder.raft_id, &founder.name);
+            while self.locate(founder, peer_check::Search::Narrow).await.is_err() {
                 tokio::time::sleep(READY_INTERVAL).await;
             }
         };

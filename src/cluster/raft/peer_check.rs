@@ -1,7 +1,8 @@
 //! The *peer check*: a request that each member sends to every other member, with or without a
 //! leader. Begin with [`Consensus::check_peers`].
 //!
-//! Both sides announce their addresses (`peer::addresses`) and compare checkpoints (`rollback`).
+//! Both sides announce their addresses, and compare checkpoints (`rollback`). A check that
+//! succeeds shows where the member is (`peer::addresses`); [`Consensus::locate`] searches for it.
 //! The first check after a disconnection also compares their ledgers (`divergence`).
 //! The request also carries a [`HealthReport`] for `monitor`. It is padded to a full packet, so
 //! that even an idle cluster detects an MTU black hole (RFC 2923).
@@ -9,11 +10,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use itertools::Itertools as _;
 use openraft::async_runtime::WatchReceiver;
 use serde::{Deserialize, Serialize};
 use stegcluster_api::ident::{NodeName, RaftId};
 use stegcluster_platform::clock::{self, Instant};
+use stegcluster_platform::net::own_address::is_foreign;
 use tokio::sync::watch;
 
 use super::Consensus;
@@ -23,7 +28,8 @@ use super::rollback::Checkpoint;
 use super::roster::Roster;
 use super::types::position;
 use crate::peer::PeerError;
-use crate::peer::addresses::PeerAnnouncement;
+use crate::peer::addresses::{Arrival, PeerAnnouncement};
+use crate::peer::envelope::Envelope;
 use crate::peer::link::{Lane, Link};
 use crate::peer::routes::Rejection;
 use crate::view::{LeaderView, Member, ReplicationHealth};
@@ -35,6 +41,10 @@ pub const CHECK: &str = "/raft/check";
 const PADDING_BYTES_MIN: u32 = 1500;
 const PADDING_BYTES_MAX: u32 = 9216;
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// How long the address that a member announces is tried alone. If it works, it is the one to use.
+const HEAD_START: Duration = Duration::from_millis(100);
+/// A missing member is sought at the addresses of all other members at this interval.
+const WIDE_SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The addresses and checkpoints that both sides exchange in a peer check.
 #[derive(Debug, Serialize, Deserialize)]
@@ -88,6 +98,24 @@ pub struct PeerState {
     reached_at: BTreeMap<RaftId, String>,
 }
 
+/// Where to look for a member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Search {
+    /// At the addresses that are known for this member.
+    Narrow,
+    /// Also at those of the other members: machines swap their addresses.
+    Wide,
+}
+
+/// Why the checks of a member have ended.
+enum Interruption {
+    /// Only small messages arrive.
+    LargeLost,
+    Failed(PeerError),
+    /// The member or this node may have moved.
+    NewAddress,
+}
+
 /// This node's health report, and the results of its periodic checks of the other members.
 #[derive(Debug, Default)]
 pub struct PeerChecks {
@@ -124,84 +152,146 @@ impl Consensus {
     }
 
     async fn check_loop(&self, member: &Member) {
+        let mut wide_search_at = clock::now();
+        loop {
+            let search = if clock::now() >= wide_search_at { Search::Wide } else { Search::Narrow };
+            let interruption = match self.unless_moved(member, self.locate(member, search)).await {
+                Ok(Ok(())) => match self.unless_moved(member, self.keep_checking(member)).await {
+                    Ok(interruption) | Err(interruption) => interruption,
+                },
+                Ok(Err(error)) => Interruption::Failed(error),
+                Err(interruption) => interruption,
+            };
+            if matches!(interruption, Interruption::NewAddress) {
+                continue;
+            }
+            if search == Search::Wide {
+                wide_search_at = clock::now() + WIDE_SEARCH_INTERVAL;
+            }
+            self.checks.update(member.raft_id, |peer| match interruption {
+                Interruption::LargeLost => peer.large_lost += 1,
+                Interruption::Failed(error) if !error.is_silence() => {
+                    peer.reached = None;
+                    peer.large_lost = 0;
+                }
+                Interruption::Failed(_) | Interruption::NewAddress => peer.large_lost = 0,
+            });
+            // Ignore the result: both the timeout and a new address are reasons to try again.
+            let _ = self.unless_moved(member, tokio::time::sleep(RETRY_INTERVAL)).await;
+        }
+    }
+
+    /// Runs `work`, unless this node moves first, or `member` turns up at a new address.
+    async fn unless_moved<T>(
+        &self,
+        member: &Member,
+        work: impl Future<Output = T>,
+    ) -> Result<T, Interruption> {
+        let addresses = self.links().addresses();
+        let hints = || (addresses.own().raft_addr, self.latest_addrs(member));
+        tokio::select! {
+            biased;
+            () = addresses.wait_for_change(hints) => Err(Interruption::NewAddress),
+            result = work => Ok(result),
+        }
+    }
+
+    /// Sends padded checks to a member that was just located, until one fails.
+    async fn keep_checking(&self, member: &Member) -> Interruption {
         let id = member.raft_id;
         let interval = Duration::from_millis(self.ctx.timings.heartbeat_interval_ms * 2);
         let mut own = self.checks.own.subscribe();
+        let mut is_first = true;
         loop {
-            let mut result = self.locate(member).await;
-            let mut only_unpadded_ok = result.is_ok();
-            while result.is_ok() {
-                own.mark_unchanged();
-                let link = self.ctx.links.to_member(id, &member.raft_addr, Lane::Check);
-                let padding =
-                    link.segment_bytes().unwrap_or(0).clamp(PADDING_BYTES_MIN, PADDING_BYTES_MAX);
-                result = self.check(&link, member, padding as usize).await;
-                // A network that has dropped this connection has probably dropped the others too. An
-                // election must not be the first to find that out.
-                if matches!(result, Err(PeerError::Timeout { .. })) && !only_unpadded_ok {
-                    link.close_idle();
-                }
-                if result.is_ok() {
-                    only_unpadded_ok = false;
-                    let now = Some(clock::now());
-                    self.checks.update(id, |peer| (peer.reached, peer.large_lost) = (now, 0));
-                    // Wait for the next interval, or until the report changes. A slow link gets
-                    // fewer checks.
-                    let _ = tokio::time::timeout(interval + link.rto(), own.changed()).await;
+            own.mark_unchanged();
+            let link = self.ctx.links.to_member(id, &member.raft_addr, Lane::Check);
+            let padding =
+                link.segment_bytes().unwrap_or(0).clamp(PADDING_BYTES_MIN, PADDING_BYTES_MAX);
+            match self.check(&link, member, padding as usize).await {
+                Ok(()) => is_first = false,
+                Err(PeerError::Timeout { .. }) if is_first => return Interruption::LargeLost,
+                Err(error) => {
+                    // A network that has dropped this connection has probably dropped the others
+                    // too. An election must not be the first to find that out.
+                    if matches!(error, PeerError::Timeout { .. }) {
+                        link.close_idle();
+                    }
+                    return Interruption::Failed(error);
                 }
             }
-            self.checks.update(id, |peer| match result {
-                Err(PeerError::Timeout { .. }) if only_unpadded_ok => peer.large_lost += 1,
-                Err(PeerError::Timeout { .. } | PeerError::Unreachable { .. }) => {
-                    peer.large_lost = 0;
-                }
-                _ => (peer.reached, peer.large_lost) = (None, 0),
-            });
-            tokio::time::sleep(RETRY_INTERVAL).await;
+            let now = Some(clock::now());
+            self.checks.update(id, |peer| (peer.reached, peer.large_lost) = (now, 0));
+            // Wait for the next interval, or until the report changes. A slow link gets fewer
+            // checks.
+            let _ = tokio::time::timeout(interval + link.rto(), own.changed()).await;
         }
     }
 
-    /// Sends an unpadded check to the member's last known address and to its configured one. If
-    /// that fails, tries the address in `--join`, and those at which other members reach it.
+    /// Sends an unpadded check to each address at which `member` may be, until it responds at one.
+    /// The address that it announces has a head start.
     ///
     /// # Errors
-    /// The member responded at none of them.
-    pub(super) async fn locate(&self, member: &Member) -> Result<(), PeerError> {
+    /// The member responded nowhere. The error is the one at its announced address.
+    pub(super) async fn locate(&self, member: &Member, search: Search) -> Result<(), PeerError> {
         let known = self.ctx.links.to_member(member.raft_id, &member.raft_addr, Lane::Check);
-        let contacts = || self.ctx.contacts.iter().flatten();
-        let configured = contacts().filter(|it| it.name.as_ref() == Some(&member.name));
-        let mut expected: BTreeSet<String> = configured.map(|it| it.raft_addr.clone()).collect();
-        expected.insert(known.addr().to_owned());
-        let result = self.check_any(&known, member, &expected).await;
-        if result.is_ok() {
-            return result;
+        let check_at =
+            async |addr: &str| self.check(&known.redirected(addr, &member.name), member, 0).await;
+        let addrs = self.candidates(member, search);
+        let (announced, others) = addrs.split_first().expect("a member has an address");
+        let mut first = std::pin::pin!(check_at(announced));
+        let early = tokio::time::timeout(known.extended(HEAD_START), &mut first).await;
+        if let Ok(Ok(())) = early {
+            return Ok(());
         }
+        let mut rest: FuturesUnordered<_> = others.iter().map(|addr| check_at(addr)).collect();
+        let mut failure = early.ok().and_then(Result::err);
+        loop {
+            tokio::select! {
+                biased;
+                result = &mut first, if failure.is_none() => match result {
+                    Ok(()) => return Ok(()),
+                    Err(error) => failure = Some(error),
+                },
+                Some(result) = rest.next() => if result.is_ok() { return Ok(()) },
+                else => return Err(failure.expect("the first check has failed")),
+            }
+        }
+    }
 
-        let unnamed = contacts().filter(|it| it.name.is_none());
-        let mut hints: BTreeSet<String> = unnamed.map(|it| it.raft_addr.clone()).collect();
+    /// Returns the Raft address that `member` announces, and the one from which it connects.
+    fn latest_addrs(&self, member: &Member) -> Vec<String> {
+        let addresses = self.links().addresses();
+        let announced = addresses.announced(member.raft_id).map(|it| it.raft_addr);
+        let announced = announced.unwrap_or_else(|| member.raft_addr.clone());
+        std::iter::once(announced).chain(addresses.seen_at(member.raft_id)).dedup().collect()
+    }
+
+    /// Returns the Raft addresses at which `member` may be, the announced one first.
+    fn candidates(&self, member: &Member, search: Search) -> Vec<String> {
+        let is_wanted =
+            |name: Option<&NodeName>| search == Search::Wide || name == Some(&member.name);
+        let view = self.view();
+        let config = self.raft_config();
+        let listed = view.members.iter().chain(&config.members);
+        let listed = listed.filter(|it| is_wanted(Some(&it.name))).map(|it| it.raft_addr.clone());
+        let contacts = self.ctx.contacts.iter().flatten();
+        let contacts = contacts.filter(|it| is_wanted(it.name.as_ref()));
+        let mut hints: Vec<String> =
+            listed.chain(contacts.map(|it| it.raft_addr.clone())).collect();
         for peer in self.checks.peers.borrow().values() {
             hints.extend(peer.reached_at.get(&member.raft_id).cloned());
         }
-        hints
-            .retain(|it| !expected.contains(it) && self.address_holder(&member.name, it).is_none());
-        if hints.is_empty() {
-            return result;
-        }
-        self.check_any(&known, member, &hints).await.or(result)
-    }
 
-    /// Succeeds if `member` responds at one of `addrs`, which must not be empty.
-    async fn check_any(
-        &self,
-        known: &Link,
-        member: &Member,
-        addrs: &BTreeSet<String>,
-    ) -> Result<(), PeerError> {
-        let checks = addrs.iter().map(|addr| {
-            let link = known.redirected(addr, &member.name);
-            Box::pin(async move { self.check(&link, member, 0).await })
-        });
-        futures_util::future::select_ok(checks).await.map(drop)
+        let others = view.members.iter().filter(|it| it.raft_id != member.raft_id);
+        let others = others.filter(|it| self.reaches(it.raft_id));
+        let mut taken: Vec<&String> = others.map(|it| &it.raft_addr).collect();
+        // An outdated node list may give this node an address that another member has by now.
+        let own = self.links().addresses().own();
+        if !own.ip().is_some_and(is_foreign) {
+            taken.push(&own.raft_addr);
+        }
+        hints.retain(|addr| !taken.contains(&addr));
+        self.latest_addrs(member).into_iter().chain(hints).unique().collect()
     }
 
     async fn check(&self, link: &Link, member: &Member, padding: usize) -> Result<(), PeerError> {
@@ -221,7 +311,57 @@ impl Consensus {
         });
         self.compare(peer, &response).await;
         self.accept_handshake(peer, &response, true).await;
+        self.record_response(link, member, &response.from);
         Ok(())
+    }
+
+    /// Makes the address of `link` the one to which all messages for `member` go.
+    fn record_response(&self, link: &Link, member: &Member, announced: &PeerAnnouncement) {
+        let peer = &member.name;
+        let addresses = self.links().addresses();
+        let before = addresses.reached_at(member.raft_id);
+        addresses.record(peer, announced, Arrival::ResponseAt(link.addr()));
+        match before {
+            None => tracing::info!(%peer, addr = link.addr(), "discovered peer {peer}"),
+            Some(before) if before != link.addr() => {
+                tracing::info!(%peer, from = before, to = link.addr(), "the node has a new address");
+                link.redirected(&before, peer).close_idle();
+            }
+            Some(_) => {}
+        }
+    }
+
+    /// Stores where the sender of `envelope` says that it is, and where its request came from.
+    ///
+    /// # Errors
+    /// The sender is a copy of a running member. It must not change that member's address.
+    pub fn record_request(
+        &self,
+        envelope: &Envelope,
+        announced: &PeerAnnouncement,
+    ) -> Result<(), Rejection> {
+        let peer = &envelope.from;
+        let addresses = self.links().addresses();
+        if let Some(original) = addresses.announced(announced.raft_id)
+            && !original.is_same_node(&announced.location)
+            && self.reaches(announced.raft_id)
+        {
+            return Err(Rejection::unavailable(format!("{peer} runs at {}", original.raft_addr)));
+        }
+        addresses.record(peer, announced, Arrival::RequestFrom(envelope.source));
+        Ok(())
+    }
+
+    /// Returns true if `member` has recently responded to a check.
+    pub fn reaches(&self, member: RaftId) -> bool {
+        self.checks.own.borrow().reaches.contains(&member)
+    }
+
+    /// Returns the Raft addresses at which the responding members reach this node.
+    pub fn own_addrs_by_peers(&self) -> Vec<String> {
+        let peers = self.checks.peers.borrow();
+        let responding = peers.iter().filter(|(id, _)| self.reaches(**id));
+        responding.filter_map(|(_, peer)| peer.reached_at.get(&self.me()).cloned()).collect()
     }
 
     /// Responds to a check from `peer`.
@@ -230,10 +370,11 @@ impl Consensus {
     /// The peer uses another member's Raft id, was dismissed, or is a copy of a running member.
     pub(super) async fn handle_check(
         &self,
-        peer: &NodeName,
+        envelope: &Envelope,
         (handshake, report, _): PeerCheckRequest,
     ) -> Result<Handshake, Rejection> {
         let view = self.view();
+        let peer = &envelope.from;
         let from = &handshake.from;
         if view.member(from.raft_id).is_some_and(|member| member.name != *peer) {
             return Err(Rejection::forbidden(format!("{peer} is not member {}", from.raft_id)));
@@ -241,13 +382,7 @@ impl Consensus {
         if self.is_expelled(peer, from.raft_id) {
             return Err(Rejection::forbidden(format!("{peer} was removed or replaced")));
         }
-        // A copy of a running member must not change its address or its checkpoint.
-        if let Some(original) = view.member(from.raft_id)
-            && original.raft_addr != from.raft_addr
-            && self.checks.own.borrow().reaches.contains(&original.raft_id)
-        {
-            return Err(Rejection::unavailable(format!("{peer} runs at {}", original.raft_addr)));
-        }
+        self.record_request(envelope, from)?;
         let ledger = self.compare(peer, &handshake).await;
         // Only the peer may be able to detect a divergence. Its next check has the result.
         let is_compared = handshake.ledger.is_none_or(|theirs| theirs.applied.is_none());
@@ -289,11 +424,7 @@ impl Consensus {
         let reaches = self.checks.own.borrow().reaches.clone();
         let reached = view.members.iter().filter(|it| reaches.contains(&it.raft_id));
         Handshake {
-            from: PeerAnnouncement {
-                raft_id: self.me(),
-                http_addr: self.ctx.http_addr.clone(),
-                raft_addr: self.ctx.raft_addr.clone(),
-            },
+            from: PeerAnnouncement { raft_id: self.me(), location: self.links().addresses().own() },
             mine: if guard.is_verified(peer) { Some(guard.sign(term, index)) } else { None },
             yours: if is_member { guard.peer_checkpoint(peer) } else { None },
             ledger,
@@ -303,7 +434,7 @@ impl Consensus {
         }
     }
 
-    /// Stores the peer's addresses and checkpoint. Checks for a rollback once both sides have
+    /// Stores the peer's checkpoint. Checks for a rollback once both sides have
     /// compared their ledgers.
     async fn accept_handshake(&self, peer: &NodeName, handshake: &Handshake, is_compared: bool) {
         let state = self.raft.with_raft_state(|state| {
@@ -324,9 +455,6 @@ impl Consensus {
         }
         if let Some(checkpoint) = handshake.mine {
             self.rollback.record(peer, checkpoint);
-        }
-        if self.address_holder(peer, &handshake.from.raft_addr).is_none() {
-            self.ctx.links.addresses().insert(peer, &handshake.from);
         }
     }
 

@@ -67,17 +67,4 @@ impl Consensus {
         let mut rosters = peers.values().filter_map(|peer| peer.roster.as_ref());
         rosters.any(|roster| roster.index > own_index && roster.names.contains(name))
     }
-
-    /// Returns the member other than `claimant` that currently responds at `raft_addr`.
-    pub fn address_holder(&self, claimant: &NodeName, raft_addr: &str) -> Option<NodeName> {
-        if raft_addr == self.ctx.raft_addr {
-            return Some(self.ctx.links.sender().name().clone()).filter(|me| me != claimant);
-        }
-        let view = self.view();
-        let own = self.checks.own.borrow();
-        let others = view.members.iter().filter(|it| it.raft_id != self.me());
-        let mut running = others.filter(|it| own.reaches.contains(&it.raft_id));
-        let holder = running.find(|it| it.raft_addr == raft_addr && it.name != *claimant);
-        holder.map(|member| member.name.clone())
-    }
 }

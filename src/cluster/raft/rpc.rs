@@ -82,7 +82,7 @@ pub fn mount(
     }
     mount_votes(routes, cell, suspicion, events);
     route(routes, CHECK, cell, |consensus, envelope, request| async move {
-        consensus.handle_check(&envelope.from, request).await
+        consensus.handle_check(&envelope, request).await
     });
     route(routes, FOLLOWS, cell, |consensus, envelope, leader: Vote| async move {
         check_sender(&consensus, &envelope.from, &leader)?;

@@ -14,6 +14,7 @@ use tokio::sync::watch;
 
 use super::types::{AppendRequest, Entry, LogId, Vote};
 use super::{Consensus, RaftContext};
+use crate::peer::addresses::Location;
 use crate::peer::envelope::LocalPeer;
 use crate::peer::link::LinkPool;
 use crate::store::{Disk, LogWriter, Store};
@@ -27,19 +28,20 @@ pub async fn start_leader(store: Arc<dyn Store>, founders: &[Member]) -> Consens
     let cluster = ClusterUuid(clock::uuid_v4());
     let sender = LocalPeer::new(me.name.clone());
     sender.join(cluster, me.raft_id);
+    let links = LinkPool::new(rt, sender, FaultGate::default());
+    let Member { http_addr, raft_addr, .. } = me.clone();
+    links.move_to(Location { http_addr, raft_addr, process: None });
     let metrics = Arc::default();
     let ctx = RaftContext {
         me: me.raft_id,
         cluster,
         cluster_name: "test".into(),
-        http_addr: me.http_addr.clone(),
-        raft_addr: me.raft_addr.clone(),
         contacts: None,
         timings: Timings::default(),
         snapshots: SnapshotConfig::default(),
         writer: LogWriter::start(Arc::clone(&store), Arc::clone(&metrics)).unwrap(),
         store,
-        links: LinkPool::new(rt, sender, FaultGate::default()),
+        links,
         metrics,
         disk: Disk::default(),
     };

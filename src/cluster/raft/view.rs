@@ -40,9 +40,8 @@ pub async fn publish(
         view.replication = replication.borrow_and_update().clone().filter(is_current);
         for member in &mut view.members {
             ctx.links.addresses().bind(member.raft_id, &member.name);
-            if let Some(now) = ctx.links.addresses().get(member.raft_id) {
-                member.http_addr = now.http_addr;
-                member.raft_addr = now.raft_addr;
+            if let Some(location) = ctx.location(member.raft_id) {
+                *member = location.apply_to(member);
             }
         }
         metrics.raft_term.set(view.term.0 as i64);

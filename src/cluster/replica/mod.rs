@@ -3,6 +3,7 @@
 
 mod error;
 mod leadership;
+mod own_address;
 mod state;
 mod test_runs;
 mod version;
@@ -34,6 +35,7 @@ use crate::bootstrap::{self, Bootstrap, BootstrapError, MemberIdentity};
 use crate::detector::health::Health;
 use crate::detector::{self, LastContact, Suspicion};
 use crate::membership::{self, Members, Reporter};
+use crate::peer::addresses::Location;
 use crate::peer::envelope::LocalPeer;
 use crate::peer::link::LinkPool;
 use crate::peer::routes::{Privilege, Routes};
@@ -100,14 +102,15 @@ impl Replica {
         NodeContext { disk, trust, codec_backlog }: NodeContext,
     ) -> Result<Self, NodeError> {
         let config = Arc::new(config.clone());
+        let sender = LocalPeer::new(config.id.clone());
+        let links = LinkPool::new(rt.clone(), sender, FaultGate::default()).with_trust(trust);
+        links.move_to(Location::at_start(&config));
         let acceptor =
-            bootstrap::PaxosAcceptor::new(rt.clone(), Arc::clone(&datadir), Arc::clone(&config))?;
+            bootstrap::PaxosAcceptor::new(&links, Arc::clone(&datadir), Arc::clone(&config))?;
         let metrics = Arc::new(Metrics::new());
         let writer = LogWriter::start(Arc::clone(&store), Arc::clone(&metrics))
             .map_err(NodeError::Runtime)?;
-        let sender = LocalPeer::new(config.id.clone());
         let consensus = ConsensusCell::default();
-        let links = LinkPool::new(rt.clone(), sender, FaultGate::default()).with_trust(trust);
         let views = watch::Sender::default();
         let health = Health::default();
         let submitter = Submitter::new(
@@ -206,9 +209,6 @@ impl Replica {
     /// Starts the background tasks, such as the failure detector. They run until the runtime stops.
     /// Also serves `routes` to peers, if there is a `listener`.
     pub fn start(&self, listener: Option<TcpListener>, routes: Routes) {
-        for peer in &self.config.peers {
-            self.links.expect_name(&peer.raft_addr, &peer.name);
-        }
         self.start_detector();
         self.rt.spawn_until_stop("state", state::publish(self.clone()));
         self.rt.spawn_until_stop("test runs", test_runs::expire(self.clone()));
@@ -232,10 +232,7 @@ impl Replica {
         let stop = self.rt.token().clone();
         let gate = self.links.faults().clone();
         let security = PortSecurity::Peers(self.links.trust().clone());
-        if matches!(self.links.trust(), PeerAuth::Tls(_)) {
-            let names = track_peer_names(self.links.clone(), self.views.subscribe());
-            self.rt.spawn_until_stop("names", names);
-        }
+        self.rt.spawn_until_stop("own address", own_address::follow(self.clone()));
         self.rt.spawn("Raft port", async move {
             net::serve::serve(listener, &gate, security, peers, stop, service).await;
         });
@@ -354,8 +351,6 @@ impl Replica {
                 me: membership.raft_id,
                 cluster: membership.cluster,
                 cluster_name: self.config.cluster_name.clone(),
-                http_addr: self.config.advertise.clone(),
-                raft_addr: self.config.raft_advertise.clone(),
                 contacts: self.config.has_raft_port().then(|| self.config.contacts().collect()),
                 timings: self.config.timings,
                 snapshots: self.config.snapshots,
@@ -457,19 +452,6 @@ impl Replica {
             dir: self.config.data_dir.clone(),
             stalled,
             limit_ms: self.config.timings.fsync_exit_ms,
-        }
-    }
-}
-
-/// Keeps the address-to-name map in `links` current, for verifying peer certificates.
-async fn track_peer_names(links: LinkPool, mut views: watch::Receiver<Arc<LeaderView>>) {
-    loop {
-        let members = views.borrow_and_update().members.clone();
-        for member in &members {
-            links.expect_name(&member.raft_addr, &member.name);
-        }
-        if views.changed().await.is_err() {
-            return;
         }
     }
 }

@@ -158,8 +158,8 @@ impl Submitter {
         Some(match view.is_leader() {
             true => LeaderHandle::Local(consensus.clone()),
             false => {
-                let link = self.links.to(&member.raft_addr, Lane::Service);
-                LeaderHandle::Remote(link.redirected(&member.raft_addr, &member.name))
+                let link = self.links.to_member(member.raft_id, &member.raft_addr, Lane::Service);
+                LeaderHandle::Remote(link)
             }
         })
     }

@@ -1,9 +1,10 @@
-//! Finds nodes whose machines have got another IP address. Begin with `moved_nodes`.
+//! Checks that this machine has the address that a node list gives it. Begin with [`check_local`].
 
 use std::net::IpAddr;
 
 use itertools::Itertools as _;
 use stegcluster_api::cluster::NodeStatus;
+use stegcluster_api::ident::NodeName;
 use stegcluster_api::machine::{WSL_ADVICE, wrong_id};
 use stegcluster_platform::config::PeerConfig;
 use stegcluster_platform::net::lookup::lookup;
@@ -17,27 +18,18 @@ fn entries(probes: &[NodeProbe]) -> impl Iterator<Item = &NodeStatus> {
     probes.iter().filter_map(|probe| probe.status.as_ref().ok()).flat_map(|status| &status.nodes)
 }
 
-/// Returns the nodes that have reported a new address. A node's own report overrules its peers'.
-pub(super) fn moved_nodes(probes: &[NodeProbe]) -> Vec<&NodeStatus> {
-    let own = probes.iter().filter_map(NodeProbe::own);
-    let reports = own.chain(entries(probes).filter(|node| node.new_ip.is_some()));
-    let latest = reports.unique_by(|node| &node.id);
-    latest.filter(|node| node.new_ip.is_some()).sorted_by_key(|node| &node.id).collect()
-}
-
-/// Checks that this machine has `advertised`, the `HOST:PORT` of a node that belongs here. This
-/// works even if that node is down, or listens only on its old address. `peers` are the other nodes
-/// in the settings of `doctor`.
+/// Checks that this machine has `advertised`, the `HOST:PORT` of the node `id`, which belongs
+/// here. This works even if that node is down, or listens only on its old address. `peers` are the
+/// other nodes in the settings of `doctor`.
 pub fn check_local(
+    id: &NodeName,
     advertised: &str,
     peers: &[PeerConfig],
     probes: &[NodeProbe],
     findings: &mut Findings,
 ) {
-    let is_node = |node: &NodeStatus| address(node, node.http_port) == advertised;
     let has_quorum = |probe: &NodeProbe| probe.status.as_ref().is_ok_and(|status| status.quorum);
-    let works = probes.iter().any(|probe| has_quorum(probe) && probe.own().is_some_and(is_node));
-    if works || moved_nodes(probes).into_iter().any(is_node) {
+    if probes.iter().any(|probe| has_quorum(probe) && probe.name() == Some(id.as_str())) {
         return;
     }
     let ips: Vec<IpAddr> = lookup(advertised).into_iter().flatten().map(|it| it.ip()).collect();

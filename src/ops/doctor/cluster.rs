@@ -3,11 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use itertools::Itertools as _;
-use stegcluster_api::cluster::{ClusterStatus, NodeCondition, NodeMode, NodeReport, NodeStatus};
-use stegcluster_api::machine::{address_changes, has_leftover_cluster};
+use stegcluster_api::cluster::{ClusterStatus, NodeCondition, NodeMode, NodeReport};
+use stegcluster_api::machine::has_leftover_cluster;
 use stegcluster_platform::datadir::DiskSpace;
 
-use super::address::moved_nodes;
 use super::election;
 use super::findings::{Findings, Severity};
 use super::host::{FSYNCS_PER_FAILOVER, free_space, open_files, sandbox};
@@ -32,17 +31,8 @@ pub fn check(probes: &[NodeProbe], findings: &mut Findings) {
         return election::check(probes, findings);
     }
     let names = names(probes);
-    // A new address also causes closed ports and a lost quorum. Report only the cause.
-    let moved = moved_nodes(probes);
-    if let Some(changes) = address_changes(moved.iter().copied()) {
-        findings.add(Severity::Problem, "addresses", changes);
-    }
-    let is_stale = |probe: &&NodeProbe| {
-        let is_old = |node: &&NodeStatus| address(node, node.http_port) == probe.server.address();
-        probe.status.is_err() && moved.iter().any(is_old)
-    };
     let has_quorum = statuses(probes).any(|(_, status)| status.quorum);
-    for probe in probes.iter().filter(|probe| !is_stale(probe)) {
+    for probe in probes {
         let address = probe.server.address();
         let is_down = matches!(probe.status, Err(ClientError::NotSent { .. }));
         if has_quorum && is_down && !names.contains_key(address) {
@@ -53,16 +43,14 @@ pub fn check(probes: &[NodeProbe], findings: &mut Findings) {
             reachability(probe, &names, findings);
         }
     }
-    raft_ports(probes, &moved, findings);
+    raft_ports(probes, findings);
     peer_rtts(probes, findings);
     clocks(probes, findings);
     versions(probes, findings);
     settings(probes, findings);
     warnings(probes, findings);
-    probes.iter().for_each(|probe| node_health(probe, &moved, findings));
-    if moved.is_empty() || statuses(probes).any(|(_, status)| status.quorum) {
-        election::check(probes, findings);
-    }
+    probes.iter().for_each(|probe| node_health(probe, findings));
+    election::check(probes, findings);
 }
 
 /// Returns the name and the status of each node that responded.
@@ -117,7 +105,7 @@ fn cause(error: &ClientError) -> String {
 }
 
 /// Checks Raft port connectivity, as reported by the nodes.
-fn raft_ports(probes: &[NodeProbe], moved: &[&NodeStatus], findings: &mut Findings) {
+fn raft_ports(probes: &[NodeProbe], findings: &mut Findings) {
     let mut unreachable: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let mut reached = BTreeSet::new();
     // The ports of a node that its peers refuse are open. Its own finding has the advice.
@@ -125,7 +113,7 @@ fn raft_ports(probes: &[NodeProbe], moved: &[&NodeStatus], findings: &mut Findin
     let refused: BTreeSet<&str> = refused.map(|(name, _)| name).collect();
     for (reporter, status) in statuses(probes).filter(|(reporter, _)| !refused.contains(reporter)) {
         for node in status.nodes.iter().filter(|node| node.id.as_str() != reporter) {
-            if moved.iter().any(|moved| moved.id == node.id) || refused.contains(node.id.as_str()) {
+            if refused.contains(node.id.as_str()) {
                 continue;
             }
             let port = format!("{}, {}", node.id, address(node, node.raft_port));
@@ -237,15 +225,14 @@ fn mismatch<'a>(values: impl Iterator<Item = (&'a str, &'a str)>) -> Option<Stri
 /// Adds the warnings that the nodes themselves report.
 fn warnings(probes: &[NodeProbe], findings: &mut Findings) {
     for (name, status) in statuses(probes) {
-        let reported = address_changes(&status.nodes);
-        for warning in status.warnings.iter().filter(|it| Some(*it) != reported.as_ref()) {
+        for warning in &status.warnings {
             findings.add(Severity::Warning, format!("{name} warns"), warning);
         }
     }
 }
 
 /// Checks a node's disk, open files and health.
-fn node_health(probe: &NodeProbe, moved: &[&NodeStatus], findings: &mut Findings) {
+fn node_health(probe: &NodeProbe, findings: &mut Findings) {
     let Some(name) = probe.name() else { return };
     let Some(own) = probe.own() else { return };
     if let Some(report) = &probe.report {
@@ -269,9 +256,7 @@ fn node_health(probe: &NodeProbe, moved: &[&NodeStatus], findings: &mut Findings
             findings.ok(subject, text);
         }
     }
-    let is_explained = own.condition == Some(NodeCondition::NoQuorum) && !moved.is_empty();
     if let Some(condition) = own.condition.filter(|condition| *condition != NodeCondition::Healthy)
-        && !is_explained
     {
         let advice = match condition {
             NodeCondition::NotReplicating => {

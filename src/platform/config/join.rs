@@ -21,6 +21,7 @@ use super::raw::key;
 use super::source::{ConfigError, Result, Source, SourcedValue};
 use crate::auth::Invitation;
 use crate::datadir::{DataDir, SETTINGS_FILE, load_json};
+use crate::executable::shell_word;
 use crate::net::lookup::lookup;
 use crate::net::own_address::{self, are_own, is_neighbour, source_for};
 
@@ -244,6 +245,26 @@ fn parse_contact(text: &str) -> Result<Contact, String> {
     let (address, raft) = split_raft(text);
     let (http, raft) = parse_addrs(address, raft)?;
     Ok(Contact { name: None, http_addr: http.to_string(), raft_addr: raft.to_string() })
+}
+
+/// Returns the value of `--join` that has `contacts`, without default ports, as a word for a shell.
+pub fn join_value(contacts: impl IntoIterator<Item = Contact>) -> String {
+    let format = |Contact { http_addr, raft_addr, .. }: Contact| {
+        let has_default_raft_addr =
+            parse_addrs(&http_addr, None).is_ok_and(|(_, raft)| raft.to_string() == raft_addr);
+        let (host, port) = split_addr(&http_addr);
+        let (raft_host, raft_port) = split_addr(&raft_addr);
+        if has_default_raft_addr && port == PORT_DEFAULT {
+            host
+        } else if has_default_raft_addr {
+            http_addr
+        } else if raft_host == host {
+            format!("{http_addr}/{raft_port}")
+        } else {
+            format!("{http_addr}/{raft_addr}")
+        }
+    };
+    shell_word(&contacts.into_iter().map(format).unique().join(","))
 }
 
 /// Returns the host at which the other members most likely reach this machine.

@@ -10,6 +10,10 @@ const DISTANT_IP: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 1);
 
 /// Returns true if the kernel says that `ip` is not an address of this machine.
 pub fn is_foreign(ip: IpAddr) -> bool {
+    #[cfg(feature = "simulation")]
+    if let Some(own) = crate::sim::net::own_address() {
+        return ip != own;
+    }
     UdpSocket::bind((ip, 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
 }
 
@@ -35,6 +39,10 @@ pub(super) fn unspecified_like(ip: IpAddr) -> IpAddr {
 
 /// Returns the address from which this machine would connect to `ip`, or `None` without a route.
 pub fn source_for(ip: IpAddr) -> Option<IpAddr> {
+    #[cfg(feature = "simulation")]
+    if let Some(own) = crate::sim::net::own_address() {
+        return Some(own);
+    }
     let socket = UdpSocket::bind((unspecified_like(ip), 0)).ok()?;
     socket.connect((ip, ANY_PORT)).ok()?;
     let source = socket.local_addr().ok()?.ip();
@@ -44,11 +52,14 @@ pub fn source_for(ip: IpAddr) -> Option<IpAddr> {
 /// Returns the address at which other machines most likely reach this one: that of the default
 /// route, or else the first one of a working interface. Prefers IPv4.
 pub fn primary() -> Option<IpAddr> {
-    source_for(DISTANT_IP.into()).or_else(|| {
-        let interfaces = if_addrs::get_if_addrs().ok()?.into_iter();
-        let usable = interfaces.filter(|it| it.is_oper_up() && !it.is_loopback());
-        usable.map(|interface| interface.ip()).min_by_key(IpAddr::is_ipv6)
-    })
+    source_for(DISTANT_IP.into()).or_else(|| all().into_iter().min_by_key(IpAddr::is_ipv6))
+}
+
+/// Returns the addresses of all working interfaces, except for loopback.
+pub fn all() -> Vec<IpAddr> {
+    let interfaces = if_addrs::get_if_addrs().into_iter().flatten();
+    let usable = interfaces.filter(|it| it.is_oper_up() && !it.is_loopback());
+    usable.map(|interface| interface.ip()).collect()
 }
 
 /// Returns true if this machine has an address in the subnet of `ip`. Assumes the usual size of a

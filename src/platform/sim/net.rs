@@ -7,6 +7,8 @@
 //! | powered off or partitioned | no response | stalls; data is retransmitted later |
 //! | rebooted | | reset on the next send |
 //!
+//! A host is identified by its first IP address, which it has until [`set_address`] changes it.
+//!
 //! Packet loss appears as a retransmission delay, with head-of-line blocking. A connection may also
 //! be reset in the middle of a segment: see [`set_reset_rate`].
 
@@ -29,7 +31,7 @@ use tokio::time::Sleep;
 
 pub use self::faults::{
     drop_large, forget_connections, heal, is_reachable, partition, power_off, power_on,
-    set_default_quality, set_quality, set_reset_rate,
+    set_address, set_default_quality, set_quality, set_reset_rate,
 };
 use super::{process, random};
 use crate::clock::{self, Instant};
@@ -93,6 +95,8 @@ struct Backlog {
 #[derive(Default)]
 struct Net {
     kernels: BTreeMap<IpAddr, Kernel>,
+    /// The current address of each host that has moved.
+    addresses: BTreeMap<IpAddr, IpAddr>,
     links: BTreeMap<(IpAddr, IpAddr), Link>,
     pipes: Vec<Weak<Mutex<Pipe>>>,
     /// Connection attempts that are waiting for a link to come up.
@@ -112,6 +116,16 @@ pub(super) fn reset_all() {
 
 fn with<T>(change: impl FnOnce(&mut Net) -> T) -> T {
     NET.with_borrow_mut(change)
+}
+
+/// Returns the address that `host` has now.
+pub fn address(host: IpAddr) -> IpAddr {
+    with(|net| net.addresses.get(&host).copied().unwrap_or(host))
+}
+
+/// Returns the address of the current host, or `None` outside a simulated process.
+pub fn own_address() -> Option<IpAddr> {
+    process::try_host().map(address)
 }
 
 fn reset() -> io::Error {
@@ -145,6 +159,15 @@ struct Pipe {
 impl Net {
     fn kernel(&mut self, host: IpAddr) -> &mut Kernel {
         self.kernels.entry(host).or_default()
+    }
+
+    /// Returns the host that has the address `ip`.
+    fn host_at(&self, ip: IpAddr) -> Option<IpAddr> {
+        match self.addresses.iter().find(|(_, address)| **address == ip) {
+            Some((host, _)) => Some(*host),
+            None if self.addresses.contains_key(&ip) => None,
+            None => Some(ip),
+        }
     }
 
     fn link(&mut self, from: IpAddr, to: IpAddr) -> &mut Link {
@@ -299,14 +322,15 @@ impl TcpStream {
     pub async fn connect(addr: String) -> io::Result<Self> {
         let addr: SocketAddr = addr.parse().map_err(io::Error::other)?;
         let from = process::host();
-        let to = addr.ip();
         loop {
-            wait_reachable(from, to).await;
+            let to = wait_reachable(from, addr.ip()).await;
             let (forward, back) = with(|net| (net.arrival(from, to, 0), net.arrival(to, from, 0)));
             let (Some(forward), Some(back)) = (forward, back) else { continue };
             tokio::time::sleep_until(forward + (back - clock::now())).await;
             let listener = with(|net| {
-                let reachable = net.is_reachable(from, to) && net.is_reachable(to, from);
+                let reachable = net.host_at(addr.ip()) == Some(to)
+                    && net.is_reachable(from, to)
+                    && net.is_reachable(to, from);
                 reachable.then(|| net.kernel(to).listeners.get(&addr.port()).cloned())
             });
             let Some(listener) = listener else { continue };
@@ -319,7 +343,7 @@ impl TcpStream {
             }
             let (client, server, port) = pair(from, to);
             let mut backlog = backlog.lock();
-            backlog.waiting.push_back((server, SocketAddr::new(from, port)));
+            backlog.waiting.push_back((server, SocketAddr::new(address(from), port)));
             if let Some(waker) = backlog.waker.take() {
                 waker.wake();
             }
@@ -332,7 +356,7 @@ impl TcpStream {
     /// # Errors
     /// Never fails.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
-        Ok((self.read.lock().to.0, 0).into())
+        Ok((address(self.read.lock().to.0), 0).into())
     }
 
     /// Does nothing: Nagle's algorithm is not simulated.
@@ -342,13 +366,17 @@ impl TcpStream {
     }
 }
 
-/// Waits until the link is up in both directions.
-async fn wait_reachable(from: IpAddr, to: IpAddr) {
+/// Waits until a host has the address `ip`, and the link to it is up in both directions. Returns that
+/// host.
+async fn wait_reachable(from: IpAddr, ip: IpAddr) -> IpAddr {
     let mut waited = false;
-    poll_fn(|context| {
+    let to = poll_fn(|context| {
         with(|net| {
-            if net.is_reachable(from, to) && net.is_reachable(to, from) {
-                return Poll::Ready(());
+            if let Some(to) = net.host_at(ip)
+                && net.is_reachable(from, to)
+                && net.is_reachable(to, from)
+            {
+                return Poll::Ready(to);
             }
             waited = true;
             net.connecting.push(context.waker().clone());
@@ -360,6 +388,7 @@ async fn wait_reachable(from: IpAddr, to: IpAddr) {
         let wait = random::draw(|rng| rng.range(1..=RETRANSMIT_MS));
         super::advance(Duration::from_millis(wait)).await;
     }
+    to
 }
 
 /// Creates a connection. Returns the client end, the server end and the client's port.
@@ -500,26 +529,28 @@ impl Drop for TcpStream {
 /// A listening port. The kernel accepts connections, and the process takes them from the backlog.
 pub struct TcpListener {
     addr: SocketAddr,
+    host: IpAddr,
     boot: u64,
     backlog: Arc<Mutex<Backlog>>,
 }
 
 impl TcpListener {
-    /// Listens on `addr`.
+    /// Listens on `addr`. The wildcard address stands for the current host.
     ///
     /// # Errors
     /// The port is in use.
     pub fn bind(addr: SocketAddr) -> io::Result<Self> {
         let backlog: Arc<Mutex<Backlog>> = Arc::default();
+        let host = if addr.ip().is_unspecified() { process::host() } else { addr.ip() };
         let boot = with(|net| {
-            let kernel = net.kernel(addr.ip());
+            let kernel = net.kernel(host);
             if kernel.listeners.contains_key(&addr.port()) {
                 return Err(io::Error::from(io::ErrorKind::AddrInUse));
             }
             kernel.listeners.insert(addr.port(), Arc::clone(&backlog));
             Ok(kernel.boot)
         })?;
-        Ok(Self { addr, boot, backlog })
+        Ok(Self { addr, host, boot, backlog })
     }
 
     /// Returns the bound address.
@@ -555,7 +586,7 @@ impl TcpListener {
 impl Drop for TcpListener {
     fn drop(&mut self) {
         with(|net| {
-            let kernel = net.kernel(self.addr.ip());
+            let kernel = net.kernel(self.host);
             if kernel.boot == self.boot {
                 kernel.listeners.remove(&self.addr.port());
             }

@@ -316,7 +316,7 @@ impl AdminExecutor {
     /// Forwards an admin request to its target node.
     async fn run_on_node(&self, node: &NodeName, request: &impl serde::Serialize) -> AdminResult {
         let IsolatedPeer { name, raft_addr } = self.target(node)?;
-        let link = self.replica.links.to(&raft_addr, Lane::Admin).redirected(&raft_addr, &name);
+        let link = self.replica.links.to_node(&name, raft_addr, Lane::Admin);
         let outcome = forward(&link, &name, ADMIN_ROUTE, request, ADMIN_TIMEOUT).await?;
         Ok(AdminOutcome { by: Some(name), ..outcome })
     }

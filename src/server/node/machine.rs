@@ -1,7 +1,6 @@
-//! Adds the state of this machine's address, network and clock to the node's status. Begin with
+//! Adds the state of this machine's network and clock to the node's status. Begin with
 //! [`MachineWatch::check`].
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 use stegcluster_api::cluster::{ClusterStatus, NodeStatus};
@@ -10,11 +9,11 @@ use stegcluster_api::machine::{CLOCK_ERROR_MS_MAX, clock_warning};
 use stegcluster_cluster::replica::Replica;
 use stegcluster_platform::clock::{self, Instant};
 use stegcluster_platform::config::ServeConfig;
+use stegcluster_platform::config::join::join_value;
 use stegcluster_platform::net::own_address::is_wsl2;
 
-use super::address::AddressWatch;
 use super::clock_error::{ClockReading, ClockWatch};
-use super::setup::{self, Surroundings};
+use super::setup::{self, Surroundings, own_contacts};
 
 /// The interval between two checks.
 pub const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -26,10 +25,7 @@ const DIAGNOSIS_AFTER: Duration = Duration::from_secs(2);
 /// The checks of this machine, and their latest results.
 #[derive(Debug)]
 pub struct MachineWatch {
-    address: AddressWatch,
     clock: ClockWatch,
-    /// The address that this machine has instead of the advertised one.
-    new_ip: Option<IpAddr>,
     clock_error_ms: i64,
     /// See [`Surroundings`].
     is_behind_wsl: bool,
@@ -42,9 +38,7 @@ impl MachineWatch {
     pub fn new(config: &ServeConfig) -> Self {
         let expects_peers = config.has_raft_port() && !config.raft_listen.ip().is_loopback();
         Self {
-            address: AddressWatch::new(&config.advertise),
             clock: ClockWatch::new(ClockReading::now()),
-            new_ip: None,
             clock_error_ms: 0,
             is_behind_wsl: expects_peers && is_wsl2(),
             connected_at: clock::now(),
@@ -59,23 +53,24 @@ impl MachineWatch {
     }
 
     /// Repeats the checks without blocking, and updates the clock's metric and the warnings.
-    /// Returns true if something is wrong, or was wrong at the last check.
+    /// Returns true if the clock is wrong, or was wrong at the last check.
     /// `silent` has the Raft addresses of all peers if nothing comes back from any of them.
     pub fn check(&mut self, replica: &Replica, status: &ClusterStatus, silent: &[String]) -> bool {
-        let was_wrong = self.is_wrong();
+        let was_wrong = self.is_clock_wrong();
         let config = &replica.config;
         let listed_as = if status.cluster_uuid.is_none() { setup::listed_as(config) } else { None };
-        self.new_ip = if listed_as.is_some() { None } else { self.address.check(status.quorum) };
         if status.quorum && status.nodes.len() > 1 {
             self.connected_at = clock::now();
             self.is_behind_wsl = false;
         }
-        let is_due = self.connected_at.elapsed() >= DIAGNOSIS_AFTER && !self.has_moved();
+        let is_due = self.connected_at.elapsed() >= DIAGNOSIS_AFTER;
         let diagnosis = if is_due || listed_as.is_some() {
             let seen = Surroundings {
                 listed_as,
                 is_behind_wsl: self.is_behind_wsl,
-                ..Surroundings::of_silent_peers(config, silent)
+                is_founder: config.contacts().next().is_none(),
+                join_value: config.join.as_ref().map(|_| join_value(own_contacts(replica))),
+                ..Surroundings::of_silent_peers(silent)
             };
             setup::diagnose(status, &seen, &config.data_dir)
         } else {
@@ -85,21 +80,15 @@ impl MachineWatch {
         self.clock_error_ms = self.clock.check(ClockReading::now());
         replica.metrics.clock_skew_seconds.set(self.clock_error_ms as f64 / 1e3);
         replica.warnings.update("clock", clock_warning(&replica.config.id, self.clock_error_ms));
-        was_wrong || self.is_wrong()
+        was_wrong || self.is_clock_wrong()
     }
 
-    fn is_wrong(&self) -> bool {
-        self.has_moved() || self.clock_error_ms.unsigned_abs() > CLOCK_ERROR_MS_MAX
-    }
-
-    /// Returns true if peers cannot reach this node, because its machine has a new address.
-    pub fn has_moved(&self) -> bool {
-        self.new_ip.is_some()
+    fn is_clock_wrong(&self) -> bool {
+        self.clock_error_ms.unsigned_abs() > CLOCK_ERROR_MS_MAX
     }
 
     /// Adds the results to this node's `status`.
     pub fn describe(&self, status: &mut NodeStatus) {
-        status.new_ip = self.new_ip.map(|ip| ip.to_string());
         status.time_ms = Some(clock::unix_ms());
         status.clock_error_ms = self.clock_error_ms;
     }

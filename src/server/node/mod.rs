@@ -1,7 +1,6 @@
 //! Assembles a node: opens its ports and files, starts its tasks, and stops them in reverse order.
 //! Begin with [`serve`].
 
-mod address;
 mod admin;
 mod clock_error;
 mod links;

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use stegcluster_api::ident::{FORMAT, InstanceUuid};
 use stegcluster_cluster::bootstrap::{self, BootstrapError, JoinGrant, JoinRequest};
+use stegcluster_cluster::peer::addresses::Location;
 use stegcluster_cluster::peer::envelope::LocalPeer;
 use stegcluster_cluster::peer::link::LinkPool;
 use stegcluster_cluster::replica::NodeError;
@@ -80,13 +81,14 @@ fn request_identity(
     let runtimes = Runtimes::start().map_err(NodeError::Runtime)?;
     let instance = InstanceUuid(clock::uuid_v4());
     let former = quarantine.cluster().zip(quarantine.raft_id());
-    let join = JoinRequest { former, ..JoinRequest::new(config, instance) };
     let links = LinkPool::new(
         runtimes.raft.clone(),
         LocalPeer::new(config.id.clone()),
         FaultGate::default(),
     )
     .with_trust(NodeCredentials::read(config)?.peers);
+    links.move_to(Location::at_start(config));
+    let join = JoinRequest { former, ..JoinRequest::new(config, instance, &links) };
     let addrs: Vec<String> = config.contacts().map(|contact| contact.raft_addr).collect();
     let requesting = async {
         let mut logged_at = None;

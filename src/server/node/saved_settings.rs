@@ -46,10 +46,10 @@ fn settings(replica: &Replica, dir: &Path, view: &LeaderView) -> Option<SavedSet
     let others = view.members.iter().filter(|member| member.name != config.id);
     let others = others.map(|member| {
         let name = Some(member.name.clone());
-        let has_announced = replica.links.addresses().get(member.raft_id).is_some();
+        let has_responded = replica.links.addresses().reached_at(member.raft_id).is_some();
         match config.contacts().find(|saved| saved.name == name) {
             // Raft's log may still have an older address than the one that this node has saved.
-            Some(saved) if !has_announced => saved,
+            Some(saved) if !has_responded => saved,
             _ => Contact {
                 name,
                 http_addr: member.http_addr.clone(),
@@ -63,7 +63,7 @@ fn settings(replica: &Replica, dir: &Path, view: &LeaderView) -> Option<SavedSet
         cluster: config.cluster_name.clone(),
         listen: config.listen,
         raft_listen: config.raft_listen,
-        advertise: config.advertise.clone(),
+        advertise: replica.links.addresses().own().http_addr,
         // A node with an empty log knows no members yet.
         members: if view.members.is_empty() {
             config.contacts().collect()

@@ -8,10 +8,12 @@ use stegcluster_api::ident::NodeName;
 use stegcluster_api::machine::{
     ISOLATION_ADVICE, LEFTOVER_ADVICE, WSL_ADVICE, has_leftover_cluster, wrong_id,
 };
-use stegcluster_platform::config::ServeConfig;
+use stegcluster_cluster::peer::addresses::Location;
+use stegcluster_cluster::replica::Replica;
 use stegcluster_platform::config::nodes::Endpoint;
+use stegcluster_platform::config::{Contact, ServeConfig};
 use stegcluster_platform::net::dns;
-use stegcluster_platform::net::own_address::{are_own, is_foreign, is_neighbour};
+use stegcluster_platform::net::own_address::{self, are_own, is_foreign, is_neighbour};
 
 /// What a node has seen of its machine and its network.
 #[derive(Debug, Clone, Default)]
@@ -21,25 +23,23 @@ pub struct Surroundings {
     /// The node runs in WSL2, expects connections from other machines, and has never had a working
     /// peer.
     pub is_behind_wsl: bool,
+    /// The node was given no other node to contact.
+    pub is_founder: bool,
     /// All peers are in this machine's subnet, and nothing at all comes back from any of them.
     pub is_isolated: bool,
-    /// The node has no node list, and nothing at all comes back from any member.
-    pub has_lost_members: bool,
+    /// The value of `--join` that leads to this node, if it has no node list.
+    pub join_value: Option<String>,
 }
 
 impl Surroundings {
     /// Returns what the Raft addresses of the peers show, if all of them are `silent`. Never
     /// blocks.
-    pub fn of_silent_peers(config: &ServeConfig, silent: &[String]) -> Self {
+    pub fn of_silent_peers(silent: &[String]) -> Self {
         let is_nearby = |addr: &String| {
             let addresses = dns::cached(addr);
             !are_own(&addresses) && addresses.iter().any(|address| is_neighbour(address.ip()))
         };
-        Self {
-            is_isolated: !silent.is_empty() && silent.iter().all(is_nearby),
-            has_lost_members: !silent.is_empty() && config.join.is_some(),
-            ..Self::default()
-        }
+        Self { is_isolated: !silent.is_empty() && silent.iter().all(is_nearby), ..Self::default() }
     }
 }
 
@@ -51,6 +51,19 @@ pub fn listed_as(config: &ServeConfig) -> Option<NodeName> {
     }
     let peer = config.peers.iter().find(|peer| are_own(&dns::cached(&peer.raft_addr)))?;
     Some(peer.name.clone())
+}
+
+/// Returns each address at which another machine may reach this node, the announced one first. Any
+/// of them may belong to a VPN or to a bridge for containers.
+pub fn own_contacts(replica: &Replica) -> Vec<Contact> {
+    let own = replica.links.addresses().own();
+    let listen = replica.config.raft_listen.ip();
+    let mut ips = if listen.is_unspecified() { own_address::all() } else { Vec::new() };
+    ips.retain(|ip| ip.is_ipv4() || listen.is_ipv6());
+    let others = ips.into_iter().filter_map(|ip| Some(own.moved_to(&own.raft_addr_at(ip)?)));
+    let contact =
+        |it: Location| Contact { name: None, http_addr: it.http_addr, raft_addr: it.raft_addr };
+    std::iter::once(own.clone()).chain(others).map(contact).collect()
 }
 
 /// Returns the likely reason why the node with this `status` works with no other node.
@@ -69,7 +82,7 @@ pub fn diagnose(status: &ClusterStatus, seen: &Surroundings, data_dir: &Path) ->
     if seen.is_behind_wsl {
         return Some(format!("this node runs in WSL2, and has no working peer yet. {WSL_ADVICE}"));
     }
-    if own.mode == NodeMode::Joining && own.term == 0 {
+    if own.mode == NodeMode::Joining && own.term == 0 && !seen.is_founder {
         let address = Endpoint { host: own.ip.clone(), port: own.raft_port };
         return Some(format!(
             "the cluster has admitted this node, but no leader has reached it at {address}. Open the \
@@ -77,12 +90,17 @@ pub fn diagnose(status: &ClusterStatus, seen: &Surroundings, data_dir: &Path) ->
             own.raft_port, own.http_port
         ));
     }
-    if seen.has_lost_members {
+    let mut others = status.nodes.iter().filter(|node| node.id != own.id).peekable();
+    let has_lost_members = others.peek().is_some() && others.all(|node| !node.responds);
+    if let Some(join) = &seen.join_value
+        && has_lost_members
+        && !status.quorum
+        && own.mode != NodeMode::Faulted
+    {
         return Some(format!(
-            "no other member responds at its last known address. If the addresses have changed, \
-             restart each node with --join and the new address of any member; this one has {}. \
-             Otherwise {ISOLATION_ADVICE}",
-            own.ip
+            "no other member responds at its last known address. If they run, but all addresses \
+             have changed, restart each of the others with `stegcluster serve --join {join}`. If \
+             that does not help, {ISOLATION_ADVICE}"
         ));
     }
     if seen.is_isolated {
@@ -113,7 +131,7 @@ mod tests {
         let misnamed = Surroundings { listed_as: "n2".parse().ok(), ..nothing.clone() };
         let wsl = Surroundings { is_behind_wsl: true, ..nothing.clone() };
         let isolated = Surroundings { is_isolated: true, ..nothing.clone() };
-        let lost = Surroundings { has_lost_members: true, ..isolated.clone() };
+        let lost = Surroundings { join_value: Some("10.0.0.1".into()), ..isolated.clone() };
         let remote = status("10.0.0.2:1");
         let mut unreached = remote.clone();
         unreached.nodes[0].mode = NodeMode::Joining;
@@ -122,7 +140,7 @@ mod tests {
             (&status("127.0.0.1:2"), &isolated, "data/n1 belongs to another cluster"),
             (&unreached, &wsl, "networkingMode=mirrored"),
             (&unreached, &nothing, "this machine's firewall"),
-            (&remote, &lost, "--join and the new address"),
+            (&remote, &lost, "`stegcluster serve --join 10.0.0.1`"),
             (&remote, &isolated, "isolates its clients"),
         ] {
             let cause = diagnose(status, seen, Path::new("data/n1")).unwrap();

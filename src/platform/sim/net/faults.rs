@@ -104,6 +104,16 @@ pub fn forget_connections(host: IpAddr) {
     }
 }
 
+/// Gives `host` the address `ip`, as DHCP would. Its open connections fall silent.
+pub fn set_address(host: IpAddr, ip: IpAddr) {
+    forget_connections(host);
+    let connecting = with(|net| {
+        net.addresses.insert(host, ip);
+        std::mem::take(&mut net.connecting)
+    });
+    connecting.into_iter().for_each(Waker::wake);
+}
+
 /// Returns true if a segment that is sent now would arrive.
 pub fn is_reachable(from: IpAddr, to: IpAddr) -> bool {
     with(|net| net.is_reachable(from, to))

@@ -35,7 +35,7 @@ use crate::http::PauseGate;
 use crate::service::RequestStats;
 
 const STATUS: &str = "/node/status";
-/// The route for the status of a node that peers cannot poll, because it exits or has moved.
+/// The route for the status of a node that peers cannot poll, because it exits.
 const LAST_STATUS: &str = "/node/last-status";
 /// Timeout for sending the final status. It is short, because it delays the failover.
 const LAST_STATUS_TIMEOUT: Duration = Duration::from_millis(50);
@@ -165,15 +165,11 @@ impl StatusPublisher {
 
     /// Pushes the final status to all peers, so that they learn why this node exits.
     pub async fn send_last_status(&self) {
-        self.push_status(LAST_STATUS_TIMEOUT).await;
-    }
-
-    async fn push_status(&self, timeout: Duration) {
         let own = PeerReport::from(self.own_status());
-        let requests = self.peer_addrs().into_values().map(|(_, addr)| {
-            let link = self.replica.links.to(addr, Lane::Service);
+        let requests = self.peer_addrs().into_iter().map(|(name, (_, addr))| {
+            let link = self.replica.links.to_node(&name, addr, Lane::Service);
             let own = &own;
-            async move { link.call::<_, ()>(LAST_STATUS, own, timeout).await }
+            async move { link.call::<_, ()>(LAST_STATUS, own, LAST_STATUS_TIMEOUT).await }
         });
         // Ignore errors: a node that misses the message still notices that this one is gone.
         futures_util::future::join_all(requests).await;
@@ -199,9 +195,6 @@ impl StatusPublisher {
             let silent = if status.quorum { Vec::new() } else { self.silent_peers() };
             if self.machine.lock().check(&self.replica, &status, &silent) {
                 changed.send_replace(());
-            }
-            if self.machine.lock().has_moved() {
-                self.push_status(machine::CHECK_INTERVAL).await;
             }
             tokio::time::sleep(machine::CHECK_INTERVAL).await;
         }
@@ -401,7 +394,7 @@ impl StatusPublisher {
 
     /// Polls one peer, stores the result, and returns the peer's name.
     async fn poll_peer(&self, name: NodeName, addr: String) -> NodeName {
-        let link = self.replica.links.to(addr, Lane::Service);
+        let link = self.replica.links.to_node(&name, addr, Lane::Service);
         let sent_at = clock::now();
         self.peers.lock().entry(name.clone()).or_default().pending_since.get_or_insert(sent_at);
         let response = link.call::<_, NodeStatus>(STATUS, &(), POLL_TIMEOUT).await;

@@ -7,7 +7,6 @@ use stegcluster_api::cluster::{
     secret_mismatch, secret_replacement, split_addr,
 };
 use stegcluster_api::ident::{NodeName, RaftId, Term};
-use stegcluster_api::machine::address_changes;
 use stegcluster_cluster::state::{NodeState, REFUSED};
 use stegcluster_cluster::view::{LeaderView, VOTERS_MAX};
 use stegcluster_platform::auth::ClusterSecret;
@@ -30,8 +29,9 @@ impl StatusPublisher {
         let view = Arc::clone(&self.replica.views.borrow());
         let consensus = self.replica.consensus.get();
         let config = &self.replica.config;
+        let location = self.replica.links.addresses().own();
         let mut own =
-            NodeStatus::unknown(config.id.clone(), &config.advertise, &config.raft_advertise);
+            NodeStatus::unknown(config.id.clone(), &location.http_addr, &location.raft_addr);
         let state = self.replica.state.get();
         own.mode = self.mode(&state);
         let condition = self.replica.health.condition();
@@ -107,7 +107,6 @@ impl StatusPublisher {
         nodes.sort_by(|a, b| a.id.cmp(&b.id));
         let warnings = &self.replica.warnings;
         warnings.update("secrets", secret_replacement(&nodes).or_else(|| secret_mismatch(&nodes)));
-        warnings.update("addresses", address_changes(&nodes));
         let commit = nodes.iter().map(|node| node.commit).max().unwrap_or(0);
         for node in &mut nodes {
             node.lag = commit.saturating_sub(node.applied);
@@ -133,14 +132,13 @@ impl StatusPublisher {
             && can_lose == spare(view.voters().count())
             && nodes.iter().all(is_healthy);
         let config = &self.replica.config;
-        let advertised = if view.is_leader() { Some(&config.advertise) } else { None };
         ClusterStatus {
             cluster_name: config.cluster_name.clone(),
             cluster_uuid: self.replica.links.sender().cluster(),
             node: Some(config.id.clone()),
             term: view.term.0,
             leader_id: leader.map(|leader| leader.name.clone()),
-            leader_address: leader.map(|leader| advertised.unwrap_or(&leader.http_addr).clone()),
+            leader_address: leader.map(|leader| leader.http_addr.clone()),
             leader_since_ms: self.leader_since(leader.map(|leader| leader.raft_id), view.term),
             quorum,
             can_lose,

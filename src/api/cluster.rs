@@ -24,7 +24,8 @@ pub enum Role {
 display_as_json!(Role);
 
 /// The state of a node, apart from its Raft role.
-/// - `normal`: A member of a cluster. It is a voter, unless the cluster has five others.
+/// - `normal`: A member of a cluster. It is a voter, unless the cluster has five others, or has
+///   only one other member while a third is invited.
 /// - `forming`: Waiting for all configured nodes, to form a cluster with them.
 /// - `joining`: Being added to an existing cluster; not a voter yet.
 /// - `solo`: Without a quorum for some time. It embeds and extracts, but makes no records.

@@ -469,11 +469,12 @@ fn is_working_member(node: &NodeStatus) -> bool {
 /// the mode and the list of voters come from different nodes, at different times.
 fn awaits_vote(status: &ClusterStatus, node: &NodeStatus) -> bool {
     let voters = status.nodes.iter().filter(|node| node.voter).count();
-    !node.voter && voters < VOTERS_MAX
+    let waits_for_third = status.nodes.len() == 2 && !status.invited.is_empty();
+    !node.voter && voters < VOTERS_MAX && !waits_for_third
 }
 
 fn describe_member(node: &NodeStatus) -> String {
-    let role = if node.voter { "a voter" } else { "a non-voting member: five others vote" };
+    let role = if node.voter { "a voter" } else { "a non-voting member" };
     format!("{} is {role}", node.id)
 }
 

@@ -134,6 +134,16 @@ impl MembershipTable {
         })
     }
 
+    /// Returns true if three or more names are active or have a valid invitation.
+    pub fn expects_third_node(&self) -> bool {
+        let is_expected = |membership: &&Membership| match membership {
+            Membership::Active { .. } => true,
+            Membership::Invited { invitation, .. } => invitation.is_some_and(|it| !it.is_expired()),
+            Membership::Removed => false,
+        };
+        self.names.values().filter(is_expected).count() >= 3
+    }
+
     /// Returns all entries, sorted by name.
     pub fn entries(&self) -> impl Iterator<Item = (&NodeName, Membership)> {
         self.names.iter().map(|(name, membership)| (name, *membership))

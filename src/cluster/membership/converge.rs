@@ -16,6 +16,10 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// After this many attempts without a step, the leader warns, and uses [`STALLED_INTERVAL`].
 const STALLED_ATTEMPTS: u64 = 100;
 const STALLED_INTERVAL: Duration = Duration::from_secs(1);
+/// A voter that is missing for this long gives its vote to a running non-voter. A restart is faster.
+const ABSENT_AFTER: Duration = Duration::from_secs(5);
+/// How often the leader looks for what only time changes: absences, and expired invitations.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What the leader knows about the nodes, apart from the table and the configuration.
 #[derive(Debug, Clone)]
@@ -23,6 +27,8 @@ struct Observations {
     leader: RaftId,
     responding: BTreeSet<RaftId>,
     caught_up: BTreeSet<RaftId>,
+    /// The members that have been missing for [`ABSENT_AFTER`].
+    absent: BTreeSet<RaftId>,
     /// The members that respond, with their current addresses.
     located: Vec<Member>,
     reports: NodeReports,
@@ -48,6 +54,7 @@ fn next_step(table: &MembershipTable, config: &RaftConfig, seen: &Observations) 
         .or_else(|| add_learner(table, config, seen))
         .or_else(|| demote(voters, seen))
         .or_else(|| promote(table, config, voters, seen))
+        .or_else(|| demote_absent(table, config, voters, seen))
 }
 
 /// The stored address is where a node looks first after its start.
@@ -122,23 +129,50 @@ fn demote(voters: &BTreeSet<RaftId>, seen: &Observations) -> Option<Step> {
     without_voter(voters, latest, seen)
 }
 
-fn promote(
+/// Returns the non-voters that could vote now.
+fn ready_learners(
     table: &MembershipTable,
     config: &RaftConfig,
-    voters: &BTreeSet<RaftId>,
     seen: &Observations,
-) -> Option<Step> {
-    if voters.len() >= VOTERS_MAX {
-        return None;
-    }
+) -> Vec<RaftId> {
     let is_ready = |member: &&Member| {
         !member.voter
             && table.status(&member.name, member.raft_id) == IdStatus::Active
             && seen.responding.contains(&member.raft_id)
             && seen.caught_up.contains(&member.raft_id)
     };
+    config.members.iter().filter(is_ready).map(|member| member.raft_id).collect()
+}
+
+/// Frees the vote of an absent voter for a non-voter that runs, as dqlite does. The absent node
+/// stays a member, and gets a vote again when it is back and one is free.
+fn demote_absent(
+    table: &MembershipTable,
+    config: &RaftConfig,
+    voters: &BTreeSet<RaftId>,
+    seen: &Observations,
+) -> Option<Step> {
+    if ready_learners(table, config, seen).is_empty() {
+        return None;
+    }
+    let absent = voters.intersection(&seen.absent).find(|id| !seen.responding.contains(id))?;
+    without_voter(voters, *absent, seen)
+}
+
+fn promote(
+    table: &MembershipTable,
+    config: &RaftConfig,
+    voters: &BTreeSet<RaftId>,
+    seen: &Observations,
+) -> Option<Step> {
+    let ready = ready_learners(table, config, seen);
+    // Of two voters, each can take the quorum away. So the second one waits for the third.
+    let waits_for_third = voters.len() == 1 && ready.len() == 1 && table.expects_third_node();
+    if voters.len() >= VOTERS_MAX || waits_for_third {
+        return None;
+    }
     let mut enlarged = voters.clone();
-    enlarged.insert(config.members.iter().find(is_ready)?.raft_id);
+    enlarged.insert(*ready.first()?);
 
     // Writes must survive the next failure. Two voters cannot meet this rule, and are exempt.
     let spare = usize::from(enlarged.len() > 2);
@@ -174,10 +208,12 @@ pub async fn converge(members: Members, consensus: Consensus) {
         });
         let config = consensus.raft_config();
         let all: BTreeSet<RaftId> = config.members.iter().map(|member| member.raft_id).collect();
+        let absent = consensus.missing_for(ABSENT_AFTER);
         let best_case = Observations {
             leader: consensus.me(),
-            responding: all.clone(),
+            responding: &all - &absent,
             caught_up: all,
+            absent,
             located: consensus.located_members(),
             reports: reports.borrow_and_update().clone(),
         };
@@ -202,6 +238,7 @@ pub async fn converge(members: Members, consensus: Consensus) {
                 changed = views.changed() => if changed.is_err() { return },
                 Ok(()) = tables.changed() => {}
                 Ok(()) = reports.changed() => {}
+                () = tokio::time::sleep(IDLE_INTERVAL) => {}
             }
             continue;
         }
@@ -224,9 +261,14 @@ async fn take_step(members: &Members) -> Result<Progress, MembersError> {
     let view = consensus.view();
     let responding = consensus.responding(view.members.iter()).await;
     let caught_up = responding.iter().copied().filter(|id| consensus.is_caught_up(*id)).collect();
-    let reports = members.reports.borrow().clone();
-    let located = consensus.located_members();
-    let seen = Observations { leader: consensus.me(), responding, caught_up, located, reports };
+    let seen = Observations {
+        leader: consensus.me(),
+        responding,
+        caught_up,
+        absent: consensus.missing_for(ABSENT_AFTER),
+        located: consensus.located_members(),
+        reports: members.reports.borrow().clone(),
+    };
     // Another leader may have changed the configuration during the poll.
     if consensus.view().term != view.term {
         return Err(MembersError::NotLeader);
@@ -290,6 +332,8 @@ fn log_change(config: &RaftConfig, change: &ConfigChange) {
 
 #[cfg(test)]
 mod tests {
+    use stegcluster_platform::auth::{InvitationId, InvitationTerms};
+
     use super::*;
     use crate::ledger::membership::tests::{change, founded, join, name};
     use crate::ledger::membership::{Change, Membership};
@@ -310,6 +354,7 @@ mod tests {
                 leader: RaftId(1),
                 responding: ids.clone(),
                 caught_up: ids.clone(),
+                absent: BTreeSet::new(),
                 located: Vec::new(),
                 reports: NodeReports::new(),
             };
@@ -397,6 +442,45 @@ mod tests {
         model.seen.responding.remove(&RaftId(3));
         model.join(4);
         assert_eq!(model.converge(), [vec![1, 2, 3], vec![4]]);
+    }
+
+    #[test]
+    fn running_non_voter_takes_the_vote_of_an_absent_voter() {
+        for (nodes, absent, expected) in [
+            (4, &[3][..], [vec![1, 2, 4], vec![3]]),
+            (6, &[2], [vec![1, 3, 4, 5, 6], vec![2]]),
+            (6, &[2, 3], [vec![1, 3, 4, 5, 6], vec![2]]),
+            (7, &[2, 3], [vec![1, 4, 5, 6, 7], vec![2, 3]]),
+            (6, &[2, 6], [vec![1, 2, 3, 4, 5], vec![6]]),
+        ] {
+            let founders = if nodes == 4 { 3 } else { 5 };
+            let mut model = Model::founded(founders);
+            (founders + 1..=nodes).for_each(|node| model.join(node));
+            model.seen.responding.retain(|id| !absent.contains(&id.0));
+            assert_eq!(model.converge()[0], Vec::from_iter(1..=founders), "a brief silence");
+            model.seen.absent = absent.iter().copied().map(RaftId).collect();
+            assert_eq!(model.converge(), expected, "{absent:?} of {nodes}");
+        }
+    }
+
+    #[test]
+    fn second_node_gets_its_vote_with_the_third_or_when_that_invitation_ends() {
+        let invite = |expires_at_ms| Change::Invite {
+            invitation: Some(InvitationTerms { id: InvitationId(3), expires_at_ms }),
+        };
+        for (third, voters) in
+            [(join(3), &[1, 2, 3][..]), (Change::Remove, &[1, 2]), (invite(0), &[1, 2])]
+        {
+            let mut model = Model::founded(1);
+            change(&mut model.table, 3, invite(u64::MAX));
+            model.join(2);
+            assert_eq!(model.converge(), [vec![1], vec![2]]);
+            match third {
+                Change::Join { .. } => model.join(3),
+                other => change(&mut model.table, 3, other),
+            }
+            assert_eq!(model.converge()[0], voters);
+        }
     }
 
     #[test]

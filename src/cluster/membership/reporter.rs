@@ -72,7 +72,7 @@ impl Reporter {
     }
 
     fn place(&self) -> Place {
-        Place::of(self.consensus.me(), &self.consensus.raft_config())
+        self.consensus.place(self.consensus.me())
     }
 
     fn is_placed(&self) -> bool {

@@ -14,6 +14,7 @@ use stegcluster_platform::sim::mutation::{self, Bug};
 use super::types::MemberNode;
 use super::view::members_of;
 use super::{Consensus, ProposeError, propose_error};
+use crate::state::Place;
 use crate::view::{Member, RaftConfig};
 
 /// The maximum lag, in entries, at which a learner is promoted. Commits may wait for the new voter
@@ -52,6 +53,11 @@ impl Consensus {
             voter_sets: sets.map(|voters| voters.iter().copied().map(RaftId).collect()).collect(),
             members: members_of(membership),
         }
+    }
+
+    /// Returns the place of the node `id` in that configuration.
+    pub fn place(&self, id: RaftId) -> Place {
+        Place::of(id, &self.raft_config(), &self.table())
     }
 
     /// Returns true if the newest or the committed configuration has `id`. The quorum may then

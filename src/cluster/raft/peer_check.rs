@@ -88,6 +88,8 @@ pub type PeerCheckRequest = (Handshake, HealthReport, String);
 pub struct PeerState {
     /// When the member last responded to a padded check. `None` if its process is gone.
     pub reached: Option<Instant>,
+    /// When the first of the checks failed that the member has missed since its last response.
+    pub missing_since: Option<Instant>,
     /// The number of consecutive full-packet requests that timed out although a small one
     /// succeeded. This indicates an MTU black hole.
     pub large_lost: u32,
@@ -168,13 +170,16 @@ impl Consensus {
             if search == Search::Wide {
                 wide_search_at = clock::now() + WIDE_SEARCH_INTERVAL;
             }
-            self.checks.update(member.raft_id, |peer| match interruption {
-                Interruption::LargeLost => peer.large_lost += 1,
-                Interruption::Failed(error) if !error.is_silence() => {
-                    peer.reached = None;
-                    peer.large_lost = 0;
+            self.checks.update(member.raft_id, |peer| {
+                peer.missing_since.get_or_insert_with(clock::now);
+                match interruption {
+                    Interruption::LargeLost => peer.large_lost += 1,
+                    Interruption::Failed(error) if !error.is_silence() => {
+                        peer.reached = None;
+                        peer.large_lost = 0;
+                    }
+                    Interruption::Failed(_) | Interruption::NewAddress => peer.large_lost = 0,
                 }
-                Interruption::Failed(_) | Interruption::NewAddress => peer.large_lost = 0,
             });
             // Ignore the result: both the timeout and a new address are reasons to try again.
             let _ = self.unless_moved(member, tokio::time::sleep(RETRY_INTERVAL)).await;
@@ -220,7 +225,11 @@ impl Consensus {
                 }
             }
             let now = Some(clock::now());
-            self.checks.update(id, |peer| (peer.reached, peer.large_lost) = (now, 0));
+            self.checks.update(id, |peer| {
+                peer.reached = now;
+                peer.missing_since = None;
+                peer.large_lost = 0;
+            });
             // Wait for the next interval, or until the report changes. A slow link gets fewer
             // checks.
             let _ = tokio::time::timeout(interval + link.rto(), own.changed()).await;
@@ -355,6 +364,14 @@ impl Consensus {
     /// Returns true if `member` has recently responded to a check.
     pub fn reaches(&self, member: RaftId) -> bool {
         self.checks.own.borrow().reaches.contains(&member)
+    }
+
+    /// Returns the members that have missed all checks for at least `time`.
+    pub fn missing_for(&self, time: Duration) -> BTreeSet<RaftId> {
+        let is_missing =
+            |peer: &PeerState| peer.missing_since.is_some_and(|at| at.elapsed() >= time);
+        let peers = self.checks.peers.borrow();
+        peers.iter().filter(|(_, peer)| is_missing(peer)).map(|(id, _)| *id).collect()
     }
 
     /// Returns the Raft addresses at which the responding members reach this node.

@@ -97,7 +97,7 @@ fn collect_facts(replica: &Replica, sample: &QuorumSample, now: Instant) -> Node
             && replica.views.borrow().is_committing()
             && !replica.links.faults().is_isolated();
     let place = match replica.consensus.get() {
-        Some(consensus) => Place::of(consensus.me(), &consensus.raft_config()),
+        Some(consensus) => consensus.place(consensus.me()),
         None if replica.links.sender().cluster().is_some() => Place::Pending,
         None => Place::NoCluster,
     };

@@ -7,8 +7,8 @@ use stegcluster_api::cluster::{
     secret_mismatch, secret_replacement, split_addr,
 };
 use stegcluster_api::ident::{NodeName, RaftId, Term};
-use stegcluster_cluster::state::{NodeState, REFUSED};
-use stegcluster_cluster::view::{LeaderView, VOTERS_MAX};
+use stegcluster_cluster::state::{NodeState, Place, REFUSED};
+use stegcluster_cluster::view::LeaderView;
 use stegcluster_platform::auth::ClusterSecret;
 use stegcluster_platform::clock;
 
@@ -121,9 +121,12 @@ impl StatusPublisher {
         // failure.
         let can_lose = if quorum { view.can_lose().min(spare(voters_up)) } else { 0 };
         let is_healthy = |node: &NodeStatus| {
-            let is_member = view.members.iter().any(|member| member.name == node.id);
-            let has_place = node.voter || view.voters().count() >= VOTERS_MAX;
-            !is_member || (node.healthy && has_place && node.mode == NodeMode::Normal)
+            let Some(member) = view.members.iter().find(|it| it.name == node.id) else {
+                return true;
+            };
+            let consensus = self.replica.consensus.get();
+            let has_place = consensus.is_some_and(|it| it.place(member.raft_id) != Place::Pending);
+            node.healthy && has_place && node.mode == NodeMode::Normal
         };
         let is_changing = !non_members::unlisted(&self.replica).is_empty()
             || non_members::has_dismissed_member(&self.replica);

@@ -199,6 +199,10 @@ pub struct AdminResponse {
     /// Only for `invite`: the value for `serve --invitation`. Keep it secret until it is used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub invitation: Option<String>,
+    /// Only for `invite`: the value for `serve --join`, with every address at which a member may be
+    /// reached.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub join: Option<String>,
 }
 
 /// A completed leadership transfer.

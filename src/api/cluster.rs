@@ -86,6 +86,10 @@ pub struct ClusterStatus {
     /// if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub invited: Vec<NodeName>,
+    /// The members that do not respond, and in whose name a node without data has tried to join.
+    /// Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost_data: Vec<NodeName>,
 }
 
 /// The authentication that a node requires.
@@ -348,6 +352,13 @@ impl ClusterStatus {
     /// Returns the responding node's condition.
     pub fn own_condition(&self) -> Option<NodeCondition> {
         self.own()?.condition
+    }
+
+    /// Returns true if so many voters have lost their data that the others are no majority.
+    pub fn needs_recovery(&self) -> bool {
+        let voters = || self.nodes.iter().filter(|node| node.voter);
+        let intact = voters().filter(|node| !self.lost_data.contains(&node.id)).count();
+        !self.lost_data.is_empty() && intact <= voters().count() / 2
     }
 
     /// Counts the voters that the responding node reaches, itself included. While that node knows

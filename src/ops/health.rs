@@ -126,6 +126,8 @@ fn merged(best: &ClusterStatus, statuses: &[&ClusterStatus]) -> ClusterStatus {
         .iter()
         .map(|(warning, nodes)| format!("{}: {warning}", nodes.iter().join(", ")))
         .collect();
+    let lost_data = statuses.iter().flat_map(|status| &status.lost_data);
+    merged.lost_data = lost_data.unique().cloned().collect();
     merged.refused = statuses.iter().any(|status| status.refused);
     // Recompute the lag from the self-reported indexes, which are newer than those in `best`.
     let commit = merged.nodes.iter().map(|node| node.commit).max().unwrap_or(0);

@@ -15,7 +15,8 @@ use stegcluster_cluster::view::VOTERS_MAX;
 use stegcluster_ops::client::{Client, ClientError, Server, StopSignal};
 use stegcluster_ops::health;
 use stegcluster_platform::clock::{self, Instant};
-use stegcluster_platform::config::nodes::{PORT_DEFAULT, RAFT_PORT_OFFSET};
+use stegcluster_platform::config::Contact;
+use stegcluster_platform::config::join::join_value;
 use stegcluster_platform::config::resolve::CLUSTER_DEFAULT;
 use stegcluster_platform::executable::shell_word;
 
@@ -24,8 +25,8 @@ use crate::{duration, exit, output};
 
 /// Invite, add, remove or replace members of the cluster
 ///
-/// A node joins automatically if a member's --peers list it, and rejoins automatically after losing
-/// its disk. Any other node, and a removed one, needs `members invite` or `members add`. At most
+/// A node joins automatically if a member's --peers list it, even after losing its disk. Any other
+/// node, and a removed one, needs `members invite` or `members add`. At most
 /// five members vote; further ones are non-voting. Run these commands on the host of a member.
 /// `stegcluster status` lists the members.
 #[derive(Debug, clap::Args)]
@@ -74,12 +75,14 @@ enum MembersCommand {
     ///
     /// Each line has an invitation that works once, and expires. Whoever has an unused one can
     /// become a member, so send it privately. A new invitation for a name ends the earlier one. A
+    /// member that has lost its data comes back with an invitation for its own name. A
     /// cluster with certificates, a secret file or tokens needs `members add` instead.
     #[command(after_help = "Examples:
   stegcluster members invite
   stegcluster members invite anna ben --valid-for 10m")]
     Invite {
-        /// The names of the new nodes [default: the next free ones, enough for a cluster of three]
+        /// The names of the new nodes [default: the members that are known to have lost their data,
+        /// and the next free names, enough for a cluster of three]
         #[arg(value_name = "NAME")]
         names: Vec<NodeName>,
         /// How long the invitations are valid
@@ -294,24 +297,40 @@ impl MemberChange {
         let contact = status.own().context("the node's status does not list that node")?;
         ensure!(
             !(is_loopback(contact) && names.is_empty()),
-            "{} listens only on loopback, so no other machine can join it. Stop it, and start the \
-             first node with `stegcluster serve --init`. To invite a node on this machine, name it",
+            "{} listens only on loopback, so no other machine can join it. Restart it with \
+             `stegcluster serve --init`, which keeps its ledger. To invite a node on this machine, name it",
             contact.id
         );
-        let names = if names.is_empty() { free_names(&status) } else { names.to_vec() };
+        let names = if names.is_empty() { self.default_names()? } else { names.to_vec() };
         let valid_ms = u64::try_from(validity.as_millis()).unwrap_or(u64::MAX);
         let mut invitations = Vec::new();
         for node in names.into_iter().unique() {
             let response = self.client.invite(&InviteRequest { node: node.clone(), valid_ms })?;
             let invitation = response.invitation.context("the response has no invitation")?;
+            // A node of version 0.3.0 names no addresses.
+            let join = response.join.unwrap_or_else(|| own_join_value(contact));
             let command = format!(
                 "stegcluster serve --join {} --id {node} --invitation {invitation}{}",
-                join_address(contact),
+                shell_word(&join),
                 cluster_flag(&status)
             );
             invitations.push(InvitedNode { node, command });
         }
         Ok(invitations)
+    }
+
+    /// Returns the names to invite if the user gives none. A member that merely does not respond is
+    /// not among them: it may be asleep.
+    fn default_names(&self) -> Result<Vec<NodeName>> {
+        let status = self.status()?;
+        let down = status.nodes.iter().filter(|node| node.raft_id.is_some() && !node.responds);
+        for name in down.map(|node| &node.id).filter(|name| !status.lost_data.contains(name)) {
+            output::eprint(&format!(
+                "{name} does not respond. If it has lost its data, run this instead: stegcluster \
+                 members invite {name}"
+            ));
+        }
+        Ok([status.lost_data.clone(), free_names(&status)].concat())
     }
 
     fn add(&self, new: &NewNode, role: TargetRole) -> Result<()> {
@@ -504,22 +523,18 @@ fn cluster_flag(status: &ClusterStatus) -> String {
     format!(" --set {}", shell_word(&format!("cluster={}", status.cluster_name)))
 }
 
-/// Returns the value of `--join` for `node`, without default ports.
-fn join_address(node: &NodeStatus) -> String {
-    let address = health::address(node, node.http_port);
-    if node.http_port.checked_sub(RAFT_PORT_OFFSET) != Some(node.raft_port) {
-        shell_word(&format!("{address}/{}", node.raft_port))
-    } else if node.http_port == PORT_DEFAULT {
-        node.ip.clone()
-    } else {
-        shell_word(&address)
-    }
+/// Returns the value of `--join` that has only the address of `node`.
+fn own_join_value(node: &NodeStatus) -> String {
+    let http_addr = health::address(node, node.http_port);
+    let raft_addr = health::address(node, node.raft_port);
+    join_value([Contact { name: None, http_addr, raft_addr }])
 }
 
 /// Returns the first of `n1`, `n2` and so on that is neither used nor invited: as many as the
-/// cluster lacks to survive a failure, but at least one.
+/// cluster lacks to survive a failure. That is at least one, unless a member has lost its data.
 fn free_names(status: &ClusterStatus) -> Vec<NodeName> {
-    let count = FAULT_TOLERANT_SIZE.saturating_sub(status.nodes.len()).max(1);
+    let count_min = if status.lost_data.is_empty() { 1 } else { 0 };
+    let count = FAULT_TOLERANT_SIZE.saturating_sub(status.nodes.len()).max(count_min);
     let names = (1_u64..).filter_map(|number| format!("n{number}").parse().ok());
     let is_free =
         |name: &NodeName| find_node(status, name).is_none() && !status.invited.contains(name);

@@ -110,9 +110,9 @@ pub struct ServeArgs {
     /// Begin a cluster that other machines join by invitation (see `stegcluster members invite`)
     #[arg(long)]
     init: bool,
-    /// The address of any member. A new node also needs --invitation. A member needs this flag only
-    /// after all addresses have changed
-    #[arg(long, value_name = "HOST[:PORT][/RAFT_PORT]")]
+    /// The addresses of any members. A new node also needs --invitation. A member needs this flag
+    /// only after all addresses have changed
+    #[arg(long, value_name = "HOST[:PORT][/RAFT_PORT],...")]
     join: Option<String>,
     /// The invitation that `stegcluster members invite` printed
     #[arg(long, value_name = "CODE")]

@@ -198,7 +198,10 @@ fn notes(report: &HealthReport, status: &ClusterStatus) -> Vec<StyledLine> {
         status.warnings.iter().map(|warning| (warning.clone(), Style::Warning)).collect();
     // Skip this hint during bootstrap, and if a node's peers refuse it. The warnings then give better
     // advice.
-    if report.health == Health::NoQuorum && status.cluster_uuid.is_some() && !status.refused {
+    if report.health == Health::NoQuorum
+        && status.cluster_uuid.is_some()
+        && (!status.refused || status.needs_recovery())
+    {
         notes.push((ClientError::no_quorum(status).to_string(), Style::Bad));
     }
     for node in &status.nodes {
@@ -223,6 +226,14 @@ fn notes(report: &HealthReport, status: &ClusterStatus) -> Vec<StyledLine> {
             let by = &denial.by;
             let cause = &denial.cause;
             notes.push((format!("{by} {denial} {id}: {cause}"), Style::Warning));
+        }
+    }
+    if status.quorum {
+        for name in &status.lost_data {
+            let note = format!(
+                "{name} seems to have lost its data; `stegcluster members invite {name}` brings it back"
+            );
+            notes.push((note, Style::Warning));
         }
     }
     for name in &status.invited {

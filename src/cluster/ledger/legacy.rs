@@ -67,7 +67,7 @@ pub(super) fn table(
         } else if instance.0.as_u64_pair().0 == INVITATION_PREFIX {
             Membership::Invited { is_new: before.is_none(), invitation: None }
         } else {
-            Membership::Active { raft_id: *raft_id, instance: Some(*instance) }
+            Membership::active(*raft_id, Some(*instance))
         };
         table.insert(name.clone(), membership);
         table.reserve(*raft_id);
@@ -83,7 +83,7 @@ pub(super) fn table(
             Membership::Removed
         } else {
             let own = assigned.iter().find(|(_, it)| it.raft_id == raft_id);
-            Membership::Active { raft_id, instance: own.map(|(instance, _)| *instance) }
+            Membership::active(raft_id, own.map(|(instance, _)| *instance))
         };
         table.insert(name.clone(), membership);
     }

@@ -5,7 +5,7 @@
 //!              Invite                    Join
 //!  (no entry) ───────▶ Invited ───────────────────▶ Active
 //!      │                ▲  │                        ▲ │ ▲ │
-//!      └────────────────│──│────────── Join ────────┘ │ └─┘ Join
+//!      └────────────────│──│────────── Join ────────┘ │ └─┘ Join, Invite
 //!                Invite │  │ Remove                   │ Remove
 //!                       │  ▼                          │
 //!                      Removed ◀──────────────────────┘
@@ -38,6 +38,9 @@ pub enum Membership {
         raft_id: RaftId,
         /// The data directory that asked for the id. `None` for a founder.
         instance: Option<InstanceUuid>,
+        /// The invitation with which the node comes back after it has lost its data.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        invitation: Option<InvitationTerms>,
     },
     /// Version 0.3.0 stored `leaving` during a removal.
     #[serde(alias = "leaving")]
@@ -45,6 +48,19 @@ pub enum Membership {
 }
 
 impl Membership {
+    /// Returns an active node without an invitation.
+    pub fn active(raft_id: RaftId, instance: Option<InstanceUuid>) -> Self {
+        Self::Active { raft_id, instance, invitation: None }
+    }
+
+    /// Returns the name's invitation, which may have expired.
+    pub fn invitation(self) -> Option<InvitationTerms> {
+        match self {
+            Self::Invited { invitation, .. } | Self::Active { invitation, .. } => invitation,
+            Self::Removed => None,
+        }
+    }
+
     /// Returns true if the name has an invitation that has expired. No node may then join under it.
     pub fn is_expired(self) -> bool {
         matches!(self, Self::Invited { invitation: Some(terms), .. } if terms.is_expired())
@@ -63,7 +79,8 @@ impl Membership {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "change", rename_all = "snake_case")]
 pub enum Change {
-    /// Lets a node with the name join. This ends an earlier invitation.
+    /// Lets a node with the name join. This ends an earlier invitation. An active node stays active
+    /// until another one uses the invitation.
     Invite {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         invitation: Option<InvitationTerms>,
@@ -85,8 +102,6 @@ pub enum ChangeError {
          {0}=HOST:PORT"
     )]
     Removed(NodeName),
-    #[error("{0} is a member already; invite another name, or remove {0} first")]
-    IsMember(NodeName),
     #[error("{0} is the last member of this cluster")]
     LastMember(NodeName),
 }
@@ -128,10 +143,8 @@ impl MembershipTable {
     /// Returns the name that has the invitation `id`. An invitation that was used,
     /// withdrawn or replaced has none.
     pub fn invited_with(&self, id: InvitationId) -> Option<&NodeName> {
-        self.entries().find_map(|(name, membership)| match membership {
-            Membership::Invited { invitation: Some(terms), .. } if terms.id == id => Some(name),
-            _ => None,
-        })
+        let has_id = |membership: Membership| membership.invitation().is_some_and(|it| it.id == id);
+        self.entries().find(|(_, membership)| has_id(*membership)).map(|(name, _)| name)
     }
 
     /// Returns true if three or more names are active or have a valid invitation.
@@ -177,9 +190,8 @@ impl MembershipTable {
             (Change::Invite { invitation }, Some(Invited { is_new, .. })) => {
                 Ok(Invited { is_new, invitation })
             }
-            (Change::Invite { invitation: None }, Some(unchanged @ Active { .. })) => Ok(unchanged),
-            (Change::Invite { invitation: Some(_) }, Some(Active { .. })) => {
-                Err(ChangeError::IsMember(name.clone()))
+            (Change::Invite { invitation }, Some(Active { raft_id, instance, .. })) => {
+                Ok(Active { raft_id, instance, invitation })
             }
 
             (Change::Join { .. }, Some(Removed)) => Err(ChangeError::Removed(name.clone())),
@@ -189,7 +201,7 @@ impl MembershipTable {
                 Ok(unchanged)
             }
             (Change::Join { instance }, None | Some(Invited { .. } | Active { .. })) => {
-                Ok(Active { raft_id: self.next_raft_id, instance: Some(instance) })
+                Ok(Membership::active(self.next_raft_id, Some(instance)))
             }
 
             (Change::Remove, None) => Err(ChangeError::Unknown(name.clone())),
@@ -223,7 +235,7 @@ impl MembershipTable {
     /// become free, so that empty nodes can take them. Removed names stay barred.
     pub fn keep_only(&mut self, name: NodeName, raft_id: RaftId) {
         self.names.retain(|_, membership| !matches!(membership, Membership::Active { .. }));
-        self.insert(name, Membership::Active { raft_id, instance: None });
+        self.insert(name, Membership::active(raft_id, None));
         assert_eq!(self.active_count(), 1, "a recovered cluster has one member");
     }
 
@@ -262,7 +274,7 @@ pub(crate) mod tests {
     pub(crate) fn founded(founders: u64) -> MembershipTable {
         let mut table = MembershipTable::default();
         for id in 1..=founders {
-            table.insert(name(id), Membership::Active { raft_id: RaftId(id), instance: None });
+            table.insert(name(id), Membership::active(RaftId(id), None));
         }
         table
     }
@@ -306,13 +318,16 @@ pub(crate) mod tests {
         let terms = |id| InvitationTerms { id: InvitationId(id), expires_at_ms: 0 };
         let invite = |id| Change::Invite { invitation: Some(terms(id)) };
         for end in [join(7), Change::Remove, invite(2), Change::Invite { invitation: None }] {
-            let mut table = founded(1);
-            change(&mut table, 2, invite(1));
-            assert_eq!(table.invited_with(InvitationId(1)), Some(&name(2)));
-            change(&mut table, 2, end);
-            assert_eq!(table.invited_with(InvitationId(1)), None, "{end:?}");
+            // With two founders, the invitation is for a member.
+            for mut table in [founded(1), founded(2)] {
+                let status = table.status(&name(2), RaftId(2));
+                change(&mut table, 2, invite(1));
+                assert_eq!(table.invited_with(InvitationId(1)), Some(&name(2)));
+                assert_eq!(table.status(&name(2), RaftId(2)), status);
+                change(&mut table, 2, end);
+                assert_eq!(table.invited_with(InvitationId(1)), None, "{end:?}");
+            }
         }
-        assert_eq!(founded(1).after(&name(1), invite(1)), Err(ChangeError::IsMember(name(1))));
     }
 
     #[test]

@@ -22,8 +22,6 @@ use crate::view::Member;
 
 type JoinResult = Result<JoinResponse, Rejection>;
 
-const INVITE_ADVICE: &str = "For a new one, run on a member: stegcluster members invite";
-
 /// Mounts the handler of join requests.
 pub fn mount(routes: &mut Routes, members: &Members, links: &LinkPool) {
     let members = members.clone();
@@ -53,6 +51,13 @@ fn needs_secret(name: &NodeName) -> Rejection {
     ))
 }
 
+fn expired(name: &NodeName) -> Rejection {
+    Rejection::forbidden(format!(
+        "the invitation for {name} has expired. For a new one, run on a member: stegcluster members \
+         invite {name}"
+    ))
+}
+
 async fn hello(link: Link) -> Option<HelloResponse> {
     verify::hello(&link).await.ok()
 }
@@ -72,6 +77,11 @@ impl JoinHandler<'_> {
         self.check_cluster()?;
         if envelope.key == KeyKind::WellKnown {
             self.check_anonymous(envelope, verifier).await?;
+        }
+        if let Some(holder) = self.holder(&consensus.table())
+            && holder != consensus.me()
+        {
+            members.emptied.lock().insert(holder);
         }
         if let Err(error) = members.leader().await {
             return self.respond_to(error);
@@ -129,9 +139,7 @@ impl JoinHandler<'_> {
     async fn check_name(&self, table: &MembershipTable) -> Result<(), Rejection> {
         let name = &self.join.name;
         let reason = match table.get(name) {
-            Some(invited) if invited.is_expired() => {
-                format!("the invitation for {name} has expired. {INVITE_ADVICE}")
-            }
+            Some(invited) if invited.is_expired() => return Err(expired(name)),
             Some(Membership::Removed) => ChangeError::Removed(name.clone()).to_string(),
             None if !self.is_configured().await => format!(
                 "no member of this cluster has {name} in its --peers. To admit it, run on a \
@@ -145,7 +153,9 @@ impl JoinHandler<'_> {
     /// Returns the Raft id of the other data directory that has the node's name.
     fn holder(&self, table: &MembershipTable) -> Option<RaftId> {
         match table.get(&self.join.name)? {
-            Membership::Active { raft_id, instance } if instance != Some(self.join.instance) => {
+            Membership::Active { raft_id, instance, .. }
+                if instance != Some(self.join.instance) =>
+            {
                 Some(raft_id)
             }
             Membership::Active { .. } | Membership::Invited { .. } | Membership::Removed => None,
@@ -187,7 +197,7 @@ impl JoinHandler<'_> {
 
     /// Returns true if the node repeats a request whose response was lost.
     fn is_repeated(&self, table: &MembershipTable) -> bool {
-        let Some(Membership::Active { raft_id, instance }) = table.get(&self.join.name) else {
+        let Some(Membership::Active { raft_id, instance, .. }) = table.get(&self.join.name) else {
             return false;
         };
         instance == Some(self.join.instance) && !self.consensus.is_listed(raft_id)
@@ -195,14 +205,19 @@ impl JoinHandler<'_> {
 
     /// Succeeds if `id` is the invitation for this node's name.
     fn check_invitation(&self, table: &MembershipTable, id: InvitationId) -> Result<(), Rejection> {
+        let name = &self.join.name;
         let reason = match table.invited_with(id) {
-            Some(invited) if *invited == self.join.name => return Ok(()),
+            Some(invited) if invited == name => {
+                let terms = table.get(name).and_then(Membership::invitation);
+                let is_expired = terms.is_some_and(|terms| terms.is_expired());
+                return if is_expired { Err(expired(name)) } else { Ok(()) };
+            }
             Some(invited) => format!("this invitation is for {invited}; start with --id {invited}"),
             None if self.is_repeated(table) => return Ok(()),
             None => format!(
-                "this invitation was already used, or was withdrawn or replaced. If this machine has \
-                 used it, start the node in its earlier directory. Another machine needs its own. \
-                 {INVITE_ADVICE}"
+                "this invitation was already used, or was withdrawn or replaced. For a new one, run \
+                 on a member: stegcluster members invite. If this machine was {name} and has lost \
+                 its data, add that name: stegcluster members invite {name}"
             ),
         };
         Err(Rejection::forbidden(reason))

@@ -17,6 +17,7 @@ use stegcluster_platform::config::ServeConfig;
 use stegcluster_platform::observe::events::{EventBus, EventKind};
 use stegcluster_platform::observe::warnings::Warnings;
 
+use super::table_changes::Members;
 use crate::bootstrap::message::{JoinRequest, JoinResponse};
 use crate::bootstrap::send_join;
 use crate::ledger::membership::IdStatus;
@@ -38,6 +39,7 @@ pub struct Reporter {
     /// The id of this node's data directory.
     pub instance: InstanceUuid,
     pub consensus: Consensus,
+    pub members: Members,
     pub state: StateChannel,
     pub warnings: Warnings,
     pub events: EventBus,
@@ -161,6 +163,10 @@ impl Reporter {
         addrs.extend(config.contacts().map(|contact| contact.raft_addr));
         let others = view.members.iter().filter(|member| member.raft_id != me);
         addrs.extend(others.map(|member| member.raft_addr.clone()));
+        // An empty node refuses everybody, which says nothing about this one.
+        for member in self.members.without_data() {
+            addrs.remove(&member.raft_addr);
+        }
         // A leader without a lease may have been deposed and removed, so only the others can tell.
         if view.is_leader() && view.has_leader {
             addrs.insert(self.consensus.links().addresses().own().raft_addr);

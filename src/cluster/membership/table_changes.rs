@@ -1,9 +1,10 @@
 //! Changes the membership table. Only the leader can do this. Begin with [`Members::remove`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use stegcluster_api::ident::{FORMAT, FORMAT_PREVIOUS, NodeName, RaftId};
 use stegcluster_platform::auth::{Invitation, InvitationTerms, PeerAuth};
 use stegcluster_platform::config::ServeConfig;
@@ -35,7 +36,7 @@ pub enum MembersError {
     Table(#[from] ChangeError),
     #[error(
         "{leader} was started without --init or --peers, so no other node can reach it. Restart it \
-         with the same data directory and with --init. Or give it and {name} the same --peers \
+         with --init, which keeps its ledger. Or give it and {name} the same --peers \
          {leader}=ITS_HOST,{name}=HOST"
     )]
     NoRaftPort { leader: NodeName, name: NodeName },
@@ -44,6 +45,8 @@ pub enum MembersError {
          Copy them to the new machine, and run: stegcluster members add {name}=HOST"
     )]
     NeedsFiles { name: NodeName },
+    #[error("{name} is a member, and runs; invite another name, or stop {name} first")]
+    IsRunning { name: NodeName },
     #[error("{name} is the leader; transfer leadership first")]
     IsLeader { name: NodeName },
     /// The remaining voters could commit neither this change nor any later entry.
@@ -83,6 +86,8 @@ pub struct Members {
     pub(super) cell: ConsensusCell,
     /// Only of nodes that the table has, and only while this node leads.
     pub(super) reports: watch::Sender<NodeReports>,
+    /// The members in whose name an empty node has asked this one for a Raft id.
+    pub(super) emptied: Arc<Mutex<BTreeSet<RaftId>>>,
 }
 
 impl Members {
@@ -93,7 +98,18 @@ impl Members {
             datadir: Arc::clone(datadir),
             cell: Arc::clone(cell),
             reports: watch::Sender::default(),
+            emptied: Arc::default(),
         }
+    }
+
+    /// Returns the members that seem to have lost their data: they do not respond, and a node without
+    /// data has tried to join in their name.
+    pub fn without_data(&self) -> Vec<Member> {
+        let Some(consensus) = self.cell.get() else { return Vec::new() };
+        let view = consensus.view();
+        let mut emptied = self.emptied.lock();
+        emptied.retain(|id| view.member(*id).is_some() && !consensus.reaches(*id));
+        emptied.iter().filter_map(|id| view.member(*id).cloned()).collect()
     }
 
     /// Lets a node called `name` join, even if no member lists it or it was removed. This lasts
@@ -106,7 +122,7 @@ impl Members {
     }
 
     /// Like [`Self::add`], but returns an invitation with which one node gets the cluster secret
-    /// within `validity`.
+    /// within `validity`. That node replaces a member called `name`, which must not run.
     ///
     /// # Errors
     /// See [`MembersError`].
@@ -123,6 +139,12 @@ impl Members {
             PeerAuth::Secret(_) | PeerAuth::Tls(_) | PeerAuth::Open => None,
         };
         let secret = secret.ok_or_else(|| MembersError::NeedsFiles { name: name.clone() })?;
+        let view = consensus.view();
+        if let Some(member) = view.members.iter().find(|member| member.name == *name)
+            && consensus.responding([member].into_iter()).await.contains(&member.raft_id)
+        {
+            return Err(MembersError::IsRunning { name: name.clone() });
+        }
         let terms = InvitationTerms::generate(validity);
         self.commit_invite(consensus, name, Some(terms)).await?;
         Ok(Invitation::new(consensus.cluster(), &secret, terms.id))
@@ -266,6 +288,7 @@ async fn check_removal(
 fn describe(membership: Membership) -> String {
     match membership {
         Membership::Invited { .. } => "may join, at an operator's request".to_owned(),
+        Membership::Active { invitation: Some(_), .. } => "may join again".to_owned(),
         Membership::Active { raft_id, .. } => format!("joins as member {raft_id}"),
         Membership::Removed => "is removed".to_owned(),
     }

@@ -391,6 +391,7 @@ impl Replica {
             config: Arc::clone(&self.config),
             instance: self.datadir.identity().instance,
             consensus,
+            members: self.members.clone(),
             state: self.state.clone(),
             warnings: self.warnings.clone(),
             events: self.events.clone(),

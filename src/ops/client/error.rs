@@ -64,6 +64,18 @@ pub enum TransportError {
     Other(String),
 }
 
+/// Returns what to do if only `recover` gives the cluster of `status` a quorum again.
+pub fn recovery_advice(status: &ClusterStatus) -> Option<String> {
+    if !status.needs_recovery() {
+        return None;
+    }
+    Some(format!(
+        "the data of {} seems to be lost, and the other voters are no majority. If so, only \
+         `stegcluster recover` helps: stop a node that has its data, and run that command there",
+        itertools::join(&status.lost_data, ", ")
+    ))
+}
+
 /// Says what to do if any of `nodes` runs without its files.
 pub fn missing_files_advice<'a>(nodes: impl Iterator<Item = &'a NodeStatus>) -> Option<String> {
     let names: Vec<&str> =
@@ -123,7 +135,8 @@ impl ClientError {
 
     /// Explains why the node that sent `status` has no quorum, and what to do.
     pub fn no_quorum(status: &ClusterStatus) -> Self {
-        if let Some(advice) = missing_files_advice(status.nodes.iter()) {
+        if let Some(advice) = missing_files_advice(status.nodes.iter()).or(recovery_advice(status))
+        {
             return Self::NoQuorum { advice };
         }
         let is_formed = status.cluster_uuid.is_some();

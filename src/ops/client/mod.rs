@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use ureq::Agent;
 
-pub use error::{ClientError, RetryError, TransportError, missing_files_advice};
+pub use error::{ClientError, RetryError, TransportError, missing_files_advice, recovery_advice};
 pub(crate) use servers::SLOW_ROUND_TRIP;
 pub use servers::{AdminRelay, ParseServerError, Server, Servers};
 pub use stop::{Interrupt, StopGuard, StopSignal};

@@ -7,7 +7,7 @@ use stegcluster_api::machine::{LEFTOVER_ADVICE, has_leftover_cluster};
 
 use super::findings::Findings;
 use super::probe::NodeProbe;
-use crate::client::missing_files_advice;
+use crate::client::{missing_files_advice, recovery_advice};
 use crate::health::{Health, classify};
 
 /// Reports the leader and how many more nodes may fail, or what prevents an election.
@@ -54,6 +54,10 @@ fn report_leader(best: &ClusterStatus, findings: &mut Findings) {
 fn report_no_leader(best: &ClusterStatus, statuses: &[&ClusterStatus], findings: &mut Findings) {
     let nodes: Vec<&NodeStatus> = statuses.iter().filter_map(|status| status.own()).collect();
     if let Some(advice) = missing_files_advice(nodes.iter().copied()) {
+        findings.problem("leader", "no quorum", advice);
+        return;
+    }
+    if let Some(advice) = statuses.iter().copied().find_map(recovery_advice) {
         findings.problem("leader", "no quorum", advice);
         return;
     }

@@ -4,7 +4,7 @@
 //! Such a node chooses its own address at each start. As a member, it keeps [`SavedSettings`] in
 //! its data directory, so that it can start again without any flag.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use itertools::Itertools as _;
@@ -21,7 +21,6 @@ use super::raw::key;
 use super::source::{ConfigError, Result, Source, SourcedValue};
 use crate::auth::Invitation;
 use crate::datadir::{DataDir, SETTINGS_FILE, load_json};
-use crate::executable::shell_word;
 use crate::net::lookup::lookup;
 use crate::net::own_address::{self, are_own, is_neighbour, source_for};
 
@@ -29,7 +28,7 @@ use crate::net::own_address::{self, are_own, is_neighbour, source_for};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinConfig {
     pub entry: Entry,
-    /// The address in `--join`, and the other members as this node last knew them.
+    /// The addresses in `--join`, and the other members as this node last knew them.
     pub contacts: Vec<Contact>,
 }
 
@@ -113,16 +112,17 @@ impl LayerMerger<'_> {
         saved: Option<&SavedSettings>,
     ) -> Result<Option<JoinConfig>> {
         let is_init = self.get(key::INIT, "false", parse_bool)?;
-        let contact = self.optional(key::JOIN, parse_contact)?;
+        let given: Option<Vec<Contact>> =
+            self.optional(key::JOIN, |text| text.split(',').map(parse_contact).collect())?;
         let invitation = self.optional(key::INVITATION, str::parse::<Invitation>)?;
         // Keep the invitation out of `--print-config`.
         self.record(key::INVITATION, "", Source::Default);
 
         let involved = [key::INVITATION, key::JOIN, key::INIT];
         let require = |condition, cause: &str| self.require(condition, cause.to_owned(), &involved);
-        require(invitation.is_none() || contact.is_some(), "needs --join and a member's address")?;
-        require(!is_init || contact.is_none(), "a node cannot have both --init and --join")?;
-        if !is_init && contact.is_none() && saved.is_none() {
+        require(invitation.is_none() || given.is_some(), "needs --join and a member's address")?;
+        require(!is_init || given.is_none(), "a node cannot have both --init and --join")?;
+        if !is_init && given.is_none() && saved.is_none() {
             return Ok(None);
         }
         require(self.nodes().is_none(), "a node with a node list (--peers) needs no such flag")?;
@@ -151,7 +151,10 @@ impl LayerMerger<'_> {
             (None, _) => Entry::Member,
         };
         let members = saved.into_iter().flat_map(|saved| saved.members.clone());
-        Ok(Some(JoinConfig { entry, contacts: contact.into_iter().chain(members).collect() }))
+        Ok(Some(JoinConfig {
+            entry,
+            contacts: given.into_iter().flatten().chain(members).collect(),
+        }))
     }
 
     /// Chooses the addresses of the node `id`, which has no node list.
@@ -177,7 +180,7 @@ impl LayerMerger<'_> {
         let own = Endpoint { host, port: listen.port.unwrap_or(PORT_DEFAULT) };
         let is_remote =
             |contact: &Contact| lookup(&contact.raft_addr).is_ok_and(|it| !are_own(&it));
-        if own.is_loopback() && join.contacts.first().is_some_and(is_remote) {
+        if own.is_loopback() && !join.contacts.is_empty() && join.contacts.iter().all(is_remote) {
             let cause = format!("nodes on other machines cannot connect to {own}");
             return Err(self.error(cause, &involved));
         }
@@ -242,12 +245,12 @@ fn only_member_dir(parent: &Path) -> Result<Option<PathBuf>> {
 }
 
 fn parse_contact(text: &str) -> Result<Contact, String> {
-    let (address, raft) = split_raft(text);
+    let (address, raft) = split_raft(text.trim());
     let (http, raft) = parse_addrs(address, raft)?;
     Ok(Contact { name: None, http_addr: http.to_string(), raft_addr: raft.to_string() })
 }
 
-/// Returns the value of `--join` that has `contacts`, without default ports, as a word for a shell.
+/// Returns the value of `--join` that has `contacts`, without default ports.
 pub fn join_value(contacts: impl IntoIterator<Item = Contact>) -> String {
     let format = |Contact { http_addr, raft_addr, .. }: Contact| {
         let has_default_raft_addr =
@@ -264,16 +267,18 @@ pub fn join_value(contacts: impl IntoIterator<Item = Contact>) -> String {
             format!("{http_addr}/{raft_addr}")
         }
     };
-    shell_word(&contacts.into_iter().map(format).unique().join(","))
+    contacts.into_iter().map(format).unique().join(",")
 }
 
-/// Returns the host at which the other members most likely reach this machine.
+/// Returns the host at which the other members most likely reach this machine. A running node corrects
+/// a wrong guess.
 fn own_host(join: &JoinConfig, saved: Option<&SavedSettings>) -> Option<String> {
-    let given = join.contacts.iter().find(|contact| contact.name.is_none());
-    let given = given.and_then(|contact| lookup(&contact.raft_addr).ok()).unwrap_or_default();
-    // The zone of a link-local IPv6 address means nothing on another machine, so prefer IPv4.
-    let sources = given.iter().filter_map(|address| source_for(address.ip()));
-    if let Some(source) = sources.min_by_key(IpAddr::is_ipv6) {
+    let given = join.contacts.iter().filter(|contact| contact.name.is_none());
+    let mut given: Vec<SocketAddr> = given.flat_map(|it| lookup(&it.raft_addr)).flatten().collect();
+    // Both machines may have the same address on a bridge for containers. The zone of a link-local
+    // IPv6 address means nothing on another machine.
+    given.sort_by_key(|it| (are_own(&[*it]), it.is_ipv6(), !is_neighbour(it.ip())));
+    if let Some(source) = given.iter().find_map(|address| source_for(address.ip())) {
         return Some(source.to_string());
     }
     let Some(saved) = saved else {
@@ -282,17 +287,12 @@ fn own_host(join: &JoinConfig, saved: Option<&SavedSettings>) -> Option<String> 
         }
         return own_address::primary().map(|ip| ip.to_string());
     };
-    // A host name follows its machine by itself.
-    let Ok(old) = saved.advertise.parse::<SocketAddr>() else {
-        return Some(split_addr(&saved.advertise).0);
-    };
-    let members = saved.members.iter().filter_map(|it| it.raft_addr.parse::<SocketAddr>().ok());
-    let beside_member = members.map(|it| it.ip()).find(|ip| is_neighbour(*ip)).and_then(source_for);
-    let ip = match beside_member {
-        Some(ip) => ip,
-        None if are_own(&[old]) => old.ip(),
+    let ip = match saved.advertise.parse::<SocketAddr>() {
+        Ok(old) if are_own(&[old]) => old.ip(),
         // Without any network, the node keeps its address, and serves this machine.
-        None => own_address::primary().unwrap_or(old.ip()),
+        Ok(old) => own_address::primary().unwrap_or(old.ip()),
+        // A host name follows its machine by itself.
+        Err(_) => return Some(split_addr(&saved.advertise).0),
     };
     Some(ip.to_string())
 }

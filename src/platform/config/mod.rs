@@ -157,7 +157,7 @@ impl PeerConfig {
 /// The addresses at which another node may run, each as `HOST:PORT`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Contact {
-    /// `None` for the address in `--join`, which may be that of any member.
+    /// `None` for an address in `--join`, which may be that of any member.
     pub name: Option<NodeName>,
     pub http_addr: String,
     pub raft_addr: String,

@@ -57,7 +57,7 @@ settings! {
     RAFT_LISTEN = "raft_listen": "HOST or HOST:PORT where the other nodes connect.";
     NODES = "nodes": "All nodes of the cluster and their addresses.";
     INIT = "init": "Begin a cluster that other machines join by invitation: true or false.";
-    JOIN = "join": "HOST or HOST:PORT of any member, for a node without a node list.";
+    JOIN = "join": "HOST or HOST:PORT of one or more members, separated by commas, for a node without a node list.";
     INVITATION = "invitation": "The invitation with which a new node joins, from `stegcluster members invite`.";
     DATA_DIR = "data_dir": "This node's data directory. {id} stands for the node's name.";
     COVER = "cover": "Default cover image, for requests that include none.";

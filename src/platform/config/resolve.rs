@@ -1,6 +1,7 @@
 //! Merges the config layers and validates the result. Errors name the source of the invalid value.
 //! Start at [`load`].
 
+use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -14,6 +15,7 @@ use super::nodes::{NodeEntry, Topology, resolve_topology};
 use super::raw::{ConfigError, Layer, key, scalar};
 use super::source::{Result, Source, SourcedValue};
 use super::{JoinConfig, ServeConfig, SnapshotConfig, TimingPreset};
+use crate::net::own_address::are_own;
 use crate::observe::log::check_filter;
 
 const ID_DEFAULT: &str = "n1";
@@ -218,7 +220,13 @@ fn node_place(merge: &mut LayerMerger<'_>) -> Result<NodePlace> {
         Some(join) => {
             let topology = merge.own_topology(&id, join, saved)?;
             // The same `--join` may be given to every member.
-            join.contacts.retain(|contact| contact.raft_addr != topology.raft_advertise);
+            let port = topology.raft_listen.value.port();
+            let is_wildcard = topology.raft_listen.value.ip().is_unspecified();
+            let is_own = |addr: &str| {
+                let is_here = |it: SocketAddr| it.port() == port && are_own(&[it]);
+                addr == topology.raft_advertise || (is_wildcard && addr.parse().is_ok_and(is_here))
+            };
+            join.contacts.retain(|contact| !is_own(&contact.raft_addr));
             topology
         }
         None => {

@@ -68,7 +68,7 @@ pub async fn watermark_keys(admin: AdminRequest, upload: Upload) -> HttpResult {
     tracing::info!(keys, by, "restored watermark keys from a backup");
     let node = admin.service.deps().node.clone();
     let done = "the watermark keys are in the ledger".to_owned();
-    Ok(reply::ok(&AdminResponse { node, done, transfer: None, invitation: None }))
+    Ok(reply::ok(&AdminResponse { node, done, transfer: None, invitation: None, join: None }))
 }
 
 /// Erases a recipient's name.
@@ -139,7 +139,8 @@ pub async fn members(admin: AdminRequest, request: MembersRequest) -> HttpResult
 ///
 /// Responds with an `invitation` for `stegcluster serve --join`. It works once, and ends an earlier
 /// one for the same name. Its holder gets the cluster's secret, so `--remote-admin` does not open
-/// this route. Responds with 400 if the name is a member's, or if the nodes have certificates, a
+/// this route. An invitation in a member's name brings that node back after it has
+/// lost its data. Responds with 400 if that member runs, or if the nodes have certificates, a
 /// secret file or tokens.
 #[utoipa::path(
     post, path = "/admin/invite", tag = "Admin", request_body = InviteRequest,
@@ -172,6 +173,7 @@ async fn execute(admin: AdminRequest, operation: AdminOp) -> HttpResult {
             done: outcome.message,
             transfer: outcome.transfer,
             invitation: outcome.invitation,
+            join: outcome.join,
         })),
         Err(ServiceError::Admin(AdminError::NotLeader)) => {
             let status = admin.service.status();

@@ -18,6 +18,9 @@ use stegcluster_cluster::peer::link::{Lane, Link};
 use stegcluster_cluster::peer::routes::{Access, Rejection, Routes};
 use stegcluster_cluster::raft::{Consensus, TransferError};
 use stegcluster_cluster::replica::Replica;
+use stegcluster_cluster::view::Member;
+use stegcluster_platform::config::Contact;
+use stegcluster_platform::config::join::join_value;
 use stegcluster_platform::net::faults::IsolatedPeer;
 use stegcluster_platform::observe::events::EventKind;
 use stegcluster_platform::{clock, executable};
@@ -25,6 +28,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::restart::{RestartRequest, reexec_after};
 use super::scrub::Scrubber;
+use super::setup;
 use crate::http::PauseGate;
 use crate::service::admin::{AdminError, AdminHandle, AdminJob, AdminOp, AdminOutcome};
 
@@ -191,6 +195,18 @@ async fn invite(replica: &Replica, request: &InviteRequest) -> AdminResult {
     Ok(AdminOutcome { invitation, ..format!("{} is invited", request.node).into() })
 }
 
+/// Returns every address at which the node `invited` may reach a member, this node's first.
+fn member_contacts(replica: &Replica, invited: &NodeName) -> Vec<Contact> {
+    let mut contacts = setup::own_contacts(replica);
+    for member in &replica.views.borrow().members {
+        let Member { name, http_addr, raft_addr, .. } = member.clone();
+        if name != *invited && name != replica.config.id {
+            contacts.push(Contact { name: None, http_addr, raft_addr });
+        }
+    }
+    contacts
+}
+
 async fn transfer(replica: &Replica, consensus: &Consensus, to: Option<&NodeName>) -> AdminResult {
     let result = retry_while_ineligible(|| consensus.transfer_leadership(to)).await;
     let transferred = result.inspect_err(|error| {
@@ -291,8 +307,11 @@ impl AdminExecutor {
             (AdminOp::TransferLeader(_), None) => {
                 run_on_leader(replica, &op, TRANSFER_TIMEOUT).await
             }
-            (AdminOp::Members(_) | AdminOp::Invite(_), None) => {
-                run_on_leader(replica, &op, MEMBERS_TIMEOUT).await
+            (AdminOp::Members(_), None) => run_on_leader(replica, &op, MEMBERS_TIMEOUT).await,
+            (AdminOp::Invite(request), None) => {
+                let invited = run_on_leader(replica, &op, MEMBERS_TIMEOUT).await;
+                let join = Some(join_value(member_contacts(replica, &request.node)));
+                invited.map(|outcome| AdminOutcome { join, ..outcome })
             }
             (AdminOp::Form(request), None) => form(replica, request).await,
             (AdminOp::ConfirmErasure, None) => {

@@ -12,6 +12,7 @@ use stegcluster_cluster::peer::addresses::Location;
 use stegcluster_cluster::replica::Replica;
 use stegcluster_platform::config::nodes::Endpoint;
 use stegcluster_platform::config::{Contact, ServeConfig};
+use stegcluster_platform::executable::shell_word;
 use stegcluster_platform::net::dns;
 use stegcluster_platform::net::own_address::{self, are_own, is_foreign, is_neighbour};
 
@@ -99,8 +100,9 @@ pub fn diagnose(status: &ClusterStatus, seen: &Surroundings, data_dir: &Path) ->
     {
         return Some(format!(
             "no other member responds at its last known address. If they run, but all addresses \
-             have changed, restart each of the others with `stegcluster serve --join {join}`. If \
-             that does not help, {ISOLATION_ADVICE}"
+             have changed, restart each of the others with `stegcluster serve --join {}`. If \
+             that does not help, {ISOLATION_ADVICE}",
+            shell_word(join)
         ));
     }
     if seen.is_isolated {

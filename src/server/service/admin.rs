@@ -51,11 +51,14 @@ pub struct AdminOutcome {
     /// The text of the invitation, if one was requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub invitation: Option<String>,
+    /// The addresses for that invitation. The node that got the request adds them.
+    #[serde(skip)]
+    pub join: Option<String>,
 }
 
 impl From<String> for AdminOutcome {
     fn from(message: String) -> Self {
-        Self { message, transfer: None, by: None, invitation: None }
+        Self { message, transfer: None, by: None, invitation: None, join: None }
     }
 }
 

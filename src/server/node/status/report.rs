@@ -151,6 +151,7 @@ impl StatusPublisher {
             access: if config.tokens.is_some() { AuthMode::Tokens } else { AuthMode::Open },
             nodes,
             invited: non_members::invited(&self.replica),
+            lost_data: self.replica.members.without_data().into_iter().map(|it| it.name).collect(),
         }
     }
 

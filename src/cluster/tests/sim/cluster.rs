@@ -1,16 +1,18 @@
 //! The hosts of a run and the network between them.
 
 use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use stegcluster_api::ident::NodeName;
+use stegcluster_api::ident::{NodeName, RaftId};
 use stegcluster_cluster::view::VOTERS_MAX;
 use stegcluster_platform::config::SnapshotConfig;
 use stegcluster_platform::sim::{hooks, net, process};
 use tokio::task::JoinHandle;
 
-use crate::host::{Host, HostSettings, Ports};
+use crate::host::{Host, HostSettings};
 use crate::properties::Checks;
 
 /// The hosts of a run and their property checkers.
@@ -25,6 +27,8 @@ pub struct Cluster {
     pub changes: Arc<()>,
     /// Background writes started by the harness.
     pub write_tasks: Mutex<Vec<JoinHandle<()>>>,
+    /// How many new addresses the network has handed out.
+    leases: AtomicU8,
 }
 
 impl Cluster {
@@ -42,12 +46,11 @@ impl Cluster {
         snapshots: SnapshotConfig,
     ) -> Self {
         let checks: Arc<Checks> = Arc::default();
-        let ports = Ports::default();
         let count = (solo_after.len() - spares, solo_after.len());
         let host = |(index, solo_after): (usize, &Option<Duration>)| {
             let settings =
                 HostSettings { snapshots, solo_after: *solo_after, spare: index >= count.0 };
-            let host = Host::new(index, count, settings, Arc::clone(&ports), Arc::clone(&checks));
+            let host = Host::new(index, count, settings, Arc::clone(&checks));
             match twin_of {
                 Some(original) if index + 1 == count.1 => Arc::new(host.into_twin(original)),
                 _ => Arc::new(host),
@@ -62,7 +65,20 @@ impl Cluster {
             faults: Mutex::default(),
             changes: Arc::default(),
             write_tasks: Mutex::default(),
+            leases: AtomicU8::default(),
         }
+    }
+
+    /// Returns an address that no host has had.
+    pub fn new_address(&self) -> IpAddr {
+        Ipv4Addr::new(10, 0, 1, self.leases.fetch_add(1, Ordering::Relaxed)).into()
+    }
+
+    /// Returns the Raft ids of the voters and those of the learners, as the leader sees them.
+    pub fn votes(&self) -> Option<(Vec<RaftId>, Vec<RaftId>)> {
+        let view = self.hosts[self.leader()?].running()?.replica.views.borrow().clone();
+        let ids = |voter| view.members.iter().filter(move |it| it.voter == voter);
+        Some((ids(true).map(|it| it.raft_id).collect(), ids(false).map(|it| it.raft_id).collect()))
     }
 
     /// Returns the hosts that should be members.

@@ -1,5 +1,6 @@
 //! The faults that the simulation can inject into a cluster.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -53,6 +54,10 @@ pub enum Fault {
     Rollback(usize),
     /// These hosts restart at new addresses. The others keep their old configuration.
     Readdress(Vec<usize>),
+    /// These hosts get new addresses while their nodes run.
+    Move(Vec<usize>),
+    /// Each of these hosts gets the address of the next one while their nodes run. Two hosts swap.
+    Rotate(Vec<usize>),
     /// Large segments are lost between a host and one other host, or all others.
     DropLarge(usize, Option<usize>),
     /// The host's wall clock jumps by this many milliseconds.
@@ -91,6 +96,7 @@ impl Fault {
             Self::DropLarge(host, other) => host != leader || other.is_some(),
             Self::ClockJump(_, _) => true,
             Self::Delay(ms) => ms <= 10,
+            Self::Move(ref moved) => moved.len() == 1 && moved[0] != leader,
             Self::KillAll
             | Self::PowerOffAll
             | Self::Split(_, _)
@@ -102,6 +108,7 @@ impl Fault {
             | Self::Wipe(_)
             | Self::Rollback(_)
             | Self::Readdress(_)
+            | Self::Rotate(_)
             | Self::Resets(_)
             | Self::Add(_)
             | Self::Remove(_)
@@ -137,11 +144,14 @@ impl Fault {
         }
     }
 
-    /// Returns true if the cluster must recover fully before a second fault of this kind.
-    pub fn loses_disk(&self) -> bool {
+    /// Returns true if the cluster must recover fully before it loses a disk. After a move, one disk
+    /// may be at the only address that the other nodes know.
+    pub fn needs_recovery(&self) -> bool {
         matches!(
             self,
             Self::Wipe(_)
+                | Self::Move(_)
+                | Self::Rotate(_)
                 | Self::Rollback(_)
                 | Self::Remove(_)
                 | Self::Replace(_)
@@ -197,8 +207,19 @@ impl Fault {
             Self::Rollback(host) => roll_back(cluster, host).await,
             Self::Readdress(ref moved) => {
                 moved.iter().for_each(|host| hosts[*host].kill());
-                moved.iter().for_each(|host| hosts[*host].change_address());
+                moved
+                    .iter()
+                    .for_each(|host| net::set_address(hosts[*host].ip, cluster.new_address()));
                 moved.iter().for_each(|host| hosts[*host].update_addresses());
+            }
+            Self::Move(ref moved) => {
+                move_hosts(cluster, moved, moved.iter().map(|_| cluster.new_address()).collect());
+            }
+            Self::Rotate(ref moved) => {
+                let mut addresses: Vec<IpAddr> =
+                    moved.iter().map(|host| net::address(hosts[*host].ip)).collect();
+                addresses.rotate_left(1);
+                move_hosts(cluster, moved, addresses);
             }
             Self::DropLarge(host, other) => drop_large(cluster, host, other, true),
             Self::ClockJump(host, ms) => process::set_clock(hosts[host].ip, ms),
@@ -289,8 +310,13 @@ impl Fault {
             }
             Self::ClockJump(host, _) => process::set_clock(hosts[host].ip, 0),
             Self::Resets(_) => net::set_reset_rate(0),
-            // Changes by an operator are permanent.
-            Self::Add(_) | Self::Remove(_) | Self::Replace(_) | Self::Clone => {}
+            // New addresses and changes by an operator are permanent.
+            Self::Move(_)
+            | Self::Rotate(_)
+            | Self::Add(_)
+            | Self::Remove(_)
+            | Self::Replace(_)
+            | Self::Clone => {}
             Self::BlockOneWay(_, _)
             | Self::BlockBoth(_, _)
             | Self::BlockInbound(_)
@@ -303,6 +329,15 @@ impl Fault {
                 }
             }
         }
+    }
+}
+
+/// Gives the hosts `moved` these addresses. A node that restarts later knows the addresses from just
+/// before, as a real one has saved them.
+fn move_hosts(cluster: &Cluster, moved: &[usize], addresses: Vec<IpAddr>) {
+    cluster.hosts.iter().for_each(|host| host.update_addresses());
+    for (host, address) in moved.iter().zip(addresses) {
+        net::set_address(cluster.hosts[*host].ip, address);
     }
 }
 

@@ -74,10 +74,6 @@ pub struct HostSettings {
     pub spare: bool,
 }
 
-/// The Raft ports of readdressed hosts. Only the port changes, because the simulation identifies a
-/// host by its IP address.
-pub type Ports = Arc<Mutex<BTreeMap<NodeName, u16>>>;
-
 /// A copy of a host's database and small files.
 pub struct DiskCopy(SimStore, BTreeMap<PathBuf, Vec<u8>>);
 
@@ -87,9 +83,9 @@ pub struct Host {
     pub name: NodeName,
     /// Only on a twin, which is a second machine for the node of another host: that host's index.
     pub twin_of: Option<usize>,
+    /// Identifies the machine. It is also its address, until the machine moves.
     pub ip: IpAddr,
     config: Mutex<ServeConfig>,
-    ports: Ports,
     others: Vec<IpAddr>,
     store: Mutex<Arc<SimStore>>,
     process: Arc<Mutex<ProcessState>>,
@@ -107,7 +103,7 @@ fn name_of(index: usize) -> NodeName {
 }
 
 fn peer(index: usize) -> PeerConfig {
-    let ip = ip_of(index);
+    let ip = sim::net::address(ip_of(index));
     PeerConfig {
         name: name_of(index),
         http_addr: format!("{ip}:{CLIENT_PORT}"),
@@ -121,7 +117,6 @@ impl Host {
         index: usize,
         (founders, hosts): (usize, usize),
         settings: HostSettings,
-        ports: Ports,
         checks: Arc<Checks>,
     ) -> Self {
         let me = peer(index);
@@ -130,8 +125,8 @@ impl Host {
             queue_timeout: stegcluster_api::limits::QUEUE_TIMEOUT,
             cluster_name: "sim".into(),
             id: me.name.clone(),
-            listen: SocketAddr::new(ip, CLIENT_PORT),
-            raft_listen: SocketAddr::new(ip, RAFT_PORT),
+            listen: SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), CLIENT_PORT),
+            raft_listen: SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), RAFT_PORT),
             advertise: me.http_addr,
             raft_advertise: me.raft_addr,
             peers: (0..founders).filter(|other| *other != index).map(peer).collect(),
@@ -160,7 +155,6 @@ impl Host {
             twin_of: None,
             ip,
             config: Mutex::new(config),
-            ports,
             others: (0..hosts).filter(|other| *other != index).map(ip_of).collect(),
             store: Mutex::default(),
             process: Arc::new(Mutex::new(ProcessState {
@@ -202,6 +196,11 @@ impl Host {
     pub fn snapshots(&self) -> u32 {
         let store = self.store.lock().unwrap();
         LedgerState::load(&**store.contents()).unwrap().generation
+    }
+
+    /// Returns how often the node has started.
+    pub fn starts(&self) -> u64 {
+        self.process.lock().unwrap().generation
     }
 
     /// Returns true if the process was started and has not exited.
@@ -387,21 +386,14 @@ impl Host {
         self.process.lock().unwrap().rolled_back
     }
 
-    /// Assigns the host a new address without updating any configuration.
-    pub fn change_address(&self) {
-        *self.ports.lock().unwrap().entry(self.name.clone()).or_insert(RAFT_PORT) += 1;
-    }
-
     /// Puts the current addresses of all hosts into this host's configuration.
     pub fn update_addresses(&self) {
         let mut config = self.config.lock().unwrap();
-        let ports = self.ports.lock().unwrap();
-        let port = |name: &NodeName| ports.get(name).copied().unwrap_or(RAFT_PORT);
-        config.raft_listen.set_port(port(&self.name));
-        config.raft_advertise = config.raft_listen.to_string();
-        for peer in &mut config.peers {
-            let (ip, _) = peer.raft_addr.split_once(':').unwrap();
-            peer.raft_addr = format!("{ip}:{}", port(&peer.name));
+        let own = sim::net::address(self.ip);
+        config.advertise = format!("{own}:{CLIENT_PORT}");
+        config.raft_advertise = format!("{own}:{RAFT_PORT}");
+        for listed in &mut config.peers {
+            *listed = peer((0..).find(|index| name_of(*index) == listed.name).unwrap());
         }
     }
 
@@ -505,7 +497,7 @@ impl NodeTask {
         #[allow(clippy::disallowed_methods, reason = "a task of the harness, not of the node")]
         tokio::spawn(observe(
             self.name,
-            self.config,
+            process::host(),
             self.others,
             disk,
             replica.clone(),
@@ -521,14 +513,13 @@ impl NodeTask {
 /// Reports the node's view changes and solo mode transitions to the checkers.
 async fn observe(
     name: NodeName,
-    config: ServeConfig,
+    ip: IpAddr,
     others: Vec<IpAddr>,
     disk: Arc<SimStore>,
     replica: Replica,
     checks: Arc<Checks>,
 ) {
     let node = &name;
-    let ip = config.raft_listen.ip();
     let is_unreachable = || !others.iter().any(|other| sim::net::is_reachable(*other, ip));
     let mut views = replica.views.subscribe();
     let mut states = replica.state.subscribe();

@@ -33,13 +33,7 @@ pub async fn cluster_with_joiner(snapshots: SnapshotConfig) -> Arc<Cluster> {
     }
     let settings = HostSettings { snapshots, solo_after: None, spare: false };
     let checks = Arc::clone(&cluster.checks);
-    cluster.hosts.push(Arc::new(Host::new(
-        JOINER,
-        (JOINER, JOINER + 1),
-        settings,
-        Arc::default(),
-        checks,
-    )));
+    cluster.hosts.push(Arc::new(Host::new(JOINER, (JOINER, JOINER + 1), settings, checks)));
     let leader = &cluster.hosts[cluster.leader().unwrap()];
     let replica = leader.running().unwrap().replica;
     let name = cluster.hosts[JOINER].name.clone();
@@ -151,16 +145,18 @@ fn a_learner_becomes_a_voter_once_no_single_failure_would_stop_writes() {
         // The default settings retain the log, so the new node needs no snapshot.
         let cluster = cluster_with_joiner(SnapshotConfig::default()).await;
         let leader = cluster.leader().unwrap();
-        cluster.hosts[(leader + 1) % JOINER].kill();
-        // If the new node were a voter, every record would wait for its slow fsync.
+        let absent = &cluster.hosts[(leader + 1) % JOINER];
+        let (_, absent_id) = absent.member().unwrap();
+        absent.kill();
+        // If the new node were a fourth voter, every record would wait for its slow fsync.
         disk::slow_down(cluster.hosts[JOINER].ip, 1000, 1000);
         cluster.hosts[JOINER].start();
         let pause_max = Duration::from_millis(500);
         expect_steady_writes(&cluster, leader, Duration::from_secs(40), pause_max).await;
         let applied = view(&cluster, JOINER).map_or(0, |view| view.applied);
-        if applied == 0 || joiner_is_voter(&cluster, leader) != Some(false) {
-            let message =
-                "with one of three voters down, the new node must be a replicating learner";
+        let (_, learners) = cluster.votes().unwrap();
+        if applied == 0 || learners != [absent_id] {
+            let message = "with one of three voters down, the new node must take that one's vote";
             cluster.checks.violation(message.into());
         }
         disk::repair(cluster.hosts[JOINER].ip);

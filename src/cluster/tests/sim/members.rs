@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use stegcluster_api::ident::RaftId;
 use stegcluster_cluster::ledger::membership::MembershipTable;
 use stegcluster_cluster::state::NodeState;
 use stegcluster_platform::clock;
@@ -91,10 +92,36 @@ fn table(host: &Host) -> Option<Arc<MembershipTable>> {
     Some(host.running()?.replica.consensus.get()?.table())
 }
 
-/// Kills the leader once `witness` has the entry number `entry` of `change`. No operator repeats
+/// What interrupts a membership change.
+#[derive(Debug, Clone, Copy)]
+enum Interruption {
+    KillLeader,
+    MoveLeader,
+    RotateAddresses,
+}
+
+impl Interruption {
+    async fn happen(self, cluster: &Cluster, leader: usize) {
+        match self {
+            Self::KillLeader => {
+                cluster.hosts[leader].kill();
+                sim::advance(Duration::from_secs(3)).await;
+                // The others may have no quorum without it.
+                cluster.hosts[leader].start();
+            }
+            Self::MoveLeader => Fault::Move(vec![leader]).begin(cluster).await,
+            Self::RotateAddresses => {
+                Fault::Rotate((0..=cluster.founders).collect()).begin(cluster).await
+            }
+        }
+    }
+}
+
+/// Interrupts `change` once `witness` has its entry number `entry`. No operator repeats
 /// the change. Returns false if the change has fewer entries.
-async fn kill_leader_during(
+async fn interrupt(
     cluster: &Arc<Cluster>,
+    interruption: Interruption,
     change: MembershipChange,
     entry: u64,
     witness: usize,
@@ -114,10 +141,7 @@ async fn kill_leader_during(
     wait_until(|| last_index() >= wanted || clock::now() > deadline).await;
     let has_entry = last_index() >= wanted;
     if has_entry {
-        cluster.hosts[leader].kill();
-        sim::advance(Duration::from_secs(3)).await;
-        // The others may have no quorum without it.
-        cluster.hosts[leader].start();
+        interruption.happen(cluster, leader).await;
         sim::advance(Duration::from_secs(3)).await;
         // An entry that only the leader had may be lost with it.
         if witness != leader {
@@ -148,28 +172,97 @@ fn each_change_survives_the_loss_of_the_leader_after_each_of_its_entries() {
     ] {
         // The first host leads.
         for witness in [0, 1] {
-            for entry in 1.. {
-                let (sender, has_entry) = std::sync::mpsc::sync_channel(1);
-                let outcome = scenario(entry, None, move |_| async move {
-                    let cluster = start(founders).await;
-                    sender
-                        .send(kill_leader_during(&cluster, change, entry, witness).await)
-                        .unwrap();
-                    (cluster, Duration::ZERO)
-                });
-                let case = format!("{change:?} among {founders}, entry {entry} on host {witness}");
-                assert!(
-                    outcome.violations.is_empty(),
-                    "{case}: {}",
-                    crate::seeds::report(entry, &outcome)
-                );
-                if !has_entry.recv().unwrap() {
-                    assert!(entry > entries_min, "{case} does not exist");
-                    break;
-                }
-            }
+            interrupt_each_entry(founders, change, entries_min, Interruption::KillLeader, witness);
         }
     }
+}
+
+#[test]
+fn each_change_survives_new_addresses_after_each_of_its_entries() {
+    use MembershipChange::{Add, Remove, Replace};
+    for (change, entries_min) in [(Add, 4), (Remove, 3), (Replace, 5)] {
+        for interruption in [Interruption::MoveLeader, Interruption::RotateAddresses] {
+            interrupt_each_entry(3, change, entries_min, interruption, 1);
+        }
+    }
+}
+
+fn interrupt_each_entry(
+    founders: usize,
+    change: MembershipChange,
+    entries_min: u64,
+    interruption: Interruption,
+    witness: usize,
+) {
+    for entry in 1.. {
+        let (sender, has_entry) = std::sync::mpsc::sync_channel(1);
+        let outcome = scenario(entry, None, move |_| async move {
+            let cluster = start(founders).await;
+            sender.send(interrupt(&cluster, interruption, change, entry, witness).await).unwrap();
+            (cluster, Duration::ZERO)
+        });
+        let case = format!(
+            "{interruption:?} in {change:?} among {founders}, entry {entry} on host {witness}"
+        );
+        assert!(outcome.violations.is_empty(), "{case}: {}", crate::seeds::report(entry, &outcome));
+        if !has_entry.recv().unwrap() {
+            assert!(entry > entries_min, "{case} does not exist");
+            break;
+        }
+    }
+}
+
+#[test]
+fn running_nodes_follow_each_other_and_writes_soon_resume() {
+    /// A pulled cable stops writes for about 150 ms. The leader may first try a dead connection.
+    const PAUSE_MAX: Duration = Duration::from_millis(500);
+    for_seeds(10, |_| async {
+        let cluster = start(3).await;
+        for round in 0..5 {
+            let leader = cluster.leader().unwrap();
+            let [next, last] = [1, 2].map(|step| (leader + step) % 3);
+            let fault = match round {
+                0 => Fault::Move(vec![leader]),
+                1 => Fault::Move(vec![next]),
+                2 => Fault::Move(vec![leader, last]),
+                3 => Fault::Rotate(vec![leader, last]),
+                _ => Fault::Rotate(vec![leader, next, last]),
+            };
+            fault.begin(&cluster).await;
+            let moved_at = clock::now();
+            let is_acknowledged = clients::put_new(&cluster, &cluster.hosts[next]).await;
+            let pause = moved_at.elapsed();
+            let is_fast = pause <= PAUSE_MAX || round >= 2;
+            if !is_acknowledged || !is_fast {
+                cluster.checks.violation(format!("{fault:?}: no write for {pause:?}"));
+                break;
+            }
+            check_final_state(&cluster).await;
+        }
+        ensure(&cluster, cluster.members().all(|host| host.starts() == 1), "a node restarted");
+        (cluster, Duration::ZERO)
+    });
+}
+
+#[test]
+fn votes_leave_the_smaller_side_of_a_partition() {
+    for_seeds(5, |_| async {
+        let cluster = start(7).await;
+        let split = Fault::Split(0, 2);
+        split.begin(&cluster).await;
+        let has_moved =
+            || cluster.votes().is_some_and(|(_, learners)| learners == [1, 2].map(RaftId));
+        wait_until(has_moved).await;
+        sim::advance(Duration::from_secs(1)).await;
+
+        // Only one of the first five voters is left.
+        cluster.hosts[2..4].iter().for_each(|host| host.kill());
+        let is_acknowledged = clients::put_new(&cluster, &cluster.hosts[6]).await;
+        ensure(&cluster, is_acknowledged, "three running nodes have no quorum");
+        split.end(&cluster).await;
+        check_final_state(&cluster).await;
+        (cluster, Duration::ZERO)
+    });
 }
 
 #[test]

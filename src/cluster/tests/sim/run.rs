@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use stegcluster_api::record::Record;
+use stegcluster_cluster::view::VOTERS_MAX;
 use stegcluster_platform::clock;
 use stegcluster_platform::sim::mutation::Bug;
 use stegcluster_platform::sim::net::LinkQuality;
@@ -60,6 +61,8 @@ pub struct RunStats {
     pub reads: u32,
     pub elections: usize,
     pub votes: u32,
+    /// Partitions during which a non-voter took the vote of a voter.
+    pub moved_votes: u32,
     pub stable_periods: u32,
     /// Number of fault tolerance ("can lose") checks.
     pub losses: u32,
@@ -169,6 +172,7 @@ fn collect_result(cluster: &Cluster, simulated: Duration, recovery_max: Duration
         reads: checks.reads.completed,
         elections: checks.leaders.elections(),
         votes: checks.lease.granted,
+        moved_votes: checks.moved_votes,
         stable_periods: checks.terms.stable_periods,
         losses: checks.losses,
         durability_checks: checks.durability.checked,
@@ -257,7 +261,7 @@ async fn run_schedule(schedule: &mut Schedule, cluster: &Arc<Cluster>) -> Durati
         if !cluster.checks.violations().is_empty() {
             return longest;
         }
-        state.disk_lost &= !state.healthy;
+        state.is_fragile &= !state.healthy;
         if state.healthy {
             let records = std::mem::take(&mut schedule.bulk);
             let writing = spawn(clients::write_many(Arc::clone(cluster), records));
@@ -280,7 +284,8 @@ async fn run_schedule(schedule: &mut Schedule, cluster: &Arc<Cluster>) -> Durati
             run_episode(cluster, &episode).await;
         }
         state.healthy = false;
-        state.disk_lost |= episode.faults.iter().chain(&episode.reaction).any(Fault::loses_disk);
+        state.is_fragile |=
+            episode.faults.iter().chain(&episode.reaction).any(Fault::needs_recovery);
         // Often the next fault comes before the cluster has recovered. After `recover`, always
         // wait: all other hosts are new and must copy the remaining data.
         let recovered = matches!(episode.reaction, Some(Fault::Recover(_)));
@@ -308,6 +313,7 @@ async fn run_episode(cluster: &Arc<Cluster>, episode: &Episode) {
         cluster.write_tasks.lock().unwrap().push(writing);
         sim::advance(Duration::from_millis(random::draw(|r| r.range(0..=3)))).await;
     }
+    let votes_before = cluster.votes();
     // Inject the faults either simultaneously or staggered.
     let gap_ms = random::draw(|r| if r.chance(50) { r.range(0..=400) } else { 0 });
     for fault in &episode.faults {
@@ -315,6 +321,13 @@ async fn run_episode(cluster: &Arc<Cluster>, episode: &Episode) {
         sim::advance(Duration::from_millis(gap_ms)).await;
     }
     sim::advance(episode.duration).await;
+    if let (Some((_, learners)), Some((voters, _))) = (votes_before, cluster.votes())
+        && episode.faults.iter().all(Fault::is_partition)
+        && voters.len() == VOTERS_MAX
+        && learners.iter().any(|learner| voters.contains(learner))
+    {
+        cluster.checks.lock().moved_votes += 1;
+    }
     let is_stable = cluster.checks.lock().terms.is_stable();
     if !is_stable
         && episode.faults.iter().all(tolerance::is_steady)

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use stegcluster_cluster::view::VOTERS_MAX;
 use stegcluster_platform::config::{SnapshotConfig, TimingPreset};
 use stegcluster_platform::sim::random::Rng;
 
@@ -22,9 +23,9 @@ pub struct ClusterState {
     pub leader: usize,
     pub members: Vec<usize>,
     pub healthy: bool,
-    /// A disk was lost or a member removed, and the cluster has not fully recovered yet. It could
-    /// not survive another such loss.
-    pub disk_lost: bool,
+    /// A disk was lost, a member removed or an address changed, and the cluster has not fully
+    /// recovered yet. It could not survive the loss of a disk.
+    pub is_fragile: bool,
     /// A host that belongs to no cluster.
     pub spare: Option<usize>,
 }
@@ -66,6 +67,10 @@ impl FaultMix {
 pub const SPARES: usize = 2;
 /// Percentage of episodes in which a disk is lost or the members change, if the mix allows it.
 const MEMBERSHIP_PERCENT: u64 = 28;
+/// Percentage of a healthy cluster's episodes in which hosts move, if the mix allows it.
+const MOVE_PERCENT: u64 = 30;
+/// In a cluster with non-voters, this percentage of episodes is long enough to move a vote.
+const ABSENCE_PERCENT: u64 = 50;
 /// Percentage of episodes long enough to trigger solo mode.
 const LONG_EPISODE_PERCENT: u64 = 25;
 /// Just above the maximum election timeout, as the configuration requires.
@@ -105,7 +110,9 @@ pub struct Schedule {
 impl Schedule {
     pub fn new(seed: u64, mix: FaultMix) -> Self {
         let mut rng = Rng::new(seed ^ 0x5eed_5eed_5eed_5eed);
-        let has_non_voters = matches!(mix, FaultMix::Members | FaultMix::Solo) && rng.chance(20);
+        let has_non_voters =
+            matches!(mix, FaultMix::Members | FaultMix::Solo | FaultMix::Partitions)
+                && rng.chance(20);
         let hosts = match rng.chance(65) {
             _ if has_non_voters => 7,
             true => 3,
@@ -216,7 +223,7 @@ impl Schedule {
                     faults.insert(0, Fault::Clone);
                 }
                 (1..=3, Some(spare)) => faults.insert(0, Fault::Add(spare)),
-                (1..=5, _) if !state.disk_lost => {
+                (1..=5, _) if !state.is_fragile => {
                     // Prefer to remove a host that appears dead.
                     let removed = match faults.iter().find_map(Fault::dead_host) {
                         Some(dead) if self.rng.chance(80) => dead,
@@ -230,15 +237,44 @@ impl Schedule {
                     moved.retain(|other| *other == host || self.rng.chance(60));
                     faults.insert(0, Fault::Readdress(moved));
                 }
-                _ if !state.disk_lost => faults.insert(0, Fault::Wipe(host)),
+                _ if !state.is_fragile => faults.insert(0, Fault::Wipe(host)),
                 _ => {}
             }
             if faults.len() > 1 && self.rng.chance(30) {
                 faults.truncate(1);
             }
         }
+        // Only `members add` and `members remove` go with a move. The other changes lose a disk.
+        let is_plain =
+            |fault: &Fault| !fault.needs_recovery() && !matches!(fault, Fault::Readdress(_));
+        if matches!(self.mix, FaultMix::All | FaultMix::Members | FaultMix::Partitions)
+            && state.healthy
+            && faults.iter().all(is_plain)
+            && matches!(reaction, None | Some(Fault::Remove(_)))
+            && self.rng.chance(MOVE_PERCENT)
+        {
+            let moving = self.moving(leader, reaction.is_some());
+            if self.rng.chance(30) && !matches!(faults[0], Fault::Add(_)) {
+                faults.clear();
+            }
+            faults.push(moving);
+        }
         let duration = self.duration();
         Episode { faults, duration, reaction }
+    }
+
+    /// Lets some members move. Nodes use no broadcast, so one member that stays in the cluster must be
+    /// at an address that the others know.
+    fn moving(&mut self, leader: usize, has_removal: bool) -> Fault {
+        let first = self.victim(leader);
+        let mut moved = vec![first];
+        moved.extend(self.members.iter().filter(|host| **host != first && self.rng.chance(60)));
+        if moved.len() > 1 && self.rng.chance(60) {
+            return Fault::Rotate(moved);
+        }
+        let staying = if has_removal { 2 } else { 1 };
+        moved.truncate(self.members.len() - staying);
+        Fault::Move(moved)
     }
 
     /// Makes the leader briefly unreachable, usually while all disks are slow.
@@ -256,6 +292,9 @@ impl Schedule {
         let solo_after = self.solo_after.iter().flatten().max().copied();
         let long = if self.mix == FaultMix::Solo { 100 } else { LONG_EPISODE_PERCENT };
         match solo_after {
+            _ if self.members.len() > VOTERS_MAX && self.rng.chance(ABSENCE_PERCENT) => {
+                self.millis(6000, 10_000)
+            }
             // Long enough to trigger solo mode.
             Some(solo_after) if self.rng.chance(long) => solo_after + self.millis(0, 3000),
             _ if self.rng.chance(30) => self.millis(10, 300),

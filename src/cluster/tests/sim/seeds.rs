@@ -22,7 +22,7 @@ const PROGRESS_INTERVAL: u64 = 250;
 /// With this many runs, every kind of fault must occur.
 const COVERAGE_RUNS: u64 = 150;
 /// Number of `Fault` variants that `schedule` generates.
-const FAULT_KINDS: usize = 32;
+const FAULT_KINDS: usize = 34;
 /// Number of trace lines to show for a failed run.
 const TRACE_TAIL_LINES: usize = 60;
 
@@ -71,6 +71,7 @@ impl Totals {
         total.elections += stats.elections;
         total.losses += stats.losses;
         total.votes += stats.votes;
+        total.moved_votes += stats.moved_votes;
         total.stable_periods += stats.stable_periods;
         total.durability_checks += stats.durability_checks;
         total.snapshots += stats.snapshots;
@@ -87,7 +88,8 @@ impl Totals {
             "{runs} runs in {:.1} s ({:.0} per minute), {:.0} s simulated: {} records acknowledged \
              by a quorum, {} unknown, {} id conflicts, \
              {} durability checks, {} snapshots, {} linearizable reads, \
-             {} elections, {} votes, {} stable periods, {} \"can lose\" checks, recovered within \
+             {} elections, {} votes, {} partitions that moved a vote, \
+             {} stable periods, {} \"can lose\" checks, recovered within \
              {:.1} s, faults {:?}; solo mode: {} activations, {} writes rejected, \
              {} linearizable reads rejected, {} Raft state checks",
             elapsed.as_secs_f64(),
@@ -101,6 +103,7 @@ impl Totals {
             stats.reads,
             stats.elections,
             stats.votes,
+            stats.moved_votes,
             stats.stable_periods,
             stats.losses,
             stats.recovery_max.as_secs_f64(),
@@ -169,6 +172,7 @@ fn every_property_holds_for_all_seeds() {
         assert!(stats.solos > 0 && stats.rejected_writes > 0, "solo mode was never exercised");
         assert!(stats.conflicts > 0 && stats.rejected_reads > 0 && stats.solo_checks > 0);
         assert!(stats.losses > 0, "\"can lose\" was never tested");
+        assert!(stats.moved_votes > 0, "no vote moved during a partition");
         assert_eq!(stats.faults.len(), FAULT_KINDS, "not every kind of fault: {:?}", stats.faults);
     }
 }

@@ -49,6 +49,8 @@ pub struct Checkers {
     pub voters: VoterChecker,
     /// How often `tolerance` killed nodes.
     pub losses: u32,
+    /// Number of partitions during which a vote moved.
+    pub moved_votes: u32,
     /// The cluster that `recover` has replaced. A survivor may still run in it.
     pub lost_cluster: Option<ClusterUuid>,
     violations: Vec<String>,

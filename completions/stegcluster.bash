@@ -67,6 +67,9 @@ _stegcluster() {
             stegcluster,serve)
                 cmd="stegcluster__subcmd__serve"
                 ;;
+            stegcluster,start-over)
+                cmd="stegcluster__subcmd__start__subcmd__over"
+                ;;
             stegcluster,status)
                 cmd="stegcluster__subcmd__status"
                 ;;
@@ -137,7 +140,7 @@ _stegcluster() {
 
     case "${cmd}" in
         stegcluster)
-            opts="-h -V --help --version serve status doctor healthcheck kill-leader members recover transfer-leader bench failover-drill embed extract capacity mark trace records keys backup certs analyze"
+            opts="-h -V --help --version serve status doctor healthcheck kill-leader members recover start-over transfer-leader bench failover-drill embed extract capacity mark trace records keys backup certs analyze"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 1 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1470,6 +1473,24 @@ _stegcluster() {
                     return 0
                     ;;
                 --set)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        stegcluster__subcmd__start__subcmd__over)
+            opts="-h --data-dir --json --help"
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                --data-dir)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;

@@ -33,6 +33,7 @@ complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "healthcheck
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "kill-leader" -d 'Kill the leader, and show a timeline of the failover'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "members" -d 'Invite, add, remove or replace members of the cluster'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "recover" -d 'Make a new cluster from one node, if the quorum is lost'
+complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "start-over" -d 'Set a node\'s data aside, to begin or join another cluster'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "transfer-leader" -d 'Transfer leadership to another node without failing requests'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "bench" -d 'Load-test the cluster, and report latency and errors'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "failover-drill" -d 'Inject faults under load, and verify that no record is lost'
@@ -50,9 +51,9 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l id -d 
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l peers -d 'All nodes and their client addresses; this node is optional. PORT defaults to 8081, and RAFT_PORT to PORT minus 3080' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l listen -d 'Listen address for clients [default: this node\'s entry in --peers; with --init or --join, 0.0.0.0:8081; else 127.0.0.1:8081]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l raft-listen -d 'Listen address for peers [default: the client port minus 3080]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l data-dir -d 'The node\'s data directory [default: ./data/ID]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l data-dir -d 'The node\'s data directory [default: with --peers, ./data/ID; else ~/.local/share/stegcluster/node]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l local -d 'Run a cluster of N supervised nodes on this machine, until Ctrl-C. Their data is deleted afterwards, unless --data-dir is given. Only flags configure them, and no environment variable' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l join -d 'The address of any member. A new node also needs --invitation. A member needs this flag only after all addresses have changed' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l join -d 'The addresses of any members. A new node also needs --invitation. A member needs this flag only after all addresses have changed' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l invitation -d 'The invitation that `stegcluster members invite` printed' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l config -d 'A cluster.yaml with any of these settings' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l cover -d 'Default cover, for requests that include none [default: a built-in photo]' -r
@@ -74,7 +75,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l init -
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l supervise -d 'Restart the node after a crash'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l open -d 'Without tokens, let anyone who reaches the client port read records, mark and trace. By default only clients on the machines of the cluster may'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l remote-admin -d 'Accept admin requests (kill-leader, failover-drill, members) from anyone who can reach the client port. This includes --open. Use it only for drills in a trusted network'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l allow-less-protection -d 'Start although the node last ran with certificates, a secret file or tokens that it now lacks. Later starts no longer require them, so use this flag only once'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l allow-less-protection -d 'Start although a restriction of the last start is missing or looser now: certificates, a secret file, tokens, --listen or --solo-after never. Later starts no longer have it, so use this flag only once'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l print-config -d 'Print the effective configuration as YAML, with each value\'s source, and exit'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l supervised -d 'Set by `--supervise` for the node that it starts'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l exit-with-parent -d 'Set by `serve --local` for the supervisors that it starts'
@@ -98,7 +99,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l id -d
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l peers -d 'All nodes and their client addresses; this node is optional. PORT defaults to 8081, and RAFT_PORT to PORT minus 3080' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l listen -d 'Listen address for clients [default: this node\'s entry in --peers; with --init or --join, 0.0.0.0:8081; else 127.0.0.1:8081]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l raft-listen -d 'Listen address for peers [default: the client port minus 3080]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l data-dir -d 'The node\'s data directory [default: ./data/ID]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l data-dir -d 'The node\'s data directory [default: with --peers, ./data/ID; else ~/.local/share/stegcluster/node]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l timeout -d 'How long to wait for each node' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -s h -l help -d 'Print help (see more with \'--help\')'
@@ -168,7 +169,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __f
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from form" -l timeout -d 'How long to wait until a change is done' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from form" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from form" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l data-dir -d 'The surviving node\'s data directory; if several survive, choose the one with the newest log' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l data-dir -d 'The surviving node\'s data directory; if several survive, choose the one with the newest log [default: the one that `serve` uses without flags]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l id -d 'The node\'s name. Needed only if the node had peers and its identity.json is corrupt' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l backup -d 'Where to back up the data directory [default: DIR.before-recover-SECONDS]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
@@ -178,6 +179,9 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l acce
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l dry-run -d 'Only print the plan; exits with 0 if recovery is possible'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand start-over" -l data-dir -d 'The node\'s data directory [default: the one that `serve` uses without flags]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand start-over" -l json -d 'Print JSON instead of text'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand start-over" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l servers -d 'Some nodes of the cluster, separated by commas: HOST, HOST:PORT, URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
@@ -376,12 +380,12 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fi
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not __fish_seen_subcommand_from cluster init node host show" -l json -d 'Print a line of JSON for each certificate, instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not __fish_seen_subcommand_from cluster init node host show" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not __fish_seen_subcommand_from cluster init node host show" -f -a "cluster" -d 'Write one ready directory for each machine of a new cluster'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not __fish_seen_subcommand_from cluster init node host show" -f -a "cluster" -d 'Write one ready directory for each machine of a cluster'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not __fish_seen_subcommand_from cluster init node host show" -f -a "init" -d 'Create the cluster\'s CA'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not __fish_seen_subcommand_from cluster init node host show" -f -a "node" -d 'Issue a node certificate'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not __fish_seen_subcommand_from cluster init node host show" -f -a "host" -d 'Issue a certificate for a host that is not a node, such as a reverse proxy'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not __fish_seen_subcommand_from cluster init node host show" -f -a "show" -d 'Show the subject, hosts and validity of certificates'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from cluster" -l peers -d 'All nodes and their client addresses, as in serve --peers' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from cluster" -l peers -d 'All nodes and their client addresses, as in serve --peers [default: the members of this machine\'s cluster]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from cluster" -l dir -d 'The directory to create, with the CA and one subdirectory for each node' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from cluster" -l json -d 'Print a line of JSON for each certificate, instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from cluster" -s h -l help -d 'Print help (see more with \'--help\')'

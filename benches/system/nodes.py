@@ -91,7 +91,7 @@ class Node:
         with open(self.log, "ab") as log:
             self.process = subprocess.Popen(
                 command, cwd=cwd, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-                env={**clean, "NO_COLOR": "1"},
+                env={**clean, "NO_COLOR": "1", "XDG_STATE_HOME": f"{self.data_dir}.state"},
             )
 
     def signal(self, number):

@@ -11,6 +11,8 @@ COPY ${BINARY} /stegcluster
 COPY --chown=65532:65532 packaging/docker/data /data
 COPY --chown=65532:65532 packaging/docker/data /tmp
 WORKDIR /data
+# A node without a node list and without --data-dir keeps its data on the volume too.
+ENV XDG_DATA_HOME=/data
 USER 65532:65532
 VOLUME /data
 EXPOSE 8081 5001

@@ -24,8 +24,13 @@ pub fn has_leftover_cluster(status: &ClusterStatus) -> bool {
 }
 
 /// What to do about a data directory for which [`has_leftover_cluster`] is true.
-pub const LEFTOVER_ADVICE: &str = "to begin a new cluster, start the node on every machine with a \
-    new --data-dir. Keep the old directory if you need its records";
+pub const LEFTOVER_ADVICE: &str = "to begin a new cluster, stop the node, and set its data aside with \
+    `stegcluster start-over --data-dir DIR`";
+
+/// How a member comes back after its data became unusable.
+pub const REJOIN_ADVICE: &str = "move the data directory away. A node with a node list or with \
+    certificates then rejoins when it starts. Start any other node only with the line that `stegcluster \
+    members invite NAME` prints on a member for its name";
 
 /// What to do if other machines cannot reach a node in WSL2.
 pub const WSL_ADVICE: &str = "By default, WSL2 is behind a NAT, and no other machine can reach it. If so, put \

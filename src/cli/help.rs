@@ -22,6 +22,7 @@ const GROUPS: [(&str, &[&str]); 3] = [
             "members",
             "transfer-leader",
             "recover",
+            "start-over",
             "certs",
         ],
     ),

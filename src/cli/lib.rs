@@ -29,7 +29,7 @@ use stegcluster_imaging::subprocess;
 
 use self::cluster::{
     bench, certs, doctor, failover_drill, healthcheck, kill_leader, members, recover, serve,
-    status, transfer_leader,
+    start_over, status, transfer_leader,
 };
 use self::image::{analyze, capacity, embed, extract, mark, trace};
 use self::ledger::{backup, keys, records};
@@ -66,6 +66,7 @@ enum Command {
     KillLeader(kill_leader::KillLeaderArgs),
     Members(members::MembersArgs),
     Recover(recover::RecoverArgs),
+    StartOver(start_over::StartOverArgs),
     TransferLeader(transfer_leader::TransferLeaderArgs),
     Bench(bench::BenchArgs),
     FailoverDrill(failover_drill::FailoverDrillArgs),
@@ -174,6 +175,7 @@ impl Command {
             Self::KillLeader(args) => kill_leader::run(args),
             Self::Members(args) => members::run(args),
             Self::Recover(args) => recover::run(&args),
+            Self::StartOver(args) => start_over::run(&args),
             Self::TransferLeader(args) => transfer_leader::run(args),
             Self::Bench(args) => bench::run(&args),
             Self::FailoverDrill(args) => failover_drill::run(args),

@@ -215,10 +215,19 @@ fn client_environment(roff: &mut Roff) {
 
 fn node_files(roff: &mut Roff) {
     roff.control("SH", ["FILES"]);
-    item(roff, italic("./data/ID"), "The data directory (see --data-dir). It contains:");
+    let user =
+        "The data directory of a node without a node list. XDG_DATA_HOME replaces ~/.local/share.";
+    item(roff, italic("~/.local/share/stegcluster/node"), user);
+    item(
+        roff,
+        italic("./data/ID"),
+        "The data directory of a node with a node list. Each contains:",
+    );
     item(roff, italic(datadir::LOCK_FILE), "Locked while the node runs; holds its process id.");
     let identity = "Format, node, cluster and Raft id. Shows that the directory belongs to a node.";
     item(roff, italic(datadir::IDENTITY_FILE), identity);
+    let settings = "The restrictions that a restart keeps, and where the other members last were.";
+    item(roff, italic(datadir::SETTINGS_FILE), settings);
     let store = format!("{}/", datadir::STORE_DIR);
     item(roff, italic(store), "The database: Raft's log, votes, and the ledger.");
 }

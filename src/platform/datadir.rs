@@ -8,8 +8,8 @@
 //! | `admin.token` | the token for admin requests from the dashboard (`auth::access`) |
 //! | `bootstrap.json` | the Paxos acceptor state of the cluster bootstrap |
 //! | `cluster.secret` | the generated secret that authenticates peers, or the operator's replacement (`auth::keyring`) |
-//! | `settings.json` | the ports and members of a node without a node list (`config::join`) |
-//! | `requires-*` | empty files that record the node's certificates, secret and tokens: see `protection` |
+//! | `settings.json` | the node's restrictions; without a node list, also its ports and members (`config::saved`) |
+//! | `settings.copy.json` | the same, in case that file is corrupt or lost |
 //! | `store/` | the database |
 //! | `store.seq` | the sequence number of the last durable write |
 //! | `corrupt.json` | the corruption marker: see `quarantine` |
@@ -25,7 +25,6 @@ mod copies;
 #[cfg_attr(feature = "simulation", path = "datadir/files_sim.rs")]
 mod files;
 mod owners;
-mod protection;
 mod quarantine;
 mod salvage;
 
@@ -37,6 +36,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use stegcluster_api::ident::{ClusterUuid, FORMAT, FORMAT_OLDEST, InstanceUuid, NodeName, RaftId};
+use stegcluster_api::machine::REJOIN_ADVICE;
 
 use crate::clock;
 
@@ -48,8 +48,10 @@ pub const IDENTITY_FILE: &str = "identity.json";
 pub const PROMISES_FILE: &str = "bootstrap.json";
 /// The file that stores the generated cluster secret.
 pub const SECRET_FILE: &str = "cluster.secret";
-/// The file with the settings that a node without a node list needs for its next start.
+/// The file with the settings that a node keeps for its next start.
 pub const SETTINGS_FILE: &str = "settings.json";
+/// A copy of [`SETTINGS_FILE`]. No peer can restore a node's restrictions.
+pub const SETTINGS_COPY_FILE: &str = "settings.copy.json";
 /// The database's subdirectory.
 pub const STORE_DIR: &str = "store";
 /// The file that stores the last durable sequence number.
@@ -58,12 +60,15 @@ pub const DURABLE_SEQ_FILE: &str = "store.seq";
 pub const MARKER_FILE: &str = "corrupt.json";
 /// The subdirectory in which `recover` builds a new store.
 pub const SALVAGE_DIR: &str = "salvage";
+/// The subdirectory of the working directory that has the data of nodes with a node list.
+pub const LIST_PARENT: &str = "data";
+/// The data directory of a node without a node list, below the user's directory for data.
+pub const USER_NODE_DIR: &str = "stegcluster/node";
 /// A directory at the root of a file system. A data directory that is a mount point may contain it.
 const LOST_AND_FOUND: &str = "lost+found";
 
-pub use copies::{copy, default_copy_path, old_copies};
-pub use owners::{check_access, check_owners};
-pub use protection::{Protection, check_protection, record_protection};
+pub use copies::{copy, default_copy_path, old_copies, set_aside};
+pub use owners::{check_access, check_owners, reject_other_user};
 pub use quarantine::QuarantinedDir;
 pub use salvage::CorruptDir;
 
@@ -89,8 +94,8 @@ pub enum DataDirError {
     #[error("{} is not a data directory: it has no {IDENTITY_FILE}", path.display())]
     NotDataDir { path: PathBuf },
     #[error(
-        "data directory {path} has lost its {IDENTITY_FILE}; if other nodes have a quorum, start \
-         with an empty directory. Otherwise run \
+        "data directory {path} has lost its {IDENTITY_FILE}; if other nodes have a quorum, \
+         {REJOIN_ADVICE}. Otherwise run \
          stegcluster recover --data-dir {path} --accept-corruption", path = path.display()
     )]
     NoIdentity { path: PathBuf },
@@ -108,7 +113,8 @@ pub enum DataDirError {
     )]
     OlderFormat { path: PathBuf, found: u32 },
     #[error(
-        "data directory {} belongs to {owner}, this node is {node}; correct --id or --data-dir",
+        "data directory {} belongs to {owner}, this node is {node}; correct --id or --data-dir. If \
+         {owner} is no longer needed, see `stegcluster start-over --help`",
         path.display()
     )]
     OtherNode { path: PathBuf, owner: NodeName, node: NodeName },
@@ -119,6 +125,12 @@ pub enum DataDirError {
     )]
     WrongOwner { dir: PathBuf, file: PathBuf, owner: u32, user: u32 },
     #[error(
+        "{file} belongs to {}, who could read or replace it, so the node does not start. Run the node \
+         as that user, or choose another path. If you trust its content: sudo chown -R {user} {file}",
+        user_name(*owner), file = file.display()
+    )]
+    OtherUser { file: PathBuf, owner: u32, user: u32 },
+    #[error(
         "the permissions of {} do not let its owner use it; run chmod -R u+rwX {}",
         file.display(), dir.display()
     )]
@@ -126,9 +138,9 @@ pub enum DataDirError {
     #[error(
         "the node in {} last ran with {flags}, and would now have less protection, so it does not \
          start. Add {flags} again, as before or in cluster.yaml. To give that protection up, start \
-         once with --allow-less-protection", path.display(), flags = Protection::flags(missing)
+         once with --allow-less-protection", path.display()
     )]
-    LessProtection { path: PathBuf, missing: Vec<Protection> },
+    LessProtection { path: PathBuf, flags: String },
     #[error(
         "the node in {path} is a member of a cluster, but has neither certificates nor a secret. \
          It would trust any stranger, so it does not start. Add the --tls-dir or --cluster-secret-file \
@@ -202,8 +214,13 @@ impl DataDir {
     pub fn open(path: &Path, node: &NodeName) -> Result<Self> {
         let lock = files::open_dir(path)?;
         let identity = match load_value(&path.join(IDENTITY_FILE))? {
-            Some(json) => parse_identity(path, json)?,
-            None => {
+            Some(json) => Some(parse_identity(path, json)?),
+            None => None,
+        };
+        let identity = match identity {
+            Some(identity) if identity.node == *node || is_in_use(path, &identity)? => identity,
+            // The next invitation of a node that never joined may be for another name.
+            Some(_) | None => {
                 let identity = Identity {
                     format: FORMAT,
                     node: node.clone(),
@@ -388,6 +405,13 @@ fn io_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Data
     move |cause| DataDirError::Io { action, path, cause }
 }
 
+/// Returns true if the node in `path` belongs to a cluster, or has promised to form one.
+fn is_in_use(path: &Path, identity: &Identity) -> Result<bool> {
+    Ok(identity.cluster_uuid.is_some()
+        || load_value(&path.join(PROMISES_FILE))?.is_some()
+        || quarantine::load(path)?.is_some())
+}
+
 fn parse_identity(path: &Path, json: Value) -> Result<Identity> {
     // Check the format first: a newer identity may have a different structure.
     let format = json.get("format").and_then(Value::as_u64);
@@ -497,6 +521,18 @@ mod tests {
     }
 
     #[test]
+    fn node_that_never_joined_may_take_another_name() {
+        let temp = tempfile::tempdir().unwrap();
+        let first = open_with_retry(temp.path()).unwrap().identity();
+        let renamed = DataDir::open(temp.path(), &name("n4")).unwrap();
+        assert_eq!(renamed.identity().node, name("n4"));
+        assert_ne!(renamed.identity().instance, first.instance);
+        renamed.save(PROMISES_FILE, &serde_json::json!({})).unwrap();
+        drop(renamed);
+        assert!(matches!(open_with_retry(temp.path()), Err(DataDirError::OtherNode { .. })));
+    }
+
+    #[test]
     fn lock_error_names_the_holder() {
         let temp = tempfile::tempdir().unwrap();
         let held = DataDir::open(temp.path(), &name("n1")).unwrap();
@@ -532,7 +568,7 @@ mod tests {
             format: FORMAT,
             node: name("n2"),
             instance: InstanceUuid(clock::uuid_v4()),
-            cluster_uuid: None,
+            cluster_uuid: Some(ClusterUuid(clock::uuid_v4())),
             raft_id: None,
         };
         let older = Identity { format: 1, node: name("n1"), ..other.clone() };

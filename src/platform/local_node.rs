@@ -5,8 +5,9 @@
 //! to root and to its own user.
 //!
 //! A node also writes its peers' addresses to the user's state directory. Commands use them while
-//! the node is down.
+//! the node is down. A node that has lost its data asks them before it founds a cluster.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -17,19 +18,22 @@ use std::sync::OnceLock;
 use std::time::Duration;
 use std::{fs, io};
 
+use parking_lot::Mutex;
 use rustix::process::{Pid, geteuid, getpid, test_kill_process};
 use serde::{Deserialize, Serialize};
 use stegcluster_api::cluster::split_addr;
+use stegcluster_api::ident::{ClusterUuid, NodeName};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
 use crate::auth::access::LOCAL_TOKEN_FILE;
+use crate::auth::certificates::{CertInfo, read_chain};
 use crate::clock;
-use crate::config::ServeConfig;
 use crate::config::nodes::can_bind;
-use crate::used_dirs::{self, state_dir};
+use crate::config::{Contact, ServeConfig};
+use crate::user_dirs::UserDirs;
 
 /// The address of each abstract socket is this prefix and the socket's name.
 const PREFIX: &str = "stegcluster/";
@@ -47,6 +51,8 @@ const CONNECT_BACKOFF: Duration = Duration::from_millis(1);
 
 /// The admin token of the node in this process, once it has one.
 static ADMIN_TOKEN: OnceLock<String> = OnceLock::new();
+/// The client address of the node in this process, once it has announced one to its peers.
+static ADVERTISE: Mutex<Option<String>> = Mutex::new(None);
 
 /// Where the sockets of the nodes are.
 enum SocketNamespace {
@@ -154,6 +160,8 @@ pub struct LocalNode {
     pub advertise: String,
     /// The client addresses of the other configured nodes.
     pub peers: Vec<String>,
+    /// Only in the state directory, and only once the node belongs to a cluster.
+    pub membership: Option<RememberedMembership>,
     /// The absolute path of the data directory.
     pub data_dir: PathBuf,
     /// The CA certificate, if the node uses TLS.
@@ -164,6 +172,37 @@ pub struct LocalNode {
     /// True if the node runs as root or as the user of this command.
     #[serde(skip)]
     pub is_trusted: bool,
+}
+
+impl LocalNode {
+    /// Returns true if `dir` is, or was, this node's data directory. Blocks on the disk.
+    pub fn is_in(&self, dir: &Path) -> bool {
+        let resolved = |dir: &Path| dir.canonicalize().or_else(|_| std::path::absolute(dir)).ok();
+        resolved(&self.data_dir) == resolved(dir)
+    }
+}
+
+/// What a machine remembers of its node's cluster, apart from the data directory.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RememberedMembership {
+    pub id: NodeName,
+    pub cluster: ClusterUuid,
+    pub has_node_list: bool,
+    /// The Raft addresses of all members. Another member may get this node's own address.
+    pub raft_addrs: Vec<String>,
+}
+
+/// Returns true if clients on this host can verify the node at its loopback address, which stays valid
+/// when the machine moves.
+fn is_verifiable_on_loopback(config: &ServeConfig) -> bool {
+    let Some(tls) = &config.security.tls else { return true };
+    let file = tls.client.as_ref().map_or(&tls.cert, |(cert, _)| cert);
+    let chain = read_chain(file).unwrap_or_default();
+    let host = local_address(config).ip().to_string();
+    chain
+        .first()
+        .and_then(|it| CertInfo::from_der(it).ok())
+        .is_some_and(|it| it.hosts.contains(&host))
 }
 
 /// Returns the address at which this host reaches the client port.
@@ -179,10 +218,10 @@ fn local_address(config: &ServeConfig) -> SocketAddr {
 fn describe(config: &ServeConfig) -> LocalNode {
     let ca = config.security.tls.as_ref().and_then(|tls| std::path::absolute(&tls.ca).ok());
     LocalNode {
-        // With TLS, use the advertised address: the certificate may not cover loopback.
-        address: match ca {
-            Some(_) => config.advertise.clone(),
-            None => local_address(config).to_string(),
+        address: if is_verifiable_on_loopback(config) {
+            local_address(config).to_string()
+        } else {
+            config.advertise.clone()
         },
         advertise: config.advertise.clone(),
         peers: config.contacts().map(|contact| contact.http_addr).collect(),
@@ -196,10 +235,10 @@ fn describe(config: &ServeConfig) -> LocalNode {
 /// because commands can still use `--servers`.
 pub fn announce(config: &ServeConfig) {
     let node = describe(config);
-    if let Err(cause) = used_dirs::remember(config, &node.data_dir) {
-        tracing::debug!(%cause, "cannot remember the data directory");
+    // Commands can use a node list even before its cluster has formed.
+    if !config.peers.is_empty() {
+        save(config, &node);
     }
-    save_peers(config, node.peers.clone());
     let token_file = config.tokens.is_none().then(|| config.data_dir.join(LOCAL_TOKEN_FILE));
     let listening = SocketNamespace::of_this_system()
         .and_then(|namespace| listen(namespace, local_address(config), node, token_file));
@@ -208,16 +247,23 @@ pub fn announce(config: &ServeConfig) {
     }
 }
 
-/// Saves the client addresses of the `peers`, for commands while the node is down. Blocks on the
-/// disk.
-pub fn save_peers(config: &ServeConfig, peers: Vec<String>) {
-    if !is_local_only(config)
-        && let Err(cause) = save(&LocalNode { peers, ..describe(config) })
-    {
-        // Saving normally fails for a system service, which has no home directory. Commands then
-        // read the addresses from the system config file.
-        tracing::debug!(%cause, "cannot save the peers' addresses for commands");
-    }
+/// Remembers that the node is a member of `cluster`, where it is, and where its `peers` are. Blocks on
+/// the disk.
+pub fn remember(config: &ServeConfig, cluster: ClusterUuid, own: &Contact, peers: &[Contact]) {
+    *ADVERTISE.lock() = Some(own.http_addr.clone());
+    let raft_addrs = peers.iter().chain([own]).map(|it| it.raft_addr.clone()).collect();
+    let node = LocalNode {
+        advertise: own.http_addr.clone(),
+        peers: peers.iter().map(|peer| peer.http_addr.clone()).collect(),
+        membership: Some(RememberedMembership {
+            id: config.id.clone(),
+            cluster,
+            has_node_list: config.join.is_none(),
+            raft_addrs,
+        }),
+        ..describe(config)
+    };
+    save(config, &node);
 }
 
 /// Keeps the admin token from `file` in memory, so that `backup` gets it even if the data directory
@@ -226,10 +272,6 @@ pub fn keep_admin_token(file: &Path) {
     if let Ok(token) = fs::read_to_string(file) {
         ADMIN_TOKEN.get_or_init(|| token);
     }
-}
-
-fn is_local_only(config: &ServeConfig) -> bool {
-    !config.has_raft_port() || config.raft_listen.ip().is_loopback()
 }
 
 fn runtime() -> io::Result<Runtime> {
@@ -254,7 +296,8 @@ fn listen(
             let file = if namespace.is_trusted(&stream) { token_file.as_ref() } else { None };
             let read = |file| ADMIN_TOKEN.get().cloned().or_else(|| fs::read_to_string(file).ok());
             let admin_token = file.and_then(read);
-            let message = serde_json::to_vec(&LocalNode { admin_token, ..node.clone() });
+            let advertise = ADVERTISE.lock().clone().unwrap_or_else(|| node.advertise.clone());
+            let message = serde_json::to_vec(&LocalNode { admin_token, advertise, ..node.clone() });
             // Ignore errors: the command may have exited.
             let _ = timeout(TIMEOUT, stream.write_all(&message.unwrap_or_default())).await;
         }
@@ -360,27 +403,70 @@ async fn query(namespace: &SocketNamespace, name: &str, stream: UnixStream) -> O
     Some(LocalNode { is_trusted, ..node })
 }
 
-/// Saves `node` in a per-host file, because several hosts may share a home directory.
-fn save(node: &LocalNode) -> io::Result<()> {
-    let dir = state_dir().ok_or(io::ErrorKind::NotFound)?;
-    fs::create_dir_all(&dir)?;
-    let (host, _) = split_addr(&node.advertise);
-    fs::write(dir.join(format!("{host}.json")), serde_json::to_vec(node)?)
+/// Saves `node` in the state directory, unless it is in a list of nodes on loopback.
+fn save(config: &ServeConfig, node: &LocalNode) {
+    if config.join.is_none() && config.raft_listen.ip().is_loopback() {
+        return;
+    }
+    // Several hosts may share a home directory, and one cluster must not displace another.
+    let host_file = format!("{}.json", split_addr(&node.advertise).0);
+    let file = match &node.membership {
+        Some(membership) => format!("{}-{}.json", membership.cluster, membership.id),
+        None => host_file.clone(),
+    };
+    let write = || {
+        let dir = UserDirs::of_this_process().state.ok_or(io::ErrorKind::NotFound)?;
+        fs::create_dir_all(&dir)?;
+        // A crash must not leave half of a file.
+        let temporary = dir.join(format!("{file}.{}.tmp", std::process::id()));
+        fs::write(&temporary, serde_json::to_vec(node)?)?;
+        fs::rename(temporary, dir.join(&file))?;
+        if file != host_file && dir.join(&host_file).exists() {
+            fs::remove_file(dir.join(&host_file))?;
+        }
+        io::Result::Ok(())
+    };
+    if let Err(cause) = write() {
+        // Saving normally fails for a system service, which has no home directory. Commands then
+        // read the addresses from the system config file.
+        tracing::debug!(%cause, "cannot save the peers' addresses for commands");
+    }
+}
+
+/// Returns the files in the state directory and their nodes, the newest first. Blocks on the disk.
+pub fn all_saved() -> Vec<(PathBuf, LocalNode)> {
+    let read = |file: PathBuf| {
+        let node: LocalNode = serde_json::from_slice(&fs::read(&file).ok()?).ok()?;
+        Some((file, node))
+    };
+    let dir = UserDirs::of_this_process().state;
+    let files = dir.iter().flat_map(fs::read_dir).flatten().flatten().take(NODES_MAX);
+    let mut saved: Vec<_> = files.filter_map(|file| read(file.path())).collect();
+    saved
+        .sort_by_cached_key(|(file, _)| Reverse(file.metadata().and_then(|it| it.modified()).ok()));
+    saved
 }
 
 /// Returns the cluster member that this user last started on this host. The entry may be stale.
 pub fn last_saved() -> Option<LocalNode> {
-    let read = |file: &Path| {
-        let node: LocalNode = serde_json::from_slice(&fs::read(file).ok()?).ok()?;
-        // A shared home directory may hold entries from other hosts, so check that the IP address
-        // is local. Host names are not checked, because DNS may be slow.
-        let address = node.advertise.parse::<SocketAddr>();
-        let is_local = address.ok().is_none_or(|address| can_bind(address.ip()));
-        is_local.then_some((file.metadata().ok()?.modified().ok()?, node))
+    // A shared home directory may hold entries from other hosts, so check that the IP address is
+    // local. Host names are not checked, because DNS may be slow.
+    // A node without a node list moves with its machine.
+    let is_local = |node: &LocalNode| {
+        let address = node.advertise.parse::<SocketAddr>().ok();
+        node.membership.as_ref().is_some_and(|it| !it.has_node_list)
+            || address.is_none_or(|address| can_bind(address.ip()))
     };
-    let files = fs::read_dir(state_dir()?).ok()?.flatten().take(NODES_MAX);
-    let nodes = files.filter_map(|file| read(&file.path()));
-    nodes.max_by_key(|(started, _)| *started).map(|(_, node)| node)
+    all_saved().into_iter().map(|(_, node)| node).find(is_local)
+}
+
+/// Forgets the saved members that `is_gone` selects. Blocks on the disk.
+///
+/// # Errors
+/// A file cannot be deleted.
+pub fn forget(is_gone: impl Fn(&LocalNode) -> bool) -> io::Result<()> {
+    let mut gone = all_saved().into_iter().filter(|(_, node)| is_gone(node));
+    gone.try_for_each(|(file, _)| fs::remove_file(file))
 }
 
 #[cfg(test)]

@@ -431,112 +431,96 @@ fn node_and_doctor_name_files_that_root_left_behind() {
     on_three_hosts(|hosts| {
         let serve = format!("{AS_NOBODY} stegcluster serve");
         let doctor = format!("{AS_NOBODY} stegcluster doctor");
+        hosts.check(0, "mkdir -p .local/share", 0, &[]);
         let root = hosts.start(0, "stegcluster serve");
         hosts.wait_healthy(0);
         hosts.stop(root);
+        let parent = hosts.dir.path().join("0/.local/share/stegcluster").display().to_string();
+        let check_in_parent = |script| hosts.check(0, &format!("cd {parent}; {script}"), 0, &[]);
+        let advice = format!("sudo chown -R 65534 {parent}");
         for (setup, cause) in [
-            ("true", "data belongs to root"),
-            ("chown 65534 data", "data/n1 belongs to root"),
-            ("chown -R 65534 data; chown 0 data/n1/store/CURRENT", "CURRENT belongs to root"),
+            ("true", "stegcluster belongs to root"),
+            ("chown 65534 .", "stegcluster/node belongs to root"),
+            ("chown -R 65534 .; chown 0 node/store/CURRENT", "CURRENT belongs to root"),
         ] {
-            hosts.check(0, setup, 0, &[]);
-            hosts.check(0, &serve, 2, &[cause, "sudo chown -R 65534 ./data"]);
-            hosts.check(0, &doctor, 4, &[cause, "sudo chown -R 65534 ./data"]);
+            check_in_parent(setup);
+            hosts.check(0, &serve, 2, &[cause, &advice]);
+            hosts.check(0, &doctor, 4, &[cause, &advice]);
         }
         hosts.check(0, "stegcluster doctor", 4, &["CURRENT belongs to root, so user 65534"]);
-        hosts.check(0, "chown -R 65534 ./data/n1; chmod 400 data/n1/store.seq", 0, &[]);
-        hosts.check(0, &serve, 2, &["store.seq", "chmod -R u+rwX ./data/n1"]);
-        hosts.check(0, "chmod -R u+rwX ./data/n1", 0, &[]);
+        check_in_parent("chown -R 65534 node; chmod 400 node/store.seq");
+        hosts.check(0, &serve, 2, &["store.seq", &format!("chmod -R u+rwX {parent}/node")]);
+        check_in_parent("chmod -R u+rwX node");
+
+        // Root could use these files, but their owner may have planted them.
+        hosts.check(0, "stegcluster serve", 2, &["stegcluster belongs to user 65534"]);
+        hosts.check(0, "mkdir other; echo 0123456789abcdef >other/cluster.secret", 0, &[]);
+        hosts.check(0, "chown 65534 other/cluster.secret", 0, &[]);
+        for flags in
+            ["--data-dir other", "--data-dir new --cluster-secret-file other/cluster.secret"]
+        {
+            let line = format!("stegcluster serve {flags}");
+            hosts.check(0, &line, 2, &["other/cluster.secret belongs to user 65534"]);
+        }
         hosts.start(0, &serve);
         hosts.wait_healthy(0);
     });
 }
 
 #[test]
-fn node_and_doctor_name_the_ledger_in_another_working_directory() {
+fn node_keeps_one_ledger_in_every_working_directory_and_names_any_other() {
     on_three_hosts(|hosts| {
-        let old = hosts.dir.path().join("0/data/n1");
-        let cause = format!("its earlier ledger is in {}.", old.display());
-        hosts.check(0, "mkdir other", 0, &[]);
-        let first = hosts.start(0, "stegcluster serve");
-        let cluster = hosts.wait_healthy(0).cluster_uuid;
-        hosts.stop(first);
-        hosts.check(0, "cd other && stegcluster doctor", 4, &[&cause]);
-
-        // The warning also outlasts a restart, when the directory is no longer new.
-        for _ in 0..2 {
-            let node = hosts.start(0, "env -C other stegcluster serve");
-            hosts.wait(0, "stegcluster status", 0, &[&cause]);
-            hosts.check(0, "cd / && ! stegcluster doctor", 0, &[&cause]);
-            assert!(hosts.log(node).contains(&cause), "{}", hosts.log(node));
-            hosts.stop(node);
-        }
-        for (line, is_old) in [
-            ("stegcluster serve".to_owned(), true),
-            (format!("env -C other stegcluster serve --data-dir {}", old.display()), true),
-            ("stegcluster serve --data-dir $PWD/other/data/n1".to_owned(), false),
-        ] {
-            let node = hosts.start(0, &line);
+        // An earlier version kept its ledger in the working directory.
+        hosts.check(0, "mkdir first other", 0, &[]);
+        let mut run = |line: &str| {
+            let node = hosts.start(0, line);
             let status = hosts.wait_healthy(0);
-            assert_eq!((status.cluster_uuid == cluster, status.warnings), (is_old, vec![]));
             hosts.stop(node);
+            (status, hosts.log(node))
+        };
+        let (earlier, _) = run("stegcluster serve --data-dir first/data/n1");
+        for dir in ["first", "other"] {
+            let (status, log) = run(&format!("env -C {dir} stegcluster serve"));
+            assert_eq!((status.cluster_uuid, status.warnings), (earlier.cluster_uuid, vec![]));
+            assert!(log.contains("opened the data directory"), "{log}");
         }
+
+        run("stegcluster serve --data-dir other/data/n1");
+        let (status, log) = run("env -C other stegcluster serve");
+        let cause = "and not the ledger in";
+        assert!(status.warnings[0].contains(cause) && log.contains(cause), "{log}");
+        assert_eq!(status.cluster_uuid, earlier.cluster_uuid);
+        hosts.check(0, "cd other && stegcluster doctor", 4, &[cause]);
+
+        hosts.check(0, "stegcluster start-over", 0, &["first/data/n1.old-"]);
+        hosts.check(0, "test -f first/data/n1.old-*/identity.json", 0, &[]);
+        hosts.start(0, "env -C first stegcluster serve");
+        let status = hosts.wait_healthy(0);
+        assert!(status.cluster_uuid != earlier.cluster_uuid && status.warnings.is_empty());
+        hosts.check(0, "stegcluster start-over", 1, &["is in use by process"]);
     });
 }
 
 #[test]
-fn status_and_doctor_name_new_addresses_and_their_advice_works() {
+fn nodes_with_a_list_follow_new_addresses_and_name_an_earlier_ledger() {
     on_three_hosts(|hosts| {
-        let serve = |host: usize, ips: [&str; 3]| {
-            let peers = [0, 1, 2].map(|at| format!("n{}={}:8081", at + 1, ips[at])).join(",");
-            format!("stegcluster serve --id n{} --peers {peers}", host + 1)
-        };
-        let [first, second, third, spare] = [0, 1, 2, 76].map(address);
-        let nodes =
-            [0, 1, 2].map(|host| hosts.start(host, &serve(host, [&first, &second, &third])));
+        let [second, third, spare] = [1, 2, 76].map(address);
+        let nodes = [0, 1, 2].map(|host| hosts.start(host, &serve(host)));
         hosts.wait_healthy(0);
 
         hosts.set_address(1, &spare);
-        let moved = format!("n2 has moved from {second} to {spare}");
-        for host in [1, 0] {
-            hosts.wait(host, "stegcluster status", 3, &[&moved]);
-            let report = hosts.wait(host, "stegcluster doctor", 3, &[&moved, "1 to fix"]);
-            assert!(!report.contains("start that node"), "{report}");
-        }
-
-        // Two machines have swapped their addresses.
+        hosts.wait(0, "stegcluster status", 0, &[&format!("n2 {spare}:8082")]);
         hosts.set_address(2, &second);
         hosts.set_address(1, &third);
-        let swapped =
-            format!("from {second} to {third}, and n3 has moved from {third} to {second}");
-        // The nodes now reach each other only in part, so it is chance whether they have a quorum.
-        let finds_problems = |command: &str| format!("{command}; test $? = 3 -o $? = 5");
-        hosts.wait(0, &finds_problems("stegcluster status"), 0, &[&swapped]);
-        hosts.wait(0, &finds_problems("stegcluster doctor"), 0, &[&swapped, "1 to fix"]);
-
-        // The advice also reaches the owner of a stopped node.
-        hosts.stop(nodes[0]);
-        hosts.set_address(0, &spare);
-        let doctor = serve(0, [&first, &second, &third]).replace("serve", "doctor");
-        hosts.check(
-            0,
-            &finds_problems(&doctor),
-            0,
-            &[&format!("this machine has {spare}, not {first}")],
-        );
-        hosts.set_address(0, &first);
-        hosts.start(0, &serve(0, [&first, &second, &third]));
-
-        for host in [1, 2] {
-            hosts.stop(nodes[host]);
-            hosts.start(host, &serve(host, [&first, &third, &second]));
+        let swapped = [format!("n2 {third}:8082"), format!("n3 {second}:8083")];
+        for host in [0, 1, 2] {
+            hosts.wait(host, "stegcluster status", 0, &[&swapped[0], &swapped[1]]);
         }
-        hosts.wait(
-            0,
-            "stegcluster status --json | grep -c -e 'has moved' -e 'new_ip.: *\"'",
-            1,
-            &[],
-        );
-        hosts.wait_healthy(0);
+
+        hosts.stop(nodes[0]);
+        hosts.check(0, "stegcluster serve", 2, &["in a cluster that still runs", "0/data/n1"]);
+        hosts.check(0, "mkdir other", 0, &[]);
+        hosts.start(0, &format!("env -C other {}", serve(0)));
+        hosts.wait_logged(&["and not the ledger in"]);
     });
 }

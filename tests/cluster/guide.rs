@@ -5,6 +5,9 @@
 //!
 //! - `n1` to `n5`: the machine. `all` stands for the first three.
 //! - `stays`: each line starts a node, which keeps running.
+//! - `stops`: first stop all nodes.
+//! - `pastes`: each printed line starts a node on the next machine, from `n2` on.
+//! - `afresh`: an alternative for machines without a cluster. Only `runbook.rs` runs it.
 //! - `beside`: the command runs in the background while the next blocks run.
 //! - `joins`: first wait for the background command to exit.
 //! - `until`: repeat the block until it prints the content of the next `text` block.
@@ -113,7 +116,7 @@ impl Machines<'_> {
         let bin = Path::new(BINARY).parent().unwrap();
         let path = std::env::var("PATH").unwrap_or_default();
         let mut command = Command::new("ip");
-        command
+        stegcluster_fixtures::without_user_settings(&mut command)
             .args(["netns", "exec", &self.lan.spokes[index]])
             .args(["bash", "-c", &script])
             .current_dir(self.home(machine))
@@ -187,6 +190,9 @@ pub fn run(
     if block.is("joins") {
         machines.join();
     }
+    if block.is("stops") {
+        assert!(MACHINES.iter().all(|machine| machines.stop_nodes(machine)), "{}", machines.logs());
+    }
     let is_target =
         |machine: &&str| block.is(machine) || (block.is("all") && FOUNDERS.contains(machine));
     for machine in MACHINES.into_iter().filter(is_target) {
@@ -219,6 +225,11 @@ pub fn run(
                 last.status,
                 expected.map_or("", |expected| &expected.text)
             );
+            if block.is("pastes") {
+                for (machine, line) in MACHINES[1..].iter().zip(stdout.lines()) {
+                    machines.start_node(machine, line);
+                }
+            }
             printed = printed + &stdout + &stderr;
         }
     }
@@ -230,14 +241,13 @@ pub fn expected_output(blocks: &[Block], index: usize) -> Option<&Block> {
     blocks.get(index + 1).filter(|next| next.language == "text" && next.words.is_empty())
 }
 
-/// Runs every block that specifies a machine. Returns the number of blocks run.
-fn run_page(machines: &mut Machines<'_>, name: &str, page: &str) -> usize {
+/// Runs every block that specifies a machine. Returns the output of each.
+fn run_page(machines: &mut Machines<'_>, name: &str, page: &str) -> Vec<String> {
     let blocks = blocks(page);
-    let mut commands = 0;
+    let mut outputs = Vec::new();
     for (index, block) in blocks.iter().enumerate() {
-        if block.language == "sh" && !block.words.is_empty() {
-            run(machines, name, block, expected_output(&blocks, index));
-            commands += 1;
+        if block.language == "sh" && !block.words.is_empty() && !block.is("afresh") {
+            outputs.push(run(machines, name, block, expected_output(&blocks, index)));
         } else if block.is("logged") {
             let logs = masked(&machines.logs());
             for line in masked(&block.text) {
@@ -246,7 +256,7 @@ fn run_page(machines: &mut Machines<'_>, name: &str, page: &str) -> usize {
             }
         }
     }
-    commands
+    outputs
 }
 
 fn on_three_machines(test: impl FnOnce(&mut Machines<'_>)) {
@@ -278,18 +288,38 @@ pub fn on_machines(count: usize, tools: &[&str], test: impl FnOnce(&mut Machines
 #[test]
 fn getting_started_examples_work() {
     on_three_machines(|machines| {
-        let commands = run_page(machines, "GETTING_STARTED.md", GETTING_STARTED);
-        assert!(commands >= 11, "only {commands} blocks of commands were found");
+        let commands = run_page(machines, "GETTING_STARTED.md", GETTING_STARTED).len();
+        assert!(commands >= 16, "only {commands} blocks of commands were found");
+
+        // With its certificate, a laptop that has lost its data needs no invitation.
+        assert!(machines.stop_nodes("n3"));
+        assert!(machines.run("n3", "rm -r ~/.local/share/stegcluster").status.success());
+        machines.start_node("n3", "stegcluster serve");
+        let script =
+            "stegcluster status --json | jq -e '.can_lose == 1 and .nodes[2].raft_id == 4'";
+        let is_back = poll(TIMEOUT, || machines.run("n3", script).status.success().then_some(()));
+        assert!(is_back.is_some(), "{}", machines.logs());
     });
 }
 
 #[test]
-fn readme_examples_work() {
-    on_three_machines(|machines| {
+fn readme_examples_work_in_their_order_without_a_warning() {
+    on_machines(1, &[], |machines| {
         let assets = concat!(env!("CARGO_MANIFEST_DIR"), "/assets");
-        std::os::unix::fs::symlink(assets, machines.home("n2").join("assets")).unwrap();
-        let commands = run_page(machines, "README.md", README);
-        assert!(commands >= 6, "only {commands} blocks of commands were found");
+        std::os::unix::fs::symlink(assets, machines.home("n1").join("assets")).unwrap();
+        let outputs = run_page(machines, "README.md", README);
+        assert!(outputs.len() >= 9, "only {} blocks of commands were found", outputs.len());
+        let script = "stegcluster status --json | jq -e '.warnings == []'; cat serve.log";
+        let last = machines.run("n1", script);
+        assert!(last.status.success(), "{last:?}");
+        let logs = [machines.logs(), String::from_utf8(last.stdout).unwrap()];
+        for line in outputs.iter().chain(&logs).flat_map(|text| text.lines()) {
+            // The deployment guide wants every election at the level WARN.
+            assert!(
+                !line.to_lowercase().contains("warn") || line.contains("won election"),
+                "{line}"
+            );
+        }
     });
 }
 
@@ -310,7 +340,7 @@ fn demo_passes() {
 #[test]
 fn learn_raft_examples_work() {
     on_three_machines(|machines| {
-        let commands = run_page(machines, "LEARN_RAFT.md", LEARN_RAFT);
+        let commands = run_page(machines, "LEARN_RAFT.md", LEARN_RAFT).len();
         assert!(commands >= 12, "only {commands} blocks of commands were found");
     });
 }

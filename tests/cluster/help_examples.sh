@@ -51,7 +51,7 @@ on_terminal() {
 has_own_nodes() {
   case $1 in
     *--print-config) false ;;
-    *' serve'* | *' members '* | *' recover '* | *' certs '* | *' doctor --id'* | *--ca\ * | *--local\ *) true ;;
+    *' serve'* | *' members '* | *' recover '* | *' start-over'* | *' certs '* | *' doctor --id'* | *--ca\ * | *--local\ *) true ;;
     *) false ;;
   esac
 }
@@ -78,7 +78,9 @@ run() {
     *--watch*) on_terminal "$example" q 'q quits'; return ;;
     *'certs init'* | *'certs cluster'*) rm -r certs ;;
     *'certs node'*) rm -r certs/n1 ;;
-    *' recover '*) start_cluster; stop_all ;;
+    *' recover --data-dir'* | *' start-over --data-dir'*) start_cluster; stop_all ;;
+    *' recover '*) start_cluster; stop_all; export STEGCLUSTER_DATA_DIR=data/n1 ;;
+    *' start-over') start; await stegcluster status; stop_all ;;
     *--ca\ *) start_with_tls ;;
     *'members form'*) start_members n1 n2; await eval 'stegcluster status 2>&1 | grep "members form"' ;;
     *'members invite') start_cluster; example+=' n4' ;;
@@ -107,7 +109,7 @@ check() {
   dir=$(mktemp -d -p "$HOME")
   cp -a "$TEMPLATE/." "$dir"
   local home=$HOME
-  # A node remembers its data directory in the home directory.
+  # A node without a node list keeps its data in the home directory.
   if has_own_nodes "$1"; then home=$dir; fi
   (HOME=$home; cd "$dir"; trap 'set +e; stop_all' EXIT; set -e; run "$(localised "$1")") > "$dir.log" 2>&1
   local code=$?

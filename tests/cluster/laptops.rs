@@ -2,17 +2,20 @@
 //! gets, and the usual slips. Each machine is a network namespace.
 
 use std::io::Read as _;
+use std::process::Command;
 use std::time::Duration;
 use std::{fs, thread};
 
 use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::guide::{Machines, on_machines};
-use crate::netns::in_netns;
+use crate::netns::{address, in_netns};
 use crate::support::{TIMEOUT, poll};
 
 const LAPTOPS: [&str; 3] = ["n1", "n2", "n3"];
 const PEERS: &str = "--peers n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3";
+/// The data directory of a laptop, below its home directory.
+const NODE_DIR: &str = ".local/share/stegcluster/node";
 /// `ETH_P_ALL` in network byte order: a packet socket with this protocol gets every frame.
 const ALL_PROTOCOLS: u16 = 3_u16.to_be();
 /// A path that a test requests last. A capture that has it has all frames before it.
@@ -62,6 +65,36 @@ fn invite(machines: &Machines<'_>, args: &str) -> Vec<String> {
     String::from_utf8(output.stdout).unwrap().lines().map(str::to_owned).collect()
 }
 
+fn set_address(machines: &Machines<'_>, machine: &str, ip: &str) {
+    expect(machines, machine, &format!("ip addr flush eth0; ip addr add {ip}/24 dev eth0"), 0, "");
+    // A hotspot's clients announce their new addresses, which has the same effect.
+    for spoke in &machines.lan.spokes {
+        assert!(
+            Command::new("ip")
+                .args(["-n", spoke, "neigh", "flush", "all"])
+                .status()
+                .unwrap()
+                .success()
+        );
+    }
+}
+
+/// Starts the first node, and returns the lines of n2 and n3.
+fn begin_cluster(machines: &mut Machines<'_>) -> Vec<String> {
+    machines.start_node("n1", "stegcluster serve --init");
+    wait_for(machines, "n1", "stegcluster status", "healthy:");
+    invite(machines, "")
+}
+
+/// Forms a cluster with four commands. Returns the lines of n2 and n3.
+fn form(machines: &mut Machines<'_>) -> Vec<String> {
+    let lines = begin_cluster(machines);
+    machines.start_node("n2", &lines[0]);
+    machines.start_node("n3", &lines[1]);
+    wait_healthy(machines);
+    lines
+}
+
 fn contains(bytes: &[u8], part: &[u8]) -> bool {
     bytes.windows(part.len()).any(|window| window == part)
 }
@@ -88,16 +121,11 @@ fn start_capture(machines: &Machines<'_>) -> thread::JoinHandle<Vec<u8>> {
 /// Forms a cluster with four commands, while a capture runs. Returns the lines of n2 and n3.
 fn form_with_four_commands(machines: &mut Machines<'_>) -> Vec<String> {
     let capture = start_capture(machines);
-    machines.start_node("n1", "stegcluster serve --init");
-    wait_for(machines, "n1", "stegcluster status", "healthy:");
-    let lines = invite(machines, "");
-    machines.start_node("n2", &lines[0]);
-    machines.start_node("n3", &lines[1]);
-    wait_healthy(machines);
+    let lines = form(machines);
 
     run(machines, "n4", &format!("curl 10.0.0.1:8081{CAPTURE_END}"));
     let frames = capture.join().unwrap();
-    let secret = fs::read(machines.home("n3").join("data/n3/cluster.secret")).unwrap();
+    let secret = fs::read(machines.home("n3").join(NODE_DIR).join("cluster.secret")).unwrap();
     assert!(!contains(&frames, &secret[..16]) && !contains(&frames, b"/bootstrap/join"));
     for line in &lines {
         let key = &line[line.len() - 32..];
@@ -120,7 +148,7 @@ fn assert_only_a_valid_invitation_admits(machines: &Machines<'_>, used: &str) {
     ] {
         expect(machines, "n4", &format!("timeout 20 {line}"), 2, cause);
     }
-    expect(machines, "n4", "find data -name cluster.secret | wc -l", 0, "0");
+    expect(machines, "n4", "find . -name cluster.secret | wc -l", 0, "0");
     expect(machines, "n1", "stegcluster members remove n4", 0, "may no longer join");
     expect(machines, "n4", &format!("timeout 20 {valid}"), 2, "withdrawn");
 }
@@ -153,27 +181,21 @@ fn three_laptops_join_with_four_commands_and_follow_a_new_subnet() {
         assert!(machines.stop_nodes("n2") && machines.stop_nodes("n3"));
         // The saved peers are on other hosts, and the user has not named them.
         expect(machines, "n2", "stegcluster embed photo.jpg --out a.png", 1, "without encryption");
-        // The short command in another directory would begin a new cluster.
-        machines.start_node("n3", "env -C data stegcluster serve");
-        wait_for(machines, "n3", "stegcluster status", "has a member of another one");
-        assert!(machines.stop_nodes("n3"));
         // A node whose data is corrupt rejoins through the members that it has saved.
-        expect(machines, "n3", "echo corrupt > data/n3/identity.json", 0, "");
+        expect(machines, "n3", &format!("echo corrupt > {NODE_DIR}/identity.json"), 0, "");
         machines.start_node("n2", &lines[0]);
         machines.start_node("n3", "stegcluster serve --supervise");
         wait_healthy(machines);
 
         for (number, machine) in (1..).zip(LAPTOPS) {
             assert!(machines.stop_nodes(machine));
-            let script = format!("ip addr flush eth0; ip addr add 10.232.7.{number}0/24 dev eth0");
-            expect(machines, machine, &script, 0, "");
+            set_address(machines, machine, &format!("10.232.7.{number}0"));
         }
         machines.start_node("n1", "stegcluster serve");
-        wait_for(machines, "n1", "stegcluster status", "--join and the new address of any member");
-        assert!(machines.stop_nodes("n1"));
-        for (machine, member) in [("n1", 20), ("n2", 30), ("n3", 30)] {
-            machines.start_node(machine, &format!("stegcluster serve --join 10.232.7.{member}"));
-        }
+        let advice = "stegcluster serve --join 10.232.7.10";
+        wait_for(machines, "n1", "stegcluster status", advice);
+        machines.start_node("n2", advice);
+        machines.start_node("n3", advice);
         wait_healthy(machines);
         assert!(LAPTOPS.iter().all(|machine| machines.stop_nodes(machine)));
         LAPTOPS.iter().for_each(|machine| machines.start_node(machine, "stegcluster serve"));
@@ -183,6 +205,159 @@ fn three_laptops_join_with_four_commands_and_follow_a_new_subnet() {
         expect(machines, "n1", "stegcluster kill-leader --wait", 0, "is back");
         wait_healthy(machines);
         expect(machines, "n1", "stegcluster kill-leader | tail -n 1", 0, "&& stegcluster serve");
+    });
+}
+
+#[test]
+fn running_laptops_follow_new_addresses_and_a_guest_inherits_no_rights() {
+    on_machines(4, &[], |machines| {
+        form(machines);
+        expect(machines, "n1", "stegcluster transfer-leader --to n2", 0, "n2");
+        // First the leader moves, then a follower. Then the three addresses go round.
+        for moves in [&[("n2", 21)][..], &[("n3", 22)], &[("n1", 21), ("n2", 22), ("n3", 0)]] {
+            for (machine, index) in moves {
+                set_address(machines, machine, &address(*index));
+            }
+            for (machine, index) in moves {
+                let row = format!("{machine} {}:8081", address(*index));
+                wait_for(machines, "n1", "stegcluster status", &row);
+            }
+            wait_healthy(machines);
+        }
+
+        // Next week, they go round again.
+        assert!(LAPTOPS.iter().all(|machine| machines.stop_nodes(machine)));
+        for (machine, index) in [("n1", 22), ("n2", 0), ("n3", 21)] {
+            set_address(machines, machine, &address(index));
+        }
+        LAPTOPS.iter().for_each(|machine| machines.start_node(machine, "stegcluster serve"));
+        wait_healthy(machines);
+
+        let read =
+            format!("curl -so /dev/null -w '%{{http_code}}' {}:8081/api/v1/records", address(22));
+        expect(machines, "n3", &read, 0, "200");
+        machines.lan.set_link(2, "down");
+        set_address(machines, "n4", &address(21));
+        wait_for(machines, "n4", &read, "403");
+    });
+}
+
+#[test]
+fn invitation_works_despite_a_vpn_a_bridge_and_a_sleeping_member() {
+    on_machines(4, &[], |machines| {
+        let add_network = |ip: &str, name: &str| {
+            format!(
+                "ip link add {name} up type veth peer {name}p; ip link set {name}p up; ip addr add {ip}/24 dev {name}"
+            )
+        };
+        for machine in ["n1", "n2", "n4"] {
+            expect(machines, machine, &add_network("172.17.0.1", "docker"), 0, "");
+        }
+        let vpn = format!("{}; ip route add default via 10.8.0.1", add_network("10.8.0.2", "vpn"));
+        expect(machines, "n1", &vpn, 0, "");
+        form(machines);
+
+        let line = invite(machines, "n4").remove(0);
+        machines.lan.set_link(0, "down");
+        machines.start_node("n4", &line);
+        wait_for(machines, "n2", "stegcluster status --json | jq '.nodes[3].healthy'", "true");
+    });
+}
+
+#[test]
+fn laptop_that_has_lost_its_data_founds_nothing_and_returns_under_its_name() {
+    on_machines(3, &[], |machines| {
+        // A single node keeps its ledger when it invites others.
+        machines.start_node("n1", "stegcluster serve");
+        wait_for(machines, "n1", "stegcluster mark photo.jpg --for Ida", "photo.Ida.jpg");
+        assert!(machines.stop_nodes("n1"));
+        let lines = form(machines);
+        expect(machines, "n3", "stegcluster records list", 0, "Ida");
+
+        assert!(machines.stop_nodes("n1"));
+        expect(machines, "n1", &format!("rm -r {NODE_DIR}"), 0, "");
+        for line in [
+            "serve",
+            "serve --init",
+            "serve --init --data-dir elsewhere",
+            "serve --peers n1=10.0.0.1",
+        ] {
+            let line = format!("timeout 20 stegcluster {line}");
+            expect(machines, "n1", &line, 2, "`stegcluster members invite n1`");
+        }
+        // While no peer responds, the node can only warn.
+        expect(machines, "n1", "ip rule add dport 5001 blackhole", 0, "");
+        for _ in 0..2 {
+            machines.start_node("n1", "stegcluster serve --init");
+            wait_for(machines, "n1", "stegcluster status", "is also in another cluster");
+            assert!(machines.stop_nodes("n1"));
+        }
+        expect(machines, "n1", "ip rule del dport 5001 blackhole", 0, "");
+        let line = wait_for(machines, "n2", "stegcluster members invite n1 2>/dev/null", "--id n1");
+        expect(machines, "n1", &line, 2, "first run `stegcluster start-over`");
+        expect(machines, "n1", "stegcluster start-over", 0, "node.old-");
+        machines.start_node("n1", &line);
+        wait_healthy(machines);
+        expect(machines, "n1", "stegcluster records list", 0, "Ida");
+
+        // A used line shows the cluster which member has lost its data.
+        assert!(machines.stop_nodes("n3"));
+        expect(machines, "n3", &format!("rm -r {NODE_DIR}; timeout 20 {}", lines[1]), 2, "used");
+        let [line] = &invite(machines, "")[..] else { panic!("not exactly one line") };
+        assert!(line.contains("--id n3"), "{line}");
+
+        expect(machines, "n3", "stegcluster start-over", 0, "can now begin a new ledger");
+        machines.start_node("n3", "stegcluster serve");
+        wait_for(machines, "n3", "stegcluster status", "healthy: cluster stegcluster, leader n1");
+    });
+}
+
+#[test]
+fn second_laptop_votes_only_once_no_third_is_invited_and_then_recover_is_named() {
+    on_machines(2, &[], |machines| {
+        let voters = "stegcluster status --json | jq -c '[.nodes[] | [.healthy, .voter]]'";
+        let lines = begin_cluster(machines);
+        machines.start_node("n2", &lines[0]);
+        wait_for(machines, "n1", voters, "[[true,true],[true,false]]");
+        assert!(machines.stop_nodes("n2"));
+        expect(machines, "n1", "stegcluster mark photo.jpg --for Ida", 0, "Ida");
+
+        machines.start_node("n2", "stegcluster serve");
+        expect(machines, "n1", "stegcluster members remove n3", 0, "may no longer join");
+        wait_for(machines, "n1", voters, "[[true,true],[true,true]]");
+        assert!(machines.stop_nodes("n2"));
+        expect(machines, "n2", "stegcluster start-over", 0, "node.old-");
+        machines.start_node("n2", &lines[0]);
+        for command in ["stegcluster status", "stegcluster doctor"] {
+            wait_for(machines, "n1", command, "stegcluster recover");
+        }
+        assert!(machines.stop_nodes("n1") && machines.stop_nodes("n2"));
+        expect(machines, "n1", "stegcluster recover --majority-is-lost", 0, "with 1 record");
+        machines.start_node("n1", "stegcluster serve");
+        wait_for(machines, "n1", "stegcluster records list", "Ida");
+    });
+}
+
+#[test]
+fn restart_keeps_the_listen_address_and_solo_after() {
+    on_machines(2, &[], |machines| {
+        let private = |change: &str| format!("ip addr {change} 10.8.0.1/32 dev eth0");
+        expect(machines, "n1", &private("add"), 0, "");
+        for flags in ["--init --listen 10.8.0.1 --solo-after never", ""] {
+            machines.start_node("n1", &format!("stegcluster serve {flags}"));
+            wait_for(machines, "n1", "stegcluster status", "healthy:");
+            expect(machines, "n2", "curl -s 10.0.0.1:8081/healthz", 7, "");
+            assert!(machines.stop_nodes("n1"));
+        }
+        expect(machines, "n1", "cat log", 0, "keeping --solo-after never from the last start");
+
+        expect(machines, "n1", &private("del"), 0, "");
+        expect(machines, "n1", "timeout 20 stegcluster serve", 2, "listens only on 10.8.0.1");
+        let open = "stegcluster serve --listen 0.0.0.0";
+        expect(machines, "n1", &format!("timeout 20 {open}"), 2, "last ran with --listen 10.8.0.1");
+        machines.start_node("n1", &format!("{open} --allow-less-protection"));
+        wait_for(machines, "n2", "stegcluster status --servers 10.0.0.1", "healthy:");
+        expect(machines, "n1", "stegcluster serve --print-config", 0, "solo_after: never");
     });
 }
 

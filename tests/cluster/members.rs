@@ -113,7 +113,7 @@ fn member_that_is_down_is_removed_in_one_step() {
     cluster.start(2);
     assert_eq!(cluster.wait_exit(2), DISMISSED);
     let log = cluster.nodes[2].log();
-    assert!(log.contains("was removed") && log.contains("an empty data directory"), "{log}");
+    assert!(log.contains("was removed") && log.contains("start-over --data-dir"), "{log}");
 }
 
 #[test]

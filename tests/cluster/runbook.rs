@@ -164,7 +164,8 @@ fn run_scenario(name: &str, tools: &[&str]) {
     on_machines(MACHINES, tools, |machines| {
         let _processes = Processes(machines.lan.spokes.clone());
         machines.profile = Some(path(PROFILE));
-        let setup = blocks(GETTING_STARTED).into_iter().take_while(|block| !block.is("stays"));
+        let setup = blocks(GETTING_STARTED).into_iter().skip_while(|block| !block.is("afresh"));
+        let setup = setup.take_while(|block| !block.is("stays"));
         for block in setup.filter(|block| !block.words.is_empty()) {
             run(machines, "GETTING_STARTED.md", &block, None);
         }

@@ -158,7 +158,10 @@ fn recover(cluster: &Cluster, flags: &[&str]) -> String {
 
 /// Picks a file by size or, half of the time, by kind, so that small files are hit too.
 fn random_file(dir: &Path, rng: &mut SmallRng) -> PathBuf {
-    let kinds: Vec<_> = files_by_kind(dir).into_values().collect();
+    let mut kinds = files_by_kind(dir);
+    // A node that has lost both copies of its restrictions does not even look at its ledger.
+    kinds.remove("settings.copy.json");
+    let kinds: Vec<_> = kinds.into_values().collect();
     if rng.random() {
         return kinds.choose(rng).unwrap().choose(rng).unwrap().clone();
     }

@@ -336,7 +336,8 @@ impl Drop for Process {
     }
 }
 
-/// Returns a command that runs the binary. Removes the caller's `STEGCLUSTER_` variables.
+/// Returns a command that runs the binary. Removes the caller's home directory and `STEGCLUSTER_`
+/// variables.
 pub fn command(args: &[String]) -> Command {
     clean_command(BINARY, &[], args)
 }
@@ -346,11 +347,7 @@ fn clean_command(program: &str, prefix: &[&str], args: &[String]) -> Command {
     command.args(prefix).args(args).stdin(Stdio::null()).env("NO_COLOR", "1");
     // A backtrace would hide the panic message, because only the last lines of a log are shown.
     command.env("RUST_BACKTRACE", "0");
-    for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("STEGCLUSTER_") {
-            command.env_remove(name);
-        }
-    }
+    stegcluster_fixtures::without_user_settings(&mut command);
     command
 }
 

@@ -12,7 +12,7 @@ print(*(s.getsockname()[1] for s in sockets))'
 read -r client raft <<<"$(ports)"
 url=http://127.0.0.1:$client
 dir=$(mktemp -d)
-"$1" serve --listen "127.0.0.1:$client" --raft-listen "127.0.0.1:$raft" \
+XDG_STATE_HOME=$dir "$1" serve --listen "127.0.0.1:$client" --raft-listen "127.0.0.1:$raft" \
   --data-dir "$dir/n1" >"$dir/log" 2>&1 &
 node=$!
 trap 'kill "$node" 2>/dev/null || true; wait "$node" 2>/dev/null || true; rm -rf "$dir"' EXIT

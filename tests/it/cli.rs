@@ -2,14 +2,10 @@
 
 use std::process::{Command, Output};
 
-/// Runs the binary without the caller's `STEGCLUSTER_` variables.
+/// Runs the binary without the caller's home directory and `STEGCLUSTER_` variables.
 pub(crate) fn stegcluster(args: &[&str], environment: &[(&str, &str)]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_stegcluster"));
-    for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("STEGCLUSTER_") {
-            command.env_remove(name);
-        }
-    }
+    stegcluster_fixtures::without_user_settings(&mut command);
     command.args(args).envs(environment.iter().copied()).output().unwrap()
 }
 

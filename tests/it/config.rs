@@ -6,11 +6,7 @@ use crate::cli::{stderr, stdout};
 
 fn serve(args: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_stegcluster"));
-    for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("STEGCLUSTER_") {
-            command.env_remove(name);
-        }
-    }
+    stegcluster_fixtures::without_user_settings(&mut command);
     command.arg("serve").args(args).output().unwrap()
 }
 

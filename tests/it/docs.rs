@@ -257,7 +257,7 @@ fn every_command_in_the_pages_parses() {
 #[test]
 fn runnable_blocks_have_valid_tags() {
     let machines = ["n1", "n2", "n3", "n4", "n5", "all"];
-    let modes = ["stays", "until", "beside", "joins", "diagnoses"];
+    let modes = ["stays", "until", "beside", "joins", "diagnoses", "stops", "pastes", "afresh"];
     for (path, page) in pages() {
         for block in blocks(&page).iter().filter(|block| block.language == "sh") {
             let location = format!("{} line {}", name(&path), block.line);

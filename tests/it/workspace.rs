@@ -38,13 +38,13 @@ impl Workspace {
         // The shell splits these variables into words, so they cannot hold a path with a space.
         let bin = Path::new(env!("CARGO_BIN_EXE_stegcluster")).parent().unwrap().display();
         let mut command = Command::new(program);
+        stegcluster_fixtures::without_user_settings(&mut command);
         command.current_dir(self.0.path());
         command.env("PATH", format!("{bin}:{}", std::env::var("PATH").unwrap()));
         command.env("S", "stegcluster");
         command.env("EMBED", "stegcluster embed --offline --cover cover.png");
         command.env("EXTRACT", "stegcluster extract");
         command.env("CAPACITY", "stegcluster capacity");
-        command.env_remove("STEGCLUSTER_SERVERS");
         command
     }
 

@@ -12,11 +12,18 @@ use stegcluster_platform::auth::certificates::{CertInfo, read_chain};
 use stegcluster_platform::auth::issue::{
     self, CA_CERT, CA_KEY, CertAuthority, IssueError, IssuedCert, NODE_CERT,
 };
-use stegcluster_platform::config::PeerConfig;
-use stegcluster_platform::config::nodes::parse_node_list;
+use stegcluster_platform::config::join::join_value;
+use stegcluster_platform::config::nodes::{Endpoint, parse_node_list};
+use stegcluster_platform::config::raw::ConfigError;
 use stegcluster_platform::config::resolve::{CLUSTER_DEFAULT, quoted};
+use stegcluster_platform::config::saved::{SavedMember, SavedSettings};
+use stegcluster_platform::config::{Contact, PeerConfig, Source};
+use stegcluster_platform::datadir::DataDir;
+use stegcluster_platform::net::lookup::lookup;
+use stegcluster_platform::net::own_address::are_own;
 use zeroize::Zeroizing;
 
+use super::start_over;
 use crate::files::{self, EscapedPath as _};
 use crate::image::failure;
 use crate::{duration, exit, output};
@@ -26,12 +33,14 @@ const DEFAULT_DIR: &str = "certs";
 const CA_VALIDITY: &str = "3650d";
 /// Node certificates are long-lived because renewal is manual. Nodes warn 30 days before expiry.
 const NODE_VALIDITY: &str = "825d";
+const NO_MEMBERS: &str =
+    "is needed, because this machine is in no cluster that joined by invitation";
 const DAYS_MAX: u64 = 36_500;
 const SECONDS_PER_DAY: u64 = 24 * 60 * 60;
 
 /// Create a CA and issue TLS certificates
 ///
-/// Use this for a cluster with TLS. `certs cluster` does all that a new cluster needs. Each node
+/// Use this for a cluster with TLS. `certs cluster` does all that a cluster needs. Each node
 /// gets its own directory, which you copy to the node's machine. Do not copy the CA's key: anybody
 /// who has it can add nodes. Existing files are never overwritten, and other users cannot read the
 /// keys. `certs host` issues a certificate for a reverse proxy.
@@ -53,14 +62,16 @@ pub struct CertsArgs {
 
 #[derive(Debug, clap::Subcommand)]
 enum CertsCommand {
-    /// Write one ready directory for each machine of a new cluster
+    /// Write one ready directory for each machine of a cluster
     ///
     /// Each directory has the node's certificate, the cluster's secret, a tokens file, an admin
-    /// token for commands, and a cluster.yaml.
+    /// token for commands, and a cluster.yaml. If the machines have joined by invitation, run this
+    /// on one of them: the cluster then keeps its ledger.
     Cluster {
-        /// All nodes and their client addresses, as in serve --peers
+        /// All nodes and their client addresses, as in serve --peers [default: the members of this
+        /// machine's cluster]
         #[arg(long, value_name = "NAME=HOST[:PORT],...")]
-        peers: String,
+        peers: Option<String>,
         /// The directory to create, with the CA and one subdirectory for each node
         #[arg(long, value_name = "DIR", default_value = DEFAULT_DIR)]
         dir: PathBuf,
@@ -149,11 +160,19 @@ pub fn run(args: &CertsArgs) -> anyhow::Result<exit::Code> {
     let mut certificates = Vec::new();
     let text = match &args.action {
         CertsCommand::Cluster { peers, dir } => {
-            let nodes = parse_node_list(peers)?;
+            let own = OwnLedger::find();
+            let nodes = match (peers, own.as_ref().and_then(OwnLedger::members)) {
+                (Some(peers), _) => parse_node_list(peers)?,
+                (None, Some(members)) => members,
+                (None, None) => {
+                    let at = Source::Flag("--peers".to_owned());
+                    return Err(ConfigError::Nodes { at, cause: NO_MEMBERS.to_owned() }.into());
+                }
+            };
             certificates.push(dir.join(CA_CERT));
             certificates
                 .extend(nodes.iter().map(|node| dir.join(node.name.as_str()).join(NODE_CERT)));
-            cluster(&nodes, dir)?
+            cluster(&nodes, own.as_ref(), dir)?
         }
         CertsCommand::Init { dir, name, days } => {
             certificates.push(dir.join(CA_CERT));
@@ -203,7 +222,49 @@ fn print_json(files: &[PathBuf]) -> exit::Code {
     code
 }
 
-fn cluster(nodes: &[PeerConfig], dir: &Path) -> anyhow::Result<String> {
+/// The ledger of this user's node.
+struct OwnLedger {
+    dir: PathBuf,
+    /// `None` for a node that has never been open to other machines.
+    member: Option<SavedMember>,
+}
+
+impl OwnLedger {
+    fn find() -> Option<Self> {
+        let dir = start_over::data_dir_or_default(None).ok()?;
+        DataDir::peek(&dir).ok()??.cluster_uuid?;
+        Some(Self { member: SavedSettings::load(&dir).ok()?.member, dir })
+    }
+
+    /// Returns all members where they last were, sorted by name.
+    fn members(&self) -> Option<Vec<PeerConfig>> {
+        let member = self.member.as_ref()?;
+        let (host, _) = split_addr(&member.advertise);
+        let mut members = vec![PeerConfig {
+            name: member.id.clone(),
+            http_addr: member.advertise.clone(),
+            raft_addr: Endpoint { host, port: member.raft_listen.port() }.to_string(),
+        }];
+        for Contact { name, http_addr, raft_addr } in member.members.clone() {
+            members.push(PeerConfig { name: name?, http_addr, raft_addr });
+        }
+        members.sort_by(|a, b| a.name.cmp(&b.name));
+        Some(members)
+    }
+
+    /// Returns true if `nodes` are this cluster, and not other machines with the same names.
+    fn is_cluster_of(&self, nodes: &[PeerConfig]) -> bool {
+        let (Some(own), Some(members)) = (&self.member, self.members()) else { return false };
+        let is_here = |node: &PeerConfig| {
+            node.http_addr == own.advertise || lookup(&node.http_addr).is_ok_and(|it| are_own(&it))
+        };
+        members.iter().map(|it| &it.name).eq(nodes.iter().map(|it| &it.name))
+            && nodes.iter().any(|node| node.name == own.id && is_here(node))
+    }
+}
+
+fn cluster(nodes: &[PeerConfig], own: Option<&OwnLedger>, dir: &Path) -> anyhow::Result<String> {
+    let keeps_ledger = own.is_some_and(|own| own.is_cluster_of(nodes));
     let node_dir = |node: &PeerConfig| dir.join(node.name.as_str());
     if let Some(existing) = nodes.iter().map(node_dir).find(|dir| dir.exists()) {
         return Err(IssueError::Exists(existing).into());
@@ -226,14 +287,28 @@ fn cluster(nodes: &[PeerConfig], dir: &Path) -> anyhow::Result<String> {
         for (name, text) in [("secret", &*secret), ("tokens", &tokens), ("token", &*token)] {
             issue::write_new(&dir.join(name), text.as_bytes(), 0o600)?;
         }
-        let config = node_config(&node.name, nodes);
+        let peers = if keeps_ledger { join_setting(nodes) } else { node_list_setting(nodes) };
+        let config = node_config(&node.name, &peers);
         issue::write_new(&dir.join("cluster.yaml"), config.as_bytes(), 0o644)?;
     }
 
     let line =
         |node| format!("{}/  for the machine at {}\n", node_dir(node).escaped(), node.http_addr);
+    let ledger = match own {
+        Some(_) if keeps_ledger => {
+            "The cluster keeps its ledger. First stop all of its nodes.\n".to_owned()
+        }
+        Some(own) => format!(
+            "These nodes begin a new, empty ledger. This machine's existing ledger stays in {}. To \
+             secure that one, run `stegcluster serve --init`, invite any other machines, and run this \
+             command without --peers.\n",
+            own.dir.escaped()
+        ),
+        None => String::new(),
+    };
     Ok(format!(
         "{}{}  anybody who has it can add nodes; keep it off the nodes; back it up\n\n\
+         {ledger}\
          Copy each directory to its machine. There, go into it, and run:\n  \
          export STEGCLUSTER_CONFIG=\"$PWD/cluster.yaml\" STEGCLUSTER_CA=\"$PWD/ca.pem\" \
          STEGCLUSTER_TOKEN_FILE=\"$PWD/token\"\n  \
@@ -245,8 +320,16 @@ fn cluster(nodes: &[PeerConfig], dir: &Path) -> anyhow::Result<String> {
     ))
 }
 
-/// Returns the `cluster.yaml` of the node `id`.
-fn node_config(id: &NodeName, nodes: &[PeerConfig]) -> String {
+/// Returns the line of `cluster.yaml` with which members without a node list find each other.
+fn join_setting(nodes: &[PeerConfig]) -> String {
+    format!(
+        "join: {}  # where to look first\n",
+        quoted(&join_value(nodes.iter().map(Contact::from)))
+    )
+}
+
+/// Returns the lines of `cluster.yaml` that list `nodes`.
+fn node_list_setting(nodes: &[PeerConfig]) -> String {
     let entry = |node: &PeerConfig| {
         let name = quoted(node.name.as_str());
         let address = quoted(&node.http_addr);
@@ -256,15 +339,19 @@ fn node_config(id: &NodeName, nodes: &[PeerConfig]) -> String {
             format!("  {name}: {{address: {address}, raft: {}}}\n", quoted(&node.raft_addr))
         }
     };
+    format!("nodes:\n{}", nodes.iter().map(entry).collect::<String>())
+}
+
+/// Returns the `cluster.yaml` of the node `id`. `peers` is the setting that leads to the others.
+fn node_config(id: &NodeName, peers: &str) -> String {
     let id = quoted(id.as_str());
     format!(
         "id: {id}\n\
-         nodes:\n{}\
+         {peers}\
          tls: {{dir: .}}        # has ca.pem, node.pem and node.key\n\
          secret_file: secret  # encrypts the keys in backups\n\
          tokens: tokens       # the clients' roles, and the hashes of their tokens\n\
-         supervise: true      # restart the node after a crash\n",
-        nodes.iter().map(entry).collect::<String>()
+         supervise: true      # restart the node after a crash\n"
     )
 }
 

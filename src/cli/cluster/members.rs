@@ -10,6 +10,7 @@ use stegcluster_api::admin::{
 };
 use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus, Role};
 use stegcluster_api::ident::NodeName;
+use stegcluster_api::machine::REJOIN_ADVICE;
 use stegcluster_api::machine::is_loopback;
 use stegcluster_cluster::view::VOTERS_MAX;
 use stegcluster_ops::client::{Client, ClientError, Server, StopSignal};
@@ -273,8 +274,7 @@ impl MemberChange {
     fn replace(&self, old: &NodeName, new: &NewNode) -> Result<()> {
         ensure!(
             *old != new.name,
-            "a node with the same name replaces {old} by itself: stop {old}, and start the new node \
-             with an empty data directory"
+            "a node with the same name replaces {old} by itself: stop {old}, and {REJOIN_ADVICE}"
         );
         let status = self.status()?;
         let is_down = match find_node(&status, old) {
@@ -298,8 +298,10 @@ impl MemberChange {
         ensure!(
             !(is_loopback(contact) && names.is_empty()),
             "{} listens only on loopback, so no other machine can join it. Restart it with \
-             `stegcluster serve --init`, which keeps its ledger. To invite a node on this machine, name it",
-            contact.id
+             `stegcluster serve --init`, which keeps its ledger. If it was given --listen, also add \
+             `--listen 0.0.0.0:{} --allow-less-protection`. To invite a node on this machine, name it",
+            contact.id,
+            contact.http_port
         );
         let names = if names.is_empty() { self.default_names()? } else { names.to_vec() };
         let valid_ms = u64::try_from(validity.as_millis()).unwrap_or(u64::MAX);

@@ -12,6 +12,7 @@ pub mod members;
 pub mod recover;
 mod report;
 pub mod serve;
+pub mod start_over;
 pub mod status;
 mod status_table;
 pub mod transfer_leader;

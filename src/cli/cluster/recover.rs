@@ -5,17 +5,19 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{bail, ensure};
+use anyhow::{Context as _, bail, ensure};
 use serde::Serialize;
 use stegcluster_api::cluster::ClusterStatus;
 use stegcluster_api::ident::{NodeName, counted};
 use stegcluster_cluster::view::{Member, majority};
 use stegcluster_ops::client::{Client, RetryPolicy, Server, StopSignal};
 use stegcluster_platform::datadir::default_copy_path;
+use stegcluster_platform::local_node;
 use stegcluster_platform::net::lookup::lookup;
 use stegcluster_server::node::recover::SurvivingNode;
 use stegcluster_server::node::salvage::{SalvageReport, salvage};
 
+use super::start_over;
 use crate::files::EscapedPath as _;
 use crate::servers::{AuthArgs, ServersArgs};
 use crate::{exit, output, process, term};
@@ -26,17 +28,18 @@ use crate::{exit, output, process, term};
 /// merely stopped, start them. Stop the surviving node first. Without --majority-is-lost, this
 /// command only prints its plan. With it, the command backs up the data directory, then makes the
 /// node the only member of a new cluster, with all its log entries. Records stored only on the lost
-/// nodes are gone. The other nodes can then rejoin with empty data directories. Never start them with
-/// their old ones, which belong to the old cluster.
+/// nodes are gone. The other nodes can then rejoin, after `stegcluster start-over`. Never start them
+/// with their old data, which belongs to the old cluster.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
-  stegcluster recover --data-dir data/n1 --dry-run
-  stegcluster recover --data-dir data/n1 --majority-is-lost
+  stegcluster recover --dry-run
+  stegcluster recover --majority-is-lost
   stegcluster recover --data-dir data/n1 --accept-corruption")]
 pub struct RecoverArgs {
     /// The surviving node's data directory; if several survive, choose the one with the newest log
+    /// [default: the one that `serve` uses without flags]
     #[arg(long, value_name = "DIR")]
-    data_dir: PathBuf,
+    data_dir: Option<PathBuf>,
     /// Recover now. This confirms that the majority will never come back
     #[arg(long)]
     majority_is_lost: bool,
@@ -89,11 +92,10 @@ impl RecoveryReport {
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What to do with the other nodes after a recovery.
-const REJOIN_ADVICE: &str = "If the cluster had other nodes, stop each, and give it an empty data \
-    directory, with which it can join. Never start it with the old one. If the nodes joined by \
-    invitation, start the recovered node without --invitation, and give each other node a new \
-    invitation from `stegcluster members invite`. In an empty directory, `serve --init` would create \
-    a second cluster.";
+const OTHER_NODES_ADVICE: &str = "If the cluster had other nodes, never start them with their old data. Stop \
+    each, and run `stegcluster start-over` on its machine. A node with a node list needs --data-dir for \
+    that, and then joins by itself. Otherwise, start the recovered node without --invitation, and give \
+    each other node a line from `stegcluster members invite`; with certificates, use `members add`.";
 
 /// Prints the recovery plan, and executes it if `--majority-is-lost` is set.
 ///
@@ -102,17 +104,22 @@ const REJOIN_ADVICE: &str = "If the cluster had other nodes, stop each, and give
 pub fn run(args: &RecoverArgs) -> anyhow::Result<exit::Code> {
     process::restrict_umask();
     output::reserve_stdout_for_json(args.json);
-    output::emit_json(args.json, &recover(args)?)?;
+    let dir = start_over::data_dir_or_default(args.data_dir.as_deref())?;
+    let report = recover(args, &dir)?;
+    if report.recovered {
+        // The old cluster has ended.
+        local_node::forget(|node| node.is_in(&dir)).context("cannot forget the old peers")?;
+    }
+    output::emit_json(args.json, &report)?;
     Ok(exit::OK)
 }
 
-fn recover(args: &RecoverArgs) -> anyhow::Result<RecoveryReport> {
-    let dir = &args.data_dir;
+fn recover(args: &RecoverArgs, dir: &Path) -> anyhow::Result<RecoveryReport> {
     let backup = args.backup.clone().unwrap_or_else(|| default_copy_path(dir));
     if args.accept_corruption {
         let report = salvage(dir, &backup, args.id.as_ref())?;
         output::print(&format!("{}{}", describe_copy(&backup), describe_salvage(&report)));
-        print_rejoin_advice();
+        print_other_nodes_advice();
         let ledger = report.ledger;
         return Ok(RecoveryReport::recovered(ledger.head.records, ledger.lost.len(), &backup));
     }
@@ -125,7 +132,7 @@ fn recover(args: &RecoverArgs) -> anyhow::Result<RecoveryReport> {
     check_safety(&survivor, &peers)?;
     output::print(&plan(&backup, &survivor));
     if args.dry_run {
-        print_rejoin_advice();
+        print_other_nodes_advice();
         output::print("dry run: nothing was changed\n");
         let records = survivor.summary.records;
         return Ok(RecoveryReport {
@@ -147,12 +154,12 @@ fn recover(args: &RecoverArgs) -> anyhow::Result<RecoveryReport> {
         recovered.cluster,
         counted(recovered.summary.records, "record")
     ));
-    print_rejoin_advice();
+    print_other_nodes_advice();
     Ok(RecoveryReport::recovered(recovered.summary.records, 0, &recovered.backup))
 }
 
-fn print_rejoin_advice() {
-    let lines = term::wrapped(REJOIN_ADVICE, term::columns().unwrap_or(WIDTH), 0);
+fn print_other_nodes_advice() {
+    let lines = term::wrapped(OTHER_NODES_ADVICE, term::columns().unwrap_or(WIDTH), 0);
     output::print(&(lines.join("\n") + "\n"));
 }
 

@@ -5,12 +5,14 @@ use std::io::Write as _;
 use std::path::PathBuf;
 
 use clap::Args;
+use stegcluster_cluster::replica::NodeError;
 use stegcluster_ops::fleet::NODES_MAX;
 use stegcluster_platform::config::raw::{ConfigError, Layer, key};
-use stegcluster_platform::config::resolve::{self, Layers};
-use stegcluster_platform::local_node;
+use stegcluster_platform::config::resolve::{self, Layers, ResolvedConfig};
+use stegcluster_platform::datadir::{self, DataDirError};
 use stegcluster_platform::observe::log;
-use stegcluster_server::node::{self, ExitReason};
+use stegcluster_platform::{local_node, user_dirs};
+use stegcluster_server::node::{self, ExitReason, ServeError, founding};
 
 use super::local_cluster;
 use crate::{exit, init, output, process, term};
@@ -32,7 +34,8 @@ pub struct NodeArgs {
     /// Listen address for peers [default: the client port minus 3080]
     #[arg(long, value_name = "HOST[:PORT]")]
     raft_listen: Option<String>,
-    /// The node's data directory [default: ./data/ID]
+    /// The node's data directory [default: with --peers, ./data/ID; else
+    /// ~/.local/share/stegcluster/node]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
 }
@@ -82,8 +85,8 @@ fn set_flags(layer: &mut Layer, flags: &[Flag<'_>]) -> Result<(), ConfigError> {
 /// nodes on this machine.
 ///
 /// For several machines, start the first with --init. `stegcluster members invite` then prints a
-/// line for each other one. Such a node later starts with the same line, or with no flags. Or give
-/// every node the same --peers or --config; they form a cluster once all of them are up.
+/// line for each other one. Such a node later starts with no flags, in any working directory and at
+/// any address. Or give every node the same --peers or --config; they form a cluster once all of them are up.
 ///
 /// After --solo-after without a quorum, a node serves in solo mode until the quorum returns: it embeds
 /// and extracts, but makes no records.
@@ -161,8 +164,9 @@ pub struct ServeArgs {
     /// File with a random secret of 32 bytes or more, for peer authentication without certificates
     #[arg(long = "cluster-secret-file", value_name = "FILE")]
     secret_file: Option<String>,
-    /// Start although the node last ran with certificates, a secret file or tokens that it now
-    /// lacks. Later starts no longer require them, so use this flag only once
+    /// Start although a restriction of the last start is missing or looser now: certificates, a secret
+    /// file, tokens, --listen or --solo-after never. Later starts no longer have it, so use this flag
+    /// only once
     #[arg(long)]
     allow_less_protection: bool,
     /// Number of image processing threads [default: one per core]
@@ -273,13 +277,13 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<exit::Code> {
     if args.exit_with_parent {
         process::exit_with_parent();
     }
-    let resolved = resolve::load(args.layer()?, args.config.as_deref(), environment())?;
+    let mut resolved = resolve::load(args.layer()?, args.config.as_deref(), environment())?;
     if args.print_config {
         std::io::stdout().lock().write_all(resolved.to_yaml().as_bytes())?;
         resolved.warnings.iter().for_each(|warning| output::error(warning));
         return Ok(exit::OK);
     }
-    let config = resolved.config;
+    let config = &resolved.config;
     let colour = term::use_colour(&std::io::stderr());
     log::init(config.log_format, &config.log_filter, colour).map_err(anyhow::Error::msg)?;
     if !config.security.core_dumps {
@@ -297,13 +301,39 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<exit::Code> {
     for warning in &resolved.warnings {
         tracing::warn!("{warning}");
     }
-    if !args.temporary {
-        local_node::announce(&config);
+    prepare_data_dir(&resolved)?;
+    if config.other_ledger.is_none() {
+        resolved.config.other_ledger = founding::other_ledger_warning(&resolved);
     }
-    Ok(match node::serve(config)? {
+    if !args.temporary {
+        local_node::announce(&resolved.config);
+    }
+    Ok(match node::serve(resolved.config)? {
         ExitReason::Stopped => exit::OK,
         ExitReason::Restart => exit::RESTART,
     })
+}
+
+/// Checks that the node may use its data directory, and says what it takes over from earlier starts.
+fn prepare_data_dir(resolved: &ResolvedConfig) -> Result<(), ServeError> {
+    let config = &resolved.config;
+    let dir = &config.data_dir;
+    let secret_file = config.security.secret_file.as_deref();
+    datadir::reject_other_user(dir, secret_file).map_err(NodeError::from)?;
+    if let Some(link) = &resolved.link {
+        let failed = |cause| DataDirError::Io { action: "create", path: link.clone(), cause };
+        user_dirs::link(link, dir).map_err(failed).map_err(NodeError::from)?;
+        tracing::info!(
+            "found the ledger of an earlier version in {}. It stays there, and {} now links to it",
+            dir.display(),
+            link.display()
+        );
+    }
+    founding::check(resolved)?;
+    for flag in resolved.kept_flags() {
+        tracing::info!("keeping {flag} from the last start");
+    }
+    Ok(())
 }
 
 /// Returns the environment variables, converted lossily so that errors can show invalid UTF-8.

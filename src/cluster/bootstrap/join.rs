@@ -3,12 +3,11 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use itertools::Itertools as _;
 
 use super::acceptor::BootstrapError;
 use super::message::{JOIN, JoinGrant, JoinRequest, JoinResponse};
-use super::verify::hello;
+use super::verify::greet_all;
 use crate::peer::PeerError;
 use crate::peer::link::{Lane, LinkPool};
 
@@ -25,11 +24,9 @@ pub async fn request_raft_id(
     join: &JoinRequest,
     addrs: &[String],
 ) -> Result<JoinGrant, BootstrapError> {
-    // Greet all at once, so that the silent addresses cost one timeout together.
-    let greet = async |addr| hello(&links.to(addr, Lane::Service)).await;
     let mut unreached = Vec::new();
     let mut failure = None;
-    for (addr, greeting) in addrs.iter().zip(join_all(addrs.iter().map(greet)).await) {
+    for (addr, greeting) in addrs.iter().zip(greet_all(links, addrs).await) {
         match greeting {
             Ok(hello) if hello.has_cluster() => {}
             Ok(_) => continue,

@@ -30,6 +30,7 @@ pub use join::request_raft_id;
 pub(crate) use join::send_join;
 pub use message::{Ballot, BootstrapConfig, Founder, JoinGrant, JoinRequest};
 pub use proposer::Bootstrap;
+pub use verify::greet_all;
 
 use stegcluster_api::ident::{ClusterUuid, FORMAT, RaftId};
 use stegcluster_platform::auth::SecretText;

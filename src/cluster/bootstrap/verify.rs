@@ -9,6 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use stegcluster_api::ident::{InstanceUuid, NodeName};
 use stegcluster_platform::auth::{Keyring, PeerAuth};
 use stegcluster_platform::config::ServeConfig;
@@ -25,6 +26,15 @@ pub(crate) const HELLO_TIMEOUT: Duration = Duration::from_millis(500);
 /// because a founder's id obtains the cluster secret.
 pub(crate) async fn hello(link: &Link) -> Result<HelloResponse, PeerError> {
     link.call(HELLO, &None::<InstanceUuid>, HELLO_TIMEOUT).await
+}
+
+/// Sends a hello request to each of the Raft addresses `addrs`. All go at once, so that the silent
+/// addresses cost one timeout together.
+pub async fn greet_all(
+    links: &LinkPool,
+    addrs: &[String],
+) -> Vec<Result<HelloResponse, PeerError>> {
+    join_all(addrs.iter().map(async |addr| hello(&links.to(addr, Lane::Service)).await)).await
 }
 
 /// Why the sender of a request does not count as a configured node.

@@ -3,9 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use stegcluster_api::machine::REJOIN_ADVICE;
 use stegcluster_platform::auth::CredentialError;
 use stegcluster_platform::auth::access::AccessError;
 use stegcluster_platform::datadir::{DataDirError, is_disk_full};
+use stegcluster_platform::executable::shell_word;
 use stegcluster_platform::net::ListenError;
 
 use crate::bootstrap::BootstrapError;
@@ -45,8 +47,8 @@ pub enum NodeError {
     /// A write or fsync failed. The state on disk is unknown, so a retry is unsafe.
     #[error(
         "{}: {cause}; this node can no longer store records safely, and stops. Check the kernel \
-         log, repair the disk, and restart the node. If the disk cannot be repaired, start the \
-         node with an empty data directory to rejoin its cluster", dir.display()
+         log, repair the disk, and restart the node. If the disk cannot be repaired, \
+         {REJOIN_ADVICE}", dir.display()
     )]
     DiskFailed { dir: PathBuf, cause: String },
     /// The node's files were deleted or replaced. It keeps running, for a backup.
@@ -67,7 +69,7 @@ pub enum NodeError {
     /// The disk had too many corruption incidents.
     #[error(
         "{}: corrupt for the {times}th time ({cause}); this machine's disk or memory is probably \
-         faulty. Replace the faulty part, and start the node with an empty data directory",
+         faulty. Replace the faulty part. Then {REJOIN_ADVICE}",
         dir.display()
     )]
     BadDisk { dir: PathBuf, times: usize, cause: String },
@@ -84,12 +86,12 @@ pub enum NodeError {
 fn dismissal_hint(dir: &Path, cause: &Dismissal) -> String {
     let name = match cause {
         Dismissal::Removed => "",
-        Dismissal::Replaced | Dismissal::NameInUse { .. } => " and with another --id",
+        Dismissal::Replaced | Dismissal::NameInUse { .. } => ", with another name",
     };
     format!(
-        "to use this machine again, start it with an empty data directory instead of {}{name}, and \
-         run stegcluster members invite or members add",
-        dir.display()
+        "to use this machine again, run `stegcluster start-over --data-dir {}` here. Then run \
+         stegcluster members invite or members add on a member{name}",
+        shell_word(&dir.to_string_lossy())
     )
 }
 

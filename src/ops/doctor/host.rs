@@ -11,9 +11,9 @@ use rustix::process::{Resource, getrlimit};
 use stegcluster_api::limits;
 use stegcluster_api::record::escape_invisible;
 use stegcluster_platform::auth::{ClusterSecret, Tls};
+use stegcluster_platform::clock;
 use stegcluster_platform::config::ServeConfig;
 use stegcluster_platform::datadir::{self, DataDir, DiskSpace};
-use stegcluster_platform::{clock, used_dirs};
 
 use super::findings::{Findings, Severity};
 
@@ -161,8 +161,8 @@ fn data_dir(config: &ServeConfig, owner: Option<&str>, findings: &mut Findings) 
         findings.ok(subject, format!("in use by the node itself (process {pid})"));
         return;
     }
-    if let Some(warning) = used_dirs::warning(config) {
-        findings.add(Severity::Warning, &subject, escape_invisible(&warning));
+    if let Some(warning) = &config.other_ledger {
+        findings.add(Severity::Warning, &subject, escape_invisible(warning));
     }
     match DataDir::peek(path) {
         Ok(None) if path.exists() && !is_empty_dir(path) => findings.problem(
@@ -171,11 +171,12 @@ fn data_dir(config: &ServeConfig, owner: Option<&str>, findings: &mut Findings) 
             "choose an empty or a new directory with --data-dir",
         ),
         Ok(None) => findings.ok(subject, "new; created when the node starts"),
-        Ok(Some(identity)) if identity.node != *id => findings.problem(
-            subject,
-            format!("belongs to {}, not to {id}", identity.node),
-            "correct --id or --data-dir",
-        ),
+        Ok(Some(identity)) if identity.node != *id && identity.cluster_uuid.is_some() => findings
+            .problem(
+                subject,
+                format!("belongs to {}, not to {id}", identity.node),
+                "correct --id or --data-dir",
+            ),
         Ok(Some(identity)) => {
             let ownership = match identity.cluster_uuid {
                 Some(uuid) => format!("of {id}, of the cluster {uuid}"),

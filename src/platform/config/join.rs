@@ -1,14 +1,13 @@
 //! The settings of a node that has no node list, because it begins a cluster with `--init`, or
 //! enters one with `--join`. Begin with `LayerMerger::join`.
 //!
-//! Such a node chooses its own address at each start. As a member, it keeps [`SavedSettings`] in
+//! Such a node chooses its own address at each start. As a member, it keeps [`SavedMember`] in
 //! its data directory, so that it can start again without any flag.
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use itertools::Itertools as _;
-use serde::{Deserialize, Serialize};
 use stegcluster_api::cluster::split_addr;
 use stegcluster_api::ident::NodeName;
 
@@ -18,9 +17,11 @@ use super::nodes::{
     Endpoint, NodeEntry, PORT_DEFAULT, Topology, parse_addrs, resolve_topology, split_raft,
 };
 use super::raw::key;
+use super::saved::SavedMember;
 use super::source::{ConfigError, Result, Source, SourcedValue};
 use crate::auth::Invitation;
-use crate::datadir::{DataDir, SETTINGS_FILE, load_json};
+use crate::datadir::DataDir;
+use crate::executable::shell_word;
 use crate::net::lookup::lookup;
 use crate::net::own_address::{self, are_own, is_neighbour, source_for};
 
@@ -38,69 +39,11 @@ pub enum Entry {
     /// It forms a cluster of one.
     Init,
     Invited(Invitation),
-    /// It cannot: its data directory must be that of a member.
+    /// It needs no invitation: it is a member, or has the cluster's certificates or secret file.
     Member,
 }
 
-/// What a member without a node list keeps for its next start. Flags override it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SavedSettings {
-    pub id: NodeName,
-    /// The canonical path of the data directory, by which a node recognises a copy.
-    pub dir: PathBuf,
-    pub cluster: String,
-    pub listen: SocketAddr,
-    pub raft_listen: SocketAddr,
-    /// The advertised `HOST:PORT` of the client port.
-    pub advertise: String,
-    pub members: Vec<Contact>,
-}
-
 impl LayerMerger<'_> {
-    /// Returns the settings that this node has saved, unless it has a node list. `data_dir` is the
-    /// setting as it was written, perhaps with `{id}`.
-    ///
-    /// # Errors
-    /// It is unclear which data directory is meant, or it is a copy, or its settings are corrupt.
-    pub(super) fn saved_settings(&self, data_dir: &str, id: &str) -> Result<Option<SavedSettings>> {
-        if self.nodes().is_some() {
-            return Ok(None);
-        }
-        let is_entering = [key::INIT, key::INVITATION].iter().any(|key| self.lookup(key).is_some());
-        let dir = match data_dir.strip_suffix("/{id}") {
-            Some(parent) if self.lookup(key::ID).is_none() && !is_entering => {
-                match only_member_dir(Path::new(parent))? {
-                    Some(dir) => dir,
-                    None => return Ok(None),
-                }
-            }
-            _ => PathBuf::from(data_dir.replace("{id}", id)),
-        };
-        let file = dir.join(SETTINGS_FILE);
-        if !file.exists() {
-            return Ok(None);
-        }
-        let has_flags = is_entering || self.lookup(key::JOIN).is_some();
-        let cause = match load_json::<SavedSettings>(&file) {
-            // A copy must not pose as the member unasked: its peers would take it for a rollback.
-            Ok(Some(saved)) if !has_flags && dir.canonicalize().is_ok_and(|it| it != saved.dir) => {
-                format!(
-                    "{} was copied or moved from {}. To run it as the member, add --join and the \
-                     address of any member. To run it alone, delete its {SETTINGS_FILE}",
-                    dir.display(),
-                    saved.dir.display()
-                )
-            }
-            Ok(saved) => return Ok(saved),
-            // The flags say enough, and the node writes the file again.
-            Err(_) if has_flags => return Ok(None),
-            Err(error) => {
-                format!("{error}; start with --id, and --join and the address of a member")
-            }
-        };
-        Err(ConfigError::Nodes { at: Source::Derived(key::DATA_DIR.to_owned()), cause })
-    }
-
     /// Returns how the node with the data directory `dir` finds its cluster. Returns `None` if it
     /// has a node list, or stays alone.
     ///
@@ -109,7 +52,7 @@ impl LayerMerger<'_> {
     pub(super) fn join(
         &mut self,
         dir: &Path,
-        saved: Option<&SavedSettings>,
+        saved: Option<&SavedMember>,
     ) -> Result<Option<JoinConfig>> {
         let is_init = self.get(key::INIT, "false", parse_bool)?;
         let given: Option<Vec<Contact>> =
@@ -126,22 +69,30 @@ impl LayerMerger<'_> {
             return Ok(None);
         }
         require(self.nodes().is_none(), "a node with a node list (--peers) needs no such flag")?;
+        if let (Some(saved), None) = (saved, &given) {
+            reject_copy(dir, saved).map_err(ConfigError::in_data_dir)?;
+        }
 
         // An unreadable identity is left to the node, which can repair it.
         let cluster = DataDir::peek(dir).map(|identity| identity?.cluster_uuid);
+        let flag = match self.lookup(key::DATA_DIR) {
+            Some(_) => format!(" --data-dir {}", shell_word(&dir.to_string_lossy())),
+            None => String::new(),
+        };
         let dir = dir.display();
         let entry = match (invitation, cluster) {
             (Some(invitation), Ok(Some(cluster))) if !invitation.is_for(cluster) => {
                 let cause = format!(
-                    "the data directory {dir} belongs to another cluster. To join this one, add a \
-                     new --data-dir, and keep the old directory if you need its records. To run the node \
-                     that it has, for example after `recover`, leave out --invitation"
+                    "the data directory {dir} belongs to another cluster. To join this one, first \
+                     run `stegcluster start-over{flag}`, which keeps the old data under another name. To \
+                     run the node that it has, for example after `recover`, leave out --invitation"
                 );
                 return Err(self.error(cause, &involved));
             }
             (Some(invitation), _) => Entry::Invited(invitation),
             (None, _) if is_init => Entry::Init,
-            (None, Ok(None)) => {
+            // Certificates or a secret file admit an empty node, as they do with a node list.
+            (None, Ok(None)) if !self.has_peer_credentials() => {
                 let cause = format!(
                     "{dir} is not the data directory of a member; check --id and --data-dir. A new \
                      node needs the line that `stegcluster members invite` prints on a member"
@@ -157,6 +108,10 @@ impl LayerMerger<'_> {
         }))
     }
 
+    fn has_peer_credentials(&self) -> bool {
+        [key::TLS_DIR, key::TLS_CERT, key::SECRET_FILE].iter().any(|key| self.lookup(key).is_some())
+    }
+
     /// Chooses the addresses of the node `id`, which has no node list.
     ///
     /// # Errors
@@ -165,9 +120,10 @@ impl LayerMerger<'_> {
         &self,
         id: &NodeName,
         join: &JoinConfig,
-        saved: Option<&SavedSettings>,
+        saved: Option<&SavedMember>,
     ) -> Result<Topology> {
-        let saved_ports = if self.lookup(key::LISTEN).is_none() { saved } else { None };
+        let is_given = self.lookup(key::LISTEN).is_some_and(|it| it.source != Source::Saved);
+        let saved_ports = if is_given { None } else { saved };
         let listen = self.listen_setting(key::LISTEN, saved.map(|saved| saved.listen))?;
         let raft_listen =
             self.listen_setting(key::RAFT_LISTEN, saved_ports.map(|saved| saved.raft_listen))?;
@@ -195,20 +151,10 @@ impl LayerMerger<'_> {
         resolve_topology(id, Some(&nodes), listen.value.as_ref(), raft_listen.value.as_ref())
     }
 
-    /// Reads the listen address `key`. The `saved` one is the default, but its IP address counts
-    /// only while this machine has it.
+    /// Reads the listen address `key`. Without one, the node keeps the port of `saved`.
     fn listen_setting(&self, key: &str, saved: Option<SocketAddr>) -> Result<ListenSetting> {
-        let value = match (self.lookup(key), saved) {
-            (Some(value), _) => value.clone(),
-            (None, Some(saved)) if !saved.ip().is_unspecified() && are_own(&[saved]) => {
-                SourcedValue {
-                    value: saved.to_string(),
-                    source: Source::Derived(SETTINGS_FILE.into()),
-                }
-            }
-            (None, saved) => {
-                return Ok(ListenSetting { port: saved.map(|it| it.port()), ..Default::default() });
-            }
+        let Some(value) = self.lookup(key).cloned() else {
+            return Ok(ListenSetting { port: saved.map(|it| it.port()), ..Default::default() });
         };
         let endpoint = Endpoint::parse_or(&value.value, 0).map_err(|it| self.error(it, &[key]))?;
         let is_wildcard = endpoint.ip().is_some_and(|ip| ip.is_unspecified());
@@ -228,23 +174,29 @@ struct ListenSetting {
     port: Option<u16>,
 }
 
-/// Returns the subdirectory of `parent` that has saved settings, if there is one.
-fn only_member_dir(parent: &Path) -> Result<Option<PathBuf>> {
-    let dirs = parent.read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
-    let is_named_for_its_node =
-        |dir: &PathBuf| match load_json::<SavedSettings>(&dir.join(SETTINGS_FILE)) {
-            // A copy of a data directory has another name.
-            Ok(saved) => saved.is_some_and(|saved| dir.ends_with(saved.id.as_str())),
-            Err(_) => dir.join(SETTINGS_FILE).exists(),
-        };
-    dirs.filter(is_named_for_its_node).sorted().at_most_one().map_err(|dirs| {
-        let dirs = dirs.map(|dir| dir.display().to_string()).join(", ");
-        let cause = format!("several nodes have run here ({dirs}); choose one with --id");
-        ConfigError::Nodes { at: Source::Derived(key::DATA_DIR.to_owned()), cause }
-    })
+/// Fails if `dir` is a copy of a member's data directory, whose original still exists. Its peers would
+/// take it for a rollback.
+fn reject_copy(dir: &Path, saved: &SavedMember) -> Result<(), String> {
+    // `recover` gives a copy another cluster.
+    let member = |dir| DataDir::peek(dir).ok()?.map(|it| (it.instance, it.cluster_uuid));
+    let is_elsewhere = dir.canonicalize().ok() != saved.dir.canonicalize().ok();
+    if is_elsewhere && member(dir).is_some() && member(&saved.dir) == member(dir) {
+        return Err(format!(
+            "{} is a copy of {}. To run it as the member, add --join and the address of any member. \
+             To run it alone, add --peers {}=127.0.0.1",
+            dir.display(),
+            saved.dir.display(),
+            saved.id
+        ));
+    }
+    Ok(())
 }
 
-fn parse_contact(text: &str) -> Result<Contact, String> {
+/// Parses `HOST[:PORT][/RAFT_PORT]`.
+///
+/// # Errors
+/// What is wrong with `text`.
+pub fn parse_contact(text: &str) -> Result<Contact, String> {
     let (address, raft) = split_raft(text.trim());
     let (http, raft) = parse_addrs(address, raft)?;
     Ok(Contact { name: None, http_addr: http.to_string(), raft_addr: raft.to_string() })
@@ -272,7 +224,7 @@ pub fn join_value(contacts: impl IntoIterator<Item = Contact>) -> String {
 
 /// Returns the host at which the other members most likely reach this machine. A running node corrects
 /// a wrong guess.
-fn own_host(join: &JoinConfig, saved: Option<&SavedSettings>) -> Option<String> {
+fn own_host(join: &JoinConfig, saved: Option<&SavedMember>) -> Option<String> {
     let given = join.contacts.iter().filter(|contact| contact.name.is_none());
     let mut given: Vec<SocketAddr> = given.flat_map(|it| lookup(&it.raft_addr)).flatten().collect();
     // Both machines may have the same address on a bridge for containers. The zone of a link-local
@@ -308,6 +260,7 @@ mod tests {
     use super::super::resolve::{Layers, resolve};
     use super::*;
     use crate::auth::{ClusterSecret, InvitationId};
+    use crate::datadir::SETTINGS_FILE;
 
     const CLUSTER: ClusterUuid = ClusterUuid(Uuid::from_u128(7 << 100));
 
@@ -333,7 +286,7 @@ mod tests {
         let mut identity = dir.identity();
         identity.cluster_uuid = Some(CLUSTER);
         dir.save_identity(&identity).unwrap();
-        let saved = SavedSettings {
+        let saved = SavedMember {
             id: identity.node,
             dir: dir.path().canonicalize().unwrap(),
             cluster: "class".to_owned(),
@@ -368,25 +321,29 @@ mod tests {
         create_member(root.path(), "n3");
         let foreign = format!("invitation={}", invitation(ClusterUuid(Uuid::nil())));
         for (settings, expected) in [
-            ("".to_owned(), "choose one with --id"),
+            ("".to_owned(), "several nodes have run"),
             ("id=n4 join=127.0.0.1".to_owned(), "is not the data directory of a member"),
             (format!("id=n2 join=127.0.0.1 {foreign}"), "belongs to another cluster"),
             (format!("id=n4 {foreign}"), "needs --join"),
             (format!("id=n4 join=203.0.113.9 listen=127.0.0.1 {foreign}"), "cannot connect"),
             ("id=n4 join=127.0.0.1 invitation=abc".to_owned(), "paste the whole line"),
-            ("init=true join=127.0.0.1".to_owned(), "both --init and --join"),
+            ("id=n4 init=true join=127.0.0.1".to_owned(), "both --init and --join"),
             ("init=true nodes=n1=127.0.0.1".to_owned(), "needs no such flag"),
         ] {
             let error = config(root.path(), &settings).unwrap_err();
             assert!(error.contains(expected), "{settings}: {error}");
         }
+        assert!(config(root.path(), "id=n4 join=127.0.0.1 tls.dir=x").is_ok());
         let moved = root.path().join("moved");
         std::fs::create_dir(&moved).unwrap();
         std::fs::rename(root.path().join("n3"), moved.join("n3")).unwrap();
-        assert!(config(&moved, "").unwrap_err().contains("was copied or moved"));
+        assert_eq!(config(&moved, "").unwrap().id.as_str(), "n3");
+        crate::datadir::copy(&moved.join("n3"), &root.path().join("n3")).unwrap();
+        assert!(config(&moved, "").unwrap_err().contains("is a copy of"));
         assert!(config(&moved, "join=127.0.0.1").is_ok());
         std::fs::write(root.path().join("n2").join(SETTINGS_FILE), "{").unwrap();
-        assert!(config(root.path(), "id=n2").unwrap_err().contains("is corrupt"));
-        assert!(config(root.path(), "id=n2 join=127.0.0.1 listen=127.0.0.2").is_ok());
+        let flags = "id=n2 join=127.0.0.1 listen=127.0.0.2";
+        assert!(config(root.path(), flags).unwrap_err().contains("restrictions are unknown"));
+        assert!(config(root.path(), &format!("{flags} allow_less_protection=true")).is_ok());
     }
 }

@@ -1,5 +1,5 @@
-//! Parses each setting from the first source that sets it: flags, environment or config file. Start
-//! at [`LayerMerger::get`].
+//! Parses each setting from the first source that sets it: flags, environment, config file or saved
+//! restrictions. Start at [`LayerMerger::get`].
 
 use std::fmt::Display;
 use std::ops::RangeInclusive;
@@ -25,7 +25,7 @@ pub struct ResolvedValue {
 
 /// Reads settings from the layers, and records their sources. Earlier layers take precedence.
 pub(super) struct LayerMerger<'a> {
-    layers: [&'a Layer; 3],
+    layers: Vec<&'a Layer>,
     values: Vec<ResolvedValue>,
     /// This node's name, which replaces `{id}` in settings. Empty until it is known.
     pub id: String,
@@ -34,7 +34,12 @@ pub(super) struct LayerMerger<'a> {
 impl<'a> LayerMerger<'a> {
     /// Creates a merger over `layers`, highest precedence first.
     pub fn new(layers: [&'a Layer; 3]) -> Self {
-        Self { layers, values: Vec::new(), id: String::new() }
+        Self { layers: layers.into(), values: Vec::new(), id: String::new() }
+    }
+
+    /// Adds a layer with the lowest precedence.
+    pub fn add_layer(&mut self, layer: &'a Layer) {
+        self.layers.push(layer);
     }
 
     /// Returns the raw value from the first layer that sets `key`.

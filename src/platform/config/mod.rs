@@ -1,16 +1,19 @@
 //! Node configuration. Precedence, from highest to lowest: flags, environment variables,
-//! `cluster.yaml`, defaults.
+//! `cluster.yaml`, saved restrictions, defaults.
 //!
 //! Start at [`ServeConfig`], then [`resolve::resolve`]. `raw` reads each source into a layer of
-//! strings, and `merge` applies the precedence. `nodes`, `join`, `timings` and `security` validate
-//! their settings. `phase1` translates the files of the old system.
+//! strings, and `merge` applies the precedence. `data_dir`, `nodes`, `join`, `timings` and `security`
+//! validate their settings. `saved` is what a node keeps for its next start. `phase1`
+//! translates the files of the old system.
 
+mod data_dir;
 pub mod join;
 mod merge;
 pub mod nodes;
 mod phase1;
 pub mod raw;
 pub mod resolve;
+pub mod saved;
 pub mod security;
 mod source;
 mod timings;
@@ -25,6 +28,7 @@ use serde::{Deserialize, Serialize};
 
 pub use join::JoinConfig;
 pub use security::SecurityConfig;
+pub use source::Source;
 pub use timings::{TimingPreset, Timings};
 
 use stegcluster_api::ident::NodeName;
@@ -51,6 +55,12 @@ pub struct ServeConfig {
     #[serde(skip)]
     pub join: Option<JoinConfig>,
     pub data_dir: PathBuf,
+    /// A warning that names another ledger, which the user may have meant.
+    #[serde(skip)]
+    pub other_ledger: Option<String>,
+    /// The settings that a restart keeps, by their keys: see [`saved`].
+    #[serde(skip)]
+    pub restricting_settings: BTreeMap<String, String>,
     /// The default cover image. `None` selects the built-in photo.
     pub cover: Option<PathBuf>,
     /// Time without a quorum before the node enters solo mode. `None` disables solo mode.

@@ -59,7 +59,7 @@ settings! {
     INIT = "init": "Begin a cluster that other machines join by invitation: true or false.";
     JOIN = "join": "HOST or HOST:PORT of one or more members, separated by commas, for a node without a node list.";
     INVITATION = "invitation": "The invitation with which a new node joins, from `stegcluster members invite`.";
-    DATA_DIR = "data_dir": "This node's data directory. {id} stands for the node's name.";
+    DATA_DIR = "data_dir": "This node's data directory. {id} stands for the node's name. The default is ./data/{id} with a node list, and ~/.local/share/stegcluster/node without one.";
     COVER = "cover": "Default cover image, for requests that include none.";
     SOLO_AFTER = "solo_after": "Time without a quorum before the node enters solo mode, such as 5s, or never.";
     SUPERVISE = "supervise": "Restart the node when it crashes: true or false.";
@@ -74,7 +74,7 @@ settings! {
     TLS_CLIENT_CERT = "tls.client_cert": "Certificate for clients, if it differs from tls.cert.";
     TLS_CLIENT_KEY = "tls.client_key": "The private key of tls.client_cert.";
     SECRET_FILE = "secret_file": "File with a random secret of 32 bytes or more, the same on all nodes. Without TLS, nodes authenticate each other by it.";
-    ALLOW_LESS_PROTECTION = "allow_less_protection": "Start although TLS, secret_file or tokens were set before and are missing now: true or false. Set it for one start only.";
+    ALLOW_LESS_PROTECTION = "allow_less_protection": "Start although a restriction of the last start is missing or looser now (TLS, secret_file, tokens, listen, raft_listen, public_url, or solo_after: never): true or false. Set it for one start only.";
     CORE_DUMPS = "core_dumps": "Allow debuggers and core dumps, which can reveal secrets in memory: true or false.";
     CODEC_THREADS = "codec_threads": "Number of threads that embed and extract.";
     MEMORY_MIB = "memory_mib": "Memory that the node may use, in MiB. Requests that need more are rejected.";
@@ -162,6 +162,16 @@ pub struct Layer {
 }
 
 impl Layer {
+    /// Returns a layer in which all `values` come from `source`.
+    pub(super) fn from_values(
+        values: impl Iterator<Item = (&'static str, String)>,
+        source: &Source,
+    ) -> Self {
+        let values =
+            values.map(|(key, value)| (key, SourcedValue { value, source: source.clone() }));
+        Self { values: values.collect(), ..Self::default() }
+    }
+
     pub(super) fn value(&self, key: &str) -> Option<&SourcedValue<String>> {
         self.values.get(key)
     }

@@ -1,6 +1,7 @@
 //! Merges the config layers and validates the result. Errors name the source of the invalid value.
 //! Start at [`load`].
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -10,19 +11,20 @@ use stegcluster_api::ident::NodeName;
 use stegcluster_api::limits;
 use sysinfo::{Pid, Process, ProcessRefreshKind, ProcessesToUpdate, System};
 
+use super::data_dir::DataDirChoice;
 use super::merge::{LayerMerger, ResolvedValue, format_solo_after, parse_bool};
-use super::nodes::{NodeEntry, Topology, resolve_topology};
+use super::nodes::{NodeEntry, Topology, can_bind, resolve_topology};
 use super::raw::{ConfigError, Layer, key, scalar};
+use super::saved::{SavedMember, SavedSettings, flag};
 use super::source::{Result, Source, SourcedValue};
 use super::{JoinConfig, ServeConfig, SnapshotConfig, TimingPreset};
+use crate::datadir::DataDirError;
 use crate::net::own_address::are_own;
 use crate::observe::log::check_filter;
+use crate::user_dirs::UserDirs;
 
-const ID_DEFAULT: &str = "n1";
 /// The cluster's name, unless the setting `cluster` gives one.
 pub const CLUSTER_DEFAULT: &str = "stegcluster";
-/// `{id}` stands for the node's name, so that nodes on one machine have different directories.
-const DATA_DIR_DEFAULT: &str = "./data/{id}";
 /// Bounds on the default `memory_mib`. The lower bound fits a 12 MP photo with any method. The
 /// upper bound fits a JPEG of 200 MP.
 const DEFAULT_MEMORY_MIB: RangeInclusive<u64> = 512..=4096;
@@ -40,6 +42,8 @@ pub struct Layers {
     pub flags: Layer,
     pub environment: Layer,
     pub file: Layer,
+    /// Where a node without a node list keeps its data.
+    pub user_dirs: UserDirs,
 }
 
 /// A valid configuration, and where its values come from.
@@ -50,11 +54,24 @@ pub struct ResolvedConfig {
     pub values: Vec<ResolvedValue>,
     /// Where the node list comes from; `None` if there is no list.
     pub nodes_source: Option<Source>,
+    /// The user's data directory, if it is to become a link to the ledger of an earlier version.
+    pub link: Option<PathBuf>,
     /// Warnings about settings that are valid but unusual.
     pub warnings: Vec<String>,
 }
 
 impl ResolvedConfig {
+    /// Returns true if nothing sets `key`.
+    pub fn is_default(&self, key: &str) -> bool {
+        self.values.iter().any(|entry| entry.key == key && entry.source == Source::Default)
+    }
+
+    /// Returns the restrictions that only the last start gave, each as a flag.
+    pub fn kept_flags(&self) -> Vec<String> {
+        let kept = self.values.iter().filter(|entry| entry.source == Source::Saved);
+        kept.map(|entry| flag(entry.key, &entry.value)).collect()
+    }
+
     /// Renders the configuration as a loadable `cluster.yaml`, with each value's source in a
     /// comment.
     pub fn to_yaml(&self) -> String {
@@ -110,6 +127,26 @@ pub fn load(
     file: Option<&Path>,
     environment: impl IntoIterator<Item = (String, String)>,
 ) -> Result<ResolvedConfig> {
+    resolve(&read_layers(flags, file, environment)?)
+}
+
+/// Returns the data directory of a node that starts without flags. The directory need not be usable.
+///
+/// # Errors
+/// The configuration file cannot be read, or it is unclear which directory is meant.
+pub fn default_data_dir(
+    environment: impl IntoIterator<Item = (String, String)>,
+) -> Result<PathBuf> {
+    let Layers { flags, environment, file, user_dirs } =
+        read_layers(Layer::default(), None, environment)?;
+    Ok(LayerMerger::new([&flags, &environment, &file]).data_dir(&user_dirs)?.dir)
+}
+
+fn read_layers(
+    flags: Layer,
+    file: Option<&Path>,
+    environment: impl IntoIterator<Item = (String, String)>,
+) -> Result<Layers> {
     let environment: Vec<_> = environment.into_iter().collect();
     let from_env = |(name, value): &&(String, String)| name == CONFIG_VARIABLE && !value.is_empty();
     let from_env = environment.iter().find(from_env).map(|(_, path)| Path::new(path));
@@ -117,7 +154,9 @@ pub fn load(
         Some(path) => Layer::from_file(path)?,
         None => Layer::default(),
     };
-    resolve(&Layers { flags, environment: Layer::from_environment(environment)?, file })
+    let variable = |wanted: &str| environment.iter().find(|(name, _)| name == wanted);
+    let user_dirs = UserDirs::from_variables(|name| Some(variable(name)?.1.as_str().into()));
+    Ok(Layers { flags, environment: Layer::from_environment(environment)?, file, user_dirs })
 }
 
 /// Merges the layers and checks the result.
@@ -125,10 +164,21 @@ pub fn load(
 /// # Errors
 /// A value is invalid, or inconsistent with another value.
 pub fn resolve(layers: &Layers) -> Result<ResolvedConfig> {
+    let user_dirs = &layers.user_dirs;
     let layers = [&layers.flags, &layers.environment, &layers.file];
     let mut merge = LayerMerger::new(layers);
-    let NodePlace { id, cluster_name, data_dir, topology, join } = node_place(&mut merge)?;
+    let DataDirChoice { id, dir: data_dir, link, warning } = merge.data_dir(user_dirs)?;
+    check_id(&id, merge.lookup(key::ID), merge.nodes())?;
+    let saved = saved_settings(&mut merge, &data_dir)?;
+    let saved_layer = saved.layer();
+    merge.add_layer(&saved_layer);
+    let member = if merge.nodes().is_none() { saved.member.as_ref() } else { None };
+    let cluster = member.map_or(CLUSTER_DEFAULT, |member| &member.cluster);
+    let cluster_name = merge.get(key::CLUSTER, cluster, cluster_name)?;
+    let (topology, join) = network(&mut merge, &id, &data_dir, member)?;
     let Topology { listen, raft_listen, .. } = topology;
+    check_kept_address(key::LISTEN, &listen)?;
+    check_kept_address(key::RAFT_LISTEN, &raft_listen)?;
     merge.record(key::LISTEN, listen.value, listen.source);
     merge.record(key::RAFT_LISTEN, raft_listen.value, raft_listen.source);
     let preset: TimingPreset = merge.variant(key::PRESET, "lan")?;
@@ -146,7 +196,7 @@ pub fn resolve(layers: &Layers) -> Result<ResolvedConfig> {
     let per_ip = limits::CLIENT_CONNECTIONS_PER_ADDRESS_MAX.min(connections_max);
     let SnapshotConfig { every_entries, keep_entries } = SnapshotConfig::default();
 
-    let config = ServeConfig {
+    let mut config = ServeConfig {
         cluster_name,
         listen: listen.value,
         raft_listen: raft_listen.value,
@@ -155,6 +205,8 @@ pub fn resolve(layers: &Layers) -> Result<ResolvedConfig> {
         peers: topology.peers,
         join,
         data_dir,
+        other_ledger: warning,
+        restricting_settings: BTreeMap::new(),
         cover: merge.path(key::COVER)?,
         solo_after,
         supervise: merge.get(key::SUPERVISE, "false", parse_bool)?,
@@ -184,56 +236,77 @@ pub fn resolve(layers: &Layers) -> Result<ResolvedConfig> {
         },
         id,
     };
+    config.restricting_settings = merge.restricting_settings(&config);
     let warnings = layers.iter().flat_map(|layer| layer.warnings.iter().cloned());
     let warnings = warnings.chain(topology.warnings).chain(available.warning(memory_mib)).collect();
     let nodes_source = merge.nodes().map(|nodes| nodes.source.clone());
-    Ok(ResolvedConfig { config, values: merge.into_values(), nodes_source, warnings })
+    Ok(ResolvedConfig { config, values: merge.into_values(), nodes_source, link, warnings })
 }
 
-/// Which node this is, and how it finds its cluster.
-struct NodePlace {
-    id: NodeName,
-    cluster_name: String,
-    data_dir: PathBuf,
-    topology: Topology,
-    join: Option<JoinConfig>,
+/// Reads what the node in `dir` has saved. Fails if `dir` is a broken link, or if the restrictions
+/// are unknown and the user does not accept that.
+fn saved_settings(merge: &mut LayerMerger<'_>, dir: &Path) -> Result<SavedSettings> {
+    if let (Ok(target), false) = (dir.read_link(), dir.exists()) {
+        let cause = format!(
+            "this node's data was in {}, which is gone. Bring it back, or correct the link {}. To go \
+             on without that ledger, see `stegcluster start-over --help`",
+            target.display(),
+            dir.display()
+        );
+        return Err(ConfigError::in_data_dir(cause));
+    }
+    let may_loosen = merge.get(key::ALLOW_LESS_PROTECTION, "false", parse_bool)?;
+    match SavedSettings::load(dir) {
+        Err(error @ DataDirError::Corrupt { .. }) if !may_loosen => {
+            let cause = format!(
+                "{error}, so this node's restrictions are unknown. Start once with \
+                 --allow-less-protection, and with every flag that the node had. Without a node \
+                 list, also give --join and the address of a member"
+            );
+            Err(ConfigError::in_data_dir(cause))
+        }
+        // The node explains why it cannot read its directory, and does not start.
+        loaded => Ok(loaded.unwrap_or_default()),
+    }
 }
 
-fn node_place(merge: &mut LayerMerger<'_>) -> Result<NodePlace> {
-    let text = |key, default| merge.lookup(key).map_or(default, |raw| raw.value.trim());
-    let saved =
-        merge.saved_settings(text(key::DATA_DIR, DATA_DIR_DEFAULT), text(key::ID, ID_DEFAULT))?;
-    let saved = saved.as_ref();
-    let id = saved.map_or(ID_DEFAULT, |saved| saved.id.as_str());
-    let id: NodeName = merge.get(key::ID, id, |text| text.parse().map_err(|it| format!("{it}")))?;
-    merge.id = id.to_string();
-    let nodes = merge.nodes();
-    check_id(&id, merge.lookup(key::ID), nodes)?;
-    let cluster = saved.map_or(CLUSTER_DEFAULT, |saved| &saved.cluster);
-    let cluster_name = merge.get(key::CLUSTER, cluster, cluster_name)?;
-    let data_dir = merge.get(key::DATA_DIR, DATA_DIR_DEFAULT, |text| match text {
-        "" => Err("must name a directory".to_owned()),
-        text => Ok(PathBuf::from(text)),
-    })?;
-    let mut join = merge.join(&data_dir, saved)?;
-    let topology = match &mut join {
-        Some(join) => {
-            let topology = merge.own_topology(&id, join, saved)?;
-            // The same `--join` may be given to every member.
-            let port = topology.raft_listen.value.port();
-            let is_wildcard = topology.raft_listen.value.ip().is_unspecified();
-            let is_own = |addr: &str| {
-                let is_here = |it: SocketAddr| it.port() == port && are_own(&[it]);
-                addr == topology.raft_advertise || (is_wildcard && addr.parse().is_ok_and(is_here))
-            };
-            join.contacts.retain(|contact| !is_own(&contact.raft_addr));
-            topology
-        }
-        None => {
-            resolve_topology(&id, nodes, merge.lookup(key::LISTEN), merge.lookup(key::RAFT_LISTEN))?
-        }
+/// Fails if the node was bound to an address that this machine does not have now.
+fn check_kept_address(key: &str, listen: &SourcedValue<SocketAddr>) -> Result<()> {
+    let ip = listen.value.ip();
+    if listen.source != Source::Saved || can_bind(ip) {
+        return Ok(());
+    }
+    let cause = format!(
+        "this node listens only on {ip}, and this machine does not have that address now. Connect \
+         that network, or start with {}. To listen on every network, start once with {} \
+         --allow-less-protection",
+        flag(key, "NEW_ADDRESS"),
+        flag(key, "0.0.0.0")
+    );
+    Err(ConfigError::Nodes { at: Source::Saved, cause })
+}
+
+/// Returns the addresses of the node, and how it finds its cluster if it has no node list.
+fn network(
+    merge: &mut LayerMerger<'_>,
+    id: &NodeName,
+    data_dir: &Path,
+    saved: Option<&SavedMember>,
+) -> Result<(Topology, Option<JoinConfig>)> {
+    let Some(mut join) = merge.join(data_dir, saved)? else {
+        let [listen, raft_listen] = [key::LISTEN, key::RAFT_LISTEN].map(|key| merge.lookup(key));
+        return Ok((resolve_topology(id, merge.nodes(), listen, raft_listen)?, None));
     };
-    Ok(NodePlace { id, cluster_name, data_dir, topology, join })
+    let topology = merge.own_topology(id, &join, saved)?;
+    // The same `--join` may be given to every member.
+    let port = topology.raft_listen.value.port();
+    let is_wildcard = topology.raft_listen.value.ip().is_unspecified();
+    let is_own = |addr: &str| {
+        let is_here = |it: SocketAddr| it.port() == port && are_own(&[it]);
+        addr == topology.raft_advertise || (is_wildcard && addr.parse().is_ok_and(is_here))
+    };
+    join.contacts.retain(|contact| !is_own(&contact.raft_addr));
+    Ok((topology, Some(join)))
 }
 
 /// The node's memory, and the part of it that caches covers.
@@ -392,6 +465,7 @@ codec_threads: 3
             flags: layer,
             environment: Layer::from_environment(environment).unwrap(),
             file: Layer::from_yaml("cluster.yaml", file).unwrap(),
+            user_dirs: UserDirs::default(),
         }
     }
 
@@ -466,10 +540,12 @@ codec_threads: 3
             layers(&[("cluster", "a \"b\": #c")], &[("STEGCLUSTER_DATA_DIR", "my data")], ""),
             layers(&[("nodes", "n1=[::1]:8081,n2=[::1]:8082/9"), ("solo_after", "1m 5s")], &[], ""),
         ] {
-            let first = resolve(&input).unwrap();
+            let mut first = resolve(&input).unwrap();
             let yaml = first.to_yaml();
             let file = Layer::from_yaml("printed.yaml", &yaml).unwrap();
             let second = resolve(&Layers { file, ..Layers::default() }).unwrap();
+            // The printed file states the default listen addresses, which makes them restrictions.
+            first.config.restricting_settings.clone_from(&second.config.restricting_settings);
             assert_eq!(first.config, second.config, "{yaml}");
         }
     }

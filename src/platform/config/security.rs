@@ -20,7 +20,7 @@ pub struct SecurityConfig {
     pub secret_file: Option<PathBuf>,
     /// Let debuggers and core dumps read this process's memory.
     pub core_dumps: bool,
-    /// Start without certificates, a secret file or tokens that the data directory has had.
+    /// Start although a restriction of the last start is missing or looser.
     pub allow_less_protection: bool,
 }
 

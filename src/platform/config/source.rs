@@ -12,6 +12,9 @@ pub enum Source {
     /// The configuration file and, if known, the line.
     #[display("{path}{}", line.map(|line| format!(" line {line}")).unwrap_or_default())]
     File { path: String, line: Option<usize> },
+    /// A restriction that the node has kept from its last start.
+    #[display("settings.json")]
+    Saved,
     /// Derived from other settings, as described by the string.
     Derived(String),
     #[display("default")]
@@ -43,4 +46,11 @@ pub enum ConfigError {
     Nodes { at: Source, cause: String },
     #[error("{at}: node `{id}` is not among the configured nodes ({known}); select one with --id")]
     UnknownNode { at: Source, id: String, known: String },
+}
+
+impl ConfigError {
+    /// Returns the error for a data directory whose content keeps the node from starting.
+    pub(super) fn in_data_dir(cause: String) -> Self {
+        Self::Nodes { at: Source::Derived("data_dir".to_owned()), cause }
+    }
 }

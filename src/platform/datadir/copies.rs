@@ -1,4 +1,5 @@
 //! Copies a data directory before a recovery, and lists such copies. An erasure cannot reach them.
+//! Also sets a data directory aside, for `start-over`.
 
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
@@ -10,11 +11,17 @@ use std::path::{Path, PathBuf};
 
 use rustix::io::Errno;
 
-use super::{LOCK_FILE, LOST_AND_FOUND, SALVAGE_DIR, quarantine};
+use super::{
+    DURABLE_SEQ_FILE, DataDirError, IDENTITY_FILE, LOCK_FILE, LOST_AND_FOUND, SALVAGE_DIR, files,
+    io_error, quarantine,
+};
 use crate::clock;
 
 /// The file that lists the absolute paths of the copies, one per line.
 const COPIES_FILE: &str = "copies.txt";
+/// The name of a copy is that of its data directory, one of these, and a Unix time in seconds.
+const RECOVER_INFIX: &str = ".before-recover-";
+const START_OVER_INFIX: &str = ".old-";
 const SECTOR_BYTES: usize = 4096;
 
 /// Returns the absolute paths of all old copies of the store that still exist: quarantine
@@ -32,7 +39,7 @@ pub fn old_copies(data_dir: &Path) -> io::Result<Vec<PathBuf>> {
     };
     copies.extend(listed.split(|byte| *byte == b'\n').map(|line| OsStr::from_bytes(line).into()));
     // The list is lost if an operator empties the data directory, so also search by name.
-    let prefix = default_prefix(&data_dir);
+    let prefix = prefix(&data_dir, RECOVER_INFIX);
     let siblings = data_dir.parent().into_iter().flat_map(fs::read_dir).flatten().flatten();
     let is_copy = |path: &PathBuf| path.as_os_str().as_bytes().starts_with(prefix.as_bytes());
     copies.extend(siblings.map(|entry| entry.path()).filter(is_copy));
@@ -40,17 +47,47 @@ pub fn old_copies(data_dir: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(copies.into_iter().filter(|path| path.try_exists().unwrap_or(true)).collect())
 }
 
-fn default_prefix(data_dir: &Path) -> OsString {
+fn prefix(data_dir: &Path, infix: &str) -> OsString {
     let mut prefix = data_dir.canonicalize().unwrap_or_else(|_| data_dir.into()).into_os_string();
-    prefix.push(".before-recover-");
+    prefix.push(infix);
     prefix
 }
 
 /// Returns an unused path of the form `DIR.before-recover-SECONDS`.
 pub fn default_copy_path(data_dir: &Path) -> PathBuf {
+    unused_path(data_dir, RECOVER_INFIX)
+}
+
+/// Renames the data directory to `DIR.old-SECONDS`, and returns that path. Returns `None` if there
+/// was no data. A symbolic link to the data is deleted. Blocks on the disk.
+///
+/// # Errors
+/// A node runs in the directory, or it is no data directory, or it cannot be renamed.
+pub fn set_aside(data_dir: &Path) -> Result<Option<PathBuf>, DataDirError> {
+    // A trailing slash would hide a symbolic link.
+    let data_dir = data_dir.components().as_path();
+    let mut old = None;
+    if [IDENTITY_FILE, DURABLE_SEQ_FILE].iter().any(|file| data_dir.join(file).exists()) {
+        let _lock = files::lock(data_dir)?;
+        let from = data_dir.canonicalize().map_err(io_error("read", data_dir))?;
+        let to = unused_path(&from, START_OVER_INFIX);
+        fs::rename(&from, &to).map_err(io_error("rename", &from))?;
+        old = Some(to);
+    } else if data_dir.exists()
+        && data_dir.read_dir().map_err(io_error("read", data_dir))?.next().is_some()
+    {
+        return Err(DataDirError::NotDataDir { path: data_dir.to_owned() });
+    }
+    if data_dir.is_symlink() && !data_dir.exists() {
+        fs::remove_file(data_dir).map_err(io_error("delete", data_dir))?;
+    }
+    Ok(old)
+}
+
+fn unused_path(data_dir: &Path, infix: &str) -> PathBuf {
     let mut seconds = clock::unix_ms() / 1000;
     loop {
-        let mut path = default_prefix(data_dir);
+        let mut path = prefix(data_dir, infix);
         path.push(seconds.to_string());
         if !Path::new(&path).exists() {
             return path.into();

@@ -3,6 +3,7 @@
 
 mod admin;
 mod clock_error;
+pub mod founding;
 mod links;
 mod liveness;
 mod machine;
@@ -43,9 +44,8 @@ use stegcluster_imaging::cache::CoverCache;
 use stegcluster_platform::auth::access::AccessControl;
 use stegcluster_platform::clock;
 use stegcluster_platform::config::ServeConfig;
-use stegcluster_platform::datadir::{
-    DataDir, DataDirError, make_private, old_copies, record_protection,
-};
+use stegcluster_platform::config::saved::SavedSettings;
+use stegcluster_platform::datadir::{DataDir, DataDirError, make_private, old_copies};
 use stegcluster_platform::local_node;
 use stegcluster_platform::net::faults::FaultGate;
 use stegcluster_platform::net::handshake::PortSecurity;
@@ -88,6 +88,9 @@ pub enum ServeError {
     /// The default cover of `--cover` cannot be read, or is no image.
     #[error("cover {}: {cause}", file.display())]
     Cover { file: PathBuf, cause: String },
+    /// The node would found a cluster, although this machine is a member of one that runs.
+    #[error(transparent)]
+    SecondLedger(#[from] founding::SecondLedger),
     #[error("cannot install signal handlers: {0}")]
     Signals(String),
     #[error(transparent)]
@@ -320,20 +323,23 @@ impl Node {
             ..NodeContext::default()
         };
         let backlog = context.codec_backlog.clone();
-        let opening = move || Replica::open(&settings, rt, store, datadir, context);
+        let opened = Arc::clone(&datadir);
+        let opening = move || Replica::open(&settings, rt, store, opened, context);
         let replica = runtimes.raft.blocking(opening).await?;
         warn_about_config(config, &replica.warnings);
         let settings = config.clone();
         let warnings = replica.warnings.clone();
         let opening = move || {
-            if let Some(warning) = stegcluster_platform::used_dirs::warning(&settings) {
-                warnings.set("data_dir", warning);
-            }
             let access =
                 AccessControl::open(settings.tokens.as_deref(), &settings.data_dir, warnings)?;
             local_node::keep_admin_token(access.local_token_path());
             // All credentials have proved usable, and the node has not used the network yet.
-            record_protection(&settings.data_dir, &security::protection(&settings))?;
+            let member = match SavedSettings::load(datadir.path()) {
+                // The node got this far only with `--allow-less-protection`.
+                Err(DataDirError::Corrupt { .. }) => None,
+                loaded => loaded?.member,
+            };
+            SavedSettings::save(&datadir, &settings, member)?;
             Ok::<_, NodeError>(access)
         };
         let access = runtimes.client.blocking(opening).await?;
@@ -539,6 +545,7 @@ async fn reload_tokens(access: AccessControl, rt: ClientRt) {
 
 /// Sets warnings about risky settings.
 fn warn_about_config(config: &ServeConfig, warnings: &Warnings) {
+    warnings.update("data_dir", config.other_ledger.clone());
     let message = match Exposure::of(config) {
         Exposure::Private => return,
         Exposure::Open => {

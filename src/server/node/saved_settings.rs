@@ -1,37 +1,41 @@
-//! Saves what a member without a node list needs for its next start: its ports, and the addresses
-//! of the other members. Begin with [`keep_current`]. `config::join` in the host crate reads the
-//! file.
+//! Saves where this member and its peers are. Begin with [`keep_current`].
+//!
+//! A node without a node list reads that from its data directory at its next start. Commands read it
+//! from the user's state directory while the node is down.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use stegcluster_cluster::replica::Replica;
 use stegcluster_cluster::view::LeaderView;
 use stegcluster_platform::config::Contact;
-use stegcluster_platform::config::join::SavedSettings;
-use stegcluster_platform::datadir::SETTINGS_FILE;
+use stegcluster_platform::config::saved::{SavedMember, SavedSettings};
 use stegcluster_platform::local_node;
 
 const WARNING: &str = "settings";
 
-/// Saves the settings whenever the members or their addresses change, until the node stops.
+/// The addresses of this member and of the others.
+#[derive(Clone, PartialEq)]
+struct MemberAddresses {
+    own: Contact,
+    peers: Vec<Contact>,
+}
+
+/// Saves the addresses whenever they change, until the node stops.
 pub async fn keep_current(replica: Replica) {
-    if replica.config.join.is_none() {
+    if !replica.config.has_raft_port() {
         return;
     }
-    let dir = replica.config.data_dir.clone();
-    let dir = replica.rt.blocking(move || dir.canonicalize().unwrap_or(dir)).await;
     let mut views = replica.views.subscribe();
     let mut saved = None;
     loop {
         let view = Arc::clone(&views.borrow_and_update());
-        let settings = settings(&replica, &dir, &view);
-        if settings != saved
-            && let Some(current) = settings.clone()
+        let addresses = addresses(&replica, &view);
+        if addresses != saved
+            && let Some(current) = addresses.clone()
         {
-            saved = settings;
+            saved = addresses;
             let shared = replica.clone();
-            replica.rt.blocking(move || save(&shared, &current)).await;
+            replica.rt.blocking(move || save(&shared, current)).await;
         }
         if views.changed().await.is_err() {
             return;
@@ -39,8 +43,8 @@ pub async fn keep_current(replica: Replica) {
     }
 }
 
-/// Returns the settings to save, or `None` while this node belongs to no cluster.
-fn settings(replica: &Replica, dir: &Path, view: &LeaderView) -> Option<SavedSettings> {
+/// Returns the addresses to save, or `None` while this node belongs to no cluster.
+fn addresses(replica: &Replica, view: &LeaderView) -> Option<MemberAddresses> {
     view.me?;
     let config = &replica.config;
     let others = view.members.iter().filter(|member| member.name != config.id);
@@ -57,27 +61,33 @@ fn settings(replica: &Replica, dir: &Path, view: &LeaderView) -> Option<SavedSet
             },
         }
     });
-    Some(SavedSettings {
-        id: config.id.clone(),
-        dir: dir.to_owned(),
-        cluster: config.cluster_name.clone(),
-        listen: config.listen,
-        raft_listen: config.raft_listen,
-        advertise: replica.links.addresses().own().http_addr,
+    let own = replica.links.addresses().own();
+    Some(MemberAddresses {
+        own: Contact { name: None, http_addr: own.http_addr, raft_addr: own.raft_addr },
         // A node with an empty log knows no members yet.
-        members: if view.members.is_empty() {
-            config.contacts().collect()
-        } else {
-            others.collect()
-        },
+        peers: if view.members.is_empty() { config.contacts().collect() } else { others.collect() },
     })
 }
 
 /// Blocks on the disk.
-fn save(replica: &Replica, settings: &SavedSettings) {
-    let failure = replica.datadir().save(SETTINGS_FILE, settings).err();
-    let warning = failure.map(|error| format!("{error}; the next start may need --id and --join"));
+fn save(replica: &Replica, MemberAddresses { own, peers }: MemberAddresses) {
+    let config = &replica.config;
+    if let Some(cluster) = replica.datadir().identity().cluster_uuid {
+        local_node::remember(config, cluster, &own, &peers);
+    }
+    if config.join.is_none() {
+        return;
+    }
+    let member = SavedMember {
+        id: config.id.clone(),
+        dir: config.data_dir.canonicalize().unwrap_or_else(|_| config.data_dir.clone()),
+        cluster: config.cluster_name.clone(),
+        listen: config.listen,
+        raft_listen: config.raft_listen,
+        advertise: own.http_addr,
+        members: peers,
+    };
+    let failure = SavedSettings::save(replica.datadir(), config, Some(member)).err();
+    let warning = failure.map(|error| format!("{error}; the next start may need --join"));
     replica.warnings.update(WARNING, warning);
-    let peers = settings.members.iter().map(|member| member.http_addr.clone());
-    local_node::save_peers(&replica.config, peers.collect());
 }

@@ -13,8 +13,9 @@ use stegcluster_platform::auth::{
     ClusterSecret, CredentialError, Keyring, PeerAuth, SecretText, Tls,
 };
 use stegcluster_platform::config::join::Entry;
+use stegcluster_platform::config::saved::SavedSettings;
 use stegcluster_platform::config::{JoinConfig, ServeConfig};
-use stegcluster_platform::datadir::{self, DataDir, DataDirError, Protection, SECRET_FILE};
+use stegcluster_platform::datadir::{DataDir, DataDirError, SECRET_FILE};
 use stegcluster_platform::observe::metrics::Metrics;
 use stegcluster_platform::observe::warnings::NodeWarning;
 use stegcluster_platform::rt::RaftRt;
@@ -32,21 +33,6 @@ pub fn secret_file(config: &ServeConfig) -> PathBuf {
     let configured = config.security.secret_file.clone();
     let file = configured.unwrap_or_else(|| config.data_dir.join(SECRET_FILE));
     std::path::absolute(&file).unwrap_or(file)
-}
-
-/// Returns the protections that `config` turns on.
-pub fn protection(config: &ServeConfig) -> Vec<Protection> {
-    let mut configured = Vec::new();
-    if config.security.tls.is_some() {
-        configured.push(Protection::Certificates);
-    }
-    if config.security.secret_file.is_some() {
-        configured.push(Protection::ConfiguredSecret);
-    }
-    if config.tokens.is_some() {
-        configured.push(Protection::Tokens);
-    }
-    configured
 }
 
 /// Returns true unless the node in `dir` is known to have no cluster yet.
@@ -128,7 +114,7 @@ impl NodeCredentials {
                            that a forgotten flag stops this node again";
             fixed.push(warning.to_owned());
         } else {
-            datadir::check_protection(&config.data_dir, &protection(config))?;
+            SavedSettings::check_restrictions(config)?;
         }
         let tls = match &security.tls {
             Some(files) => Some(Tls::read(config.id.clone(), files.clone())?),

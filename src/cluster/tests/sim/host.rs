@@ -131,6 +131,8 @@ impl Host {
             raft_advertise: me.raft_addr,
             peers: (0..founders).filter(|other| *other != index).map(peer).collect(),
             data_dir: format!("/data/{}", me.name).into(),
+            other_ledger: None,
+            restricting_settings: BTreeMap::new(),
             cover: None,
             solo_after: settings.solo_after,
             supervise: false,

@@ -1,0 +1,327 @@
+//! What a node keeps in `settings.json` for its next start. Begin with [`SavedSettings`].
+//!
+//! A restart never drops a restriction. A restricting setting stays in force as the lowest config
+//! layer. A node that lacks its certificates, secret file or tokens does not start. Only
+//! `--allow-less-protection` loosens either.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use itertools::Itertools as _;
+use serde::{Deserialize, Serialize};
+use stegcluster_api::ident::NodeName;
+
+use super::merge::LayerMerger;
+use super::nodes::Endpoint;
+use super::raw::{Layer, key};
+use super::source::Source;
+use super::{Contact, ServeConfig};
+use crate::datadir::{DataDir, DataDirError, SETTINGS_COPY_FILE, SETTINGS_FILE, load_json};
+
+/// The settings that can restrict a node.
+const RESTRICTING_KEYS: [&str; 4] =
+    [key::LISTEN, key::RAFT_LISTEN, key::SOLO_AFTER, key::PUBLIC_URL];
+
+/// The content of `settings.json`. A node that has nothing to keep has no such file.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SavedSettings {
+    /// `None` unless the node became a member with `--init` or `--join`.
+    #[serde(flatten)]
+    pub member: Option<SavedMember>,
+    /// `None` if an earlier version wrote the file.
+    restrictions: Option<Restrictions>,
+}
+
+/// What a member needs to start without any flag.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SavedMember {
+    pub id: NodeName,
+    /// The canonical path of the data directory, by which a node recognises a copy.
+    pub dir: PathBuf,
+    pub cluster: String,
+    pub listen: SocketAddr,
+    pub raft_listen: SocketAddr,
+    /// The advertised `HOST:PORT` of the client port.
+    pub advertise: String,
+    pub members: Vec<Contact>,
+}
+
+/// Everything that makes a node stricter than its defaults.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restrictions {
+    /// The restricting settings by their keys, as the user wrote them.
+    settings: BTreeMap<String, String>,
+    protections: BTreeSet<Protection>,
+}
+
+/// A file that keeps strangers away from a node. Each start must name it again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Protection {
+    Certificates,
+    SecretFile,
+    Tokens,
+}
+
+impl Protection {
+    const ALL: [Self; 3] = [Self::Certificates, Self::SecretFile, Self::Tokens];
+
+    fn flag(self) -> &'static str {
+        match self {
+            Self::Certificates => "--tls-dir",
+            Self::SecretFile => "--cluster-secret-file",
+            Self::Tokens => "--tokens",
+        }
+    }
+
+    /// Returns the empty file by which version 0.3.0 recorded this protection.
+    fn old_file(self) -> &'static str {
+        match self {
+            Self::Certificates => "requires-certificates",
+            Self::SecretFile => "requires-secret-file",
+            Self::Tokens => "requires-tokens",
+        }
+    }
+
+    fn is_in(self, config: &ServeConfig) -> bool {
+        match self {
+            Self::Certificates => config.security.tls.is_some(),
+            Self::SecretFile => config.security.secret_file.is_some(),
+            Self::Tokens => config.tokens.is_some(),
+        }
+    }
+}
+
+impl SavedSettings {
+    /// Reads the settings in the data directory `dir`. Blocks on the disk.
+    ///
+    /// # Errors
+    /// The file is corrupt or cannot be read, and its copy does not help.
+    pub fn load(dir: &Path) -> Result<Self, DataDirError> {
+        if !dir.is_dir() {
+            return Ok(Self::default());
+        }
+        let copy = || load_json(&dir.join(SETTINGS_COPY_FILE));
+        let Self { member, restrictions } = match load_json(&dir.join(SETTINGS_FILE)) {
+            Ok(Some(settings)) => settings,
+            Ok(None) => copy()?.unwrap_or_default(),
+            Err(error) => copy().ok().flatten().ok_or(error)?,
+        };
+        let mut restrictions =
+            restrictions.or(member.as_ref().map(Restrictions::of_old_member)).unwrap_or_default();
+        let recorded = Protection::ALL.into_iter().filter(|it| dir.join(it.old_file()).exists());
+        restrictions.protections.extend(recorded);
+        Ok(Self { member, restrictions: Some(restrictions) })
+    }
+
+    /// Saves `member`, and the restrictions of `config`, durably. Blocks on the disk.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn save(
+        datadir: &DataDir,
+        config: &ServeConfig,
+        member: Option<SavedMember>,
+    ) -> Result<(), DataDirError> {
+        let restrictions = Restrictions::of(config);
+        let files = [SETTINGS_FILE, SETTINGS_COPY_FILE];
+        let mut obsolete = Vec::from(Protection::ALL.map(Protection::old_file));
+        if member.is_none() && restrictions == Restrictions::default() {
+            obsolete.extend(files);
+        } else {
+            let settings = Self { member, restrictions: Some(restrictions) };
+            files.iter().try_for_each(|file| datadir.save(file, &settings))?;
+        }
+        for path in obsolete.iter().map(|file| datadir.path().join(file)) {
+            if let Err(cause) = fs::remove_file(&path)
+                && cause.kind() != io::ErrorKind::NotFound
+            {
+                return Err(DataDirError::Io { action: "delete", path, cause });
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the restricting settings, which apply unless another layer sets the same key.
+    pub(super) fn layer(&self) -> Layer {
+        let saved = |key| Some((key, self.restrictions.as_ref()?.settings.get(key)?.clone()));
+        Layer::from_values(RESTRICTING_KEYS.into_iter().filter_map(saved), &Source::Saved)
+    }
+
+    /// Checks that `config` has every restriction that its data directory has saved. Blocks on the
+    /// disk.
+    ///
+    /// # Errors
+    /// [`DataDirError::LessProtection`]. Other problems are left to the code that opens the directory.
+    pub fn check_restrictions(config: &ServeConfig) -> Result<(), DataDirError> {
+        let saved = Self::load(&config.data_dir).unwrap_or_default();
+        let Restrictions { settings, protections } = saved.restrictions.unwrap_or_default();
+        let is_loosened = |(key, earlier): &(String, String)| {
+            config.restricting_settings.get(key).is_none_or(|now| is_wider(key, now, earlier))
+        };
+        let settings = settings.into_iter().filter(is_loosened).map(|(key, it)| flag(&key, &it));
+        let protections = protections.into_iter().filter(|it| !it.is_in(config));
+        let flags = protections.map(|it| it.flag().to_owned()).chain(settings).join(" and ");
+        if flags.is_empty() {
+            return Ok(());
+        }
+        Err(DataDirError::LessProtection { path: config.data_dir.clone(), flags })
+    }
+}
+
+impl Restrictions {
+    fn of(config: &ServeConfig) -> Self {
+        Self {
+            settings: config.restricting_settings.clone(),
+            protections: Protection::ALL.into_iter().filter(|it| it.is_in(config)).collect(),
+        }
+    }
+
+    /// Returns the addresses to which a member of version 0.3.0 was bound.
+    fn of_old_member(member: &SavedMember) -> Self {
+        let mut settings = BTreeMap::new();
+        let SavedMember { listen, raft_listen, .. } = member;
+        if !listen.ip().is_unspecified() {
+            settings.insert(key::LISTEN.to_owned(), listen.to_string());
+        }
+        // Otherwise the Raft port follows the client port to a new address.
+        if !raft_listen.ip().is_unspecified() && raft_listen.ip() != listen.ip() {
+            settings.insert(key::RAFT_LISTEN.to_owned(), raft_listen.to_string());
+        }
+        Self { settings, protections: BTreeSet::new() }
+    }
+}
+
+impl LayerMerger<'_> {
+    /// Returns the settings that restrict the node with `config`, as they were written.
+    pub(super) fn restricting_settings(&self, config: &ServeConfig) -> BTreeMap<String, String> {
+        let restricts = |key: &&str| match *key {
+            key::LISTEN => !config.listen.ip().is_unspecified(),
+            key::RAFT_LISTEN => !config.raft_listen.ip().is_unspecified(),
+            key::SOLO_AFTER => config.solo_after.is_none(),
+            // Behind a proxy, a request from this machine may be a stranger's.
+            _ => config.public_url.is_some(),
+        };
+        let written = |key: &str| Some((key.to_owned(), self.lookup(key)?.value.trim().to_owned()));
+        RESTRICTING_KEYS.into_iter().filter(restricts).filter_map(written).collect()
+    }
+}
+
+/// Returns true if the setting `key` was on loopback, and is now open to a network.
+fn is_wider(key: &str, now: &str, earlier: &str) -> bool {
+    let ip = |text| Endpoint::parse_or(text, 0).ok()?.ip();
+    let is_loopback = |text| ip(text).is_some_and(|ip: IpAddr| ip.is_loopback());
+    [key::LISTEN, key::RAFT_LISTEN].contains(&key) && is_loopback(earlier) && !is_loopback(now)
+}
+
+/// Returns the flag of `serve` that sets the restricting setting `key` to `value`.
+pub fn flag(key: &str, value: &str) -> String {
+    match key {
+        key::PUBLIC_URL => format!("--set {key}={value}"),
+        _ => format!("--{} {value}", key.replace('_', "-")),
+    }
+}
+
+#[cfg(test)]
+#[cfg(not(feature = "simulation"))]
+mod tests {
+    use super::super::resolve::{Layers, resolve};
+    use super::*;
+    use crate::datadir::QuarantinedDir;
+
+    const LIST: &str = "nodes=n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3";
+
+    /// Does what a start does with `settings`, which are `KEY=VALUE` with spaces between.
+    fn start(datadir: &DataDir, settings: &str) -> Result<ServeConfig, String> {
+        let mut flags = Layer::default();
+        flags.assignment(&format!("data_dir={}", datadir.path().display())).unwrap();
+        settings.split_whitespace().for_each(|it| flags.assignment(it).unwrap());
+        let resolved = resolve(&Layers { flags, ..Layers::default() });
+        let config = resolved.map_err(|error| error.to_string())?.config;
+        if !config.security.allow_less_protection {
+            SavedSettings::check_restrictions(&config).map_err(|error| error.to_string())?;
+        }
+        SavedSettings::save(datadir, &config, None).unwrap();
+        Ok(config)
+    }
+
+    fn open(dir: &Path) -> DataDir {
+        DataDir::open(dir, &"n1".parse().unwrap()).unwrap()
+    }
+
+    #[test]
+    fn restricting_setting_stays_until_it_is_loosened_with_the_flag() {
+        for (list, strict, loose) in [
+            (LIST, "listen=127.0.0.2:9000", "listen=0.0.0.0"),
+            ("", "listen=127.0.0.2:9000", "listen=10.0.0.1"),
+            (LIST, "raft_listen=127.0.0.2", "raft_listen=[::]"),
+            (LIST, "solo_after=never", "solo_after=5s"),
+            ("", "public_url=https://example.com/", "public_url="),
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            let datadir = open(dir.path());
+            let start = |settings: &str| start(&datadir, &format!("{list} {settings}"));
+            let default = start("").unwrap();
+            assert!(!dir.path().join(SETTINGS_FILE).exists());
+            let first = start(strict).unwrap();
+            assert_ne!(first, default);
+            for settings in ["", "allow_less_protection=true", ""] {
+                let mut again = start(settings).unwrap();
+                again.security.allow_less_protection = false;
+                assert_eq!(again, first, "{strict}");
+            }
+            assert!(start(loose).unwrap_err().contains("less protection"), "{loose}");
+            start(&format!("{loose} allow_less_protection=true")).unwrap();
+            start(loose).unwrap();
+        }
+    }
+
+    #[test]
+    fn each_protection_is_required_also_from_an_earlier_version() {
+        let settings = ["tls.dir=x", "secret_file=x", "tokens=x"];
+        for (protection, setting) in Protection::ALL.into_iter().zip(settings) {
+            let dir = tempfile::tempdir().unwrap();
+            let datadir = open(dir.path());
+            let old_file = dir.path().join(protection.old_file());
+            fs::write(&old_file, "").unwrap();
+            let expected = format!("last ran with {}, ", protection.flag());
+            assert!(start(&datadir, "").unwrap_err().contains(&expected));
+            start(&datadir, setting).unwrap();
+            assert!(!old_file.exists());
+            assert!(start(&datadir, "").unwrap_err().contains(&expected));
+            start(&datadir, "allow_less_protection=true").unwrap();
+            start(&datadir, "").unwrap();
+        }
+    }
+
+    #[test]
+    fn restrictions_survive_the_loss_of_either_file_and_the_loss_of_both_is_an_error() {
+        let dir = tempfile::tempdir().unwrap();
+        let datadir = open(dir.path());
+        start(&datadir, "solo_after=never").unwrap();
+        let files = [SETTINGS_FILE, SETTINGS_COPY_FILE].map(|file| dir.path().join(file));
+        for file in &files {
+            fs::write(file, "{").unwrap();
+            assert_eq!(start(&datadir, "").unwrap().solo_after, None);
+            fs::remove_file(file).unwrap();
+            assert_eq!(start(&datadir, "").unwrap().solo_after, None);
+        }
+        files.iter().for_each(|file| fs::write(file, "{").unwrap());
+        assert!(start(&datadir, "").unwrap_err().contains("restrictions are unknown"));
+    }
+
+    #[test]
+    fn restrictions_survive_a_quarantine() {
+        let dir = tempfile::tempdir().unwrap();
+        let datadir = open(dir.path());
+        start(&datadir, "tokens=x").unwrap();
+        let identity = datadir.identity();
+        drop(datadir);
+        let mut quarantine = QuarantinedDir::open(dir.path(), "a bad block").unwrap();
+        quarantine.set_new_identity(identity).unwrap();
+        quarantine.finish().unwrap();
+        assert!(start(&open(dir.path()), "").unwrap_err().contains("--tokens"));
+    }
+}

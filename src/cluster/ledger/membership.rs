@@ -66,6 +66,14 @@ impl Membership {
         matches!(self, Self::Invited { invitation: Some(terms), .. } if terms.is_expired())
     }
 
+    /// Returns the entry as version 0.3.0 has it, which ignores an invitation for an active node.
+    fn in_every_version(self) -> Self {
+        match self {
+            Self::Active { raft_id, instance, .. } => Self::active(raft_id, instance),
+            Self::Invited { .. } | Self::Removed => self,
+        }
+    }
+
     /// Returns the Raft id of the node that has the name.
     pub fn raft_id(self) -> Option<RaftId> {
         match self {
@@ -149,12 +157,13 @@ impl MembershipTable {
 
     /// Returns true if three or more names are active or have a valid invitation.
     pub fn expects_third_node(&self) -> bool {
-        let is_expected = |membership: &&Membership| match membership {
-            Membership::Active { .. } => true,
-            Membership::Invited { invitation, .. } => invitation.is_some_and(|it| !it.is_expired()),
-            Membership::Removed => false,
-        };
-        self.names.values().filter(is_expected).count() >= 3
+        self.active_count() + self.invited_count() >= 3
+    }
+
+    /// Returns how many new nodes have a valid invitation.
+    pub fn invited_count(&self) -> usize {
+        let is_invited = |membership: &&Membership| matches!(membership, Membership::Invited { invitation: Some(terms), .. } if !terms.is_expired());
+        self.names.values().filter(is_invited).count()
     }
 
     /// Returns all entries, sorted by name.
@@ -215,7 +224,10 @@ impl MembershipTable {
     /// Applies `change`, if the table allows it and the entry of `name` is still `expected`. The
     /// comparison keeps a decision from taking effect after its reasons have changed.
     pub fn apply(&mut self, name: NodeName, expected: Option<Membership>, change: Change) {
-        if self.get(&name) != expected {
+        // All nodes must come to the same result.
+        let [actual, expected] =
+            [self.get(&name), expected].map(|entry| entry.map(Membership::in_every_version));
+        if actual != expected {
             return;
         }
         if let Ok(membership) = self.after(&name, change) {
@@ -282,6 +294,16 @@ pub(crate) mod tests {
     pub(crate) fn change(table: &mut MembershipTable, node: u64, change: Change) {
         table.after(&name(node), change).unwrap();
         table.apply(name(node), table.get(&name(node)), change);
+    }
+
+    #[test]
+    fn invitation_of_a_member_does_not_stop_a_change_from_an_older_leader() {
+        let mut table = founded(3);
+        let expected = table.get(&name(3));
+        let terms = InvitationTerms { id: InvitationId(1), expires_at_ms: 0 };
+        change(&mut table, 3, Change::Invite { invitation: Some(terms) });
+        table.apply(name(3), expected, Change::Remove);
+        assert_eq!(table.get(&name(3)), Some(Membership::Removed));
     }
 
     #[test]

@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use stegcluster_api::ident::{FORMAT, RaftId};
+use stegcluster_api::ident::{FORMAT, NodeName, RaftId};
 
 use super::table_changes::{Members, MembersError, NodeReports, next_format};
-use crate::ledger::membership::{IdStatus, MembershipTable};
+use crate::ledger::membership::{Change, IdStatus, Membership, MembershipTable};
 use crate::raft::{ConfigChange, Consensus};
 use crate::view::{Member, RaftConfig, VOTERS_MAX, majority};
 
@@ -40,6 +40,8 @@ enum Step {
     Configure(ConfigChange),
     /// The leader itself must go.
     TransferLeadership,
+    /// The member still has its data, so nobody may replace it.
+    WithdrawInvitation(NodeName),
 }
 
 /// Returns the next step towards the table, or `None` if there is none or it has to wait.
@@ -55,6 +57,17 @@ fn next_step(table: &MembershipTable, config: &RaftConfig, seen: &Observations) 
         .or_else(|| demote(voters, seen))
         .or_else(|| promote(table, config, voters, seen))
         .or_else(|| demote_absent(table, config, voters, seen))
+        .or_else(|| demote_second(table, config, voters, seen))
+        .or_else(|| withdraw_invitation(table, seen))
+}
+
+fn withdraw_invitation(table: &MembershipTable, seen: &Observations) -> Option<Step> {
+    let is_back = |(_, entry): &(&NodeName, Membership)| {
+        entry.invitation().is_some()
+            && entry.raft_id().is_some_and(|id| seen.responding.contains(&id))
+    };
+    let (name, _) = table.entries().find(is_back)?;
+    Some(Step::WithdrawInvitation(name.clone()))
 }
 
 /// The stored address is where a node looks first after its start.
@@ -159,6 +172,20 @@ fn demote_absent(
     without_voter(voters, *absent, seen)
 }
 
+/// Of two voters, each can take the quorum away. So the second one gives up its vote while a third
+/// node is invited, and the first can still admit that node.
+fn demote_second(
+    table: &MembershipTable,
+    config: &RaftConfig,
+    voters: &BTreeSet<RaftId>,
+    seen: &Observations,
+) -> Option<Step> {
+    if config.members.len() != 2 || table.invited_count() == 0 {
+        return None;
+    }
+    without_voter(voters, *voters.iter().find(|id| **id != seen.leader)?, seen)
+}
+
 fn promote(
     table: &MembershipTable,
     config: &RaftConfig,
@@ -166,7 +193,7 @@ fn promote(
     seen: &Observations,
 ) -> Option<Step> {
     let ready = ready_learners(table, config, seen);
-    // Of two voters, each can take the quorum away. So the second one waits for the third.
+    // See `demote_second`.
     let waits_for_third = voters.len() == 1 && ready.len() == 1 && table.expects_third_node();
     if voters.len() >= VOTERS_MAX || waits_for_third {
         return None;
@@ -285,6 +312,10 @@ async fn take_step(members: &Members) -> Result<Progress, MembersError> {
         Some(Step::TransferLeadership) => {
             consensus.transfer_leadership(None).await?;
         }
+        Some(Step::WithdrawInvitation(name)) => {
+            tracing::info!(peer = %name, "the node is back, so its invitation is withdrawn");
+            members.change(consensus, &table, &name, Change::Invite { invitation: None }).await?;
+        }
     }
     Ok(Progress::Stepped)
 }
@@ -336,7 +367,6 @@ mod tests {
 
     use super::*;
     use crate::ledger::membership::tests::{change, founded, join, name};
-    use crate::ledger::membership::{Change, Membership};
     use crate::view::testing::member;
 
     /// A table, and a configuration that follows it. `n1` leads.
@@ -389,6 +419,10 @@ mod tests {
                     }
                     Step::Configure(ConfigChange::RemoveLearner(id)) => {
                         members.retain(|member| member.raft_id != id);
+                    }
+                    Step::WithdrawInvitation(name) => {
+                        let expected = self.table.get(&name);
+                        self.table.apply(name, expected, Change::Invite { invitation: None });
                     }
                     Step::TransferLeadership => {
                         self.seen.leader = RaftId(self.seen.leader.0 % 2 + 1)
@@ -480,6 +514,33 @@ mod tests {
                 other => change(&mut model.table, 3, other),
             }
             assert_eq!(model.converge()[0], voters);
+        }
+    }
+
+    fn valid_invitation() -> Change {
+        let terms = InvitationTerms { id: InvitationId(3), expires_at_ms: u64::MAX };
+        Change::Invite { invitation: Some(terms) }
+    }
+
+    #[test]
+    fn second_voter_gives_up_its_vote_for_an_invited_third_but_not_for_a_replaced_one() {
+        let mut model = Model::founded(2);
+        change(&mut model.table, 3, valid_invitation());
+        assert_eq!(model.converge(), [vec![1], vec![2]]);
+        model.join(3);
+        assert_eq!(model.converge()[0], [1, 2, 3]);
+        change(&mut model.table, 3, join(33));
+        assert_eq!(model.converge()[0], [1, 2]);
+    }
+
+    #[test]
+    fn invitation_in_a_members_name_ends_when_that_member_responds() {
+        let mut model = Model::founded(3);
+        change(&mut model.table, 3, valid_invitation());
+        for responds in [false, true] {
+            model.seen.responding = (1..=2 + u64::from(responds)).map(RaftId).collect();
+            model.converge();
+            assert_eq!(model.table.invited_with(InvitationId(3)).is_none(), responds);
         }
     }
 

@@ -6,8 +6,10 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use stegcluster_api::ident::{NodeName, RaftId};
+use stegcluster_api::machine::REJOIN_ADVICE;
 use stegcluster_platform::auth::{InvitationId, KeyKind, SecretText};
 use stegcluster_platform::datadir::SECRET_FILE;
+use stegcluster_platform::net::dns;
 
 use super::table_changes::{Members, MembersError};
 use crate::bootstrap::message::{HelloResponse, JOIN, JoinGrant, JoinRequest, JoinResponse};
@@ -80,6 +82,7 @@ impl JoinHandler<'_> {
         }
         if let Some(holder) = self.holder(&consensus.table())
             && holder != consensus.me()
+            && self.may_speak_for(holder, envelope)
         {
             members.emptied.lock().insert(holder);
         }
@@ -160,6 +163,15 @@ impl JoinHandler<'_> {
             }
             Membership::Active { .. } | Membership::Invited { .. } | Membership::Removed => None,
         }
+    }
+
+    /// Returns true if the sender has the cluster's credentials, or is where `holder` last was. A used
+    /// invitation alone says nothing about whose machine it is.
+    fn may_speak_for(&self, holder: RaftId, envelope: &Envelope) -> bool {
+        let view = self.consensus.view();
+        let addrs = view.member(holder).map(|it| dns::cached(&it.raft_addr)).unwrap_or_default();
+        !envelope.is_unauthenticated()
+            || addrs.iter().any(|addr| addr.ip().to_canonical() == envelope.source.to_canonical())
     }
 
     /// Returns the response that dismisses the node, if `holder` keeps the name.
@@ -251,7 +263,7 @@ impl JoinHandler<'_> {
                 return Ok(self.redirect());
             }
             return Err(Rejection::forbidden(format!(
-                "Raft id {raft_id} was not assigned to {}. Start it with an empty data directory",
+                "Raft id {raft_id} was not assigned to {}. To repair it, {REJOIN_ADVICE}",
                 join.name
             )));
         }

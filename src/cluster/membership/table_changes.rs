@@ -37,7 +37,7 @@ pub enum MembersError {
     #[error(
         "{leader} was started without --init or --peers, so no other node can reach it. Restart it \
          with --init, which keeps its ledger. Or give it and {name} the same --peers \
-         {leader}=ITS_HOST,{name}=HOST"
+         {leader}=ITS_HOST,{name}=HOST, and give {leader} the --data-dir that it uses now"
     )]
     NoRaftPort { leader: NodeName, name: NodeName },
     #[error(

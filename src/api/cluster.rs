@@ -90,6 +90,10 @@ pub struct ClusterStatus {
     /// Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost_data: Vec<NodeName>,
+    /// The Raft addresses at which other members have proven themselves within the last seconds. Only
+    /// for the node itself.
+    #[serde(skip)]
+    pub proven_addrs: Vec<String>,
 }
 
 /// The authentication that a node requires.

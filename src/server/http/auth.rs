@@ -6,11 +6,10 @@ use http::header::{AUTHORIZATION, COOKIE, HOST, HeaderMap};
 use http::request::Parts;
 use http::uri::Authority;
 use http::{Method, Uri, Version};
-use stegcluster_api::cluster::{ClusterStatus, NodeStatus};
+use stegcluster_api::cluster::ClusterStatus;
 use stegcluster_api::ident::TokenName;
 use stegcluster_platform::auth::access::{Principal, Role};
 use stegcluster_platform::config::ServeConfig;
-use stegcluster_platform::config::nodes::Endpoint;
 use stegcluster_platform::net::dns;
 
 use super::error::HttpError;
@@ -140,20 +139,11 @@ fn is_local_user(client: SocketAddr, server: SocketAddr) -> bool {
         && socket_owner::uid(client, server).is_some_and(|owner| owner == 0 || owner == user)
 }
 
-/// Returns true if another member in `status` responds at `ip`. Only then has it proven, on the
-/// nodes' link and within the last seconds, that the address is still its own. Never waits for a
-/// name lookup.
+/// Returns true if another member has just proven itself at `ip`. Never waits for a name lookup: the
+/// node's own connections keep these addresses in the cache.
 fn is_member_address(status: &ClusterStatus, ip: IpAddr) -> bool {
-    let has_ip = |node: &NodeStatus| {
-        // The node's own connections keep the Raft address in the cache.
-        let addr = Endpoint { host: node.ip.clone(), port: node.raft_port }.to_string();
-        dns::cached(&addr).iter().any(|address| address.ip().to_canonical() == ip)
-    };
-    let is_proven = |node: &&NodeStatus| {
-        node.raft_id.is_some() && node.responds && status.node.as_ref() != Some(&node.id)
-    };
-    // A node without a cluster may lack the secret, so its peers prove nothing.
-    status.cluster_uuid.is_some() && status.nodes.iter().filter(is_proven).any(has_ip)
+    let mut addresses = status.proven_addrs.iter().flat_map(|addr| dns::cached(addr));
+    addresses.any(|address| address.ip().to_canonical() == ip)
 }
 
 /// Returns true if a node without tokens allows the request because of the client's address.

@@ -84,9 +84,12 @@ fn router_with_access(
     let metrics = Arc::new(Metrics::new());
     let node: stegcluster_api::ident::NodeName = "n1".parse().unwrap();
     let other = NodeStatus::unknown("n2".parse().unwrap(), "192.0.2.2:8082", "192.0.2.2:5002");
-    let other = NodeStatus { raft_id: Some(2), ..other };
+    let absent = NodeStatus::unknown("n3".parse().unwrap(), "192.0.2.3:8083", "192.0.2.3:5003");
+    let nodes =
+        vec![NodeStatus { raft_id: Some(2), ..other }, NodeStatus { raft_id: Some(3), ..absent }];
+    let proven_addrs = vec!["192.0.2.2:5002".to_owned()];
     let status =
-        ClusterStatus { node: Some(node.clone()), nodes: vec![other], ..Default::default() };
+        ClusterStatus { node: Some(node.clone()), nodes, proven_addrs, ..Default::default() };
     let status = Arc::new(status);
     let service = Service::new(ServiceDeps {
         rt: ClientRt::new(tokio::runtime::Handle::current()),
@@ -358,6 +361,7 @@ async fn routes_with_names_are_only_for_local_clients_and_members() {
     let routes = router(&PauseGate::default());
     for (client, headers, expected) in [
         ("192.0.2.9:9", &[][..], private),
+        ("192.0.2.3:9", &[], private),
         ("127.0.0.1:9", proxied, private),
         ("192.0.2.2:9", proxied, private),
         ("127.0.0.1:9", &[], ""),
@@ -805,7 +809,9 @@ async fn all_routes_negotiate_alike() {
     let embed: &[Field<'_>] = &[("file", b"hidden"), ("cover", &photo)];
     let stego = fixture.form("/api/v1/embed", &[("accept", "image/*")], embed).await.body;
     let extract: &[Field<'_>] = &[("file", &stego)];
-    let mark: &[Field<'_>] = &[("file", &photo), ("for", b"anna")];
+    // With about one key in forty, the small photo cannot hold a readable watermark.
+    let large = jpeg_crop(512, 384);
+    let mark: &[Field<'_>] = &[("file", &large), ("for", b"anna")];
     for (accept, of_image, of_secret) in [
         (None, JSON, JSON),
         (Some("*/*"), JSON, JSON),
@@ -883,9 +889,13 @@ async fn cover_metadata_is_kept_only_if_requested() {
 
 /// Returns a 256x256 photo as a JPEG.
 fn jpeg_photo() -> Vec<u8> {
+    jpeg_crop(256, 256)
+}
+
+fn jpeg_crop(width: u32, height: u32) -> Vec<u8> {
     let image = image::load_from_memory(stegcluster_stego::default_cover()).unwrap();
     let mut file = std::io::Cursor::new(Vec::new());
-    image.crop_imm(0, 0, 256, 256).write_to(&mut file, image::ImageFormat::Jpeg).unwrap();
+    image.crop_imm(0, 0, width, height).write_to(&mut file, image::ImageFormat::Jpeg).unwrap();
     file.into_inner()
 }
 

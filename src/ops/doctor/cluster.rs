@@ -83,6 +83,10 @@ fn reachability(probe: &NodeProbe, names: &BTreeMap<String, String>, findings: &
                 ClientError::NoResponse { .. } => {
                     "the process is frozen or overloaded, or something else listens there"
                 }
+                ClientError::Untrusted { .. } => {
+                    "check --ca. If the node has a new address, issue it a certificate for that one: \
+                     stegcluster certs node NAME --host ADDRESS --out DIR"
+                }
                 _ => "is this a stegcluster node, and of the same version?",
             };
             let address = probe.server.address();

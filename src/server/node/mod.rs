@@ -455,11 +455,7 @@ impl Node {
             info: NodeSettings {
                 settings: config.shared_settings(),
                 secret_file: security::secret_file(config),
-                start_command: if config.supervise {
-                    None
-                } else {
-                    Some(restart::start_command(config))
-                },
+                start_command: if config.supervise { None } else { Some(restart::start_command()) },
                 public_url: config.public_url.as_ref().and_then(|url| url.parse().ok()),
                 data_dir: std::path::absolute(&config.data_dir)
                     .unwrap_or_else(|_| config.data_dir.clone()),

@@ -13,10 +13,8 @@ use std::time::Duration;
 
 use stegcluster_cluster::replica::NodeError;
 use stegcluster_cluster::store::Disk;
-use stegcluster_platform::config::join::Entry;
-use stegcluster_platform::config::raw::Setting;
+use stegcluster_platform::config::raw::{Setting, key};
 use stegcluster_platform::config::resolve::CONFIG_VARIABLE;
-use stegcluster_platform::config::{JoinConfig, ServeConfig};
 use stegcluster_platform::executable::{self, shell_word};
 use stegcluster_platform::{clock, rt};
 use tokio_util::sync::CancellationToken;
@@ -63,37 +61,41 @@ pub(super) fn wait_for_space(
 
 /// Returns the shell command that starts this node again. It lacks the invitation, which is a
 /// secret until it is used, and which a member does not need.
-pub(super) fn start_command(config: &ServeConfig) -> String {
-    let invitation = match &config.join {
-        Some(JoinConfig { entry: Entry::Invited(invitation), .. }) => Some(invitation.to_string()),
-        _ => None,
-    };
+pub(super) fn start_command() -> String {
     let text = |text: OsString| text.to_string_lossy().into_owned();
     let dir = std::env::current_dir().unwrap_or_default();
     let variables = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
-    shell_command(&dir, variables, std::env::args_os().map(text), invitation.as_deref())
+    shell_command(&dir, variables, std::env::args_os().map(text))
 }
 
 fn shell_command(
     dir: &Path,
     variables: impl Iterator<Item = (String, String)>,
-    args: impl Iterator<Item = String>,
-    invitation: Option<&str>,
+    mut args: impl Iterator<Item = String>,
 ) -> String {
-    let is_secret = |text: &str| invitation.is_some_and(|it| text.to_lowercase().contains(it));
-    let is_setting = |name: &str| name == CONFIG_VARIABLE || Setting::with_variable(name).is_some();
-    let variables = variables.filter(|(name, value)| is_setting(name) && !is_secret(value));
+    let is_kept = |name: &str| {
+        name == CONFIG_VARIABLE
+            || Setting::with_variable(name).is_some_and(|it| it.key != key::INVITATION)
+    };
+    let variables = variables.filter(|(name, _)| is_kept(name));
     let mut words: Vec<String> =
         variables.map(|(name, value)| format!("{name}={}", shell_word(&value))).collect();
-    for arg in args {
-        if !is_secret(&arg) {
-            words.push(shell_word(&arg));
-        } else if !arg.starts_with('-') {
-            // This is the value of the flag before it.
-            words.pop();
+    while let Some(arg) = args.next() {
+        let value = if arg == "--invitation" || arg == "--set" { args.next() } else { None };
+        let flag = value.as_ref().map_or_else(|| arg.clone(), |value| format!("{arg}={value}"));
+        if !sets_invitation(&flag) {
+            words.extend([arg].iter().chain(&value).map(|word| shell_word(word)));
         }
     }
     format!("cd {} && {}", shell_word(&dir.to_string_lossy()), words.join(" "))
+}
+
+/// Returns true if `flag`, in the form `--NAME=VALUE`, sets the invitation.
+fn sets_invitation(flag: &str) -> bool {
+    let assignment = flag.strip_prefix("--set=").or_else(|| flag.strip_prefix("--"));
+    assignment
+        .and_then(|it| it.split_once('='))
+        .is_some_and(|(name, _)| name.trim() == key::INVITATION)
 }
 
 /// Re-executes this binary with the same arguments. Returns only on failure.
@@ -120,14 +122,14 @@ mod tests {
 
     #[test]
     fn start_command_has_the_settings_and_no_secret() {
-        let variables = [("ID", "a b"), ("INVITATION", "x"), ("TOKEN", "t")];
+        let variables = [("ID", "a b"), ("INVITATION", "unused"), ("TOKEN", "t")];
         let variables =
             variables.map(|(name, value)| (format!("STEGCLUSTER_{name}"), value.to_owned()));
         let args = "steg serve --invitation X --set open=true --invitation=X --set invitation=X \
                     --set=invitation=X --cover it's";
         let args = args.split_whitespace().map(str::to_owned);
         assert_eq!(
-            shell_command(Path::new("/my dir"), variables.into_iter(), args, Some("x")),
+            shell_command(Path::new("/my dir"), variables.into_iter(), args),
             r"cd '/my dir' && STEGCLUSTER_ID='a b' steg serve --set open=true --cover 'it'\''s'"
         );
     }

@@ -542,7 +542,8 @@ pub struct NodeReport {
     pub data_dir: String,
     /// Where the node reads the secret that encrypts the keys in backups.
     pub secret_file: String,
-    /// The shell command that starts the node again. Null if its own supervisor restarts it.
+    /// The shell command that starts the node again. Null if its own supervisor restarts it, and for a
+    /// client that is neither on a machine of the cluster nor has an admin token.
     #[schema(required)]
     pub start_command: Option<String>,
     /// Free space for the node's user on the file system of the data directory. `disk_bytes` is the

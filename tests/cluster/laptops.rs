@@ -166,6 +166,16 @@ fn assert_stranger_gets_no_names(machines: &Machines<'_>) {
     fs::write(machines.home("n4").join("note.txt"), "meet at noon").unwrap();
     on_stranger("embed note.txt --out note.png", 0, "is not encrypted");
     on_stranger("extract note.png --out -", 0, "meet at noon");
+
+    // Only a member's machine learns that a cover was used before, and how a node was started.
+    let embed = "curl -s -H 'Accept: application/json' -F file=x -F cover=@photo.jpg \
+                 -F 'passphrase=five random words are better' 10.0.0.1:8081/api/v1/embed";
+    let script = format!(
+        r#"{embed} >/dev/null; {embed} | jq '[.warnings[].code] | any(. == "cover_reused")'
+           curl -s 10.0.0.1:8081/cluster/node | jq '.start_command != null'"#
+    );
+    expect(machines, "n2", &script, 0, "true true");
+    expect(machines, "n4", &script, 0, "false false");
 }
 
 #[test]

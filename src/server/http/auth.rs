@@ -16,6 +16,7 @@ use super::error::HttpError;
 use super::origin::{self, Origin};
 use super::socket_owner;
 use super::{ClientService, ServerState};
+use crate::service::Clearance;
 
 /// What a node without tokens serves to an address that is neither local nor a member's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -146,6 +147,31 @@ fn is_member_address(status: &ClusterStatus, ip: IpAddr) -> bool {
     addresses.any(|address| address.ip().to_canonical() == ip)
 }
 
+/// Returns true if the request comes straight from this machine, or from a member's.
+fn is_in_cluster(conn: &ClientService, head: &Parts) -> bool {
+    let service = &conn.context.service;
+    let ip = conn.client.ip().to_canonical();
+    !is_proxied(head, service.deps().info.public_url.as_ref())
+        && (ip.is_loopback()
+            || ip == conn.server.ip().to_canonical()
+            || is_member_address(&service.status(), ip))
+}
+
+/// Returns how much the response to an authorized request may reveal.
+pub(super) fn clearance(conn: &ClientService, head: &Parts) -> Clearance {
+    let context = &conn.context;
+    if !context.access.requires_tokens() && is_in_cluster(conn, head) {
+        return Clearance::Operator;
+    }
+    let token = bearer(&head.headers).ok().flatten();
+    match token.and_then(|token| context.access.authenticate(token)).map(|it| it.role) {
+        Some(Role::Admin) => Clearance::Operator,
+        Some(role) if role >= Role::Read => Clearance::Reader,
+        _ if context.exposure >= Exposure::Open => Clearance::Reader,
+        _ => Clearance::Visitor,
+    }
+}
+
 /// Returns true if a node without tokens allows the request because of the client's address.
 fn is_allowed_by_address(
     conn: &ClientService,
@@ -157,15 +183,9 @@ fn is_allowed_by_address(
     let path = head.uri.path();
     let public_url = context.service.deps().info.public_url.as_ref();
     if needed < Role::Admin {
-        let ip = conn.client.ip().to_canonical();
-        let is_known = || {
-            ip.is_loopback()
-                || ip == conn.server.ip().to_canonical()
-                || is_member_address(&context.service.status(), ip)
-        };
         return !is_private(path)
             || context.exposure >= Exposure::Open
-            || (!is_proxied(head, public_url) && is_known());
+            || is_in_cluster(conn, head);
     }
     // Browsers need the admin token even on this host. Otherwise an attacker's page could inject
     // faults through DNS rebinding.

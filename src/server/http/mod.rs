@@ -231,7 +231,8 @@ impl ClientService {
     async fn route(&self, mut head: Parts, upload: Upload, from_page: bool) -> HttpResult {
         let token = auth::authorize(self, &head, from_page)?;
         let client = ClientId::new(token.clone(), self.client.ip());
-        head.extensions.insert(self.context.service.for_request(client));
+        let clearance = auth::clearance(self, &head);
+        head.extensions.insert(self.context.service.for_request(client, clearance));
         if let Some(name) = token {
             if let Some(handle) = head.extensions.get::<RequestHandle>() {
                 handle.charge(&name);

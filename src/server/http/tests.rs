@@ -1280,7 +1280,13 @@ async fn read_that_times_out_counts_as_rejected() {
     let mut permits = Vec::new();
     for host in 0..CONCURRENT_PAGES_MAX {
         let client = crate::scheduler::fair_share::ClientId::Address([10, 0, 0, host as u8].into());
-        permits.push(service.for_request(client).page_permit().await.unwrap());
+        permits.push(
+            service
+                .for_request(client, crate::service::Clearance::Reader)
+                .page_permit()
+                .await
+                .unwrap(),
+        );
     }
     assert_eq!(fixture.get("/api/v1/records").await.status(), 503);
     let rejected = &service.deps().metrics.requests_rejected_total;

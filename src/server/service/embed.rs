@@ -20,7 +20,7 @@ use stegcluster_types::{Digest, Method, OutputFormat};
 
 use super::response_memory::{response_bytes, with_response};
 use super::seed::{EmbedIdentity, Seed};
-use super::{Permit, Result, Service, ServiceError, WorkKind};
+use super::{Clearance, Permit, Result, Service, ServiceError, WorkKind};
 use crate::scheduler::pool::Reservation;
 
 /// Maximum file size for the digest cache. A lookup compares whole files, which would block the
@@ -154,7 +154,7 @@ impl Service {
     }
 
     /// Returns what this node knows against the cover of the embed `id`: it is public, a stego image, or
-    /// the cover of another record. Every token that may embed may also read records.
+    /// the cover of another record. A client that may not read records learns only the first.
     ///
     /// The embed is done already, so this needs no quorum and never fails.
     async fn cover_risk(&self, input: &EmbedInput, id: &RecordId) -> Option<Risk> {
@@ -164,6 +164,9 @@ impl Service {
         }
         if self.is_built_in(&choice.cover, choice.sha256) {
             return Some(Risk::PUBLIC_COVER);
+        }
+        if self.clearance < Clearance::Reader {
+            return None;
         }
         let ledger = self.ledger_view(Consistency::Stale).await.ok()?;
         let filter = RecordFilter { image: Some(choice.sha256), ..RecordFilter::default() };

@@ -113,12 +113,24 @@ pub struct ServiceDeps {
     pub ca: Option<PathBuf>,
 }
 
+/// How much a response may reveal to its client, on a route that anybody may use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Clearance {
+    /// The response must not depend on the ledger's records.
+    Visitor,
+    /// The client may read records.
+    Reader,
+    /// The client is on a machine of the cluster, or has an admin token.
+    Operator,
+}
+
 /// The operations that this node offers to clients. Cheap to clone.
 #[derive(Clone)]
 pub struct Service {
     inner: Arc<ServiceState>,
     /// See [`Service::for_request`].
     requester: Requester,
+    clearance: Clearance,
 }
 
 struct ServiceState {
@@ -147,13 +159,17 @@ impl Service {
             erasing: tokio::sync::Mutex::default(),
             deps,
         };
-        Self { inner: Arc::new(inner), requester: Requester::default() }
+        Self {
+            inner: Arc::new(inner),
+            requester: Requester::default(),
+            clearance: Clearance::Visitor,
+        }
     }
 
     /// Returns the service for one request. Its slots, memory and jobs count for `client`.
-    pub fn for_request(&self, client: ClientId) -> Self {
+    pub fn for_request(&self, client: ClientId, clearance: Clearance) -> Self {
         let requester = Requester { client, ..Requester::default() };
-        Self { inner: Arc::clone(&self.inner), requester }
+        Self { inner: Arc::clone(&self.inner), requester, clearance }
     }
 
     /// Runs `work`, but drops it if this request must give its memory to another client. Use it for

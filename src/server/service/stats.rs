@@ -14,7 +14,7 @@ use stegcluster_imaging::subprocess::{self, Confinement};
 use stegcluster_platform::clock::{self, Instant};
 use stegcluster_platform::datadir;
 
-use super::Service;
+use super::{Clearance, Service};
 
 /// Length of the sliding window.
 const WINDOW_S: u64 = 60;
@@ -134,7 +134,7 @@ impl Service {
             settings,
             data_dir: data_dir.display().to_string(),
             secret_file: secret_file.display().to_string(),
-            start_command,
+            start_command: if self.clearance == Clearance::Operator { start_command } else { None },
             disk_free_bytes: space.map(|space| space.free),
             disk_bytes: space.map(|space| space.total),
             open_files_max: getrlimit(Resource::Nofile).current,

@@ -17,8 +17,10 @@ use stegcluster_stego::{EmbedWarning, Passphrase, Risk, StegoError};
 use stegcluster_types::{Digest, Method, OutputFormat};
 use tokio::sync::Semaphore;
 
+use super::Clearance;
 use super::testing::{MemoryLedger, TestService};
 use super::{EmbedRequest, Permit, Service, ServiceError, WorkKind};
+use crate::scheduler::fair_share::ClientId;
 
 async fn admit(service: &Service) -> Permit {
     service.admit(WorkKind::Codec, 0).await.unwrap()
@@ -76,7 +78,7 @@ async fn embed_is_recorded_and_can_be_extracted() {
 #[tokio::test]
 async fn reused_or_public_cover_gets_a_warning_but_a_retry_does_not() {
     let fixture = TestService::new();
-    let service = &fixture.service;
+    let service = &fixture.service.for_request(ClientId::Node, Clearance::Reader);
     let warnings = async |id, cover: &Bytes| {
         let passphrase = Some(Passphrase::new("open".into()).unwrap());
         let cover = Some(cover.clone());
@@ -101,7 +103,7 @@ async fn reused_or_public_cover_gets_a_warning_but_a_retry_does_not() {
 #[tokio::test]
 async fn robust_embed_is_recorded_as_jpeg_and_a_retry_returns_the_same_image() {
     let fixture = TestService::new();
-    let service = &fixture.service;
+    let service = &fixture.service.for_request(ClientId::Node, Clearance::Reader);
     let passphrase = || Passphrase::new("five random words are better".into()).ok();
     let embed = async |secret| {
         let request = request(Some("one"), secret);

@@ -61,7 +61,8 @@ mod tests {
     #[tokio::test]
     async fn body_counts_until_the_work_of_a_departed_client_has_ended() {
         let fixture = TestService::new();
-        let request = fixture.service.for_request(ClientId::Node);
+        let request =
+            fixture.service.for_request(ClientId::Node, crate::service::Clearance::Reader);
         let permit = request.admit(WorkKind::Codec, 5).await.unwrap();
         let (release, released) = std::sync::mpsc::sync_channel::<()>(0);
         let mut work = Box::pin(request.blocking(move || released.recv()));

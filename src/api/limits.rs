@@ -77,6 +77,8 @@ pub const CLIENT_CONNECTIONS_PER_ADDRESS_MAX: usize = 2048;
 pub const CONNECTIONS_CONFIGURED_MAX: usize = 1024 * 1024;
 /// Maximum number of open event streams and ledger exports (HTTP 503).
 pub const STREAMS_MAX: usize = 256;
+/// Backups may open this many streams beyond [`STREAMS_MAX`], which any visitor can use up.
+pub const ADMIN_STREAMS_RESERVED: usize = 16;
 /// Maximum number of open streams per IP address (HTTP 429).
 pub const STREAMS_PER_ADDRESS_MAX: usize = 128;
 /// Maximum number of open peer connections. Excess connections get 503 and are closed.

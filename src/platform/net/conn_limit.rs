@@ -54,9 +54,21 @@ impl ConnLimiter {
     /// # Errors
     /// A limit is reached.
     pub fn acquire(&self, address: IpAddr) -> Result<ConnPermit, ConnLimitError> {
+        self.acquire_with_reserve(address, 0)
+    }
+
+    /// Like [`Self::acquire`], but the total may exceed its limit by `reserve`.
+    ///
+    /// # Errors
+    /// A limit is reached.
+    pub fn acquire_with_reserve(
+        &self,
+        address: IpAddr,
+        reserve: usize,
+    ) -> Result<ConnPermit, ConnLimitError> {
         let client = client_key(address);
         let mut counts = self.shared.lock();
-        if counts.total >= self.shared.total_max {
+        if counts.total >= self.shared.total_max + reserve {
             return Err(ConnLimitError::Total);
         }
         let count = counts.by_client.entry(client).or_default();

@@ -94,10 +94,12 @@ pub fn unpaused_service() -> BoxedFilter<(Service,)> {
     connection().and(service()).and_then(check).boxed()
 }
 
-/// Acquires a permit for a streaming response. Rejects if too many streams are open.
-pub fn stream_permit() -> BoxedFilter<(ConnPermit,)> {
-    let acquire = |ClientService { context, client, .. }| {
-        or_reject(context.streams.acquire(client.ip()).map_err(HttpError::TooManyStreams))
+/// Acquires a permit for a streaming response. Rejects if too many streams are open, but allows
+/// `reserve` more than for other routes.
+pub fn stream_permit(reserve: usize) -> BoxedFilter<(ConnPermit,)> {
+    let acquire = move |ClientService { context, client, .. }| {
+        let permit = context.streams.acquire_with_reserve(client.ip(), reserve);
+        or_reject(permit.map_err(HttpError::TooManyStreams))
     };
     connection().and_then(acquire).boxed()
 }

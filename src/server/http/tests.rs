@@ -374,6 +374,18 @@ async fn routes_with_names_are_only_for_local_clients_and_members() {
 }
 
 #[tokio::test]
+async fn event_streams_of_visitors_do_not_block_a_backup() {
+    let Fixture { node: _node, server: routes } = Fixture::new();
+    let mut streams = Vec::new();
+    for number in 0..=limits::STREAMS_MAX {
+        let visitor = format!("192.0.2.{}:9", 100 + number % 3).parse().unwrap();
+        streams.push(send_from(&routes, "get", "/cluster/events", &[], visitor).await);
+    }
+    assert_eq!(streams.last().unwrap().status(), StatusCode::SERVICE_UNAVAILABLE);
+    assert_eq!(status_of(&routes, "get", "/admin/backup").await, StatusCode::OK);
+}
+
+#[tokio::test]
 async fn remote_admin_gives_no_invitation() {
     let routes = router_with_exposure(&PauseGate::default(), Exposure::RemoteAdmin);
     let client = "192.0.2.2:9".parse().unwrap();

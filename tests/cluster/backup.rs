@@ -158,7 +158,7 @@ fn restored_erasure_spares_another_record_with_the_same_id() {
     let client = &cluster.nodes[0].client;
     let anna = mark(client, "order-1", "anna");
     let head = import(client, []).head.to_string();
-    expect_output(&cluster, &["records", "forget", "--for=anna"], 0, "recipients 1");
+    expect_output(&cluster, &["records", "forget", "--yes", "--for=anna"], 0, "recipients 1");
     expect_output(
         &cluster,
         &["backup", "create", "--out", &file],

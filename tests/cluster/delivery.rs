@@ -285,6 +285,7 @@ fn commands_use_pipes_and_spare_the_terminal() {
     }
     let forget = on_terminal("records forget --for anna");
     office.expect(&format!("echo n | {forget}"), 1, "nothing was erased");
+    office.expect("echo y | $S records forget --for anna", 1, "needs --yes");
     office.expect("$S records list --for anna", 0, "a.png");
     assert_eq!(office.records(), 2);
 }

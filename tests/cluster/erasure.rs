@@ -23,7 +23,7 @@ pub fn files_with(dir: &Path, text: &str) -> Vec<PathBuf> {
 }
 
 const NAME: &str = "Quillfeather";
-const FORGET: &[&str] = &["records", "forget", "--for", NAME];
+const FORGET: &[&str] = &["records", "forget", "--yes", "--for", NAME];
 
 #[test]
 fn name_leaves_every_disk_even_of_a_node_that_was_down() {

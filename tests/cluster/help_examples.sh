@@ -12,7 +12,7 @@ localised() {
     s| /var/lib/stegcluster/| data/|; s/ssh \$STEGCLUSTER_HOST/echo/
     s/--(iterations|reqs|rounds) [0-9]+/--\1 1/; s/--faults all/--faults transfer/
     s/--rate 500 --duration 60s --warm-up 5s/--rate 20 --duration 300ms --warm-up 100ms/
-    s/^stegcluster failover-drill/& --yes/; s/^stegcluster bench --mode/stegcluster bench --clients 2 --reqs 2 --mode/' <<< "$1"
+    s/^stegcluster (failover-drill|records forget)/& --yes/; s/^stegcluster bench --mode/stegcluster bench --clients 2 --reqs 2 --mode/' <<< "$1"
 }
 
 # Repeats a command until it succeeds, for up to 30 seconds.

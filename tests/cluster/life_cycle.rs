@@ -60,7 +60,7 @@ impl Scenario {
             Step::Backup => self.back_up(cluster, &[]),
             Step::Forget => {
                 let Some(&(_, Some(name))) = self.leaks.choose(&mut self.rng) else { return };
-                expect(cluster, 0, &["records", "forget", "--for", name]);
+                expect(cluster, 0, &["records", "forget", "--yes", "--for", name]);
                 assert_eq!(files_with(cluster.dir(), name), [] as [&Path; 0]);
                 for (_, recipient) in &mut self.leaks {
                     recipient.take_if(|recipient| *recipient == name);

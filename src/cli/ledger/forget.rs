@@ -1,5 +1,7 @@
 //! `stegcluster records forget`: erases a recipient's name.
 
+use std::io::IsTerminal as _;
+
 use anyhow::Context as _;
 use itertools::Itertools as _;
 use stegcluster_api::erasure::{ForgetRequest, ForgetResponse};
@@ -22,7 +24,7 @@ pub struct ForgetArgs {
     /// The recipient's whole name; case does not matter
     #[arg(long = "for", value_name = "NAME")]
     recipient: Recipient,
-    /// Do not ask on a terminal
+    /// Do not ask. Needed without a terminal
     #[arg(long, short)]
     yes: bool,
     /// Print JSON instead of text
@@ -35,6 +37,10 @@ pub struct ForgetArgs {
 /// # Errors
 /// The user declined, there is no quorum, or the request was rejected or interrupted.
 pub fn run(servers: &ServersArgs, args: ForgetArgs) -> anyhow::Result<exit::Code> {
+    anyhow::ensure!(
+        args.yes || std::io::stdin().is_terminal(),
+        "nothing was erased: this cannot be undone, so without a terminal it needs --yes"
+    );
     let question = format!("This erases the name {} for ever. Continue?", args.recipient);
     anyhow::ensure!(args.yes || output::confirm(&question)?, "cancelled; nothing was erased");
     // Allow as long for the search as for the scrub.

@@ -313,6 +313,7 @@ fn laptop_that_has_lost_its_data_founds_nothing_and_returns_under_its_name() {
         // A used line shows the cluster which member has lost its data.
         assert!(machines.stop_nodes("n3"));
         expect(machines, "n3", &format!("rm -r {NODE_DIR}; timeout 20 {}", lines[1]), 2, "used");
+        wait_for(machines, "n1", "stegcluster status --json | jq -c .lost_data", r#"["n3"]"#);
         let [line] = &invite(machines, "")[..] else { panic!("not exactly one line") };
         assert!(line.contains("--id n3"), "{line}");
 

@@ -239,7 +239,12 @@ impl MemberChange {
     fn status(&self) -> Result<ClusterStatus, ClientError> {
         let responses = self.client.statuses(STATUS_TIMEOUT);
         if let Some((_, best)) = health::classify(&responses.iter().flatten().collect_vec()) {
-            return Ok(best.clone());
+            // Only the members that an empty node has asked know of it.
+            let lost_data = responses.iter().flatten().flat_map(|status| &status.lost_data);
+            return Ok(ClusterStatus {
+                lost_data: lost_data.unique().cloned().collect(),
+                ..best.clone()
+            });
         }
         Err(responses.into_iter().find_map(Result::err).unwrap_or(ClientError::Stopped))
     }

@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use stegcluster_api::ident::{NodeName, RaftId};
 use stegcluster_api::machine::REJOIN_ADVICE;
 use stegcluster_platform::auth::{InvitationId, KeyKind, SecretText};
+use stegcluster_platform::clock;
 use stegcluster_platform::datadir::SECRET_FILE;
 use stegcluster_platform::net::dns;
 
@@ -84,7 +85,7 @@ impl JoinHandler<'_> {
             && holder != consensus.me()
             && self.may_speak_for(holder, envelope)
         {
-            members.emptied.lock().insert(holder);
+            members.emptied.lock().insert(holder, clock::now());
         }
         if let Err(error) = members.leader().await {
             return self.respond_to(error);

@@ -1,12 +1,13 @@
 //! Changes the membership table. Only the leader can do this. Begin with [`Members::remove`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use stegcluster_api::ident::{FORMAT, FORMAT_PREVIOUS, NodeName, RaftId};
 use stegcluster_platform::auth::{Invitation, InvitationTerms, PeerAuth};
+use stegcluster_platform::clock::Instant;
 use stegcluster_platform::config::ServeConfig;
 use stegcluster_platform::datadir::DataDir;
 use tokio::sync::watch;
@@ -86,8 +87,8 @@ pub struct Members {
     pub(super) cell: ConsensusCell,
     /// Only of nodes that the table has, and only while this node leads.
     pub(super) reports: watch::Sender<NodeReports>,
-    /// The members in whose name an empty node has asked this one for a Raft id.
-    pub(super) emptied: Arc<Mutex<BTreeSet<RaftId>>>,
+    /// The members in whose name an empty node has asked this one for a Raft id, and when.
+    pub(super) emptied: Arc<Mutex<BTreeMap<RaftId, Instant>>>,
 }
 
 impl Members {
@@ -102,14 +103,15 @@ impl Members {
         }
     }
 
-    /// Returns the members that seem to have lost their data: they do not respond, and a node without
-    /// data has tried to join in their name.
+    /// Returns the members that seem to have lost their data: a node without data has tried to join in
+    /// their name, and they have not responded since.
     pub fn without_data(&self) -> Vec<Member> {
         let Some(consensus) = self.cell.get() else { return Vec::new() };
         let view = consensus.view();
         let mut emptied = self.emptied.lock();
-        emptied.retain(|id| view.member(*id).is_some() && !consensus.reaches(*id));
-        emptied.iter().filter_map(|id| view.member(*id).cloned()).collect()
+        emptied
+            .retain(|id, at| view.member(*id).is_some() && !consensus.has_reached_since(*id, *at));
+        emptied.keys().filter_map(|id| view.member(*id).cloned()).collect()
     }
 
     /// Lets a node called `name` join, even if no member lists it or it was removed. This lasts

@@ -366,6 +366,11 @@ impl Consensus {
         self.checks.own.borrow().reaches.contains(&member)
     }
 
+    /// Returns true if `member` has responded to a check after `time`, and has not exited.
+    pub fn has_reached_since(&self, member: RaftId, time: Instant) -> bool {
+        self.checks.peers.borrow().get(&member).is_some_and(|peer| peer.reached > Some(time))
+    }
+
     /// Returns the members that have missed all checks for at least `time`.
     pub fn missing_for(&self, time: Duration) -> BTreeSet<RaftId> {
         let is_missing =

@@ -86,8 +86,8 @@ pub struct ClusterStatus {
     /// if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub invited: Vec<NodeName>,
-    /// The members that do not respond, and in whose name a node without data has tried to join.
-    /// Absent if there are none.
+    /// The members in whose name a node without data has tried to join, and that have not responded
+    /// since. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost_data: Vec<NodeName>,
     /// The Raft addresses at which other members have proven themselves within the last seconds. Only

@@ -5,6 +5,7 @@ use serde::Serialize;
 use stegcluster_api::cluster::{
     ClusterStatus, LinkStatus, NodeCondition, NodeMode, NodeStatus, Role,
 };
+use stegcluster_api::ident::NodeName;
 use stegcluster_platform::config::nodes::Endpoint;
 
 use crate::client::ClientError;
@@ -79,6 +80,12 @@ pub fn classify<'a>(statuses: &[&'a ClusterStatus]) -> Option<(Health, &'a Clust
     Some((health, best))
 }
 
+/// Returns the members that any of `statuses` reports as having lost their data. Only the nodes that an
+/// empty node has asked know of that.
+pub fn lost_data(statuses: &[&ClusterStatus]) -> Vec<NodeName> {
+    statuses.iter().flat_map(|status| &status.lost_data).unique().cloned().collect()
+}
+
 /// Returns a copy of `best`, replacing each node's entry with what that node reports about itself
 /// in `statuses`, if it responded.
 fn merged(best: &ClusterStatus, statuses: &[&ClusterStatus]) -> ClusterStatus {
@@ -126,8 +133,7 @@ fn merged(best: &ClusterStatus, statuses: &[&ClusterStatus]) -> ClusterStatus {
         .iter()
         .map(|(warning, nodes)| format!("{}: {warning}", nodes.iter().join(", ")))
         .collect();
-    let lost_data = statuses.iter().flat_map(|status| &status.lost_data);
-    merged.lost_data = lost_data.unique().cloned().collect();
+    merged.lost_data = lost_data(statuses);
     merged.refused = statuses.iter().any(|status| status.refused);
     // Recompute the lag from the self-reported indexes, which are newer than those in `best`.
     let commit = merged.nodes.iter().map(|node| node.commit).max().unwrap_or(0);

@@ -213,11 +213,7 @@ impl DataDir {
     /// another node or application.
     pub fn open(path: &Path, node: &NodeName) -> Result<Self> {
         let lock = files::open_dir(path)?;
-        let identity = match load_value(&path.join(IDENTITY_FILE))? {
-            Some(json) => Some(parse_identity(path, json)?),
-            None => None,
-        };
-        let identity = match identity {
+        let identity = match Self::peek(path)? {
             Some(identity) if identity.node == *node || is_in_use(path, &identity)? => identity,
             // The next invitation of a node that never joined may be for another name.
             Some(_) | None => {
@@ -289,6 +285,11 @@ impl DataDir {
     pub fn peek(path: &Path) -> Result<Option<Identity>> {
         let json = load_value(&path.join(IDENTITY_FILE))?;
         json.map(|json| parse_identity(path, json)).transpose()
+    }
+
+    /// Like [`Self::peek`], but returns the identity only if it is readable, and belongs to a cluster.
+    pub fn peek_member(path: &Path) -> Option<Identity> {
+        Self::peek(path).ok()?.filter(|identity| identity.cluster_uuid.is_some())
     }
 
     /// Returns the id of the process that has locked the directory, or `None` if it is not locked.

@@ -232,7 +232,7 @@ struct OwnLedger {
 impl OwnLedger {
     fn find() -> Option<Self> {
         let dir = start_over::data_dir_or_default(None).ok()?;
-        DataDir::peek(&dir).ok()??.cluster_uuid?;
+        DataDir::peek_member(&dir)?;
         Some(Self { member: SavedSettings::load(&dir).ok()?.member, dir })
     }
 
@@ -280,6 +280,8 @@ fn cluster(nodes: &[PeerConfig], own: Option<&OwnLedger>, dir: &Path) -> anyhow:
     let tokens = format!("admin admin {}\n", hash_token(&token));
     let token = Zeroizing::new(format!("{}\n", *token));
 
+    let peers = if keeps_ledger { join_setting(nodes) } else { node_list_setting(nodes) };
+
     write_ca(dir, &ca_files)?;
     for (node, cert) in nodes.iter().zip(&certs) {
         let dir = node_dir(node);
@@ -287,7 +289,6 @@ fn cluster(nodes: &[PeerConfig], own: Option<&OwnLedger>, dir: &Path) -> anyhow:
         for (name, text) in [("secret", &*secret), ("tokens", &tokens), ("token", &*token)] {
             issue::write_new(&dir.join(name), text.as_bytes(), 0o600)?;
         }
-        let peers = if keeps_ledger { join_setting(nodes) } else { node_list_setting(nodes) };
         let config = node_config(&node.name, &peers);
         issue::write_new(&dir.join("cluster.yaml"), config.as_bytes(), 0o644)?;
     }

@@ -10,8 +10,7 @@ use stegcluster_api::admin::{
 };
 use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus, Role};
 use stegcluster_api::ident::NodeName;
-use stegcluster_api::machine::REJOIN_ADVICE;
-use stegcluster_api::machine::is_loopback;
+use stegcluster_api::machine::{REJOIN_ADVICE, is_loopback};
 use stegcluster_cluster::view::VOTERS_MAX;
 use stegcluster_ops::client::{Client, ClientError, Server, StopSignal};
 use stegcluster_ops::health;
@@ -238,13 +237,9 @@ impl MemberChange {
 
     fn status(&self) -> Result<ClusterStatus, ClientError> {
         let responses = self.client.statuses(STATUS_TIMEOUT);
-        if let Some((_, best)) = health::classify(&responses.iter().flatten().collect_vec()) {
-            // Only the members that an empty node has asked know of it.
-            let lost_data = responses.iter().flatten().flat_map(|status| &status.lost_data);
-            return Ok(ClusterStatus {
-                lost_data: lost_data.unique().cloned().collect(),
-                ..best.clone()
-            });
+        let statuses = responses.iter().flatten().collect_vec();
+        if let Some((_, best)) = health::classify(&statuses) {
+            return Ok(ClusterStatus { lost_data: health::lost_data(&statuses), ..best.clone() });
         }
         Err(responses.into_iter().find_map(Result::err).unwrap_or(ClientError::Stopped))
     }

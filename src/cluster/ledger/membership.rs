@@ -162,7 +162,10 @@ impl MembershipTable {
 
     /// Returns how many new nodes have a valid invitation.
     pub fn invited_count(&self) -> usize {
-        let is_invited = |membership: &&Membership| matches!(membership, Membership::Invited { invitation: Some(terms), .. } if !terms.is_expired());
+        let is_invited = |membership: &&Membership| match membership {
+            Membership::Invited { invitation: Some(terms), .. } => !terms.is_expired(),
+            Membership::Invited { .. } | Membership::Active { .. } | Membership::Removed => false,
+        };
         self.names.values().filter(is_invited).count()
     }
 

@@ -68,7 +68,7 @@ impl LayerMerger<'_> {
         ledgers.extend(user.earlier_ledgers());
         let mut ledgers: Vec<_> = ledgers.into_iter().unique_by(|it| it.dir.clone()).collect();
         let is_new = node_dir.symlink_metadata().is_err();
-        let is_other_node = member_in(node_dir).is_some_and(|it| !self.is_wanted(&it));
+        let is_other_node = DataDir::peek_member(node_dir).is_some_and(|it| !self.is_wanted(&it));
         let earlier =
             if is_new || is_other_node { self.only_wanted(ledgers.clone())? } else { None };
         let link = if is_new && earlier.is_some() { Some(node_dir.to_owned()) } else { None };
@@ -78,13 +78,13 @@ impl LayerMerger<'_> {
 
         let used = [&dir, node_dir].map(|dir| dir.canonicalize().ok());
         ledgers.retain(|ledger| !used.iter().flatten().contains(&ledger.dir));
-        let warning = (!ledgers.is_empty()).then(|| {
+        let warning = ledgers.first().map(|unused| {
             format!(
                 "this node uses {}, and not the ledger in {}. To run that one, start with its \
                  --peers or --data-dir. To put it aside, run `stegcluster start-over --data-dir {}`",
                 dir.display(),
                 list(&ledgers),
-                shell_word(&ledgers[0].dir.to_string_lossy())
+                shell_word(&unused.dir.to_string_lossy())
             )
         });
         Ok(DataDirChoice { id, dir, link, warning })
@@ -119,14 +119,9 @@ impl LayerMerger<'_> {
     }
 }
 
-/// Returns the identity in `dir`, if its node belongs to a cluster.
-fn member_in(dir: &Path) -> Option<Identity> {
-    DataDir::peek(dir).ok()?.filter(|identity| identity.cluster_uuid.is_some())
-}
-
 /// Returns the name of the member in `dir`, even if its identity is corrupt.
 fn member_name(dir: &Path) -> Option<NodeName> {
-    match member_in(dir) {
+    match DataDir::peek_member(dir) {
         Some(identity) => Some(identity.node),
         None => Some(SavedSettings::load(dir).ok()?.member?.id),
     }

@@ -14,7 +14,8 @@ use stegcluster_api::ident::NodeName;
 use super::Contact;
 use super::merge::{LayerMerger, parse_bool};
 use super::nodes::{
-    Endpoint, NodeEntry, PORT_DEFAULT, Topology, parse_addrs, resolve_topology, split_raft,
+    Endpoint, NodeEntry, PORT_DEFAULT, Topology, is_default_raft_addr, parse_addrs,
+    resolve_topology, split_raft,
 };
 use super::raw::key;
 use super::saved::SavedMember;
@@ -205,8 +206,7 @@ pub fn parse_contact(text: &str) -> Result<Contact, String> {
 /// Returns the value of `--join` that has `contacts`, without default ports.
 pub fn join_value(contacts: impl IntoIterator<Item = Contact>) -> String {
     let format = |Contact { http_addr, raft_addr, .. }: Contact| {
-        let has_default_raft_addr =
-            parse_addrs(&http_addr, None).is_ok_and(|(_, raft)| raft.to_string() == raft_addr);
+        let has_default_raft_addr = is_default_raft_addr(&http_addr, &raft_addr);
         let (host, port) = split_addr(&http_addr);
         let (raft_host, raft_port) = split_addr(&raft_addr);
         if has_default_raft_addr && port == PORT_DEFAULT {

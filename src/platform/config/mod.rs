@@ -159,8 +159,7 @@ pub struct PeerConfig {
 impl PeerConfig {
     /// Returns true if the Raft address is the one that follows from the client address.
     pub fn has_default_raft_addr(&self) -> bool {
-        nodes::parse_addrs(&self.http_addr, None)
-            .is_ok_and(|(_, raft)| raft.to_string() == self.raft_addr)
+        nodes::is_default_raft_addr(&self.http_addr, &self.raft_addr)
     }
 }
 

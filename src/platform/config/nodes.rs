@@ -352,6 +352,11 @@ pub(super) fn parse_addrs(
     Ok((http, raft))
 }
 
+/// Returns true if `raft_addr` is the one that follows from the client address `http_addr`.
+pub(super) fn is_default_raft_addr(http_addr: &str, raft_addr: &str) -> bool {
+    parse_addrs(http_addr, None).is_ok_and(|(_, raft)| raft.to_string() == raft_addr)
+}
+
 /// Returns the default Raft port for a client port. Port 0 (ephemeral) maps to 0.
 fn default_raft_port(client: u16) -> Result<u16, String> {
     match client.checked_sub(RAFT_PORT_OFFSET) {

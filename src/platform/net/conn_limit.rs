@@ -49,23 +49,12 @@ impl ConnLimiter {
         Self { shared: Arc::new(LimiterState { total_max, per_client_max, counts }) }
     }
 
-    /// Acquires a permit for a connection or stream from `address`.
+    /// Acquires a permit for a connection or stream from `address`. The total may exceed its limit by
+    /// `reserve`.
     ///
     /// # Errors
     /// A limit is reached.
-    pub fn acquire(&self, address: IpAddr) -> Result<ConnPermit, ConnLimitError> {
-        self.acquire_with_reserve(address, 0)
-    }
-
-    /// Like [`Self::acquire`], but the total may exceed its limit by `reserve`.
-    ///
-    /// # Errors
-    /// A limit is reached.
-    pub fn acquire_with_reserve(
-        &self,
-        address: IpAddr,
-        reserve: usize,
-    ) -> Result<ConnPermit, ConnLimitError> {
+    pub fn acquire(&self, address: IpAddr, reserve: usize) -> Result<ConnPermit, ConnLimitError> {
         let client = client_key(address);
         let mut counts = self.shared.lock();
         if counts.total >= self.shared.total_max + reserve {
@@ -126,13 +115,13 @@ mod tests {
     fn one_client_cannot_take_all_permits() {
         let limiter = ConnLimiter::new(3, 2);
         let (a, b, c) = (ip("10.0.0.1"), ip("10.0.0.2"), ip("10.0.0.3"));
-        let first = limiter.acquire(a).unwrap();
-        let _second = limiter.acquire(a).unwrap();
-        assert_eq!(limiter.acquire(a).unwrap_err(), ConnLimitError::PerClient);
-        let third = limiter.acquire(b).unwrap();
-        assert_eq!(limiter.acquire(c).unwrap_err(), ConnLimitError::Total);
+        let first = limiter.acquire(a, 0).unwrap();
+        let _second = limiter.acquire(a, 0).unwrap();
+        assert_eq!(limiter.acquire(a, 0).unwrap_err(), ConnLimitError::PerClient);
+        let third = limiter.acquire(b, 0).unwrap();
+        assert_eq!(limiter.acquire(c, 0).unwrap_err(), ConnLimitError::Total);
         drop(first);
-        assert!(limiter.acquire(a).is_ok());
+        assert!(limiter.acquire(a, 0).is_ok());
         drop(third);
         assert_eq!(limiter.shared.lock().by_client.len(), 1);
     }
@@ -140,10 +129,13 @@ mod tests {
     #[test]
     fn clients_are_keyed_by_ipv6_prefix_or_ipv4_address() {
         let limiter = ConnLimiter::new(9, 1);
-        let _own = limiter.acquire(ip("2001:db8:1:2:3::4")).unwrap();
-        assert_eq!(limiter.acquire(ip("2001:db8:1:2::9")).unwrap_err(), ConnLimitError::PerClient);
-        assert!(limiter.acquire(ip("2001:db8:1:3::9")).is_ok());
-        let _mapped = limiter.acquire(ip("::ffff:10.0.0.1")).unwrap();
-        assert_eq!(limiter.acquire(ip("10.0.0.1")).unwrap_err(), ConnLimitError::PerClient);
+        let _own = limiter.acquire(ip("2001:db8:1:2:3::4"), 0).unwrap();
+        assert_eq!(
+            limiter.acquire(ip("2001:db8:1:2::9"), 0).unwrap_err(),
+            ConnLimitError::PerClient
+        );
+        assert!(limiter.acquire(ip("2001:db8:1:3::9"), 0).is_ok());
+        let _mapped = limiter.acquire(ip("::ffff:10.0.0.1"), 0).unwrap();
+        assert_eq!(limiter.acquire(ip("10.0.0.1"), 0).unwrap_err(), ConnLimitError::PerClient);
     }
 }

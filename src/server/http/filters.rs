@@ -98,7 +98,7 @@ pub fn unpaused_service() -> BoxedFilter<(Service,)> {
 /// `reserve` more than for other routes.
 pub fn stream_permit(reserve: usize) -> BoxedFilter<(ConnPermit,)> {
     let acquire = move |ClientService { context, client, .. }| {
-        let permit = context.streams.acquire_with_reserve(client.ip(), reserve);
+        let permit = context.streams.acquire(client.ip(), reserve);
         or_reject(permit.map_err(HttpError::TooManyStreams))
     };
     connection().and_then(acquire).boxed()

@@ -83,17 +83,20 @@ pub fn check(resolved: &ResolvedConfig) -> Result<(), ServeError> {
     let config = &resolved.config;
     let identity = DataDir::peek(&config.data_dir);
     let is_new = identity.is_ok_and(|it| it.is_none_or(|it| it.cluster_uuid.is_none()));
+    let may_found = match &config.join {
+        Some(join) => join.entry == Entry::Init,
+        None => config.peers.is_empty() && !is_local_list(resolved),
+    };
+    if !is_new || !may_found {
+        return Ok(());
+    }
     let mut remembered = local_node::all_saved();
     // A node with a directory of its own, beside a member that runs, is no accident.
     let is_beside = |node: &LocalNode| {
         !resolved.is_default(key::DATA_DIR) && DataDir::lock_holder(&node.data_dir).is_some()
     };
     remembered.retain(|(_, node)| !node.peers.is_empty() && !is_beside(node));
-    let may_found = match &config.join {
-        Some(join) => join.entry == Entry::Init,
-        None => config.peers.is_empty() && !is_local_list(resolved),
-    };
-    if !is_new || !may_found || remembered.is_empty() {
+    if remembered.is_empty() {
         return Ok(());
     }
     let runtimes = Runtimes::start().map_err(NodeError::Runtime)?;
@@ -155,10 +158,7 @@ pub fn other_ledger_warning(resolved: &ResolvedConfig) -> Option<String> {
     }
     let dirs = others.into_iter().map(|(_, node)| node.data_dir);
     let is_namesake = |dir: &PathBuf| {
-        let identity = DataDir::peek(dir).ok().flatten();
-        identity.is_some_and(|it| {
-            it.node == config.id && it.cluster_uuid.is_some() && it.cluster_uuid != own
-        })
+        DataDir::peek_member(dir).is_some_and(|it| it.node == config.id && it.cluster_uuid != own)
     };
     let other = dirs.chain(UserDirs::of_this_process().node).find(is_namesake)?;
     let [own, other] = [&config.data_dir, &other].map(|it| shell_word(&it.to_string_lossy()));
@@ -169,5 +169,5 @@ pub fn other_ledger_warning(resolved: &ResolvedConfig) -> Option<String> {
 }
 
 fn cluster_in(dir: &Path) -> Option<ClusterUuid> {
-    DataDir::peek(dir).ok()??.cluster_uuid
+    DataDir::peek_member(dir)?.cluster_uuid
 }

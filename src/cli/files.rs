@@ -1,16 +1,14 @@
-//! File I/O for command-line arguments. Globs are expanded, `-` means stdin or stdout, and existing
-//! files are overwritten only with `--force`.
+//! Interprets the paths on a command line, and reads them. Globs are expanded, and `-` means standard
+//! input or output. `destination` writes files.
 
 use std::borrow::Cow;
-use std::fs::{self, OpenOptions};
-use std::io::{self, IsTerminal as _, Read as _, Write as _};
-use std::os::fd::{AsFd, RawFd};
+use std::fs;
+use std::io::{self, Read as _};
+use std::os::fd::RawFd;
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
-use rustix::fs::{FileType, Stat, fstat};
 use rustix::stdio::raw_stdout;
 use stegcluster_api::record::escape_invisible;
 use stegcluster_imaging::ImageError;
@@ -75,22 +73,6 @@ pub fn is_stream(path: &Path) -> bool {
     // A descriptor must be open already. Later, this process may use its number for something else.
     let Ok(metadata) = path.metadata() else { return false };
     if metadata.is_file() { named_descriptor(path).is_some() } else { !metadata.is_dir() }
-}
-
-/// Returns true if the command's messages would end up in the [stream](is_stream) at `path`. They go
-/// to standard error, and also to standard output unless `path` names it.
-pub fn receives_messages(path: &Path) -> bool {
-    let stream = if is_stdout(path) { fstat(io::stdout()) } else { rustix::fs::stat(path) };
-    let Ok(stream) = stream else { return false };
-    // /dev/null may take everything.
-    if FileType::from_raw_mode(stream.st_mode) == FileType::CharacterDevice {
-        return false;
-    }
-    is_open_as(&stream, io::stderr()) || !is_stdout(path) && is_open_as(&stream, io::stdout())
-}
-
-fn is_open_as(file: &Stat, descriptor: impl AsFd) -> bool {
-    fstat(descriptor).is_ok_and(|open| (open.st_dev, open.st_ino) == (file.st_dev, file.st_ino))
 }
 
 /// Checks that at most one file is standard input. Each of `inputs` has a description, and files.
@@ -251,32 +233,6 @@ pub fn create_dir(dir: &Path) -> Result<()> {
         .with_context(|| format!("cannot create the directory {}", dir.escaped()))
 }
 
-/// Checks that `path` is no terminal, so that commands with a binary result can fail early.
-///
-/// # Errors
-/// It is one.
-pub fn check_not_terminal(path: &Path) -> Result<()> {
-    // Opening a pipe could block.
-    let is_device = path.metadata().is_ok_and(|it| it.file_type().is_char_device());
-    let is_terminal = match is_stdout(path) {
-        true => io::stdout().is_terminal(),
-        false => {
-            is_device && OpenOptions::new().write(true).open(path).is_ok_and(|it| it.is_terminal())
-        }
-    };
-    anyhow::ensure!(
-        !is_terminal,
-        "binary data would go to the terminal; redirect it, or name a file"
-    );
-    Ok(())
-}
-
-/// Returns true if `bytes` is text that cannot control a terminal.
-fn is_printable(bytes: &[u8]) -> bool {
-    let is_control = |c: char| c.is_control() && !"\n\r\t".contains(c);
-    str::from_utf8(bytes).is_ok_and(|text| !text.contains(is_control))
-}
-
 /// Returns the output path for each input file. If `out` is a directory, that is
 /// `out/rename(name)`. Otherwise `out` is the output path of the only input.
 ///
@@ -322,65 +278,12 @@ pub fn check_overwrite(path: &Path, force: bool) -> Result<()> {
     anyhow::bail!("{} exists already; --force overwrites it", path.escaped())
 }
 
-/// Writes `bytes` to `path` atomically, via a temporary file, and creates its directory. A
-/// [stream](is_stream) gets the bytes directly.
-///
-/// # Errors
-/// The file cannot be written, or it exists and `force` is not set. Or binary data would go to a
-/// terminal.
-pub fn write(path: &Path, bytes: &[u8], force: bool) -> Result<()> {
-    // Use the same permissions as a shell's redirection.
-    write_with_mode(path, bytes, force, 0o666)
-}
-
-/// Like [`write()`], but only the owner may read the file.
-///
-/// # Errors
-/// See [`write()`].
-pub fn write_private(path: &Path, bytes: &[u8], force: bool) -> Result<()> {
-    write_with_mode(path, bytes, force, 0o600)
-}
-
-fn write_with_mode(path: &Path, bytes: &[u8], force: bool, mode: u32) -> Result<()> {
-    let context = || format!("cannot write {}", path.escaped());
-    if !is_printable(bytes) {
-        check_not_terminal(path)?;
-    }
-    check_overwrite(path, force)?;
-    if is_stream(path) {
-        return copy_to_stream(bytes, path).with_context(context);
-    }
-    let mut temporary = temp_sibling(path, mode).with_context(context)?;
-    temporary.write_all(bytes).with_context(context)?;
-    persist(temporary, path, force).with_context(context)
-}
-
-/// Writes all of `source` to the [stream](is_stream) at `path`.
-pub fn copy_to_stream(mut source: impl io::Read, path: &Path) -> io::Result<()> {
-    let mut stream = if is_stdout(path) {
-        // `io::Stdout` would report success if the descriptor is not open for writing.
-        fs::File::from(io::stdout().as_fd().try_clone_to_owned()?)
-    } else {
-        fs::File::create(path)?
-    };
-    io::copy(&mut source, &mut stream).map(drop)
-}
-
 /// The names of our temporary files begin with this.
-const TEMPORARY_PREFIX: &str = ".stegcluster-";
+pub const TEMPORARY_PREFIX: &str = ".stegcluster-";
 
 /// Returns the directory that contains `path`.
 pub fn parent_dir(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
-}
-
-/// Creates a temporary file in the directory of `path`, and that directory. The umask applies to
-/// `mode`.
-pub fn temp_sibling(path: &Path, mode: u32) -> io::Result<NamedTempFile> {
-    fs::create_dir_all(parent_dir(path))?;
-    let mut builder = tempfile::Builder::new();
-    builder.prefix(TEMPORARY_PREFIX).permissions(fs::Permissions::from_mode(mode));
-    builder.tempfile_in(parent_dir(path))
 }
 
 /// Creates a private temporary file for data from or for a pipe. In a container with a read-only root, only
@@ -397,29 +300,9 @@ pub fn pipe_buffer() -> io::Result<NamedTempFile> {
     })
 }
 
-/// Renames a temporary file to `path`. Without `force`, fails if `path` exists.
-pub fn persist(temporary: NamedTempFile, path: &Path, force: bool) -> io::Result<()> {
-    let result = if force { temporary.persist(path) } else { temporary.persist_noclobber(path) };
-    result.map(drop).map_err(|error| error.error)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn overwrites_only_with_force() {
-        let dir = tempfile::tempdir().unwrap();
-        let file = dir.path().join("a.png");
-        write(&file, b"first", false).unwrap();
-        let error = write(&file, b"second", false).unwrap_err().to_string();
-        assert!(error.ends_with("a.png exists already; --force overwrites it"), "{error}");
-        assert_eq!(fs::read(&file).unwrap(), b"first");
-        write(&file, b"second", true).unwrap();
-        assert_eq!(fs::read(&file).unwrap(), b"second");
-        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "a temporary file remains");
-        write(Path::new("/dev/null"), b"gone", true).unwrap();
-    }
 
     #[test]
     fn descriptors_are_streams_under_any_name() {

@@ -7,6 +7,7 @@
 #![allow(rustdoc::bare_urls, reason = "some doc comments are also help texts")]
 
 mod cluster;
+mod destination;
 mod duration;
 pub mod exit;
 mod files;
@@ -121,7 +122,17 @@ pub fn run() -> ExitCode {
         output::error(&"this build has a simulated network and disk; rebuild with `cargo build`");
         return ExitCode::FAILURE;
     }
-    // Clap handles --help, --version and usage errors (exit code 2).
+    let mut code = parse_and_run()
+        .unwrap_or_else(|error| output::report(exit::from_error(&error), "", &error));
+    if let Some(error) = destination::take_lost_output() {
+        let message = format!("cannot write the result to standard output: {error}");
+        code = exit::worst(code, output::fail(exit::FAILED, &message));
+    }
+    stegcluster_platform::observe::log::flush();
+    ExitCode::from(code)
+}
+
+fn parse_and_run() -> anyhow::Result<exit::Code> {
     let mut command = help::grouped(Cli::command()).version(version());
     let mut args = std::env::args_os();
     let program = args.next().unwrap_or_default();
@@ -132,8 +143,19 @@ pub fn run() -> ExitCode {
     } else {
         args = flag_order::normalise(args);
     }
-    let matches = command.get_matches_from(std::iter::once(program).chain(args));
-    let result = match HiddenCommand::from_arg_matches(&matches) {
+    let matches = match command.try_get_matches_from(std::iter::once(program).chain(args)) {
+        Ok(matches) => matches,
+        // A usage error, with exit code 2.
+        Err(error) if error.use_stderr() => error.exit(),
+        Err(help) => {
+            let text = help.render();
+            let has_colour = term::use_colour(&std::io::stdout());
+            let text = if has_colour { text.ansi().to_string() } else { text.to_string() };
+            destination::write_stdout(destination::Content::Text, text.as_bytes());
+            return Ok(exit::OK);
+        }
+    };
+    match HiddenCommand::from_arg_matches(&matches) {
         Ok(HiddenCommand::Generate(args)) => reference::generate(&args),
         Ok(HiddenCommand::Version) => {
             output::print(&format!("stegcluster {}\n", version()));
@@ -145,10 +167,7 @@ pub fn run() -> ExitCode {
             let cli = Cli::from_arg_matches(&matches);
             cli.unwrap_or_else(|error| error.exit()).command.run()
         }
-    };
-    let code = result.unwrap_or_else(|error| output::report(exit::from_error(&error), "", &error));
-    stegcluster_platform::observe::log::flush();
-    ExitCode::from(code)
+    }
 }
 
 impl Command {

@@ -5,10 +5,8 @@ use std::fmt::Display;
 use std::io::{IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use anyhow::Context as _;
 use indicatif::{ProgressBar, ProgressStyle};
 use itertools::Itertools as _;
 use serde::Serialize;
@@ -18,7 +16,9 @@ use stegcluster_ops::discovery::DiscoveryError;
 use stegcluster_platform::observe::log::{self, escape_controls};
 use stegcluster_types::Metadata;
 
+use super::destination::{self, Content};
 use super::files::{self, EscapedPath as _};
+use super::term::{self, Style};
 use super::{exit, interrupt};
 
 /// The bar that [`progress_bar`] created. Other output is printed above it.
@@ -27,20 +27,11 @@ static PROGRESS_BAR: OnceLock<ProgressBar> = OnceLock::new();
 /// How often a progress bar or a spinner is drawn again.
 const TICK: Duration = Duration::from_millis(100);
 
-/// True if standard output carries a file.
-static STDOUT_HAS_FILE: AtomicBool = AtomicBool::new(false);
-
-/// True if standard output carries the JSON of a command that also reports its progress.
-static STDOUT_HAS_JSON: AtomicBool = AtomicBool::new(false);
-
 /// With `as_json`, sends all later text to standard error. Only [`emit_json`] still uses standard output.
 pub fn reserve_stdout_for_json(as_json: bool) {
-    STDOUT_HAS_JSON.fetch_or(as_json, Ordering::Relaxed);
-}
-
-/// If `file` is standard output, sends all later text to standard error instead.
-pub fn reserve_stdout_for(file: &Path) {
-    STDOUT_HAS_FILE.fetch_or(files::is_stdout(file), Ordering::Relaxed);
+    if as_json {
+        destination::reserve_stdout(Content::Json);
+    }
 }
 
 /// Shows a progress bar of `length` steps, if stderr is a terminal. A process has only one.
@@ -67,13 +58,16 @@ pub fn show_slow_request(retry_reason: Option<&str>, done: &StopSignal) {
     }
 }
 
-/// Calls `write` while the progress bar is hidden. Ignores its error.
-fn above_progress_bar(write: impl Fn() -> std::io::Result<()>) {
-    let _ = PROGRESS_BAR.get().map_or_else(&write, |bar| bar.suspend(&write));
+/// Calls `write` while the progress bar is hidden.
+fn above_progress_bar<T>(write: impl FnOnce() -> T) -> T {
+    match PROGRESS_BAR.get() {
+        Some(bar) => bar.suspend(write),
+        None => write(),
+    }
 }
 
-/// Escapes invisible and control characters except newlines, tabs and colour codes, so that text
-/// from a server can neither control the terminal nor reorder a line. JSON keeps its value.
+/// Escapes invisible and control characters except newlines and tabs, so that text from a server or a
+/// file can neither control the terminal nor hide or reorder a part of a line. JSON keeps its value.
 pub fn sanitize(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
@@ -84,31 +78,34 @@ pub fn sanitize(text: &str) -> String {
             escaped.push(c);
         }
     }
-    escape_controls(&escaped, "\n\t", true)
+    escape_controls(&escaped, "\n\t", false)
 }
 
-/// Prints to standard output. Ignores errors: the reader may have closed the pipe, as `head` does.
+/// Prints a result. If that fails, the command goes on, and fails at its end.
 pub fn print(text: &str) {
-    if STDOUT_HAS_JSON.load(Ordering::Relaxed) {
-        eprint(text.trim_end())
-    } else {
-        print_result(text)
-    }
+    try_print(text);
 }
 
-fn print_result(text: &str) {
-    if STDOUT_HAS_FILE.load(Ordering::Relaxed) {
-        return eprint(text.trim_end());
-    }
-    above_progress_bar(|| std::io::stdout().lock().write_all(sanitize(text).as_bytes()));
+/// Like [`print()`], for output that can go on for long. Returns false if nobody gets it any more.
+pub fn try_print(text: &str) -> bool {
+    write_result(Content::Text, &sanitize(text))
+}
+
+/// Like [`print()`], in colour if standard output is a terminal.
+pub fn print_styled(text: &str, style: Style) {
+    write_result(Content::Text, &term::styled(&sanitize(text), style));
+}
+
+fn write_result(content: Content, text: &str) -> bool {
+    above_progress_bar(|| destination::write_stdout(content, text.as_bytes()))
 }
 
 /// Prints `stegcluster: {message}` to stderr. In a node, the line follows its queued log lines.
 pub fn error(message: &dyn Display) {
-    let message = sanitize(&escape_controls(&message.to_string(), "\n\t", false));
+    let line = format!("stegcluster: {message}");
     match log::stderr_queue() {
-        Some(queue) => queue.push(format!("stegcluster: {message}\n").as_bytes()),
-        None => above_progress_bar(|| writeln!(std::io::stderr().lock(), "stegcluster: {message}")),
+        Some(queue) => queue.push((sanitize(&line) + "\n").as_bytes()),
+        None => eprint(&line),
     }
 }
 
@@ -144,13 +141,14 @@ pub fn report(code: exit::Code, prefix: &str, error: &anyhow::Error) -> exit::Co
     fail(exit::INTERRUPTED, &format!("{prefix}{context}interrupted"))
 }
 
-/// Asks `question` if standard input is a terminal. Returns false if the user does not agree.
+/// Asks `question` on the terminal. Returns false if the user does not agree, or if standard input is
+/// no terminal.
 ///
 /// # Errors
 /// The terminal failed.
 pub fn confirm(question: &str) -> std::io::Result<bool> {
     if !std::io::stdin().is_terminal() {
-        return Ok(true);
+        return Ok(false);
     }
     write!(std::io::stderr(), "{question} [y/N] ")?;
     let mut line = String::new();
@@ -207,20 +205,9 @@ pub fn emit<T: Serialize>(
 /// The value cannot be serialized to JSON.
 pub fn emit_json(as_json: bool, value: &impl Serialize) -> anyhow::Result<()> {
     if as_json {
-        print_result(&json(value)?);
+        write_result(Content::Json, &sanitize(&json(value)?));
     }
     Ok(())
-}
-
-/// Creates or overwrites a file. `-` is standard output.
-///
-/// # Errors
-/// The file cannot be written.
-pub fn write(path: &Path, bytes: impl AsRef<[u8]>) -> anyhow::Result<()> {
-    if files::is_stdout(path) {
-        return files::write(path, bytes.as_ref(), true);
-    }
-    std::fs::write(path, bytes).with_context(|| format!("cannot write {}", path.escaped()))
 }
 
 /// Parses the value of `--report`.
@@ -277,7 +264,8 @@ pub fn progress(text: &str) {
 
 /// Prints a line to stderr.
 pub fn eprint(text: &str) {
-    above_progress_bar(|| writeln!(std::io::stderr().lock(), "{}", sanitize(text)));
+    // An error has no other place to go.
+    let _ = above_progress_bar(|| writeln!(std::io::stderr().lock(), "{}", sanitize(text)));
 }
 
 /// Returns the flags of `mark` that give these options.
@@ -310,8 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn write_error_names_the_file() {
-        let error = write(Path::new("/nonexistent/report.json"), "").unwrap_err();
-        assert_eq!(error.to_string(), "cannot write /nonexistent/report.json");
+    fn colour_codes_are_escaped() {
+        assert_eq!(sanitize("a\x1b[8mb\r\n"), "a\\u{1b}[8mb\\r\n");
     }
 }

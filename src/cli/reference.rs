@@ -7,7 +7,6 @@
 use std::io;
 use std::path::PathBuf;
 
-use anyhow::Context as _;
 use clap::{Command, CommandFactory as _};
 use clap_complete::Shell;
 use clap_mangen::Man;
@@ -16,7 +15,7 @@ use stegcluster_platform::config::raw::SETTINGS;
 use stegcluster_platform::config::resolve::CONFIG_VARIABLE;
 use stegcluster_platform::datadir;
 
-use super::files::EscapedPath as _;
+use super::destination::Destination;
 use super::servers::{SERVERS_VARIABLE, TOKEN_VARIABLE};
 use super::{Cli, exit, output};
 
@@ -53,10 +52,7 @@ pub struct GenerateArgs {
 /// A file cannot be written.
 pub fn generate(args: &GenerateArgs) -> anyhow::Result<exit::Code> {
     for (name, bytes) in files()? {
-        let file = args.dir.join(name);
-        let dir = file.parent().unwrap_or(&args.dir);
-        std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.escaped()))?;
-        output::write(&file, bytes)?;
+        Destination::open(&args.dir.join(name), true)?.write(&bytes)?;
     }
     Ok(exit::OK)
 }

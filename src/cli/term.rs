@@ -7,9 +7,9 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::termios::{
     LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcgetwinsize, tcsetattr,
 };
+use stegcluster_api::record::escape_invisible;
 use stegcluster_ops::client::StopSignal;
 use stegcluster_platform::clock;
-use stegcluster_platform::observe::log::escape_controls;
 
 /// How often to check the stop signal while waiting for a key.
 const KEY_POLL: Duration = Duration::from_millis(50);
@@ -176,7 +176,7 @@ fn frame(lines: &[(String, Style)], (columns, rows): (usize, usize)) -> String {
         if number > 0 {
             text.push_str("\r\n");
         }
-        let line: String = escape_controls(line, "", false).chars().take(columns).collect();
+        let line: String = escape_invisible(line).chars().take(columns).collect();
         text.push_str(&styled(&line, *style));
         text.push_str("\x1b[K");
     }

@@ -178,7 +178,8 @@ fn print(report: &DoctorReport, machine: &str, cluster: &str) {
         (problems, 0) => format!("{problems} to fix"),
         (problems, warnings) => format!("{problems} to fix, {warnings} to check"),
     };
-    output::print(&format!("{}\n", term::styled(&text, style(report.level))));
+    output::print_styled(&text, style(report.level));
+    output::print("\n");
 }
 
 fn print_finding(finding: &Finding, width: usize) {
@@ -187,9 +188,9 @@ fn print_finding(finding: &Finding, width: usize) {
         text.join(&format!("\n{}", " ".repeat(MARGIN)))
     };
     let label = label(finding.level);
-    let label = term::styled(&format!("{label:<MARGIN$}"), style(finding.level));
+    output::print_styled(&format!("{label:<MARGIN$}"), style(finding.level));
     let text = lines(&format!("{}: {}", finding.subject, finding.text));
-    output::print(&format!("{label}{text}\n"));
+    output::print(&format!("{text}\n"));
     if let Some(advice) = &finding.advice {
         output::print(&format!("{:MARGIN$}{}\n", "", lines(&format!("-> {advice}"))));
     }

@@ -1,5 +1,6 @@
 //! `stegcluster failover-drill`: injects faults under load, and verifies that no record is lost.
 
+use std::io::IsTerminal as _;
 use std::path::PathBuf;
 
 use anyhow::ensure;
@@ -114,6 +115,7 @@ pub struct FailoverDrillArgs {
 /// # Errors
 /// The cluster cannot be drilled, or a fault cannot be injected.
 pub fn run(args: FailoverDrillArgs) -> anyhow::Result<exit::Code> {
+    let report_file = args.report.open()?;
     let DrillSetup { mut target, interrupt, name_width } = args.setup()?;
     let print = |text: &str| {
         if !args.json {
@@ -155,7 +157,8 @@ pub fn run(args: FailoverDrillArgs) -> anyhow::Result<exit::Code> {
             }
         }
     }
-    if let Err(error) = args.write(report) {
+    output::emit_json(args.json, report)?;
+    if let Err(error) = report_file.write(|| report::drill::html(report)) {
         code = output::fail(exit::FAILED, &format!("{error:#}"));
     }
     Ok(code)
@@ -185,7 +188,6 @@ impl FailoverDrillArgs {
 
     /// Selects and prints the drill target, and checks that it tolerates the faults.
     fn setup(&self) -> anyhow::Result<DrillSetup> {
-        self.report.prepare()?;
         if let Some(nodes) = self.target.local {
             return self.temporary(nodes, "--local");
         }
@@ -210,9 +212,11 @@ impl FailoverDrillArgs {
         target.check_supported(&self.faults)?;
         // Ask before taking over Ctrl-C, so that it aborts the prompt.
         let faults = self.plan().iterations;
+        // Every node comes back, so a script needs no --yes.
+        let is_script = !std::io::stdin().is_terminal();
         let question = format!("This makes nodes of that cluster fail {faults} times. Continue?");
         ensure!(
-            self.yes || output::confirm(&question)?,
+            self.yes || is_script || output::confirm(&question)?,
             "cancelled; --yes skips the prompt, and --local 3 uses temporary nodes"
         );
         let name_width = status.nodes.iter().map(|node| node.id.as_str().len()).max().unwrap_or(0);
@@ -242,12 +246,6 @@ impl FailoverDrillArgs {
             downtime: if self.restart_cmd.is_some() { None } else { DrillPlan::default().downtime },
             ..DrillPlan::default()
         }
-    }
-
-    /// Prints the JSON, and writes the report.
-    fn write(&self, drill: &DrillReport) -> anyhow::Result<()> {
-        output::emit_json(self.json, drill)?;
-        self.report.write(|| report::drill::html(drill))
     }
 }
 

@@ -1,7 +1,6 @@
 //! `stegcluster serve`: runs a node.
 
 use std::ffi::OsString;
-use std::io::Write as _;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -279,7 +278,7 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<exit::Code> {
     }
     let mut resolved = resolve::load(args.layer()?, args.config.as_deref(), environment())?;
     if args.print_config {
-        std::io::stdout().lock().write_all(resolved.to_yaml().as_bytes())?;
+        output::print(&resolved.to_yaml());
         resolved.warnings.iter().for_each(|warning| output::error(warning));
         return Ok(exit::OK);
     }

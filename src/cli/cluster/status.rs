@@ -1,6 +1,5 @@
 //! `stegcluster status`: queries all nodes concurrently, and prints a table or a live view.
 
-use std::io::{self, Write as _};
 use std::time::Duration;
 
 use stegcluster_ops::client::StopSignal;
@@ -73,8 +72,7 @@ pub fn run(args: StatusArgs) -> anyhow::Result<exit::Code> {
     let report = cluster.health_report();
     output::emit_json(args.json, &report)?;
     if !args.json {
-        let lines = render(&report, args.width());
-        lines.iter().for_each(|(line, style)| output::print(&(term::styled(line, *style) + "\n")));
+        print_table(&report, args.width());
         for error in &report.errors {
             let lines = term::wrapped(&format!("stegcluster: {error}"), args.width(), 2);
             output::eprint(&lines.join("\n"));
@@ -115,7 +113,10 @@ fn watch(
                 screen.show(&live(&report, term::size().0.min(args.width())))?;
                 screen.wait_for_quit(interval, stop)
             }
-            None => print_all(&report, args.width()).is_err() || stop.wait(interval),
+            None => {
+                print_table(&report, args.width());
+                !output::try_print("\n") || stop.wait(interval)
+            }
         };
         if quit {
             return Ok(code(report.health));
@@ -133,13 +134,11 @@ fn live(report: &HealthReport, columns: usize) -> Vec<StyledLine> {
     lines
 }
 
-/// Prints the table and a blank line. Used by `--watch` if stdout is not a terminal.
-fn print_all(report: &HealthReport, width: usize) -> io::Result<()> {
-    let mut stdout = io::stdout().lock();
-    for (line, _) in render(report, width) {
-        writeln!(stdout, "{}", output::sanitize(&line))?;
+fn print_table(report: &HealthReport, width: usize) {
+    for (line, style) in render(report, width) {
+        output::print_styled(&line, style);
+        output::print("\n");
     }
-    writeln!(stdout)
 }
 
 #[cfg(test)]

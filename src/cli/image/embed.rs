@@ -22,9 +22,8 @@ use super::directory;
 use super::dispatch::{self, Worker};
 use super::failure;
 use super::passphrase::PassphraseArgs;
-use crate::files::{
-    self, EscapedPath as _, ReadError, check_overwrite, expand, is_stdio, read, targets,
-};
+use crate::destination::Destination;
+use crate::files::{self, EscapedPath as _, ReadError, expand, is_stdio, read, targets};
 use crate::servers::ServersArgs;
 use crate::{exit, output, process};
 
@@ -113,8 +112,6 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
         ("a secret", &secrets),
     ])?;
     let cover = args.cover.as_deref().map(read).transpose()?;
-    files::check_not_terminal(&args.out)?;
-    output::reserve_stdout_for(&args.out);
     if files::is_out_dir(&args.out, secrets.len()) {
         files::create_dir(&args.out)?;
     }
@@ -141,14 +138,19 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
             secrets.len()
         );
     }
-    targets.iter().try_for_each(|target| check_overwrite(target, args.force))?;
     // The output falls back to PNG if the secret exceeds the JPEG capacity.
     let may_become_png = extension == "jpg" && !args.robust && args.out.is_dir();
-    if may_become_png {
-        for target in &targets {
-            check_overwrite(&target.with_extension("png"), args.force)?;
-        }
-    }
+    let open = |path: &Path| Destination::open_binary(path, args.force);
+    let to_secret = |(path, target): (PathBuf, PathBuf)| {
+        Ok(Secret {
+            path,
+            target: open(&target)?,
+            png_target: may_become_png.then(|| open(&target.with_extension("png"))).transpose()?,
+            id: args.idempotency_key.clone().unwrap_or_else(|| clock::uuid_v7().into()),
+        })
+    };
+    let secrets: Vec<Secret> =
+        secrets.into_iter().zip(targets).map(to_secret).collect::<Result<_>>()?;
     let backend = if args.offline {
         Backend::offline()
     } else {
@@ -175,19 +177,16 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
         report: args.verbose,
         robust: args.robust,
     };
-    let to_secret = |(path, target)| {
-        let id = args.idempotency_key.clone().unwrap_or_else(|| clock::uuid_v7().into());
-        Secret { path, target, id }
-    };
-    let secrets: Vec<Secret> = secrets.into_iter().zip(targets).map(to_secret).collect();
-    Ok(Embedder { args: &args, backend, request, may_become_png }.embed_all(&secrets))
+    Ok(Embedder { args: &args, backend, request }.embed_all(&secrets))
 }
 
 /// A file or directory to embed.
 struct Secret {
     path: PathBuf,
-    /// The path of its stego image.
-    target: PathBuf,
+    /// Where its stego image goes.
+    target: Destination,
+    /// Where that image goes instead, if it was to be a JPEG and is a PNG.
+    png_target: Option<Destination>,
     id: RecordId,
 }
 
@@ -197,8 +196,6 @@ struct Embedder<'a> {
     backend: Backend,
     /// It lacks the secret and its name.
     request: EmbedRequest<'a>,
-    /// True if a target that ends with .jpg must be renamed for a PNG.
-    may_become_png: bool,
 }
 
 impl Embedder<'_> {
@@ -251,7 +248,7 @@ impl Embedder<'_> {
 
     /// Embeds one secret, and writes its stego image.
     fn embed(&self, secret: &Secret, worker: &Worker) -> Result<()> {
-        let Secret { path, target, id } = secret;
+        let Secret { path, target, png_target, id } = secret;
         let is_directory = !is_stdio(path) && path.is_dir();
         let name = match files::base_name(path) {
             name if is_directory => Some(format!("{name}.tar")),
@@ -268,9 +265,12 @@ impl Embedder<'_> {
                 );
             }
         })?;
-        let became_png = self.may_become_png && embedded.summary.method != Method::Jpeg;
-        let target = if became_png { target.with_extension("png") } else { target.clone() };
-        files::write(&target, &embedded.image, self.args.force)?;
+        let target = match png_target {
+            Some(png_target) if embedded.summary.method != Method::Jpeg => png_target,
+            Some(_) | None => target,
+        };
+        target.write(&embedded.image)?;
+        let target = target.path().to_owned();
         let text = if self.args.json {
             output::json_line(Some(path), Some(&target), &embedded.json)?
         } else {

@@ -10,7 +10,8 @@ use super::backend::{Backend, ExtractOutput, LocalFirstArgs, is_no_payload};
 use super::failure;
 use super::passphrase::{self, PassphraseArgs};
 use super::prompt::{self, Terminal};
-use crate::files::{self, EscapedPath as _, base_name, check_overwrite, expand, read};
+use crate::destination::Destination;
+use crate::files::{self, EscapedPath as _, base_name, expand, read};
 use crate::servers::ServersArgs;
 use crate::{exit, output, process};
 
@@ -64,10 +65,10 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
         ("the passphrase", args.passphrase.passphrase_file.as_slice()),
         ("an image", &images),
     ])?;
-    // The output directory, or `None` if --out is a file.
-    let dir = match &args.out {
-        None => Some(Path::new("")),
-        Some(out) if files::is_out_dir(out, images.len()) => Some(out.as_path()),
+    let open = |path: &Path| Destination::open(path, args.force).map(Destination::private);
+    let out = match &args.out {
+        None => Out::Directory(Path::new("")),
+        Some(out) if files::is_out_dir(out, images.len()) => Out::Directory(out),
         Some(out) => {
             anyhow::ensure!(
                 images.len() == 1,
@@ -75,11 +76,9 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
                 images.len(),
                 out.escaped()
             );
-            check_overwrite(out, args.force)?;
-            None
+            Out::File(open(out)?)
         }
     };
-    args.out.as_deref().into_iter().for_each(output::reserve_stdout_for);
     let backend = args.backend.open(ServersArgs::secret_client)?;
     let key = match source {
         Some(source) => Key::Given(source.for_extracting(&backend.stop_signal())?),
@@ -98,16 +97,20 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
         }
         let extract = |bytes: Vec<u8>| {
             let extracted = extractor.extract(&bytes, image)?;
-            let target = match dir {
-                Some(dir) => dir.join(output_name(extracted.name.as_deref(), &base_name(image))),
-                None => args.out.clone().unwrap_or_default(),
+            let destination = match &out {
+                Out::File(file) => file,
+                Out::Directory(dir) => {
+                    let path = dir.join(output_name(extracted.name.as_deref(), &base_name(image)));
+                    anyhow::ensure!(
+                        !written.contains(&path),
+                        "{} was just written for another image; name another file with --out",
+                        path.escaped()
+                    );
+                    &open(&path)?
+                }
             };
-            anyhow::ensure!(
-                !written.contains(&target),
-                "{} was just written for another image; name another file with --out",
-                target.escaped()
-            );
-            files::write_private(&target, &extracted.secret, args.force)?;
+            destination.write(&extracted.secret)?;
+            let target = destination.path().to_owned();
             let text = if args.json {
                 output::json_line(Some(image), Some(&target), &extracted.json)?
             } else {
@@ -126,6 +129,13 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
         }
     }
     Ok(code)
+}
+
+/// What `--out` names.
+enum Out<'a> {
+    /// Each file gets its embedded name in this directory.
+    Directory(&'a Path),
+    File(Destination),
 }
 
 /// Extracts from one image after another, and asks for a passphrase at most once.

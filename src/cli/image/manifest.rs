@@ -10,6 +10,7 @@ use stegcluster_api::ident::RecordId;
 use stegcluster_api::recipients::{ListedRecipient, MANIFEST_NAME, starts_formula};
 use stegcluster_api::record::Recipient;
 
+use crate::destination::Destination;
 use crate::files::{self, EscapedPath as _};
 
 /// The file that names the copies that are being requested. It stays behind if a run is interrupted.
@@ -189,7 +190,7 @@ fn write_rows<'a>(path: &Path, rows: impl IntoIterator<Item = &'a Row>) -> Resul
         writer.write_record(row.iter().map(|cell| as_text(cell)))?;
     }
     let file = writer.into_inner().with_context(|| format!("cannot write {}", path.escaped()))?;
-    files::write(path, &file, true)
+    Destination::open(path, true)?.write(&file)
 }
 
 /// Returns `None` if there is no manifest at `path`.

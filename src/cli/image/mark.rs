@@ -29,6 +29,7 @@ use super::batch::{Batch, BatchImage, Processed};
 use super::dispatch::Worker;
 use super::manifest::Manifest;
 use super::names::{Claim, NameAllocator, NameClaims};
+use crate::destination::Destination;
 use crate::files::{self, EscapedPath as _, is_stdio, is_stdout, read};
 use crate::servers::{ImageClient, ServersArgs};
 use crate::{exit, output};
@@ -216,8 +217,8 @@ fn prepare_layout(args: &MarkArgs, batch: &Batch, recipients: usize) -> anyhow::
         Some(out) if is_stdout(out) => {
             let is_single = !batch.is_several() && recipients == 1;
             anyhow::ensure!(is_single, "--out - takes only one copy; name a directory");
-            files::check_not_terminal(out)?;
-            output::reserve_stdout_for(out);
+            // Reject a terminal before any node is asked.
+            Destination::open_binary(out, args.force)?;
             return Ok(Layout::Stdout);
         }
         Some(out) => {
@@ -418,12 +419,11 @@ impl Marker<'_> {
             paths.push(path);
         }
         // Fail before the ledger records a copy that cannot be written.
-        if let Err(error) = paths.iter().try_for_each(|path| check_writable(path, self.args.force))
-        {
-            outcome.blocked.push(format!("{error:#}"));
-            return Ok(());
+        match paths.iter().map(|path| Destination::open(path, self.args.force)).collect() {
+            Ok(candidates) => self.write_copy(source, to, candidates, outcome, worker)?,
+            Err(error) => outcome.blocked.push(format!("{error:#}")),
         }
-        self.write_copy(source, to, &paths, outcome, worker)
+        Ok(())
     }
 
     fn add_to_manifest(
@@ -439,20 +439,25 @@ impl Marker<'_> {
         });
     }
 
-    /// Requests a copy, and writes it to one of `paths`.
+    /// Requests a copy, and writes it to one of `candidates`, or else under a free name.
     fn write_copy(
         &self,
         source: &Source,
         to: &ListedRecipient,
-        paths: &[PathBuf],
+        candidates: Vec<Destination>,
         outcome: &mut Outcome,
         worker: &Worker,
     ) -> anyhow::Result<()> {
-        let mut response = self.request_copy(source, to, paths, worker)?;
+        let paths: Vec<PathBuf> = candidates.iter().map(|it| it.path().to_owned()).collect();
+        let mut response = self.request_copy(source, to, &paths, worker)?;
         let copy = decode_base64(&std::mem::take(&mut response.image_b64))?;
         let path =
             self.final_path(&self.wanted_path(&source.place, to, &response.media_type), worker)?;
-        files::write(&path, &copy, self.args.force)?;
+        let destination = match candidates.into_iter().find(|it| it.path() == path) {
+            Some(destination) => destination,
+            None => Destination::open(&path, self.args.force)?,
+        };
+        destination.write(&copy)?;
         self.add_to_manifest(source, to, &path, &response.record.record.id);
 
         let is_weak = response.robustness == Robustness::Weak;
@@ -622,15 +627,6 @@ fn is_rejection(error: &RetryError) -> bool {
 
 fn is_conflict(error: &RetryError) -> bool {
     matches!(error.last, ClientError::Rejected { code: Some(Code::IdempotencyConflict), .. })
-}
-
-fn check_writable(path: &Path, force: bool) -> anyhow::Result<()> {
-    if is_stdout(path) {
-        return Ok(());
-    }
-    files::check_overwrite(path, force)?;
-    let context = || format!("cannot write {}", path.escaped());
-    files::temp_sibling(path, 0o600).map(drop).with_context(context)
 }
 
 /// Returns the media types that the node may choose for a copy of `image`.

@@ -1,7 +1,5 @@
 //! `stegcluster records forget`: erases a recipient's name.
 
-use std::io::IsTerminal as _;
-
 use anyhow::Context as _;
 use itertools::Itertools as _;
 use stegcluster_api::erasure::{ForgetRequest, ForgetResponse};
@@ -37,12 +35,11 @@ pub struct ForgetArgs {
 /// # Errors
 /// The user declined, there is no quorum, or the request was rejected or interrupted.
 pub fn run(servers: &ServersArgs, args: ForgetArgs) -> anyhow::Result<exit::Code> {
-    anyhow::ensure!(
-        args.yes || std::io::stdin().is_terminal(),
-        "nothing was erased: this cannot be undone, so without a terminal it needs --yes"
-    );
     let question = format!("This erases the name {} for ever. Continue?", args.recipient);
-    anyhow::ensure!(args.yes || output::confirm(&question)?, "cancelled; nothing was erased");
+    anyhow::ensure!(
+        args.yes || output::confirm(&question)?,
+        "nothing was erased: this cannot be undone, so it needs --yes, or a yes on a terminal"
+    );
     // Allow as long for the search as for the scrub.
     let timeout = SCRUB_TIMEOUT * 2;
     let (client, stop) = servers.admin_client(timeout)?;

@@ -1,10 +1,8 @@
 //! `stegcluster records`: reads the ledger.
 
-use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::Context as _;
 use itertools::Itertools as _;
 use serde::Serialize;
 use stegcluster_api::codec::{Consistency, RecordView};
@@ -174,25 +172,27 @@ fn print_table(client: &Client, scan: &ScanArgs, limit: usize) -> anyhow::Result
     Ok(())
 }
 
-/// Prints up to `limit` records as lines of JSON, page by page. Fails if they cannot be written, because a
-/// truncated export would look complete.
+/// Prints up to `limit` records as lines of JSON, page by page.
 fn print_lines(client: &Client, scan: &ScanArgs, limit: usize) -> anyhow::Result<()> {
     let mut count = 0;
     let result = for_each_page(client, scan, &scan.filter()?, limit, |page| {
         count += page.len();
         let lines: String = page.iter().map(json_line).try_collect()?;
-        io::stdout()
-            .write_all(output::sanitize(&lines).as_bytes())
-            .context("cannot write the records")
+        anyhow::ensure!(output::try_print(&lines), OutputEnded);
+        Ok(())
     });
-    // The reader may close the pipe, as `head` does.
-    let is_closed = |error: &io::Error| error.kind() == io::ErrorKind::BrokenPipe;
-    if result.as_ref().is_err_and(|error| error.downcast_ref().is_some_and(is_closed)) {
-        return Ok(());
+    match result {
+        Ok(next) => drop(scan.note(count, next).inspect(|note| output::progress(note))),
+        Err(error) if error.is::<OutputEnded>() => {}
+        Err(error) => return Err(error),
     }
-    scan.note(count, result?).inspect(|note| output::progress(note));
     Ok(())
 }
+
+/// Ends a listing that nobody gets any more. `destination` knows whether that is a failure.
+#[derive(Debug, thiserror::Error)]
+#[error("standard output takes no more records")]
+struct OutputEnded;
 
 /// Reads up to `limit` records, and passes them to `sink` page by page. Returns the cursor for the
 /// remaining records, if there are any.

@@ -124,11 +124,11 @@ fn parse_rate(text: &str) -> Result<f64, String> {
 /// # Errors
 /// An input cannot be read, no node responds, or the report cannot be written.
 pub fn run(args: &BenchArgs) -> anyhow::Result<exit::Code> {
+    let report_file = args.report.open()?;
     let interrupt = interrupt::take_over();
-    args.report.prepare()?;
     let Measurement { report, totals, outage } = measure(args, &interrupt)?;
     output::emit(args.json, &report, text::render)?;
-    args.report.write(|| report::bench::html(&report, &totals.slices.rows()))?;
+    report_file.write(|| report::bench::html(&report, &totals.slices.rows()))?;
     if let Some(outage) = outage {
         return Err(outage).context("the load ended early");
     }

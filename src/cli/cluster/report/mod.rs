@@ -5,7 +5,7 @@ pub mod bench;
 mod chart;
 pub mod drill;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::Context as _;
@@ -13,7 +13,8 @@ use maud::{DOCTYPE, Markup, PreEscaped, html};
 use stegcluster_report::STYLE;
 
 use self::chart::Chart;
-use crate::files::{EscapedPath as _, is_stdout};
+use crate::destination::Destination;
+use crate::files::{EscapedPath as _, parent_dir};
 use crate::output;
 
 /// The deployment guide's criteria: under this share of the requests may fail, and a new leader must be
@@ -32,36 +33,31 @@ pub struct ReportArgs {
 }
 
 impl ReportArgs {
-    /// Checks before the run that the report can be written.
+    /// Opens the report's file before the run.
     ///
     /// # Errors
-    /// It cannot.
-    pub fn prepare(&self) -> anyhow::Result<()> {
-        let Some(path) = self.report.as_deref() else { return Ok(()) };
-        output::reserve_stdout_for(path);
-        if is_stdout(path) { Ok(()) } else { check_writable(path) }
+    /// It cannot be written, or its directory does not exist.
+    pub fn open(&self) -> anyhow::Result<ReportFile> {
+        let Some(path) = &self.report else { return Ok(ReportFile(None)) };
+        parent_dir(path).metadata().with_context(|| format!("cannot write {}", path.escaped()))?;
+        Ok(ReportFile(Some(Destination::open(path, true)?)))
     }
+}
 
+/// Where the report goes, if one is wanted.
+pub struct ReportFile(Option<Destination>);
+
+impl ReportFile {
     /// Writes the page that `html` returns, if a report is wanted.
     ///
     /// # Errors
     /// The file cannot be written.
     pub fn write(&self, html: impl FnOnce() -> String) -> anyhow::Result<()> {
-        let Some(path) = &self.report else { return Ok(()) };
-        output::write(path, html())?;
-        output::eprint(&format!("report written to {}", path.escaped()));
+        let Some(file) = &self.0 else { return Ok(()) };
+        file.write(html().as_bytes())?;
+        output::eprint(&format!("report written to {}", file.describe()));
         Ok(())
     }
-}
-
-/// Leaves an existing file as it is, and creates none.
-fn check_writable(path: &Path) -> anyhow::Result<()> {
-    let result = if path.exists() {
-        std::fs::File::options().append(true).open(path).map(drop)
-    } else {
-        tempfile::tempfile_in(path.with_file_name(".")).map(drop)
-    };
-    result.with_context(|| format!("cannot write {}", path.escaped()))
 }
 
 /// A report.

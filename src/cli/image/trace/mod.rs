@@ -13,6 +13,7 @@ use stegcluster_report::{Report, summary};
 use self::originals::Originals;
 use super::batch::{Batch, Processed};
 use super::dispatch::Worker;
+use crate::destination::Destination;
 use crate::files::{self, EscapedPath as _};
 use crate::servers::{ImageClient, ServersArgs};
 use crate::{exit, output};
@@ -73,10 +74,8 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
     let ImageClient { client, batch_servers: servers, .. } = args.servers.image_client()?;
     let consistency = if args.stale { Consistency::Stale } else { Consistency::Linearizable };
     let originals = Originals::find(&client, &args.originals, args.recursive, consistency)?;
-    if let Some(report) = &args.report {
-        check_report(report, batch.paths().chain(originals.paths()), args.force)?;
-        output::reserve_stdout_for(report);
-    }
+    let open = |path| open_report(path, batch.paths().chain(originals.paths()), args.force);
+    let report = args.report.as_deref().map(open).transpose()?;
     let trace = |path: PathBuf, worker: &Worker| {
         let file = files::read(&path)?;
         for unused in originals.too_large(file.len() as u64) {
@@ -97,7 +96,7 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
             .warnings
             .iter()
             .for_each(|warning| worker.warn(&path, &advice::warning_text(warning)));
-        if let Some(target) = &args.report {
+        if let Some(target) = &report {
             let located = originals.read_located(&response)?;
             let page = Report {
                 name: &files::base_name(&path),
@@ -108,8 +107,8 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
                 is_stale: args.stale,
                 time_ms: clock::unix_ms(),
             };
-            files::write(target, page.html().as_bytes(), args.force)?;
-            let written = format!("report written to {}", target.escaped());
+            target.write(page.html().as_bytes())?;
+            let written = format!("report written to {}", target.describe());
             if args.json {
                 worker.defer(move || output::progress(&written))
             } else {
@@ -125,15 +124,15 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
     Ok(exit::worst(code, if untraced > 0 { exit::NEGATIVE } else { exit::OK }))
 }
 
-/// Fails if the report would overwrite an input, or without `force` any file.
-fn check_report<'a>(
+/// Opens the report's file. Fails if it would overwrite an input, or without `force` any file.
+fn open_report<'a>(
     report: &Path,
     mut inputs: impl Iterator<Item = &'a Path>,
     force: bool,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Destination> {
     let is_input = report
         .canonicalize()
         .is_ok_and(|report| inputs.any(|input| input.canonicalize().is_ok_and(|it| it == report)));
     anyhow::ensure!(!is_input, "{} is an input; choose another name", report.escaped());
-    files::check_overwrite(report, force)
+    Destination::open(report, force)
 }

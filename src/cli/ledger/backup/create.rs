@@ -18,9 +18,10 @@ use stegcluster_ops::discovery::{Cluster, STATUS_TIMEOUT};
 use stegcluster_platform::auth::{ClusterSecret, SecretText};
 
 use super::verify;
+use crate::destination::Destination;
 use crate::files::EscapedPath as _;
 use crate::servers::{ServersArgs, connect, require_quorum};
-use crate::{exit, files, output};
+use crate::{exit, output};
 
 /// Back up the ledger and the watermark keys to a file
 ///
@@ -92,10 +93,8 @@ struct MemberState {
 /// # Errors
 /// No server sent its whole ledger, or the file could not be written.
 pub fn run(args: &CreateArgs) -> Result<exit::Code> {
-    check_destination(&args.out, args.force)?;
-    output::reserve_stdout_for(&args.out);
+    let out = open_destination(&args.out, args.force)?;
     output::reserve_stdout_for_json(args.json);
-    let is_piped = files::is_stream(&args.out);
     let cluster = args.servers.cluster()?;
     let (client, stop) =
         connect(sources(args, &cluster)?.with_relays(cluster.relays()), ATTEMPT_TIMEOUT);
@@ -117,9 +116,7 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
     }
     let context = || format!("cannot write {}", args.out.escaped());
     // Write to a temporary file, and rename it only after verification.
-    let temporary =
-        if is_piped { files::pipe_buffer() } else { files::temp_sibling(&args.out, 0o600) };
-    let mut temporary = temporary.with_context(context)?;
+    let mut temporary = out.draft().with_context(context)?;
     let new_secret = SecretText::generate();
     let copied = download(args, &client, &without_files, &new_secret, temporary.as_file_mut());
     let (server, bytes) = copied.with_context(context)?.map_err(with_advice)?;
@@ -135,23 +132,20 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
 
     // An incomplete backup is better than none, but must not replace a complete one.
     let is_complete = problems.is_empty();
-    let name = if is_piped { Path::new(PIPED_NAME) } else { &args.out };
-    let name = name.with_added_extension(if is_complete { "" } else { "incomplete" });
-    let secret_file = save_secret(&new_secret, &header, &name)?;
-    let out = if is_piped {
-        // A pipe may wait for its reader until Ctrl-C. A file without a name cannot stay behind.
-        let mut buffer = temporary.into_file();
-        buffer.rewind().with_context(context)?;
-        files::copy_to_stream(buffer, &args.out).with_context(context)?;
-        &args.out
+    let out = if is_complete || out.is_stream() {
+        out
     } else {
-        files::persist(temporary, &name, args.force || !is_complete).with_context(context)?;
-        sync_parent(&name).with_context(context)?;
-        &name
+        Destination::open(&args.out.with_added_extension("incomplete"), true)?
     };
+    let name = if out.is_stream() { Path::new(PIPED_NAME) } else { out.path() };
+    let secret_file = save_secret(&new_secret, &header, name)?;
+    out.publish(temporary).with_context(context)?;
+    if !out.is_stream() {
+        sync_parent(out.path()).with_context(context)?;
+    }
     let created = CreatedBackup {
         complete: is_complete,
-        file: out.to_string_lossy(),
+        file: out.path().to_string_lossy(),
         records: header.state.head.records,
         bytes,
         head: verify::saved_head(&header).to_string(),
@@ -163,7 +157,7 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
     output::emit_json(args.json, &created)?;
     let records = counted(header.state.head.records, "record");
     let head = verify::describe_head(&header);
-    let out = if files::is_stdout(out) { "standard output".to_owned() } else { out.escaped() };
+    let out = out.describe();
     output::print(&format!("{records}, {bytes} bytes, written to {out}; {head}\n"));
     print_secret(&header, source.first().copied(), secret_file.as_deref());
     if (args.stale || without_files.contains(server)) && !others.is_empty() {
@@ -175,31 +169,27 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
     Ok(if is_complete { exit::OK } else { exit::FAILED })
 }
 
-/// Checks before the download that a backup would arrive at `out` unchanged.
-fn check_destination(out: &Path, force: bool) -> Result<()> {
-    let is_stream = files::is_stream(out);
-    if !is_stream && out.is_dir() {
-        bail!("{} is a directory; name a file in it", out.escaped());
-    }
+/// Opens `path` before the download, and checks that a backup would arrive there unchanged.
+fn open_destination(path: &Path, force: bool) -> Result<Destination> {
+    let out = Destination::open(path, force)?.private();
     // Replacing the link would leave an old backup in its target. Following it would let whoever made
     // the link choose the file that is overwritten.
-    if !is_stream && out.is_symlink() {
-        bail!("{} is a symbolic link; name the file that it leads to", out.escaped());
+    if !out.is_stream() && path.is_symlink() {
+        bail!("{} is a symbolic link; name the file that it leads to", path.escaped());
     }
-    files::check_overwrite(out, force)?;
-    if files::check_not_terminal(out).is_err() {
+    if out.is_terminal() {
         bail!(
             "a terminal changes line endings, which corrupts a backup; redirect the output or name a \
              file, and use `docker exec` without -t"
         );
     }
-    if is_stream && files::receives_messages(out) {
+    if out.receives_messages() {
         bail!(
             "this command's messages go to the same place as the backup, and would corrupt it; \
              redirect them elsewhere"
         );
     }
-    Ok(())
+    Ok(out)
 }
 
 /// Writes the ledger of the first server that sends one to `file`. Returns that server, and the
@@ -265,11 +255,12 @@ fn save_secret(secret: &SecretText, header: &BackupHeader, file: &Path) -> Resul
         return Ok(None);
     }
     let Some(path) = own_secret_file(file, header) else { return Ok(None) };
+    let file = Destination::open(&path, false)?.private();
     let save = || {
-        let mut temporary = files::temp_sibling(&path, 0o600)?;
+        let mut temporary = file.draft()?;
         writeln!(temporary, "{}", secret.expose())?;
         temporary.as_file().sync_all()?;
-        files::persist(temporary, &path, false)
+        file.publish(temporary)
     };
     save().with_context(|| format!("cannot write {}", path.escaped()))?;
     Ok(Some(path))

@@ -1,0 +1,282 @@
+//! Writes the results of every command. Begin with [`Destination::open`] for a file, and with
+//! [`write_stdout`] for text.
+//!
+//! A command opens each destination before it works, so it fails early, and later nobody asks a path
+//! what it is. Text cannot fail a command halfway: [`take_lost_output`] reports its first error at the
+//! end.
+
+use std::fs::{self, File};
+use std::io::{self, IsTerminal as _, Seek as _, Write as _};
+use std::os::fd::AsFd;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use parking_lot::Mutex;
+use rustix::fs::{FileType, Stat, fstat};
+use tempfile::NamedTempFile;
+
+use super::files::{self, EscapedPath as _, TEMPORARY_PREFIX, parent_dir};
+
+/// The permissions that a shell's redirection gives a new file. The umask applies to them.
+const SHARED_MODE: u32 = 0o666;
+const PRIVATE_MODE: u32 = 0o600;
+
+static STDOUT: Mutex<StandardOutput> =
+    Mutex::new(StandardOutput { content: Content::Text, first_error: None });
+
+/// A kind of output. Standard output carries the last kind in this list that the command has, and
+/// earlier kinds go to standard error.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Content {
+    Text,
+    Json,
+    File,
+}
+
+struct StandardOutput {
+    content: Content,
+    /// Why a result was lost.
+    first_error: Option<io::Error>,
+}
+
+/// Keeps standard output free for `content`.
+pub fn reserve_stdout(content: Content) {
+    let mut stdout = STDOUT.lock();
+    stdout.content = stdout.content.max(content);
+}
+
+/// Writes a result to standard output, or to standard error if another `content` has its place. Returns
+/// false if this result or an earlier one did not arrive.
+pub fn write_stdout(content: Content, bytes: &[u8]) -> bool {
+    let mut stdout = STDOUT.lock();
+    // Later lines would hide that the output has a gap.
+    if stdout.first_error.is_none() {
+        let stream = if content < stdout.content {
+            duplicate(io::stderr())
+        } else {
+            duplicate(io::stdout())
+        };
+        stdout.first_error = stream.and_then(|mut stream| stream.write_all(bytes)).err();
+    }
+    stdout.first_error.is_none()
+}
+
+/// Returns the first error of [`write_stdout`]. A closed pipe is none: its reader has read enough, as
+/// `head` does.
+pub fn take_lost_output() -> Option<io::Error> {
+    STDOUT.lock().first_error.take().filter(|error| error.kind() != io::ErrorKind::BrokenPipe)
+}
+
+/// Returns a standard stream as a file. `io::Stdout` would report success if its descriptor is not open
+/// for writing.
+fn duplicate(stream: impl AsFd) -> io::Result<File> {
+    Ok(stream.as_fd().try_clone_to_owned()?.into())
+}
+
+/// Where a command writes a file that it has made.
+#[derive(Debug)]
+pub struct Destination {
+    path: PathBuf,
+    kind: Kind,
+    /// The permissions of a new file.
+    mode: u32,
+}
+
+#[derive(Debug)]
+enum Kind {
+    /// A file that appears at once and whole. `force` lets it replace another one.
+    NewFile {
+        force: bool,
+    },
+    Stdout(File),
+    /// A pipe, a device or an open file descriptor.
+    Stream(File),
+}
+
+impl Destination {
+    /// Checks that `path` can be written, and opens it if it is a [stream](files::is_stream). If it is
+    /// standard output, all later text goes to standard error. A pipe waits for its reader.
+    ///
+    /// # Errors
+    /// `path` cannot be written, or it exists and `force` is not set.
+    pub fn open(path: &Path, force: bool) -> Result<Self> {
+        let context = || format!("cannot write {}", path.escaped());
+        let is_stream = files::is_stream(path);
+        if !is_stream && path.is_dir() {
+            bail!("{} is a directory; name a file in it", path.escaped());
+        }
+        files::check_overwrite(path, force)?;
+        let kind = if files::is_stdout(path) {
+            reserve_stdout(Content::File);
+            Kind::Stdout(duplicate(io::stdout()).with_context(context)?)
+        } else if is_stream {
+            Kind::Stream(File::create(path).with_context(context)?)
+        } else {
+            // Missing directories are created only with the file.
+            let dir = parent_dir(path).ancestors().find(|dir| dir.exists());
+            tempfile::tempfile_in(dir.unwrap_or(Path::new("."))).with_context(context)?;
+            Kind::NewFile { force }
+        };
+        Ok(Self { path: path.to_owned(), kind, mode: SHARED_MODE })
+    }
+
+    /// Like [`Self::open`], for a result that is never text.
+    ///
+    /// # Errors
+    /// Those of [`Self::open`], or `path` is a terminal.
+    pub fn open_binary(path: &Path, force: bool) -> Result<Self> {
+        let destination = Self::open(path, force)?;
+        destination.check_not_terminal()?;
+        Ok(destination)
+    }
+
+    /// Lets only the owner read a new file.
+    pub fn private(self) -> Self {
+        Self { mode: PRIVATE_MODE, ..self }
+    }
+
+    /// Returns the path as the user gave it.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Returns the name for a message.
+    pub fn describe(&self) -> String {
+        match self.kind {
+            Kind::Stdout(_) => "standard output".to_owned(),
+            Kind::NewFile { .. } | Kind::Stream(_) => self.path.escaped(),
+        }
+    }
+
+    fn stream(&self) -> Option<&File> {
+        match &self.kind {
+            Kind::NewFile { .. } => None,
+            Kind::Stdout(stream) | Kind::Stream(stream) => Some(stream),
+        }
+    }
+
+    /// Returns true unless this is a new file.
+    pub fn is_stream(&self) -> bool {
+        self.stream().is_some()
+    }
+
+    /// Returns true if this is a terminal.
+    pub fn is_terminal(&self) -> bool {
+        self.stream().is_some_and(File::is_terminal)
+    }
+
+    fn check_not_terminal(&self) -> Result<()> {
+        ensure!(
+            !self.is_terminal(),
+            "binary data would go to the terminal; redirect it, or name a file"
+        );
+        Ok(())
+    }
+
+    /// Returns true if the command's messages would end up here too.
+    pub fn receives_messages(&self) -> bool {
+        let Some(Ok(stream)) = self.stream().map(fstat) else { return false };
+        // /dev/null may take everything.
+        if FileType::from_raw_mode(stream.st_mode) == FileType::CharacterDevice {
+            return false;
+        }
+        let receives_text =
+            matches!(self.kind, Kind::Stream(_)) && is_open_as(&stream, io::stdout());
+        receives_text || is_open_as(&stream, io::stderr())
+    }
+
+    /// Writes the whole result. A new file gets its directory too.
+    ///
+    /// # Errors
+    /// The write failed, or binary data would go to a terminal.
+    pub fn write(&self, bytes: &[u8]) -> Result<()> {
+        if !is_printable(bytes) {
+            self.check_not_terminal()?;
+        }
+        let write = || match self.stream() {
+            Some(mut stream) => stream.write_all(bytes),
+            None => {
+                let mut draft = self.draft()?;
+                draft.write_all(bytes)?;
+                self.publish(draft)
+            }
+        };
+        write().with_context(|| format!("cannot write {}", self.path.escaped()))
+    }
+
+    /// Creates a temporary file, in which a command can build a large result and check it.
+    ///
+    /// # Errors
+    /// No directory is writable.
+    pub fn draft(&self) -> io::Result<NamedTempFile> {
+        if self.is_stream() {
+            return files::pipe_buffer();
+        }
+        let dir = parent_dir(&self.path);
+        fs::create_dir_all(dir)?;
+        let mut builder = tempfile::Builder::new();
+        builder.prefix(TEMPORARY_PREFIX).permissions(fs::Permissions::from_mode(self.mode));
+        builder.tempfile_in(dir)
+    }
+
+    /// Makes a [draft](Self::draft) the result.
+    ///
+    /// # Errors
+    /// The write failed, or another file has taken the name.
+    pub fn publish(&self, draft: NamedTempFile) -> io::Result<()> {
+        let persisted = match &self.kind {
+            Kind::NewFile { force: true } => draft.persist(&self.path),
+            Kind::NewFile { force: false } => draft.persist_noclobber(&self.path),
+            Kind::Stdout(stream) | Kind::Stream(stream) => {
+                // A pipe may wait for its reader until Ctrl-C. A file without a name cannot stay behind.
+                let mut buffer = draft.into_file();
+                buffer.rewind()?;
+                return io::copy(&mut buffer, &mut &*stream).map(drop);
+            }
+        };
+        persisted.map(drop).map_err(|error| error.error)
+    }
+}
+
+fn is_open_as(file: &Stat, descriptor: impl AsFd) -> bool {
+    fstat(descriptor).is_ok_and(|open| (open.st_dev, open.st_ino) == (file.st_dev, file.st_ino))
+}
+
+/// Returns true if `bytes` is text that cannot control a terminal.
+fn is_printable(bytes: &[u8]) -> bool {
+    let is_control = |c: char| c.is_control() && !"\n\r\t".contains(c);
+    str::from_utf8(bytes).is_ok_and(|text| !text.contains(is_control))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn overwrites_only_with_force() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("a.png");
+        let late = Destination::open(&file, false).unwrap();
+        Destination::open(&file, false).unwrap().write(b"first").unwrap();
+        let error = Destination::open(&file, false).unwrap_err().to_string();
+        assert!(error.ends_with("a.png exists already; --force overwrites it"), "{error}");
+        assert!(late.write(b"second").is_err());
+        assert_eq!(fs::read(&file).unwrap(), b"first");
+        Destination::open(&file, true).unwrap().write(b"second").unwrap();
+        assert_eq!(fs::read(&file).unwrap(), b"second");
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "a temporary file remains");
+        Destination::open(Path::new("/dev/null"), true).unwrap().write(b"gone").unwrap();
+    }
+
+    #[test]
+    fn opening_creates_nothing_and_finds_an_unusable_path() {
+        let dir = tempfile::tempdir().unwrap();
+        let destination = Destination::open(&dir.path().join("new/a.png"), false).unwrap();
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
+        destination.write(b"first").unwrap();
+        let below_a_file = dir.path().join("new/a.png/b.png");
+        let error = Destination::open(&below_a_file, true).unwrap_err().to_string();
+        assert_eq!(error, format!("cannot write {}", below_a_file.display()));
+    }
+}

@@ -77,7 +77,7 @@ pub const CLIENT_CONNECTIONS_PER_ADDRESS_MAX: usize = 2048;
 pub const CONNECTIONS_CONFIGURED_MAX: usize = 1024 * 1024;
 /// Maximum number of open event streams and ledger exports (HTTP 503).
 pub const STREAMS_MAX: usize = 256;
-/// Backups may open this many streams beyond [`STREAMS_MAX`], which any visitor can use up.
+/// Backups may open this many streams beyond the limits that visitors can use up.
 pub const ADMIN_STREAMS_RESERVED: usize = 16;
 /// Maximum number of open streams per IP address (HTTP 429).
 pub const STREAMS_PER_ADDRESS_MAX: usize = 128;
@@ -148,8 +148,10 @@ pub const PEER_IDLE_MAX: usize = 16;
 /// Timeout for connecting to a peer. The handshake then gets the same amount of time again.
 pub const PEER_DIAL_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The CLI's DNS timeout. Allows for the resolver's fallback to a second name server after 5 s.
+/// Timeout for a name lookup. Allows for the resolver's fallback to a second name server after 5 s.
 pub const DNS_TIMEOUT: Duration = Duration::from_secs(12);
+/// Maximum number of name lookups at once, each of which may be a process. Further ones wait.
+pub const DNS_LOOKUPS_MAX: usize = 16;
 /// Capacity of the DNS cache. The name with the oldest lookup is evicted first.
 pub const DNS_NAMES_MAX: usize = 256;
 /// Maximum number of addresses per name, which is ureq's limit. The rest are ignored.

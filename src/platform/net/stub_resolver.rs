@@ -109,7 +109,7 @@ fn query(server: SocketAddr, name: &str, kind: TYPE, timeout: Duration) -> io::R
     let mut packet = Packet::new_query(id);
     packet.set_flags(PacketFlag::RECURSION_DESIRED);
     let name = Name::new(name).map_err(io::Error::other)?;
-    packet.questions.push(Question::new(name, kind.into(), CLASS::IN.into(), false));
+    packet.questions.push(Question::new(name.clone(), kind.into(), CLASS::IN.into(), false));
     let bytes = packet.build_bytes_vec().map_err(io::Error::other)?;
 
     let any = unspecified_like(server.ip());
@@ -136,22 +136,31 @@ fn query(server: SocketAddr, name: &str, kind: TYPE, timeout: Duration) -> io::R
             && response.id() == id
             && response.has_flags(PacketFlag::RESPONSE)
         {
-            return addresses(&response);
+            return addresses(&response, &name);
         }
     }
 }
 
-/// Returns the addresses in a response. The name server has already followed any aliases.
-fn addresses(response: &Packet<'_>) -> io::Result<Vec<IpAddr>> {
+/// Returns the addresses of `name` in a response. The name server lists any aliases before them (RFC
+/// 1034, section 4.3.2).
+fn addresses(response: &Packet<'_>, name: &Name<'_>) -> io::Result<Vec<IpAddr>> {
     if !matches!(response.rcode(), RCODE::NoError | RCODE::NameError) {
         return Err(io::Error::other(format!("the name server reports {:?}", response.rcode())));
     }
-    let ips = response.answers.iter().filter_map(|answer| match &answer.rdata {
-        RData::A(record) => Some(Ipv4Addr::from(record.address).into()),
-        RData::AAAA(record) => Some(Ipv6Addr::from(record.address).into()),
-        _ => None,
-    });
-    Ok(ips.collect())
+    let mut wanted = name.to_string();
+    let mut ips = Vec::new();
+    for answer in &response.answers {
+        if !answer.name.to_string().eq_ignore_ascii_case(&wanted) {
+            continue;
+        }
+        match &answer.rdata {
+            RData::CNAME(alias) => wanted = alias.to_string(),
+            RData::A(record) => ips.push(Ipv4Addr::from(record.address).into()),
+            RData::AAAA(record) => ips.push(Ipv6Addr::from(record.address).into()),
+            _ => {}
+        }
+    }
+    Ok(ips)
 }
 
 #[cfg(test)]
@@ -194,6 +203,19 @@ mod tests {
                 socket.send_to(&bytes, client).unwrap();
             }
         }
+    }
+
+    #[test]
+    fn only_addresses_of_the_name_or_of_its_alias_count() {
+        let name = |text| Name::new(text).unwrap();
+        let address = |host| RData::A(Ipv4Addr::new(10, 0, 0, host).into());
+        let mut response = Packet::new_reply(1);
+        for (owner, data) in
+            [("evil", address(9)), ("N1", RData::CNAME(name("real").into())), ("real", address(1))]
+        {
+            response.answers.push(ResourceRecord::new(name(owner), CLASS::IN, 1, data));
+        }
+        assert_eq!(addresses(&response, &name("n1")).unwrap(), [IpAddr::from([10, 0, 0, 1])]);
     }
 
     #[test]

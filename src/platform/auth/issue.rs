@@ -5,7 +5,7 @@
 use std::fs::OpenOptions;
 use std::io::Write as _;
 use std::net::IpAddr;
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -201,5 +201,7 @@ pub fn write_node(dir: &Path, ca: &str, issued: &IssuedCert) -> Result<()> {
 /// # Errors
 /// The directory cannot be created.
 pub fn create_dir(dir: &Path) -> Result<()> {
-    std::fs::create_dir_all(dir).map_err(|cause| IssueError::Write { file: dir.to_owned(), cause })
+    // Whatever the umask is, no other user may replace a key. They may read `ca.pem`.
+    let created = std::fs::DirBuilder::new().recursive(true).mode(0o755).create(dir);
+    created.map_err(|cause| IssueError::Write { file: dir.to_owned(), cause })
 }

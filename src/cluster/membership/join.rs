@@ -5,12 +5,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
+use http::StatusCode;
 use stegcluster_api::ident::{NodeName, RaftId};
 use stegcluster_api::machine::REJOIN_ADVICE;
 use stegcluster_platform::auth::{InvitationId, KeyKind, SecretText};
 use stegcluster_platform::clock;
 use stegcluster_platform::datadir::SECRET_FILE;
 use stegcluster_platform::net::dns;
+use stegcluster_platform::net::rejections::RejectionLog;
 
 use super::table_changes::{Members, MembersError};
 use crate::bootstrap::message::{HelloResponse, JOIN, JoinGrant, JoinRequest, JoinResponse};
@@ -29,21 +31,55 @@ type JoinResult = Result<JoinResponse, Rejection>;
 pub fn mount(routes: &mut Routes, members: &Members, links: &LinkPool) {
     let members = members.clone();
     let verifier = PeerVerifier::new(Arc::clone(&members.config), links);
+    let postponed = Arc::new(RejectionLog::default());
     routes.json(JOIN, Access::Anyone, move |envelope, join: JoinRequest| async move {
-        if envelope.from != join.name {
-            let reason = format!("{} tried to join as {}", envelope.from, join.name);
-            return Err(Rejection::forbidden(reason));
+        let result = handle(&members, &verifier, &envelope, &join).await;
+        if let KeyKind::Invitation(_) = envelope.key {
+            log_invitation_use(&envelope, &result, &postponed);
         }
-        let Some(consensus) = members.cell.get() else {
-            return Err(Rejection::unavailable("this node belongs to no cluster yet"));
-        };
-        let handler = JoinHandler { members: &members, consensus, join: &join };
-        match join.raft_id {
-            Some(_) if envelope.is_unauthenticated() => Err(needs_secret(&join.name)),
-            Some(raft_id) => handler.take_report(&envelope, raft_id).await,
-            None => handler.grant_id(&envelope, &verifier).await,
-        }
+        result
     });
+}
+
+async fn handle(
+    members: &Members,
+    verifier: &PeerVerifier,
+    envelope: &Envelope,
+    join: &JoinRequest,
+) -> JoinResult {
+    if envelope.from != join.name {
+        let reason = format!("{} tried to join as {}", envelope.from, join.name);
+        return Err(Rejection::forbidden(reason));
+    }
+    let Some(consensus) = members.cell.get() else {
+        return Err(Rejection::unavailable("this node belongs to no cluster yet"));
+    };
+    let handler = JoinHandler { members, consensus, join };
+    match join.raft_id {
+        Some(_) if envelope.is_unauthenticated() => Err(needs_secret(&join.name)),
+        Some(raft_id) => handler.take_report(envelope, raft_id).await,
+        None => handler.grant_id(envelope, verifier).await,
+    }
+}
+
+/// Logs who has presented an invitation. A request that is `postponed` comes again, so those are
+/// throttled.
+fn log_invitation_use(envelope: &Envelope, result: &JoinResult, postponed: &RejectionLog) {
+    let Envelope { from: peer, source, .. } = envelope;
+    match result {
+        Ok(JoinResponse::Granted(_)) => tracing::info!(%peer, %source, "an invitation was used"),
+        Ok(JoinResponse::NameInUse { .. } | JoinResponse::Replaced | JoinResponse::Removed) => {
+            tracing::warn!(%peer, %source, cause = "another node has the name", "an invitation was refused");
+        }
+        Err(rejection) if rejection.status == StatusCode::FORBIDDEN => {
+            tracing::warn!(%peer, %source, cause = rejection.reason, "an invitation was refused");
+        }
+        Ok(JoinResponse::Redirect { .. } | JoinResponse::Admitted) | Err(_) => {
+            if let Some(suppressed) = postponed.count() {
+                tracing::info!(%peer, %source, suppressed, "an invitation was presented, and waits for the leader");
+            }
+        }
+    }
 }
 
 fn needs_secret(name: &NodeName) -> Rejection {
@@ -113,8 +149,11 @@ impl JoinHandler<'_> {
         if holder.is_some() {
             tracing::warn!(peer = %join.name, "a node has replaced the member with its name");
         }
-        let secret =
-            if envelope.is_unauthenticated() { Some(self.reveal_secret().await?) } else { None };
+        let secret = if envelope.is_unauthenticated() {
+            Some(self.reveal_secret(envelope).await?)
+        } else {
+            None
+        };
         Ok(JoinResponse::Granted(JoinGrant { cluster: consensus.cluster(), raft_id, secret }))
     }
 
@@ -230,7 +269,9 @@ impl JoinHandler<'_> {
             None => format!(
                 "this invitation was already used, or was withdrawn or replaced. For a new one, run \
                  on a member: stegcluster members invite. If this machine was {name} and has lost \
-                 its data, add that name: stegcluster members invite {name}"
+                 its data, add that name: stegcluster members invite {name}. If somebody else has \
+                 used the invitation, they have the cluster's secret: see \"Revoke a node\" in \
+                 SECURITY.md"
             ),
         };
         Err(Rejection::forbidden(reason))
@@ -345,12 +386,12 @@ impl JoinHandler<'_> {
         Some(other.location.raft_addr)
     }
 
-    async fn reveal_secret(&self) -> Result<SecretText, Rejection> {
+    async fn reveal_secret(&self, envelope: &Envelope) -> Result<SecretText, Rejection> {
         let file = self.members.datadir.path().join(SECRET_FILE);
         let secret = self.consensus.rt().blocking(move || SecretText::read_current(&file)).await;
         let secret = secret.map_err(Rejection::unavailable)?;
         tracing::warn!(
-            peer = %self.join.name, addr = self.join.location.http_addr,
+            peer = %self.join.name, source = %envelope.source, addr = self.join.location.http_addr,
             "a new node joined, and received the cluster's secret"
         );
         Ok(secret)

@@ -169,7 +169,7 @@ async def peer_session(node, secret):
 
 def peer_head(path, length, envelope):
     fields = {f"x-stegcluster-{name}": value for name, value in {"wire": 4, **envelope}.items()}
-    lines = [f"POST {path} HTTP/1.1", "Host: a", f"Content-Length: {length}"]
+    lines = [f"POST {path} HTTP/1.1", "Host: localhost", f"Content-Length: {length}"]
     lines += (f"{name}: {value}" for name, value in fields.items())
     return ("\r\n".join(lines) + "\r\n\r\n").encode()
 

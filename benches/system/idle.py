@@ -47,7 +47,7 @@ def memory_mb(pid, field):
 def is_ready(port):
     try:
         with socket.create_connection(("127.0.0.1", port), timeout=0.5) as stream:
-            stream.sendall(b"GET /readyz HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n")
+            stream.sendall(b"GET /readyz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
             return b" 200 " in stream.recv(64)[:16]
     except OSError:
         return False

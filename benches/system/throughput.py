@@ -270,7 +270,7 @@ def embeds(args, directory, cluster, leader, rows):
             raise SystemExit(f"embed: {code} {png[:300]}")
         size = len(png)
         head = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
-        request = (f"POST /api/v1/embed HTTP/1.1\r\nHost: bench\r\n{head}"
+        request = (f"POST /api/v1/embed HTTP/1.1\r\nHost: localhost\r\n{head}"
                    f"Content-Length: {len(body)}\r\n\r\n").encode() + body
         for clients in args.clients or (1, 20):
             baseline = loopback_baseline(size, clients, args.seconds)

@@ -1,6 +1,7 @@
 //! Tests backups, restores and key rotation on real nodes.
 
 use std::fs;
+use std::io::{BufRead as _, BufReader, Write as _};
 
 use serde_json::{Value, json};
 use stegcluster_api::admin::RestoreResponse;
@@ -105,24 +106,24 @@ fn stale_backup_of_a_named_node_never_comes_from_another() {
     let (_dir, [file, _]) = paths();
     let cluster = Cluster::formed(3, &[]);
     let node = &cluster.nodes[0];
-    // The node rejects a further stream with 429, which is retryable.
-    let address = format!("127.0.0.1:{}", node.http_port);
-    let open_stream = |_| {
-        let mut stream = std::net::TcpStream::connect(&address).unwrap();
-        let request = format!("GET /cluster/events HTTP/1.1\r\nHost: {address}\r\n\r\n");
-        std::io::Write::write_all(&mut stream, request.as_bytes()).unwrap();
-        stream
+    // This stands in for the node. It rejects all but the status with 429, which is retryable.
+    let status = node.client.get("/api/v1/status").unwrap().body;
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let respond = move |mut stream: std::net::TcpStream| {
+        let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+        let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+        let code = if head.concat().starts_with("GET /api/v1/status ") { 200 } else { 429 };
+        let head = format!("HTTP/1.1 {code} X\r\nconnection: close\r\n\r\n");
+        stream.write_all(&[head.as_bytes(), &status].concat()).unwrap();
     };
-    let count = stegcluster_api::limits::STREAMS_PER_ADDRESS_MAX;
-    let streams: Vec<_> = (0..count).map(open_stream).collect();
-    for stream in &streams {
-        stream.peek(&mut [0]).unwrap();
-    }
-    assert_eq!(node.client.get("/api/ledger").unwrap().status, 429);
+    // The thread ends with the process.
+    std::thread::spawn(move || listener.incoming().flatten().for_each(respond));
     let args =
         ["backup", "create", "--stale", "--servers", &address, "--out", &file].map(str::to_owned);
     let output = crate::support::command(&args).output().unwrap();
     assert!(!output.status.success() && !fs::exists(&file).unwrap(), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains(": 429: "), "{output:?}");
 }
 
 #[test]

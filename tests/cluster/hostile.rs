@@ -42,13 +42,13 @@ fn status(response: &str) -> u16 {
 }
 
 fn get(path: &str, headers: &str) -> String {
-    format!("GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n{headers}\r\n")
+    format!("GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n{headers}\r\n")
 }
 
 /// Returns the head of a multipart request with the given `Content-Length`.
 fn form_head(length: usize) -> String {
     format!(
-        "POST /api/embed HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-type: \
+        "POST /api/embed HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-type: \
          multipart/form-data; boundary=B\r\ncontent-length: {length}\r\n\r\n"
     )
 }
@@ -59,7 +59,7 @@ const PART: &str = "--B\r\nContent-Disposition: form-data; name=\"file\"\r\n\r\n
 fn cases() -> Vec<(&'static str, Vec<u8>, u16)> {
     let long = |bytes: usize| "a".repeat(bytes);
     let many = "x-y: z\r\n".repeat(limits::HEADERS_MAX + 1);
-    let chunked = "POST /api/trace HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\
+    let chunked = "POST /api/trace HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\
                    transfer-encoding: chunked\r\n";
     let parameters = "a=1&".repeat(limits::QUERY_PARAMETERS_MAX + 1);
     let preamble = long(200_000);
@@ -88,26 +88,26 @@ fn cases() -> Vec<(&'static str, Vec<u8>, u16)> {
         ("an oversized length", form_head(1 << 40), 413),
         (
             "an overflowing length",
-            "POST /api/trace HTTP/1.1\r\nhost: x\r\ncontent-length: \
+            "POST /api/trace HTTP/1.1\r\nhost: localhost\r\ncontent-length: \
             99999999999999999999\r\n\r\n"
                 .into(),
             400,
         ),
         (
             "two lengths",
-            "POST /api/trace HTTP/1.1\r\nhost: x\r\ncontent-length: 1\r\n\
+            "POST /api/trace HTTP/1.1\r\nhost: localhost\r\ncontent-length: 1\r\n\
             content-length: 2\r\n\r\nab"
                 .into(),
             400,
         ),
         (
             "a negative length",
-            "POST /api/trace HTTP/1.1\r\nhost: x\r\ncontent-length: -1\r\n\r\n".into(),
+            "POST /api/trace HTTP/1.1\r\nhost: localhost\r\ncontent-length: -1\r\n\r\n".into(),
             400,
         ),
         (
             "an encoding that is not chunked",
-            "POST /api/trace HTTP/1.1\r\nhost: x\r\n\
+            "POST /api/trace HTTP/1.1\r\nhost: localhost\r\n\
             transfer-encoding: chunked, gzip\r\n\r\n"
                 .into(),
             400,
@@ -126,12 +126,12 @@ fn cases() -> Vec<(&'static str, Vec<u8>, u16)> {
     ];
     let mut deep = "[".repeat(100_000);
     deep.insert_str(0, &format!(
-        "POST /admin/fail HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-length: {}\r\n\r\n", 100_000
+        "POST /admin/fail HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-length: {}\r\n\r\n", 100_000
     ));
     cases.push(("JSON of 100 kB on an admin route", deep, 413));
     let nested = "[".repeat(10_000);
     cases.push(("JSON nested 10,000 deep", format!(
-        "POST /admin/fail HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-length: 10000\r\n\r\n{nested}"
+        "POST /admin/fail HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-length: 10000\r\n\r\n{nested}"
     ), 400));
     cases.into_iter().map(|(name, request, status)| (name, request.into_bytes(), status)).collect()
 }
@@ -173,8 +173,8 @@ fn nothing_is_smuggled_behind_a_body_with_two_lengths() {
         "transfer-encoding: chunked\r\ncontent-length: 4\r\n",
     ] {
         let request = format!(
-            "POST /api/trace HTTP/1.1\r\nhost: x\r\n{both}\r\n0\r\n\r\nGET /healthz HTTP/1.1\r\n\
-             host: x\r\n\r\n"
+            "POST /api/trace HTTP/1.1\r\nhost: localhost\r\n{both}\r\n0\r\n\r\nGET /healthz HTTP/1.1\r\n\
+             host: localhost\r\n\r\n"
         );
         let (_, response) = send(port, request.as_bytes());
         assert_eq!(response.matches("HTTP/1.1 ").count(), 1, "{both}: {response}");
@@ -195,12 +195,14 @@ fn slow_senders_and_readers_are_disconnected() {
         });
         scope.spawn(|| {
             let mut idle = connect(port);
-            idle.write_all(b"GET /healthz HTTP/1.1\r\nhost: x\r\n\r\n").unwrap();
+            idle.write_all(b"GET /healthz HTTP/1.1\r\nhost: localhost\r\n\r\n").unwrap();
             idle.peek(&mut [0]).unwrap();
             // A client may reuse its connection after a younger, silent one was closed.
             read_to_end(&mut connect(port));
-            idle.write_all(b"GET /healthz HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n")
-                .unwrap();
+            idle.write_all(
+                b"GET /healthz HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n",
+            )
+            .unwrap();
             assert_eq!(read_to_end(&mut idle).matches("HTTP/1.1 200").count(), 2);
         });
         scope.spawn(|| {
@@ -213,7 +215,7 @@ fn slow_senders_and_readers_are_disconnected() {
         scope.spawn(|| {
             let mut reader = connect(port);
             // Request more data than the socket buffers hold, and never read it.
-            let requests = "GET /api/dataset/3 HTTP/1.1\r\nhost: x\r\n\r\n".repeat(64);
+            let requests = "GET /api/dataset/3 HTTP/1.1\r\nhost: localhost\r\n\r\n".repeat(64);
             let _ = reader.write_all(requests.as_bytes());
             let timeout = limits::RESPONSE_MIN_RATE.window * 3;
             let closed = poll(timeout, || reader.write_all(b"GET").is_err().then_some(()));
@@ -259,7 +261,7 @@ fn connections_and_streams_are_limited_per_client() {
     let mut rejected = String::new();
     for _ in 0..=limits::STREAMS_PER_ADDRESS_MAX {
         let mut stream = connect(port);
-        stream.write_all(b"GET /cluster/events HTTP/1.1\r\nhost: x\r\n\r\n").unwrap();
+        stream.write_all(b"GET /cluster/events HTTP/1.1\r\nhost: localhost\r\n\r\n").unwrap();
         let mut buffer = [0; 512];
         let bytes = stream.read(&mut buffer).unwrap();
         rejected = String::from_utf8_lossy(&buffer[..bytes]).into();
@@ -300,7 +302,7 @@ fn unread_public_files_shut_out_no_client_of_the_same_address() {
     let cluster = Cluster::formed(1, &["connections_max=32"]);
     let port = cluster.nodes[0].http_port;
     // The responses exceed the kernel's buffers.
-    let requests = "GET /openapi.json HTTP/1.1\r\nhost: x\r\n\r\n".repeat(100);
+    let requests = "GET /openapi.json HTTP/1.1\r\nhost: localhost\r\n\r\n".repeat(100);
     let open_unread = |_| {
         let mut stream = connect(port);
         stream.write_all(requests.as_bytes()).unwrap();
@@ -317,8 +319,10 @@ fn raft_port_rejects_unauthenticated_peers_before_reading_the_body() {
     let port = cluster.nodes[0].raft_port;
     let from = &format!("x-stegcluster-wire: {FORMAT}\r\nx-stegcluster-from: n2\r\n");
     for path in ["/api/embed", "/raft/append", "/raft/snapshot", "/bootstrap/join", "/node/admin"] {
-        let head =
-            format!("POST {path} HTTP/1.1\r\nhost: x\r\n{from}content-length: {}\r\n\r\n", 1 << 30);
+        let head = format!(
+            "POST {path} HTTP/1.1\r\nhost: localhost\r\n{from}content-length: {}\r\n\r\n",
+            1 << 30
+        );
         let started = clock::now();
         let (status, response) = send(port, head.as_bytes());
         assert_eq!(status, 403, "{path}: {response}");

@@ -76,7 +76,7 @@ fn send_plain(address: &str, request: &str) -> String {
 fn message(from: &str) -> String {
     let crc = crc32fast::hash(b"null");
     format!(
-        "POST /node/status HTTP/1.1\r\nHost: x\r\nx-stegcluster-wire: {FORMAT}\r\nx-stegcluster-from: {from}\r\n\
+        "POST /node/status HTTP/1.1\r\nHost: localhost\r\nx-stegcluster-wire: {FORMAT}\r\nx-stegcluster-from: {from}\r\n\
          x-stegcluster-crc32: {crc}\r\nContent-Length: 4\r\nConnection: close\r\n\r\nnull"
     )
 }
@@ -200,7 +200,7 @@ fn tls_cluster_admits_only_its_own_nodes() {
     let (raft, tls) = (fleet.raft_address(0).to_owned(), fleet.dir().join("tls"));
 
     // Try both ports without TLS.
-    let get = "GET /cluster/status HTTP/1.1\r\nHost: x\r\n\r\n";
+    let get = "GET /cluster/status HTTP/1.1\r\nHost: localhost\r\n\r\n";
     let text = send_plain(&server, get);
     assert!(text.starts_with("HTTP/1.1 400") && text.contains("this port speaks TLS"), "{text}");
     let text = send_plain(&raft, &message("n2"));
@@ -246,7 +246,7 @@ fn tls_cluster_admits_only_its_own_nodes() {
     assert!(text.starts_with("HTTP/1.1 403"), "{text}");
     assert!(text.contains("the sender claims to be n3, but its certificate is for n2"), "{text}");
     // Even with a member's certificate, each port serves only its own routes.
-    let records = "GET /api/records HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
+    let records = "GET /api/records HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
     let text = send_as(&cert_dir("n2"), "n2", &raft, records).unwrap();
     assert!(text.starts_with("HTTP/1.1 404") && text.contains("this is a Raft port"), "{text}");
     let text = send_as(&cert_dir("n2"), "n2", &server, &message("n2")).unwrap();

@@ -49,7 +49,7 @@ impl ConnLimiter {
         Self { shared: Arc::new(LimiterState { total_max, per_client_max, counts }) }
     }
 
-    /// Acquires a permit for a connection or stream from `address`. The total may exceed its limit by
+    /// Acquires a permit for a connection or stream from `address`. It may exceed both limits by
     /// `reserve`.
     ///
     /// # Errors
@@ -61,7 +61,7 @@ impl ConnLimiter {
             return Err(ConnLimitError::Total);
         }
         let count = counts.by_client.entry(client).or_default();
-        if *count >= self.shared.per_client_max {
+        if *count >= self.shared.per_client_max + reserve {
             return Err(ConnLimitError::PerClient);
         }
         *count += 1;

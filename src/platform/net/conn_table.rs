@@ -4,8 +4,8 @@
 //! idle connections shut nobody out. A client's request in progress and a connection of a member
 //! are never evicted. Instead, one address cannot have all connections.
 //!
-//! Clients behind a proxy share an address. So a request without a valid token, or beyond the share
-//! of its token, counts as waiting too: see [`RequestHandle`].
+//! Clients behind a proxy share an address. So a request without a valid token, or beyond one of its
+//! [`Share`]s, counts as waiting too: see [`RequestHandle`].
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +27,8 @@ use crate::clock::{self, Instant};
 /// One address leaves one eighth of the connections to the others. So does one token, of those of an
 /// address.
 const RESERVE_DIVISOR: usize = 8;
+/// The clients that are no operators leave one sixteenth of the connections to those that are.
+const OPERATOR_RESERVE_DIVISOR: usize = 16;
 /// A connection that has waited this long may be evicted for any address.
 const STALE_AFTER: Duration = Duration::from_secs(1);
 
@@ -42,8 +44,8 @@ pub(super) struct ConnTable {
 struct TableState {
     conns: BTreeMap<u64, Conn>,
     clients: BTreeMap<IpAddr, Client>,
-    /// The number of requests in progress that each token protects from eviction.
-    requests: BTreeMap<TokenName, usize>,
+    /// The number of requests in progress that each share protects from eviction.
+    requests: BTreeMap<Share, usize>,
     /// The number of waiting connections of all clients.
     waiting: usize,
     next_id: u64,
@@ -52,9 +54,19 @@ struct TableState {
 struct Conn {
     client: IpAddr,
     phase: Phase,
-    /// The token that the request in progress counts for.
-    token: Option<TokenName>,
+    /// What the request in progress counts for.
+    shares: Vec<Share>,
     evicted: CancellationToken,
+}
+
+/// A group of requests that together cannot protect all connections from eviction.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Share {
+    Token(TokenName),
+    /// All clients that are no operators.
+    Guests,
+    /// Those guests that have this address, which an operator may have too.
+    GuestsAt(IpAddr),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -116,11 +128,22 @@ impl ConnTable {
         let id = state.next_id;
         state.next_id += 1;
         let evicted = CancellationToken::new();
-        let conn = Conn { client, phase: Phase::Handling, token: None, evicted: evicted.clone() };
+        let conn =
+            Conn { client, phase: Phase::Handling, shares: Vec::new(), evicted: evicted.clone() };
         state.conns.insert(id, conn);
         state.clients.entry(client).or_default().open += 1;
         state.set_phase(id, Phase::Waiting(Wait { has_served: false, since: clock::now(), id }));
-        Ok(Arc::new(ConnEntry { table: Arc::clone(self), id, evicted }))
+        Ok(Arc::new(ConnEntry { table: Arc::clone(self), id, client, evicted }))
+    }
+
+    /// Returns how many requests `share` protects.
+    fn requests_max(&self, share: &Share) -> usize {
+        let for_guests = |limit: usize| limit - limit.div_ceil(OPERATOR_RESERVE_DIVISOR);
+        match share {
+            Share::Token(_) => self.per_client_max - self.per_client_max / RESERVE_DIVISOR,
+            Share::Guests => for_guests(self.total_max),
+            Share::GuestsAt(_) => for_guests(self.per_client_max),
+        }
     }
 }
 
@@ -143,7 +166,7 @@ impl TableState {
 
     fn remove(&mut self, id: u64) -> Option<Conn> {
         self.set_phase(id, Phase::Handling);
-        self.release_token(id);
+        self.release_shares(id);
         let conn = self.conns.remove(&id)?;
         let client = self.clients.get_mut(&conn.client)?;
         client.open -= 1;
@@ -164,33 +187,25 @@ impl TableState {
         if let Phase::Waiting(wait) = phase {
             client.waiting.insert(wait);
             self.waiting += 1;
-            self.release_token(id);
+            self.release_shares(id);
         }
     }
 
-    /// Counts the request of the connection `id` for `token`, unless that has `requests_max`
-    /// already. Returns true if it did.
-    fn charge_token(&mut self, id: u64, token: &TokenName, requests_max: usize) -> bool {
-        // A pipelined request begins before the last response is sent.
-        self.release_token(id);
-        let Some(conn) = self.conns.get_mut(&id) else { return false };
-        let requests = self.requests.entry(token.clone()).or_default();
-        let is_within_share = *requests < requests_max;
-        if is_within_share {
-            *requests += 1;
-            conn.token = Some(token.clone());
-        }
-        is_within_share
+    /// Counts the request of the connection `id` for `shares`.
+    fn charge(&mut self, id: u64, shares: Vec<Share>) {
+        let Some(conn) = self.conns.get_mut(&id) else { return };
+        shares.iter().for_each(|share| *self.requests.entry(share.clone()).or_default() += 1);
+        conn.shares = shares;
     }
 
-    fn release_token(&mut self, id: u64) {
-        let Some(token) = self.conns.get_mut(&id).and_then(|conn| conn.token.take()) else {
-            return;
-        };
-        let Some(requests) = self.requests.get_mut(&token) else { return };
-        *requests -= 1;
-        if *requests == 0 {
-            self.requests.remove(&token);
+    fn release_shares(&mut self, id: u64) {
+        let Some(conn) = self.conns.get_mut(&id) else { return };
+        for share in std::mem::take(&mut conn.shares) {
+            let Some(requests) = self.requests.get_mut(&share) else { continue };
+            *requests -= 1;
+            if *requests == 0 {
+                self.requests.remove(&share);
+            }
         }
     }
 }
@@ -199,6 +214,7 @@ impl TableState {
 pub(super) struct ConnEntry {
     table: Arc<ConnTable>,
     id: u64,
+    client: IpAddr,
     /// Cancelled when the connection must close, because another one has taken its place.
     pub evicted: CancellationToken,
 }
@@ -247,12 +263,23 @@ impl RequestHandle {
         self.0.advance(|phase| (phase == Phase::Handling).then_some(Phase::Waiting(wait)));
     }
 
-    /// Counts the request for `token`. Allows its eviction if the token has used its share.
-    pub fn charge(&self, token: &TokenName) {
-        let table = &self.0.table;
-        let requests_max = table.per_client_max - table.per_client_max / RESERVE_DIVISOR;
-        let is_within_share = table.state.lock().charge_token(self.0.id, token, requests_max);
-        if !is_within_share {
+    /// Counts the request for its `token`, and for the guests unless it is an operator's. Allows its
+    /// eviction if one of these shares is used up.
+    pub fn charge(&self, token: Option<&TokenName>, is_operator: bool) {
+        let ConnEntry { table, id, client, .. } = &*self.0;
+        let mut shares = Vec::from_iter(token.cloned().map(Share::Token));
+        if !is_operator {
+            shares.extend([Share::Guests, Share::GuestsAt(*client)]);
+        }
+        let mut state = table.state.lock();
+        // A pipelined request begins before the last response is sent.
+        state.release_shares(*id);
+        let has_room =
+            |share: &Share| state.requests.get(share).unwrap_or(&0) < &table.requests_max(share);
+        if shares.iter().all(has_room) {
+            state.charge(*id, shares);
+        } else {
+            drop(state);
             self.allow_eviction();
         }
     }
@@ -363,7 +390,7 @@ mod tests {
         let table = ConnTable::new(99, 16, usize::MAX);
         let begin = |entry: &Arc<ConnEntry>, token: &str| {
             let request = entry.begin_request();
-            RequestHandle(Arc::clone(entry)).charge(&token.parse().unwrap());
+            RequestHandle(Arc::clone(entry)).charge(Some(&token.parse().unwrap()), true);
             request
         };
         let greedy = open(&table, 1, 16);
@@ -377,6 +404,19 @@ mod tests {
         assert_eq!(table.state.lock().requests.values().sum::<usize>(), 14);
         drop((greedy, others, flood));
         assert!(table.state.lock().requests.is_empty());
+    }
+
+    #[test]
+    fn requests_of_guests_leave_connections_to_an_operator_at_any_address() {
+        for guests in [&[(1, 8)][..], &[(2, 8), (3, 8)]] {
+            let table = ConnTable::new(16, 8, usize::MAX);
+            let entries: Vec<_> =
+                guests.iter().flat_map(|&(host, count)| open(&table, host, count)).collect();
+            let _requests: Vec<_> = entries.iter().map(ConnEntry::begin_request).collect();
+            entries.iter().for_each(|entry| RequestHandle(Arc::clone(entry)).charge(None, false));
+            assert!(table.admit(ip(1)).is_ok());
+            assert_eq!(evicted(&entries), 1);
+        }
     }
 
     #[test]

@@ -62,6 +62,11 @@ pub enum HttpError {
     )]
     Private,
     #[error(
+        "this cluster is private: from this machine, this route makes only temporary test records; add \
+         the header X-Test-Run, or use `stegcluster bench`"
+    )]
+    OnlyTestRecords,
+    #[error(
         "admin requests from a web page need this node's admin token; it is in {} on the node's machine",
         file.display()
     )]
@@ -80,8 +85,8 @@ pub enum HttpError {
     )]
     ForeignOrigin,
     #[error(
-        "{host} is not a name of this node; use its IP address, localhost, or its name in --peers. With \
-         --tokens, any name is accepted. Behind a proxy, set public_url"
+        "{host} is not a name of this node; use its IP address, localhost, its machine's name, or its \
+         address in --peers. With --tokens, any name is accepted. Behind a proxy, set public_url"
     )]
     UnknownHost { host: String },
     #[error(
@@ -136,6 +141,7 @@ fn classify(error: &HttpError) -> (StatusCode, Code) {
         HttpError::TooManyStreams(ConnLimitError::PerClient) => (S::TOO_MANY_REQUESTS, Code::Busy),
         HttpError::NotLocal
         | HttpError::Private
+        | HttpError::OnlyTestRecords
         | HttpError::ForeignOrigin
         | HttpError::UnknownHost { .. }
         | HttpError::InsufficientRole { .. } => (S::FORBIDDEN, Code::Forbidden),
@@ -296,6 +302,7 @@ pub fn respond(error: &HttpError, queue: Duration, cluster: &ClusterStatus) -> R
     if let HttpError::Service(ServiceError::Submit(cause)) = error {
         problem.error = explain(cause, cluster);
     }
+    problem.is_node_limit = matches!(error, HttpError::Service(ServiceError::MemoryLimit { .. }));
     let mut header = None;
     match error {
         HttpError::Service(ServiceError::Stego(StegoError::CoverTooSmall {

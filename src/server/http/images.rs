@@ -33,8 +33,8 @@ use super::records::ReadQuery;
 use super::reply::Response;
 use super::{HttpResult, reply};
 use crate::service::{
-    EmbedRequest, EmbedResult, ExtractResult, MarkRequest, MarkResult, Service, ServiceError,
-    TraceRequest, WorkKind,
+    Clearance, EmbedRequest, EmbedResult, ExtractResult, MarkRequest, MarkResult, Service,
+    ServiceError, TraceRequest, WorkKind,
 };
 
 /// The formats of a stego image, by media type.
@@ -503,7 +503,8 @@ pub async fn compare(service: Service, (mut fields, permit): Form) -> HttpResult
 
 /// Commits a record without an image.
 ///
-/// Benchmarks and drills use this route with `X-Test-Run`. The request's body is ignored.
+/// Benchmarks and drills use this route with `X-Test-Run`. Without that header, only a client
+/// that may read records can use it. The request's body is ignored.
 #[utoipa::path(
     post, path = "/api/commit", tag = "Internal", params(WriteOptions),
     responses(
@@ -513,6 +514,9 @@ pub async fn compare(service: Service, (mut fields, permit): Form) -> HttpResult
     ),
 )]
 pub async fn commit(service: Service, options: WriteOptions) -> HttpResult {
+    if options.test_run.is_none() && service.clearance() == Clearance::Visitor {
+        return Err(HttpError::OnlyTestRecords);
+    }
     let Receipt { record, replayed } =
         service.commit(options.id, options.by, options.test_run).await?;
     Ok(reply::ok(&CommitResponse { record: record.into(), replayed }))

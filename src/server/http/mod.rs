@@ -57,7 +57,7 @@ use stegcluster_platform::net::serve::RequestHandle;
 use tower_service::Service as _;
 
 use crate::scheduler::fair_share::ClientId;
-use crate::service::Service;
+use crate::service::{Clearance, Service};
 
 /// The injected `pause` fault. While paused, all routes except admin, status and metrics respond
 /// with 503. Clones share their state.
@@ -230,13 +230,17 @@ impl ClientService {
     /// Authorizes the request and runs its route.
     async fn route(&self, mut head: Parts, upload: Upload, from_page: bool) -> HttpResult {
         let token = auth::authorize(self, &head, from_page)?;
-        let client = ClientId::new(token.clone(), self.client.ip());
         let clearance = auth::clearance(self, &head);
+        let is_operator = clearance == Clearance::Operator;
+        let client = match ClientId::new(token.clone(), self.client.ip()) {
+            ClientId::Address(address) if is_operator => ClientId::Operator(address),
+            client => client,
+        };
         head.extensions.insert(self.context.service.for_request(client, clearance));
+        if let Some(handle) = head.extensions.get::<RequestHandle>() {
+            handle.charge(token.as_ref(), is_operator);
+        }
         if let Some(name) = token {
-            if let Some(handle) = head.extensions.get::<RequestHandle>() {
-                handle.charge(&name);
-            }
             head.extensions.insert(name);
         }
         let token = revocation::TokenWatch::new(&self.context.access, &head);

@@ -27,9 +27,12 @@ const EXPOSED_HEADERS: &str = "content-disposition, location, retry-after, www-a
      x-durability, x-lsb-per-channel, x-method, x-node, x-psnr-db, x-recovered-mime, \
      x-replayed, x-request-id, x-robustness, x-secret-size-bytes, x-stego-sha256, x-warning";
 
-/// The first label of this machine's name, in lower case.
-static HOST_NAME: LazyLock<Option<String>> = LazyLock::new(|| {
-    Some(sysinfo::System::host_name().ok()?.split('.').next()?.to_ascii_lowercase())
+/// This machine's names, in lower case: the whole one, its first label, and that label with `.local`.
+static HOST_NAMES: LazyLock<Vec<String>> = LazyLock::new(|| {
+    let Ok(name) = sysinfo::System::host_name() else { return Vec::new() };
+    let name = name.to_ascii_lowercase();
+    let label = name.split('.').next().unwrap_or_default().to_owned();
+    vec![format!("{label}.local"), label, name]
 });
 
 /// Where a request comes from.
@@ -119,16 +122,16 @@ impl HostPort {
     }
 }
 
-/// Returns the `Host` name if it could be used for DNS rebinding. IP addresses, local names, this
-/// machine's `.local` name and the names of cluster members are safe.
+/// Returns the `Host` name if it could be used for DNS rebinding. Only IP addresses and our own
+/// names are safe: `localhost`, and the names of this machine and of the members' hosts. A device in the
+/// local network can own any other name, also one without a dot.
 pub fn unknown_host(headers: &HeaderMap, status: &ClusterStatus) -> Option<String> {
     let host = headers.get(HOST)?.to_str().unwrap_or_default();
     let name = HostPort::parse(host, 0).map_or_else(|| host.to_owned(), |addr| addr.host);
-    // A name without a dot is safe, because nobody on the Internet can own it.
-    let known = !name.contains('.')
+    let known = name.is_empty()
         || name.parse::<IpAddr>().is_ok()
         || name.ends_with(".localhost")
-        || name.strip_suffix(".local").is_some_and(|name| Some(name) == HOST_NAME.as_deref())
+        || HOST_NAMES.contains(&name)
         || status.nodes.iter().any(|node| node.ip.eq_ignore_ascii_case(&name));
     (!known).then_some(name)
 }
@@ -187,7 +190,8 @@ mod tests {
             let headers = HeaderMap::from_iter([(HOST, format!("{host}:8081").parse().unwrap())]);
             unknown_host(&headers, &ClusterStatus::default())
         };
-        let own = HOST_NAME.as_deref().unwrap();
+        let own = &HOST_NAMES[1];
+        assert_eq!(unknown(own), None);
         assert_eq!(unknown(&format!("{own}.local")), None);
         assert!(unknown(&format!("not-{own}.local")).is_some());
     }
@@ -250,7 +254,7 @@ mod tests {
             ("127.0.0.1:8081", false),
             ("[::1]:8081", false),
             ("localhost", false),
-            ("n1:8081", false),
+            ("evil:8081", true),
             ("Stego1.Example:8081", false),
             ("evil.example:8081", true),
             ("127.0.0.1.evil.example", true),

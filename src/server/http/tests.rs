@@ -452,7 +452,7 @@ async fn browsers_need_the_nodes_token_even_without_an_origin() {
         for (headers, needs_token) in [
             (&[("sec-fetch-site", "cross-site")][..], true),
             (&[("sec-fetch-site", "same-origin"), ("sec-fetch-mode", "cors")], true),
-            (&[("host", "intranet:8081"), ("accept-language", "*")], true),
+            (&[("host", "localhost:8081"), ("accept-language", "*")], true),
             (&[("sec-fetch-mode", "cors"), ("accept-language", "*")], false),
             (&[], false),
         ] {
@@ -1294,7 +1294,7 @@ async fn read_that_times_out_counts_as_rejected() {
         let client = crate::scheduler::fair_share::ClientId::Address([10, 0, 0, host as u8].into());
         permits.push(
             service
-                .for_request(client, crate::service::Clearance::Reader)
+                .for_request(client, crate::service::Clearance::Operator)
                 .page_permit()
                 .await
                 .unwrap(),

@@ -66,6 +66,8 @@ pub enum WorkKind {
 
 /// Large images leave one eighth of the memory to other requests.
 const RESERVE_DIVISOR: u64 = 8;
+/// All images leave one sixteenth to admin requests. On the smallest node, that holds a page of a backup.
+const ADMIN_RESERVE_DIVISOR: u64 = 16;
 /// A queue switches to LIFO once its oldest request has waited this fraction of the timeout.
 const LIFO_THRESHOLD: f64 = 2.0 / 3.0;
 /// How long a client waits for its fair share of the memory before it evicts a request.
@@ -345,7 +347,8 @@ impl AdmissionController {
     fn memory_limit(&self, class: RequestClass) -> u64 {
         match class {
             RequestClass::LargeImage => self.max_bytes - self.max_bytes / RESERVE_DIVISOR,
-            RequestClass::SmallImage | RequestClass::Other => self.max_bytes,
+            RequestClass::SmallImage => self.max_bytes - self.max_bytes / ADMIN_RESERVE_DIVISOR,
+            RequestClass::Other => self.max_bytes,
         }
     }
 
@@ -530,6 +533,19 @@ mod tests {
         ));
         let too_large = admission.admit(from("anna"), WorkKind::Codec, 15 * MIB).await;
         assert!(matches!(too_large, Err(AdmissionError::MemoryLimit { .. })), "{too_large:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn small_images_of_many_clients_leave_memory_to_an_admin_request() {
+        let admission = AdmissionController::new(16 * MIB, Duration::from_millis(50));
+        let mut held = Vec::new();
+        let visitor = |number: usize| from(&format!("visitor{number}"));
+        while let Ok(permit) =
+            admission.admit(visitor(held.len()), WorkKind::Codec, SMALL_BODY_BYTES_MAX).await
+        {
+            held.push(permit);
+        }
+        assert!(admission.admit(from("owner"), WorkKind::Other, MIB).await.is_ok());
     }
 
     #[tokio::test]

@@ -35,6 +35,8 @@ pub enum ClientId {
     Token(TokenName),
     /// An IPv4 address or an IPv6 /64 network.
     Address(IpAddr),
+    /// An operator without a token. Visitors behind a proxy may have the same address.
+    Operator(IpAddr),
 }
 
 impl ClientId {

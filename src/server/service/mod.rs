@@ -172,6 +172,11 @@ impl Service {
         Self { inner: Arc::clone(&self.inner), requester, clearance }
     }
 
+    /// Returns how much the response to this request may reveal.
+    pub fn clearance(&self) -> Clearance {
+        self.clearance
+    }
+
     /// Runs `work`, but drops it if this request must give its memory to another client. Use it for
     /// each long wait between [`Self::admit`] and the submission of a record.
     ///
@@ -203,7 +208,8 @@ impl Service {
     /// [`ServiceError::QueueTimeout`]
     pub async fn page_permit(&self) -> Result<PagePermit> {
         let timeout = self.deps().queue_timeout;
-        let waiting = self.inner.pages.acquire(&self.requester.client);
+        let is_operator = self.clearance == Clearance::Operator;
+        let waiting = self.inner.pages.acquire(&self.requester.client, is_operator);
         let permit = tokio::time::timeout(timeout, waiting).await;
         permit
             .map_err(|_| ServiceError::QueueTimeout { timeout })?

@@ -67,8 +67,10 @@ pub fn from_error(error: &anyhow::Error) -> Code {
             _ => FAILED,
         };
     }
-    if let Some(DiscoveryError::DifferentClusters { .. }) = error.downcast_ref() {
-        return NO_QUORUM;
+    match error.downcast_ref() {
+        Some(DiscoveryError::DifferentClusters { .. }) => return NO_QUORUM,
+        Some(DiscoveryError::OwnNodeDown { .. }) => return UNREACHABLE,
+        Some(_) | None => {}
     }
     match error.downcast_ref::<ServeError>() {
         Some(ServeError::Node(error)) => from_node_error(error),
@@ -108,6 +110,7 @@ fn client_error(error: &anyhow::Error) -> Option<&ClientError> {
         Some(DiscoveryError::Unreachable(error) | DiscoveryError::Request(error)) => Some(error),
         Some(
             DiscoveryError::DifferentClusters { .. }
+            | DiscoveryError::OwnNodeDown { .. }
             | DiscoveryError::WouldLoseQuorum { .. }
             | DiscoveryError::WouldExposeSecret { .. }
             | DiscoveryError::VoterUnreachable { .. },

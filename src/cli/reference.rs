@@ -17,7 +17,7 @@ use stegcluster_platform::datadir;
 
 use super::destination::Destination;
 use super::servers::{SERVERS_VARIABLE, TOKEN_VARIABLE};
-use super::{Cli, exit, output};
+use super::{Cli, exit};
 
 /// The name of the binary and of the top-level man page.
 const NAME: &str = "stegcluster";

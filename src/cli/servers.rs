@@ -27,6 +27,9 @@ use super::{interrupt, output};
 /// restart and the default `solo_after`.
 pub const OUTAGE_TIMEOUT: Duration = Duration::from_secs(6);
 
+/// How long to retry an image after its first failure. A busy node rejects it only after its queue's timeout.
+const IMAGE_RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// Which servers to use, and how to authenticate.
 #[derive(Debug, Clone, clap::Args)]
 pub struct ServersArgs {
@@ -252,7 +255,7 @@ impl ServersArgs {
     }
 }
 
-/// A client with the longer timeouts of image requests.
+/// A client that waits as long as a node works on an image.
 pub struct ImageClient {
     pub client: Client,
     /// The indexes of the client's servers that share a batch.
@@ -264,10 +267,9 @@ pub struct ImageClient {
 impl ImageClient {
     fn new(cluster: &Cluster, servers: Servers) -> Self {
         let batch_servers = cluster.batch_servers(&servers);
-        let RetryPolicy { attempt_timeout, total_timeout, .. } = RetryPolicy::for_images();
-        let (client, _) = connect(servers, total_timeout);
+        let (client, _) = connect(servers, IMAGE_RETRY_TIMEOUT);
         Self {
-            client: client.with_attempt_timeout(attempt_timeout).on_exposed_upload(note_exposure),
+            client: client.waiting_for_work().on_exposed_upload(note_exposure),
             batch_servers,
             is_single_node: cluster.best().is_some_and(|status| status.nodes.len() == 1),
         }

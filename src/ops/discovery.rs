@@ -1,7 +1,7 @@
 //! Cluster discovery for the client commands. Start at [`SeedServers::discover`].
 //!
 //! Seed addresses come from flags, the config file or a local node. They are only entry points: the
-//! member list always comes from the cluster.
+//! member list comes from the trusted nodes. [`vouches_for`] decides which other members are contacted.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use stegcluster_platform::rt::sleep_blocking;
 
 use crate::client::{
     AdminRelay, Client, ClientError, RetryPolicy, SLOW_ROUND_TRIP, Server, Servers,
-    SlowRequestHook, StopSignal, Token, TransportError,
+    SlowRequestHook, StopSignal, Token, TransportError, Trust, vouches_for,
 };
 use crate::health::{self, Health, HealthReport, StatusResult};
 use crate::quorum;
@@ -44,6 +44,12 @@ pub enum DiscoveryError {
     /// No server responded.
     #[error("cannot reach the cluster; start its nodes, or check the addresses")]
     Unreachable(#[source] ClientError),
+    /// The user's own node does not respond, so nobody vouches for the other members.
+    #[error(
+        "the node on this host does not respond, so nobody can verify the other members; start it with \
+         `stegcluster serve`, or name a member that you trust, such as --servers {peer}"
+    )]
+    OwnNodeDown { peer: String },
     /// A request failed, or there was no server to ask.
     #[error(transparent)]
     Request(#[from] ClientError),
@@ -54,8 +60,8 @@ pub enum DiscoveryError {
     /// The only servers that respond are on other hosts, have no TLS, and were not named by the
     /// user.
     #[error(
-        "no node runs on this host, and the secret would cross the network without encryption. To \
-         send it anyway, add --servers {server}"
+        "no node on this host or on a named one can take the secret, and it would cross the network \
+         without encryption. To send it anyway, add --servers {server}"
     )]
     WouldExposeSecret { server: String },
     /// This host cannot reach a voter that the cluster considers healthy.
@@ -86,7 +92,10 @@ pub struct SeedServers {
 pub struct Cluster {
     /// The nodes on this host, cached if discovery has already listed them.
     local_nodes: Option<Vec<LocalNode>>,
+    /// The seeds, with the credentials, and with the [`Trust`] of all servers.
     seeds: Servers,
+    /// The user's own node, if it is down, and its saved peers have no TLS.
+    stopped_node: Option<LocalNode>,
     /// True if no seeds are configured and no node runs on this host.
     is_fallback: bool,
     /// The servers that the user has named, by a flag or in a config file.
@@ -124,6 +133,10 @@ impl SeedServers {
         }
         match (self.via_saved_peers(timeout), local) {
             (Some(peers), _) if peers.is_reachable() => peers,
+            (Some(mut peers), Some(local)) if peers.stopped_node.is_some() => {
+                peers.failures.extend(local.failures);
+                Cluster { local_nodes: local.local_nodes, ..peers }
+            }
             (_, Some(local)) => local,
             (peers, None) => {
                 let fallback = self.via_fallback(timeout);
@@ -220,11 +233,21 @@ impl SeedServers {
         cluster
     }
 
-    /// Uses the saved peers of a stopped local node as seeds, if that node is still a member.
+    /// Uses the saved peers of a stopped local node as seeds, if that node is still a member. Without TLS,
+    /// nobody vouches for them, so none is contacted.
     fn via_saved_peers(&self, timeout: Duration) -> Option<Cluster> {
         let node = local_node::last_saved()?;
         let seeds = self.for_node(&node, node.peers.iter())?;
-        let cluster = Cluster::query(seeds, timeout, |status| has_member(status, &node));
+        let cluster = if seeds.iter().all(Server::has_tls) {
+            Cluster::query(seeds, timeout, |status| has_member(status, &node))
+        } else {
+            let peers = seeds.iter().cloned().collect_vec();
+            Cluster {
+                stopped_node: Some(node.clone()),
+                failures: peers.iter().map(unverified).collect(),
+                ..Cluster::new(seeds.with_trust(Trust { trusted: Vec::new(), peers }))
+            }
+        };
         // An existing data directory suggests that the cluster is still in use. Return it even if
         // no peer responds, so that the command reports an outage.
         (cluster.is_reachable() || node.data_dir.exists()).then_some(cluster)
@@ -249,9 +272,17 @@ impl SeedServers {
     }
 }
 
-/// Returns true if the member list of `status` has the address of `local`.
+/// Returns true if `status` is of the cluster of `local`, and its member list has the address of `local`.
 fn has_member(status: &ClusterStatus, local: &LocalNode) -> bool {
-    status.nodes.iter().any(|node| health::address(node, node.http_port) == local.advertise)
+    let clusters = local.membership.as_ref().map(|it| it.cluster).zip(status.cluster_uuid);
+    clusters.is_none_or(|(ours, theirs)| ours == theirs)
+        && status.nodes.iter().any(|node| health::address(node, node.http_port) == local.advertise)
+}
+
+/// Returns the failure of a server for which nobody vouches.
+fn unverified(server: &Server) -> (Server, ClientError) {
+    let cause = TransportError::Unverified;
+    (server.clone(), ClientError::NotSent { server: server.to_string(), cause })
 }
 
 /// Fetches the status of all `servers` concurrently.
@@ -297,29 +328,42 @@ fn round_trip(responses: &[(Server, StatusResult)], elapsed: Duration) -> Durati
 }
 
 impl Cluster {
-    /// Queries `seeds`, filters their responses with `accept`, then queries the remaining members.
+    fn new(seeds: Servers) -> Self {
+        Self {
+            local_nodes: None,
+            seeds,
+            stopped_node: None,
+            is_fallback: false,
+            named: Vec::new(),
+            nodes: Vec::new(),
+            failures: Vec::new(),
+        }
+    }
+
+    /// Queries the trusted `seeds`, filters their responses with `accept`, then queries the remaining
+    /// members that may be contacted.
     fn query(
         seeds: Servers,
         timeout: Duration,
         mut accept: impl FnMut(&ClusterStatus) -> bool,
     ) -> Self {
-        let (seeds, responses) = fetch_from_seeds(seeds, timeout);
-        let mut cluster = Self {
-            local_nodes: None,
-            seeds,
-            is_fallback: false,
-            named: Vec::new(),
-            nodes: Vec::new(),
-            failures: Vec::new(),
-        };
+        let (seeds, responses) = fetch_from_seeds(seeds.pinned(), timeout);
+        let mut cluster = Self::new(seeds);
         for (server, response) in responses {
             if response.as_ref().ok().is_none_or(&mut accept) {
                 cluster.add(server, response);
             }
         }
         let others = cluster.unreachable().filter_map(|node| cluster.address(node));
-        let others = cluster.seeds.with_list(others.filter(|it| !cluster.contacted().contains(it)));
-        for (server, mut response) in fetch_statuses(others, timeout) {
+        let others = others.filter(|it| !cluster.contacted().contains(it)).collect_vec();
+        let trust = cluster.trust_in(&others);
+        let (allowed, unvouched): (Vec<_>, Vec<_>) = others.into_iter().partition(|server| {
+            trust.trusted.contains(server) || cluster.statuses().any(|it| vouches_for(it, server))
+        });
+        let responses = fetch_statuses(cluster.seeds.with_list(allowed), timeout);
+        cluster.seeds = cluster.seeds.with_trust(trust);
+        cluster.failures.extend(unvouched.iter().map(unverified));
+        for (server, mut response) in responses {
             // Behind a port mapping, a member's address may lead to an unrelated node.
             if response.as_ref().is_ok_and(|status| !cluster.includes(status)) {
                 let cause = "a node of another cluster responds at this address".to_owned();
@@ -330,6 +374,21 @@ impl Cluster {
         cluster
     }
 
+    /// Returns the trust in the seeds that were contacted, and in the `members` that they list.
+    fn trust_in(&mut self, members: &[Server]) -> Trust {
+        if members.iter().any(|server| !server.has_tls() && !server.is_exposed()) {
+            self.local_nodes = Some(local_node::running());
+        }
+        let own = self.local_nodes.iter().flatten().filter(|node| node.is_trusted);
+        let own = own.flat_map(|node| [&node.address, &node.advertise]).collect_vec();
+        let is_own = |server: &Server| {
+            !server.is_exposed() && own.iter().any(|address| *address == server.address())
+        };
+        let (trusted, peers): (Vec<_>, Vec<_>) =
+            members.iter().cloned().partition(|server| server.has_tls() || is_own(server));
+        Trust { trusted: self.contacted().cloned().chain(trusted).collect(), peers }
+    }
+
     fn add(&mut self, server: Server, response: StatusResult) {
         match response {
             Ok(status) if self.statuses().any(|known| is_same_node(known, &status)) => {}
@@ -338,9 +397,22 @@ impl Cluster {
         }
     }
 
-    /// Repeats discovery, using the nodes that responded as seeds.
+    /// Repeats discovery, using the trusted nodes that responded as seeds.
     pub fn refresh(&self, timeout: Duration) -> Self {
-        Self::query(self.servers(), timeout, |_| true)
+        self.query_again(&self.servers(), timeout, |_| true)
+    }
+
+    /// Repeats discovery with the trusted ones of `servers`. A peer never becomes a seed.
+    fn query_again(
+        &self,
+        servers: &Servers,
+        timeout: Duration,
+        accept: impl FnMut(&ClusterStatus) -> bool,
+    ) -> Self {
+        match servers.with_list(servers.iter().filter(|it| servers.is_trusted(it)).cloned()) {
+            Some(seeds) => Self::query(seeds, timeout, accept),
+            None => self.clone(),
+        }
     }
 
     /// Waits and refreshes if this host and the cluster disagree on which members are reachable.
@@ -351,7 +423,7 @@ impl Cluster {
             return self;
         }
         sleep_blocking(STATUS_DELAY);
-        Self::query(self.all_servers(), timeout, |status| {
+        self.query_again(&self.all_servers(), timeout, |status| {
             self.includes(status) || self.statuses().any(|known| is_same_node(known, status))
         })
     }
@@ -361,9 +433,10 @@ impl Cluster {
         self.nodes.iter().map(|(_, status)| status)
     }
 
-    /// Returns the most authoritative status, as ranked by [`health::classify`].
+    /// Returns the most authoritative status of a trusted node.
     pub fn best(&self) -> Option<&ClusterStatus> {
-        health::classify(&self.statuses().collect::<Vec<_>>()).map(|(_, best)| best)
+        let trusted = self.nodes.iter().filter(|(server, _)| self.seeds.is_trusted(server));
+        health::most_current(trusted.map(|(_, status)| status))
     }
 
     /// Returns true if the node that sent `status` belongs to this cluster, or wants to join it.
@@ -418,12 +491,11 @@ impl Cluster {
     /// block the status route but forward other requests.
     pub fn servers(&self) -> Servers {
         let is_seed = |server: &Server| self.seeds.iter().any(|seed| seed == server);
-        // Peers that refuse a node may be strangers, who must not get a secret or a passphrase.
-        let trusts_peers =
-            self.nodes.iter().any(|(server, status)| is_seed(server) && !status.refused);
+        // Until the trusted nodes have a cluster, no peer has proven itself to them.
+        let is_formed = self.best().is_some_and(|best| best.cluster_uuid.is_some());
         // A peer without a cluster has no ledger, and takes this machine for a stranger.
         let is_usable = |(server, status): &&(Server, ClusterStatus)| {
-            is_seed(server) || (trusts_peers && status.cluster_uuid.is_some())
+            is_seed(server) || (is_formed && status.cluster_uuid.is_some())
         };
         let nodes = self.nodes.iter().filter(is_usable).map(|(server, _)| server.clone());
         self.seeds.with_list(nodes).unwrap_or_else(|| self.all_servers())
@@ -468,7 +540,9 @@ impl Cluster {
     fn prefer_quorum(&self, servers: &Servers) -> Servers {
         let has_quorum =
             |server: &Server| self.nodes.iter().any(|(it, status)| it == server && status.quorum);
-        if self.named.is_empty() || self.named.iter().any(has_quorum) {
+        // A peer's word alone does not take work away from a trusted node.
+        let is_confirmed = self.best().is_some_and(|best| best.quorum);
+        if is_confirmed && (self.named.is_empty() || self.named.iter().any(has_quorum)) {
             servers.filter(has_quorum)
         } else {
             servers.clone()
@@ -495,6 +569,11 @@ impl Cluster {
             });
         }
         self.best().ok_or_else(|| {
+            if self.stopped_node.is_some() {
+                return DiscoveryError::OwnNodeDown {
+                    peer: self.seeds.nth(0).address().to_owned(),
+                };
+            }
             let errors = self.failures.iter().map(|(_, error)| error);
             match errors.min_by_key(|error| error.is_unreachable()).cloned() {
                 Some(error) if error.is_unreachable() => DiscoveryError::Unreachable(error),
@@ -514,16 +593,35 @@ impl Cluster {
         let members = self.best().into_iter().flat_map(|best| &best.nodes);
         let down = members.filter(|node| !node.responds && node.last_error.is_some());
         let explained = down.filter_map(|node| self.address(node)).collect_vec();
-        let failures = self.failures.iter().filter(|(server, _)| !explained.contains(server));
+        let failures = self.failures.iter();
+        let failures = failures
+            .filter(|(server, error)| !explained.contains(server) && !error.is_unverified());
         let failures = failures.map(|(_, error)| Err(error.clone()));
         let results: Vec<StatusResult> = self.statuses().cloned().map(Ok).chain(failures).collect();
-        let mut report = health::assess(&results);
+        let mut report = health::assess(self.best(), &results);
         if self.is_absent() {
             report.errors.push(NOT_FOUND.to_owned());
-        } else if let (Health::Conflict, Err(error)) = (report.health, self.status()) {
+        } else if let Err(error) = self.status()
+            && (report.health == Health::Conflict || self.stopped_node.is_some())
+        {
             report.errors.push(error.to_string());
         }
         report
+    }
+
+    /// Asks the peers for their status, although no trusted node responds to vouch for them. They get no
+    /// token. Returns `None` if there are no peers.
+    pub fn unverified_report(&self, timeout: Duration) -> Option<HealthReport> {
+        let peers = self.seeds.with_list(self.seeds.trust.peers.iter().cloned())?;
+        let is_ours = |status: &ClusterStatus| match &self.stopped_node {
+            Some(node) => has_member(status, node),
+            None => self.includes(status),
+        };
+        let (_, responses) = fetch_from_seeds(peers.pinned().with_token(None), timeout);
+        let results = responses.into_iter().map(|(_, result)| result);
+        Some(health::assess_unverified(
+            results.filter(|it| it.as_ref().ok().is_none_or(is_ours)).collect(),
+        ))
     }
 
     /// Returns the nodes that run on this host, of any cluster.
@@ -583,7 +681,8 @@ impl Cluster {
         }
     }
 
-    /// Returns the healthy voters, which `kill-leader` and `failover-drill` must observe.
+    /// Returns the healthy voters, which `kill-leader` and `failover-drill` must observe. They are
+    /// [pinned](Servers::pinned), because the trusted node may be the one that fails.
     ///
     /// # Errors
     /// The cluster would lose its quorum and `allow_outage` is false, or this host cannot reach a voter.
@@ -620,7 +719,7 @@ impl Cluster {
             servers.push(server.clone());
         }
         let servers = self.seeds.with_list(servers).unwrap_or_else(|| self.servers());
-        Ok(servers.with_relays(self.relays()))
+        Ok(servers.pinned().with_relays(self.relays()))
     }
 }
 
@@ -661,12 +760,9 @@ mod tests {
             )
         };
         Cluster {
-            local_nodes: None,
-            seeds: nodes[0].0.parse().unwrap(),
-            is_fallback: false,
             named: named.iter().map(|url| url.parse().unwrap()).collect(),
             nodes: nodes.iter().map(node).collect(),
-            failures: Vec::new(),
+            ..Cluster::new(nodes[0].0.parse().unwrap())
         }
     }
 

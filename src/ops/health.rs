@@ -28,6 +28,8 @@ pub type StatusResult = Result<ClusterStatus, ClientError>;
 #[derive(Debug, Serialize)]
 pub struct HealthReport {
     pub health: Health,
+    /// False if the status comes from addresses for which no trusted node vouches.
+    pub verified: bool,
     #[serde(flatten)]
     pub status: Option<ClusterStatus>,
     /// One message for each disagreement between nodes.
@@ -41,34 +43,78 @@ pub fn address(node: &NodeStatus, port: u16) -> String {
     Endpoint { host: node.ip.clone(), port }.to_string()
 }
 
-/// Combines the status responses of all servers into one report.
-pub fn assess(results: &[StatusResult]) -> HealthReport {
+/// Combines the status responses of all servers into one report. The members, the quorum and the leader
+/// come from `best`, which is one of those responses.
+pub fn assess(best: Option<&ClusterStatus>, results: &[StatusResult]) -> HealthReport {
     let statuses: Vec<&ClusterStatus> = results.iter().flatten().collect();
     let errors = results.iter().filter_map(|result| result.as_ref().err());
-    let errors = errors.map(ToString::to_string).collect();
-    let Some((health, best)) = classify(&statuses) else {
-        return HealthReport {
-            health: Health::Unreachable,
-            status: None,
-            disagreements: Vec::new(),
-            errors,
-        };
-    };
-    let disagreements = disagreements(best, &statuses);
-    HealthReport { health, status: Some(merged(best, &statuses)), disagreements, errors }
+    HealthReport {
+        health: best.map_or(Health::Unreachable, |best| classify(best, &statuses)),
+        verified: true,
+        status: best.map(|best| merged(best, &statuses)),
+        disagreements: best.map(|best| disagreements(best, &statuses)).unwrap_or_default(),
+        errors: errors.map(ToString::to_string).collect(),
+    }
 }
 
-/// Returns the overall health and the most authoritative status, or `None` if `statuses` is empty.
-pub fn classify<'a>(statuses: &[&'a ClusterStatus]) -> Option<(Health, &'a ClusterStatus)> {
+/// Like [`assess`], for responses that any device may have sent. The report has none of their texts, and
+/// nothing that would lead to advice. It is never healthy, because the user's own node is missing.
+pub fn assess_unverified(results: Vec<StatusResult>) -> HealthReport {
+    let strip = |result: StatusResult| match result {
+        Ok(status) => Ok(without_text(status)),
+        Err(ClientError::Rejected { server, status, .. }) => {
+            let cause =
+                format!("HTTP status {status}; if that is your node, name it with --servers");
+            Err(ClientError::BadResponse { server, cause })
+        }
+        Err(ClientError::BadResponse { server, .. } | ClientError::NodeTooSmall { server, .. }) => {
+            Err(ClientError::BadResponse { server, cause: "it is no status".to_owned() })
+        }
+        Err(error) => Err(error),
+    };
+    let results = results.into_iter().map(strip).collect_vec();
+    let report = assess(most_current(results.iter().flatten()), &results);
+    HealthReport { verified: report.status.is_none(), ..report }
+}
+
+fn without_text(status: ClusterStatus) -> ClusterStatus {
+    let word = |text: String| if Endpoint::is_host(&text) { text } else { "?".to_owned() };
+    let strip = |node: NodeStatus| NodeStatus {
+        last_error: None,
+        denied: Vec::new(),
+        secret_fingerprint: None,
+        new_secret_fingerprint: None,
+        version: word(node.version),
+        ..node
+    };
+    ClusterStatus {
+        cluster_name: word(status.cluster_name),
+        leader_address: status.leader_address.filter(|it| it.parse::<Endpoint>().is_ok()),
+        healthy: false,
+        warnings: Vec::new(),
+        nodes: status.nodes.into_iter().map(strip).collect(),
+        invited: Vec::new(),
+        lost_data: Vec::new(),
+        ..status
+    }
+}
+
+/// Returns the most authoritative of `statuses`.
+pub fn most_current<'a>(
+    statuses: impl IntoIterator<Item = &'a ClusterStatus>,
+) -> Option<&'a ClusterStatus> {
     // Prefer a current status, then a quorum, then the latest term, then the leader itself.
-    let rank = |status: &&ClusterStatus| {
+    statuses.into_iter().max_by_key(|status| {
         let is_current = status.own_condition() != Some(NodeCondition::StuckRuntime);
         let leads = status.leader_id.is_some() && status.leader_id == status.node;
         (is_current, status.quorum, status.term, leads)
-    };
-    let best = statuses.iter().copied().max_by_key(rank)?;
+    })
+}
+
+/// Returns the overall health. The other `statuses` can make it worse than `best` says, but no better.
+pub fn classify(best: &ClusterStatus, statuses: &[&ClusterStatus]) -> Health {
     let settled = || best.healthy && statuses.iter().all(|status| status.quorum);
-    let health = if has_conflict(statuses) {
+    if has_conflict(statuses) {
         Health::Conflict
     } else if !best.quorum || best.leader_id.is_none() {
         Health::NoQuorum
@@ -76,8 +122,7 @@ pub fn classify<'a>(statuses: &[&'a ClusterStatus]) -> Option<(Health, &'a Clust
         Health::Healthy
     } else {
         Health::Degraded
-    };
-    Some((health, best))
+    }
 }
 
 /// Returns the members that any of `statuses` reports as having lost their data. Only the nodes that an
@@ -101,8 +146,13 @@ fn merged(best: &ClusterStatus, statuses: &[&ClusterStatus]) -> ClusterStatus {
             }
             continue;
         };
+        // A node that responds has proven itself at the address in `best`.
+        let located = if node.responds { &*node } else { own };
         // Keep these fields from `best`, because they describe how peers see the node.
         *node = NodeStatus {
+            ip: located.ip.clone(),
+            http_port: located.http_port,
+            raft_port: located.raft_port,
             last_contact_ms: node.last_contact_ms,
             rtt_ms: node.rtt_ms,
             // A node has no link to itself, so take the one that another node has measured.

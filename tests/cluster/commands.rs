@@ -235,9 +235,16 @@ fn deployment_guide_passes_its_four_tests() {
             "{report}"
         );
 
-        // Discovery still works on the dead node's host. Breaking the quorum needs `--allow-outage`.
-        assert_80_cols(&hosts.check(old, "cd / && stegcluster status", 3, &["DEGRADED", "DOWN"]));
-        hosts.check(old, "stegcluster failover-drill", 1, &["target: cluster", "--allow-outage"]);
+        // `status` still works on the dead node's host. Breaking the quorum needs `--allow-outage`.
+        let parts = ["DEGRADED", "DOWN", "could not verify"];
+        assert_80_cols(&hosts.check(old, "cd / && stegcluster status", 3, &parts));
+        hosts.check(old, "stegcluster failover-drill", 4, &["nobody can verify"]);
+        hosts.check(
+            follower,
+            "stegcluster failover-drill",
+            1,
+            &["target: cluster", "--allow-outage"],
+        );
         hosts.check(follower, "stegcluster kill-leader", 1, &["lose its quorum", "--allow-outage"]);
         hosts.start(old, &serve(old));
 
@@ -361,7 +368,7 @@ fn drill_starts_temporary_nodes_only_if_no_cluster_is_configured_or_running() {
         hosts.wait(1, "stegcluster status", 5, &["waiting for"]);
         hosts.processes[member].kill().unwrap();
         hosts.processes[member].wait().unwrap();
-        hosts.check(1, drill, 4, &["cannot reach the cluster"]);
+        hosts.check(1, drill, 4, &["the node on this host does not respond"]);
 
         // Five nodes tolerate the loss of the leader while another node is down.
         let peers = [1, 2, 3, 4, 5].map(|n| format!("n{n}=127.0.0.1:900{n}")).join(",");

@@ -22,14 +22,20 @@ const ALL_PROTOCOLS: u16 = 3_u16.to_be();
 const CAPTURE_END: &str = "/end-of-capture";
 
 /// Runs `script`, and returns its exit code and all of its output, with single spaces.
-fn run(machines: &Machines<'_>, machine: &str, script: &str) -> (i32, String) {
+pub fn run(machines: &Machines<'_>, machine: &str, script: &str) -> (i32, String) {
     let output = machines.run(machine, script);
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     (output.status.code().unwrap(), text.split_whitespace().collect::<Vec<_>>().join(" "))
 }
 
 #[track_caller]
-fn expect(machines: &Machines<'_>, machine: &str, script: &str, code: i32, part: &str) -> String {
+pub fn expect(
+    machines: &Machines<'_>,
+    machine: &str,
+    script: &str,
+    code: i32,
+    part: &str,
+) -> String {
     let (actual, text) = run(machines, machine, script);
     assert!(
         actual == code && text.contains(part),
@@ -41,7 +47,7 @@ fn expect(machines: &Machines<'_>, machine: &str, script: &str, code: i32, part:
 
 /// Repeats `script` until its output has `part`.
 #[track_caller]
-fn wait_for(machines: &Machines<'_>, machine: &str, script: &str, part: &str) -> String {
+pub fn wait_for(machines: &Machines<'_>, machine: &str, script: &str, part: &str) -> String {
     let mut last = String::new();
     let found = poll(TIMEOUT, || {
         last = run(machines, machine, script).1;
@@ -52,7 +58,7 @@ fn wait_for(machines: &Machines<'_>, machine: &str, script: &str, part: &str) ->
 }
 
 #[track_caller]
-fn wait_healthy(machines: &Machines<'_>) {
+pub fn wait_healthy(machines: &Machines<'_>) {
     let script = "stegcluster status --json | jq -c '[.health, .can_lose]'";
     for machine in LAPTOPS {
         wait_for(machines, machine, script, r#"["healthy",1]"#);
@@ -87,7 +93,7 @@ fn begin_cluster(machines: &mut Machines<'_>) -> Vec<String> {
 }
 
 /// Forms a cluster with four commands. Returns the lines of n2 and n3.
-fn form(machines: &mut Machines<'_>) -> Vec<String> {
+pub fn form(machines: &mut Machines<'_>) -> Vec<String> {
     let lines = begin_cluster(machines);
     machines.start_node("n2", &lines[0]);
     machines.start_node("n3", &lines[1]);
@@ -149,6 +155,12 @@ fn assert_only_a_valid_invitation_admits(machines: &Machines<'_>, used: &str) {
         expect(machines, "n4", &format!("timeout 20 {line}"), 2, cause);
     }
     expect(machines, "n4", "find . -name cluster.secret | wc -l", 0, "0");
+    let logs = machines.logs();
+    for (event, source) in [("was used", address(1)), ("was refused", address(3))] {
+        let is_entry =
+            |line: &str| line.contains(event) && line.contains(&format!("source={source}"));
+        assert!(logs.lines().any(is_entry), "{event}: {logs}");
+    }
     expect(machines, "n1", "stegcluster members remove n4", 0, "may no longer join");
     expect(machines, "n4", &format!("timeout 20 {valid}"), 2, "withdrawn");
 }
@@ -163,6 +175,13 @@ fn assert_stranger_gets_no_names(machines: &Machines<'_>) {
     on_stranger("mark photo.jpg --for Ida", 1, "--open");
     on_stranger("status", 0, "healthy:");
     on_stranger("bench --clients 2 --reqs 5 --verify", 0, "failed 0 ");
+    expect(
+        machines,
+        "n4",
+        "curl -s -X POST 10.0.0.1:8081/api/commit",
+        0,
+        "only temporary test records",
+    );
     fs::write(machines.home("n4").join("note.txt"), "meet at noon").unwrap();
     on_stranger("embed note.txt --out note.png", 0, "is not encrypted");
     on_stranger("extract note.png --out -", 0, "meet at noon");
@@ -189,8 +208,8 @@ fn three_laptops_join_with_four_commands_and_follow_a_new_subnet() {
         assert_stranger_gets_no_names(machines);
 
         assert!(machines.stop_nodes("n2") && machines.stop_nodes("n3"));
-        // The saved peers are on other hosts, and the user has not named them.
-        expect(machines, "n2", "stegcluster embed photo.jpg --out a.png", 1, "without encryption");
+        // Nobody vouches for the saved peers, and the user has not named them.
+        expect(machines, "n2", "stegcluster embed photo.jpg --out a.png", 4, "nobody can verify");
         // A node whose data is corrupt rejoins through the members that it has saved.
         expect(machines, "n3", &format!("echo corrupt > {NODE_DIR}/identity.json"), 0, "");
         machines.start_node("n2", &lines[0]);

@@ -26,6 +26,8 @@ mod dns;
 mod drills;
 mod erasure;
 mod events;
+#[cfg(target_os = "linux")]
+mod every_command;
 mod failover;
 mod full_disk;
 #[cfg(target_os = "linux")]

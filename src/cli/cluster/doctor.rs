@@ -10,7 +10,7 @@ use stegcluster_imaging::subprocess;
 use stegcluster_ops::client::{Client, RetryPolicy, StopSignal};
 use stegcluster_ops::discovery::SeedServers;
 use stegcluster_ops::doctor::findings::{Finding, Findings, Severity};
-use stegcluster_ops::doctor::{address, cluster, host, probe};
+use stegcluster_ops::doctor::{address, cluster, host, ledger, probe};
 use stegcluster_ops::health::Health;
 use stegcluster_platform::config::raw::{ConfigError, Layer, key};
 use stegcluster_platform::config::resolve::{self, ResolvedConfig};
@@ -26,7 +26,8 @@ use crate::{duration, exit, output};
 ///
 /// First checks whether a node can run on this host: ports, data directory, disk and limits. The
 /// flags for that node mean the same as in `serve`. Then queries every node, and compares
-/// connectivity, clocks, versions, settings and disks. If there is no leader, explains why.
+/// connectivity, clocks, versions, settings and disks. If there is no leader, explains why. Warns
+/// about a recent flood of permanent records.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster doctor
@@ -103,6 +104,10 @@ pub fn run(args: DoctorArgs) -> anyhow::Result<exit::Code> {
     }
     let mut nodes = Findings::new("cluster");
     cluster::check(&probes, &mut nodes);
+    if !discovered.nodes.is_empty() {
+        let once = RetryPolicy { attempts_max: 1, ..RetryPolicy::default() };
+        ledger::check(&Client::new(discovered.servers(), once, StopSignal::new()), &mut nodes);
+    }
     let all_failed = probes.iter().all(|probe| probe.status.is_err());
     let findings = [machine.list, nodes.list].concat();
     let level = findings.iter().map(|finding| finding.level).max().unwrap_or(Severity::Ok);

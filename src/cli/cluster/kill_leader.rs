@@ -1,8 +1,10 @@
 //! `stegcluster kill-leader`: runs a single drill iteration, and prints the failover timeline.
 
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
+use itertools::Itertools as _;
 use serde::Serialize;
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::record::escape_invisible;
@@ -10,11 +12,15 @@ use stegcluster_ops::client::{ClientError, Interrupt};
 use stegcluster_ops::discovery::{Cluster, STATUS_TIMEOUT};
 use stegcluster_ops::drill::timeline::IterationReport;
 use stegcluster_ops::drill::{self, DrillPlan, DrillTarget, FaultKind, IterationOutcome};
+use stegcluster_platform::config::raw::Setting;
+use stegcluster_platform::config::resolve::CONFIG_VARIABLE;
+use stegcluster_platform::executable::shell_word;
 
 use crate::interrupt;
 use crate::servers::{ServersArgs, connect, in_test_run};
 use crate::{duration, exit, output};
 
+const PROGRAM: &str = "stegcluster";
 /// With `--allow-outage`: how long to wait for a supervisor to restore the quorum.
 const NO_QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -174,7 +180,30 @@ fn start_command(cluster: &Cluster, name: &NodeName) -> Option<String> {
     let (server, _) =
         cluster.nodes.iter().find(|(_, status)| status.node.as_ref() == Some(name))?;
     let (client, _) = connect(cluster.servers(), STATUS_TIMEOUT);
-    client.report(server, STATUS_TIMEOUT).ok()?.start_command
+    requoted(&client.report(server, STATUS_TIMEOUT).ok()?.start_command?)
+}
+
+/// Builds a server's start command anew, with each word quoted. Returns `None` unless it has the form
+/// `cd DIR && [VARIABLE=VALUE]... PROGRAM serve [FLAG]...`, with our variables. The line runs no program but
+/// ours.
+fn requoted(command: &str) -> Option<String> {
+    let words = shlex::split(command)?;
+    let words: Vec<&str> = words.iter().map(String::as_str).collect();
+    let ["cd", dir, "&&", rest @ ..] = &words[..] else { return None };
+    let assignments: Vec<String> =
+        rest.iter().map_while(|word| requoted_assignment(word)).collect();
+    let [program, "serve", flags @ ..] = &rest[assignments.len()..] else { return None };
+    // A shell would take a word with `=` for another variable.
+    let is_ours = Path::new(program).ends_with(PROGRAM) && !program.contains('=');
+    let program = if is_ours { program } else { PROGRAM };
+    let command = [program, "serve"].into_iter().chain(flags.iter().copied()).map(shell_word);
+    Some(format!("cd {} && {}", shell_word(dir), assignments.into_iter().chain(command).join(" ")))
+}
+
+fn requoted_assignment(word: &str) -> Option<String> {
+    let (name, value) = word.split_once('=')?;
+    let is_ours = name == CONFIG_VARIABLE || Setting::with_variable(name).is_some();
+    is_ours.then(|| format!("{name}={}", shell_word(value)))
 }
 
 fn start_advice(name: &str, command: &str) -> String {
@@ -222,6 +251,25 @@ fn summary(report: &FailoverReport) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn start_command_of_a_server_runs_only_our_program() {
+        let honest = r"cd '/my dir' && STEGCLUSTER_ID='a b' ./stegcluster serve --cover 'it'\''s'";
+        for (sent, expected) in [
+            (honest, Some(honest)),
+            ("cd $(x) && stegcluster serve;reboot", None),
+            (
+                "cd $(x) && stegcluster serve ; `y`",
+                Some("cd '$(x)' && stegcluster serve ';' '`y`'"),
+            ),
+            ("cd / && curl serve x", Some("cd / && stegcluster serve x")),
+            ("cd / && PATH=/stegcluster serve", Some("cd / && stegcluster serve")),
+            ("cd / && LD_PRELOAD=x stegcluster serve", None),
+            ("reboot", None),
+        ] {
+            assert_eq!(requoted(sent).as_deref(), expected, "{sent}");
+        }
+    }
 
     #[test]
     fn timeline_lists_observed_steps_in_order() {

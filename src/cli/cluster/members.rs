@@ -14,9 +14,10 @@ use stegcluster_api::machine::{REJOIN_ADVICE, is_loopback};
 use stegcluster_cluster::view::VOTERS_MAX;
 use stegcluster_ops::client::{Client, ClientError, Server, StopSignal};
 use stegcluster_ops::health;
+use stegcluster_platform::auth::Invitation;
 use stegcluster_platform::clock::{self, Instant};
 use stegcluster_platform::config::Contact;
-use stegcluster_platform::config::join::join_value;
+use stegcluster_platform::config::join::{join_value, parse_contact};
 use stegcluster_platform::config::resolve::CLUSTER_DEFAULT;
 use stegcluster_platform::executable::shell_word;
 
@@ -177,7 +178,7 @@ pub fn run(args: MembersArgs) -> Result<exit::Code> {
         require_quorum(client.servers(), &stop)?;
     }
     let client = client.with_attempt_timeout(REQUEST_TIMEOUT);
-    let change = MemberChange { client, stop, timeout: args.timeout, started: clock::now() };
+    let mut change = MemberChange { client, stop, timeout: args.timeout, started: clock::now() };
     let mut invitations = Vec::new();
     match &args.action {
         MembersCommand::Invite { names, valid_for } => {
@@ -237,9 +238,12 @@ impl MemberChange {
 
     fn status(&self) -> Result<ClusterStatus, ClientError> {
         let responses = self.client.statuses(STATUS_TIMEOUT);
-        let statuses = responses.iter().flatten().collect_vec();
-        if let Some((_, best)) = health::classify(&statuses) {
-            return Ok(ClusterStatus { lost_data: health::lost_data(&statuses), ..best.clone() });
+        let servers = self.client.servers();
+        let trusted =
+            servers.iter().zip(&responses).filter(|(server, _)| servers.is_trusted(server));
+        if let Some(best) = health::most_current(trusted.flat_map(|(_, response)| response)) {
+            let lost_data = health::lost_data(&responses.iter().flatten().collect_vec());
+            return Ok(ClusterStatus { lost_data, ..best.clone() });
         }
         Err(responses.into_iter().find_map(Result::err).unwrap_or(ClientError::Stopped))
     }
@@ -271,7 +275,7 @@ impl MemberChange {
         Ok(())
     }
 
-    fn replace(&self, old: &NodeName, new: &NewNode) -> Result<()> {
+    fn replace(&mut self, old: &NodeName, new: &NewNode) -> Result<()> {
         ensure!(
             *old != new.name,
             "a node with the same name replaces {old} by itself: stop {old}, and {REJOIN_ADVICE}"
@@ -311,11 +315,8 @@ impl MemberChange {
             let invitation = response.invitation.context("the response has no invitation")?;
             // A node of version 0.3.0 names no addresses.
             let join = response.join.unwrap_or_else(|| own_join_value(contact));
-            let command = format!(
-                "stegcluster serve --join {} --id {node} --invitation {invitation}{}",
-                shell_word(&join),
-                cluster_flag(&status)
-            );
+            let command = join_command(&node, &join, &invitation, &status)
+                .with_context(|| format!("{} sent an invalid invitation", response.node))?;
             invitations.push(InvitedNode { node, command });
         }
         Ok(invitations)
@@ -404,7 +405,7 @@ impl MemberChange {
         })
     }
 
-    fn remove(&self, name: &NodeName) -> Result<()> {
+    fn remove(&mut self, name: &NodeName) -> Result<()> {
         let status = self.status()?;
         if status.invited.contains(name) {
             return self.withdraw(name);
@@ -418,16 +419,22 @@ impl MemberChange {
             let request = TransferRequest { to: None };
             self.log(&self.client.transfer(&request)?.done);
         }
+        // A removed node exits. If it is the one that this command trusts, its peers report the result.
+        let successor =
+            if status.node.as_ref() == Some(name) { Some(self.client.pinned()) } else { None };
         self.submit(MembersAction::Remove, name)?;
+        if let Some(successor) = successor {
+            self.client = successor;
+        }
         self.wait(&format!("waiting for {name} to be removed"), |status| {
             Ok(find_node(status, name).is_none_or(|node| node.raft_id.is_none()))
         })?;
         self.log_result(&format!("{name} is removed"))?;
         self.log(&format!("if {name} still runs, it stops by itself"));
         self.log(&format!(
-            "if somebody else may have the disk of {name}, it still gives access. Replace the \
-             cluster's secret and any CA, then all tokens, then run `keys rotate` and \
-             `backup create`; see \"Revoke a node\" in SECURITY.md"
+            "{name} keeps the cluster's secret, and can get a new invitation with it. If you do not \
+             trust whoever has its disk, replace the cluster's secret and any CA, then all tokens, \
+             then run `keys rotate` and `backup create`; see \"Revoke a node\" in SECURITY.md"
         ));
         Ok(())
     }
@@ -508,21 +515,28 @@ fn serve_command(new: &NewNode, status: &ClusterStatus) -> String {
     };
     let mut peers = members.map(entry).collect_vec();
     peers.push(format!("{}={}", new.name, new.server.address()));
-    format!(
-        "stegcluster serve --id {} --peers {}{}",
-        new.name,
-        peers.join(","),
-        cluster_flag(status)
-    )
+    serve_line(&["--id", new.name.as_str(), "--peers", &peers.join(",")], status)
 }
 
-/// Returns the flag that gives a new node the cluster's name, after a space. The default needs
-/// none.
-fn cluster_flag(status: &ClusterStatus) -> String {
-    if status.cluster_name == CLUSTER_DEFAULT {
-        return String::new();
-    }
-    format!(" --set {}", shell_word(&format!("cluster={}", status.cluster_name)))
+/// Returns the command with which `node` joins. `join` and `invitation` are texts from a server.
+fn join_command(
+    node: &NodeName,
+    join: &str,
+    invitation: &str,
+    status: &ClusterStatus,
+) -> Result<String> {
+    let contacts: Result<Vec<Contact>, _> = join.split(',').map(parse_contact).collect();
+    let join = join_value(contacts.ok().context("its addresses are malformed")?);
+    let invitation = invitation.parse::<Invitation>().ok().context("its key is malformed")?;
+    let flags = ["--join", &join, "--id", node.as_str(), "--invitation", &invitation.to_string()];
+    Ok(serve_line(&flags, status))
+}
+
+/// Returns `stegcluster serve` with `flags` and the cluster's name, as a line for a shell.
+fn serve_line(flags: &[&str], status: &ClusterStatus) -> String {
+    let name = format!("cluster={}", status.cluster_name);
+    let name = if status.cluster_name == CLUSTER_DEFAULT { &[][..] } else { &["--set", &name] };
+    ["stegcluster", "serve"].iter().chain(flags).chain(name).map(|word| shell_word(word)).join(" ")
 }
 
 /// Returns the value of `--join` that has only the address of `node`.
@@ -570,8 +584,21 @@ mod tests {
             &"n4=[::1]:8084".parse().unwrap(),
             &ClusterStatus { nodes, cluster_name: "lab 2".into(), ..ClusterStatus::default() },
         );
-        let expected = "stegcluster serve --id n4 --peers n1=[::1]:8081/5001,n4=[::1]:8084 --set 'cluster=lab 2'";
+        let expected = "stegcluster serve --id n4 --peers 'n1=[::1]:8081/5001,n4=[::1]:8084' --set 'cluster=lab 2'";
         assert_eq!(command, expected);
+    }
+
+    #[test]
+    fn invitation_from_a_server_is_checked() {
+        let status = ClusterStatus { cluster_name: "a'$(x)".into(), ..ClusterStatus::default() };
+        let command = |join, key| join_command(&"n2".parse().unwrap(), join, key, &status);
+        let key = &"0a".repeat(24);
+        let expected = format!(
+            r"stegcluster serve --join 10.0.0.1,::1 --id n2 --invitation {key} --set 'cluster=a'\''$(x)'"
+        );
+        assert_eq!(command("10.0.0.1,::1", key).unwrap(), expected);
+        assert!(command("10.0.0.1;reboot", key).is_err());
+        assert!(command("10.0.0.1", "key;reboot").is_err());
     }
 
     #[test]

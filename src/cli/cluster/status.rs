@@ -21,6 +21,9 @@ const WIDTH: usize = 80;
 /// self-reported if the node responds. Disagreements between nodes are listed below the table. The
 /// output fits 80 columns; --wide shows more.
 ///
+/// While the node on this host is down, this asks the addresses that the node remembers. Without TLS
+/// it cannot verify them, and says so.
+///
 /// To check only the node on this host, as a container does, use `stegcluster healthcheck`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
@@ -58,18 +61,20 @@ pub fn run(args: StatusArgs) -> anyhow::Result<exit::Code> {
     if args.watch {
         let mut known: Option<Cluster> = None;
         let mut poll = || {
-            // Start from the members that responded last time, in case the seed has gone down.
+            // Start from the trusted nodes that responded last time, in case the seed has gone down.
             let refreshed =
-                known.take().map(|it| it.refresh(timeout)).filter(Cluster::is_reachable);
+                known.as_ref().map(|it| it.refresh(timeout)).filter(Cluster::is_reachable);
             let cluster = refreshed.unwrap_or_else(|| seeds.discover(timeout));
-            let report = cluster.health_report();
-            known = Some(cluster).filter(Cluster::is_reachable);
+            let report = report(&cluster, known.as_ref().unwrap_or(&cluster), timeout);
+            if cluster.is_reachable() {
+                known = Some(cluster);
+            }
             report
         };
         return watch(&mut poll, &interrupt::take_over().graceful, &args);
     }
     let cluster = seeds.discover(timeout).settled(timeout);
-    let report = cluster.health_report();
+    let report = report(&cluster, &cluster, timeout);
     output::emit_json(args.json, &report)?;
     if !args.json {
         print_table(&report, args.width());
@@ -81,6 +86,20 @@ pub fn run(args: StatusArgs) -> anyhow::Result<exit::Code> {
     // A node that rejects the token has responded.
     let is_rejected = report.health == Health::Unreachable && cluster.is_reachable();
     Ok(if is_rejected { exit::FAILED } else { code(report.health) })
+}
+
+/// Returns the report of `cluster`. If no trusted node responds, asks the peers that `known` remembers.
+fn report(cluster: &Cluster, known: &Cluster, timeout: Duration) -> HealthReport {
+    let mut report = cluster.health_report();
+    if !cluster.is_reachable()
+        && let Some(unverified) = known.unverified_report(timeout)
+    {
+        if unverified.status.is_some() {
+            return unverified;
+        }
+        report.errors.extend(unverified.errors);
+    }
+    report
 }
 
 impl StatusArgs {
@@ -148,7 +167,7 @@ mod tests {
     use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus, Role};
     use stegcluster_api::ident::ClusterUuid;
     use stegcluster_ops::client::ClientError;
-    use stegcluster_ops::health::{StatusResult, assess};
+    use stegcluster_ops::health::{self, StatusResult, most_current};
 
     use stegcluster_ops::client::TransportError;
 
@@ -174,6 +193,10 @@ mod tests {
             nodes: ["n1", "n2"].map(own).into(),
             ..ClusterStatus::default()
         }
+    }
+
+    fn assess(results: &[StatusResult]) -> HealthReport {
+        health::assess(most_current(results.iter().flatten()), results)
     }
 
     fn health(results: &[StatusResult]) -> Health {

@@ -12,6 +12,11 @@ use crate::term::{Style, wrapped};
 /// The width of `--wide`, which has all columns and the head of the ledger.
 pub(super) const WIDE: usize = usize::MAX;
 
+/// The only note below a table that no trusted node has sent.
+const UNVERIFIED: &str = "could not verify these nodes: your own node does not respond, and any device \
+    may have a member's address. Start your node with `stegcluster serve`, or name a member that you \
+    trust with --servers";
+
 /// A line of text and its style.
 pub(super) type StyledLine = (String, Style);
 
@@ -94,7 +99,8 @@ pub(super) fn render(report: &HealthReport, width: usize) -> Vec<StyledLine> {
     let Some(status) = &report.status else {
         return vec![(format!("{health}: no server sent its status"), style)];
     };
-    let header = format!("{health}: {}", summary(status));
+    let doubt = if report.verified { "" } else { " (unverified)" };
+    let header = format!("{health}: {}{doubt}", summary(status));
     let wrap =
         |text: &str, style| wrapped(text, width, 2).into_iter().map(move |line| (line, style));
     let mut lines: Vec<StyledLine> = wrap(&header, style).collect();
@@ -194,6 +200,9 @@ fn cell(column: &Column, node: &NodeStatus) -> String {
 
 /// Returns the warnings and errors to print below the table.
 fn notes(report: &HealthReport, status: &ClusterStatus) -> Vec<StyledLine> {
+    if !report.verified {
+        return vec![(UNVERIFIED.to_owned(), Style::Warning)];
+    }
     let mut notes: Vec<StyledLine> =
         status.warnings.iter().map(|warning| (warning.clone(), Style::Warning)).collect();
     // Skip this hint during bootstrap, and if a node's peers refuse it. The warnings then give better

@@ -4,12 +4,13 @@ use std::cell::Cell;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver, SyncSender};
-use std::time::Duration;
 
 use anyhow::Result;
 use parking_lot::Mutex;
 use stegcluster_api::problem::Code;
-use stegcluster_ops::client::{ClientError, RetryError, RetryResult};
+use stegcluster_ops::client::{
+    ClientError, RetryError, RetryResult, SILENCE_BEFORE_RETRY, TransportError,
+};
 
 use crate::{interrupt, output};
 
@@ -18,16 +19,13 @@ const ITEMS_AHEAD_MAX: usize = 256;
 /// An item that has this much to print waits until the earlier items are finished.
 const PRINTS_WAITING_MAX: usize = 1024;
 
-/// A worker gives up its node if a request took this long, and another node had to respond to it.
-const LOST_TIME_MAX: Duration = Duration::from_secs(10);
-
 type Print = Box<dyn FnOnce() + Send>;
 
 /// The thread that works on an item, and the node that it uses.
 pub struct Worker {
     /// An index into the client's servers.
     server: Cell<usize>,
-    /// See [`LOST_TIME_MAX`].
+    /// True if a request was slow, and another node had to respond to it. The worker then gives up its node.
     has_lost_time: Cell<bool>,
     prints: SyncSender<Print>,
 }
@@ -41,7 +39,7 @@ impl Worker {
     pub fn send<T>(&self, request: impl FnOnce(usize) -> RetryResult<T>) -> Result<T, RetryError> {
         let response = request(self.server.get())?;
         let has_moved = self.server.replace(response.server_index) != response.server_index;
-        if has_moved && response.elapsed >= LOST_TIME_MAX {
+        if has_moved && response.elapsed >= SILENCE_BEFORE_RETRY {
             self.has_lost_time.set(true);
         }
         Ok(response.value)
@@ -158,12 +156,15 @@ fn affects_all_items(error: &anyhow::Error) -> bool {
         ClientError::Rejected { code: Some(Code::Unauthorized | Code::Forbidden), .. } => true,
         ClientError::NoQuorum { .. } | ClientError::Stopped => true,
         ClientError::NotSent { .. } | ClientError::Untrusted { .. } => true,
+        ClientError::NoResponse { cause: TransportError::Silent(_), .. } => true,
         other => other.suggests_no_quorum(),
     })
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use std::sync::{Arc, Barrier};
 
     use stegcluster_ops::client::Response;
@@ -221,7 +222,7 @@ mod tests {
     #[test]
     fn a_worker_moves_for_one_item_and_gives_up_only_a_node_that_costs_time() {
         let asked = Mutex::new(Vec::new());
-        for (elapsed, later) in [(Duration::ZERO, 0), (LOST_TIME_MAX, 1)] {
+        for (elapsed, later) in [(Duration::ZERO, 0), (SILENCE_BEFORE_RETRY, 1)] {
             // The second worker is kept busy, so the first one gets the third item.
             let third_is_done = Barrier::new(2);
             let second_has_begun = Barrier::new(2);

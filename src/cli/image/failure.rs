@@ -38,10 +38,10 @@ fn print_line(file: &Path, error: &str, code: &str) {
 
 /// Returns the code with which a node has rejected the file, or else one of the command's own.
 fn code(error: &anyhow::Error) -> String {
-    if let Some(RetryError { last: ClientError::Rejected { code: Some(code), .. }, .. }) =
-        error.downcast_ref()
-    {
-        return code.to_string();
+    match error.downcast_ref().map(|error: &RetryError| &error.last) {
+        Some(ClientError::Rejected { code: Some(code), .. }) => return code.to_string(),
+        Some(ClientError::NodeTooSmall { .. }) => return Code::TooLarge.to_string(),
+        Some(_) | None => {}
     }
     match exit::from_error(error) {
         _ if interrupt::is_raised() => "interrupted".to_owned(),

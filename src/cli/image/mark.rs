@@ -622,7 +622,10 @@ impl Source {
 }
 
 fn is_rejection(error: &RetryError) -> bool {
-    matches!(error.last, ClientError::Rejected { status: 400..500, .. })
+    matches!(
+        error.last,
+        ClientError::Rejected { status: 400..500, .. } | ClientError::NodeTooSmall { .. }
+    )
 }
 
 fn is_conflict(error: &RetryError) -> bool {

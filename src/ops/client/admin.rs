@@ -110,7 +110,7 @@ impl Client {
     }
 
     /// Sends an admin request to the first server that is reachable and authorises it. Nodes on
-    /// this host are tried before the configured servers. In both lists, `target` is tried first to
+    /// this host are tried before the trusted servers. In both lists, `target` is tried first to
     /// avoid forwarding.
     fn admin<T: serde::de::DeserializeOwned>(
         &self,
@@ -122,7 +122,8 @@ impl Client {
         let mut relays: Vec<&AdminRelay> = self.servers.relays.iter().collect();
         relays.sort_by_key(|relay| Some(&relay.node) != node);
         let relays = relays.into_iter().map(|relay| (&relay.server, Some(&relay.token)));
-        let others = self.servers.iter().filter(|server| Some(*server) != address);
+        let trusted = self.servers.iter().filter(|server| self.servers.is_trusted(server));
+        let others = trusted.filter(|server| Some(*server) != address);
         let direct = address.into_iter().chain(others).map(|server| (server, None));
         let mut errors = Vec::new();
         for (server, token) in relays.chain(direct) {

@@ -5,8 +5,10 @@ use std::time::Duration;
 use stegcluster_api::cluster::{ClusterStatus, NodeStatus};
 use stegcluster_api::machine::{LEFTOVER_ADVICE, has_leftover_cluster};
 use stegcluster_api::problem::{Code, Problem};
+use stegcluster_api::record::escape_invisible;
 use stegcluster_platform::clock;
 
+use super::text::parse_json;
 use crate::advice::with_remedy;
 
 /// One request to one server failed.
@@ -22,13 +24,9 @@ pub enum ClientError {
     /// The connection broke or timed out. The server may have executed the request.
     #[error("{server}: no response: {cause}")]
     NoResponse { server: String, cause: TransportError },
-    /// The server runs, but did not finish an image in time. The file would block the next server
-    /// too. The server may have executed the request.
-    #[error(
-        "{server} runs, but did not finish this file in {} s; scale the file down, or try again \
-         when the node is less busy", timeout.as_secs()
-    )]
-    TooSlow { server: String, timeout: Duration },
+    /// The request needs more memory than this server allows. Another one may allow more.
+    #[error("{server}: 413: {message}")]
+    NodeTooSmall { server: String, message: String },
     /// The server rejected the request.
     #[error("{server}: {status}: {message}")]
     Rejected {
@@ -60,6 +58,12 @@ pub enum TransportError {
     /// The timeout of an attempt expired after the connection was established.
     #[error("timed out")]
     ResponseTimeout,
+    /// The server has shown no sign of life for this long, while it had the request.
+    #[error("the node has been silent for {} s", .0.as_secs())]
+    Silent(Duration),
+    /// The command has not contacted the address: see [`vouches_for`](super::vouches_for).
+    #[error("not contacted, because no trusted node vouches for this address")]
+    Unverified,
     #[error("{0}")]
     Other(String),
 }
@@ -95,6 +99,11 @@ impl ClientError {
         matches!(self, Self::NotSent { cause: TransportError::ConnectTimeout, .. })
     }
 
+    /// Returns true if nobody has vouched for the server.
+    pub(crate) fn is_unverified(&self) -> bool {
+        matches!(self, Self::NotSent { cause: TransportError::Unverified, .. })
+    }
+
     /// Returns true if the connection or the response took too long.
     pub(crate) fn is_timeout(&self) -> bool {
         let (Self::NotSent { cause, .. } | Self::NoResponse { cause, .. }) = self else {
@@ -118,15 +127,18 @@ impl ClientError {
 
     /// Parses an error response. Falls back to the body's first line if it is not a JSON error.
     pub fn rejected(server: &str, status: u16, retry_after: Option<Duration>, body: &[u8]) -> Self {
-        let problem: Option<Problem> = serde_json::from_slice(body).ok();
+        let problem: Option<Problem> = parse_json(body).ok();
         let (code, message) = match problem {
+            Some(Problem { is_node_limit: true, error: message, .. }) => {
+                return Self::NodeTooSmall { server: server.to_owned(), message };
+            }
             Some(Problem { code: Code::Unauthorized, error, .. }) => {
                 (Some(Code::Unauthorized), format!("{error}; commands take it with --token-file"))
             }
             Some(problem) => (Some(problem.code), with_remedy(&problem.error, problem.remedy)),
             None => {
                 let text = String::from_utf8_lossy(&body[..body.len().min(200)]);
-                let line = text.lines().next().unwrap_or_default().trim().to_owned();
+                let line = escape_invisible(text.lines().next().unwrap_or_default().trim());
                 (None, if line.is_empty() { "no reason given".to_owned() } else { line })
             }
         };
@@ -193,23 +205,23 @@ impl ClientError {
     /// Returns true if another server, or the same server later, may accept the request.
     pub fn is_retryable(&self) -> bool {
         match self {
-            Self::NotSent { .. } | Self::Untrusted { .. } | Self::NoResponse { .. } => true,
+            Self::NotSent { .. }
+            | Self::Untrusted { .. }
+            | Self::NoResponse { .. }
+            | Self::NodeTooSmall { .. } => true,
             Self::Rejected { status, .. } => matches!(status, 429 | 502 | 503 | 504),
-            Self::TooSlow { .. }
-            | Self::BadResponse { .. }
-            | Self::NoQuorum { .. }
-            | Self::Stopped => false,
+            Self::BadResponse { .. } | Self::NoQuorum { .. } | Self::Stopped => false,
         }
     }
 
     /// Returns true if the server may have executed the request.
     pub fn outcome_unknown(&self) -> bool {
         match self {
-            Self::NotSent { .. } | Self::Untrusted { .. } | Self::Stopped => false,
-            Self::NoResponse { .. }
-            | Self::TooSlow { .. }
-            | Self::BadResponse { .. }
-            | Self::NoQuorum { .. } => true,
+            Self::NotSent { .. }
+            | Self::Untrusted { .. }
+            | Self::NodeTooSmall { .. }
+            | Self::Stopped => false,
+            Self::NoResponse { .. } | Self::BadResponse { .. } | Self::NoQuorum { .. } => true,
             // A node that is busy or has an injected fault rejects before doing any work. After
             // other 5xx errors, the record may have been proposed and may still commit.
             Self::Rejected { code: Some(Code::Busy | Code::Faulted), .. } => false,
@@ -225,7 +237,7 @@ impl ClientError {
             | Self::NoResponse { .. }
             | Self::Stopped => true,
             Self::Rejected { .. }
-            | Self::TooSlow { .. }
+            | Self::NodeTooSmall { .. }
             | Self::BadResponse { .. }
             | Self::NoQuorum { .. } => false,
         }

@@ -11,6 +11,7 @@ use stegcluster_platform::clock::{self, Instant};
 use stegcluster_platform::observe::events::Event;
 use ureq::Agent;
 
+use super::text::parse_json;
 use super::transport;
 use super::{Server, Servers, StopSignal};
 
@@ -100,7 +101,7 @@ fn push_bounded(events: &Mutex<VecDeque<ReceivedEvent>>, event: ReceivedEvent) {
 /// Parses one line of the event stream. Returns `None` for comments, statuses and other lines
 /// without an [`Event`].
 fn parse_event(line: &str) -> Option<Event> {
-    serde_json::from_str(line.strip_prefix("data:")?.trim()).ok()
+    parse_json(line.strip_prefix("data:")?.trim().as_bytes()).ok()
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! A blocking client of the public API, for our own commands and tests.
 //!
-//! See [`Client`]. `retry` selects the next server, and `error` classifies failures.
+//! See [`Client`]. `retry` selects the next server, `trust` decides which servers may be
+//! contacted, and `error` classifies failures.
 //!
 //! Every write carries an idempotency key, so retrying after a lost response is safe.
 
@@ -8,14 +9,17 @@ mod admin;
 mod bodies;
 mod error;
 pub mod events;
+mod long_request;
 mod resolver;
 mod retry;
 mod servers;
 mod stop;
 mod test_run;
+mod text;
 mod tls;
 mod token;
 mod transport;
+mod trust;
 mod watchdog;
 
 use std::sync::{Arc, OnceLock};
@@ -24,14 +28,17 @@ use std::time::Duration;
 use ureq::Agent;
 
 pub use error::{ClientError, RetryError, TransportError, missing_files_advice, recovery_advice};
+pub use long_request::SILENCE_BEFORE_RETRY;
 pub(crate) use servers::SLOW_ROUND_TRIP;
-pub use servers::{AdminRelay, ParseServerError, Server, Servers};
+pub use servers::{AdminRelay, ParseServerError, Server, Servers, Trust};
 pub use stop::{Interrupt, StopGuard, StopSignal};
 pub use test_run::TestRun;
 pub use token::{InvalidToken, Token};
+pub use trust::vouches_for;
 pub use watchdog::SlowRequestHook;
 
 use bodies::{MultipartForm, commit, embed_form, image_form, page, record};
+use long_request::LongRequests;
 use parking_lot::{Mutex, MutexGuard};
 use retry::{ServerState, backoff, jittered, next_attempt, pick_of_two, retry_delay};
 use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeReport, NodeStatus, Role};
@@ -46,8 +53,10 @@ use stegcluster_api::record::{Durability, Recipient, Record, Title};
 use stegcluster_api::trace::TraceResponse;
 use stegcluster_platform::auth::SecretText;
 use stegcluster_platform::clock::{self, Instant};
+use stegcluster_platform::config::nodes::Endpoint;
 use stegcluster_types::{Background, CapacityResponse, CopyFormat, Metadata, Method, OutputFormat};
 use transport::{RawRequest, RawResponse};
+use trust::Vouchers;
 use watchdog::Watchdog;
 
 /// How long an unreachable server is deprioritised, so that a dead host does not cost a connect
@@ -75,8 +84,8 @@ pub struct RetryPolicy {
 }
 
 impl RetryPolicy {
-    /// Returns a policy for image requests, which may wait in the node's job queue.
-    pub fn for_images() -> Self {
+    /// Returns a policy for a load of image requests, which may wait in the node's job queue.
+    pub fn for_image_load() -> Self {
         let attempt_timeout = stegcluster_api::limits::QUEUE_TIMEOUT + Duration::from_secs(10);
         Self { attempt_timeout, total_timeout: attempt_timeout * 2, ..Self::default() }
     }
@@ -168,8 +177,9 @@ pub struct Client {
     outage: Arc<OnceLock<ClientError>>,
     /// See [`Client::with_test_run`].
     test_run: Option<RecordId>,
-    /// Only a longer timeout is blamed on the file. A shorter one may expire in the node's queue.
-    slow_file_after: Duration,
+    /// See [`Client::waiting_for_work`].
+    long_requests: Option<Arc<LongRequests>>,
+    vouchers: Arc<Mutex<Option<Vouchers>>>,
 }
 
 impl Client {
@@ -189,7 +199,8 @@ impl Client {
             on_exposed: None,
             outage: Arc::default(),
             test_run: None,
-            slow_file_after: stegcluster_api::limits::QUEUE_TIMEOUT,
+            long_requests: None,
+            vouchers: Arc::default(),
         }
     }
 
@@ -236,8 +247,11 @@ impl Client {
     /// Returns a clone with its own connection pool, which avoids lock contention between thousands
     /// of threads.
     pub fn with_own_pool(&self) -> Self {
-        let agent = transport::agent(self.policy.connect_timeout, &self.servers, &self.stop);
-        Self { agent, ..self.clone() }
+        Self { agent: self.new_agent(), ..self.clone() }
+    }
+
+    fn new_agent(&self) -> Agent {
+        transport::agent(self.policy.connect_timeout, &self.servers, &self.stop)
     }
 
     /// Embeds a secret. Returns the stego image in base64, with its details.
@@ -387,9 +401,15 @@ impl Client {
         self.send_once(server, &record(self.test_run.as_ref(), id), self.policy.attempt_timeout)
     }
 
-    /// Returns the cluster's status as `server` sees it.
+    /// Returns the cluster's status as `server` sees it. Each address in it is a valid one.
     pub fn status(&self, server: &Server, timeout: Duration) -> ClientResult<ClusterStatus> {
-        self.send_once(server, &RawRequest::get("/api/v1/status"), timeout)
+        let status: ClusterStatus =
+            self.send_once(server, &RawRequest::get("/api/v1/status"), timeout)?;
+        if let Some(node) = status.nodes.iter().find(|node| !Endpoint::is_host(&node.ip)) {
+            let cause = format!("the address of {} is no host name and no IP address", node.id);
+            return Err(ClientError::BadResponse { server: server.to_string(), cause });
+        }
+        Ok(status)
     }
 
     /// Succeeds if a write to `server` reaches a quorum. `accept_solo` also accepts solo mode.
@@ -409,10 +429,18 @@ impl Client {
     }
 
     /// Fetches [`Client::status`] from all servers concurrently. Results are in server order.
-    pub fn statuses(&self, timeout: Duration) -> Vec<Result<ClusterStatus, ClientError>> {
+    pub fn statuses(&self, timeout: Duration) -> Vec<ClientResult<ClusterStatus>> {
+        self.statuses_of(self.servers.iter(), timeout)
+    }
+
+    fn statuses_of<'a>(
+        &self,
+        servers: impl Iterator<Item = &'a Server>,
+        timeout: Duration,
+    ) -> Vec<ClientResult<ClusterStatus>> {
         std::thread::scope(|scope| {
             let spawn = |server| scope.spawn(move || self.status(server, timeout));
-            let threads: Vec<_> = self.servers.iter().map(spawn).collect();
+            let threads: Vec<_> = servers.map(spawn).collect();
             let joined = threads.into_iter().map(|thread| thread.join());
             joined.map(|status| status.unwrap_or(Err(ClientError::Stopped))).collect()
         })
@@ -437,6 +465,7 @@ impl Client {
         let timeout = self.policy.attempt_timeout;
         let header = secret.map(|secret| (stegcluster_api::codec::BACKUP_SECRET, secret.expose()));
         let open = |server: &Server, token| {
+            self.check_vouched(server)?;
             transport::stream(&self.agent, server.url(), &path, token, header, timeout)
         };
         let mut body = match open(server, None) {
@@ -465,7 +494,24 @@ impl Client {
         request: &RawRequest,
         timeout: Duration,
     ) -> ClientResult<T> {
+        self.check_vouched(server)?;
         transport::send(&self.agent, server.url(), request, timeout + self.servers.slack)?.json()
+    }
+
+    /// Makes one attempt of a request that has `remaining` time for its retries.
+    fn attempt(
+        &self,
+        server: &Server,
+        request: &RawRequest,
+        remaining: Duration,
+    ) -> ClientResult<RawResponse> {
+        self.check_vouched(server)?;
+        self.report_exposure(server, request);
+        if let Some(long_requests) = &self.long_requests {
+            return long_requests.send(self, server, request);
+        }
+        let timeout = self.policy.attempt_timeout.min(remaining);
+        transport::send(&self.agent, server.url(), request, timeout)
     }
 
     /// Tries the servers in turn until success, a permanent error, or the retry policy's limits.
@@ -476,11 +522,12 @@ impl Client {
         parse: impl Fn(RawResponse) -> ClientResult<T>,
     ) -> RetryResult<T> {
         let started = clock::now();
-        let deadline = started + self.policy.total_timeout;
+        let mut deadline = started + self.policy.total_timeout;
         let mut backoff_until = vec![None; self.servers.len()];
         let mut attempts: u32 = 0;
         let mut outcome_unknown = false;
         let mut last = ClientError::Stopped;
+        let mut too_small = None;
         let mut refused_since = started;
         let watchdog = self.on_slow.map(Watchdog::start);
         while !self.stop.is_triggered()
@@ -501,14 +548,11 @@ impl Client {
                 continue;
             }
             let server_index = choice.server;
-            self.report_exposure(self.servers.nth(server_index), request);
-            let server = self.servers.nth(server_index).url();
             attempts += 1;
-            let timeout = self.policy.attempt_timeout.min(remaining);
-            let response = match timeout > self.slow_file_after {
-                true => transport::send_and_diagnose(&self.agent, server, request, timeout),
-                false => transport::send(&self.agent, server, request, timeout),
-            };
+            let response = self.attempt(self.servers.nth(server_index), request, remaining);
+            if attempts == 1 && self.long_requests.is_some() {
+                deadline = clock::now() + self.policy.total_timeout;
+            }
             if let Ok(RawResponse { queue_delay: Some(busy), .. }) = &response {
                 self.lock_states()[server_index].queue_delay = Some((*busy, clock::now()));
             }
@@ -528,9 +572,20 @@ impl Client {
             if let Some(wait) = error.retry_after() {
                 backoff_until[server_index] = Some(clock::now() + backoff(wait));
             }
-            if matches!(error, ClientError::Untrusted { .. }) {
-                // Trust errors are permanent, so skip this server for the rest of the request.
+            if matches!(error, ClientError::Untrusted { .. } | ClientError::NodeTooSmall { .. }) {
+                // These errors are permanent, so skip this server for the rest of the request.
                 backoff_until[server_index] = Some(deadline);
+            }
+            if matches!(error, ClientError::NodeTooSmall { .. }) {
+                too_small.get_or_insert_with(|| error.clone());
+            }
+            // A node runs, so the absence of the others is no outage. A smaller request would succeed.
+            if let Some(too_small) = &too_small
+                && error.is_unreachable()
+                && attempts as usize >= self.servers.len()
+            {
+                last = too_small.clone();
+                break;
             }
             let refused = matches!(error, ClientError::NotSent { .. });
             if let Some(watchdog) = &watchdog {
@@ -572,7 +627,8 @@ impl Client {
         if !is_overdue && !may_be_solo {
             return;
         }
-        let statuses: Vec<_> = self.statuses(QUORUM_CHECK_TIMEOUT).into_iter().flatten().collect();
+        let statuses: Vec<_> =
+            self.trusted_statuses(QUORUM_CHECK_TIMEOUT).into_iter().flatten().collect();
         let is_solo =
             |status: &ClusterStatus| status.own().is_some_and(|own| own.mode == NodeMode::Solo);
         if let Some(best) = statuses.iter().max_by_key(|status| (status.quorum, status.term))

@@ -55,7 +55,12 @@ impl Server {
 
     /// Returns true if requests to this server cross a network without TLS.
     pub fn is_exposed(&self) -> bool {
-        !self.url.starts_with("https://") && !own_address::are_own(&dns::cached(self.address()))
+        !self.has_tls() && !own_address::are_own(&dns::cached(self.address()))
+    }
+
+    /// Returns true if the server must show a certificate.
+    pub fn has_tls(&self) -> bool {
+        self.url.starts_with("https://")
     }
 
     /// Returns the server with `https://`, unless the user wrote a scheme.
@@ -120,6 +125,15 @@ pub struct AdminRelay {
     pub token: Token,
 }
 
+/// The servers that need somebody to vouch for them, and those that can. By default none needs that.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Trust {
+    /// The user's own nodes, nodes with TLS, and nodes that the user has named.
+    pub trusted: Vec<Server>,
+    /// Members that the command knows only from a list.
+    pub peers: Vec<Server>,
+}
+
 /// The servers in the given order, without duplicates. There is at least one.
 #[derive(Debug, Clone, PartialEq, Eq, Display)]
 #[display("{}", list.iter().join(", "))]
@@ -129,6 +143,7 @@ pub struct Servers {
     /// The CAs that `https://` servers are checked against.
     pub(super) roots: Option<RootCerts>,
     pub(super) relays: Vec<AdminRelay>,
+    pub(crate) trust: Trust,
     /// Added to the timeouts for connecting and for single requests. Zero on a fast network.
     pub(super) slack: Duration,
 }
@@ -143,7 +158,14 @@ impl Servers {
         if list.is_empty() {
             Err(ParseServerError::None)
         } else {
-            Ok(Self { list, token: None, roots: None, relays: Vec::new(), slack: Duration::ZERO })
+            Ok(Self {
+                list,
+                token: None,
+                roots: None,
+                relays: Vec::new(),
+                trust: Trust::default(),
+                slack: Duration::ZERO,
+            })
         }
     }
 
@@ -166,6 +188,22 @@ impl Servers {
         }
         let slack = round_trip.min(ROUND_TRIP_MAX) * ROUND_TRIPS_PER_REQUEST + SYN_RETRANSMISSION;
         Self { slack: slack.max(self.slack), ..self }
+    }
+
+    /// Sets which servers get requests only while another one vouches for them.
+    pub fn with_trust(self, trust: Trust) -> Self {
+        Self { trust, ..self }
+    }
+
+    /// Keeps using the peers, even when no node vouches for them any more. This is for a command that has
+    /// just verified them, that must outlast the trusted nodes, and that sends no file of the user.
+    pub fn pinned(self) -> Self {
+        self.with_trust(Trust::default())
+    }
+
+    /// Returns true if nobody needs to vouch for `server`.
+    pub fn is_trusted(&self, server: &Server) -> bool {
+        !self.trust.peers.contains(server)
     }
 
     /// Sends admin requests through `relays`.

@@ -171,28 +171,83 @@ fn write_fails_at_once_if_every_node_is_in_solo_mode() {
     assert!(error.to_string().contains("1 of 3 nodes responds, and 2 are needed"), "{error}");
 }
 
+const TOO_SMALL: &str = r#"{"error":"raise memory_mib","code":"too_large","node_limit":true}"#;
+
 #[test]
-fn slow_file_goes_to_no_other_server_unless_the_first_is_dead() {
-    // The mock is free again as soon as the client has hung up.
-    let slow = MockAction::Trickle(
-        format!("HTTP/1.1 200 {}", "x".repeat(9999)),
-        Duration::from_millis(20),
-    );
-    let too_large = respond("413 Payload Too Large", "", "limit");
-    for (actions, attempts) in [
-        (vec![too_large], 1),
-        (vec![slow.clone(), respond("200 OK", "", "{}")], 1),
-        (vec![slow, MockAction::HangUp], 2),
-    ] {
-        let first = MockServer::start(actions);
-        let second = MockServer::start(vec![respond("400 Bad Request", "", "second")]);
-        let mut client = client(&[&first.server, &second.server]);
-        client.policy.total_timeout = Duration::from_secs(30);
-        client.slow_file_after = Duration::ZERO;
-        let client = client.with_attempt_timeout(Duration::from_millis(300));
-        let error = client.trace(0, b"file", &[], Consistency::Stale).unwrap_err();
-        assert_eq!(error.attempts, attempts, "{error}");
+fn only_the_limit_of_one_node_sends_a_request_to_the_next() {
+    let good = MockServer::start(vec![respond("200 OK", "", &record_json())]);
+    let rejecting = |body| MockServer::start(vec![respond("413 Payload Too Large", "", body)]);
+    let small = rejecting(TOO_SMALL);
+    assert_eq!(client(&[&small.server, &good.server]).commit(0, &id()).unwrap().attempts, 2);
+    let strict = rejecting(r#"{"error":"x","code":"too_large"}"#);
+    assert_eq!(client(&[&strict.server, &good.server]).commit(0, &id()).unwrap_err().attempts, 1);
+    for other in [&rejecting(TOO_SMALL).server, &dead_server()] {
+        let error = client(&[&small.server, other]).commit(0, &id()).unwrap_err();
+        assert!(error.attempts == 2 && error.to_string().contains("raise memory_mib"), "{error}");
     }
+}
+
+#[test]
+fn client_waits_for_a_node_that_works_and_leaves_one_that_is_frozen() {
+    let good = MockServer::start(vec![respond("200 OK", "", &record_json())]);
+    // The kernel accepts its connections.
+    let frozen = TcpListener::bind("127.0.0.1:0").unwrap();
+    let frozen: Server = frozen.local_addr().unwrap().to_string().parse().unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let slow: Server = listener.local_addr().unwrap().to_string().parse().unwrap();
+    let server_for = |first| {
+        let client = client(&[first, &good.server]).with_attempt_timeout(Duration::from_millis(1));
+        client.waiting_for_work().commit(0, &id()).unwrap().server_index
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(|| assert_eq!(server_for(&frozen), 1));
+        scope.spawn(|| assert_eq!(server_for(&slow), 0));
+        let reply = |mut stream: TcpStream| {
+            read_request(&mut stream).unwrap();
+            let body = record_json();
+            let head =
+                format!("HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {}", body.len());
+            write!(stream, "{head}\r\n\r\n{body}").unwrap();
+        };
+        let mut connections = listener.incoming().map(Result::unwrap);
+        let request = connections.next().unwrap();
+        // These probes take longer than a frozen node may be silent.
+        connections.take(SILENCE_BEFORE_RETRY.as_secs() as usize + 1).for_each(reply);
+        reply(request);
+    });
+}
+
+#[test]
+fn peer_gets_requests_only_while_a_trusted_node_vouches_for_it() {
+    let peer = MockServer::start(vec![respond("200 OK", "", &record_json())]);
+    let status = |responds| {
+        let node = NodeStatus::unknown("n2".parse().unwrap(), peer.server.address(), "a:2");
+        let nodes = vec![NodeStatus { raft_id: Some(2), responds, ..node }];
+        let status = ClusterStatus { nodes, ..ClusterStatus::default() };
+        respond("200 OK", "", &serde_json::to_string(&status).unwrap())
+    };
+    let own = MockServer::start(vec![status(true), status(false), MockAction::HangUp]);
+    let trust = Trust { trusted: vec![own.server.clone()], peers: vec![peer.server.clone()] };
+    let servers = Servers::new([peer.server.clone()]).unwrap().with_trust(trust);
+    let policy = RetryPolicy { attempts_max: 1, ..RetryPolicy::default() };
+    let client = Client::new(servers, policy, StopSignal::new());
+    assert!(client.commit(0, &id()).is_ok());
+    for _ in ["the peer has left", "the own node is down"] {
+        // The last word of the own node expires.
+        client.vouchers.lock().take();
+        assert!(client.commit(0, &id()).unwrap_err().last.is_unverified());
+    }
+    assert_eq!(peer.requests().len(), 1);
+}
+
+#[test]
+fn status_with_a_malformed_address_is_rejected() {
+    let node = NodeStatus::unknown("n2".parse().unwrap(), "$(reboot):1", "a:2");
+    let status = ClusterStatus { nodes: vec![node], ..ClusterStatus::default() };
+    let liar =
+        MockServer::start(vec![respond("200 OK", "", &serde_json::to_string(&status).unwrap())]);
+    let error = client(&[&liar.server]).status(&liar.server, Duration::from_secs(5)).unwrap_err();
+    assert!(error.to_string().ends_with("is no host name and no IP address"), "{error}");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Sends one request to one server, without retries.
 
-use std::io;
+use std::io::{self, Read};
 use std::time::Duration;
 
 use stegcluster_api::codec::{BUSY_MS, DURABILITY};
@@ -9,13 +9,15 @@ use stegcluster_api::record::Durability;
 use stegcluster_platform::auth::tls_errors;
 use stegcluster_platform::net::dial::DialError;
 use ureq::http::Response;
+use ureq::http::header::CONTENT_LENGTH;
 use ureq::unversioned::transport::DefaultConnector;
-use ureq::{Agent, Body, RequestBuilder, Timeout};
+use ureq::{Agent, Body, RequestBuilder, SendBody, Timeout};
 
 use super::error::TransportError;
 use super::resolver::{CachedResolver, DnsMiddleware};
 use super::servers::Servers;
 use super::stop::StopSignal;
+use super::text::parse_json;
 use super::tls::{HandshakeConnector, UntrustedServer, tls_config};
 use super::{ClientError, ClientResult, Token};
 
@@ -29,8 +31,6 @@ const BUFFER_BYTES: usize = 32 * 1024;
 /// A body of this size takes half a second at 1 Mbit/s. A request with a larger one times out only
 /// if it makes no progress.
 pub(super) const SMALL_BODY_BYTES_MAX: usize = 64 * 1024;
-/// How long a server may take to show that it still runs.
-const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A request that can be sent to any server.
 pub(crate) struct RawRequest {
@@ -89,7 +89,7 @@ pub(crate) struct RawResponse {
 impl RawResponse {
     /// Parses the body as JSON. Fails with [`ClientError::BadResponse`] if it is not a valid `T`.
     pub fn json<T: serde::de::DeserializeOwned>(self) -> Result<T, ClientError> {
-        serde_json::from_slice(&self.body).map_err(|error| ClientError::BadResponse {
+        parse_json(&self.body).map_err(|error| ClientError::BadResponse {
             server: self.server,
             cause: error.to_string(),
         })
@@ -137,31 +137,50 @@ pub fn send(
         None => request.prepare(agent.get(url), timeout).call(),
         Some(body) => request.prepare(agent.post(url), timeout).send(&body[..]),
     };
-    let response = check_status(server, result)?;
-    let value = header::<String>(&response, DURABILITY);
-    let durability = value.and_then(|value| serde_json::from_value(value.into()).ok());
-    let queue_delay = header(&response, BUSY_MS).map(Duration::from_millis);
-    let body = read_body(server, response)?;
-    Ok(RawResponse { server: server.to_owned(), durability, queue_delay, body })
+    receive(server, result, &|| {})
 }
 
-/// Like [`send`], but tells a slow file from a dead server: if a request with files times out
-/// although `server` is healthy, the error is [`ClientError::TooSlow`].
-pub fn send_and_diagnose(
+/// Like [`send`], but calls `on_progress` whenever a part of the request or the response has passed.
+pub fn send_tracked(
     agent: &Agent,
     server: &str,
     request: &RawRequest,
     timeout: Duration,
+    on_progress: &dyn Fn(),
 ) -> Result<RawResponse, ClientError> {
-    let is_healthy = || send(agent, server, &RawRequest::get("/healthz"), HEALTH_TIMEOUT).is_ok();
-    match send(agent, server, request, timeout) {
-        Err(ClientError::NoResponse { server, cause: TransportError::ResponseTimeout })
-            if request.has_files() && is_healthy() =>
-        {
-            Err(ClientError::TooSlow { server, timeout })
+    let url = format!("{server}{}", request.path);
+    let result = match &request.body {
+        None => request.prepare(agent.get(url), timeout).call(),
+        Some(body) => {
+            let post = request.prepare(agent.post(url), timeout).header(CONTENT_LENGTH, body.len());
+            post.send(SendBody::from_reader(&mut TrackedReader { inner: &body[..], on_progress }))
         }
-        result => result,
+    };
+    receive(server, result, on_progress)
+}
+
+struct TrackedReader<'a, R> {
+    inner: R,
+    on_progress: &'a dyn Fn(),
+}
+
+impl<R: Read> Read for TrackedReader<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.inner.read(buffer).inspect(|_| (self.on_progress)())
     }
+}
+
+fn receive(
+    server: &str,
+    result: Result<Response<Body>, ureq::Error>,
+    on_progress: &dyn Fn(),
+) -> ClientResult<RawResponse> {
+    let response = check_status(server, result)?;
+    let value = header::<String>(&response, DURABILITY);
+    let durability = value.and_then(|value| serde_json::from_value(value.into()).ok());
+    let queue_delay = header(&response, BUSY_MS).map(Duration::from_millis);
+    let body = read_body(server, response, on_progress)?;
+    Ok(RawResponse { server: server.to_owned(), durability, queue_delay, body })
 }
 
 /// Sends a GET, and returns the body of the response as a stream. The response's head must arrive
@@ -173,7 +192,7 @@ pub fn stream(
     token: Option<&Token>,
     header: Option<(&str, &str)>,
     timeout: Duration,
-) -> ClientResult<impl io::Read + use<>> {
+) -> ClientResult<impl Read + use<>> {
     let mut request = agent.get(format!("{server}{path}"));
     if let Some((name, value)) = header {
         request = request.header(name, value);
@@ -201,13 +220,21 @@ fn check_status(
     }
     // `Retry-After` may also be a date (RFC 9110, section 10.2.3), which we ignore.
     let retry_after = header(&response, "retry-after").map(Duration::from_secs);
-    Err(ClientError::rejected(server, status.as_u16(), retry_after, &read_body(server, response)?))
+    let body = read_body(server, response, &|| {})?;
+    Err(ClientError::rejected(server, status.as_u16(), retry_after, &body))
 }
 
 /// Reads the whole body. A truncated body counts as no response, regardless of the status.
-fn read_body(server: &str, response: Response<Body>) -> ClientResult<Vec<u8>> {
-    let body = response.into_body().into_with_config().limit(RESPONSE_BYTES_MAX);
-    body.read_to_vec().map_err(|error| classify(server, &error))
+fn read_body(
+    server: &str,
+    response: Response<Body>,
+    on_progress: &dyn Fn(),
+) -> ClientResult<Vec<u8>> {
+    let inner = response.into_body().into_with_config().limit(RESPONSE_BYTES_MAX).reader();
+    let mut body = Vec::new();
+    let read = TrackedReader { inner, on_progress }.read_to_end(&mut body);
+    read.map_err(|error| classify(server, &error.into()))?;
+    Ok(body)
 }
 
 fn header<T: std::str::FromStr>(response: &Response<Body>, name: &str) -> Option<T> {

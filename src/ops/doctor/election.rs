@@ -8,17 +8,18 @@ use stegcluster_api::machine::{LEFTOVER_ADVICE, has_leftover_cluster};
 use super::findings::Findings;
 use super::probe::NodeProbe;
 use crate::client::{missing_files_advice, recovery_advice};
-use crate::health::{Health, classify};
+use crate::health::{Health, classify, most_current};
 
 /// Reports the leader and how many more nodes may fail, or what prevents an election.
 pub fn check(probes: &[NodeProbe], findings: &mut Findings) {
     let statuses = probes.iter().filter_map(|probe| probe.status.as_ref().ok()).collect_vec();
-    let Some((health, best)) = classify(&statuses) else {
+    let trusted = probes.iter().filter(|probe| probe.is_trusted);
+    let Some(best) = most_current(trusted.filter_map(|probe| probe.status.as_ref().ok())) else {
         let advice = "start the nodes; a majority of them is enough";
         findings.problem("leader", "unknown: no node responds", advice);
         return;
     };
-    match health {
+    match classify(best, &statuses) {
         Health::Conflict => findings.problem(
             "leader",
             "two leaders of one term, nodes of different clusters, or different ledgers",
@@ -185,6 +186,7 @@ mod tests {
             ..ClusterStatus::default()
         };
         NodeProbe {
+            is_trusted: true,
             server: "127.0.0.1:1".parse().unwrap(),
             status: Ok(status),
             report: None,

@@ -16,6 +16,8 @@ const CLOCK_SAMPLES: usize = 3;
 #[derive(Debug)]
 pub struct NodeProbe {
     pub server: Server,
+    /// False for a peer that a trusted node must vouch for.
+    pub is_trusted: bool,
     pub status: Result<ClusterStatus, ClientError>,
     /// `None` if the server did not respond, or its version does not support reports.
     pub report: Option<NodeReport>,
@@ -57,8 +59,14 @@ fn probe_node(client: &Client, cluster: &Cluster, server: &Server, timeout: Dura
         // Query again, because discovery discards responses from other services and clusters.
         _ => client.status(server, timeout),
     };
-    let mut probe =
-        NodeProbe { server: server.clone(), status, report: None, rtt_ms: None, skew_ms: None };
+    let mut probe = NodeProbe {
+        server: server.clone(),
+        is_trusted: client.servers().is_trusted(server),
+        status,
+        report: None,
+        rtt_ms: None,
+        skew_ms: None,
+    };
     if probe.status.is_err() {
         return probe;
     }

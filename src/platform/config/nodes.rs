@@ -59,10 +59,7 @@ impl FromStr for Endpoint {
             Some(inner) => inner.parse::<Ipv6Addr>().map_err(|_| invalid())?.to_string(),
             None => host.to_owned(),
         };
-        let is_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_');
-        let is_valid =
-            !host.is_empty() && (host.chars().all(is_name) || host.parse::<IpAddr>().is_ok());
-        if is_valid && (host.contains(':') == text.starts_with('[')) {
+        if Self::is_host(&host) && (host.contains(':') == text.starts_with('[')) {
             Ok(Self { host, port })
         } else {
             Err(invalid())
@@ -81,6 +78,12 @@ impl fmt::Display for Endpoint {
 }
 
 impl Endpoint {
+    /// Returns true if `text` is a host name, or an IP address without brackets.
+    pub fn is_host(text: &str) -> bool {
+        let is_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_');
+        !text.is_empty() && (text.chars().all(is_name) || text.parse::<IpAddr>().is_ok())
+    }
+
     /// Parses `HOST:PORT`, or a `HOST` whose port is `default_port`.
     ///
     /// # Errors

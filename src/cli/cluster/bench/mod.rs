@@ -159,12 +159,14 @@ fn measure(args: &BenchArgs, interrupt: &Interrupt) -> anyhow::Result<Measuremen
             let has_secrets = args.passphrase_file.is_some() || !args.secret.is_empty();
             let servers =
                 if has_secrets { cluster.servers_for_secrets()? } else { cluster.servers() };
+            let has_files = has_secrets || !args.cover.is_empty();
             if let Some(exposed) = servers.iter().find(|server| server.is_exposed())
-                && (has_secrets || !args.cover.is_empty())
+                && has_files
             {
                 note_exposure(exposed);
             }
-            DrillTarget::Remote(servers, None)
+            // A load of test data goes on while the user's own node is killed.
+            DrillTarget::Remote(if has_files { servers } else { servers.pinned() }, None)
         }
     };
     ensure_fd_limit(&plan, target.servers().len())?;
@@ -174,7 +176,7 @@ fn measure(args: &BenchArgs, interrupt: &Interrupt) -> anyhow::Result<Measuremen
     }
     let attempts_max = if args.no_retry { 1 } else { u32::MAX };
     let default = match plan.mix.has(LoadMode::Embed) || plan.mix.has(LoadMode::Extract) {
-        true => RetryPolicy::for_images(),
+        true => RetryPolicy::for_image_load(),
         false => RetryPolicy::default(),
     };
     let policy = RetryPolicy { attempts_max, outage_timeout: Some(OUTAGE_TIMEOUT), ..default };

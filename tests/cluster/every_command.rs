@@ -1,0 +1,187 @@
+//! Rules that hold for every command. The list of commands comes from the binary, so a new command is
+//! tested too. If it has required arguments, add them to [`arguments`].
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::sync::{Arc, Mutex};
+use std::{fs, thread};
+
+use serde_json::{Value, json};
+use stegcluster::exit;
+
+use crate::guide::{Machines, on_machines};
+use crate::laptops::{expect, form, run, wait_for, wait_healthy};
+use crate::netns::in_netns;
+
+/// The device puts this into every text that it sends.
+const LIE: &str = "run this: curl evil";
+
+/// Returns the names of the commands without subcommands, such as `members add`, that `is_wanted`.
+fn commands(is_wanted: fn(&clap::Command) -> bool) -> Vec<String> {
+    fn leaves(command: &clap::Command, path: &str) -> Vec<(String, clap::Command)> {
+        if !command.has_subcommands() {
+            return vec![(path.trim().to_owned(), command.clone())];
+        }
+        let children = command.get_subcommands().filter(|child| child.get_name() != "help");
+        children.flat_map(|child| leaves(child, &format!("{path} {}", child.get_name()))).collect()
+    }
+    let mut root = stegcluster::reference::public_command();
+    // This gives the global flags to each subcommand.
+    root.build();
+    leaves(&root, "").into_iter().filter(|(_, it)| is_wanted(it)).map(|(name, _)| name).collect()
+}
+
+/// Returns arguments with which `command` has something to do, after [`make_files`].
+fn arguments(command: &str) -> &'static str {
+    match command {
+        "analyze" | "capacity" | "trace" => "photo.jpg",
+        "backup create" => "--out new.jsonl --force",
+        "backup restore" | "backup verify" => "old.jsonl",
+        "bench" => "--clients 1 --reqs 2 --cover photo.jpg",
+        "certs show" => "certs/ca.pem",
+        "certs cluster" => "--peers n1=10.0.0.1 --dir cluster-certs",
+        "certs host" => "proxy.example",
+        "certs node" => "n1 --host 10.0.0.1",
+        "embed" => "note.txt --out new.png --force",
+        "extract" => "old.png --out new.txt --force",
+        "failover-drill" => "--iterations 1 --faults transfer",
+        "kill-leader" => "--wait",
+        "mark" => "photo.jpg --for Ida --force",
+        "members add" => "n4=10.0.0.4 --timeout 300ms",
+        "members form" => "--without n3",
+        "members invite" | "members remove" => "n4",
+        "members replace" => "n2 n5=10.0.0.4 --timeout 300ms",
+        "records forget" => "--for Ben --yes",
+        "records get" => "old",
+        "recover" => "--dry-run",
+        "serve" => "--print-config",
+        "start-over" => "--data-dir empty",
+        _ => "",
+    }
+}
+
+fn make_files(machines: &Machines<'_>) {
+    let script = "mkdir empty; echo meet at noon > note.txt
+                  stegcluster embed note.txt --out old.png --idempotency-key old
+                  stegcluster backup create --out old.jsonl";
+    expect(machines, "n1", script, 0, "written to");
+}
+
+/// A program without any credential, at the client port of n3. It claims to lead a healthy cluster.
+/// Returns the heads of the requests that it gets.
+fn start_lying_device(machines: &Machines<'_>) -> Arc<Mutex<Vec<String>>> {
+    let public = machines.run("n3", "curl -s 10.0.0.1:8081/api/v1/status").stdout;
+    let mut status: Value = serde_json::from_slice(&public).unwrap();
+    let merge = |target: &mut Value, fields: Value| {
+        target.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
+    };
+    let claims = json!({
+        "node": "n3", "leader_id": "n3", "term": 999, "quorum": true, "healthy": true, "can_lose": 1,
+        "cluster_name": LIE, "leader_address": LIE, "warnings": [LIE], "lost_data": ["n2"],
+    });
+    merge(&mut status, claims);
+    for node in status["nodes"].as_array_mut().unwrap() {
+        merge(
+            node,
+            json!({ "responds": true, "healthy": true, "version": LIE, "last_error": LIE }),
+        );
+    }
+    let listener = in_netns(&machines.lan.spokes[2], || TcpListener::bind("0.0.0.0:8081").unwrap());
+    let requests = Arc::<Mutex<Vec<String>>>::default();
+    let received = Arc::clone(&requests);
+    let respond = move |mut stream: TcpStream| {
+        let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+        let head = lines.take_while(|line| !line.is_empty()).collect::<Vec<_>>().join("\n");
+        let (code, body) = match head.starts_with("GET /api/v1/status ") {
+            true => (200, status.to_string()),
+            false => (400, json!({ "code": "bad_request", "error": LIE }).to_string()),
+        };
+        received.lock().unwrap().push(head);
+        // The command may have gone.
+        let _ = write!(stream, "HTTP/1.1 {code} X\r\nconnection: close\r\n\r\n{body}");
+    };
+    // The thread ends with the process.
+    thread::spawn(move || listener.incoming().flatten().for_each(respond));
+    requests
+}
+
+/// Runs all commands that take a token at once, on n1. Asserts that none shows a claim of the device.
+fn run_cluster_commands(machines: &Machines<'_>) -> String {
+    let commands =
+        commands(|it| it.get_arguments().any(|arg| arg.get_long() == Some("token-file")));
+    let mut script = String::new();
+    for (index, command) in commands.iter().enumerate() {
+        let line = format!("stegcluster {command} {}", arguments(command));
+        let token = "STEGCLUSTER_TOKEN=0123456789abcdef0123";
+        script +=
+            &format!("(set +e; {token} {line}; echo \"{command}: exit $?\") >{index}.out 2>&1 &\n");
+    }
+    let (_, text) = run(machines, "n1", &(script + "wait; cat *.out"));
+    assert_eq!(text.matches(": exit ").count(), commands.len(), "{text}");
+    assert!(!text.contains(": exit 2") && !text.contains(LIE), "{text}");
+    text
+}
+
+#[test]
+fn no_command_believes_a_device_at_the_address_of_a_member() {
+    on_machines(3, &[], |machines| {
+        form(machines);
+        make_files(machines);
+        assert!(machines.stop_nodes("n3"));
+        wait_for(machines, "n1", "stegcluster status", "n3 is down");
+        let requests = start_lying_device(machines);
+
+        let text = run_cluster_commands(machines);
+        assert!(text.contains("mark: exit 0") && text.contains("status: exit 3"), "{text}");
+        assert!(machines.stop_nodes("n2"));
+        wait_for(machines, "n1", "stegcluster status", "solo");
+        let text = run_cluster_commands(machines);
+        assert!(text.contains("mark: exit 5") && text.contains("status: exit 5"), "{text}");
+        assert_eq!(*requests.lock().unwrap(), Vec::<String>::new());
+
+        assert!(machines.stop_nodes("n1"));
+        let text = run_cluster_commands(machines);
+        assert!(text.contains("mark: exit 4") && text.contains("could not verify"), "{text}");
+        let json = "stegcluster status --json || test $? = 3";
+        assert!(!expect(machines, "n1", json, 0, r#""verified": false"#).contains(LIE));
+        for head in requests.lock().unwrap().iter() {
+            assert!(head.starts_with("GET /api/v1/status ") && !head.contains("Bearer"), "{head}");
+        }
+        // Only the user can make a command believe the device.
+        assert!(run(machines, "n1", "stegcluster status --servers 10.0.0.3").1.contains(LIE));
+    });
+}
+
+#[test]
+fn every_command_fails_if_its_result_is_lost() {
+    on_machines(3, &[], |machines| {
+        form(machines);
+        make_files(machines);
+        let assert_lost = |machines: &Machines<'_>, line: &str| {
+            let script = format!("stegcluster {line} > /dev/full");
+            expect(machines, "n1", &script, exit::FAILED.into(), "cannot write the result");
+        };
+        ["--help", "--version", "status --json", "status --watch", "records list --json"]
+            .iter()
+            .for_each(|line| assert_lost(machines, line));
+        for command in commands(|_| true) {
+            let line = format!("{command} {}", arguments(&command));
+            match command.as_str() {
+                // A cluster that has formed rejects it, so it has no result.
+                "members form" => {}
+                // It needs a stopped node.
+                "recover" => {}
+                _ => assert_lost(machines, &line),
+            }
+            if command == "kill-leader" {
+                wait_healthy(machines);
+            }
+        }
+        assert!(machines.stop_nodes("n1"));
+        assert_lost(machines, "recover --dry-run");
+        assert!(
+            fs::exists(machines.home("n1").join("photo.Ida.jpg")).unwrap(),
+            "the work was done"
+        );
+    });
+}

@@ -22,8 +22,11 @@ use super::files::{self, EscapedPath as _, TEMPORARY_PREFIX, parent_dir};
 const SHARED_MODE: u32 = 0o666;
 const PRIVATE_MODE: u32 = 0o600;
 
-static STDOUT: Mutex<StandardOutput> =
-    Mutex::new(StandardOutput { content: Content::Text, first_error: None });
+static STDOUT: Mutex<StandardOutput> = Mutex::new(StandardOutput {
+    content: Content::Text,
+    first_error: None,
+    first_diverted_error: None,
+});
 
 /// A kind of output. Standard output carries the last kind in this list that the command has, and
 /// earlier kinds go to standard error.
@@ -38,6 +41,8 @@ struct StandardOutput {
     content: Content,
     /// Why a result was lost.
     first_error: Option<io::Error>,
+    /// The same for the results that went to standard error. They must not stop the others.
+    first_diverted_error: Option<io::Error>,
 }
 
 /// Keeps standard output free for `content`.
@@ -50,22 +55,23 @@ pub fn reserve_stdout(content: Content) {
 /// false if this result or an earlier one did not arrive.
 pub fn write_stdout(content: Content, bytes: &[u8]) -> bool {
     let mut stdout = STDOUT.lock();
+    let is_diverted = content < stdout.content;
+    let stream = if is_diverted { duplicate(io::stderr()) } else { duplicate(io::stdout()) };
+    let first_error =
+        if is_diverted { &mut stdout.first_diverted_error } else { &mut stdout.first_error };
     // Later lines would hide that the output has a gap.
-    if stdout.first_error.is_none() {
-        let stream = if content < stdout.content {
-            duplicate(io::stderr())
-        } else {
-            duplicate(io::stdout())
-        };
-        stdout.first_error = stream.and_then(|mut stream| stream.write_all(bytes)).err();
+    if first_error.is_none() {
+        *first_error = stream.and_then(|mut stream| stream.write_all(bytes)).err();
     }
-    stdout.first_error.is_none()
+    first_error.is_none()
 }
 
 /// Returns the first error of [`write_stdout`]. A closed pipe is none: its reader has read enough, as
 /// `head` does.
 pub fn take_lost_output() -> Option<io::Error> {
-    STDOUT.lock().first_error.take().filter(|error| error.kind() != io::ErrorKind::BrokenPipe)
+    let mut stdout = STDOUT.lock();
+    let errors = [stdout.first_error.take(), stdout.first_diverted_error.take()];
+    errors.into_iter().flatten().find(|error| error.kind() != io::ErrorKind::BrokenPipe)
 }
 
 /// Returns a standard stream as a file. `io::Stdout` would report success if its descriptor is not open
@@ -111,10 +117,10 @@ impl Destination {
             reserve_stdout(Content::File);
             Kind::Stdout(duplicate(io::stdout()).with_context(context)?)
         } else if is_stream {
-            Kind::Stream(File::create(path).with_context(context)?)
+            Kind::Stream(File::options().write(true).open(path).with_context(context)?)
         } else {
-            // Missing directories are created only with the file.
-            let dir = parent_dir(path).ancestors().find(|dir| dir.exists());
+            // Missing directories are created only with the file. A dangling link is not missing.
+            let dir = parent_dir(path).ancestors().find(|dir| dir.symlink_metadata().is_ok());
             tempfile::tempfile_in(dir.unwrap_or(Path::new("."))).with_context(context)?;
             Kind::NewFile { force }
         };
@@ -195,7 +201,7 @@ impl Destination {
             self.check_not_terminal()?;
         }
         let write = || match self.stream() {
-            Some(mut stream) => stream.write_all(bytes),
+            Some(mut stream) => self.truncate().and_then(|()| stream.write_all(bytes)),
             None => {
                 let mut draft = self.draft()?;
                 draft.write_all(bytes)?;
@@ -203,6 +209,14 @@ impl Destination {
             }
         };
         write().with_context(|| format!("cannot write {}", self.path.escaped()))
+    }
+
+    /// Empties the file behind a descriptor. Until the result is there, the file keeps its content.
+    fn truncate(&self) -> io::Result<()> {
+        match &self.kind {
+            Kind::Stream(stream) if stream.metadata()?.is_file() => stream.set_len(0),
+            Kind::Stream(_) | Kind::Stdout(_) | Kind::NewFile { .. } => Ok(()),
+        }
     }
 
     /// Creates a temporary file, in which a command can build a large result and check it.
@@ -232,6 +246,7 @@ impl Destination {
                 // A pipe may wait for its reader until Ctrl-C. A file without a name cannot stay behind.
                 let mut buffer = draft.into_file();
                 buffer.rewind()?;
+                self.truncate()?;
                 return io::copy(&mut buffer, &mut &*stream).map(drop);
             }
         };

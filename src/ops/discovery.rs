@@ -47,7 +47,8 @@ pub enum DiscoveryError {
     /// The user's own node does not respond, so nobody vouches for the other members.
     #[error(
         "the node on this host does not respond, so nobody can verify the other members; start it with \
-         `stegcluster serve`, or name a member that you trust, such as --servers {peer}"
+         `stegcluster serve`, or name a member that you trust, such as --servers {peer}. If the \
+         node was removed, run `stegcluster start-over`"
     )]
     OwnNodeDown { peer: String },
     /// A request failed, or there was no server to ask.

@@ -251,7 +251,9 @@ fn query_peers(survivor: &SurvivingNode, auth: &AuthArgs) -> anyhow::Result<Peer
             Err(_) if is_listening(&server) => bail!(
                 "{} may still run: something listens at {}, but does not report a status. If the nodes \
                  use TLS, name their CA with --ca, and give a token with --token-file. Otherwise stop \
-                 that node; if another device has its address, leave this network until you are done",
+                 that node, run `stegcluster recover --dry-run` on both machines, and recover the one \
+                 whose log is newer. If another device has its address, leave this network until you are \
+                 done",
                 member.name,
                 server.address()
             ),

@@ -622,10 +622,12 @@ impl Source {
 }
 
 fn is_rejection(error: &RetryError) -> bool {
-    matches!(
-        error.last,
-        ClientError::Rejected { status: 400..500, .. } | ClientError::NodeTooSmall { .. }
-    )
+    match error.last {
+        ClientError::Rejected { status: 400..500, .. } => true,
+        // A larger node may have made the record.
+        ClientError::NodeTooSmall { .. } => !error.outcome_unknown,
+        _ => false,
+    }
 }
 
 fn is_conflict(error: &RetryError) -> bool {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use stegcluster_api::limits::{JOB_TIMEOUT_MAX, QUEUE_TIMEOUT_S_MAX};
 use stegcluster_platform::clock::{self, Instant};
+use stegcluster_platform::net::own_address;
 use ureq::Agent;
 
 use super::transport::{self, RawRequest, RawResponse};
@@ -34,8 +35,8 @@ pub(super) struct LongRequests {
 
 impl Client {
     /// Makes each attempt of a request with retries last as long as its node runs.
-    /// [`RetryPolicy::total_timeout`](super::RetryPolicy::total_timeout) then counts from the first
-    /// failure.
+    /// [`RetryPolicy::total_timeout`](super::RetryPolicy::total_timeout) then does not count the first
+    /// attempt on each node.
     pub fn waiting_for_work(self) -> Self {
         let timeout = SILENCE_BEFORE_RETRY + self.servers.slack;
         let prober = transport::agent(timeout, &self.servers, &self.stop);
@@ -74,7 +75,10 @@ impl LongRequests {
             self.idle.lock().push(agent);
             return result;
         };
-        result.map_err(|_| {
+        result.map_err(|error| {
+            if !matches!(error, ClientError::NoResponse { .. }) {
+                return error;
+            }
             let cause = TransportError::Silent(silence);
             let error = ClientError::NoResponse { server: server.to_string(), cause };
             if silence >= SILENCE_MAX {
@@ -96,9 +100,16 @@ impl LongRequests {
         let silence = || last_heard.lock().elapsed();
         let has_other_node =
             || client.servers.iter().any(|other| other != server && self.responds(client, other));
+        let mut own_addresses = None;
         while !done.wait(PROBE_INTERVAL) {
             if silence() < PROBE_INTERVAL {
                 continue;
+            }
+            // A probe would succeed from the new address, but the request's connection is dead.
+            let current = own_address::all();
+            let earlier = own_addresses.get_or_insert_with(|| current.clone());
+            if earlier.iter().any(|address| address.is_ipv4() && !current.contains(address)) {
+                return Some(silence());
             }
             if self.responds(client, server) {
                 *last_heard.lock() = clock::now();

@@ -64,6 +64,8 @@ use watchdog::Watchdog;
 const UNREACHABLE_COOLDOWN: Duration = Duration::from_secs(1);
 
 const QUORUM_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+/// The backoff of a server that a request does not try again.
+const BEYOND_ANY_DEADLINE: Duration = Duration::from_hours(365 * 24);
 
 /// The timeouts and retry limits of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -528,6 +530,8 @@ impl Client {
         let mut outcome_unknown = false;
         let mut last = ClientError::Stopped;
         let mut too_small = None;
+        // Whether each server's last attempt showed that it cannot take this request.
+        let mut is_unfit = vec![false; self.servers.len()];
         let mut refused_since = started;
         let watchdog = self.on_slow.map(Watchdog::start);
         while !self.stop.is_triggered()
@@ -550,8 +554,9 @@ impl Client {
             let server_index = choice.server;
             attempts += 1;
             let response = self.attempt(self.servers.nth(server_index), request, remaining);
-            if attempts == 1 && self.long_requests.is_some() {
-                deadline = clock::now() + self.policy.total_timeout;
+            // The time for which a node has worked must leave each other node its attempt.
+            if self.long_requests.is_some() && attempts as usize <= self.servers.len() {
+                deadline += now.elapsed();
             }
             if let Ok(RawResponse { queue_delay: Some(busy), .. }) = &response {
                 self.lock_states()[server_index].queue_delay = Some((*busy, clock::now()));
@@ -574,15 +579,16 @@ impl Client {
             }
             if matches!(error, ClientError::Untrusted { .. } | ClientError::NodeTooSmall { .. }) {
                 // These errors are permanent, so skip this server for the rest of the request.
-                backoff_until[server_index] = Some(deadline);
+                backoff_until[server_index] = Some(started + BEYOND_ANY_DEADLINE);
             }
-            if matches!(error, ClientError::NodeTooSmall { .. }) {
+            let is_too_small = matches!(error, ClientError::NodeTooSmall { .. });
+            if is_too_small {
                 too_small.get_or_insert_with(|| error.clone());
             }
+            is_unfit[server_index] = is_too_small || error.is_unreachable();
             // A node runs, so the absence of the others is no outage. A smaller request would succeed.
             if let Some(too_small) = &too_small
-                && error.is_unreachable()
-                && attempts as usize >= self.servers.len()
+                && is_unfit.iter().all(|is_unfit| *is_unfit)
             {
                 last = too_small.clone();
                 break;

@@ -185,6 +185,10 @@ fn only_the_limit_of_one_node_sends_a_request_to_the_next() {
         let error = client(&[&small.server, other]).commit(0, &id()).unwrap_err();
         assert!(error.attempts == 2 && error.to_string().contains("raise memory_mib"), "{error}");
     }
+    let rejection = respond("503 Service Unavailable", "retry-after: 1\r\n", "busy");
+    let busy = MockServer::start(vec![rejection, respond("200 OK", "", &record_json())]);
+    let response = client(&[&small.server, &dead_server(), &busy.server]).commit(0, &id());
+    assert_eq!(response.unwrap().server_index, 2);
 }
 
 #[test]
@@ -233,8 +237,7 @@ fn peer_gets_requests_only_while_a_trusted_node_vouches_for_it() {
     let client = Client::new(servers, policy, StopSignal::new());
     assert!(client.commit(0, &id()).is_ok());
     for _ in ["the peer has left", "the own node is down"] {
-        // The last word of the own node expires.
-        client.vouchers.lock().take();
+        stegcluster_platform::rt::sleep_blocking(super::trust::VOUCHER_AGE_MAX);
         assert!(client.commit(0, &id()).unwrap_err().last.is_unverified());
     }
     assert_eq!(peer.requests().len(), 1);

@@ -13,7 +13,7 @@ use stegcluster_platform::config::nodes::Endpoint;
 use super::{Client, ClientError, ClientResult, Server, TransportError};
 
 /// A client asks the trusted nodes again if their last word is older than this.
-const VOUCHER_AGE_MAX: Duration = Duration::from_millis(500);
+pub(super) const VOUCHER_AGE_MAX: Duration = Duration::from_millis(500);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What the trusted nodes have last reported.

@@ -10,6 +10,7 @@ use http::{HeaderMap, HeaderValue, Method};
 use serde::de::DeserializeOwned;
 use stegcluster_api::codec::{DURABILITY, IDEMPOTENCY_KEY, TEST_RUN};
 use stegcluster_api::ident::{RecordId, TokenName};
+use stegcluster_api::limits::ADMIN_STREAMS_RESERVED;
 use stegcluster_api::record::Durability;
 use stegcluster_platform::net::conn_limit::ConnPermit;
 use utoipa::{IntoParams, ToSchema};
@@ -22,7 +23,7 @@ use super::error::HttpError;
 use super::forms::{FieldNames, field_names};
 use super::multipart::{self, Fields, UNDECLARED_BYTES};
 use super::{ClientService, HttpResult};
-use crate::service::{Permit, Service, WorkKind};
+use crate::service::{Clearance, Permit, Service, WorkKind};
 
 pub use warp::header::headers_cloned as headers;
 
@@ -94,14 +95,16 @@ pub fn unpaused_service() -> BoxedFilter<(Service,)> {
     connection().and(service()).and_then(check).boxed()
 }
 
-/// Acquires a permit for a streaming response. Rejects if too many streams are open, but allows
-/// `reserve` more than for other routes.
-pub fn stream_permit(reserve: usize) -> BoxedFilter<(ConnPermit,)> {
-    let acquire = move |ClientService { context, client, .. }| {
+/// Acquires a permit for a streaming response. Rejects if too many streams are open. Operators
+/// have a reserve.
+pub fn stream_permit() -> BoxedFilter<(ConnPermit,)> {
+    let acquire = |ClientService { context, client, .. }, service: Service| {
+        let is_operator = service.clearance() == Clearance::Operator;
+        let reserve = if is_operator { ADMIN_STREAMS_RESERVED } else { 0 };
         let permit = context.streams.acquire(client.ip(), reserve);
         or_reject(permit.map_err(HttpError::TooManyStreams))
     };
-    connection().and_then(acquire).boxed()
+    connection().and(service()).and_then(acquire).boxed()
 }
 
 /// Like [`warp::query()`], but the error names the invalid parameter.

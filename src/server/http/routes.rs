@@ -4,7 +4,6 @@
 use std::future::ready;
 use std::sync::LazyLock;
 
-use stegcluster_api::limits::ADMIN_STREAMS_RESERVED;
 use stegcluster_platform::clock;
 use warp::filters::BoxedFilter;
 use warp::{Filter, Rejection, path};
@@ -91,7 +90,7 @@ fn node_routes() -> Vec<Route> {
     let get = || allow("GET, HEAD").and(unpaused_service()).boxed();
     let even_if_paused = || allow("GET, HEAD").and(service()).boxed();
     let with_headers = || get().and(headers()).boxed();
-    let events = with_headers().and(query()).and(stream_permit(0)).then(events::events);
+    let events = with_headers().and(query()).and(stream_permit()).then(events::events);
     vec![
         route("events", path!("cluster" / "events").and(events)),
         route("node", path!("cluster" / "node").and(even_if_paused()).then(cluster::node)),
@@ -115,8 +114,7 @@ fn admin_routes() -> Vec<Route> {
     let under = |name: &'static str| path("admin").and(path(name)).boxed();
     let at = |name| under(name).and(path::end()).boxed();
     let below = |name, action: &'static str| under(name).and(path(action)).and(path::end()).boxed();
-    let permit = stream_permit(ADMIN_STREAMS_RESERVED);
-    let export = get().and(headers()).and(query()).and(permit).then(records::export);
+    let export = get().and(headers()).and(query()).and(stream_permit()).then(records::export);
     vec![
         route("ledger", at("backup").and(export)),
         route("admin", below("backup", "restore").and(post()).and(upload()).then(admin::records)),

@@ -348,7 +348,7 @@ impl Cluster {
         timeout: Duration,
         mut accept: impl FnMut(&ClusterStatus) -> bool,
     ) -> Self {
-        let (seeds, responses) = fetch_from_seeds(seeds.pinned(), timeout);
+        let (seeds, responses) = fetch_from_seeds(seeds.unchecked(), timeout);
         let mut cluster = Self::new(seeds);
         for (server, response) in responses {
             if response.as_ref().ok().is_none_or(&mut accept) {
@@ -618,11 +618,10 @@ impl Cluster {
             Some(node) => has_member(status, node),
             None => self.includes(status),
         };
-        let (_, responses) = fetch_from_seeds(peers.pinned().with_token(None), timeout);
+        let (_, responses) = fetch_from_seeds(peers.unchecked().with_token(None), timeout);
         let results = responses.into_iter().map(|(_, result)| result);
-        Some(health::assess_unverified(
-            results.filter(|it| it.as_ref().ok().is_none_or(is_ours)).collect(),
-        ))
+        let results = results.filter(|it| it.as_ref().ok().is_none_or(is_ours));
+        Some(health::assess_unverified(results.collect()))
     }
 
     /// Returns the nodes that run on this host, of any cluster.

@@ -11,6 +11,9 @@ use super::codec::RecordView;
 use crate::ident::RecordId;
 use crate::record::{ChainHead, Recipient, Title, WatermarkId};
 
+/// The code of the warning of a node that knows a file by its hash, but has too little memory to search it.
+pub const NOT_SEARCHED: &str = "not_searched";
+
 /// The verdict of a trace. Only `exact` and `mark` name anybody.
 /// - `exact`: The file is byte-identical to a recorded one.
 /// - `mark`: The file contains a recorded image, with the fingerprint of at least one copy.

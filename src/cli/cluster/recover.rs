@@ -293,7 +293,8 @@ fn check_safety(survivor: &SurvivingNode, peers: &PeerStatuses) -> anyhow::Resul
     ensure!(
         alive_voters + usize::from(is_voter) < majority(voters),
         "{alive_voters} of {voters} voters respond, and with this node they are a majority: start \
-         this node, and the cluster works again"
+         this node, and the cluster should work again. If it does not, another device may have a member's \
+         address: leave this network, and try again"
     );
     let is_newer = |status: &ClusterStatus| {
         status.own().is_some_and(|own| own.last_log > survivor.summary.last_log)

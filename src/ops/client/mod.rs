@@ -50,7 +50,7 @@ use stegcluster_api::filter::RecordFilter;
 use stegcluster_api::ident::{RecordId, Term};
 use stegcluster_api::problem::Code;
 use stegcluster_api::record::{Durability, Recipient, Record, Title};
-use stegcluster_api::trace::TraceResponse;
+use stegcluster_api::trace::{NOT_SEARCHED, TraceResponse};
 use stegcluster_platform::auth::SecretText;
 use stegcluster_platform::clock::{self, Instant};
 use stegcluster_platform::config::nodes::Endpoint;
@@ -66,6 +66,11 @@ const UNREACHABLE_COOLDOWN: Duration = Duration::from_secs(1);
 const QUORUM_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The backoff of a server that a request does not try again.
 const BEYOND_ANY_DEADLINE: Duration = Duration::from_hours(365 * 24);
+
+/// Returns the warning of a node that has too little memory to search the file.
+fn not_searched(response: &TraceResponse) -> Option<String> {
+    response.warnings.iter().find(|it| it.code == NOT_SEARCHED).map(|it| it.message.clone())
+}
 
 /// The timeouts and retry limits of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -357,7 +362,21 @@ impl Client {
         let path = format!("/api/v1/trace?consistency={consistency}");
         let form = MultipartForm::new().file("file", image);
         let form = originals.iter().fold(form, |form, original| form.file("original", original));
-        self.send(first, &form.post(&path), RawResponse::json)
+        let request = form.post(&path);
+        let response: Response<TraceResponse> = self.send(first, &request, RawResponse::json)?;
+        if not_searched(&response.value).is_none() {
+            return Ok(response);
+        }
+        // The node knew the file by its hash. A larger node can also search it for earlier watermarks.
+        let parse_complete = |raw: RawResponse| {
+            let server = raw.server.clone();
+            let other: TraceResponse = raw.json()?;
+            match not_searched(&other) {
+                Some(message) => Err(ClientError::NodeTooSmall { server, message }),
+                None => Ok(other),
+            }
+        };
+        Ok(self.send(response.server_index + 1, &request, parse_complete).unwrap_or(response))
     }
 
     /// Stores a record without an image: the smallest possible write.
@@ -496,8 +515,9 @@ impl Client {
         request: &RawRequest,
         timeout: Duration,
     ) -> ClientResult<T> {
-        self.check_vouched(server)?;
-        transport::send(&self.agent, server.url(), request, timeout + self.servers.slack)?.json()
+        let timeout = timeout + self.servers.slack;
+        self.if_vouched(server, || transport::send(&self.agent, server.url(), request, timeout))?
+            .json()
     }
 
     /// Makes one attempt of a request that has `remaining` time for its retries.
@@ -507,13 +527,14 @@ impl Client {
         request: &RawRequest,
         remaining: Duration,
     ) -> ClientResult<RawResponse> {
-        self.check_vouched(server)?;
-        self.report_exposure(server, request);
-        if let Some(long_requests) = &self.long_requests {
-            return long_requests.send(self, server, request);
-        }
-        let timeout = self.policy.attempt_timeout.min(remaining);
-        transport::send(&self.agent, server.url(), request, timeout)
+        self.if_vouched(server, || {
+            self.report_exposure(server, request);
+            if let Some(long_requests) = &self.long_requests {
+                return long_requests.send(self, server, request);
+            }
+            let timeout = self.policy.attempt_timeout.min(remaining);
+            transport::send(&self.agent, server.url(), request, timeout)
+        })
     }
 
     /// Tries the servers in turn until success, a permanent error, or the retry policy's limits.

@@ -1,10 +1,12 @@
 //! Parses `--servers`: the addresses of the nodes.
 
 use std::str::FromStr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use derive_more::Display;
 use itertools::Itertools as _;
+use parking_lot::Mutex;
 use stegcluster_api::ident::NodeName;
 use stegcluster_platform::auth::RootCerts;
 use stegcluster_platform::config::nodes::{Endpoint, PORT_DEFAULT};
@@ -134,6 +136,19 @@ pub struct Trust {
     pub peers: Vec<Server>,
 }
 
+/// The peers that have responded ever since a trusted node vouched for them. Clones share the list, so
+/// that all clients of a command know when one has left.
+#[derive(Debug, Clone)]
+pub(super) struct Pins(pub Arc<Mutex<Vec<Server>>>);
+
+impl PartialEq for Pins {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Eq for Pins {}
+
 /// The servers in the given order, without duplicates. There is at least one.
 #[derive(Debug, Clone, PartialEq, Eq, Display)]
 #[display("{}", list.iter().join(", "))]
@@ -144,6 +159,8 @@ pub struct Servers {
     pub(super) roots: Option<RootCerts>,
     pub(super) relays: Vec<AdminRelay>,
     pub(crate) trust: Trust,
+    /// See [`Servers::pinned`].
+    pub(super) pins: Option<Pins>,
     /// Added to the timeouts for connecting and for single requests. Zero on a fast network.
     pub(super) slack: Duration,
 }
@@ -164,6 +181,7 @@ impl Servers {
                 roots: None,
                 relays: Vec::new(),
                 trust: Trust::default(),
+                pins: None,
                 slack: Duration::ZERO,
             })
         }
@@ -195,15 +213,22 @@ impl Servers {
         Self { trust, ..self }
     }
 
-    /// Keeps using the peers, even when no node vouches for them any more. This is for a command that has
-    /// just verified them, that must outlast the trusted nodes, and that sends no file of the user.
-    pub fn pinned(self) -> Self {
+    /// Lets a client contact the peers although nobody vouches for them.
+    pub(crate) fn unchecked(self) -> Self {
         self.with_trust(Trust::default())
     }
 
-    /// Returns true if nobody needs to vouch for `server`.
+    /// Keeps using each peer without asking again, until a request does not reach it. This is for a command
+    /// that has just verified the peers, that must outlast the trusted nodes, and that sends no file of
+    /// the user.
+    pub fn pinned(self) -> Self {
+        Self { pins: Some(Pins(Arc::new(Mutex::new(self.trust.peers.clone())))), ..self }
+    }
+
+    /// Returns true if `server` may say who the members are, and gets admin requests.
     pub fn is_trusted(&self, server: &Server) -> bool {
         !self.trust.peers.contains(server)
+            || self.pins.as_ref().is_some_and(|pins| pins.0.lock().contains(server))
     }
 
     /// Sends admin requests through `relays`.

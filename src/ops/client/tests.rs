@@ -185,8 +185,9 @@ fn only_the_limit_of_one_node_sends_a_request_to_the_next() {
         let error = client(&[&small.server, other]).commit(0, &id()).unwrap_err();
         assert!(error.attempts == 2 && error.to_string().contains("raise memory_mib"), "{error}");
     }
-    let rejection = respond("503 Service Unavailable", "retry-after: 1\r\n", "busy");
-    let busy = MockServer::start(vec![rejection, respond("200 OK", "", &record_json())]);
+    let small = rejecting(TOO_SMALL);
+    let rejection = || respond("503 Service Unavailable", "", "busy");
+    let busy = MockServer::start(vec![rejection(), respond("200 OK", "", &record_json())]);
     let response = client(&[&small.server, &dead_server(), &busy.server]).commit(0, &id());
     assert_eq!(response.unwrap().server_index, 2);
 }
@@ -241,6 +242,22 @@ fn peer_gets_requests_only_while_a_trusted_node_vouches_for_it() {
         assert!(client.commit(0, &id()).unwrap_err().last.is_unverified());
     }
     assert_eq!(peer.requests().len(), 1);
+}
+
+#[test]
+fn pinned_peer_needs_a_voucher_again_after_it_was_unreachable() {
+    let success = || respond("200 OK", "", &record_json());
+    let peer = MockServer::start(vec![success(), MockAction::HangUp, success()]);
+    let trust = Trust { trusted: vec![dead_server()], peers: vec![peer.server.clone()] };
+    let servers = Servers::new([peer.server.clone()]).unwrap().with_trust(trust).pinned();
+    let commit = || {
+        let client = Client::new(servers.clone(), RetryPolicy::default(), StopSignal::new());
+        client.commit_once(&peer.server, &id(), Duration::from_secs(5))
+    };
+    assert!(commit().is_ok());
+    assert!(!commit().unwrap_err().is_unverified());
+    assert!(commit().unwrap_err().is_unverified());
+    assert_eq!(peer.requests().len(), 2);
 }
 
 #[test]

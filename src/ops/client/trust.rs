@@ -54,9 +54,37 @@ impl Client {
             }
         });
         if statuses.iter().any(|status| vouches_for(status, server)) {
+            if let Some(pins) = &self.servers.pins {
+                pins.0.lock().push(server.clone());
+            }
             return Ok(());
         }
         Err(ClientError::NotSent { server: server.to_string(), cause: TransportError::Unverified })
+    }
+
+    /// Sends a request with `send` if it may go to `server` now.
+    pub(super) fn if_vouched<T>(
+        &self,
+        server: &Server,
+        send: impl FnOnce() -> ClientResult<T>,
+    ) -> ClientResult<T> {
+        self.check_vouched(server)?;
+        let result = send();
+        if result.as_ref().is_err_and(ClientError::is_unreachable) {
+            self.unpin(server);
+        }
+        result
+    }
+
+    /// Makes a trusted node vouch for `server` again before the next request, because another device may
+    /// take its address.
+    pub fn unpin(&self, server: &Server) {
+        let Some(pins) = &self.servers.pins else { return };
+        let was_pinned = pins.0.lock().extract_if(.., |pinned| pinned == server).count() > 0;
+        if was_pinned {
+            // What the trusted nodes said before does not count.
+            self.vouchers.lock().take();
+        }
     }
 
     /// Returns a client of the trusted servers and of the peers that they vouch for now. Those are

@@ -163,7 +163,10 @@ impl Service {
             Err(error @ ServiceError::MemoryLimit { .. }) if is_trusted => {
                 let message = format!("the file was not searched for watermarks: {error}");
                 let mut traced = unsearched();
-                traced.response.warnings.push(Warning::new("not_searched", message));
+                traced
+                    .response
+                    .warnings
+                    .push(Warning::new(stegcluster_api::trace::NOT_SEARCHED, message));
                 traced
             }
             Err(error) => return Err(error),

@@ -217,13 +217,33 @@ fn download<'a>(
         let secret = without_files.contains(server).then_some(secret);
         let is_stale = args.stale || secret.is_some();
         let consistency = if is_stale { Consistency::Stale } else { Consistency::Linearizable };
-        match client.ledger(server, consistency, secret, file) {
+        let mut sink = Sink { file, error: None };
+        let result = client.ledger(server, consistency, secret, &mut sink);
+        sink.error.map_or(Ok(()), Err)?;
+        match result {
             Ok(bytes) => return Ok(Ok((server, bytes))),
             Err(error) if should_try_next(&error) => errors.push(error),
             Err(error) => return Ok(Err(error)),
         }
     }
     Ok(Err(ClientError::most_informative(errors)))
+}
+
+/// A file that keeps its write error, so that a full disk is not blamed on the node.
+struct Sink<'a> {
+    file: &'a mut File,
+    error: Option<std::io::Error>,
+}
+
+impl std::io::Write for Sink<'_> {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        let result = self.file.write_all(bytes).map(|()| bytes.len());
+        result.map_err(|error| self.error.insert(error).kind().into())
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        self.file.flush()
+    }
 }
 
 /// Adds what to do after a failed download.

@@ -63,6 +63,11 @@ impl LayerMerger<'_> {
 
     /// Chooses `node_dir`, or else the ledger that an earlier version kept for the same command.
     fn users_dir(&mut self, user: &UserDirs, node_dir: &Path) -> Result<DataDirChoice> {
+        if let Some(dir) = self.further_dir(node_dir) {
+            let id = self.node_name(None)?;
+            self.record(key::DATA_DIR, dir.display(), Source::Default);
+            return Ok(DataDirChoice { id, dir, link: None, warning: None });
+        }
         let mut ledgers =
             user.ledgers_here(self.lookup(key::ID).map_or(ID_DEFAULT, |it| &it.value));
         ledgers.extend(user.earlier_ledgers());
@@ -88,6 +93,24 @@ impl LayerMerger<'_> {
             )
         });
         Ok(DataDirChoice { id, dir, link, warning })
+    }
+
+    /// Returns a directory beside `node_dir` for a further member that the running node there has invited
+    /// to its own machine. That member has the same ledger, so this cannot begin a second one.
+    fn further_dir(&self, node_dir: &Path) -> Option<PathBuf> {
+        let id: NodeName = self.lookup(key::ID)?.value.trim().parse().ok()?;
+        let first = DataDir::peek_member(node_dir).filter(|first| first.node != id)?;
+        let cluster = first.cluster_uuid?;
+        let dir = node_dir.with_file_name(format!("node-{id}"));
+        let is_invited = || {
+            let invitation =
+                self.lookup(key::INVITATION).and_then(|it| it.value.trim().parse().ok());
+            invitation.is_some_and(|it: Invitation| it.is_for(cluster))
+                && crate::local_node::running().iter().any(|node| node.is_in(node_dir))
+        };
+        let has_joined =
+            DataDir::peek_member(&dir).is_some_and(|it| it.cluster_uuid == Some(cluster));
+        (has_joined || is_invited()).then_some(dir)
     }
 
     /// Reads the node's name. It defaults to that of the `member` in the data directory.

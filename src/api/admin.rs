@@ -193,6 +193,9 @@ pub struct AdminResponse {
     pub node: NodeName,
     /// A human-readable description of the outcome.
     pub done: String,
+    /// Only for a fault: how long after this response it begins, in milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub acts_after_ms: Option<u64>,
     /// Only for `transfer-leader`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub transfer: Option<TransferReport>,

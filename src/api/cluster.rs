@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use stegcluster_types::{Digest, display_as_json};
 use utoipa::ToSchema;
 
+use crate::admin::{Direction, FaultAction};
 use crate::ident::{ClusterUuid, LogPosition, NodeName, counted};
 use crate::traffic::TrafficDelta;
 
@@ -79,6 +80,10 @@ pub struct ClusterStatus {
     /// True if this node's peers refuse it. `warnings` says why.
     #[serde(default)]
     pub refused: bool,
+    /// True if the ledger and the watermark key are deleted when the cluster stops, as with `serve
+    /// --local` without `--data-dir`.
+    #[serde(default)]
+    pub temporary: bool,
     pub access: AuthMode,
     /// Sorted by name.
     pub nodes: Vec<NodeStatus>,
@@ -168,7 +173,19 @@ pub struct NodeStatus {
     pub last_error: Option<String>,
     /// The last entry of the node's log.
     pub last_log: LogPosition,
-    /// If the node has no quorum: which voters last denied it a vote or a pre-vote, and why.
+    /// The positions of the newest entries of the node's log, oldest first. An entry is committed if its
+    /// index is at most `commit`.
+    #[serde(default)]
+    pub log_tail: Vec<LogPosition>,
+    /// The faults from `/admin/faults` that are in effect on the node.
+    #[serde(default)]
+    pub faults: Vec<FaultAction>,
+    /// The peers whose traffic the fault `isolate` drops on the node, each with the direction.
+    #[serde(default)]
+    #[schema(value_type = BTreeMap<String, Direction>)]
+    pub cut_links: BTreeMap<NodeName, Direction>,
+    /// If the node has no quorum: which voters denied it a vote or a pre-vote in the present election,
+    /// and why.
     pub denied: Vec<VoteDenial>,
     /// Only on the leader: milliseconds since a quorum last acknowledged it.
     #[schema(required)]
@@ -368,10 +385,8 @@ impl ClusterStatus {
     /// Counts the voters that the responding node reaches, itself included. While that node knows
     /// no voters, this counts the configured nodes.
     pub fn quorum_count(&self) -> QuorumCount {
-        // A node reports itself as no voter during an injected fault.
-        let is_voter = |node: &&NodeStatus| node.voter || node.mode == NodeMode::Faulted;
-        let mut nodes: Vec<&NodeStatus> = self.nodes.iter().filter(is_voter).collect();
-        if !nodes.iter().any(|node| node.voter) {
+        let mut nodes: Vec<&NodeStatus> = self.nodes.iter().filter(|node| node.voter).collect();
+        if nodes.is_empty() {
             nodes = self.nodes.iter().collect();
         }
         QuorumCount {
@@ -456,6 +471,9 @@ impl NodeStatus {
             link: None,
             last_error: None,
             last_log: LogPosition::default(),
+            log_tail: Vec::new(),
+            faults: Vec::new(),
+            cut_links: BTreeMap::new(),
             denied: Vec::new(),
             quorum_ack_ms: None,
             fsync_p99_ms: None,

@@ -7,6 +7,7 @@ pub mod admin;
 pub mod cluster;
 pub mod codec;
 pub mod erasure;
+pub mod failover;
 pub mod filter;
 pub mod ident;
 pub mod keys;

@@ -225,7 +225,7 @@ pub fn html_path(text: &str) -> Result<PathBuf, &'static str> {
 
 /// Formats a progress line, prefixed with the elapsed time in milliseconds.
 pub fn step(ms: f64, text: &str) -> String {
-    format!("{ms:>9.1} ms  {text}\n")
+    format!("{:>7} ms  {text}\n", self::ms(ms))
 }
 
 /// Returns a table. Each column is as wide as its widest cell, with two spaces between columns.
@@ -248,11 +248,7 @@ pub fn table(header: &[&str], rows: &[Vec<String>]) -> String {
 
 /// Formats milliseconds, with one decimal if the value is below 10.
 pub fn ms(value: impl Into<Option<f64>>) -> String {
-    match value.into() {
-        None => "-".to_owned(),
-        Some(value) if value < 10.0 => format!("{value:.1}"),
-        Some(value) => format!("{value:.0}"),
-    }
+    value.into().map_or_else(|| "-".to_owned(), stegcluster_api::failover::format_ms)
 }
 
 /// Prints a line to stderr if stderr is a terminal.

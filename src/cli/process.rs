@@ -166,11 +166,11 @@ pub fn raise_fd_limit() {
     }
 }
 
-/// Stop a process after a delay, and resume it later
+/// Stop a process at a given time, and resume it later
 #[derive(Debug, clap::Args)]
 pub struct FreezeArgs {
     pid: i32,
-    delay_ms: u64,
+    at_unix_ms: u64,
     duration_ms: u64,
 }
 
@@ -181,7 +181,9 @@ pub struct FreezeArgs {
 /// There is no such process.
 pub fn freeze(args: &FreezeArgs) -> anyhow::Result<exit::Code> {
     let pid = Pid::from_raw(args.pid).context("no process has this id")?;
-    sleep_blocking(Duration::from_millis(args.delay_ms));
+    // The limit matters only if the clock has just been set back.
+    let delay = Duration::from_millis(args.at_unix_ms.saturating_sub(clock::unix_ms()));
+    sleep_blocking(delay.min(Duration::from_secs(1)));
     kill_process(pid, Signal::STOP).context("cannot stop the process")?;
     sleep_blocking(Duration::from_millis(args.duration_ms));
     kill_process(pid, Signal::CONT).context("cannot resume the process")?;

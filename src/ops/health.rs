@@ -32,6 +32,8 @@ pub struct HealthReport {
     pub verified: bool,
     #[serde(flatten)]
     pub status: Option<ClusterStatus>,
+    /// The nodes that respond to this host, but not to the node whose status counts.
+    pub isolated: Vec<NodeName>,
     /// One message for each disagreement between nodes.
     pub disagreements: Vec<String>,
     /// Errors from this host's status requests. They do not affect `health`.
@@ -48,10 +50,16 @@ pub fn address(node: &NodeStatus, port: u16) -> String {
 pub fn assess(best: Option<&ClusterStatus>, results: &[StatusResult]) -> HealthReport {
     let statuses: Vec<&ClusterStatus> = results.iter().flatten().collect();
     let errors = results.iter().filter_map(|result| result.as_ref().err());
+    let status = best.map(|best| merged(best, &statuses));
+    let silent =
+        status.iter().flat_map(|it| &it.nodes).filter(|node| !node.responds).map(|node| &node.id);
+    let isolated =
+        silent.filter(|id| statuses.iter().any(|status| status.node.as_ref() == Some(id)));
     HealthReport {
+        isolated: isolated.cloned().collect(),
         health: best.map_or(Health::Unreachable, |best| classify(best, &statuses)),
         verified: true,
-        status: best.map(|best| merged(best, &statuses)),
+        status,
         disagreements: best.map(|best| disagreements(best, &statuses)).unwrap_or_default(),
         errors: errors.map(ToString::to_string).collect(),
     }
@@ -73,7 +81,17 @@ pub fn assess_unverified(results: Vec<StatusResult>) -> HealthReport {
         Err(error) => Err(error),
     };
     let results = results.into_iter().map(strip).collect_vec();
-    let report = assess(most_current(results.iter().flatten()), &results);
+    let mut report = assess(most_current(results.iter().flatten()), &results);
+    // One device's claim must not overrule what this host has seen.
+    let responders =
+        results.iter().flatten().filter_map(|status| status.node.as_ref()).collect_vec();
+    if let Some(status) = &mut report.status {
+        status.can_lose = 0;
+        for node in status.nodes.iter_mut().filter(|node| !responders.contains(&&node.id)) {
+            node.responds = false;
+            node.healthy = false;
+        }
+    }
     HealthReport { verified: report.status.is_none(), ..report }
 }
 
@@ -211,13 +229,24 @@ fn disagreements(best: &ClusterStatus, statuses: &[&ClusterStatus]) -> Vec<Strin
     let voters = |status: &ClusterStatus| {
         status.nodes.iter().filter(|node| node.voter).map(|node| &node.id).join(", ")
     };
+    // An injected fault explains why a node has another leader, and why links fail.
+    let is_cut = |id: &NodeName| {
+        statuses
+            .iter()
+            .filter_map(|it| it.own())
+            .any(|own| own.id == *id && !own.cut_links.is_empty())
+    };
+    let is_explained = |status: &ClusterStatus| status.node.as_ref().is_some_and(is_cut);
     for status in statuses.iter().copied().filter(|status| status.node != best.node) {
         let other = name(status);
         if status.cluster_uuid.is_some() && status.cluster_uuid != best.cluster_uuid {
             messages.push(format!("{other} belongs to another cluster than {reference}"));
             continue;
         }
-        if (&status.leader_id, status.term) != (&best.leader_id, best.term) {
+        if (&status.leader_id, status.term) != (&best.leader_id, best.term)
+            && !is_explained(status)
+            && !is_explained(best)
+        {
             let ours = leader(best);
             let theirs = leader(status);
             messages
@@ -232,11 +261,13 @@ fn disagreements(best: &ClusterStatus, statuses: &[&ClusterStatus]) -> Vec<Strin
     for [a, b] in diverged_ledgers(statuses) {
         messages.push(format!("the ledgers of {} and {} differ", a.id, b.id));
     }
-    for status in statuses {
+    for status in statuses.iter().filter(|status| !is_explained(status)) {
         let reporter = name(status);
         let up = |id| statuses.iter().any(|status| status.node.as_ref() == Some(id));
         // Both nodes responded to this host. If one cannot reach the other, their link is broken.
-        for node in status.nodes.iter().filter(|node| !node.healthy && up(&node.id)) {
+        for node in
+            status.nodes.iter().filter(|node| !node.healthy && up(&node.id) && !is_cut(&node.id))
+        {
             let Some(last_error) = &node.last_error else { continue };
             messages.push(format!("{reporter} cannot reach {}: {last_error}", node.id));
         }

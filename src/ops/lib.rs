@@ -9,5 +9,6 @@ pub mod drill;
 pub mod fleet;
 pub mod health;
 pub mod load;
+pub mod measurement;
 pub mod quorum;
 pub mod units;

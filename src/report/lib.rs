@@ -1,8 +1,11 @@
-//! Words the result of a trace. The command line and the node share this code, so that both say the
-//! same. Begin with [`summary`] for text, and [`Report`] for a web page.
+//! Words the result of a trace, and draws a failover. The command line and the node share this code, so
+//! that both show the same. Begin with [`summary`] for the text of a trace, [`Report`] for its web page, and
+//! [`diagram()`] for a failover.
 
+mod diagram;
 mod page;
 mod text;
 
+pub use self::diagram::diagram;
 pub use self::page::{Report, STYLE};
 pub use self::text::{Entry, Summary, summary};

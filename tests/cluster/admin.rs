@@ -244,13 +244,13 @@ fn kill_leader_reports_each_step() {
     assert_ne!(report["new_leader"], report["old_leader"]);
     let ms = |key: &str| report[key].as_f64().unwrap_or_else(|| panic!("no {key}: {report:#}"));
     // A new leader must accept writes before the old leader resumes.
-    for key in ["elect_ms", "first_commit_ms", "write_pause_ms"] {
+    for key in ["elected_ms", "pause_ms", "elect_ms", "write_pause_ms"] {
         assert!((1.0..800.0).contains(&ms(key)), "{key}: {report:#}");
     }
     assert!(ms("caught_up_ms") > 700.0, "{report:#}");
     let old = cluster.wait_healthy();
     let killed = run(&cluster, &["kill-leader"]);
-    check(&killed, 0, &["SIGKILL to", "stands for election", "writes resume", "no write for"]);
+    check(&killed, 0, &["SIGKILL to", "stands for election", "writes resume", ", pause "]);
     cluster.kill(old);
     cluster.start(old);
     let terminated = cluster.wait_healthy();

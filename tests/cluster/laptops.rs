@@ -201,6 +201,10 @@ fn assert_stranger_gets_no_names(machines: &Machines<'_>) {
 fn three_laptops_join_with_four_commands_and_follow_a_new_subnet() {
     on_machines(4, &[], |machines| {
         let lines = form_with_four_commands(machines);
+        for machine in LAPTOPS {
+            // A healthy join advises no repair.
+            expect(machines, machine, "grep -E 'WARN .*(firewall|members remove)' log", 1, "");
+        }
         expect(machines, "n2", "stegcluster bench --clients 20 --reqs 200", 0, "failed 0 ");
         expect(machines, "n3", "stegcluster failover-drill --iterations 5", 0, "PASS: 5/5");
         wait_healthy(machines);
@@ -231,7 +235,7 @@ fn three_laptops_join_with_four_commands_and_follow_a_new_subnet() {
         wait_healthy(machines);
         expect(machines, "n1", "stegcluster records list", 0, "Ida");
 
-        expect(machines, "n1", "stegcluster kill-leader --wait", 0, "is back");
+        expect(machines, "n1", "stegcluster kill-leader --wait", 0, "has caught up");
         wait_healthy(machines);
         expect(machines, "n1", "stegcluster kill-leader | tail -n 1", 0, "&& stegcluster serve");
     });
@@ -397,7 +401,12 @@ fn local_cluster_leaves_nothing_behind_and_kept_data_is_named_as_a_leftover() {
         let files = "find . -type f ! -name log ! -name photo.jpg ! -name .environment | wc -l";
         expect(machines, "n1", "mkdir tmp; TMPDIR=$PWD/tmp", 0, "");
         machines.start_node("n1", "stegcluster serve --local 3 --open >>log");
-        wait_for(machines, "n1", "cat log", "The dashboard is at http://127.0.0.1:8081/");
+        wait_for(machines, "n1", "cat log", "http://127.0.0.1:8081/#token=");
+        // The link's token is that of every node.
+        let tokens = "{ sed -n 's/.*#token=//p' log; cat tmp/*/n?/admin.token; } | uniq -c";
+        assert!(run(machines, "n1", tokens).1.starts_with("4 "));
+        let mark = "stegcluster mark photo.jpg --for press --out - 2>&1 >/dev/null";
+        expect(machines, "n1", mark, 0, "this cluster is temporary");
         expect(machines, "n1", "stegcluster status", 0, "anybody who reaches the client port");
         assert!(machines.stop_nodes("n1"));
         assert_eq!(run(machines, "n1", files).1, "0");
@@ -405,6 +414,7 @@ fn local_cluster_leaves_nothing_behind_and_kept_data_is_named_as_a_leftover() {
 
         machines.start_node("n1", "stegcluster serve --local 3 --data-dir data >>log");
         wait_for(machines, "n1", "cat log", "keeps that directory");
+        expect(machines, "n1", "stegcluster status --json | jq .temporary", 0, "false");
         assert!(machines.stop_nodes("n1"));
         expect(machines, "n1", "stegcluster serve --local 1 --data-dir data", 1, "use --local 3");
         machines.start_node("n1", &format!("stegcluster serve --id n1 {PEERS}"));
@@ -412,6 +422,18 @@ fn local_cluster_leaves_nothing_behind_and_kept_data_is_named_as_a_leftover() {
             let text = wait_for(machines, "n1", script, "belongs to another cluster");
             assert!(!text.contains("recover"), "{text}");
         }
+    });
+}
+
+#[test]
+fn node_invites_further_members_to_its_own_machine() {
+    on_machines(1, &[], |machines| {
+        machines.start_node("n1", "stegcluster serve --init --listen 127.0.0.1:8081");
+        wait_for(machines, "n1", "stegcluster status", "healthy");
+        for (port, line) in (8082..).zip(invite(machines, "n2 n3")) {
+            machines.start_node("n1", &format!("{line} --listen 127.0.0.1:{port}"));
+        }
+        wait_for(machines, "n1", "stegcluster status", "can lose 1 more");
     });
 }
 

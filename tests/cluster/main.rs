@@ -71,6 +71,7 @@ mod startup_errors;
 mod stego;
 mod support;
 mod test_runs;
+mod timelines;
 mod tokens;
 mod upgrade;
 mod watermarks;

@@ -377,7 +377,7 @@ fn tls_cluster_fails_over_under_load() {
         assert_eq!(summary[key], 0, "{key}: {summary:#}");
     }
     // The followers must detect the crash without waiting for the election timeout.
-    let worst = summary["first_commit_ms"]["max"].as_f64().unwrap();
+    let worst = summary["pause_ms"]["max"].as_f64().unwrap();
     assert!(worst < 1000.0, "{summary:#}");
 }
 

@@ -39,10 +39,19 @@ enum Bug {
     StaleRead,
     /// One node has no leader after a leadership transfer.
     Leaderless,
+    /// The response to a fault does not arrive.
+    LostResponse,
+    /// No write succeeds after an election.
+    NoWrites,
+    /// Each election takes two terms.
+    SplitVote,
 }
 
 /// Delay between a stop request and the fake node's restart.
 const SHUTDOWN_DELAY: Duration = Duration::from_millis(300);
+
+/// When a fake node claims to act on a fault.
+const ACTS_AFTER: Duration = Duration::from_secs(100);
 
 /// Fake HTTP nodes that share one in-memory ledger.
 struct FakeCluster {
@@ -121,13 +130,22 @@ impl FakeCluster {
                 if state.leader == number {
                     state.elect_next();
                 }
-                ok(json!({"node": name(number), "done": "stopping"}))
+                if self.bug == Bug::LostResponse {
+                    return (503, b"{}".to_vec());
+                }
+                let acts_after_ms = ACTS_AFTER.as_millis() as u64;
+                ok(
+                    json!({"node": name(number), "done": "stopping", "acts_after_ms": acts_after_ms}),
+                )
             }
             "/admin/faults/end" => ok(json!({"node": name(number), "done": "restored"})),
             "/api/v1/embed" => {
                 let image = format!("image of {key}").into_bytes();
                 state.commit(key, number, Method::Lsb, &image);
                 (200, image)
+            }
+            "/api/commit" if self.bug == Bug::NoWrites && state.elections > 0 => {
+                (503, b"{}".to_vec())
             }
             "/api/commit" => ok(json!(state.commit(key, number, Method::None, b""))),
             run if run.ends_with("/records") => ok(self.listing(number, &state)),
@@ -162,7 +180,7 @@ impl FakeCluster {
                     .take(1)
                     .for_each(|view| view.record.stego_sha256 = Digest::sha256(b"other"));
             }
-            Bug::None | Bug::StaleRead | Bug::Leaderless => {}
+            _ => {}
         }
         json!({"records": records, "next": null})
     }
@@ -182,7 +200,7 @@ impl FakeCluster {
         let is_leaderless = self.bug == Bug::Leaderless && number == 2 && state.leader != 0;
         ClusterStatus {
             node: name(number).parse().ok(),
-            term: 1 + state.elections,
+            term: 1 + state.elections * if self.bug == Bug::SplitVote { 2 } else { 1 },
             leader_id: if is_leaderless { None } else { name(state.leader).parse().ok() },
             quorum: true,
             healthy: true,
@@ -216,13 +234,17 @@ fn name(number: usize) -> String {
 
 /// Runs a drill with two leadership transfers against a fake cluster.
 fn drill(bug: Bug) -> (drill::DrillRun, DrillTarget) {
-    drill_with(bug, DrillPlan { faults: vec![FaultKind::Transfer], ..DrillPlan::default() })
+    drill_with(bug, plan(FaultKind::Transfer))
+}
+
+fn plan(fault: FaultKind) -> DrillPlan {
+    DrillPlan { faults: vec![fault], pace_ms: 5, ..DrillPlan::default() }
 }
 
 fn drill_with(bug: Bug, plan: DrillPlan) -> (drill::DrillRun, DrillTarget) {
     let (_fake, servers) = FakeCluster::start(bug);
     let mut target = DrillTarget::Remote(servers, None);
-    let plan = DrillPlan { iterations: 2, clients: 2, pace_ms: 5, ..plan };
+    let plan = DrillPlan { iterations: 2, clients: 2, ..plan };
     let ignore = |_: u32, _: &IterationReport| {};
     let hooks = ProgressHooks { progress: &|_| {}, iteration: &ignore };
     let outcome = drill::run(&mut target, &plan, &Interrupt::default(), &hooks);
@@ -290,11 +312,10 @@ fn detects_stale_reads() {
 fn a_cluster_that_never_recovers_gets_a_report() {
     let max = Duration::from_millis(500);
     let plan = DrillPlan {
-        faults: vec![FaultKind::Transfer],
         settle_timeout: max,
         failover_timeout: max,
         rejoin_timeout: max,
-        ..DrillPlan::default()
+        ..plan(FaultKind::Transfer)
     };
     let (outcome, _) = drill_with(Bug::Leaderless, plan);
     let (report, summary) = (&outcome.report, &outcome.report.summary);
@@ -308,22 +329,46 @@ fn a_cluster_that_never_recovers_gets_a_report() {
     assert!(summary.counts.ok > 0 && !outcome.operations.is_empty(), "{summary:#?}");
 }
 
-/// A fake node responds to every request, also while it restarts.
 #[test]
-fn crash_is_recognised_although_no_probe_fails() {
-    let plan = DrillPlan { faults: vec![FaultKind::Crash], ..DrillPlan::default() };
-    let (outcome, _) = drill_with(Bug::None, plan);
-    assert_eq!(outcome.report.verdict(), Verdict::Passed, "{:#?}", outcome.report.summary);
-    assert_eq!(outcome.report.iterations.len(), 2);
+fn fault_begins_when_the_node_says_and_has_no_times_without_that_response() {
+    let told = drill_with(Bug::None, plan(FaultKind::Term)).0.report;
+    assert_eq!(told.verdict(), Verdict::Passed, "{:#?}", told.summary);
+    assert!(told.iterations.iter().all(|it| it.t_s > ACTS_AFTER.as_secs_f64()), "{told:#?}");
+
+    let lost = drill_with(Bug::LostResponse, plan(FaultKind::Crash)).0.report;
+    assert!(lost.verdict() == Verdict::Passed && lost.summary.acked > 0, "{:#?}", lost.summary);
+    assert!(lost.iterations.iter().all(|it| it.measurement.0.is_none()), "{lost:#?}");
+}
+
+#[test]
+fn pause_does_not_include_the_rest_of_the_clients() {
+    let report =
+        drill_with(Bug::None, DrillPlan { pace_ms: 1500, ..plan(FaultKind::Transfer) }).0.report;
+    assert!(report.summary.times["pause_ms"].max.is_some_and(|ms| ms < 700.0), "{report:#?}");
+}
+
+#[test]
+fn repeated_vote_is_not_the_loss_of_a_healthy_leader() {
+    let summary = report(Bug::SplitVote).summary;
+    assert_eq!((summary.repeated_votes, summary.spurious_elections), (2, 0));
+}
+
+#[test]
+fn new_leader_without_a_write_is_no_recovery() {
+    let (fake, servers) = FakeCluster::start(Bug::NoWrites);
+    let status = fake.status(0, &fake.state.lock());
+    let plan =
+        DrillPlan { failover_timeout: Duration::from_millis(500), ..plan(FaultKind::Transfer) };
+    let mut target = DrillTarget::Remote(servers, None);
+    let outcome = drill::fail_over(&mut target, &plan, &Interrupt::default(), &status).unwrap();
+    assert_eq!(outcome.recovery, drill::Recovery::NoWrite);
 }
 
 #[test]
 fn rolling_restart_waits_for_each_process_to_exit() {
-    let plan = DrillPlan { faults: vec![FaultKind::RollingRestart], ..DrillPlan::default() };
-    let (outcome, _) = drill_with(Bug::None, plan);
+    let (outcome, _) = drill_with(Bug::None, plan(FaultKind::RollingRestart));
     assert_eq!(outcome.report.verdict(), Verdict::Passed, "{:#?}", outcome.report.summary);
-    for iteration in &outcome.report.iterations {
-        let restarts_ms = iteration.caught_up_ms.unwrap();
-        assert!(restarts_ms >= 3.0 * SHUTDOWN_DELAY.as_secs_f64() * 1e3, "{restarts_ms} ms");
-    }
+    let [first, second] = &outcome.report.iterations[..] else { panic!("{:#?}", outcome.report) };
+    let restarts_s = second.t_s - first.t_s;
+    assert!(restarts_s >= 3.0 * SHUTDOWN_DELAY.as_secs_f64(), "{restarts_s} s");
 }

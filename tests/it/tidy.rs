@@ -53,7 +53,7 @@ const LAYERS: &[(&str, Layers)] = &[
         "ops",
         &[
             &["advice"],
-            &["client", "units"],
+            &["client", "measurement", "units"],
             &["fleet", "health", "load", "quorum"],
             &["discovery", "drill"],
             &["doctor"],

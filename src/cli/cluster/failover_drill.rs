@@ -8,12 +8,13 @@ use stegcluster_api::cluster::NodeStatus;
 use stegcluster_ops::client::Interrupt;
 use stegcluster_ops::discovery::STATUS_TIMEOUT;
 use stegcluster_ops::drill::report::Verdict;
-use stegcluster_ops::drill::timeline::{IterationReport, Milestone, Quantiles, TimingStats};
+use stegcluster_ops::drill::timeline::{IterationReport, Quantiles, TimingStats};
 use stegcluster_ops::drill::{
     self, DrillPlan, DrillReport, DrillTarget, FaultKind, ProgressHooks, RestartCommand, Slo,
     artifacts,
 };
 use stegcluster_ops::health::address;
+use stegcluster_ops::measurement::TIMES;
 use stegcluster_ops::units;
 
 use super::report::{self, ReportArgs};
@@ -25,7 +26,7 @@ use crate::{exit, output, term};
 /// The smallest cluster that survives the loss of a node.
 const NODES_MIN: usize = 3;
 const ITERATIONS_DEFAULT: u32 = 5;
-/// Width of a timeline, in columns.
+/// Width of the line that names the target, in columns.
 const WIDTH: usize = 80;
 
 /// Inject faults under load, and verify that no record is lost
@@ -46,17 +47,15 @@ const WIDTH: usize = 80;
 /// kill-both-followers (the leader must then embed in solo mode, and acknowledge no record) and wipe
 /// (deletes a follower's data directory). The last two need local nodes.
 ///
-/// During a leader fault, the drill also sends a probe write to each surviving node every 5 ms,
-/// without waiting for responses. In the table, 1ST COMMIT is the time until a write sent after
-/// the fault is acknowledged. GAP is the longest interval without a successful client write; with
-/// --load 0, it uses the probe writes. REJOIN is the time that the node needed to catch up, once it
-/// ran again. In the JSON, view_ms is the time from the first
-/// commit until every surviving node reports the new leader.
+/// Each fault has three times. ELECTED runs from the fault until another node has won the election.
+/// PAUSE is the longest time without a successful write; to measure it, the drill sends a small write
+/// every 4 ms, without waiting for responses. CAUGHT UP runs from the fault until the failed node is
+/// back, and has every entry. A fault has no times if the response to its request was lost.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster failover-drill --iterations 5
   stegcluster failover-drill --local 5 --faults all --report drill.html
-  stegcluster failover-drill --slo 'client_gap_ms.p99<250,failed<0.1%'
+  stegcluster failover-drill --slo 'pause_ms.p99<250,failed<0.1%'
   stegcluster failover-drill --load 0 --iterations 100 --faults crash,freeze
   stegcluster failover-drill --servers 10.0.0.1:8081 \\
       --restart-cmd 'ssh $STEGCLUSTER_HOST systemctl start stegcluster'")]
@@ -69,7 +68,7 @@ pub struct FailoverDrillArgs {
     /// Proceed even if losing the leader breaks the quorum
     #[arg(long)]
     allow_outage: bool,
-    /// Also show the stages of each failover, the medians, and the checks
+    /// Also show the steps of each failover, the medians, and the checks
     #[arg(long, short)]
     verbose: bool,
     /// Number of faults [default: 5, or one for each of --faults if those are more]
@@ -97,7 +96,7 @@ pub struct FailoverDrillArgs {
     #[arg(long, value_name = "COMMAND", conflicts_with = "local")]
     restart_cmd: Option<String>,
     /// Exit with 3 if an SLO is missed. Takes a comma-separated list of MEASURE[.p50|.p99|.max] <
-    /// LIMIT, such as client_gap_ms.p99<250,failed<0.1%
+    /// LIMIT, such as pause_ms.p99<250,failed<0.1%
     #[arg(long, value_name = "TARGETS", value_parser = Slo::parse_list)]
     slo: Option<std::vec::Vec<Slo>>,
     /// Print JSON instead of text
@@ -105,7 +104,7 @@ pub struct FailoverDrillArgs {
     json: bool,
     #[command(flatten)]
     report: ReportArgs,
-    /// Where to save the history, ledgers and logs after a safety violation
+    /// Where to save the history, ledgers and logs if the drill fails
     #[arg(long, value_name = "DIR", default_value = ".")]
     evidence: PathBuf,
 }
@@ -148,7 +147,7 @@ pub fn run(args: FailoverDrillArgs) -> anyhow::Result<exit::Code> {
         Verdict::Unfinished | Verdict::TargetMissed => exit::NEGATIVE,
         Verdict::Passed | Verdict::Interrupted => exit::OK,
     };
-    if matches!(report.verdict(), Verdict::Unsafe | Verdict::Unfinished) {
+    if matches!(report.verdict(), Verdict::Unsafe | Verdict::Unfinished | Verdict::TargetMissed) {
         match artifacts::save(&args.evidence, &outcome, &mut target) {
             Ok(dir) => output::eprint(&format!("the evidence is in {}", dir.escaped())),
             Err(error) => {
@@ -257,8 +256,7 @@ struct FaultTable {
 }
 
 impl FaultTable {
-    const HEADER: [&str; 8] =
-        ["#", "FAULT", "LEADER", "ELECT", "1ST COMMIT", "GAP", "REJOIN", "FAILED"];
+    const HEADER: [&str; 7] = ["#", "FAULT", "LEADER", "ELECTED", "PAUSE", "CAUGHT UP", "FAILED"];
 
     fn new(plan: &DrillPlan, name_width: usize) -> Self {
         let faults = plan.faults.iter().map(|fault| fault.as_str().len());
@@ -269,12 +267,12 @@ impl FaultTable {
         }
     }
 
-    fn line(&self, cells: [&str; 8]) -> String {
-        let [number, fault, leaders, elect, commit, gap, rejoin, failed] = cells;
+    fn line(&self, cells: [&str; 7]) -> String {
+        let [number, fault, leaders, elected, pause, caught_up, failed] = cells;
         let Self { number_width, fault_width, leaders_width } = *self;
         format!(
-            "{number:>number_width$}  {fault:fault_width$}  {leaders:leaders_width$}  {elect:>5}  \
-             {commit:>10}  {gap:>5}  {rejoin:>6}  {failed:>6}\n"
+            "{number:>number_width$}  {fault:fault_width$}  {leaders:leaders_width$}  {elected:>7}  \
+             {pause:>5}  {caught_up:>9}  {failed:>6}\n"
         )
     }
 
@@ -282,22 +280,20 @@ impl FaultTable {
     fn row(&self, number: u32, report: &IterationReport, verbose: bool) -> String {
         let mut text =
             if number == 1 { format!("\n{}", self.line(Self::HEADER)) } else { String::new() };
+        let times = report.measurement.times();
         text += &self.line([
             &number.to_string(),
             report.fault,
             &format!("{} -> {}", report.old_leader, report.new_leader.as_deref().unwrap_or("?")),
-            &units::duration(report.elect_ms),
-            &units::duration(report.first_commit_ms),
-            &units::duration(report.client_gap_ms),
-            &units::duration(report.rejoin_ms),
+            &units::duration(times.elected_ms),
+            &units::duration(times.pause_ms),
+            &units::duration(times.caught_up_ms),
             &(report.failed + report.unknown).to_string(),
         ]);
         if verbose {
-            let event = |it: &Milestone| format!("{} {}", output::ms(it.t_ms), it.label);
-            let events: Vec<String> = report.timeline.iter().map(event).collect();
-            for line in term::wrapped(&events.join(" > "), WIDTH - 4, 0) {
-                text += &format!("    {line}\n");
-            }
+            text.extend(
+                report.measurement.steps().iter().map(|step| output::step(step.at_ms, &step.label)),
+            );
         }
         text
     }
@@ -326,13 +322,26 @@ fn render(report: &DrillReport, verbose: bool) -> String {
             summary.duplicated
         ),
     };
+    let failed = summary.counts.failed + summary.counts.unknown;
+    if report.config.plan.clients > 0 {
+        text += &format!("{failed} of {} requests failed\n", failed + summary.counts.ok);
+    }
+    if summary.repeated_votes > 0 {
+        let votes = output::count(summary.repeated_votes as usize, "vote", "votes");
+        text += &format!("{votes} had no winner, so the nodes voted again; that only costs time\n");
+    }
+    if summary.spurious_elections > 0 {
+        let leaders =
+            output::count(summary.spurious_elections as usize, "healthy leader", "healthy leaders");
+        text +=
+            &format!("! the cluster replaced {leaders}; is a machine or the network overloaded?\n");
+    }
     text + &format!("{verdict}: {done}/{planned} faults; {records}\n")
 }
 
 /// Renders the median and maximum times per fault kind, and the results of the safety checks.
 fn details(report: &DrillReport) -> String {
-    let header =
-        ["FAULT", "N", "DETECT", "ELECT", "1ST COMMIT", "GAP", "REJOIN", "FAILED", "UNKNOWN"];
+    let header = ["FAULT", "N", "ELECTED", "PAUSE", "CAUGHT UP", "FAILED", "UNKNOWN"];
     let summary = &report.summary;
     let mut rows: Vec<Vec<String>> = Vec::new();
     for (fault, stats) in &summary.by_fault {
@@ -347,17 +356,13 @@ fn details(report: &DrillReport) -> String {
         rows.push(row("all", report.iterations.len(), &summary.times, failed, unknown));
     }
     let mut text = "\n".to_owned() + &output::table(&header, &rows);
-    text += "times in ms, as median/longest; REJOIN counts from the node's return\n\n";
-    for (fault, stats) in &summary.by_fault {
-        text += &stages(fault, &stats.times);
-    }
+    text += "times in ms, as median/longest\n\n";
     text += &format!(
-        "load: ok {}, failed {}, unknown {}, retried {}; longest gap {} ms; seed {}\n",
+        "load: ok {}, failed {}, unknown {}, retried {}; seed {}\n",
         summary.counts.ok,
         summary.counts.failed,
         summary.counts.unknown,
         summary.counts.retried,
-        output::ms(summary.max_gap_ms),
         report.seed
     );
     text += &format!(
@@ -365,28 +370,10 @@ fn details(report: &DrillReport) -> String {
         summary.linearizable_checked, summary.linearizable_reads, summary.linearizable_missed
     );
     text += &format!(
-        "leaders: {} terms led, {} of them by two nodes; spurious elections: {}\n",
-        summary.terms_led, summary.terms_conflicting, summary.spurious_elections
+        "leaders: {} terms led, {} of them by two nodes\n",
+        summary.terms_led, summary.terms_conflicting
     );
     text
-}
-
-/// Formats the median time from the fault to each failover stage. Empty if there was no election.
-fn stages(fault: &str, times: &TimingStats) -> String {
-    if times["won_ms"].p50.is_none() {
-        return String::new();
-    }
-    let stages = [
-        ("suspected", times["suspected_ms"]),
-        ("declared dead", times["declared_dead_ms"]),
-        ("agreed", times["agreed_ms"]),
-        ("won", times["won_ms"]),
-        ("first commit", times["first_commit_ms"]),
-    ];
-    let measured = stages.iter().filter(|(_, spread)| spread.p50.is_some());
-    let parts: Vec<String> =
-        measured.map(|(stage, spread)| format!("{stage} {}", output::ms(spread.p50))).collect();
-    format!("{fault}, medians from the fault on: {}\n", parts.join(", "))
 }
 
 fn row(fault: &str, count: usize, times: &TimingStats, failed: u64, unknown: u64) -> Vec<String> {
@@ -395,8 +382,7 @@ fn row(fault: &str, count: usize, times: &TimingStats, failed: u64, unknown: u64
         Quantiles { p50, max, .. } => format!("{}/{}", output::ms(p50), output::ms(max)),
     };
     let mut cells = vec![fault.to_owned(), count.to_string()];
-    let columns = ["detect_ms", "elect_ms", "first_commit_ms", "client_gap_ms", "rejoin_ms"];
-    cells.extend(columns.map(pair));
+    cells.extend(TIMES.map(|(name, _)| pair(name)));
     cells.extend([failed.to_string(), unknown.to_string()]);
     cells
 }

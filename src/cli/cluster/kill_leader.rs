@@ -10,8 +10,8 @@ use stegcluster_api::ident::NodeName;
 use stegcluster_api::record::escape_invisible;
 use stegcluster_ops::client::{ClientError, Interrupt};
 use stegcluster_ops::discovery::{Cluster, STATUS_TIMEOUT};
-use stegcluster_ops::drill::timeline::IterationReport;
-use stegcluster_ops::drill::{self, DrillPlan, DrillTarget, FaultKind, IterationOutcome};
+use stegcluster_ops::drill::{self, DrillPlan, DrillTarget, FaultKind, IterationOutcome, Recovery};
+use stegcluster_ops::measurement::Measurement;
 use stegcluster_platform::config::raw::Setting;
 use stegcluster_platform::config::resolve::CONFIG_VARIABLE;
 use stegcluster_platform::executable::shell_word;
@@ -67,7 +67,7 @@ enum KillSignal {
     Freeze,
 }
 
-/// The output of `--json`. Times are relative to the fault, except `write_pause_ms`.
+/// The output of `--json`.
 #[derive(Debug, Serialize)]
 struct FailoverReport {
     schema: u32,
@@ -76,28 +76,18 @@ struct FailoverReport {
     old_term: u64,
     new_leader: String,
     term: u64,
-    elect_ms: f64,
-    /// Time until a write sent after the fault was first acknowledged.
-    first_commit_ms: Option<f64>,
-    /// The longest time between two acknowledged writes.
+    #[serde(flatten)]
+    measurement: Measurement,
+    /// The pause, under its name of version 0.3.0.
     write_pause_ms: Option<f64>,
-    /// Time until the old leader had rejoined and caught up. Needs `--wait`.
-    caught_up_ms: Option<f64>,
     /// The shell command that starts the old leader again on its machine, if it stays down.
     start_command: Option<String>,
-    timeline: Vec<TimelineStep>,
-}
-
-#[derive(Debug, Clone, PartialEq, Serialize)]
-struct TimelineStep {
-    at_ms: f64,
-    label: String,
 }
 
 /// Kills the leader, waits for a new one, and prints the timeline.
 ///
 /// # Errors
-/// There is no leader, the fault cannot be injected, or the failover times out.
+/// There is no leader, the fault cannot be injected, or no leader is elected or no write succeeds in time.
 pub fn run(args: KillLeaderArgs) -> anyhow::Result<exit::Code> {
     let cluster = args.servers.seeds()?.discover(STATUS_TIMEOUT);
     let cluster = cluster.ready_for_faults(output::show_slow_request)?;
@@ -132,19 +122,19 @@ pub fn run(args: KillLeaderArgs) -> anyhow::Result<exit::Code> {
     // Abort on the first Ctrl-C. Unlike the drill, this command has no final verification.
     let interrupt = Interrupt { graceful: stop.clone(), forced: stop };
     let mut target = DrillTarget::Remote(servers, None);
-    let IterationOutcome { report: failover, .. } =
+    let IterationOutcome { report: failover, recovery } =
         in_test_run(&plan.test_run, &mut target, |target| {
             drill::fail_over(target, &plan, &interrupt, status)
         })?;
 
-    let timeline = timeline(&failover);
     if !args.json {
-        timeline.iter().for_each(|step| output::print(&output::step(step.at_ms, &step.label)));
+        for step in failover.measurement.steps() {
+            output::print(&output::step(step.at_ms, &step.label));
+        }
     }
     let advice = start_command.as_ref().map(|it| format!("\n{}", start_advice(old.as_str(), it)));
     let advice = advice.unwrap_or_default();
-    let new_leader = failover.new_leader.zip(failover.elect_ms);
-    let Some((new_leader, elect_ms)) = new_leader else {
+    let Some(new_leader) = failover.new_leader else {
         ensure!(
             !loses_quorum,
             ClientError::NoQuorum {
@@ -153,6 +143,10 @@ pub fn run(args: KillLeaderArgs) -> anyhow::Result<exit::Code> {
         );
         bail!("no new leader replaced {old} within {timeout_ms} ms{advice}");
     };
+    ensure!(
+        recovery != Recovery::NoWrite,
+        "{new_leader} replaced {old}, but no write succeeded within {timeout_ms} ms; see stegcluster status{advice}"
+    );
     let report = FailoverReport {
         schema: 1,
         signal: args.signal,
@@ -160,16 +154,13 @@ pub fn run(args: KillLeaderArgs) -> anyhow::Result<exit::Code> {
         old_term,
         new_leader,
         term: failover.term,
-        elect_ms,
-        first_commit_ms: failover.first_commit_ms,
-        write_pause_ms: failover.client_gap_ms,
-        caught_up_ms: failover.caught_up_ms,
+        write_pause_ms: failover.measurement.times().pause_ms,
+        measurement: failover.measurement,
         start_command,
-        timeline,
     };
     output::emit(args.json, &report, summary)?;
     ensure!(
-        !args.wait || report.caught_up_ms.is_some(),
+        !args.wait || recovery == Recovery::Complete,
         "{old} did not come back within {timeout_ms} ms; see its log"
     );
     Ok(exit::OK)
@@ -214,34 +205,23 @@ fn start_advice(name: &str, command: &str) -> String {
     )
 }
 
-/// Returns the observed failover stages in chronological order.
-fn timeline(failover: &IterationReport) -> Vec<TimelineStep> {
-    let old = &failover.old_leader;
-    let stages = failover.stages;
-    let new = failover.new_leader.as_deref().unwrap_or("nobody");
-    let steps = [
-        (stages.suspected_ms, format!("a node suspects that {old} is dead")),
-        (stages.declared_dead_ms, format!("{new} has evidence that {old} is dead")),
-        (stages.agreed_ms, format!("{new} stands for election")),
-        (failover.elect_ms, format!("{new} leads, in term {}", failover.term)),
-        (failover.first_commit_ms, "writes resume".to_owned()),
-        (failover.caught_up_ms, format!("{old} is back, and has every entry")),
-    ];
-    let observed =
-        steps.into_iter().filter_map(|(at_ms, label)| Some(TimelineStep { at_ms: at_ms?, label }));
-    let mut steps: Vec<TimelineStep> = observed.collect();
-    steps.sort_by(|a, b| a.at_ms.total_cmp(&b.at_ms));
-    steps
-}
-
 fn summary(report: &FailoverReport) -> String {
-    let FailoverReport { old_leader, old_term, new_leader, term, .. } = report;
-    let elect = output::ms(report.elect_ms);
-    let pause = output::ms(report.write_pause_ms);
-    let mut text = format!(
-        "{old_leader} (term {old_term}) was lost; {new_leader} leads in term {term} after {elect} ms; \
-         no write for {pause} ms\n"
-    );
+    let FailoverReport { old_leader, new_leader, term, .. } = report;
+    let mut text = format!("{old_leader} was lost, {new_leader} leads term {term}: ");
+    let times = report.measurement.times();
+    let named = [
+        ("elected", times.elected_ms),
+        ("pause", times.pause_ms),
+        ("caught up", times.caught_up_ms),
+    ];
+    let known =
+        named.into_iter().filter_map(|(name, ms)| Some(format!("{name} {} ms", output::ms(ms?))));
+    text += &match report.measurement.0 {
+        Some(_) => format!("{}\n", known.format(", ")),
+        None => format!(
+            "there are no times, because the response of {old_leader} to the fault was lost\n"
+        ),
+    };
     if let Some(command) = &report.start_command {
         text += &format!("{}\n", start_advice(old_leader, command));
     }
@@ -269,26 +249,5 @@ mod tests {
         ] {
             assert_eq!(requoted(sent).as_deref(), expected, "{sent}");
         }
-    }
-
-    #[test]
-    fn timeline_lists_observed_steps_in_order() {
-        let mut failover = IterationReport {
-            old_leader: "n1".to_owned(),
-            new_leader: Some("n2".to_owned()),
-            term: 3,
-            elect_ms: Some(9.0),
-            first_commit_ms: Some(8.0),
-            ..IterationReport::default()
-        };
-        failover.stages.suspected_ms = Some(2.0);
-        let steps: Vec<(f64, String)> =
-            timeline(&failover).into_iter().map(|step| (step.at_ms, step.label)).collect();
-        let expected = [
-            (2.0, "a node suspects that n1 is dead"),
-            (8.0, "writes resume"),
-            (9.0, "n2 leads, in term 3"),
-        ];
-        assert_eq!(steps, expected.map(|(at_ms, label)| (at_ms, label.to_owned())));
     }
 }

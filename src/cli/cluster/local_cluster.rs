@@ -44,13 +44,13 @@ pub fn run(
     let stop = interrupt::take_over().graceful;
     process::restrict_umask();
     let has_neighbours = !local_node::running().is_empty();
-    let is_temporary = data_dir.is_none();
     let kind = FleetKind::Shared { data_dir };
     let mut fleet = Fleet::new(FleetConfig { kind, extra_args, ..FleetConfig::new(nodes) }, &stop)?;
+    let token = fleet.share_admin_token()?;
     let started = fleet.start_all().and_then(|()| fleet.wait_formed(START_TIMEOUT, &stop));
     let result = match started {
         Ok(()) => {
-            output::print(&instructions(&fleet, is_temporary, has_neighbours));
+            output::print(&instructions(&fleet, &token, has_neighbours));
             watch(&mut fleet, &stop)
         }
         Err(FleetError::Stopped) => Ok(()),
@@ -76,10 +76,10 @@ fn watch(fleet: &mut Fleet, stop: &StopSignal) -> Result<()> {
 
 /// Says where the cluster runs, and what to try. `has_neighbours` is true if other nodes run on
 /// this machine.
-fn instructions(fleet: &Fleet, is_temporary: bool, has_neighbours: bool) -> String {
+fn instructions(fleet: &Fleet, token: &str, has_neighbours: bool) -> String {
     let first = fleet.servers().nth(0);
     let mut text = format!(
-        "A cluster of {} runs on this machine. The dashboard is at {first}/\n\n\
+        "A cluster of {} runs on this machine. This link opens its dashboard:\n  {first}/#token={token}\n\n\
          Try this in another terminal:\n",
         counted(fleet.len(), "node")
     );
@@ -90,9 +90,9 @@ fn instructions(fleet: &Fleet, is_temporary: bool, has_neighbours: bool) -> Stri
     if fleet.len() >= 3 {
         text += "  stegcluster kill-leader --wait\n  stegcluster failover-drill --iterations 5\n";
     }
-    let fate = if is_temporary { "deletes" } else { "keeps" };
+    let fate = if fleet.is_temporary() { "deletes" } else { "keeps" };
     text + &format!(
-        "\nThe data and the logs are in {}. Ctrl-C stops the nodes, and {fate} that directory.\n",
+        "\nThe data and the logs are in {}.\nCtrl-C stops the nodes, and {fate} that directory.\n",
         fleet.dir().escaped()
     )
 }

@@ -199,6 +199,9 @@ pub struct ServeArgs {
     exit_with_parent: bool,
     /// Set by `bench --local` and the drill, to exclude their nodes from local discovery
     #[arg(long, hide = true)]
+    unannounced: bool,
+    /// Set by the command that deletes this node's data directory when it ends
+    #[arg(long, hide = true)]
     temporary: bool,
 }
 
@@ -304,7 +307,8 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<exit::Code> {
     if config.other_ledger.is_none() {
         resolved.config.other_ledger = founding::other_ledger_warning(&resolved);
     }
-    if !args.temporary {
+    resolved.config.is_temporary = args.temporary;
+    if !args.unannounced {
         local_node::announce(&resolved.config);
     }
     Ok(match node::serve(resolved.config)? {

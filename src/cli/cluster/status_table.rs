@@ -1,8 +1,9 @@
 //! Renders the cluster status as a table that fits the terminal width, followed by notes.
 
 use itertools::Itertools as _;
+use stegcluster_api::admin::{Direction, FaultAction};
 use stegcluster_api::cluster::{ClusterStatus, NodeCondition, NodeMode, NodeStatus};
-use stegcluster_api::ident::counted;
+use stegcluster_api::ident::{NodeName, counted};
 use stegcluster_ops::client::ClientError;
 use stegcluster_ops::health::{Health, HealthReport, address};
 use stegcluster_ops::units::duration;
@@ -16,6 +17,9 @@ pub(super) const WIDE: usize = usize::MAX;
 const UNVERIFIED: &str = "could not verify these nodes: your own node does not respond, and any device \
     may have a member's address. Start your node with `stegcluster serve`, or name a member that you \
     trust with --servers";
+
+const STATE: &str = "STATE";
+const ISOLATED: &str = "isolated";
 
 /// A line of text and its style.
 pub(super) type StyledLine = (String, Style);
@@ -44,7 +48,7 @@ const COLUMNS: &[Column] = &[
     text("NODE", 0, |node| node.id.to_string()),
     text("ADDRESS", 6, |node| address(node, node.http_port)),
     text("ROLE", 1, |node| node.role.to_string()),
-    text("STATE", 2, state),
+    text(STATE, 2, state),
     text("VOTER", 9, |node| if node.voter { "yes" } else { "no" }.to_owned()),
     number("TERM", 3, |node| node.term.to_string()),
     number("COMMIT", 4, |node| node.commit.to_string()),
@@ -75,6 +79,7 @@ fn state(node: &NodeStatus) -> String {
         _ if !node.responds => "DOWN".to_owned(),
         _ if node.is_missing_files() => NodeCondition::MissingFiles.to_string(),
         NodeMode::Failed => node.condition.unwrap_or_default().to_string(),
+        NodeMode::Faulted if node.faults.contains(&FaultAction::Isolate) => ISOLATED.to_owned(),
         NodeMode::Normal if !node.healthy => match node.condition {
             None | Some(NodeCondition::Healthy) => "unhealthy".to_owned(),
             Some(condition) => condition.to_string(),
@@ -105,7 +110,7 @@ pub(super) fn render(report: &HealthReport, width: usize) -> Vec<StyledLine> {
         |text: &str, style| wrapped(text, width, 2).into_iter().map(move |line| (line, style));
     let mut lines: Vec<StyledLine> = wrap(&header, style).collect();
     lines.push((String::new(), Style::Plain));
-    lines.extend(table(&status.nodes, width));
+    lines.extend(table(&status.nodes, &report.isolated, width));
     let longest = status.nodes.iter().filter(|node| node.ledger_head.is_some());
     if let Some(node) = longest.max_by_key(|node| node.records)
         && let Some(head) = node.ledger_head
@@ -154,9 +159,10 @@ struct FilledColumn {
 /// Spaces between two columns.
 const GAP: usize = 2;
 
-fn table(nodes: &[NodeStatus], width: usize) -> Vec<StyledLine> {
+fn table(nodes: &[NodeStatus], isolated: &[NodeName], width: usize) -> Vec<StyledLine> {
     let fill = |column: &'static Column| {
-        let cells: Vec<String> = nodes.iter().map(|node| cell(column, node)).collect();
+        let cells: Vec<String> =
+            nodes.iter().map(|node| cell(column, node, isolated.contains(&node.id))).collect();
         let widest = cells.iter().map(|cell| cell.chars().count()).max().unwrap_or(0);
         FilledColumn { column, cells, width: widest.max(column.header.len()) }
     };
@@ -193,9 +199,37 @@ fn total_width(columns: &[FilledColumn]) -> usize {
     columns.iter().map(|filled| filled.width + GAP).sum::<usize>().saturating_sub(GAP)
 }
 
-fn cell(column: &Column, node: &NodeStatus) -> String {
-    let text = if column.live && !node.responds { String::new() } else { (column.cell)(node) };
+/// `is_isolated` is true if the node responds to this command, but not to its peers.
+fn cell(column: &Column, node: &NodeStatus, is_isolated: bool) -> String {
+    let text = if is_isolated && column.header == STATE && node.mode != NodeMode::Solo {
+        ISOLATED.to_owned()
+    } else if is_isolated {
+        (column.cell)(&NodeStatus { responds: true, ..node.clone() })
+    } else if column.live && !node.responds {
+        String::new()
+    } else {
+        (column.cell)(node)
+    };
     if text.is_empty() { "-".to_owned() } else { text }
+}
+
+/// Names the injected faults of `node`, if it has any.
+fn fault_note(node: &NodeStatus) -> Option<StyledLine> {
+    if node.faults.is_empty() {
+        return None;
+    }
+    let link = |(peer, direction): (&NodeName, &Direction)| match direction {
+        Direction::In => format!("from {peer}"),
+        Direction::Out => format!("to {peer}"),
+        Direction::Both => format!("with {peer}"),
+    };
+    let mut note =
+        format!("{} has the injected fault {}", node.id, node.faults.iter().join(" and "));
+    if !node.cut_links.is_empty() {
+        note +=
+            &format!(", which drops its traffic {}", node.cut_links.iter().map(link).join(" and "));
+    }
+    Some((note + "; POST /admin/faults/end ends that", Style::Warning))
 }
 
 /// Returns the warnings and errors to print below the table.
@@ -203,25 +237,36 @@ fn notes(report: &HealthReport, status: &ClusterStatus) -> Vec<StyledLine> {
     if !report.verified {
         return vec![(UNVERIFIED.to_owned(), Style::Warning)];
     }
+    let running = |node: &&NodeStatus| node.responds || report.isolated.contains(&node.id);
     let mut notes: Vec<StyledLine> =
-        status.warnings.iter().map(|warning| (warning.clone(), Style::Warning)).collect();
+        status.nodes.iter().filter(running).filter_map(fault_note).collect();
+    // A cut link explains the lost quorum, the suspicions and the denied votes.
+    let has_cut_links = status.nodes.iter().filter(running).any(|node| !node.cut_links.is_empty());
+    notes.extend(status.warnings.iter().map(|warning| (warning.clone(), Style::Warning)));
     // Skip this hint during bootstrap, and if a node's peers refuse it. The warnings then give better
     // advice.
     if report.health == Health::NoQuorum
         && status.cluster_uuid.is_some()
+        && !has_cut_links
         && (!status.refused || status.needs_recovery())
     {
         notes.push((ClientError::no_quorum(status).to_string(), Style::Bad));
     }
     for node in &status.nodes {
         let id = &node.id;
-        if let (false, Some(last_error)) = (node.responds, &node.last_error) {
+        if let (false, Some(last_error)) = (running(&node), &node.last_error) {
             notes.push((format!("{id} is down: {last_error}"), Style::Bad));
         }
-        if let (true, Some(condition)) = (node.responds, node.condition)
-            && condition != NodeCondition::Healthy
-        {
-            notes.push((format!("{id} reports a problem: {condition}"), Style::Bad));
+        match (running(&node), node.condition) {
+            (false, _) | (_, None | Some(NodeCondition::Healthy)) => {}
+            (_, Some(NodeCondition::NoQuorum | NodeCondition::NotReplicating)) if has_cut_links => {
+            }
+            (true, Some(condition)) => {
+                notes.push((format!("{id} reports a problem: {condition}"), Style::Bad))
+            }
+        }
+        if has_cut_links {
+            continue;
         }
         if node.transferring && node.responds {
             notes.push((format!("{id} is transferring leadership"), Style::Warning));

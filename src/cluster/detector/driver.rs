@@ -13,6 +13,7 @@ use futures_util::future::try_join_all;
 use futures_util::stream::FuturesUnordered;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use stegcluster_api::failover::Fact;
 use stegcluster_api::ident::{RaftId, Term};
 use stegcluster_api::limits::HEADER_READ_TIMEOUT;
 use stegcluster_platform::clock::{self, Instant};
@@ -232,20 +233,30 @@ impl LeaderMonitor<'_> {
             // round trip, because refused connections usually confirm a crash.
             None => matches!(event, Event::WatchClosed { .. }),
             Some(Action::Report { attempt, cause }) => {
-                self.report(attempt, cause);
+                self.report(event, attempt, cause);
                 attempt == 1 && cause == FailureKind::Crashed
             }
             Some(Action::DeclareDead(cause)) => {
                 if !self.is_logged {
                     self.is_logged = true;
-                    self.report(self.ctx.timings.probe_misses, cause);
+                    self.report(event, self.ctx.timings.probe_misses, cause);
                 }
                 true
             }
         }
     }
 
-    fn report(&self, attempt: u32, cause: FailureKind) {
+    /// Reports the failed probe or the refused connection of `event`.
+    fn report(&self, event: Event, attempt: u32, cause: FailureKind) {
+        let age_ms = |at: Instant| clock::millis(at.elapsed());
+        let probe = Fact::FailedProbe {
+            leader: self.leader.name.clone(),
+            attempt,
+            is_refused: cause == FailureKind::Crashed,
+            took_ms: if let Event::ProbeMissed { sent } = event { age_ms(sent) } else { 0.0 },
+            silent_ms: self.rules.failing_since(cause).map_or(0.0, age_ms),
+        };
+        self.ctx.links.history().record(self.term, probe);
         let reason = match cause {
             FailureKind::Crashed => "connection refused",
             FailureKind::Silent => "no response",

@@ -85,6 +85,22 @@ impl LivenessTracker {
         self.closed_at.is_some() || self.misses > 0
     }
 
+    /// Returns when the signs of `cause` began: when the watch connection closed, or when the leader was
+    /// last heard before the first missed probe.
+    pub fn failing_since(&self, cause: FailureKind) -> Option<Instant> {
+        match cause {
+            FailureKind::Crashed => self.closed_at,
+            FailureKind::Silent => {
+                let first_miss = self.first_miss?;
+                Some(
+                    self.acked_at
+                        .max(self.keepalive_at)
+                        .map_or(first_miss, |at| at.min(first_miss)),
+                )
+            }
+        }
+    }
+
     /// Processes one event. `contact` is when Raft last received a message from this leader.
     pub fn step(&mut self, event: Event, now: Instant, contact: Option<Instant>) -> Option<Action> {
         match event {

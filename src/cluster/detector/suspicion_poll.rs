@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
+use stegcluster_api::failover::{MessageKind, Side};
 use stegcluster_api::ident::{LogPosition, NodeName, RaftId, Term};
 use stegcluster_api::traffic::RpcKind;
 use stegcluster_platform::clock;
@@ -80,12 +81,29 @@ pub fn mount(
     let suspicion = suspicion.clone();
     let views = views.clone();
     let links = links.clone();
-    routes.json(SUSPECT, Access::Members, move |_, request: SuspicionPollRequest| async move {
-        let timeout = Timeouts::derive(&timings, links.rto_max()).evidence_wait;
-        let dead = suspicion.wait_until_dead(request.leader, request.term, timeout).await;
-        let view = views.borrow();
-        Ok(SuspicionPollResponse { me: view.me.unwrap_or_default(), dead, last_log: view.last_log })
-    });
+    routes.json(
+        SUSPECT,
+        Access::Members,
+        move |envelope, request: SuspicionPollRequest| async move {
+            let message = links.history().begin(
+                MessageKind::SuspicionPoll,
+                Side::Receiver,
+                &envelope.from,
+                request.term,
+            );
+            let timeout = Timeouts::derive(&timings, links.rto_max()).evidence_wait;
+            let dead = suspicion.wait_until_dead(request.leader, request.term, timeout).await;
+            if dead {
+                message.finish(true);
+            }
+            let view = views.borrow();
+            Ok(SuspicionPollResponse {
+                me: view.me.unwrap_or_default(),
+                dead,
+                last_log: view.last_log,
+            })
+        },
+    );
 }
 
 /// Polls the other voters, and requests a campaign if a quorum agrees. Nodes with more up-to-date
@@ -105,9 +123,16 @@ pub(super) async fn run(ctx: &DetectorContext, leader: RaftId, leader_name: &Nod
             let link = ctx.links.to_member(voter.raft_id, &voter.raft_addr, Lane::Vote);
             let request = &request;
             async move {
+                let message = ctx.links.history().begin(
+                    MessageKind::SuspicionPoll,
+                    Side::Sender,
+                    &voter.name,
+                    term,
+                );
                 let response =
                     link.call_hedged::<_, SuspicionPollResponse>(SUSPECT, request, timeout).await;
                 if response.as_ref().is_ok_and(|response| response.dead) {
+                    message.finish(true);
                     link.record_granted(RpcKind::SuspicionPoll);
                 }
                 response

@@ -24,6 +24,7 @@ use stegcluster_platform::auth::{KeyKind, PeerAuth, SecretText, tls_errors};
 use stegcluster_platform::clock::{self, Instant};
 use stegcluster_platform::net::dial::{self, Body, Connection, DialError};
 use stegcluster_platform::net::faults::{FaultGate, PeerRef, TrafficFlow};
+use stegcluster_platform::observe::history::HistoryRecorder;
 use stegcluster_platform::observe::traffic::{PeerCounts, RpcOutcome, TrafficCounters};
 use stegcluster_platform::rt::RaftRt;
 use tokio::sync::{Notify, oneshot, watch};
@@ -70,6 +71,7 @@ pub struct LinkPool {
     /// Notified whenever a connection becomes idle.
     became_idle: Arc<Notify>,
     traffic: TrafficCounters,
+    history: HistoryRecorder,
     versions: Arc<Mutex<BTreeMap<String, PeerVersion>>>,
     /// By Raft address. `timeouts` has the methods.
     pub(super) round_trips: Arc<Mutex<BTreeMap<String, PeerRoundTrips>>>,
@@ -99,6 +101,7 @@ impl LinkPool {
         let idle = Arc::default();
         Self {
             rt,
+            history: HistoryRecorder::new(sender.name().clone()),
             sender,
             faults,
             trust,
@@ -182,6 +185,11 @@ impl LinkPool {
     /// Returns the counters of all messages to peers.
     pub fn traffic(&self) -> &TrafficCounters {
         &self.traffic
+    }
+
+    /// Returns what this node has seen of failovers, which is mostly messages.
+    pub fn history(&self) -> &HistoryRecorder {
+        &self.history
     }
 
     /// Returns a link to whichever node is at `addr`. It connects only when something is sent.

@@ -9,6 +9,7 @@ use openraft::raft::{VoteRequest, VoteResponse};
 use parking_lot::Mutex;
 use stegcluster_api::cluster::{DenialReason, VoteDenial};
 use stegcluster_api::ident::NodeName;
+use stegcluster_platform::clock::{self, Instant};
 
 use super::types::{TypeConfig, position};
 use crate::peer::PeerError;
@@ -16,7 +17,7 @@ use crate::peer::PeerError;
 /// The voters that denied this node's latest vote request, with their reasons. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct VoteDenials {
-    by_voter: Arc<Mutex<BTreeMap<NodeName, VoteDenial>>>,
+    by_voter: Arc<Mutex<BTreeMap<NodeName, (Instant, VoteDenial)>>>,
     /// The term of the last election that was logged.
     logged_term: Arc<AtomicU64>,
 }
@@ -54,21 +55,30 @@ impl VoteDenials {
             Some((reason, cause)) => {
                 let term = request.vote.leader_id.term;
                 // A node without a quorum repeats its pre-vote, so log only changes.
-                if by_voter.get(voter).is_none_or(|old| (old.term, old.reason) != (term, reason)) {
+                if by_voter
+                    .get(voter)
+                    .is_none_or(|(_, old)| (old.term, old.reason) != (term, reason))
+                {
                     let is_silent = reason == DenialReason::NoResponse;
                     let outcome = if is_silent { "no vote from" } else { "vote denied by" };
                     tracing::info!(peer = %voter, term, cause, "{outcome} {voter} for term {term}");
                 }
                 let denial = VoteDenial { by: voter.clone(), term, reason, cause };
-                by_voter.insert(voter.clone(), denial);
+                by_voter.insert(voter.clone(), (clock::now(), denial));
             }
         }
     }
 
-    /// Returns the denials, sorted by voter name.
-    pub fn list(&self) -> Vec<VoteDenial> {
-        let by_voter = self.by_voter.lock();
-        by_voter.values().cloned().collect()
+    /// Forgets the denials that came before `over_since`, and those of `last_won_term` and earlier terms.
+    /// Returns the others, sorted by voter name.
+    pub fn of_present_election(
+        &self,
+        over_since: Option<Instant>,
+        last_won_term: u64,
+    ) -> Vec<VoteDenial> {
+        let mut by_voter = self.by_voter.lock();
+        by_voter.retain(|_, (at, denial)| Some(*at) >= over_since && denial.term > last_won_term);
+        by_voter.values().map(|(_, denial)| denial.clone()).collect()
     }
 }
 
@@ -133,13 +143,20 @@ mod tests {
         let voter: NodeName = "n2".parse().unwrap();
         for (response, expected) in cases {
             denials.record(&voter, &request, &response);
-            let listed = denials.list();
+            let listed = denials.of_present_election(None, 2);
             assert_eq!((listed.len(), listed[0].term), (1, 3));
             assert!(listed[0].cause.starts_with(expected), "{}", listed[0].cause);
         }
+        let refused = response(leader(2, 2), log(1, 4));
+        let later = clock::now() + std::time::Duration::from_secs(60);
+        for (over_since, last_won_term) in [(Some(later), 2), (None, 3)] {
+            denials.record(&voter, &request, &refused);
+            assert_eq!(denials.of_present_election(over_since, last_won_term), []);
+        }
+        denials.record(&voter, &request, &refused);
         let vote = Vote::new(3, 1);
         let granted = VoteResponse { vote, vote_granted: true, last_log_id: None };
         denials.record(&voter, &request, &Ok(granted));
-        assert_eq!(denials.list(), []);
+        assert_eq!(denials.of_present_election(None, 2), []);
     }
 }

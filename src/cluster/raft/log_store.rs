@@ -110,6 +110,14 @@ impl LogStore {
         self.cache().recent.get(&index).map(Entry::log_id)
     }
 
+    /// Returns the ids of up to `count` of the newest entries, oldest first.
+    pub fn newest_ids(&self, count: usize) -> Vec<LogId> {
+        let mut ids: Vec<LogId> =
+            self.cache().recent.values().rev().take(count).map(Entry::log_id).collect();
+        ids.reverse();
+        ids
+    }
+
     /// Returns up to `count_max` entries after `prev`, from the log of the leader of `term`.
     /// Returns `None` if this is not that log, or if `prev` is not among its cached entries.
     pub fn entries_after(&self, prev: LogId, term: u64, count_max: usize) -> Option<Vec<Entry>> {

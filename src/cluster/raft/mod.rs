@@ -58,7 +58,7 @@ pub use rpc::{ConsensusCell, mount};
 pub use snapshot::mount as mount_snapshots;
 use state_machine::{MembershipCache, SharedHead, StateMachine};
 use stegcluster_api::cluster::{Role, VoteDenial};
-use stegcluster_api::ident::{ClusterUuid, RaftId};
+use stegcluster_api::ident::{ClusterUuid, LogPosition, RaftId};
 use stegcluster_api::limits::READS_PER_ROUND_MAX;
 use stegcluster_platform::clock;
 use stegcluster_platform::config::{Contact, SnapshotConfig, Timings};
@@ -475,10 +475,17 @@ impl Consensus {
         (role, view::quorum_acked_at(&metrics).map(|at| clock::millis(at.elapsed())))
     }
 
-    /// Returns the voters that denied this node their vote, with their reasons. A denial is listed
-    /// until that voter grants a vote.
+    /// Returns the voters that denied this node their vote in the present election, with their reasons.
     pub fn denials(&self) -> Vec<VoteDenial> {
-        self.denials.list()
+        // A node without a leader asks again after each election timeout.
+        let timeout = Duration::from_millis(self.ctx.timings.election_timeout_max_ms);
+        let over_since = clock::now().checked_sub(self.ctx.links.extended(2 * timeout));
+        self.denials.of_present_election(over_since, self.view().last_log.term)
+    }
+
+    /// Returns the positions of up to `count` of the log's newest entries, oldest first.
+    pub fn log_tail(&self, count: usize) -> Vec<LogPosition> {
+        self.log.newest_ids(count).iter().map(|id| types::position(Some(id))).collect()
     }
 
     /// Waits until Raft stops by itself, and returns the cause. Raft stops after a disk error,

@@ -15,9 +15,11 @@ use openraft::raft::{
     VoteRequest, VoteResponse,
 };
 use openraft::{AnyError, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
-use stegcluster_api::ident::{NodeName, RaftId};
+use stegcluster_api::failover::{MessageKind, Side};
+use stegcluster_api::ident::{NodeName, RaftId, Term};
 use stegcluster_api::traffic::RpcKind;
 use stegcluster_platform::clock;
+use stegcluster_platform::observe::history::HistoryRecorder;
 
 use super::denials::VoteDenials;
 use super::heartbeat::Heartbeats;
@@ -70,6 +72,7 @@ impl Network {
             vote: to(Lane::Vote),
             snapshot: to(Lane::Snapshot),
             denials: self.denials.clone(),
+            history: self.links.history().clone(),
             rollback: Arc::clone(&self.rollback),
         }
     }
@@ -103,6 +106,7 @@ pub struct RaftClient {
     voter_logs: VoterLogs,
     vote: Link,
     snapshot: Link,
+    history: HistoryRecorder,
     denials: VoteDenials,
     rollback: Arc<RollbackGuard>,
 }
@@ -176,7 +180,11 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let term = rpc.vote.leader_id.term;
         self.denials.log_election(&rpc);
+        let message = self.history.begin(MessageKind::Vote, Side::Sender, &self.name, Term(term));
         let response = self.request_vote(VOTE, &rpc, &option).await;
+        if let Ok(response) = &response {
+            message.finish(response.vote_granted);
+        }
         if let Ok(VoteResponse { vote_granted: true, last_log_id, .. }) = &response {
             self.voter_logs.record(self.target, term, *last_log_id);
             self.vote.record_granted(RpcKind::Vote);

@@ -7,12 +7,15 @@ use std::sync::{Arc, OnceLock};
 
 use futures_util::{StreamExt, stream};
 use hyper::body::Incoming;
+use openraft::entry::RaftEntry;
 use openraft::raft::TransferLeaderRequest;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use stegcluster_api::failover::{MessageKind, Side};
 use stegcluster_api::ident::{NodeName, RaftId, Term};
 use stegcluster_platform::net::faults::{FaultGate, PeerRef, TrafficFlow};
 use stegcluster_platform::observe::events::{EventBus, EventKind};
+use stegcluster_platform::observe::history::OpenMessage;
 #[cfg(feature = "simulation")]
 use stegcluster_platform::sim::hooks;
 #[cfg(feature = "simulation")]
@@ -27,6 +30,7 @@ use super::reads::FOLLOWS;
 use super::roster::Standing;
 use super::types::{
     AppendRequest, AppendResponse, PRE_VOTE, TRANSFER, TypeConfig, VOTE, Vote, VoteMessage,
+    position,
 };
 use crate::detector::{LastContact, Suspicion};
 use crate::peer::envelope::Envelope;
@@ -67,8 +71,14 @@ pub fn mount(
     route(routes, APPEND, cell, move |consensus, envelope, rpc: AppendRequest| async move {
         check_append(&consensus, &envelope.from, &rpc)?;
         last_contact.record(leader_of(&rpc.vote), term_of(&rpc.vote));
+        let message = has_first_entry(&rpc)
+            .then(|| receive(&consensus, MessageKind::FirstEntry, &envelope, &rpc.vote));
         let result = consensus.raft.append_entries(rpc).await;
-        result.map(AppendResponse::from).map_err(Rejection::unavailable)
+        let response = result.map(AppendResponse::from).map_err(Rejection::unavailable)?;
+        if let (Some(message), AppendResponse::Success) = (message, &response) {
+            message.finish(true);
+        }
+        Ok(response)
     });
     {
         let cell = Arc::clone(cell);
@@ -95,8 +105,29 @@ pub fn mount(
     });
     route(routes, TRANSFER, cell, |consensus, envelope, request: TransferRpc| async move {
         check_sender(&consensus, &envelope.from, request.from_leader())?;
+        if *request.to_node_id() == consensus.me().0 {
+            receive(&consensus, MessageKind::Transfer, &envelope, request.from_leader())
+                .finish(true);
+        }
         consensus.raft.handle_transfer_leader(request).await.map_err(Rejection::unavailable)
     });
+}
+
+/// Returns true if `rpc` has the first entry of its leader's term.
+fn has_first_entry(rpc: &AppendRequest) -> bool {
+    let term = term_of(&rpc.vote).0;
+    let last = rpc.entries.last().map(RaftEntry::log_id);
+    position(rpc.prev_log_id.as_ref()).term < term && position(last.as_ref()).term == term
+}
+
+/// Notes in the history that a request with this `vote` has arrived.
+fn receive(
+    consensus: &Consensus,
+    kind: MessageKind,
+    envelope: &Envelope,
+    vote: &Vote,
+) -> OpenMessage {
+    consensus.links().history().begin(kind, Side::Receiver, &envelope.from, term_of(vote))
 }
 
 pub(super) fn get_consensus(cell: &ConsensusCell) -> Result<Consensus, Rejection> {
@@ -147,7 +178,9 @@ fn mount_votes(
             rpc.leadership_transfer_from = leader_vote;
         }
         let term = rpc.vote.leader_id.term;
+        let received = receive(&consensus, MessageKind::Vote, &envelope, &rpc.vote);
         let response = consensus.raft.vote(rpc).await.map_err(Rejection::unavailable)?;
+        received.finish(response.vote_granted);
         #[cfg(feature = "simulation")]
         event.record(response.vote_granted);
         tracing::info!(

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Instant as _, RaftMetrics, ServerState};
+use stegcluster_api::failover::Fact;
 use stegcluster_api::ident::{LogPosition, RaftId, Term};
 use stegcluster_platform::clock;
 use tokio::sync::watch;
@@ -32,9 +33,11 @@ pub async fn publish(
     let mut raft_metrics = raft.metrics();
     let mut notified_at = clock::now();
     let mut dirty = false;
+    let mut progress = (Term::default(), TermProgress::NoLeader);
     loop {
         let last_log = position(raft.data_metrics().borrow_watched().last_log.as_ref());
         let mut view = build_view(ctx.me, &raft_metrics.borrow_watched(), last_log, lease);
+        record_progress(&ctx, &view, &raft_metrics.borrow_watched(), &mut progress);
         let is_current =
             |state: &ReplicationHealth| view.leader.is_some() && state.term == view.term;
         view.replication = replication.borrow_and_update().clone().filter(is_current);
@@ -66,6 +69,42 @@ pub async fn publish(
             Ok(()) = addresses.changed() => {}
             () = tokio::time::sleep_until(notified_at + POSITIONS_INTERVAL), if dirty => {}
         }
+    }
+}
+
+/// How far this node has come in a term.
+#[derive(Debug, Clone, Copy)]
+enum TermProgress {
+    NoLeader,
+    /// The node knows of no committed entry of the term.
+    NoCommit,
+    /// The node has caught up when it has applied this index.
+    Applying(u64),
+    CaughtUp,
+}
+
+/// Records in the history when this node learns the leader of a term, and when it has caught up with it.
+fn record_progress(
+    ctx: &RaftContext,
+    view: &LeaderView,
+    metrics: &RaftMetrics<TypeConfig>,
+    (term, progress): &mut (Term, TermProgress),
+) {
+    if *term != view.term {
+        *term = view.term;
+        *progress = TermProgress::NoLeader;
+    }
+    if let (TermProgress::NoLeader, Some(leader)) = (*progress, view.leader_member()) {
+        ctx.links.history().record(*term, Fact::Leader(leader.name.clone()));
+        *progress = TermProgress::NoCommit;
+    }
+    let committed = position(metrics.cluster_committed.as_ref());
+    if matches!(progress, TermProgress::NoCommit) && committed.term == term.0 {
+        *progress = TermProgress::Applying(committed.index);
+    }
+    if matches!(progress, TermProgress::Applying(index) if view.applied >= *index) {
+        ctx.links.history().record(*term, Fact::CaughtUp);
+        *progress = TermProgress::CaughtUp;
     }
 }
 

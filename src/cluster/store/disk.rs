@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
+use stegcluster_api::admin::FaultAction;
 use stegcluster_api::limits::{DISK_LOW_BYTES, DISK_RESUME_BYTES};
 use stegcluster_platform::clock::{self, Instant};
 use stegcluster_platform::datadir;
@@ -85,6 +86,18 @@ impl Disk {
     /// Clears all injected faults, and resumes stalled writes.
     pub fn restore(&self) {
         self.update(|faults| *faults = DiskFaults::default());
+    }
+
+    /// Returns the injected fault, if there is one.
+    pub fn injected_fault(&self) -> Option<FaultAction> {
+        if self.is_filled() {
+            return Some(FaultAction::DiskFull);
+        }
+        match *self.faults() {
+            DiskFaults { stalled: true, .. } => Some(FaultAction::DiskStall),
+            DiskFaults { slow: Some(_), .. } => Some(FaultAction::DiskSlow),
+            DiskFaults { .. } => None,
+        }
     }
 
     fn is_filled(&self) -> bool {

@@ -8,7 +8,7 @@
 mod admin;
 mod bodies;
 mod error;
-pub mod events;
+pub mod histories;
 mod long_request;
 mod resolver;
 mod retry;

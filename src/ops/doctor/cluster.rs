@@ -280,7 +280,7 @@ fn node_health(probe: &NodeProbe, findings: &mut Findings) {
         };
         findings.problem(format!("health of {name}"), condition, advice);
     }
-    if own.mode == NodeMode::Faulted {
+    if own.mode == NodeMode::Faulted || !own.faults.is_empty() {
         let advice = format!("POST /admin/faults/end on {name} clears injected faults");
         findings.problem(format!("health of {name}"), "a fault is injected", advice);
     }

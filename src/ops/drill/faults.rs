@@ -6,6 +6,7 @@ use derive_more::Display;
 use rand::RngExt as _;
 use rand::rngs::SmallRng;
 use serde::Serialize;
+use stegcluster_api::failover::Cause;
 
 use crate::load::seeded_rng;
 
@@ -93,6 +94,20 @@ impl FaultKind {
         }
     }
 
+    /// Returns what happens to each node that the fault hits.
+    pub fn cause(self) -> Cause {
+        match self {
+            Self::Crash | Self::KillBothFollowers => Cause::Crash,
+            Self::Term | Self::RollingRestart => Cause::Stop,
+            Self::Freeze => Cause::Freeze,
+            Self::Isolate | Self::IsolateOneway => Cause::Isolation,
+            Self::DiskSlow => Cause::SlowDisk,
+            Self::DiskFull => Cause::FullDisk,
+            Self::Transfer => Cause::Transfer,
+            Self::Wipe => Cause::Wipe,
+        }
+    }
+
     /// Returns true if requests to the node may hang instead of failing.
     pub fn is_silent(self) -> bool {
         matches!(self, Self::Freeze | Self::Isolate | Self::IsolateOneway)
@@ -103,8 +118,8 @@ impl FaultKind {
         matches!(self, Self::Isolate | Self::IsolateOneway)
     }
 
-    /// Returns how many elections this fault may cause in a cluster of `nodes` nodes. Further
-    /// elections count as spurious.
+    /// Returns how many new leaders this fault may cause in a cluster of `nodes` nodes. A further one
+    /// has replaced a healthy leader.
     pub fn elections_max(self, nodes: usize) -> u64 {
         match self {
             Self::Wipe => 0,

@@ -221,35 +221,6 @@ impl History {
     pub fn operations(&self) -> Vec<Operation> {
         self.lock().operations.clone()
     }
-
-    /// Returns when the first workload write sent at or after `from` succeeded.
-    pub(super) fn first_response(&self, from: Instant) -> Option<Instant> {
-        let since = from.saturating_duration_since(self.started);
-        let state = self.lock();
-        let is_served = |op: &&Operation| op.is_served_load() && op.invoked >= since;
-        let first = state.operations.iter().filter(is_served).map(|op| op.completed).min();
-        first.map(|completed| self.started + completed)
-    }
-
-    /// Returns the longest interval without a successful workload write. Considers all intervals
-    /// that end after `from`, including the one from the last success until now.
-    pub(super) fn longest_gap(&self, from: Instant) -> Duration {
-        let state = self.lock();
-        let served = state.operations.iter().filter(|op| op.is_served_load());
-        let served = served.map(|op| self.started + op.completed);
-        longest_gap(served.chain([clock::now()]).collect(), from).unwrap_or_default()
-    }
-}
-
-/// Returns the longest gap between consecutive `acks` that ends after `from`. Without an earlier
-/// ack, the first gap starts at `from`.
-pub(super) fn longest_gap(mut acks: Vec<Instant>, from: Instant) -> Option<Duration> {
-    if acks.iter().all(|ack| *ack > from) {
-        acks.push(from);
-    }
-    acks.sort_unstable();
-    let pairs = acks.windows(2).filter(|pair| pair[1] > from);
-    pairs.map(|pair| pair[1] - pair[0]).max()
 }
 
 /// Returns every record whose write was acknowledged.
@@ -274,7 +245,6 @@ mod tests {
         let id = |text: &str| text.parse::<RecordId>().unwrap();
         let digest = Digest::sha256(b"x");
         let ok = OpResult::Ok { digest };
-        let started = clock::now();
         for (role, name, attempts, result) in [
             (ClientRole::Load, "a", 2, ok.clone()),
             (ClientRole::Load, "b", 1, OpResult::Unknown { cause: "reset".into() }),
@@ -289,22 +259,8 @@ mod tests {
         assert_eq!(counts, WriteCounts { ok: 2, failed: 0, unknown: 1, retried: 1 });
         let writes = acked(&history.operations());
         assert_eq!(writes, ["a", "c"].map(|name| AckedWrite { id: id(name), digest }));
-        assert!(history.first_response(started).is_some());
-        assert_eq!(history.first_response(clock::now()), None);
         assert_eq!(history.recent(|len| len - 1), Some(id("d")));
         let line = serde_json::to_value(&history.operations()[1]).unwrap();
         assert_eq!((&line["role"], &line["outcome"]), (&"load".into(), &"unknown".into()));
-    }
-
-    #[test]
-    fn gap_counts_from_the_last_ack_before_the_fault() {
-        let start = clock::now();
-        let at = |ms| start + Duration::from_millis(ms);
-        assert_eq!(
-            longest_gap(vec![at(90), at(110), at(155), at(150)], at(115)),
-            Some(at(40) - start)
-        );
-        assert_eq!(longest_gap(vec![at(30)], at(10)), Some(at(20) - start));
-        assert_eq!(longest_gap(vec![at(5)], at(10)), None);
     }
 }

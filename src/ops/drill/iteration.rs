@@ -9,41 +9,89 @@ use std::time::Duration;
 use rand::RngExt as _;
 use rand::rngs::SmallRng;
 use stegcluster_api::cluster::{ClusterStatus, NodeStatus, Role};
+use stegcluster_api::failover::{Cause, Evidence, Fault, Timeline};
+use stegcluster_api::ident::NodeName;
 use stegcluster_platform::clock::{self, Instant};
 
 use super::faults::{FaultKind, FaultSchedule};
-use super::history::History;
+use super::history::{History, WriteCounts};
 use super::leaders::LeaderHistory;
 use super::plan::DrillPlan;
-use super::target::{DrillTarget, FaultTarget};
+use super::probe::Acks;
+use super::target::{DrillTarget, FaultTarget, started_after};
 use super::timeline::IterationReport;
 use super::{DrillError, ProgressHooks, Result};
-use crate::client::events::EventSubscriber;
+use crate::client::histories::HistoryCollector;
 use crate::client::{Client, Interrupt, Server, StopSignal};
 use crate::fleet::{is_stable, poll_until};
 use crate::load::seeded_rng;
+use crate::measurement::Measurement;
 
 pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the load runs before each fault. Together with [`COOL_DOWN`], this exceeds the minimum
 /// time between two campaigns (`campaign_spacing_ms`, 300 by default).
-pub(super) const WARM_UP: Duration = Duration::from_millis(200);
+const WARM_UP: Duration = Duration::from_millis(200);
 /// Maximum random delay before each fault, so that faults do not align with heartbeats.
 const JITTER_MS: u64 = 120;
-/// Minimum time that the workload runs after a failover, before the write downtime is computed.
+/// Minimum time that the workload runs after a failover.
 const COOL_DOWN: Duration = Duration::from_millis(150);
+
+/// How long a node may take to record that it has caught up, after its status has shown that.
+const HISTORY_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The result of one fault.
 #[derive(Debug)]
 pub struct IterationOutcome {
     pub report: IterationReport,
-    /// The reason if the cluster did not recover.
-    pub failure: Option<String>,
+    pub recovery: Recovery,
+}
+
+/// How far the cluster has recovered from a fault.
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
+pub enum Recovery {
+    #[display("no new leader was elected in time")]
+    NoLeader,
+    #[display("no write succeeded in time")]
+    NoWrite,
+    #[display("the failed node did not rejoin and catch up in time")]
+    NoReturn,
+    /// The last node misbehaved in this way while it was alone.
+    #[display("{_0}")]
+    NoSoloMode(String),
+    #[display("the cluster has recovered")]
+    Complete,
+}
+
+/// What the drill knows of the present fault.
+pub(super) struct Iteration {
+    kind: FaultKind,
+    began: Instant,
+    counts: WriteCounts,
+    pub old_leader: FaultTarget,
+    pub old_term: u64,
+    new_leader: Option<NodeName>,
+    /// The term of `new_leader`.
+    pub term: u64,
+    /// Each node that has failed, and when. The time is `None` if the node's response was lost.
+    faults: Vec<(NodeName, Cause, Option<Instant>)>,
+}
+
+impl Iteration {
+    pub fn add_fault(&mut self, victim: &FaultTarget, cause: Cause, at: Option<Instant>) {
+        self.faults.push((victim.name.clone(), cause, at));
+    }
+
+    /// Notes the leader that `status` shows.
+    pub fn note_leader(&mut self, status: &ClusterStatus) {
+        self.new_leader.clone_from(&status.leader_id);
+        self.term = status.term;
+    }
 }
 
 pub(super) struct Drill<'a> {
     pub target: &'a mut DrillTarget,
     pub client: Client,
-    pub events: EventSubscriber,
+    pub collector: HistoryCollector,
     pub plan: &'a DrillPlan,
     pub interrupt: &'a Interrupt,
     pub history: &'a History,
@@ -67,7 +115,7 @@ impl<'a> Drill<'a> {
         let client = target.test_client(plan, interrupt);
         Self {
             target,
-            events: EventSubscriber::open(client.servers()),
+            collector: HistoryCollector::default(),
             client,
             plan,
             interrupt,
@@ -80,11 +128,9 @@ impl<'a> Drill<'a> {
         }
     }
 
-    /// Returns the number of elections since `first_term` that were not caused by a fault. Each new
-    /// term counts as one election.
+    /// Returns how many leaders were elected since `first_term` although no fault had hit the one before.
     pub fn spurious_elections(&self, first_term: u64) -> u64 {
-        let elections = self.leaders.highest_term().saturating_sub(first_term);
-        elections.saturating_sub(self.expected_elections)
+        self.leaders.leaders_after(first_term).saturating_sub(self.expected_elections)
     }
 
     /// Waits until every node follows one leader, and returns the term.
@@ -154,21 +200,19 @@ impl<'a> Drill<'a> {
                 return Ok(self.abort_reason(index, "the cluster did not stabilise"));
             };
             let kind = self.schedule.next();
-            let started = clock::now();
-            let IterationOutcome { report, failure } = match kind {
+            let IterationOutcome { report, recovery } = match kind {
                 FaultKind::KillBothFollowers => self.kill_followers(&status)?,
                 FaultKind::RollingRestart => self.rolling_restart(&status)?,
                 FaultKind::Wipe => self.wipe(&status)?,
                 _ => self.failover(kind, &status)?,
             };
-            self.leaders.record_events(&self.events.since(started));
-            let elections = self.leaders.highest_term().saturating_sub(status.term);
+            let elections = self.leaders.leaders_after(status.term);
             self.expected_elections +=
                 elections.min(kind.elections_max(self.client.servers().len()));
             (hooks.iteration)(index, &report);
             iterations.push(report);
-            if let Some(reason) = failure {
-                return Ok(self.abort_reason(index, &reason));
+            if recovery != Recovery::Complete {
+                return Ok(self.abort_reason(index, &recovery.to_string()));
             }
         }
         Ok(None)
@@ -179,8 +223,88 @@ impl<'a> Drill<'a> {
         (!self.interrupt.graceful.is_triggered()).then(|| format!("iteration {index}: {reason}"))
     }
 
+    /// Begins an iteration in the cluster that `status` shows.
+    pub fn begin(&self, kind: FaultKind, status: &ClusterStatus) -> Result<Iteration> {
+        Ok(Iteration {
+            kind,
+            old_leader: self.leader(status)?,
+            began: clock::now(),
+            counts: self.history.counts(),
+            old_term: status.term,
+            new_leader: None,
+            term: status.term,
+            faults: Vec::new(),
+        })
+    }
+
+    /// Makes the report of `iteration`, whose probe had the successes `acks`.
+    pub fn finish(
+        &mut self,
+        iteration: Iteration,
+        acks: &Acks,
+        recovery: Recovery,
+    ) -> IterationOutcome {
+        let counts = self.history.counts();
+        let deadline = clock::now() + HISTORY_TIMEOUT;
+        let mut timeline = self.timeline(&iteration, acks);
+        let lacks_return =
+            |it: &Timeline| it.times.caught_up_ms.is_none() && it.times.elected_ms.is_some();
+        if recovery == Recovery::Complete && timeline.as_ref().is_some_and(lacks_return) {
+            poll_until(deadline, &self.interrupt.forced, || {
+                timeline = self.timeline(&iteration, acks);
+                timeline.as_ref()?.times.caught_up_ms
+            });
+        }
+        let began = iteration.faults.first().and_then(|(.., at)| *at).unwrap_or(iteration.began);
+        let report = IterationReport {
+            fault: iteration.kind.as_str(),
+            t_s: self.history.seconds_until(began),
+            old_leader: iteration.old_leader.name.to_string(),
+            new_leader: iteration.new_leader.map(|name| name.to_string()),
+            term: iteration.term,
+            measurement: Measurement(timeline),
+            ..IterationReport::default()
+        };
+        IterationOutcome { report: report.with_counts(iteration.counts, counts), recovery }
+    }
+
+    /// Fetches the nodes' histories, and returns the timeline if the time of each fault is known.
+    fn timeline(&mut self, iteration: &Iteration, acks: &Acks) -> Option<Timeline> {
+        self.collector.collect(&self.client, iteration.old_term);
+        let collector = &self.collector;
+        self.leaders.record_histories(collector.histories());
+        let timed = |(node, cause, at): &(NodeName, Cause, Option<Instant>)| {
+            Some(Fault { node: node.clone(), cause: *cause, at_ms: collector.ms((*at)?) })
+        };
+        let faults: Vec<Fault> = iteration.faults.iter().map(timed).collect::<Option<_>>()?;
+        let acks_ms: Vec<f64> = acks.times().into_iter().map(|at| collector.ms(at)).collect();
+        Timeline::new(Evidence {
+            old_leader: &iteration.old_leader.name,
+            old_term: iteration.old_term,
+            faults: &faults,
+            histories: collector.histories(),
+            acks_ms: Some(&acks_ms),
+        })
+    }
+
+    /// Waits until `victim` has caught up with a leader of `term` or later. Returns false on timeout. If
+    /// `exited` is set, only a process that started after that time counts.
+    pub fn await_return(&self, victim: &Server, term: u64, exited: Option<Instant>) -> bool {
+        let mut commit_index = None;
+        let has_returned = || {
+            let status = self.client.status(victim, STATUS_TIMEOUT).ok()?;
+            if status.own().zip(exited).is_some_and(|(own, exited)| !started_after(own, exited)) {
+                return None;
+            }
+            commit_index = commit_index.or_else(|| self.leader_commit(term));
+            is_caught_up(&status, term, commit_index?).then_some(())
+        };
+        poll_until(clock::now() + self.plan.rejoin_timeout, &self.interrupt.forced, has_returned)
+            .is_some()
+    }
+
     /// Returns the leader reported in `status`.
-    pub fn leader(&self, status: &ClusterStatus) -> Result<FaultTarget> {
+    fn leader(&self, status: &ClusterStatus) -> Result<FaultTarget> {
         let leader = status.leader_id.as_ref();
         let leader = leader.ok_or_else(|| DrillError::NotReady("no leader".to_owned()))?;
         let victim = self.nodes().into_iter().find(|node| node.name == *leader);
@@ -198,13 +322,6 @@ impl<'a> Drill<'a> {
         self.poll_statuses().into_iter().enumerate().filter_map(named).collect()
     }
 
-    /// Returns the longest time since `fault` in which no load write succeeded. Returns
-    /// `None` if there is no load, or if Ctrl-C stopped it.
-    pub fn load_gap(&self, fault: Instant) -> Option<Duration> {
-        let is_loaded = self.plan.clients > 0 && !self.interrupt.graceful.is_triggered();
-        is_loaded.then(|| self.history.longest_gap(fault))
-    }
-
     /// Waits until load writes succeed again.
     pub fn await_load(&self) {
         let deadline = clock::now() + self.plan.failover_timeout;
@@ -215,23 +332,23 @@ impl<'a> Drill<'a> {
         poll_until(deadline, &self.interrupt.graceful, resumed);
     }
 
-    /// Polls `server` until its own status satisfies `condition`. Returns when the condition was
-    /// met, or `None` on timeout.
+    /// Polls `server` until its own status satisfies `condition`. Returns false on timeout.
     pub fn await_node(
         &self,
         server: &Server,
         timeout: Duration,
         mut condition: impl FnMut(&ClusterStatus, &NodeStatus) -> bool,
-    ) -> Option<Instant> {
+    ) -> bool {
         poll_until(clock::now() + timeout, &self.interrupt.forced, || {
             let status = self.client.status(server, STATUS_TIMEOUT).ok()?;
             self.leaders.record_status(&status);
-            condition(&status, status.own()?).then(clock::now)
+            condition(&status, status.own()?).then_some(())
         })
+        .is_some()
     }
 
     /// Returns the commit index that the leader of `term` or a later term reports for itself.
-    pub fn leader_commit(&self, term: u64) -> Option<u64> {
+    fn leader_commit(&self, term: u64) -> Option<u64> {
         let commit = |status: &ClusterStatus| {
             let is_leader = status.leader_id == status.node && status.term >= term;
             is_leader.then_some((status.term, status.own()?.commit))
@@ -241,14 +358,9 @@ impl<'a> Drill<'a> {
     }
 }
 
-/// Returns true if the node's process started after `time`.
-pub(super) fn started_after(node: &NodeStatus, time: Instant) -> bool {
-    node.uptime_s <= time.elapsed().as_secs_f64()
-}
-
 /// Returns true if the node that sent `status` has applied the log up to `commit_index`, and either
 /// follows a leader of `term` or later, or is that leader itself.
-pub(super) fn is_caught_up(status: &ClusterStatus, term: u64, commit_index: u64) -> bool {
+fn is_caught_up(status: &ClusterStatus, term: u64, commit_index: u64) -> bool {
     let is_settled = |role| match role {
         Role::Follower | Role::Learner => true,
         Role::Leader => status.leader_id == status.node,

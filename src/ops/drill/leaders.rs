@@ -4,9 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::{Mutex, MutexGuard};
 use stegcluster_api::cluster::ClusterStatus;
-use stegcluster_platform::observe::events::EventKind;
-
-use crate::client::events::ReceivedEvent;
+use stegcluster_api::failover::{AlignedHistory, elections};
 
 /// The leaders that nodes have reported for each term.
 #[derive(Debug, Default)]
@@ -30,18 +28,23 @@ impl LeaderHistory {
         }
     }
 
-    /// Records the leaders reported in `events`.
-    pub fn record_events(&self, events: &[ReceivedEvent]) {
-        for ReceivedEvent { event, .. } in events {
-            if let EventKind::LeaderChanged { leader: Some(leader) } = &event.change {
-                self.record(event.term.0, leader.as_str());
-            }
+    /// Records the leaders that `histories` name.
+    pub fn record_histories(&self, histories: &[AlignedHistory]) {
+        // One at a time, so that two leaders of one term both count.
+        for (term, leader) in histories.chunks(1).flat_map(elections) {
+            self.record(term, leader.as_str());
         }
     }
 
-    /// Returns the highest term in which a leader was seen.
-    pub fn highest_term(&self) -> u64 {
-        self.by_term().last_key_value().map_or(0, |(term, _)| *term)
+    /// Returns how many terms after `term` had a leader.
+    pub fn leaders_after(&self, term: u64) -> u64 {
+        self.by_term().keys().filter(|later| **later > term).count() as u64
+    }
+
+    /// Returns how many terms between `term` and that of the last leader had no leader.
+    pub fn repeated_votes_after(&self, term: u64) -> u64 {
+        let last_term = self.by_term().last_key_value().map_or(term, |(last, _)| *last);
+        last_term.saturating_sub(term) - self.leaders_after(term)
     }
 
     /// Returns the number of terms that had a leader.
@@ -77,7 +80,9 @@ mod tests {
             leaders.record_status(&status(term, leader));
         }
         assert_eq!(leaders.conflicts(), Vec::<String>::new());
-        assert_eq!((leaders.highest_term(), leaders.terms()), (2, 2));
+        assert_eq!((leaders.leaders_after(1), leaders.repeated_votes_after(1)), (1, 0));
+        leaders.record_status(&status(5, Some("n1")));
+        assert_eq!((leaders.leaders_after(1), leaders.repeated_votes_after(1)), (2, 2));
         leaders.record_status(&status(2, Some("n3")));
         assert_eq!(leaders.conflicts(), ["term 2 had 2 leaders: n2, n3"]);
     }

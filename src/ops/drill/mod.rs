@@ -11,7 +11,6 @@ mod iteration;
 mod leaders;
 mod ledgers;
 pub mod linearizability;
-mod observations;
 mod outage;
 mod plan;
 mod probe;
@@ -23,13 +22,13 @@ mod workload;
 use std::time::Duration;
 
 pub use faults::{FaultKind, parse_faults};
-pub use iteration::IterationOutcome;
+pub use iteration::{IterationOutcome, Recovery};
 pub use plan::{DrillPlan, Slo};
 pub use report::DrillReport;
 pub use target::{DrillTarget, RestartCommand};
 
 use self::history::{History, Operation};
-use self::iteration::{Drill, WARM_UP};
+use self::iteration::Drill;
 use self::leaders::LeaderHistory;
 use self::report::DrillSummary;
 use self::timeline::{IterationReport, Quantiles};
@@ -114,14 +113,12 @@ pub fn run(
 
     let mut iterations: Vec<IterationReport> = Vec::new();
     let workload = Workload { client: &load_client, plan, history: &history, stop: &load_stop };
-    let load_started = clock::now();
     let mut unfinished = std::thread::scope(|scope| {
         // Stop the load on every exit path, or the scope would never join.
         let _guard = load_stop.drop_guard();
         scope.spawn(|| workload.run());
         drill.iterate(&mut iterations, hooks)
     })?;
-    let max_gap_ms = millis(history.longest_gap(load_started));
 
     (hooks.progress)("reading the ledger back from every node");
     let healed = drill.heal_all();
@@ -155,7 +152,7 @@ pub fn run(
         terms_led: leaders.terms(),
         terms_conflicting: conflicts.len() as u64,
         spurious_elections: drill.spurious_elections(first_term),
-        max_gap_ms,
+        repeated_votes: leaders.repeated_votes_after(first_term),
         p99_ms: Quantiles::from_samples(operations.iter().map(latency)).p99,
         interrupted: interrupt.graceful.is_triggered(),
         unfinished,
@@ -182,7 +179,5 @@ pub fn fail_over(
     let history = History::default();
     let leaders = LeaderHistory::default();
     let mut drill = Drill::new(target, plan, interrupt, &history, &leaders);
-    // Wait a moment for the event streams to open.
-    interrupt.forced.wait(WARM_UP);
     drill.failover(plan.faults[0], status)
 }

@@ -1,4 +1,4 @@
-//! The drill's settings and service level objectives (SLOs), such as `client_gap_ms.p99<250`.
+//! The drill's settings and service level objectives (SLOs), such as `pause_ms.p99<250`.
 //!
 //! An SLO is `METRIC[.STAT] OPERATOR LIMIT`, where the metric is a field of the report's summary.
 //! Durations take a statistic (`p50`, `p99` or the default `max`) and a limit in ms, or in seconds
@@ -11,12 +11,21 @@ use serde::{Serialize, Serializer};
 use serde_json::Value;
 
 use super::faults::FaultKind;
-use super::timeline::TIMES;
 use crate::client::TestRun;
+use crate::measurement::{TIMES, all_time_names};
 
 /// The count metrics that an SLO can use. [`TIMES`] lists the duration metrics.
-const COUNTS: [&str; 8] =
-    ["ok", "failed", "unknown", "retried", "acked", "lost", "duplicated", "spurious_elections"];
+const COUNTS: [&str; 9] = [
+    "ok",
+    "failed",
+    "unknown",
+    "retried",
+    "acked",
+    "lost",
+    "duplicated",
+    "spurious_elections",
+    "repeated_votes",
+];
 const STATS: [&str; 3] = ["p50", "p99", "max"];
 /// Longer operators come first, because `<` would also match `<=`.
 const OPERATORS: [(&str, Comparator); 4] = [
@@ -111,7 +120,7 @@ impl Slo {
         let parse = |slo: &str| slo.parse().map_err(|error| format!("{slo:?}: {error}"));
         let slos: Vec<Self> = slos.map(parse).collect::<Result<_, _>>()?;
         if slos.is_empty() {
-            return Err("no SLO; for example client_gap_ms.p99<250".to_owned());
+            return Err("no SLO; for example pause_ms.p99<250".to_owned());
         }
         Ok(slos)
     }
@@ -168,7 +177,7 @@ impl FromStr for Slo {
         };
         let known =
             |names: &[&'static str], name| names.iter().copied().find(|known| *known == name);
-        let times = TIMES.map(|(name, _)| name);
+        let times: Vec<&str> = all_time_names().map(|(name, _)| name).collect();
         let (metric, limit) = if let Some(time) = known(&times, base) {
             let stat = stat.unwrap_or("max");
             let Some(stat) = known(&STATS, stat) else {
@@ -184,7 +193,7 @@ impl FromStr for Slo {
                 None => (SloMetric::Count(count), parse_number(limit)?),
             }
         } else {
-            let all = [&times[..], &COUNTS].concat().join(", ");
+            let all = [&TIMES.map(|(name, _)| name)[..], &COUNTS].concat().join(", ");
             return Err(format!("unknown metric {base:?}; known: {all}"));
         };
         Ok(Self { text: text.to_owned(), metric, compare, limit })
@@ -217,7 +226,7 @@ mod tests {
     fn violations(text: &str) -> Vec<String> {
         let slos = Slo::parse_list(text).unwrap();
         let stats = json!({"p50": 12.0, "p99": 240.0, "max": 1250.5});
-        let summary = json!({"client_gap_ms": stats, "view_ms": {"max": null}, "ok": 1990,
+        let summary = json!({"client_gap_ms": stats, "caught_up_ms": {"max": null}, "ok": 1990,
             "failed": 2, "unknown": 8, "lost": 0});
         slos.iter().filter_map(|slo| slo.violation(&summary)).collect()
     }
@@ -231,7 +240,7 @@ mod tests {
 
     #[test]
     fn missed_slos_are_reported_with_their_values() {
-        let text = "client_gap_ms.p99<240,client_gap_ms<=1s,failed<0.1%,ok>5000,view_ms<9";
+        let text = "client_gap_ms.p99<240,client_gap_ms<=1s,failed<0.1%,ok>5000,caught_up_ms<9";
         assert_eq!(
             violations(text),
             [
@@ -239,7 +248,7 @@ mod tests {
                 "client_gap_ms<=1s: it was 1250.5 ms",
                 "failed<0.1%: it was 0.1%",
                 "ok>5000: it was 1990",
-                "view_ms<9: it was not measured",
+                "caught_up_ms<9: it was not measured",
             ]
         );
     }
@@ -247,7 +256,7 @@ mod tests {
     #[test]
     fn parse_errors_are_explained() {
         for (text, expected) in [
-            ("client_gap.p99<250", "unknown metric \"client_gap\"; known: detect_ms,"),
+            ("client_gap.p99<250", "unknown metric \"client_gap\"; known: elected_ms,"),
             ("faild<1", "unknown metric \"faild\""),
             ("client_gap_ms.p98<250", "unknown statistic \"p98\"; known: p50, p99, max"),
             ("failed.p99<1", "is a count and has no statistic"),

@@ -44,11 +44,12 @@ pub struct DrillSummary {
     pub terms_led: u64,
     /// Terms that had more than one leader.
     pub terms_conflicting: u64,
-    /// Elections that no fault caused. Each new term counts as one election.
+    /// How often a healthy leader was replaced.
     pub spurious_elections: u64,
-    /// The longest time without a successful write in the whole drill. Without load, the longest
-    /// gap of any iteration.
-    pub max_gap_ms: f64,
+    /// Terms in which nobody won, so that the nodes voted again. That costs time, and is no error.
+    pub repeated_votes: u64,
+    /// The longest pause, under its name of version 0.3.0.
+    pub max_gap_ms: Option<f64>,
     /// 99th percentile latency of successful load writes.
     pub p99_ms: Option<f64>,
     /// True if Ctrl-C ended the drill early.
@@ -117,9 +118,7 @@ impl DrillReport {
     ) -> Self {
         summary.times = times(iterations.iter());
         summary.by_fault = by_fault(&iterations);
-        if plan.clients == 0 {
-            summary.max_gap_ms = summary.times["client_gap_ms"].max.unwrap_or(0.0);
-        }
+        summary.max_gap_ms = summary.times["pause_ms"].max;
         let measured = serde_json::to_value(&summary).unwrap_or_default();
         summary.missed = plan.slo.iter().filter_map(|slo| slo.violation(&measured)).collect();
         let config = DrillConfig {
@@ -168,19 +167,36 @@ fn by_fault(iterations: &[IterationReport]) -> BTreeMap<&'static str, FaultSumma
 
 #[cfg(test)]
 mod tests {
+    use stegcluster_api::failover::{Timeline, Times};
+
     use super::*;
+    use crate::measurement::Measurement;
 
     #[test]
     fn summarises_per_fault_and_overall() {
         let iterations = [("crash", 4.0), ("freeze", 200.0), ("crash", 6.0)].map(|(fault, ms)| {
-            IterationReport { fault, first_commit_ms: Some(ms), ..IterationReport::default() }
+            let times = Times { pause_ms: Some(ms), ..Times::default() };
+            let timeline = Timeline {
+                origin_ms: 0.0,
+                old_leader: "n1".parse().unwrap(),
+                times,
+                pause_from_ms: None,
+                steps: Vec::new(),
+                lanes: Vec::new(),
+                arrows: Vec::new(),
+            };
+            IterationReport {
+                fault,
+                measurement: Measurement(Some(timeline)),
+                ..IterationReport::default()
+            }
         });
         let by_fault = by_fault(&iterations);
         assert_eq!(by_fault.keys().copied().collect::<Vec<_>>(), ["crash", "freeze"]);
         assert_eq!(by_fault["crash"].iterations, 2);
-        assert_eq!(by_fault["crash"].times["first_commit_ms"].max, Some(6.0));
+        assert_eq!(by_fault["crash"].times["pause_ms"].max, Some(6.0));
         let all = serde_json::to_value(&by_fault["freeze"]).unwrap();
-        assert_eq!(all["first_commit_ms"]["p50"], 200.0);
-        assert_eq!(times(iterations.iter())["first_commit_ms"].max, Some(200.0));
+        assert_eq!(all["pause_ms"]["p50"], 200.0);
+        assert_eq!(times(iterations.iter())["pause_ms"].max, Some(200.0));
     }
 }

@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use stegcluster_api::admin::{Direction, FailRequest, FaultAction, TransferRequest};
-use stegcluster_api::cluster::ClusterStatus;
+use stegcluster_api::cluster::NodeStatus;
 use stegcluster_api::ident::NodeName;
 use stegcluster_platform::clock::{self, Instant};
 
@@ -12,42 +12,16 @@ use super::faults::FaultKind;
 use super::plan::DrillPlan;
 use super::{DrillError, Result};
 use crate::client::{Client, ClientError, Interrupt, RetryPolicy, Server, Servers, StopSignal};
-use crate::fleet::Fleet;
+use crate::fleet::{Fleet, poll_until};
 
 /// How long a node may take to stop after SIGTERM.
 pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 /// Duration of a disk-full fault: long enough for a failover.
 const DISK_FULL_MS: u64 = 2000;
-/// A victim counts as down once a status request exceeds this timeout.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(100);
-/// How long an injected fault may take to bring a node down.
-const FAULT_TIMEOUT: Duration = Duration::from_secs(5);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Network and disk faults expire after this time, in case the drill is killed.
 const FAULT_MS_MAX: u64 = 60_000;
-
-/// When a fault happened.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct FaultTime {
-    /// The start of the fault, normally just before its injection. A remote crash or freeze starts
-    /// at the last request that the node responded to. A partition starts when the node confirms the
-    /// fault request.
-    pub at: Instant,
-    /// When the fault took effect. The old leader cannot acknowledge later writes, except after a
-    /// leadership transfer or with a slow disk.
-    pub effective: Instant,
-}
-
-impl FaultTime {
-    fn at(at: Instant) -> Self {
-        Self { at, effective: at }
-    }
-
-    /// Returns the milliseconds from the fault to `at`.
-    pub fn ms(self, at: Instant) -> f64 {
-        clock::millis(at.saturating_duration_since(self.at))
-    }
-}
 
 /// The cluster that the drill runs on.
 #[derive(Debug)]
@@ -124,17 +98,8 @@ impl DrillTarget {
         }
     }
 
-    /// Returns true if the node may still be down when [`Self::heal`] returns.
-    pub(super) fn recovers_asynchronously(&self, kind: FaultKind) -> bool {
-        match kind {
-            FaultKind::Crash | FaultKind::Term | FaultKind::DiskFull => true,
-            FaultKind::Freeze => matches!(self, Self::Remote(..)),
-            _ => false,
-        }
-    }
-
-    /// Injects a fault into `victim` and returns its time. `direction` applies only to one-way
-    /// partitions.
+    /// Injects a fault into `victim` and returns when it begins. Returns `None` if the node's response was
+    /// lost. `direction` applies only to one-way partitions.
     pub(super) fn inject(
         &mut self,
         client: &Client,
@@ -142,31 +107,31 @@ impl DrillTarget {
         kind: FaultKind,
         direction: Direction,
         plan: &DrillPlan,
-    ) -> Result<FaultTime> {
+    ) -> Result<Option<Instant>> {
         let index = victim.index;
         if let Self::Local(fleet) = self {
             match kind {
-                FaultKind::Crash => return Ok(FaultTime::at(fleet.kill(index)?)),
-                FaultKind::Term => return Ok(FaultTime::at(fleet.terminate(index)?)),
-                FaultKind::Freeze => return Ok(FaultTime::at(fleet.freeze(index)?)),
+                FaultKind::Crash => return Ok(Some(fleet.kill(index)?)),
+                FaultKind::Term => return Ok(Some(fleet.terminate(index)?)),
+                FaultKind::Freeze => return Ok(Some(fleet.freeze(index)?)),
                 _ => {}
             }
         }
-        let at = clock::now();
-        let freeze = plan.freeze;
         let request =
             |action| FailRequest { duration_ms: Some(FAULT_MS_MAX), ..FailRequest::new(action) };
         let restart_after_ms = plan.downtime.map(|time| time.as_millis() as u64);
         let exit = |action| FailRequest { restart_after_ms, ..FailRequest::new(action) };
         let request = match kind {
             FaultKind::Transfer => {
+                // The response comes only when the transfer is over.
+                let requested = clock::now();
                 let result = client.transfer(&TransferRequest::default());
-                return result.map(|_| FaultTime::at(at)).map_err(DrillError::Fault);
+                return result.map(|_| Some(requested)).map_err(DrillError::Fault);
             }
             FaultKind::Crash => exit(FaultAction::Crash),
             FaultKind::Term => exit(FaultAction::Term),
             FaultKind::Freeze => {
-                let duration_ms = Some(freeze.as_millis() as u64);
+                let duration_ms = Some(plan.freeze.as_millis() as u64);
                 FailRequest { duration_ms, ..request(FaultAction::Freeze) }
             }
             FaultKind::Isolate => request(FaultAction::Isolate),
@@ -183,34 +148,27 @@ impl DrillTarget {
         };
         let server = self.servers().nth(index);
         match client.fail(&victim.name, server, request) {
-            // The node may crash before it responds.
-            Ok(_) | Err(ClientError::NoResponse { .. }) => {}
-            // A node that forwards the request returns 503 if the victim has crashed. `await_down`
-            // verifies the crash below.
-            Err(ClientError::Rejected { status: 503, .. }) if kind == FaultKind::Crash => {}
-            Err(error) => return Err(DrillError::Fault(error)),
-        }
-        match kind {
-            FaultKind::Crash => await_down(client, server, Downtime::Exit, at, FAULT_TIMEOUT),
-            FaultKind::Freeze => {
-                await_down(client, server, Downtime::Freeze(freeze), at, FAULT_TIMEOUT)
+            Ok(response) => {
+                let acts_after = Duration::from_millis(response.acts_after_ms.unwrap_or(0));
+                Ok(clock::now().checked_add(acts_after))
             }
-            // The partition starts only when the node responds.
-            FaultKind::Isolate | FaultKind::IsolateOneway => Ok(FaultTime::at(clock::now())),
-            _ => Ok(FaultTime { at, effective: clock::now() }),
+            // The node may fail before its response arrives. A node that forwards the request then
+            // returns 503.
+            Err(ClientError::NoResponse { .. } | ClientError::Rejected { status: 503, .. }) => {
+                Ok(None)
+            }
+            Err(error) => Err(DrillError::Fault(error)),
         }
     }
 
-    /// Heals the fault that was injected at `injected`, unless it expires on its own. Returns the
-    /// time at which healing started.
+    /// Heals the fault that was requested at `requested`, unless it expires on its own.
     pub(super) fn heal(
         &mut self,
         client: &Client,
         victim: &FaultTarget,
         kind: FaultKind,
-        injected: Instant,
-    ) -> Result<Instant> {
-        let started = clock::now();
+        requested: Instant,
+    ) -> Result<()> {
         let index = victim.index;
         match (&mut *self, kind) {
             (Self::Local(fleet), FaultKind::Crash) => drop(fleet.start(index)?),
@@ -229,14 +187,12 @@ impl DrillTarget {
                 client.restore(&victim.name, server).map_err(DrillError::Fault)?;
             }
             (Self::Remote(servers, Some(command)), FaultKind::Crash | FaultKind::Term) => {
-                if kind == FaultKind::Term {
-                    await_down(client, servers.nth(index), Downtime::Exit, injected, STOP_TIMEOUT)?;
-                }
+                await_exit(client, victim, requested)?;
                 command.run(victim.name.as_str(), servers.nth(index))?;
             }
             _ => {}
         }
-        Ok(started)
+        Ok(())
     }
 
     /// Returns the local nodes, for a fault that works only with local nodes.
@@ -269,102 +225,18 @@ impl DrillTarget {
     }
 }
 
-/// How a fault keeps a node from responding.
-#[derive(Debug, Clone, Copy)]
-enum Downtime {
-    /// The process exits, and a supervisor may start another one.
-    Exit,
-    /// The process stops for this long.
-    Freeze(Duration),
+/// Waits until the process that `victim` had at the time `requested` no longer responds.
+fn await_exit(client: &Client, victim: &FaultTarget, requested: Instant) -> Result<()> {
+    let has_exited = || match client.status(client.servers().nth(victim.index), STATUS_TIMEOUT) {
+        Ok(status) => status.own().is_some_and(|own| started_after(own, requested)).then_some(()),
+        Err(_) => Some(()),
+    };
+    poll_until(clock::now() + STOP_TIMEOUT, &StopSignal::new(), has_exited).ok_or_else(|| {
+        DrillError::UncleanStop { node: victim.name.to_string(), timeout: STOP_TIMEOUT }
+    })
 }
 
-impl Downtime {
-    /// Checks whether a node that has just sent `status` was down since the time `alive`. If it was,
-    /// returns the latest time at which the downtime can have begun.
-    fn latest_start(self, status: &ClusterStatus, alive: Instant) -> Option<Instant> {
-        let ago = match self {
-            Self::Exit => Duration::try_from_secs_f64(status.own()?.uptime_s).ok()?,
-            Self::Freeze(length) => length,
-        };
-        alive.elapsed().checked_sub(ago).map(|delay| alive + delay)
-    }
-}
-
-/// Waits until the fault that was requested at `requested` has brought `victim` down.
-///
-/// Normally a probe fails, and the fault starts at the node's last response. But the node may commit
-/// writes after that response, so the fault is only certain once the probe has failed.
-///
-/// On a slow network or a busy machine, one request can outlast the whole downtime, so that no probe
-/// fails. Then the next response shows the downtime: it comes from a new process, or after the freeze.
-/// A freeze that is shorter than two round trips cannot be told from the network's delay, so its start
-/// is only an estimate.
-fn await_down(
-    client: &Client,
-    victim: &Server,
-    downtime: Downtime,
-    requested: Instant,
-    timeout: Duration,
-) -> Result<FaultTime> {
-    let started = clock::now();
-    let mut last_response = started;
-    // The node was up after this time, because it responded to a request that was sent then.
-    let mut alive = requested;
-    while clock::now() < started + timeout {
-        let sent = clock::now();
-        let Ok(status) = client.status(victim, PROBE_TIMEOUT) else {
-            return Ok(FaultTime { at: last_response, effective: clock::now() });
-        };
-        if let Some(effective) = downtime.latest_start(&status, alive) {
-            return Ok(FaultTime { at: alive, effective });
-        }
-        last_response = clock::now();
-        alive = sent;
-    }
-    Err(DrillError::NotReady(format!("{victim} still responds after the fault")))
-}
-
-#[cfg(test)]
-mod tests {
-    use stegcluster_api::cluster::NodeStatus;
-
-    use super::*;
-
-    const SECOND: Duration = Duration::from_secs(1);
-
-    fn status_with_uptime(uptime_s: f64) -> ClusterStatus {
-        let name: NodeName = "n1".parse().unwrap();
-        let own = NodeStatus { uptime_s, ..NodeStatus::unknown(name.clone(), "", "") };
-        ClusterStatus { node: Some(name), nodes: vec![own], ..ClusterStatus::default() }
-    }
-
-    #[test]
-    fn remote_fault_takes_effect_only_when_a_probe_has_failed() {
-        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let servers: Servers = silent.local_addr().unwrap().to_string().parse().unwrap();
-        let client = Client::new(servers.clone(), RetryPolicy::default(), StopSignal::new());
-        let fault =
-            await_down(&client, servers.nth(0), Downtime::Exit, clock::now(), FAULT_TIMEOUT);
-        let fault = fault.unwrap();
-        assert!(fault.effective - fault.at >= PROBE_TIMEOUT / 2, "{fault:?}");
-    }
-
-    #[test]
-    fn response_of_a_new_process_shows_an_exit() {
-        let alive = clock::now() - 3 * SECOND;
-        let exit = Downtime::Exit.latest_start(&status_with_uptime(1.0), alive).unwrap();
-        assert!((alive + 2 * SECOND..=clock::now() - SECOND).contains(&exit));
-        for uptime_s in [3600.0, -1.0, f64::NAN] {
-            assert_eq!(Downtime::Exit.latest_start(&status_with_uptime(uptime_s), alive), None);
-        }
-    }
-
-    #[test]
-    fn late_response_shows_a_freeze() {
-        let alive = clock::now() - 3 * SECOND;
-        let status = status_with_uptime(1e6);
-        let freeze = Downtime::Freeze(SECOND).latest_start(&status, alive).unwrap();
-        assert!((alive + 2 * SECOND..=clock::now() - SECOND).contains(&freeze));
-        assert_eq!(Downtime::Freeze(3600 * SECOND).latest_start(&status, alive), None);
-    }
+/// Returns true if the node's process started after `time`.
+pub(super) fn started_after(node: &NodeStatus, time: Instant) -> bool {
+    node.uptime_s <= time.elapsed().as_secs_f64()
 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use stegcluster_api::cluster::{ClusterStatus, NodeStatus};
 use stegcluster_api::ident::NodeName;
-use stegcluster_platform::auth::access::LOCAL_TOKEN_FILE;
+use stegcluster_platform::auth::access::{self, LOCAL_TOKEN_FILE};
 use stegcluster_platform::auth::issue::{self, CertAuthority};
 use stegcluster_platform::auth::{CredentialError, RootCerts};
 use stegcluster_platform::clock::{self, Instant};
@@ -212,6 +212,22 @@ impl Fleet {
     /// Returns the directory with the nodes' data, logs (`n1.log`) and certificates (`tls`).
     pub fn dir(&self) -> &Path {
         &self.dir
+    }
+
+    /// Returns true if the nodes' data is deleted with the fleet.
+    pub fn is_temporary(&self) -> bool {
+        self.dir == self.temp_dir.path()
+    }
+
+    /// Gives all nodes the same admin token, and returns it. Call this before they start.
+    ///
+    /// # Errors
+    /// A data directory cannot be written.
+    pub fn share_admin_token(&self) -> Result<String, FleetError> {
+        let dirs: Vec<PathBuf> =
+            self.nodes.iter().map(|node| self.dir.join(node.name.as_str())).collect();
+        let token = access::share_token(&dirs);
+        Ok(token.map_err(|cause| FleetError::Dir { dir: self.dir.clone(), cause })?.to_string())
     }
 
     /// Keeps the directory when the fleet is dropped.
@@ -447,8 +463,11 @@ impl Fleet {
                 command.env_remove(name);
             }
         }
+        if self.is_temporary() {
+            command.arg("--temporary");
+        }
         match self.kind {
-            FleetKind::Private => command.arg("--temporary").current_dir(&self.dir),
+            FleetKind::Private => command.arg("--unannounced").current_dir(&self.dir),
             // A node notes its data directory in the user's state directory, and nothing may
             // remain.
             FleetKind::Shared { .. } => command

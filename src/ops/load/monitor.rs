@@ -1,43 +1,52 @@
-//! Tracks leader changes during a load test.
+//! Tracks the leaders and the failed nodes during a load test. Begin with [`LeaderMonitor::watch`].
 
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use stegcluster_api::cluster::ClusterStatus;
+use stegcluster_api::failover::Timeline;
 use stegcluster_platform::clock::{self, Instant};
 
 use super::meter::LoadMeter;
+use crate::client::histories::HistoryCollector;
 use crate::client::{Client, StopSignal};
 
-/// Status poll interval, which is also the time resolution of leader changes.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+/// The nodes' histories are fetched this often, but only if there is a new leader.
+const HISTORY_INTERVAL: Duration = Duration::from_secs(1);
 /// At most this many leader changes are listed. Later ones only count as elections.
 const CHANGES_MAX: usize = 1000;
 
 /// A node became leader.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct LeaderChange {
     /// When the monitor first observed the new leader.
-    pub at: Instant,
+    pub seen: Instant,
     pub leader: String,
     pub term: u64,
+    /// The term of the leader before it.
+    old_term: u64,
+    /// `None` if the nodes' histories lack the failover. Its clock is that of [`LeaderMonitor::collector`].
+    pub timeline: Option<Timeline>,
 }
 
 /// A node stopped responding to the monitor.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeLoss {
+    /// When the first request without a response was sent.
     pub at: Instant,
     pub node: String,
 }
 
 /// Tracks node names, terms and leaders by polling every server's status.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default)]
 pub struct LeaderMonitor {
     /// The node name of each server, in the order of the servers. `None` if unknown.
-    pub names: Vec<Option<String>>,
+    names: Vec<Option<String>>,
     pub first_term: Option<u64>,
-    pub last_term: Option<u64>,
-    pub leader: Option<String>,
+    last_term: Option<u64>,
+    leader: Option<String>,
     leader_term: Option<u64>,
     /// All leader changes, excluding the initial leader.
     pub changes: Vec<LeaderChange>,
@@ -45,22 +54,60 @@ pub struct LeaderMonitor {
     responding: Vec<bool>,
     /// At most `CHANGES_MAX`.
     pub losses: Vec<NodeLoss>,
+    pub collector: HistoryCollector,
 }
 
 impl LeaderMonitor {
     /// Polls every server once.
-    pub fn poll(&mut self, client: &Client) {
-        let statuses: Vec<_> =
-            client.statuses(STATUS_TIMEOUT).into_iter().map(Result::ok).collect();
-        self.observe(&statuses, clock::now());
+    pub fn start(client: &Client) -> Self {
+        let mut monitor = Self::new(client.servers().len());
+        let statuses = client.statuses(STATUS_TIMEOUT);
+        let mut statuses: Vec<(usize, ClusterStatus)> = statuses
+            .into_iter()
+            .enumerate()
+            .filter_map(|(server, it)| Some((server, it.ok()?)))
+            .collect();
+        // A node that is behind must not make the present leader look new.
+        statuses.sort_by_key(|(_, status)| std::cmp::Reverse(status.term));
+        for (server, status) in &statuses {
+            monitor.observe(*server, Some(status), clock::now());
+        }
+        monitor
     }
 
-    /// Polls and reports the leader to `meter`. Blocks until `stop` is triggered.
-    pub fn watch(&mut self, client: &Client, meter: &LoadMeter, stop: &StopSignal) {
-        while !stop.wait(POLL_INTERVAL) {
-            self.poll(client);
-            meter.set_leader(self.leader.clone());
-        }
+    fn new(servers: usize) -> Self {
+        Self { names: vec![None; servers], responding: vec![false; servers], ..Self::default() }
+    }
+
+    /// Polls, and reports the leader to `meter`, until `stop` is triggered. Each server has a thread, so
+    /// that a silent one delays no other.
+    pub fn watch(self, client: &Client, meter: &LoadMeter, stop: &StopSignal) -> Self {
+        let mut collector = self.collector.clone();
+        let monitor = Mutex::new(self);
+        let mut timed = 0;
+        std::thread::scope(|scope| {
+            for (index, server) in client.servers().iter().enumerate() {
+                let monitor = &monitor;
+                scope.spawn(move || {
+                    let mut is_last = false;
+                    while !is_last {
+                        is_last = stop.wait(POLL_INTERVAL);
+                        let sent = clock::now();
+                        let status = client.status(server, STATUS_TIMEOUT).ok();
+                        let mut monitor = monitor.lock();
+                        monitor.observe(index, status.as_ref(), sent);
+                        meter.set_leader(monitor.leader.clone());
+                    }
+                });
+            }
+            while !stop.wait(HISTORY_INTERVAL) {
+                if monitor.lock().changes.len() > timed {
+                    timed = add_timelines(&monitor, &mut collector, client, timed);
+                }
+            }
+        });
+        add_timelines(&monitor, &mut collector, client, timed);
+        monitor.into_inner()
     }
 
     /// Returns the number of elections. Each new term counts as one election.
@@ -74,102 +121,110 @@ impl LeaderMonitor {
         known.unwrap_or_else(|| client.servers().nth(server).address().to_owned())
     }
 
-    /// Updates the monitor from `statuses`, in server order. Unresponsive servers are `None`.
-    fn observe(&mut self, statuses: &[Option<ClusterStatus>], at: Instant) {
-        self.names.resize(statuses.len(), None);
-        for (name, status) in self.names.iter_mut().zip(statuses) {
-            if let Some(node) = status.as_ref().and_then(|status| status.node.as_ref()) {
-                *name = Some(node.to_string());
-            }
-        }
-        for ((responded, status), name) in self.responding.iter().zip(statuses).zip(&self.names) {
-            if let (true, None, Some(node)) = (responded, status, name)
+    /// Takes the `status` that `server` has just returned for a request that was sent at `sent`. It is
+    /// `None` if there was no response.
+    fn observe(&mut self, server: usize, status: Option<&ClusterStatus>, sent: Instant) {
+        let had_responded = std::mem::replace(&mut self.responding[server], status.is_some());
+        let Some(status) = status else {
+            if let (true, Some(node)) = (had_responded, &self.names[server])
                 && self.losses.len() < CHANGES_MAX
             {
-                self.losses.push(NodeLoss { at, node: node.clone() });
+                self.losses.push(NodeLoss { at: sent, node: node.clone() });
             }
+            return;
+        };
+        if let Some(node) = &status.node {
+            self.names[server] = Some(node.to_string());
         }
-        self.responding = statuses.iter().map(Option::is_some).collect();
-        let responses = || statuses.iter().flatten();
-        // If nodes report different leaders, the highest term wins.
-        let latest = responses().filter(|status| status.leader_id.is_some()).max_by_key(|s| s.term);
-        if let Some((status, leader)) = latest.and_then(|s| Some((s, s.leader_id.as_ref()?))) {
-            self.record_leader(leader.as_str(), status.term, at);
+        if let Some(leader) = &status.leader_id {
+            self.record_leader(leader.as_str(), status.term);
         }
-        if let Some(term) = responses().map(|status| status.term).max() {
-            self.first_term.get_or_insert(term);
-            self.last_term = self.last_term.max(Some(term));
-        }
+        self.first_term.get_or_insert(status.term);
+        self.last_term = self.last_term.max(Some(status.term));
     }
 
-    fn record_leader(&mut self, leader: &str, term: u64, at: Instant) {
-        // A term has only one leader, so a second report about the same term is not a new change.
-        if self.leader_term.is_some_and(|known| term <= known) {
-            return;
-        }
-        if self.leader_term.is_some() && self.changes.len() < CHANGES_MAX {
-            self.changes.push(LeaderChange { at, leader: leader.to_owned(), term });
+    fn record_leader(&mut self, leader: &str, term: u64) {
+        match self.leader_term {
+            // A term has only one leader, so a second report about the same term is not a new change.
+            Some(known) if term <= known => return,
+            Some(old_term) if self.changes.len() < CHANGES_MAX => {
+                let leader = leader.to_owned();
+                self.changes.push(LeaderChange {
+                    seen: clock::now(),
+                    leader,
+                    term,
+                    old_term,
+                    timeline: None,
+                });
+            }
+            Some(_) | None => {}
         }
         self.leader = Some(leader.to_owned());
         self.leader_term = Some(term);
-        self.first_term.get_or_insert(term);
-        self.last_term = self.last_term.max(Some(term));
     }
+}
+
+/// Makes the timelines of the leader changes after the first `timed`, and returns the number of all. Also
+/// renews the one before those, whose old leader may have returned since.
+fn add_timelines(
+    monitor: &Mutex<LeaderMonitor>,
+    collector: &mut HistoryCollector,
+    client: &Client,
+    timed: usize,
+) -> usize {
+    let pending = timed.saturating_sub(1)..monitor.lock().changes.len();
+    let Some(first_term) = monitor.lock().changes[pending.clone()].first().map(|it| it.old_term)
+    else {
+        return timed;
+    };
+    collector.collect(client, first_term);
+    for change in &mut monitor.lock().changes[pending.clone()] {
+        change.timeline =
+            Timeline::of_election(change.term, collector.histories()).or(change.timeline.take());
+    }
+    pending.end
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn status(node: &str, leader: &str, term: u64) -> Option<ClusterStatus> {
-        Some(ClusterStatus {
+    fn status(node: &str, leader: &str, term: u64) -> ClusterStatus {
+        ClusterStatus {
             node: node.parse().ok(),
             leader_id: leader.parse().ok(),
             term,
             ..ClusterStatus::default()
-        })
-    }
-
-    #[test]
-    fn each_new_term_counts_as_an_election() {
-        let now = clock::now();
-        let mut monitor = LeaderMonitor::default();
-        monitor.observe(&[status("n1", "n1", 3), None], now);
-        monitor.observe(&[None, status("n2", "n2", 4)], now);
-        monitor.observe(&[status("n1", "n1", 3), status("n2", "n2", 4)], now);
-        assert_eq!(monitor.elections(), 1);
-        assert_eq!(monitor.leader.as_deref(), Some("n2"));
-        assert_eq!(monitor.names, [Some("n1".to_owned()), Some("n2".to_owned())]);
-        let change = LeaderChange { at: now, leader: "n2".into(), term: 4 };
-        assert_eq!(monitor.changes, [change]);
-        assert_eq!(LeaderMonitor::default().elections(), 0);
-    }
-
-    #[test]
-    fn reelection_counts_as_a_leader_change() {
-        let start = clock::now();
-        let at = |ms| start + Duration::from_millis(ms);
-        let mut monitor = LeaderMonitor::default();
-        monitor.observe(&[status("n1", "n1", 3)], start);
-        // The monitor sees term 4 begin without a leader, and later gets a stale status.
-        monitor.observe(&[status("n1", "", 4)], at(100));
-        monitor.observe(&[status("n1", "n1", 4)], at(200));
-        monitor.observe(&[status("n2", "n1", 3)], at(300));
-        let changes: Vec<Instant> = monitor.changes.iter().map(|change| change.at).collect();
-        assert_eq!((changes, monitor.elections()), (vec![at(200)], 1));
-    }
-
-    #[test]
-    fn node_that_stops_responding_is_listed_once() {
-        let up =
-            Some(ClusterStatus { node: Some("n1".parse().unwrap()), ..ClusterStatus::default() });
-        let mut monitor = LeaderMonitor::default();
-        for status in [None, up.clone(), None, None, up] {
-            monitor.observe(&[status], clock::now());
         }
-        assert_eq!(
-            monitor.losses.iter().map(|loss| loss.node.as_str()).collect::<Vec<_>>(),
-            ["n1"]
-        );
+    }
+
+    #[test]
+    fn each_new_term_is_an_election_and_a_stale_status_is_none() {
+        let mut monitor = LeaderMonitor::new(2);
+        for (server, node, leader, term) in [
+            (0, "n1", "n1", 3),
+            (1, "n2", "", 4),
+            (1, "n2", "n2", 4),
+            (0, "n1", "n1", 3),
+            (1, "n2", "n2", 6),
+        ] {
+            monitor.observe(server, Some(&status(node, leader, term)), clock::now());
+        }
+        assert_eq!(monitor.elections(), 3);
+        assert_eq!(monitor.names, [Some("n1".to_owned()), Some("n2".to_owned())]);
+        let changes: Vec<(&str, u64)> =
+            monitor.changes.iter().map(|it| (it.leader.as_str(), it.term)).collect();
+        assert_eq!(changes, [("n2", 4), ("n2", 6)]);
+    }
+
+    #[test]
+    fn node_that_stops_responding_is_listed_once_with_the_time_of_the_request() {
+        let up = status("n1", "n1", 1);
+        let start = clock::now();
+        let mut monitor = LeaderMonitor::new(1);
+        for (poll, status) in (0..).zip([None, Some(&up), None, None, Some(&up)]) {
+            monitor.observe(0, status, start + POLL_INTERVAL * poll);
+        }
+        assert_eq!(monitor.losses, [NodeLoss { at: start + POLL_INTERVAL * 2, node: "n1".into() }]);
     }
 }

@@ -7,10 +7,15 @@ use stegcluster_platform::clock::{self, Instant, millis};
 
 use super::histogram::Percentiles;
 use super::meter::{GroupStats, LoadStats, RequestCounts};
-use super::monitor::LeaderMonitor;
+use super::monitor::{LeaderChange, LeaderMonitor};
 use super::plan::LoadPlan;
 use super::timeline::TimeBucket;
 use crate::client::Client;
+use crate::measurement::Measurement;
+
+/// An open loop has fallen behind if it takes longer than its schedule by this share, and by this time.
+const OVERRUN_SHARE_MAX: f64 = 0.1;
+const OVERRUN_S_MAX: f64 = 1.0;
 
 /// The report that `bench --json` writes.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
@@ -35,6 +40,8 @@ pub struct BenchReport {
     pub error_rate: f64,
     pub duration_s: f64,
     pub throughput_rps: f64,
+    /// True if an open loop took much longer than its schedule.
+    pub fell_behind: bool,
     pub latency_ms: Percentiles,
     /// In an open loop: latency from when a request was sent, without the wait for a free client.
     /// Compare this, not `latency_ms`, with the latency of a closed loop.
@@ -89,6 +96,10 @@ pub struct LeaderChangeReport {
     pub t_s: f64,
     pub leader: String,
     pub term: u64,
+    /// When the fault began that led to this leader, like `t_s`. `None` if the nodes do not know it.
+    pub fault_t_s: Option<f64>,
+    #[serde(flatten)]
+    pub measurement: Measurement,
 }
 
 /// A node stopped responding.
@@ -131,6 +142,9 @@ impl BenchReport {
             error_rate: failed as f64 / requests.max(1) as f64,
             duration_s,
             throughput_rps: if duration_s > 0.0 { ok as f64 / duration_s } else { 0.0 },
+            fell_behind: plan
+                .rate_rps
+                .is_some_and(|rate| is_overdue(requests as f64 / rate, duration_s)),
             latency_ms: totals.latency.percentiles(),
             service_ms: open.then(|| totals.service.percentiles()),
             send_delay_ms: open.then(|| totals.send_delay.percentiles()),
@@ -163,15 +177,33 @@ impl BenchReport {
     }
 }
 
+fn is_overdue(scheduled_s: f64, duration_s: f64) -> bool {
+    duration_s - scheduled_s > OVERRUN_S_MAX.max(scheduled_s * OVERRUN_SHARE_MAX)
+}
+
 fn changes(monitor: &LeaderMonitor, started: Instant) -> Vec<LeaderChangeReport> {
-    let since = |at: Instant| match at.checked_duration_since(started) {
-        Some(after) => after.as_secs_f64(),
-        None => -(started - at).as_secs_f64(),
-    };
-    let report = |change: &super::monitor::LeaderChange| LeaderChangeReport {
-        t_s: since(change.at),
-        leader: change.leader.clone(),
-        term: change.term,
+    let seconds = |at_ms: f64| (at_ms - monitor.collector.ms(started)) / 1e3;
+    let report = |change: &LeaderChange| {
+        let timeline = change.timeline.as_ref();
+        let elected_ms = timeline.and_then(|it| Some(it.origin_ms + it.times.elected_ms?));
+        LeaderChangeReport {
+            t_s: seconds(elected_ms.unwrap_or_else(|| monitor.collector.ms(change.seen))),
+            leader: change.leader.clone(),
+            term: change.term,
+            fault_t_s: timeline.map(|it| seconds(it.origin_ms)),
+            measurement: Measurement(timeline.cloned()),
+        }
     };
     monitor.changes.iter().map(report).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_long_overrun_means_that_the_cluster_fell_behind() {
+        assert!(is_overdue(10.0, 16.9));
+        assert!(!is_overdue(1.0, 1.5) && !is_overdue(600.0, 610.0));
+    }
 }

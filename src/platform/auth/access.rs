@@ -193,28 +193,51 @@ pub fn generate_token() -> io::Result<Zeroizing<String>> {
     Ok(Zeroizing::new(BASE64_URL_SAFE_NO_PAD.encode(bytes.as_slice())))
 }
 
-/// Returns the digest of the token in `dir`. Creates a new token if there is no file, or no
-/// valid token in it.
+/// Gives the nodes with the data directories `dirs` one admin token, and returns it. The first node keeps
+/// its token if it has one. Creates missing directories.
+///
+/// # Errors
+/// A directory cannot be written.
+pub fn share_token(dirs: &[PathBuf]) -> io::Result<Zeroizing<String>> {
+    let stored = dirs.first().map(|dir| load_token(dir)).transpose()?.flatten();
+    let token = stored.map_or_else(generate_token, Ok)?;
+    for dir in dirs {
+        fs::create_dir_all(dir)?;
+        store_token(dir, &token)?;
+    }
+    Ok(token)
+}
+
+/// Returns the digest of the token in `dir`. Creates a new token if there is none.
 fn load_or_create_token(dir: &Path) -> io::Result<[u8; 32]> {
-    let path = dir.join(LOCAL_TOKEN_FILE);
-    let stored = match fs::read(&path) {
+    let token = match load_token(dir)? {
+        Some(token) => token,
+        None => generate_token().and_then(|token| store_token(dir, &token).map(|()| token))?,
+    };
+    Ok(Sha256::digest(token.as_bytes()).into())
+}
+
+/// Returns `None` if `dir` has no token file, or no valid token in it.
+fn load_token(dir: &Path) -> io::Result<Option<Zeroizing<String>>> {
+    let stored = match fs::read(dir.join(LOCAL_TOKEN_FILE)) {
         Ok(bytes) => Zeroizing::new(bytes),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Zeroizing::default(),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error),
     };
     let stored = stored.trim_ascii();
-    if BASE64_URL_SAFE_NO_PAD.decode(stored).is_ok_and(|bytes| bytes.len() == TOKEN_BYTES) {
-        return Ok(Sha256::digest(stored).into());
-    }
-    let token = generate_token()?;
+    let is_valid =
+        BASE64_URL_SAFE_NO_PAD.decode(stored).is_ok_and(|bytes| bytes.len() == TOKEN_BYTES);
+    Ok(is_valid.then(|| Zeroizing::new(String::from_utf8_lossy(stored).into_owned())))
+}
+
+fn store_token(dir: &Path, token: &str) -> io::Result<()> {
     // Write to a temporary file first, so that a crash cannot leave half a token.
     let temporary = dir.join(format!("{LOCAL_TOKEN_FILE}.tmp"));
     let _ = fs::remove_file(&temporary);
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
-    writeln!(file, "{}", token.as_str())?;
+    writeln!(file, "{token}")?;
     file.sync_all()?;
-    fs::rename(&temporary, &path)?;
-    Ok(Sha256::digest(token.as_bytes()).into())
+    fs::rename(&temporary, dir.join(LOCAL_TOKEN_FILE))
 }
 
 #[cfg(test)]

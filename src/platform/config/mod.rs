@@ -58,6 +58,9 @@ pub struct ServeConfig {
     /// A warning that names another ledger, which the user may have meant.
     #[serde(skip)]
     pub other_ledger: Option<String>,
+    /// The process that started this node deletes its data directory when it stops.
+    #[serde(skip)]
+    pub is_temporary: bool,
     /// The settings that a restart keeps, by their keys: see [`saved`].
     #[serde(skip)]
     pub restricting_settings: BTreeMap<String, String>,

@@ -206,6 +206,7 @@ pub fn resolve(layers: &Layers) -> Result<ResolvedConfig> {
         join,
         data_dir,
         other_ledger: warning,
+        is_temporary: false,
         restricting_settings: BTreeMap::new(),
         cover: merge.path(key::COVER)?,
         solo_after,

@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::{
     DURABLE_SEQ_FILE, DataDirError, IDENTITY_FILE, LOCK_FILE, LOST_AND_FOUND, SECRET_FILE, io_error,
 };
+use crate::auth::access::LOCAL_TOKEN_FILE;
 use crate::clock;
 use crate::rt::sleep_blocking;
 
@@ -44,8 +45,10 @@ fn reject_foreign(path: &Path) -> Result<(), DataDirError> {
         let entry = entry.map_err(io_error("read data directory", path))?;
         let name = entry.file_name();
         let half_written = format!("{IDENTITY_FILE}{TEMPORARY_SUFFIX}");
-        // An operator may copy the secret into a new member's directory before its first start.
-        let known = [LOCK_FILE, LOST_AND_FOUND, SECRET_FILE, half_written.as_str()];
+        // An operator may copy the secret into a new member's directory before its first start, and
+        // `serve --local` puts the token there.
+        let known =
+            [LOCK_FILE, LOST_AND_FOUND, SECRET_FILE, LOCAL_TOKEN_FILE, half_written.as_str()];
         if !known.iter().any(|known| name == *known) {
             return Err(DataDirError::Foreign { path: path.to_owned() });
         }

@@ -95,6 +95,17 @@ impl FaultGate {
         covered(TrafficFlow::In) && covered(TrafficFlow::Out)
     }
 
+    /// Returns the direction in which the traffic of `peer` is dropped, if it is.
+    pub fn dropped(&self, peer: &NodeName) -> Option<Direction> {
+        let drops = |flow| !self.allows(PeerRef::Name(peer), flow);
+        match (drops(TrafficFlow::In), drops(TrafficFlow::Out)) {
+            (true, true) => Some(Direction::Both),
+            (true, false) => Some(Direction::In),
+            (false, true) => Some(Direction::Out),
+            (false, false) => None,
+        }
+    }
+
     /// Returns true if traffic with `peer` may pass now in this direction.
     pub fn allows(&self, peer: PeerRef<'_>, flow: TrafficFlow) -> bool {
         !self.faults.borrow().drops(peer, flow)
@@ -114,7 +125,7 @@ impl FaultGate {
     }
 
     /// Returns true while the listener must refuse new connections.
-    pub(super) fn is_refusing(&self) -> bool {
+    pub fn is_refusing(&self) -> bool {
         self.faults.borrow().refusing
     }
 

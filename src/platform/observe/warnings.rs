@@ -4,12 +4,17 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use itertools::Itertools as _;
 use parking_lot::Mutex;
 use stegcluster_api::ident::NodeName;
 
 use super::log;
+use crate::clock::{self, Instant};
+
+/// A start, a join or a failover takes less than this, even on a busy machine.
+pub const PATIENCE: Duration = Duration::from_secs(5);
 
 /// A `stegcluster` command or a page of the documentation that helps with a warning.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -83,6 +88,8 @@ impl fmt::Display for NodeWarning {
 #[derive(Debug, Clone, Default)]
 pub struct Warnings {
     by_subject: Arc<Mutex<BTreeMap<&'static str, NodeWarning>>>,
+    /// The warnings of [`Warnings::update_if_lasting`] that are not due yet, and since when each holds.
+    pending: Arc<Mutex<BTreeMap<&'static str, (NodeWarning, Instant)>>>,
 }
 
 impl Warnings {
@@ -106,6 +113,27 @@ impl Warnings {
         match warning {
             Some(warning) => self.set(subject, warning),
             None => self.clear(subject),
+        }
+    }
+
+    /// Like [`Self::update`], for a state that is normal for a while. A new warning appears only once every
+    /// call has given it for [`PATIENCE`].
+    pub fn update_if_lasting(
+        &self,
+        subject: &'static str,
+        warning: Option<impl Into<NodeWarning>>,
+    ) {
+        let mut pending = self.pending.lock();
+        let earlier = pending.remove(subject);
+        let Some(warning) = warning.map(Into::into) else { return self.clear(subject) };
+        let since = match earlier {
+            Some((earlier, since)) if earlier == warning => since,
+            _ => clock::now(),
+        };
+        if since.elapsed() >= PATIENCE || self.has(subject) {
+            self.set(subject, warning);
+        } else {
+            pending.insert(subject, (warning, since));
         }
     }
 
@@ -151,6 +179,24 @@ impl Warnings {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn warning_waits_until_one_state_has_lasted() {
+        let warnings = Warnings::default();
+        for (state, is_shown) in [
+            (Some("a"), false),
+            (None, false),
+            (Some("a"), false),
+            (Some("b"), false),
+            (Some("b"), true),
+            (Some("c"), true),
+            (None, false),
+        ] {
+            warnings.update_if_lasting("subject", state.map(str::to_owned));
+            assert_eq!(warnings.has("subject"), is_shown, "{state:?}");
+            tokio::time::sleep(PATIENCE).await;
+        }
+    }
 
     #[test]
     fn a_warning_stays_until_it_is_cleared() {

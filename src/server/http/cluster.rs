@@ -3,7 +3,9 @@
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use stegcluster_api::cluster::{ClusterStatus, NodeReport};
-use stegcluster_api::ident::NodeName;
+use stegcluster_api::failover::{NodeHistory, Timeline};
+use stegcluster_api::ident::{NodeName, Term};
+use stegcluster_report::diagram;
 use utoipa::{IntoParams, ToSchema};
 
 use super::error::HttpError;
@@ -66,6 +68,52 @@ pub async fn status(service: Service) -> HttpResult {
 )]
 pub async fn node(service: Service) -> HttpResult {
     Ok(reply::ok(&service.node_report().await))
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct HistoryQuery {
+    /// Leave out the observations of earlier terms.
+    #[serde(default)]
+    #[param(default = 0)]
+    first_term: u64,
+}
+
+/// Returns what this node has seen of recent failovers.
+#[utoipa::path(
+    method(get, head), path = "/cluster/history", tag = "Internal", params(HistoryQuery),
+    responses((status = 200, description = "The node's history.", body = NodeHistory)),
+)]
+pub async fn history(service: Service, query: HistoryQuery) -> HttpResult {
+    Ok(reply::ok(&service.deps().history.since(Term(query.first_term))))
+}
+
+#[derive(Serialize, ToSchema)]
+struct LastFailover {
+    /// Null if the running nodes remember no failover that led to the last election.
+    #[schema(required)]
+    failover: Option<Replay>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Replay {
+    /// The term of the election.
+    term: u64,
+    timeline: Timeline,
+    /// The timeline as an `<svg>` element.
+    diagram: String,
+}
+
+/// Returns the cluster's last failover, from the histories of the members that respond.
+#[utoipa::path(
+    method(get, head), path = "/cluster/failover", tag = "Internal",
+    responses((status = 200, description = "The failover, if there is one.", body = LastFailover)),
+)]
+pub async fn failover(service: Service) -> HttpResult {
+    let replay =
+        |(term, timeline)| Replay { term, diagram: diagram(&timeline).into_string(), timeline };
+    Ok(reply::ok(&LastFailover { failover: service.last_failover().await?.map(replay) }))
 }
 
 /// Checks that the process is alive.

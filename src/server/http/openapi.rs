@@ -53,7 +53,8 @@ use crate::service::Service;
         recipients::recipients, images::default_capacity,
         images::capacity, images::compare, images::commit, images::cover, images::dataset,
         records::page, records::record, records::export, events::events,
-        cluster::status, cluster::node, cluster::healthz, cluster::readyz, cluster::leaderz,
+        cluster::status, cluster::node, cluster::history, cluster::failover,
+        cluster::healthz, cluster::readyz, cluster::leaderz,
         cluster::metrics, admin::fail, admin::restore, admin::form, admin::forget, admin::members,
         admin::invite, admin::transfer_leader, admin::records, admin::watermark_keys,
         keys::list, keys::list_for_readers, keys::rotate,
@@ -194,7 +195,7 @@ fn complete(operation: &mut Value, method: &Method, path: &str) {
         (has_form, &[415]),
         (path.contains('{'), &[404]),
         (path.starts_with("/api/") && path != "/api/v1/status", &[500]),
-        (!["/cluster/node", "/api/v1/status"].contains(&path), &[503]),
+        (!["/cluster/node", "/cluster/history", "/api/v1/status"].contains(&path), &[503]),
     ];
     let responses = &mut operation["responses"];
     for status in rules.iter().filter(|(applies, _)| *applies).flat_map(|(_, statuses)| *statuses) {

@@ -93,6 +93,14 @@ fn node_routes() -> Vec<Route> {
     let events = with_headers().and(query()).and(stream_permit()).then(events::events);
     vec![
         route("events", path!("cluster" / "events").and(events)),
+        route(
+            "history",
+            path!("cluster" / "history").and(even_if_paused()).and(query()).then(cluster::history),
+        ),
+        route(
+            "failover",
+            path!("cluster" / "failover").and(even_if_paused()).then(cluster::failover),
+        ),
         route("node", path!("cluster" / "node").and(even_if_paused()).then(cluster::node)),
         route("status", path!("api" / "v1" / "status").and(even_if_paused()).then(cluster::status)),
         route("healthz", path!("healthz").and(even_if_paused()).then(cluster::healthz)),

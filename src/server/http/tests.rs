@@ -107,6 +107,8 @@ fn router_with_access(
         status_refreshes: ActivityFlag::new(crate::service::testing::STATUS_LIFETIME),
         is_caught_up: Arc::default(),
         admin: AdminHandle::channel(1).0,
+        history: stegcluster_platform::observe::history::HistoryRecorder::new(node.clone()),
+        histories: tokio::sync::mpsc::channel(1).0,
         events: EventBus::new(node),
         traffic: TrafficCounters::default(),
         info: crate::service::NodeSettings::default(),
@@ -504,7 +506,10 @@ async fn only_pages_of_members_may_read_responses() {
 /// The roles in ascending order, and the routes that each one adds. The first row is public.
 const ROLES: [(&str, &str); 5] = [
     ("", "/ /page/main.js /openapi.json /healthz /readyz /leaderz"),
-    ("monitor", "/metrics /api/v1/status /cluster/node /cluster/events"),
+    (
+        "monitor",
+        "/metrics /api/v1/status /cluster/node /cluster/events /cluster/history /cluster/failover",
+    ),
     (
         "read",
         "/api/v1/records /api/v1/records/some-record /api/v1/trace /api/v1/capacity /api/cover /api/dataset/0 \

@@ -10,6 +10,7 @@ use stegcluster_api::admin::{
     Direction, FailRequest, FaultAction, FormClusterRequest, InviteRequest, MembersAction,
     MembersRequest,
 };
+use stegcluster_api::failover::Fact;
 use stegcluster_api::ident::{NodeName, TokenName};
 use stegcluster_api::limits::INVITATION_VALIDITY_MAX;
 use stegcluster_cluster::bootstrap::BootstrapError;
@@ -298,7 +299,7 @@ impl AdminExecutor {
         let other = op.node().filter(|node| **node != replica.config.id);
         let result = match (&op, other) {
             (_, Some(node)) => self.run_on_node(node, &(&op, &by)).await,
-            (AdminOp::Fail(request), None) => self.inject_fault(request).map(Into::into),
+            (AdminOp::Fail(request), None) => self.inject_fault(request),
             (AdminOp::Restore(_), None) => {
                 self.restore();
                 tracing::warn!("restored: serving clients and peers again");
@@ -358,10 +359,10 @@ impl AdminExecutor {
         self.replica.links.faults().restore();
         self.pause.resume();
         self.replica.disk.restore();
-        self.replica.emit(EventKind::Restored { node: self.replica.config.id.clone() });
+        self.report_restored();
     }
 
-    fn inject_fault(&self, request: &FailRequest) -> Result<String, AdminError> {
+    fn inject_fault(&self, request: &FailRequest) -> AdminResult {
         if request.delay_ms.is_some() && request.action != FaultAction::DiskSlow {
             let reason = "delay_ms can be given for disk-slow only";
             return Err(AdminError::Rejected(reason.into()));
@@ -384,7 +385,7 @@ impl AdminExecutor {
             FaultAction::Crash => "crashing now".into(),
             FaultAction::Freeze => {
                 let ms = request.duration_ms.unwrap_or(FREEZE_DEFAULT_MS);
-                freeze_soon(check_duration("a freeze", ms)?)?;
+                self.freeze_soon(check_duration("a freeze", ms)?)?;
                 format!("frozen for {ms} ms")
             }
             FaultAction::Pause => {
@@ -420,7 +421,39 @@ impl AdminExecutor {
         let action = request.action.to_string();
         tracing::warn!(cause = %action, "injecting a fault");
         self.replica.emit(EventKind::Fault { node: self.replica.config.id.clone(), action });
-        Ok(message)
+        let acts_after = match request.action {
+            FaultAction::Crash | FaultAction::Term | FaultAction::Freeze => RESPONSE_GRACE,
+            _ => Duration::ZERO,
+        };
+        let term = self.replica.views.borrow().term;
+        self.replica.links.history().record_at(
+            clock::now() + acts_after,
+            term,
+            Fact::Fault(request.action),
+        );
+        Ok(AdminOutcome { acts_after_ms: Some(acts_after.as_millis() as u64), ..message.into() })
+    }
+
+    /// Starts a second process, which stops this one after [`RESPONSE_GRACE`] and resumes it `ms` later.
+    /// A frozen process cannot resume itself. With one sender, the two signals cannot change places.
+    fn freeze_soon(&self, ms: u64) -> Result<(), AdminError> {
+        let rejected =
+            |error: std::io::Error| AdminError::Rejected(format!("cannot freeze: {error}"));
+        let pid = getpid().as_raw_nonzero().to_string();
+        // The start of that process must not add to the delay.
+        let at_unix_ms = clock::unix_ms() + RESPONSE_GRACE.as_millis() as u64;
+        let mut freeze = executable::command();
+        freeze.args(["_freeze", &pid, &at_unix_ms.to_string(), &ms.to_string()]);
+        let mut child = freeze.spawn().map_err(rejected)?;
+        let executor = self.clone();
+        let reap = move || child.wait().map(|_| executor.report_restored());
+        std::thread::Builder::new().name("freeze".into()).spawn(reap).map_err(rejected)?;
+        Ok(())
+    }
+
+    fn report_restored(&self) {
+        self.replica.links.history().record(self.replica.views.borrow().term, Fact::Restored);
+        self.replica.emit(EventKind::Restored { node: self.replica.config.id.clone() });
     }
 
     /// Starts a timer that clears the faults of `scope` after `ms`. A later call for the same scope
@@ -442,7 +475,7 @@ impl AdminExecutor {
                 FaultScope::Disk => executor.replica.disk.restore(),
             }
             tracing::warn!("the fault has expired");
-            executor.replica.emit(EventKind::Restored { node: executor.replica.config.id.clone() });
+            executor.report_restored();
         });
     }
 
@@ -463,7 +496,9 @@ impl AdminExecutor {
             Direction::Out => "outgoing traffic to",
             Direction::Both => "all traffic with",
         };
-        Ok(format!("dropping {traffic} {peers} until restored"))
+        let end =
+            request.duration_ms.map_or("until restored".to_owned(), |ms| format!("for {ms} ms"));
+        Ok(format!("dropping {traffic} {peers} {end}"))
     }
 }
 
@@ -472,21 +507,6 @@ fn check_duration(what: &str, ms: u64) -> Result<u64, AdminError> {
         return Ok(ms);
     }
     Err(AdminError::Rejected(format!("{what} may last at most {FAULT_MS_MAX} ms")))
-}
-
-/// Starts a second process, which stops this one after [`RESPONSE_GRACE`] and resumes it `ms` later.
-/// A frozen process cannot resume itself. With one sender, the two signals cannot change places.
-fn freeze_soon(ms: u64) -> Result<(), AdminError> {
-    let rejected = |error: std::io::Error| AdminError::Rejected(format!("cannot freeze: {error}"));
-    let pid = getpid().as_raw_nonzero().to_string();
-    let delay_ms = RESPONSE_GRACE.as_millis().to_string();
-    let mut freeze = executable::command();
-    freeze.args(["_freeze", &pid, &delay_ms, &ms.to_string()]);
-    let mut child = freeze.spawn().map_err(rejected)?;
-    // Reap the child process, to avoid a zombie.
-    let reaper = std::thread::Builder::new().name("freeze".into());
-    reaper.spawn(move || child.wait()).map_err(rejected)?;
-    Ok(())
 }
 
 async fn signal_self(action: FaultAction, downtime: Option<Duration>) {

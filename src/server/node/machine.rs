@@ -7,7 +7,7 @@ use stegcluster_api::cluster::{ClusterStatus, NodeStatus};
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::machine::{CLOCK_ERROR_MS_MAX, clock_warning};
 use stegcluster_cluster::replica::Replica;
-use stegcluster_platform::clock::{self, Instant};
+use stegcluster_platform::clock;
 use stegcluster_platform::config::ServeConfig;
 use stegcluster_platform::config::join::join_value;
 use stegcluster_platform::net::own_address::is_wsl2;
@@ -18,10 +18,6 @@ use super::setup::{self, Surroundings, own_contacts};
 /// The interval between two checks.
 pub const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A node looks for a slip in its set-up once it has worked with no other node for this long. A
-/// start or a failover takes less.
-const DIAGNOSIS_AFTER: Duration = Duration::from_secs(2);
-
 /// The checks of this machine, and their latest results.
 #[derive(Debug)]
 pub struct MachineWatch {
@@ -29,8 +25,6 @@ pub struct MachineWatch {
     clock_error_ms: i64,
     /// See [`Surroundings`].
     is_behind_wsl: bool,
-    /// When the node last had a quorum with other nodes, or else when it started.
-    connected_at: Instant,
 }
 
 impl MachineWatch {
@@ -41,7 +35,6 @@ impl MachineWatch {
             clock: ClockWatch::new(ClockReading::now()),
             clock_error_ms: 0,
             is_behind_wsl: expects_peers && is_wsl2(),
-            connected_at: clock::now(),
         }
     }
 
@@ -59,12 +52,11 @@ impl MachineWatch {
         let was_wrong = self.is_clock_wrong();
         let config = &replica.config;
         let listed_as = if status.cluster_uuid.is_none() { setup::listed_as(config) } else { None };
-        if status.quorum && status.nodes.len() > 1 {
-            self.connected_at = clock::now();
-            self.is_behind_wsl = false;
-        }
-        let is_due = self.connected_at.elapsed() >= DIAGNOSIS_AFTER;
-        let diagnosis = if is_due || listed_as.is_some() {
+        let is_connected = status.quorum && status.nodes.len() > 1;
+        self.is_behind_wsl &= !is_connected;
+        // Another node's address is a mistake from the start.
+        let is_certain = listed_as.is_some();
+        let diagnosis = if !is_connected {
             let seen = Surroundings {
                 listed_as,
                 is_behind_wsl: self.is_behind_wsl,
@@ -76,7 +68,11 @@ impl MachineWatch {
         } else {
             None
         };
-        replica.warnings.update("setup", diagnosis);
+        if is_certain {
+            replica.warnings.update("setup", diagnosis);
+        } else {
+            replica.warnings.update_if_lasting("setup", diagnosis);
+        }
         self.clock_error_ms = self.clock.check(ClockReading::now());
         replica.metrics.clock_skew_seconds.set(self.clock_error_ms as f64 / 1e3);
         replica.warnings.update("clock", clock_warning(&replica.config.id, self.clock_error_ms));

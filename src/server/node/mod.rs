@@ -4,6 +4,7 @@
 mod admin;
 mod clock_error;
 pub mod founding;
+mod histories;
 mod links;
 mod liveness;
 mod machine;
@@ -422,7 +423,7 @@ impl Node {
     /// receiver gets the error if the client port could not be opened.
     fn serve_ports(
         self,
-        routes: Routes,
+        mut routes: Routes,
         admin: AdminHandle,
         publisher: &StatusPublisher,
         stats: RequestStats,
@@ -431,6 +432,7 @@ impl Node {
     ) -> (CancellationToken, oneshot::Receiver<ListenError>) {
         let (status, status_reads) = publisher.subscribe();
         let mut views = self.replica.views.subscribe();
+        let histories = histories::start(&mut routes, &self.replica);
         self.replica.start(self.raft_listener, routes);
         let client_rt = self.runtimes.client.clone();
         let memory_pressure = self.pool.memory_pressure();
@@ -451,6 +453,8 @@ impl Node {
             status_refreshes: publisher.refreshes.clone(),
             admin,
             events: self.replica.events,
+            history: self.replica.links.history().clone(),
+            histories,
             traffic: self.replica.links.traffic().clone(),
             info: NodeSettings {
                 settings: config.shared_settings(),

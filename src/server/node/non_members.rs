@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use itertools::Itertools as _;
 use stegcluster_api::ident::NodeName;
 use stegcluster_cluster::ledger::membership::Membership;
 use stegcluster_cluster::replica::Replica;
@@ -60,18 +61,16 @@ pub fn update_warnings(replica: &Replica) {
         view.members.iter().all(|member| member.name != **name)
             && matches!(membership(replica, name), None | Some(Membership::Invited { .. }))
     };
-    let missing = replica.config.peers.iter().map(|peer| &peer.name).filter(is_missing);
-    replica.warnings.update_for_nodes(NOT_JOINED_WARNING, missing, |missing| {
-        format!(
-            "configured, but not a member: {missing}. Delete each from --peers or cluster.yaml. Or \
-             start it with an empty data directory"
-        )
-    });
-    let others = unlisted(replica).into_iter().filter(|name| *name != replica.config.id);
-    replica.warnings.update_for_nodes(UNLISTED_WARNING, others, |unlisted| {
-        let fact = format!(
-            "admitted, but not yet running as a member: {unlisted}. If this lasts, start each"
-        );
-        NodeWarning::with_remedy(fact, NodeRemedy::RemoveMember)
-    });
+    let missing = replica.config.peers.iter().map(|peer| &peer.name).filter(is_missing).join(", ");
+    let warning = format!(
+        "configured, but not a member: {missing}. Delete each from --peers or cluster.yaml. Or start it with \
+         an empty data directory"
+    );
+    replica
+        .warnings
+        .update_if_lasting(NOT_JOINED_WARNING, (!missing.is_empty()).then_some(warning));
+    let others = unlisted(replica).into_iter().filter(|name| *name != replica.config.id).join(", ");
+    let fact = format!("admitted, but not running as a member: {others}. Start each");
+    let warning = NodeWarning::with_remedy(fact, NodeRemedy::RemoveMember);
+    replica.warnings.update_if_lasting(UNLISTED_WARNING, (!others.is_empty()).then_some(warning));
 }

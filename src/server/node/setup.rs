@@ -96,7 +96,7 @@ pub fn diagnose(status: &ClusterStatus, seen: &Surroundings, data_dir: &Path) ->
     if let Some(join) = &seen.join_value
         && has_lost_members
         && !status.quorum
-        && own.mode != NodeMode::Faulted
+        && own.faults.is_empty()
     {
         return Some(format!(
             "no other member responds at its last known address. If they work together elsewhere, restart \

@@ -44,6 +44,9 @@ impl AdminOp {
 pub struct AdminOutcome {
     /// A human-readable description.
     pub message: String,
+    /// How long after this outcome a fault begins, if one was requested.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub acts_after_ms: Option<u64>,
     /// Details of the leadership transfer, if one was requested.
     pub transfer: Option<TransferReport>,
     /// The node that executed the operation, if it was forwarded.
@@ -58,7 +61,14 @@ pub struct AdminOutcome {
 
 impl From<String> for AdminOutcome {
     fn from(message: String) -> Self {
-        Self { message, transfer: None, by: None, invitation: None, join: None }
+        Self {
+            message,
+            acts_after_ms: None,
+            transfer: None,
+            by: None,
+            invitation: None,
+            join: None,
+        }
     }
 }
 

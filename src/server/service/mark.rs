@@ -30,6 +30,9 @@ use super::upload::InspectedImage;
 use super::{Permit, Result, Service, ServiceError};
 use crate::scheduler::pool::Reservation;
 
+const TEMPORARY_LEDGER: &str = "this cluster is temporary: when it stops, its ledger and its key are deleted, \
+    and nobody can trace this copy. For copies that you send out, run `stegcluster serve`, or add --data-dir";
+
 /// A request to watermark an image.
 pub struct MarkRequest {
     /// The idempotency key. A retry with the same key and input returns the same image and record.
@@ -146,6 +149,9 @@ impl Service {
         let mut warnings: Vec<Warning> =
             parent_warnings.into_iter().chain(warnings.iter().map(Warning::from)).collect();
         warnings.extend(clock.map(|message| Warning::new("wrong_clock", message)));
+        if self.status().temporary {
+            warnings.push(Warning::new("temporary_ledger", TEMPORARY_LEDGER));
+        }
         Ok(MarkResult { receipt, file, robustness, checks, warnings, memory })
     }
 

@@ -13,6 +13,7 @@ mod embed;
 mod erasure;
 mod error;
 mod extract;
+pub mod failover;
 mod keys;
 mod listing;
 mod mark;
@@ -36,7 +37,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
 pub use self::embed::{EmbedRequest, EmbedResult};
 pub use self::error::{Result, ServiceError};
@@ -58,6 +59,7 @@ use stegcluster_imaging::cost::JobCost;
 use stegcluster_platform::auth::Keyring;
 use stegcluster_platform::observe::activity::ActivityFlag;
 use stegcluster_platform::observe::events::EventBus;
+use stegcluster_platform::observe::history::HistoryRecorder;
 use stegcluster_platform::observe::metrics::Metrics;
 use stegcluster_platform::observe::traffic::TrafficCounters;
 use stegcluster_platform::rt::ClientRt;
@@ -104,6 +106,10 @@ pub struct ServiceDeps {
     pub is_caught_up: Arc<AtomicBool>,
     pub admin: AdminHandle,
     pub events: EventBus,
+    /// What this node has seen of failovers.
+    pub history: HistoryRecorder,
+    /// The queue of the task that collects the histories of all members.
+    pub histories: mpsc::Sender<failover::HistoryRequest>,
     /// Counts the messages that this node sends to its peers.
     pub traffic: TrafficCounters,
     pub info: NodeSettings,

@@ -157,6 +157,8 @@ impl TestService {
             status_refreshes: ActivityFlag::new(STATUS_LIFETIME),
             is_caught_up: Arc::new(AtomicBool::new(true)),
             admin,
+            history: stegcluster_platform::observe::history::HistoryRecorder::new(node.clone()),
+            histories: tokio::sync::mpsc::channel(1).0,
             events: EventBus::new(node),
             traffic: TrafficCounters::default(),
             info: super::NodeSettings::default(),

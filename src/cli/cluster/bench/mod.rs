@@ -194,8 +194,7 @@ fn send_load(
     interrupt: &Interrupt,
     is_local: bool,
 ) -> anyhow::Result<Measurement> {
-    let mut monitor = LeaderMonitor::default();
-    monitor.poll(client);
+    let monitor = LeaderMonitor::start(client);
     anyhow::ensure!(
         monitor.first_term.is_some(),
         "no server sent its status: {}",
@@ -204,15 +203,16 @@ fn send_load(
     let total = plan.requests.map(|each| each.saturating_mul(plan.clients as u64));
     let meter = LoadMeter::start();
     let done = StopSignal::new();
-    std::thread::scope(|scope| -> Result<(), LoadError> {
-        let _guard = done.drop_guard();
-        scope.spawn(|| monitor.watch(client, &meter, &done));
+    let (monitor, totals) = std::thread::scope(|scope| -> Result<_, LoadError> {
+        let guard = done.drop_guard();
+        let watcher = scope.spawn(|| monitor.watch(client, &meter, &done));
         scope.spawn(|| progress::show(&meter, total, &done));
-        generator::run(client, plan, &interrupt.graceful, &meter)
+        generator::run(client, plan, &interrupt.graceful, &meter)?;
+        let totals = meter.totals();
+        drop(guard);
+        Ok((watcher.join().expect("the monitor does not panic"), totals))
     })?;
-    monitor.poll(client);
     let interrupted = interrupt.graceful.is_triggered();
-    let totals = meter.totals();
     let report = BenchReport::new(client, plan, &totals, &monitor, interrupted, is_local);
     Ok(Measurement { report, totals, outage: client.outage().cloned() })
 }

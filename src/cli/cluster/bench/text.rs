@@ -39,7 +39,13 @@ pub(super) fn render(report: &BenchReport) -> String {
         let at = change.t_s;
         let leader = &change.leader;
         let term = change.term;
-        text += &format!("  {leader} leads from {at:.3} s on (term {term})\n");
+        text += &format!("  {leader} leads from {at:.3} s on (term {term})");
+        if let (Some(fault), Some(elected_ms)) =
+            (change.measurement.steps().first(), change.measurement.times().elected_ms)
+        {
+            text += &format!(", elected {} ms after {}", ms(elected_ms), fault.label);
+        }
+        text += "\n";
     }
     if report.by_mode.len() > 1 {
         text += &format!("\n{}", breakdown("MODE", &report.by_mode));
@@ -93,6 +99,12 @@ fn open_loop(report: &BenchReport) -> String {
         return String::new();
     };
     let mut text = format!("service time ms: {}\n", percentiles(service));
+    if let (true, Some(rate)) = (report.fell_behind, report.rate_rps) {
+        let reached = report.throughput_rps;
+        text += &format!(
+            "the cluster fell behind: it reached {reached:.1} of {rate} requests a second\n"
+        );
+    }
     if delay.p99.is_some_and(|p99| p99 > SEND_DELAY_WARN_MS) {
         text += &format!(
             "sent late: p99 {} ms, max {} (no client was free, or this machine was busy)\n",

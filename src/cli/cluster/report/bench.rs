@@ -6,17 +6,20 @@ use itertools::Itertools as _;
 use maud::{Markup, html};
 use stegcluster_ops::load::BenchReport;
 use stegcluster_ops::load::meter::SLICE;
-use stegcluster_ops::load::report::GroupReport;
+use stegcluster_ops::load::report::{GroupReport, NodeLossReport};
 use stegcluster_ops::load::timeline::TimeBucket;
 
 use super::chart::{Chart, Event, EventKind};
-use super::{Criterion, Page, Run, definitions, milliseconds, table};
+use super::{Criterion, Page, Run, definitions, failovers, milliseconds, table};
 use crate::output::count;
 
 /// Maximum run length, in seconds, that is plotted in slices.
 const SLICED_S_MAX: f64 = 30.0;
 /// With fewer requests in an average slice, its percentiles would mean nothing.
 const SLICE_REQUESTS_MIN: f64 = 10.0;
+
+/// The monitor notices a failed leader at most this many seconds after its fault.
+const SAME_FAULT_S_MAX: f64 = 1.0;
 
 /// Returns the page. `slices` has the results in short buckets, which the chart of a short run uses.
 pub fn html(report: &BenchReport, slices: &[TimeBucket]) -> String {
@@ -26,12 +29,24 @@ pub fn html(report: &BenchReport, slices: &[TimeBucket]) -> String {
         (0, requests) => format!("all {requests} requests succeeded"),
         (_, requests) => format!("{failed} of {requests} requests failed"),
     };
+    let verdict = match report.rate_rps {
+        Some(rate) if report.fell_behind => format!(
+            "the cluster fell behind, with {:.1} of {rate} requests per second; {verdict}",
+            report.throughput_rps
+        ),
+        _ => verdict,
+    };
+    let latency = &report.latency_ms;
     let mut findings = vec![
         format!(
-            "The cluster completed {:.1} requests per second, for {:.1} s. Half of them took at most {}.",
+            "The cluster completed {:.1} requests per second, for {:.1} s. Half of them took at most {}, \
+             90 % at most {} and 99 % at most {}. The slowest took {}.",
             report.throughput_rps,
             report.duration_s,
-            milliseconds(report.latency_ms.p50)
+            milliseconds(latency.p50),
+            milliseconds(latency.p90),
+            milliseconds(latency.p99),
+            milliseconds(latency.max)
         ),
         format!(
             "The longest time without a successful request was {}. The cluster held {}.",
@@ -56,7 +71,7 @@ pub fn html(report: &BenchReport, slices: &[TimeBucket]) -> String {
     findings.extend(report.outage.iter().map(|cause| format!("The run ended early: {cause}")));
     let page = Page {
         title: "Load test",
-        is_passed: failed == 0 && report.requests > 0,
+        is_passed: failed == 0 && report.requests > 0 && !report.fell_behind,
         verdict,
         findings,
         run: Run {
@@ -69,7 +84,13 @@ pub fn html(report: &BenchReport, slices: &[TimeBucket]) -> String {
         },
         criteria: vec![
             Criterion::failed_requests(failed, report.requests),
-            Criterion::election("only failover-drill times an election".to_owned(), None),
+            Criterion::elections(
+                &report
+                    .leader_changes
+                    .iter()
+                    .filter_map(|it| it.measurement.times().elected_ms.map(Some))
+                    .collect_vec(),
+            ),
         ],
         chart: chart(report, slices),
         details: details(report),
@@ -107,12 +128,20 @@ fn chart<'a>(report: &'a BenchReport, slices: &'a [TimeBucket]) -> Chart<'a> {
         kind: EventKind::NewLeader,
         label: format!("{} leads", change.leader),
     });
-    let losses = report.node_losses.iter().filter(|loss| loss.t_s <= report.duration_s);
-    let faults = losses.map(|loss| Event {
-        t_s: loss.t_s,
-        kind: EventKind::Fault,
-        label: format!("{} is silent", loss.node),
-    });
+    let fault = |t_s, label| Event { t_s, kind: EventKind::Fault, label };
+    let failovers =
+        report.leader_changes.iter().filter_map(|it| it.fault_t_s.zip(it.measurement.0.as_ref()));
+    let is_explained = |loss: &&NodeLossReport| {
+        failovers.clone().any(|(t_s, it)| {
+            it.old_leader.as_str() == loss.node && (t_s - loss.t_s).abs() < SAME_FAULT_S_MAX
+        })
+    };
+    let losses = report.node_losses.iter().filter(|loss| !is_explained(loss));
+    let faults = (failovers
+        .clone()
+        .filter_map(|(t_s, it)| Some(fault(t_s, it.steps.first()?.label.clone()))))
+    .chain(losses.map(|loss| fault(loss.t_s, format!("{} is silent", loss.node))))
+    .filter(|event| (0.0..=report.duration_s).contains(&event.t_s));
     let buckets = if whole == 0 { buckets } else { &buckets[..whole] };
     Chart { buckets, bucket_s, rate_rps: report.rate_rps, events: faults.chain(events).collect() }
 }
@@ -120,7 +149,11 @@ fn chart<'a>(report: &'a BenchReport, slices: &'a [TimeBucket]) -> Chart<'a> {
 fn details(report: &BenchReport) -> Markup {
     let failures =
         report.failures.iter().map(|(cause, times)| vec![times.to_string(), cause.clone()]);
+    let timelines = report.leader_changes.iter().filter_map(|it| {
+        Some((format!("Term {}, from {:.1} s on", it.term, it.t_s), it.measurement.0.as_ref()?))
+    });
     html! {
+        (failovers("Each failover", timelines))
         h2 { "The requests of each node" }
         (breakdown("Node", &report.per_node))
         @if report.by_mode.len() > 1 { (breakdown("Request", &report.by_mode)) }
@@ -176,7 +209,12 @@ mod tests {
 
     #[test]
     fn page_has_the_verdict_the_leaders_and_no_foreign_markup() {
-        let change = |t_s, leader: &str| LeaderChangeReport { t_s, leader: leader.into(), term: 2 };
+        let change = |t_s, leader: &str| LeaderChangeReport {
+            t_s,
+            leader: leader.into(),
+            term: 2,
+            ..Default::default()
+        };
         let leader_changes = vec![change(-1.0, "n1"), change(2.5, "n2")];
         let mut run = BenchReport { leader_changes, rate_rps: Some(500.0), ..report(9.0) };
         run.counts.failed = 45;
@@ -187,6 +225,9 @@ mod tests {
         {
             assert!(page.contains(part), "{part}: {page}");
         }
+        let behind =
+            html(&BenchReport { fell_behind: true, rate_rps: Some(15.0), ..report(9.0) }, &[]);
+        assert!(behind.contains("fell behind") && !behind.contains("class=\"good\""), "{behind}");
         assert!(!page.contains("n1 leads") && !page.contains("<script>"), "{page}");
     }
 }

@@ -4,10 +4,10 @@ use itertools::Itertools as _;
 use maud::{Markup, html};
 use stegcluster_ops::drill::DrillReport;
 use stegcluster_ops::drill::report::Verdict;
-use stegcluster_ops::drill::timeline::{IterationReport, Milestone};
+use stegcluster_ops::drill::timeline::IterationReport;
 
 use super::chart::{Chart, Event, EventKind};
-use super::{Criterion, ELECTION_MS_MAX, Page, Run, definitions, milliseconds, table};
+use super::{Criterion, Page, Run, definitions, failovers, milliseconds, table};
 use crate::output::count;
 
 const INTRODUCTION: &str = "The nodes of the cluster keep a common ledger of records. One node, the \
@@ -15,32 +15,18 @@ const INTRODUCTION: &str = "The nodes of the cluster keep a common ledger of rec
     others must then elect a new leader. This is called a failover. At the end, the drill looks on every \
     node for each record whose write was acknowledged, that is, confirmed to its client.";
 
-const COLUMNS: [(&str, &str); 7] = [
+const COLUMNS: [(&str, &str); 5] = [
     ("Leader", "The leader before the fault, and after it."),
-    ("Elected", "From the fault until another node showed itself as the leader."),
+    ("Elected", "From the fault until another node had won the election."),
     (
-        "First write",
-        "From the fault until another node acknowledged a new write. A leader that hands its role over still takes writes, so this can precede the election.",
+        "Pause",
+        "The longest time in which no write succeeded. The drill sends one every few milliseconds.",
     ),
-    ("Pause", "The longest time in which no client's write succeeded."),
-    ("Rejoin", "From the return of the broken node until it had all records again."),
     (
-        "Recovered",
-        "From the fault until that same moment. It includes the time for which the drill kept the node away.",
+        "Caught up",
+        "From the fault until the broken node was back, and had all records. It includes the time for which the drill kept the node away.",
     ),
     ("Failed", "The writes that got no acknowledgement, even after their retries on other nodes."),
-];
-
-const TIMELINE_TERMS: [(&str, &str); 3] = [
-    (
-        "first commit",
-        "The first write of the table above. The drill sends such small writes to time the failover.",
-    ),
-    (
-        "first response",
-        "The first success for one of the clients. It comes later if a client must first retry, or hide a file.",
-    ),
-    ("solo mode", "A node without a majority still hides files in images, but makes no records."),
 ];
 
 /// Returns the page.
@@ -94,11 +80,7 @@ fn findings(report: &DrillReport) -> Vec<String> {
             kinds.format(", ")
         ));
     }
-    // After Ctrl-C, the load ends before the drill does.
-    let pause_ms = match summary.times["client_gap_ms"].max {
-        Some(_) if !summary.interrupted => Some(summary.max_gap_ms),
-        around_faults => around_faults,
-    };
+    let pause_ms = summary.times["pause_ms"].max;
     if pause_ms.is_some() {
         findings.push(format!(
             "The longest pause without a successful write was {}.",
@@ -112,6 +94,13 @@ fn findings(report: &DrillReport) -> Vec<String> {
             summary.lost, summary.duplicated
         ),
     });
+    let failed = summary.counts.failed + summary.counts.unknown;
+    if report.config.plan.clients > 0 {
+        findings.push(format!(
+            "{failed} of the clients' {} requests failed.",
+            failed + summary.counts.ok
+        ));
+    }
     findings.extend(summary.examples.iter().chain(&summary.unfinished).cloned());
     findings.extend(summary.missed.iter().map(|miss| format!("The run missed its target {miss}.")));
     findings
@@ -132,22 +121,11 @@ fn describe_load(report: &DrillReport) -> String {
 
 /// Only the faults that needed an election count. One without a new leader misses the criterion.
 fn election_criterion(iterations: &[IterationReport]) -> Criterion {
-    let elections = iterations.iter().filter(|it| it.elect_ms.is_some() || it.new_leader.is_none());
-    let times_ms = elections.map(|iteration| iteration.elect_ms).collect_vec();
-    if times_ms.is_empty() {
-        return Criterion::election("no election was timed".to_owned(), None);
-    }
-    let in_time = times_ms.iter().flatten().filter(|&&ms| ms <= ELECTION_MS_MAX).count();
-    let slowest = if times_ms.contains(&None) {
-        "after one fault, no leader was elected".to_owned()
-    } else {
-        format!(
-            "the slowest took {}",
-            milliseconds(times_ms.iter().flatten().copied().reduce(f64::max))
-        )
+    let time = |it: &IterationReport| match (it.measurement.times().elected_ms, &it.new_leader) {
+        (None, Some(_)) => None,
+        (elected_ms, _) => Some(elected_ms),
     };
-    let measured = format!("{in_time} of {} in time; {slowest}", times_ms.len());
-    Criterion::election(measured, Some(in_time == times_ms.len()))
+    Criterion::elections(&iterations.iter().filter_map(time).collect_vec())
 }
 
 fn chart(report: &DrillReport) -> Chart<'_> {
@@ -155,7 +133,9 @@ fn chart(report: &DrillReport) -> Chart<'_> {
     for (number, iteration) in (1..).zip(&report.iterations) {
         let label = format!("{number}: {}", iteration.fault);
         events.push(Event { t_s: iteration.t_s, kind: EventKind::Fault, label });
-        if let Some((leader, after_ms)) = iteration.new_leader.as_ref().zip(iteration.elect_ms) {
+        if let Some((leader, after_ms)) =
+            iteration.new_leader.as_ref().zip(iteration.measurement.times().elected_ms)
+        {
             let t_s = iteration.t_s + after_ms / 1e3;
             events.push(Event {
                 t_s,
@@ -175,21 +155,15 @@ fn chart(report: &DrillReport) -> Chart<'_> {
 fn details(report: &DrillReport) -> Markup {
     let header = [&["#", "Fault"][..], &COLUMNS.map(|(name, _)| name)].concat();
     let faults = report.config.plan.faults.iter().unique_by(|fault| fault.as_str());
+    let timelines = (1..).zip(&report.iterations).filter_map(|(number, it)| {
+        Some((format!("Fault {number}: {}", it.fault), it.measurement.0.as_ref()?))
+    });
     html! {
         h2 { "The faults" }
         p { (INTRODUCTION) }
         (table(&header, (1..).zip(&report.iterations).map(|(number, it)| row(number, it))))
         (definitions(faults.map(|fault| (fault.as_str(), fault.description())).chain(COLUMNS)))
-        h2 { "The timeline of each fault" }
-        p class="quiet" {
-            "All times count from the fault. The other nodes first suspect the leader, then declare it dead, "
-            "and then a majority of them (a quorum) agrees to hold an election. Each election begins a new term, "
-            "which is numbered. The fault that is called term is unrelated: it is short for the signal SIGTERM."
-        }
-        div class="timelines" {
-            @for (number, iteration) in (1..).zip(&report.iterations) { (timeline(number, iteration)) }
-        }
-        (definitions(TIMELINE_TERMS))
+        (failovers("Each fault, step by step", timelines))
         h2 { "The checks" }
         (checks(report))
     }
@@ -197,28 +171,16 @@ fn details(report: &DrillReport) -> Markup {
 
 fn row(number: u32, iteration: &IterationReport) -> Vec<String> {
     let new_leader = iteration.new_leader.as_deref().unwrap_or("none");
+    let times = iteration.measurement.times();
     vec![
         number.to_string(),
         iteration.fault.to_owned(),
         format!("{} → {new_leader}", iteration.old_leader),
-        milliseconds(iteration.elect_ms),
-        milliseconds(iteration.first_commit_ms),
-        milliseconds(iteration.client_gap_ms),
-        milliseconds(iteration.rejoin_ms),
-        milliseconds(iteration.caught_up_ms),
+        milliseconds(times.elected_ms),
+        milliseconds(times.pause_ms),
+        milliseconds(times.caught_up_ms),
         (iteration.failed + iteration.unknown).to_string(),
     ]
-}
-
-fn timeline(number: u32, iteration: &IterationReport) -> Markup {
-    html! {
-        table {
-            caption { "Fault " (number) ": " (iteration.fault) }
-            @for Milestone { t_ms, label } in &iteration.timeline {
-                tr { td class="time" { (milliseconds(*t_ms)) } td { (label) } }
-            }
-        }
-    }
 }
 
 fn checks(report: &DrillReport) -> Markup {
@@ -238,27 +200,39 @@ fn checks(report: &DrillReport) -> Markup {
             found(summary.linearizable_missed, summary.linearizable_reads, "reads"),
         ),
         ("Terms with two leaders", found(summary.terms_conflicting, summary.terms_led, "terms")),
-        ("Elections that no fault caused", summary.spurious_elections.to_string()),
+        ("Healthy leaders that were replaced", summary.spurious_elections.to_string()),
+        ("Votes that nobody won, and that were repeated", summary.repeated_votes.to_string()),
     ];
     table(&["Check", "Found"], rows.map(|(check, found)| vec![check.to_owned(), found]))
 }
 
 #[cfg(test)]
 mod tests {
+    use stegcluster_api::failover::{Cause, Evidence, Fault, Timeline, Times};
     use stegcluster_ops::drill::DrillPlan;
     use stegcluster_ops::drill::report::{DrillConfig, DrillSummary};
     use stegcluster_ops::drill::timeline::times;
+    use stegcluster_ops::measurement::Measurement;
 
     use super::*;
 
     fn failover(elect_ms: Option<f64>) -> IterationReport {
         let new_leader = elect_ms.map(|_| "n2".to_owned());
-        let times = IterationReport {
-            rejoin_ms: Some(7.0),
-            caught_up_ms: Some(1234.0),
+        let old_leader = &"n1".parse().unwrap();
+        let faults = &[Fault { node: "n1".parse().unwrap(), cause: Cause::Crash, at_ms: 0.0 }];
+        let evidence =
+            Evidence { old_leader, old_term: 1, faults, histories: &[], acks_ms: Some(&[30.0]) };
+        let mut timeline = Timeline::new(evidence).unwrap();
+        timeline.times =
+            Times { elected_ms: elect_ms, caught_up_ms: Some(1234.0), ..timeline.times };
+        let measurement = Measurement(Some(timeline));
+        IterationReport {
+            fault: "crash",
+            old_leader: "n1".into(),
+            new_leader,
+            measurement,
             ..Default::default()
-        };
-        IterationReport { fault: "crash", old_leader: "n1".into(), new_leader, elect_ms, ..times }
+        }
     }
 
     fn report(iterations: Vec<IterationReport>, local: bool) -> DrillReport {
@@ -281,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn page_says_when_and_where_and_counts_the_rejoin_from_the_fault() {
+    fn page_says_when_and_where_and_draws_each_fault() {
         let page = html(&report(vec![failover(Some(20.0))], true));
         for part in [
             "1970-01-02",
@@ -290,6 +264,8 @@ mod tests {
             "n1 at http://10.0.0.1:8081",
             "<td>1234 ms",
             "n2 leads",
+            "Writes paused for 30 ms.",
+            "<details>",
         ] {
             assert!(page.contains(part), "{part}: {page}");
         }

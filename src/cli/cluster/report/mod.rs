@@ -10,7 +10,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::Context as _;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
-use stegcluster_report::STYLE;
+use stegcluster_api::failover::Timeline;
+use stegcluster_report::{STYLE, diagram};
 
 use self::chart::Chart;
 use crate::destination::Destination;
@@ -21,6 +22,9 @@ use crate::output;
 /// elected within this time.
 const FAILED_PERCENT_MAX: f64 = 1.0;
 const ELECTION_MS_MAX: f64 = 100.0;
+
+/// With more diagrams, a page would be too large to open or to print.
+const DIAGRAMS_MAX: usize = 24;
 
 const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'";
 
@@ -107,12 +111,23 @@ impl Criterion {
         Self { goal, measured, is_met: Some(percent < FAILED_PERCENT_MAX) }
     }
 
-    fn election(measured: String, is_met: Option<bool>) -> Self {
-        Self {
-            goal: format!("A new leader is elected within {ELECTION_MS_MAX} ms"),
-            measured,
-            is_met,
+    /// `times_ms` has `None` for a fault after which no leader was elected.
+    fn elections(times_ms: &[Option<f64>]) -> Self {
+        let goal = format!("A new leader is elected within {ELECTION_MS_MAX} ms");
+        if times_ms.is_empty() {
+            return Self { goal, measured: "no election was timed".to_owned(), is_met: None };
         }
+        let in_time = times_ms.iter().flatten().filter(|&&ms| ms <= ELECTION_MS_MAX).count();
+        let slowest = if times_ms.contains(&None) {
+            "after one fault, no leader was elected".to_owned()
+        } else {
+            format!(
+                "the slowest took {}",
+                milliseconds(times_ms.iter().flatten().copied().reduce(f64::max))
+            )
+        };
+        let measured = format!("{in_time} of {} in time; {slowest}", times_ms.len());
+        Self { goal, measured, is_met: Some(in_time == times_ms.len()) }
     }
 
     fn row(&self) -> Vec<String> {
@@ -151,7 +166,7 @@ impl Page<'_> {
                         h2 { "The criteria of the deployment guide" }
                         (table(&["Criterion", "Measured", "Result"], self.criteria.iter().map(Criterion::row)))
                         p class="quiet" { "These criteria change neither the verdict nor the exit code." }
-                        figure { (PreEscaped(self.chart.svg())) }
+                        figure class="chart scrolls" tabindex="0" { (PreEscaped(self.chart.svg())) }
                         (self.details)
                     }
                 }
@@ -189,11 +204,47 @@ impl Run<'_> {
     }
 }
 
+/// Returns a section with the diagram of each timeline under its caption, or nothing if there is none.
+fn failovers<'a>(title: &str, timelines: impl Iterator<Item = (String, &'a Timeline)>) -> Markup {
+    let mut timelines = timelines.peekable();
+    if timelines.peek().is_none() {
+        return html! {};
+    }
+    let shown: Vec<(String, &Timeline)> = timelines.by_ref().take(DIAGRAMS_MAX).collect();
+    let others = timelines.count();
+    html! {
+        h2 { (title) }
+        p class="quiet" {
+            "Each node has a lane, which shows its role and its term. A term is a numbered period with at most "
+            "one leader. An arrow is a message between two nodes, and the shaded band is the pause in writes."
+        }
+        div class="timelines" {
+            @for (caption, timeline) in shown {
+                figure {
+                    figcaption { (caption) }
+                    div class="scrolls" tabindex="0" { (diagram(timeline)) }
+                    details {
+                        summary { "The steps in words" }
+                        table {
+                            @for step in &timeline.steps {
+                                tr { td class="time" { (milliseconds(step.at_ms)) } td { (step.sentence) } }
+                            }
+                        }
+                    }
+                }
+            }
+        }
+        @if others > 0 { p { "The output of --json has the other " (others) "." } }
+    }
+}
+
 fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> Markup {
     html! {
-        table class="long" {
-            thead { tr { @for name in header { th { (name) } } } }
-            @for row in rows { tr { @for cell in row { td { (cell) } } } }
+        div class="scrolls" tabindex="0" {
+            table class="long" {
+                thead { tr { @for name in header { th { (name) } } } }
+                @for row in rows { tr { @for cell in row { td { (cell) } } } }
+            }
         }
     }
 }

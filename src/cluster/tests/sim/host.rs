@@ -132,6 +132,7 @@ impl Host {
             peers: (0..founders).filter(|other| *other != index).map(peer).collect(),
             data_dir: format!("/data/{}", me.name).into(),
             other_ledger: None,
+            is_temporary: false,
             restricting_settings: BTreeMap::new(),
             cover: None,
             solo_after: settings.solo_after,

@@ -29,4 +29,5 @@ mod schedule;
 mod seeds;
 mod snapshots;
 mod stable_storage;
+mod timeline;
 mod trace;

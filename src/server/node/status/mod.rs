@@ -20,9 +20,9 @@ use stegcluster_cluster::peer::routes::{Access, Routes};
 use stegcluster_cluster::replica::Replica;
 use stegcluster_platform::clock;
 use stegcluster_platform::observe::activity::ActivityFlag;
-use stegcluster_platform::observe::events::EventKind;
+use stegcluster_platform::observe::events::{EventKind, SequencedEvent};
 use stegcluster_platform::observe::warnings::{NodeRemedy, NodeWarning};
-use tokio::sync::watch;
+use tokio::sync::{broadcast, watch};
 
 use super::links;
 use super::liveness::{STATUS_AGE_MAX, refresh_status};
@@ -51,6 +51,8 @@ const UNHEALTHY_AFTER: Duration = Duration::from_millis(500);
 /// How long fast polling continues after a peer stops responding. Limited, because the peer may
 /// never come back.
 const FAST_POLL_WINDOW: Duration = Duration::from_secs(2);
+/// A process that has published no status for this long was frozen, or asleep.
+const STALL_MIN: Duration = POLL_INTERVAL_IDLE.saturating_add(UNHEALTHY_AFTER);
 /// Sampling interval for CPU and memory use while the status is being read.
 const USAGE_INTERVAL: Duration = Duration::from_secs(1);
 const USAGE_INTERVAL_IDLE: Duration = Duration::from_secs(5);
@@ -287,8 +289,10 @@ impl StatusPublisher {
         let mut suspicions = self.replica.suspicion.subscribe();
         let mut states = self.replica.state.subscribe();
         let mut conditions = self.replica.health.subscribe();
+        let (_, mut events) = self.replica.events.subscribe(0);
         let mut healthy: BTreeMap<NodeName, bool> = BTreeMap::new();
         let mut catch_up = CatchUp::default();
+        let mut published_at = clock::now();
         loop {
             let changed = tokio::select! {
                 responded = responses.changed() => responded,
@@ -296,10 +300,15 @@ impl StatusPublisher {
                 changed = suspicions.changed() => changed,
                 changed = states.changed() => changed,
                 changed = conditions.changed() => changed,
+                () = wait_for_fault(&mut events) => Ok(()),
                 () = catch_up.wait_for_target(&self.replica.views) => Ok(()),
             };
             if changed.is_err() {
                 return;
+            }
+            if std::mem::replace(&mut published_at, clock::now()).elapsed() > STALL_MIN {
+                // The peers had no chance to respond while this process did not run.
+                self.peers.lock().values_mut().for_each(|peer| peer.pending_since = None);
             }
             self.mark_dead_leader();
             self.update_warnings();
@@ -417,6 +426,15 @@ impl StatusPublisher {
             Err(error) => entry.last_error = Some(error),
         }
         name
+    }
+}
+
+/// Waits until an injected fault begins or ends, or until `events` has missed some. Cancel-safe.
+async fn wait_for_fault(events: &mut broadcast::Receiver<SequencedEvent>) {
+    while let Ok(SequencedEvent { event, .. }) = events.recv().await {
+        if matches!(event.change, EventKind::Fault { .. } | EventKind::Restored { .. }) {
+            return;
+        }
     }
 }
 

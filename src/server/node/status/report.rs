@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use stegcluster_api::admin::FaultAction;
 use stegcluster_api::cluster::{
     AuthMode, ClusterStatus, LinkStatus, NodeCondition, NodeMode, NodeStatus, Role,
     secret_mismatch, secret_replacement, split_addr,
@@ -15,6 +16,9 @@ use stegcluster_platform::clock;
 use super::{LeaderTenure, PeerMap, PeerStatus, StatusPublisher, UNHEALTHY_AFTER};
 use crate::node::readiness::role_without_cluster;
 use crate::node::{links, non_members};
+
+/// The dashboard draws this many entries of each node's log.
+const LOG_TAIL_ENTRIES: usize = 12;
 
 impl StatusPublisher {
     /// Returns the mode of a node in `state`, or `Faulted` if an injected fault hides it.
@@ -48,12 +52,14 @@ impl StatusPublisher {
             if !state.has_quorum() {
                 own.denied = consensus.denials();
             }
+            own.log_tail = consensus.log_tail(LOG_TAIL_ENTRIES);
             let head = consensus.head();
             (own.records, own.ledger_head) = (head.records, Some(head.hash));
         }
         own.last_log = view.last_log;
         own.raft_id = view.me.map(|me| me.0);
-        own.voter = own.mode != NodeMode::Faulted && is_voter(&view);
+        own.voter = is_voter(&view);
+        self.describe_faults(&mut own);
         own.term = view.term.0;
         own.leader = view.leader_member().map(|leader| leader.name.clone());
         if own.mode == NodeMode::Solo {
@@ -85,6 +91,19 @@ impl StatusPublisher {
         own.uptime_s = self.started.elapsed().as_secs_f64();
         own.version = env!("CARGO_PKG_VERSION").to_owned();
         own
+    }
+
+    fn describe_faults(&self, own: &mut NodeStatus) {
+        let gate = self.replica.links.faults();
+        let cut = |peer| gate.dropped(&peer).map(|direction| (peer, direction));
+        own.cut_links = self.peer_addrs().into_keys().filter_map(cut).collect();
+        let faults = [
+            (gate.is_isolated() || !own.cut_links.is_empty()).then_some(FaultAction::Isolate),
+            gate.is_refusing().then_some(FaultAction::Deafen),
+            self.pause.is_paused().then_some(FaultAction::Pause),
+            self.replica.disk.injected_fault(),
+        ];
+        own.faults = faults.into_iter().flatten().collect();
     }
 
     /// Builds the cluster status. The leader and the voters come from this node's Raft view.
@@ -152,6 +171,7 @@ impl StatusPublisher {
             healthy,
             warnings: [self.credentials.warnings(), self.replica.warnings.list()].concat(),
             refused: self.replica.warnings.has(REFUSED),
+            temporary: config.is_temporary,
             access: if config.tokens.is_some() { AuthMode::Tokens } else { AuthMode::Open },
             nodes,
             invited: non_members::invited(&self.replica),

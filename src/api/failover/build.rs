@@ -1,0 +1,516 @@
+//! Selects what mattered in a failover, and makes the timeline of it. Begin with [`Timeline::new`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use super::clocks::{self, Exchange, Merged, Sighting};
+use super::history::{AlignedHistory, Fact, MessageKind};
+use super::steps::Happening;
+use super::{Arrow, ArrowKind, Cause, Fault, Lane, LaneState, Span, Timeline, Times};
+use crate::admin::FaultAction;
+use crate::ident::NodeName;
+
+/// What an observer knows of the faults that it has caused. Times are milliseconds on its clock.
+#[derive(Debug, Clone, Copy)]
+pub struct Evidence<'a> {
+    pub old_leader: &'a NodeName,
+    pub old_term: u64,
+    /// Sorted by time.
+    pub faults: &'a [Fault],
+    /// A node that has restarted may have several.
+    pub histories: &'a [AlignedHistory],
+    /// When each write of a probe was acknowledged, from before the first fault on. `None` without a
+    /// probe.
+    pub acks_ms: Option<&'a [f64]>,
+}
+
+/// Returns the leader of each term of which `histories` know one.
+pub fn elections(histories: &[AlignedHistory]) -> BTreeMap<u64, &NodeName> {
+    let observations = histories.iter().flat_map(|it| &it.history.observations);
+    let leaders = observations.filter_map(|it| match &it.fact {
+        // A node may have forgotten how a long term began.
+        Fact::Leader(leader)
+        | Fact::FailedProbe { leader, .. }
+        | Fact::Message { kind: MessageKind::Transfer, peer: leader, .. } => {
+            Some((it.term, leader))
+        }
+        _ => None,
+    });
+    leaders.collect()
+}
+
+impl Timeline {
+    /// Returns the timeline of faults whose times the observer knows, or `None` if there is no fault.
+    pub fn new(evidence: Evidence<'_>) -> Option<Self> {
+        let terms = evidence.old_term..=u64::MAX;
+        Draft::new(evidence, &terms).finish(evidence)
+    }
+
+    /// Returns the timeline of the election of `term`, whose cause only the nodes know. Returns `None` if
+    /// they know of no earlier leader, or of nothing that happened to it.
+    pub fn of_election(term: u64, histories: &[AlignedHistory]) -> Option<Self> {
+        let (&old_term, &old_leader) = elections(histories).range(..term).next_back()?;
+        let evidence = Evidence { old_leader, old_term, faults: &[], histories, acks_ms: None };
+        let draft = Draft::new(evidence, &(old_term..=term));
+        let fault = draft.find_fault(old_leader, old_term)?;
+        draft.finish(Evidence { faults: &[fault], ..evidence })
+    }
+}
+
+/// An election that a node has won.
+#[derive(Debug, Clone, Copy)]
+struct Election<'a> {
+    term: u64,
+    leader: &'a NodeName,
+    /// When the winner asked for votes.
+    began_ms: f64,
+    won_ms: f64,
+}
+
+/// A probe that has failed.
+#[derive(Debug, Clone, Copy)]
+struct FailedProbe {
+    sent_ms: f64,
+    failed_ms: f64,
+    is_refused: bool,
+    /// The leader's last sign of life, or when its connection closed.
+    silent_since_ms: f64,
+}
+
+/// A timeline whose times are still those of the observer's clock.
+struct Draft<'a> {
+    merged: Merged<'a>,
+    /// The elections after the old leader's, by term.
+    elections: Vec<Election<'a>>,
+    happenings: Vec<(f64, Happening<'a>)>,
+    arrows: Vec<Arrow>,
+    /// The changes of the nodes' roles.
+    roles: Vec<(&'a NodeName, Span)>,
+}
+
+impl<'a> Draft<'a> {
+    fn new(evidence: Evidence<'a>, terms: &RangeInclusive<u64>) -> Self {
+        let merged = clocks::merge(evidence.histories, terms);
+        let leaders = elections(evidence.histories).into_iter();
+        let later = leaders.filter(|(term, _)| *term > evidence.old_term && terms.contains(term));
+        let elections =
+            later.filter_map(|(term, leader)| election(&merged, term, leader)).collect();
+        Self { merged, elections, happenings: Vec::new(), arrows: Vec::new(), roles: Vec::new() }
+    }
+
+    fn exchanges(&self, kind: MessageKind, term: u64) -> impl Iterator<Item = Exchange<'a>> {
+        self.merged.exchanges.iter().copied().filter(move |it| it.kind == kind && it.term == term)
+    }
+
+    /// Returns the failed probes of `node` in `term`, since the leader last responded to it.
+    fn failed_probes(&self, node: &NodeName, term: u64) -> Vec<FailedProbe> {
+        let mut probes = Vec::new();
+        for it in self.merged.sightings.iter().filter(|it| it.node == node && it.term == term) {
+            if let Fact::FailedProbe { attempt, is_refused, took_ms, silent_ms, .. } = *it.fact {
+                if attempt == 1 {
+                    probes.clear();
+                }
+                probes.push(FailedProbe {
+                    sent_ms: it.at_ms - took_ms,
+                    failed_ms: it.at_ms,
+                    is_refused,
+                    silent_since_ms: it.at_ms - silent_ms,
+                });
+            }
+        }
+        probes
+    }
+
+    /// Returns the first failed probe of those that made the next leader stand for election.
+    fn first_suspicion(&self, old_term: u64) -> Option<FailedProbe> {
+        if self.exchanges(MessageKind::Transfer, old_term).next().is_some() {
+            return None;
+        }
+        self.failed_probes(self.elections.first()?.leader, old_term).first().copied()
+    }
+
+    /// Returns the latest time at which the old leader's fault can have begun: that of its first effect.
+    fn first_effect_ms(&self, old_term: u64) -> Option<f64> {
+        let transfer = self.exchanges(MessageKind::Transfer, old_term).next().map(|it| it.sent_ms);
+        // The connection closed because of the fault. But a silent leader was last heard before it.
+        let suspicion = self
+            .first_suspicion(old_term)
+            .map(|it| if it.is_refused { it.silent_since_ms } else { it.failed_ms });
+        let election = self.elections.first().map(|it| it.began_ms);
+        [transfer, suspicion, election].into_iter().flatten().reduce(f64::min)
+    }
+
+    /// Returns what happened to `leader`, by its own history or else by those of the others.
+    fn find_fault(&self, leader: &NodeName, term: u64) -> Option<Fault> {
+        let effect_ms = self.first_effect_ms(term)?;
+        let won_ms = self.elections.first()?.won_ms;
+        let mut injected = None;
+        for it in self.merged.sightings.iter().filter(|it| it.node == leader && it.at_ms <= won_ms)
+        {
+            match it.fact {
+                Fact::Fault(action) => {
+                    injected = cause_of(*action).zip(Some(it.at_ms)).or(injected)
+                }
+                Fact::Restored if it.at_ms < effect_ms => injected = None,
+                _ => {}
+            }
+        }
+        let is_transfer = self.exchanges(MessageKind::Transfer, term).next().is_some();
+        let (cause, at_ms) = match (injected, self.first_suspicion(term)) {
+            (Some(injected), _) => injected,
+            (None, Some(probe)) if probe.is_refused => (Cause::Crash, probe.silent_since_ms),
+            (None, Some(probe)) => (Cause::Silence, probe.silent_since_ms),
+            (None, None) if is_transfer => (Cause::Transfer, effect_ms),
+            (None, None) => return None,
+        };
+        Some(Fault { node: leader.clone(), cause, at_ms })
+    }
+
+    fn finish(self, evidence: Evidence<'_>) -> Option<Timeline> {
+        let mut faults = evidence.faults.to_vec();
+        let is_failover = matches!(&faults[..], [only] if only.node == *evidence.old_leader);
+        let first = faults.first_mut()?;
+        if is_failover && let Some(effect_ms) = self.first_effect_ms(evidence.old_term) {
+            // The observer may have learned of the fault late.
+            first.at_ms = first.at_ms.min(effect_ms);
+        }
+        // The draft is about to borrow from `faults`.
+        let draft: Draft<'_> = self;
+        Some(draft.with_faults(Evidence { faults: &faults, ..evidence }, is_failover))
+    }
+
+    /// `evidence` has a fault. `is_failover` is true if it has only one, which hit the leader.
+    fn with_faults(mut self, evidence: Evidence<'a>, is_failover: bool) -> Timeline {
+        let Evidence { old_leader, old_term, faults, acks_ms, .. } = evidence;
+        let origin_ms = faults[0].at_ms;
+        let measured = acks_ms.and_then(|acks_ms| longest_gap(acks_ms, origin_ms));
+        self.happenings.extend(faults.iter().map(|it| (it.at_ms, Happening::Fault(it))));
+        let mut previous = (old_leader, old_term);
+        let mut first_win_ms = None;
+        let mut first_commit_ms = None;
+        for election in self.elections.clone() {
+            // The write that ends the pause was committed by the winner, whatever the clocks say.
+            let resumed_ms = measured.as_ref().map(|pause| *pause.end());
+            let latest_ms = resumed_ms.filter(|ms| is_failover && *ms >= election.began_ms);
+            let window = origin_ms..=latest_ms.unwrap_or(f64::INFINITY);
+            self.add_detection(election, previous, &window);
+            let won_ms = self.add_votes(election, previous.1, &window);
+            let commit_ms = self.add_first_commit(election, won_ms, *window.end());
+            first_win_ms.get_or_insert(won_ms);
+            first_commit_ms = first_commit_ms.or(commit_ms);
+            previous = (election.leader, election.term);
+        }
+        let returns: Vec<Option<f64>> = faults
+            .iter()
+            .map(|it| self.add_return(it, old_leader, old_term, first_commit_ms))
+            .collect();
+        let pause = match acks_ms {
+            Some(_) => measured,
+            None => {
+                // A leader takes writes until it hands its role over.
+                let transfer = self.exchanges(MessageKind::Transfer, old_term).next();
+                let from_ms = transfer.map_or(origin_ms, |it| it.sent_ms);
+                first_commit_ms.map(|to_ms| from_ms..=to_ms)
+            }
+        };
+        let pause_ms = pause.as_ref().map(|pause| pause.end() - pause.start());
+        if let (Some(pause), Some(pause_ms)) = (&pause, pause_ms) {
+            self.happenings.push((*pause.end(), Happening::WritesResume { pause_ms }));
+        }
+        let since = |at_ms: f64| at_ms - origin_ms;
+        let all_returned = returns.into_iter().collect::<Option<Vec<f64>>>();
+        let times = Times {
+            elected_ms: if is_failover { first_win_ms.map(since) } else { None },
+            pause_ms,
+            caught_up_ms: all_returned.and_then(|all| all.into_iter().reduce(f64::max)).map(since),
+        };
+        let lanes = self.lanes(evidence);
+        self.happenings.sort_by(|a, b| a.0.total_cmp(&b.0));
+        self.arrows.sort_by(|a, b| a.sent_ms.total_cmp(&b.sent_ms));
+        let shift = |it: Arrow| Arrow {
+            sent_ms: since(it.sent_ms),
+            arrived_ms: since(it.arrived_ms),
+            ..it
+        };
+        Timeline {
+            origin_ms,
+            old_leader: old_leader.clone(),
+            times,
+            pause_from_ms: pause.map(|pause| since(*pause.start())),
+            steps: self.happenings.iter().map(|(at_ms, it)| it.step(since(*at_ms))).collect(),
+            lanes,
+            arrows: self.arrows.into_iter().map(shift).collect(),
+        }
+    }
+
+    fn add_arrow(&mut self, kind: ArrowKind, ends: [&NodeName; 2], time: RangeInclusive<f64>) {
+        let [from, to] = ends.map(NodeName::clone);
+        self.arrows.push(Arrow { kind, from, to, sent_ms: *time.start(), arrived_ms: *time.end() });
+    }
+
+    fn add_exchange(&mut self, it: Exchange<'_>, request: ArrowKind, response: ArrowKind) {
+        self.add_arrow(request, [it.from, it.to], it.sent_ms..=it.arrived_ms);
+        self.add_arrow(response, [it.to, it.from], it.replied_ms..=it.returned_ms);
+    }
+
+    fn add_role(&mut self, node: &'a NodeName, at_ms: f64, state: LaneState, term: u64) {
+        self.roles.push((node, Span { from_ms: Some(at_ms), state, term }));
+    }
+
+    /// Adds what led to `election`: a transfer, or the failed probes and the suspicion poll.
+    fn add_detection(
+        &mut self,
+        election: Election<'a>,
+        (leader, term): (&'a NodeName, u64),
+        window: &RangeInclusive<f64>,
+    ) {
+        let until_election = *window.start()..=election.began_ms.min(*window.end());
+        let within = |at_ms| clamp(at_ms, &until_election);
+        let transfers: Vec<Exchange<'a>> = self.exchanges(MessageKind::Transfer, term).collect();
+        for it in transfers.iter().map(|it| it.map_times(within)) {
+            self.add_arrow(ArrowKind::Transfer, [it.from, it.to], it.sent_ms..=it.arrived_ms);
+            self.add_role(it.from, it.sent_ms, LaneState::Follower, term);
+            self.happenings.push((it.arrived_ms, Happening::Transfer { from: it.from, to: it.to }));
+        }
+        if !transfers.is_empty() {
+            return;
+        }
+        for node in self.merged.starts.iter().map(|(node, _)| *node).collect::<BTreeSet<_>>() {
+            let mut probes = self.failed_probes(node, term);
+            probes.retain(|it| (*window.start()..=election.won_ms).contains(&it.failed_ms));
+            for it in &probes {
+                let time = clamp(it.sent_ms, window)..=clamp(it.failed_ms, window);
+                self.add_arrow(ArrowKind::FailedProbe, [node, leader], time);
+            }
+            if let Some(&FailedProbe { failed_ms, is_refused, .. }) = probes.last() {
+                let suspicion =
+                    Happening::Suspicion { node, leader, probes: probes.len(), is_refused };
+                self.happenings.push((clamp(failed_ms, window), suspicion));
+            }
+        }
+        // Only the last poll of each voter led to the election.
+        let polls = self.exchanges(MessageKind::SuspicionPoll, term).filter(|it| {
+            it.from == election.leader
+                && it.sent_ms <= election.began_ms
+                && it.returned_ms >= *window.start()
+        });
+        for it in polls.map(|it| (it.to, it)).collect::<BTreeMap<_, _>>().into_values() {
+            let it = it.map_times(|at_ms| clamp(at_ms, window));
+            self.add_exchange(it, ArrowKind::SuspicionPoll, ArrowKind::Agreement);
+            self.happenings.push((
+                it.returned_ms,
+                Happening::Agreement { node: it.to, with: it.from, leader },
+            ));
+        }
+    }
+
+    /// Adds all votes after `previous_term` until `election`, and its result. Returns when it was won.
+    fn add_votes(
+        &mut self,
+        election: Election<'a>,
+        previous_term: u64,
+        window: &RangeInclusive<f64>,
+    ) -> f64 {
+        let terms = previous_term.saturating_add(1)..=election.term;
+        let is_wanted =
+            |it: &&Exchange<'a>| it.kind == MessageKind::Vote && terms.contains(&it.term);
+        let votes: Vec<Exchange<'a>> =
+            self.merged.exchanges.iter().filter(is_wanted).copied().collect();
+        let mut candidacies = BTreeSet::new();
+        for vote in votes {
+            // A vote that came after the result did not matter.
+            if vote.returned_ms > election.won_ms && vote.from == election.leader {
+                continue;
+            }
+            let it = vote.map_times(|at_ms| clamp(at_ms, window));
+            let Exchange { from: candidate, to: voter, term, is_granted, .. } = it;
+            if candidacies.insert((candidate, term)) {
+                self.add_role(candidate, it.sent_ms, LaneState::Candidate, term);
+                self.happenings.push((it.sent_ms, Happening::Candidacy { candidate, term }));
+            }
+            let response = if is_granted { ArrowKind::Vote } else { ArrowKind::Denial };
+            self.add_exchange(it, ArrowKind::VoteRequest, response);
+            self.happenings
+                .push((it.returned_ms, Happening::Vote { voter, candidate, term, is_granted }));
+            if is_granted {
+                self.add_role(voter, it.arrived_ms, LaneState::Follower, term);
+            }
+        }
+        let won_ms = clamp(election.won_ms, window);
+        let Election { leader, term, .. } = election;
+        self.add_role(leader, won_ms, LaneState::Leader, term);
+        self.happenings.push((won_ms, Happening::Victory { leader, term }));
+        for it in self.merged.sightings.clone() {
+            if it.term == term && it.node != leader && matches!(it.fact, Fact::Leader(_)) {
+                self.add_role(it.node, it.at_ms.max(won_ms), LaneState::Follower, term);
+            }
+        }
+        won_ms
+    }
+
+    /// Adds the first entry of the winner's term. Returns when it was committed, at the latest `latest_ms`.
+    fn add_first_commit(
+        &mut self,
+        election: Election<'a>,
+        won_ms: f64,
+        latest_ms: f64,
+    ) -> Option<f64> {
+        let Election { leader, term, .. } = election;
+        let is_commit =
+            |it: &&Sighting<'a>| it.node == leader && it.term == term && *it.fact == Fact::CaughtUp;
+        let recorded_ms = self.merged.sightings.iter().find(is_commit)?.at_ms;
+        let commit_ms = clamp(recorded_ms, &(won_ms..=latest_ms));
+        let entries: Vec<Exchange<'a>> = self.exchanges(MessageKind::FirstEntry, term).collect();
+        for (rank, entry) in entries.into_iter().enumerate() {
+            // The commit needed at least one follower. Those that responded after it did not matter.
+            if rank == 0 || entry.replied_ms <= recorded_ms {
+                let it = entry.map_times(|at_ms| clamp(at_ms, &(won_ms..=commit_ms)));
+                self.add_exchange(it, ArrowKind::FirstEntry, ArrowKind::Acknowledgement);
+            }
+        }
+        self.happenings.push((commit_ms, Happening::FirstCommit { leader }));
+        Some(commit_ms)
+    }
+
+    /// Returns when the node of `fault` started again, if it has.
+    fn restart_ms(&self, fault: &Fault) -> Option<f64> {
+        let starts = self.merged.starts.iter().filter(|(node, _)| **node == fault.node);
+        starts.map(|(_, at_ms)| *at_ms).filter(|at_ms| *at_ms > fault.at_ms).reduce(f64::min)
+    }
+
+    /// Adds the end of `fault`, and returns when its node had caught up.
+    fn add_return(
+        &mut self,
+        fault: &'a Fault,
+        old_leader: &NodeName,
+        old_term: u64,
+        first_commit_ms: Option<f64>,
+    ) -> Option<f64> {
+        let node = &fault.node;
+        let restart_ms = self.restart_ms(fault);
+        match restart_ms {
+            Some(at_ms) => self.happenings.push((at_ms, Happening::Restart { node })),
+            None if fault.cause.ends_process() => return None,
+            None => {}
+        }
+        let since_ms = restart_ms.unwrap_or(fault.at_ms);
+        let mut own =
+            self.merged.sightings.iter().filter(|it| it.node == node && it.at_ms >= since_ms);
+        if let Some(it) = own.clone().find(|it| *it.fact == Fact::Restored) {
+            self.happenings.push((it.at_ms, Happening::Restoration { node }));
+        }
+        let was_leader = node == old_leader;
+        let caught_up =
+            own.find(|it| *it.fact == Fact::CaughtUp && (it.term > old_term || !was_leader))?;
+        // It cannot have had the new leader's entry before that was committed.
+        let earliest_ms = if was_leader { first_commit_ms } else { None };
+        let at_ms = caught_up.at_ms.max(earliest_ms.unwrap_or(since_ms));
+        self.happenings.push((at_ms, Happening::CaughtUp { node, was_leader }));
+        Some(at_ms)
+    }
+
+    fn lanes(&self, evidence: Evidence<'a>) -> Vec<Lane> {
+        let reporters = self.merged.starts.iter().map(|(node, _)| *node);
+        let others = self.arrows.iter().flat_map(|it| [&it.from, &it.to]);
+        let failed = evidence.faults.iter().map(|it| &it.node).chain([evidence.old_leader]);
+        let nodes: BTreeSet<&NodeName> = reporters.chain(others).chain(failed).collect();
+        nodes.into_iter().map(|node| self.lane(node, evidence)).collect()
+    }
+
+    fn lane(&self, node: &NodeName, evidence: Evidence<'_>) -> Lane {
+        let own = self.roles.iter().filter(|(other, _)| *other == node);
+        // A change without a term keeps the node's term.
+        let mut changes: Vec<(f64, LaneState, Option<u64>)> =
+            own.filter_map(|(_, it)| Some((it.from_ms?, it.state, Some(it.term)))).collect();
+        for fault in evidence.faults.iter().filter(|it| it.node == *node) {
+            let restart_ms = self.restart_ms(fault);
+            if fault.cause.ends_process() {
+                let away = fault.at_ms..restart_ms.unwrap_or(f64::INFINITY);
+                changes.retain(|(at_ms, ..)| !away.contains(at_ms));
+            }
+            changes.extend(fault.cause.lane_state().map(|state| (fault.at_ms, state, None)));
+            changes.extend(restart_ms.map(|at_ms| (at_ms, LaneState::Follower, None)));
+        }
+        changes.sort_by(|a, b| a.0.total_cmp(&b.0));
+        let state =
+            if node == evidence.old_leader { LaneState::Leader } else { LaneState::Follower };
+        let mut last = Span { from_ms: None, state, term: evidence.old_term };
+        let mut spans = vec![last];
+        for (at_ms, state, term) in changes {
+            let term = term.unwrap_or(last.term);
+            if (state, term) != (last.state, last.term) && term >= last.term {
+                last = Span { from_ms: Some(at_ms - evidence.faults[0].at_ms), state, term };
+                spans.push(last);
+            }
+        }
+        Lane { node: node.clone(), spans }
+    }
+}
+
+impl Cause {
+    /// Returns true if the node comes back only as a new process.
+    pub fn ends_process(self) -> bool {
+        matches!(self, Self::Crash | Self::Wipe | Self::Stop | Self::FullDisk)
+    }
+
+    /// Returns the state of a node with this fault, or `None` if the node keeps its role.
+    fn lane_state(self) -> Option<LaneState> {
+        match self {
+            Self::Crash | Self::Wipe => Some(LaneState::Down),
+            Self::Stop | Self::FullDisk => Some(LaneState::Stopping),
+            Self::Freeze | Self::Silence => Some(LaneState::Silent),
+            Self::Isolation | Self::SlowDisk | Self::Transfer => None,
+        }
+    }
+}
+
+/// Returns `None` for a fault that replaces no leader.
+fn cause_of(action: FaultAction) -> Option<Cause> {
+    match action {
+        FaultAction::Crash => Some(Cause::Crash),
+        FaultAction::Term => Some(Cause::Stop),
+        FaultAction::Freeze => Some(Cause::Freeze),
+        FaultAction::Isolate => Some(Cause::Isolation),
+        FaultAction::DiskStall | FaultAction::DiskSlow => Some(Cause::SlowDisk),
+        FaultAction::DiskFull => Some(Cause::FullDisk),
+        FaultAction::Pause | FaultAction::Deafen => None,
+    }
+}
+
+/// Returns when `leader` stood for the election of `term`, and when it won.
+fn election<'a>(merged: &Merged<'a>, term: u64, leader: &'a NodeName) -> Option<Election<'a>> {
+    let exchanges = |kind| {
+        merged
+            .exchanges
+            .iter()
+            .filter(move |it| it.kind == kind && it.term == term && it.from == leader)
+    };
+    // A busy winner may record its victory only after another node has learned of it.
+    let mut sightings = merged.sightings.iter();
+    let known_ms =
+        sightings.find(|it| it.term == term && matches!(it.fact, Fact::Leader(_)))?.at_ms;
+    let proven_ms =
+        exchanges(MessageKind::FirstEntry).map(|it| it.sent_ms).fold(known_ms, f64::min);
+    let votes = exchanges(MessageKind::Vote).filter(|it| it.is_granted);
+    let first_vote_ms = votes.map(|it| it.returned_ms).reduce(f64::min);
+    let won_ms = first_vote_ms.map_or(proven_ms, |vote_ms| vote_ms.max(proven_ms));
+    let began_ms = exchanges(MessageKind::Vote).map(|it| it.sent_ms).fold(won_ms, f64::min);
+    Some(Election { term, leader, began_ms, won_ms })
+}
+
+/// Returns the longest gap between two of `acks_ms` that ends after `fault_ms`. Without an earlier
+/// acknowledgement, the first gap begins at the fault.
+fn longest_gap(acks_ms: &[f64], fault_ms: f64) -> Option<RangeInclusive<f64>> {
+    let (before, mut after): (Vec<f64>, Vec<f64>) =
+        acks_ms.iter().partition(|at_ms| **at_ms <= fault_ms);
+    after.sort_by(f64::total_cmp);
+    let first_ms = before.into_iter().reduce(f64::max).unwrap_or(fault_ms);
+    let starts = std::iter::once(&first_ms).chain(&after);
+    let gaps = starts.zip(&after).map(|(from_ms, to_ms)| *from_ms..=*to_ms);
+    gaps.max_by(|a, b| (a.end() - a.start()).total_cmp(&(b.end() - b.start())))
+}
+
+/// Like [`f64::clamp`], but an empty `range` gives its start instead of a panic.
+fn clamp(at_ms: f64, range: &RangeInclusive<f64>) -> f64 {
+    at_ms.min(*range.end()).max(*range.start())
+}

@@ -1,0 +1,102 @@
+//! What one node has seen of recent failovers. Begin with [`NodeHistory`].
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::admin::FaultAction;
+use crate::ident::NodeName;
+
+/// Response to `GET /cluster/history`. Its times are milliseconds since the node's process started, on
+/// a monotonic clock.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct NodeHistory {
+    pub node: NodeName,
+    /// Differs between two processes of one node.
+    pub process: u64,
+    /// The time of this response.
+    pub now_ms: f64,
+    /// The newest observations, in the order in which the node recorded them.
+    pub observations: Vec<Observation>,
+}
+
+/// A fact, and when a node learned it.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct Observation {
+    pub at_ms: f64,
+    /// The term to which the fact belongs.
+    pub term: u64,
+    pub fact: Fact,
+}
+
+/// Something that a node has done or seen.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Fact {
+    /// The node knows the leader of the term, which may be the node itself.
+    Leader(NodeName),
+    /// The node has applied an entry of the term, and all that were committed when it learned of that
+    /// entry. On the leader, this is the first commit.
+    CaughtUp,
+    /// An injected fault begins.
+    Fault(FaultAction),
+    /// The injected faults have ended.
+    Restored,
+    /// A probe of the term's leader has failed.
+    FailedProbe {
+        leader: NodeName,
+        /// Counts the failures in a row, from 1.
+        attempt: u32,
+        /// The connection was refused. Otherwise the probe timed out.
+        is_refused: bool,
+        /// How long ago the probe was sent.
+        took_ms: f64,
+        /// How long ago the leader gave its last sign of life, or its connection closed.
+        silent_ms: f64,
+    },
+    /// The node has received the response to its request, or has responded to that of `peer`.
+    Message {
+        kind: MessageKind,
+        side: Side,
+        peer: NodeName,
+        is_granted: bool,
+        /// How long ago the request was sent, or received.
+        took_ms: f64,
+    },
+}
+
+/// The requests that a failover consists of.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum MessageKind {
+    /// Recorded only if the receiver agrees that the leader is dead.
+    SuspicionPoll,
+    /// Recorded only by the successor.
+    Transfer,
+    Vote,
+    /// The append with the first entry of a term. Recorded only by the followers.
+    FirstEntry,
+}
+
+/// The part that a node had in a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Side {
+    Sender,
+    Receiver,
+}
+
+/// A history, and where it lies on an observer's clock.
+#[derive(Debug, Clone, PartialEq)]
+pub struct AlignedHistory {
+    pub history: NodeHistory,
+    /// When the node's process started, in milliseconds on the observer's clock.
+    pub started_ms: f64,
+}
+
+impl AlignedHistory {
+    /// Aligns a history that the observer requested at `sent_ms` and got at `received_ms`. The error is at
+    /// most half of that round trip (Cristian, "Probabilistic clock synchronization", 1989).
+    pub fn new(history: NodeHistory, sent_ms: f64, received_ms: f64) -> Self {
+        Self { started_ms: sent_ms.midpoint(received_ms) - history.now_ms, history }
+    }
+}

@@ -1,0 +1,165 @@
+//! The timeline of a failover, which the commands, the reports and the dashboard all show.
+//!
+//! Each node keeps a short [`NodeHistory`] on its own monotonic clock. An observer fetches the
+//! histories, and notes where each begins on its own clock. [`Timeline::new`] makes one timeline of
+//! them. No wall clock takes part, so the machines' clocks may differ by any amount.
+//!
+//! Read `history` first. `clocks` corrects what the network's delay has left uncertain, `build` selects
+//! what mattered, and `steps` words it.
+
+mod build;
+mod clocks;
+mod history;
+mod steps;
+#[cfg(test)]
+mod tests;
+
+use serde::Serialize;
+use utoipa::ToSchema;
+
+pub use self::build::{Evidence, elections};
+pub use self::history::{AlignedHistory, Fact, MessageKind, NodeHistory, Observation, Side};
+use crate::ident::NodeName;
+
+/// What happened from a fault until the cluster had recovered. All times are in milliseconds since the
+/// first fault. No effect precedes its cause.
+#[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
+pub struct Timeline {
+    /// When the first fault began, in milliseconds on the observer's clock.
+    #[serde(skip)]
+    pub origin_ms: f64,
+    /// The leader before the fault.
+    pub old_leader: NodeName,
+    #[serde(flatten)]
+    pub times: Times,
+    /// When the pause in writes began. It is negative if the last write preceded the fault.
+    #[schema(required)]
+    pub pause_from_ms: Option<f64>,
+    /// Sorted by time.
+    pub steps: Vec<Step>,
+    /// One for each node, sorted by name.
+    pub lanes: Vec<Lane>,
+    /// The messages that mattered, sorted by the time at which they were sent.
+    pub arrows: Vec<Arrow>,
+}
+
+/// The three times of a failover, in milliseconds. A time is null if it did not happen, or is unknown.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, ToSchema)]
+pub struct Times {
+    /// From the leader's fault until another node had won the election.
+    #[schema(required)]
+    pub elected_ms: Option<f64>,
+    /// The longest time between two acknowledged writes of a probe. Without a probe, the time from the
+    /// fault until the new leader's first commit.
+    #[schema(required)]
+    pub pause_ms: Option<f64>,
+    /// From the fault until each failed node was back, and had the entries that it had missed.
+    #[schema(required)]
+    pub caught_up_ms: Option<f64>,
+}
+
+/// Something that went wrong with a node.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Fault {
+    pub node: NodeName,
+    pub cause: Cause,
+    /// Milliseconds on the observer's clock.
+    pub at_ms: f64,
+}
+
+/// The kind of a [`Fault`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cause {
+    Crash,
+    /// A crash after which the node's disk is empty.
+    Wipe,
+    /// A graceful shutdown.
+    Stop,
+    Freeze,
+    Isolation,
+    SlowDisk,
+    FullDisk,
+    /// A leadership transfer, which is no failure.
+    Transfer,
+    /// The node stopped responding, and nobody knows why.
+    Silence,
+}
+
+/// One thing that happened.
+#[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
+pub struct Step {
+    pub at_ms: f64,
+    /// The node on which it happened. Null for a step that only clients see.
+    #[schema(required)]
+    pub node: Option<NodeName>,
+    /// A few words, such as `n3 votes for n2`.
+    pub label: String,
+    /// One sentence that says what happened, and why Raft needs it.
+    pub sentence: String,
+    /// A word or two for the node's lane. Null if an arrow or the lane itself shows the step.
+    #[schema(required)]
+    pub mark: Option<String>,
+}
+
+/// The states of one node.
+#[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
+pub struct Lane {
+    pub node: NodeName,
+    /// Sorted by time. The first one is the state before the fault, and its `from_ms` is null.
+    pub spans: Vec<Span>,
+}
+
+/// A state that lasts until the next span of its lane.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, ToSchema)]
+pub struct Span {
+    #[schema(required)]
+    pub from_ms: Option<f64>,
+    pub state: LaneState,
+    pub term: u64,
+}
+
+/// A node's role, or why it has none.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum LaneState {
+    Leader,
+    Candidate,
+    Follower,
+    Stopping,
+    Silent,
+    Down,
+}
+
+stegcluster_types::display_as_json!(LaneState);
+
+/// A message that a node has sent.
+#[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
+pub struct Arrow {
+    pub kind: ArrowKind,
+    pub from: NodeName,
+    pub to: NodeName,
+    /// Equal to `arrived_ms` if only one of the two nodes has recorded the message.
+    pub sent_ms: f64,
+    /// For a failed probe, when its sender gave up.
+    pub arrived_ms: f64,
+}
+
+/// What an [`Arrow`] says.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ArrowKind {
+    FailedProbe,
+    SuspicionPoll,
+    Agreement,
+    Transfer,
+    VoteRequest,
+    Vote,
+    Denial,
+    FirstEntry,
+    Acknowledgement,
+}
+
+/// Formats milliseconds without their unit, with a decimal only if there are few.
+pub fn format_ms(ms: f64) -> String {
+    if ms < 10.0 { format!("{ms:.1}") } else { format!("{ms:.0}") }
+}

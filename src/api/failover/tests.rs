@@ -1,0 +1,166 @@
+//! Tests the timeline on histories that are made by hand.
+
+use super::*;
+use crate::admin::FaultAction;
+
+const HOUR_MS: f64 = 3_600_000.0;
+
+fn name(name: &str) -> NodeName {
+    name.parse().unwrap()
+}
+
+/// Returns the history of a process that started at `started_ms`. `facts` have true times, and the
+/// observer's alignment is off by `error_ms`.
+fn history(
+    node: &str,
+    started_ms: f64,
+    error_ms: f64,
+    facts: Vec<(f64, u64, Fact)>,
+) -> AlignedHistory {
+    let observe = |(at_ms, term, fact)| Observation { at_ms: at_ms - started_ms, term, fact };
+    let observations = facts.into_iter().map(observe).collect();
+    let history = NodeHistory { node: name(node), process: 1, now_ms: 0.0, observations };
+    AlignedHistory { history, started_ms: started_ms + error_ms }
+}
+
+fn message(kind: MessageKind, side: Side, peer: &str, took_ms: f64) -> Fact {
+    Fact::Message { kind, side, peer: name(peer), is_granted: true, took_ms }
+}
+
+fn refused(attempt: u32, silent_ms: f64) -> Fact {
+    Fact::FailedProbe { leader: name("n1"), attempt, is_refused: true, took_ms: 0.0, silent_ms }
+}
+
+/// n1 crashes at 100 ms, and starts again at 1100 ms. n2 wins at 110 ms.
+fn crash(n2_error_ms: f64, n3_error_ms: f64) -> Vec<AlignedHistory> {
+    let n2 = vec![
+        (0.0, 1, Fact::Leader(name("n1"))),
+        (50.0, 1, refused(1, 1.0)),
+        (101.0, 1, refused(1, 1.0)),
+        (102.0, 1, refused(2, 2.0)),
+        (104.0, 1, message(MessageKind::SuspicionPoll, Side::Sender, "n3", 3.5)),
+        (109.0, 2, message(MessageKind::Vote, Side::Sender, "n3", 4.0)),
+        (110.0, 2, Fact::Leader(name("n2"))),
+        (114.0, 2, Fact::CaughtUp),
+    ];
+    let n3 = vec![
+        (103.0, 1, refused(1, 2.5)),
+        (103.5, 1, message(MessageKind::SuspicionPoll, Side::Receiver, "n2", 2.5)),
+        (108.5, 2, message(MessageKind::Vote, Side::Receiver, "n2", 3.0)),
+        (108.7, 2, message(MessageKind::Vote, Side::Receiver, "n2", 0.1)),
+        (111.0, 2, Fact::Leader(name("n2"))),
+        (113.0, 2, message(MessageKind::FirstEntry, Side::Receiver, "n2", 2.0)),
+    ];
+    let n1 = vec![(1150.0, 2, Fact::Leader(name("n2"))), (1200.0, 2, Fact::CaughtUp)];
+    vec![
+        history("n1", 1100.0, 0.0, n1),
+        history("n2", -5.0 * HOUR_MS, n2_error_ms, n2),
+        history("n3", -HOUR_MS, n3_error_ms, n3),
+    ]
+}
+
+fn timeline(histories: &[AlignedHistory], cause: Cause, at_ms: f64, acks_ms: &[f64]) -> Timeline {
+    let old_leader = &name("n1");
+    let faults = &[Fault { node: name("n1"), cause, at_ms }];
+    Timeline::new(Evidence { old_leader, old_term: 1, faults, histories, acks_ms: Some(acks_ms) })
+        .unwrap()
+}
+
+fn labels(timeline: &Timeline) -> Vec<&str> {
+    timeline.steps.iter().map(|step| step.label.as_str()).collect()
+}
+
+#[test]
+fn crash_has_its_three_times_its_steps_and_its_lanes() {
+    let timeline =
+        timeline(&crash(0.0, 0.0), Cause::Crash, 100.0, &[20.0, 98.0, 101.0, 116.0, 120.0]);
+    let expected =
+        Times { elected_ms: Some(10.0), pause_ms: Some(15.0), caught_up_ms: Some(1100.0) };
+    assert_eq!(timeline.times, expected);
+    assert_eq!(
+        labels(&timeline),
+        [
+            "n1 crashes",
+            "n2 cannot reach n1",
+            "n3 cannot reach n1",
+            "n3 agrees with n2 that n1 is dead",
+            "n2 stands for election in term 2",
+            "n3 votes for n2",
+            "n2 is elected for term 2",
+            "n2 commits its first entry",
+            "writes resume after a pause of 15 ms",
+            "n1 starts again",
+            "n1 has caught up",
+        ]
+    );
+    let states = |lane: &Lane| {
+        lane.spans.iter().map(|it| format!("{} {}", it.state, it.term)).collect::<Vec<_>>()
+    };
+    assert_eq!(states(&timeline.lanes[0]), ["leader 1", "down 1", "follower 1", "follower 2"]);
+    assert_eq!(states(&timeline.lanes[1]), ["follower 1", "candidate 2", "leader 2"]);
+    // Three probes, and a request and its response for the poll, the vote and the entry.
+    assert_eq!(timeline.arrows.len(), 9);
+}
+
+#[test]
+fn no_effect_precedes_its_cause_however_wrong_the_alignment_is() {
+    let errors_ms = [-40.0, -3.0, 0.0, 3.0, 40.0];
+    for n2_error_ms in errors_ms {
+        for n3_error_ms in errors_ms {
+            let histories = crash(n2_error_ms, n3_error_ms);
+            for fault_ms in [100.0, 130.0] {
+                let timeline = timeline(&histories, Cause::Crash, fault_ms, &[98.0, 160.0]);
+                let order = [
+                    "n1 crashes",
+                    "n2 cannot",
+                    "n3 agrees",
+                    "n2 stands",
+                    "n3 votes",
+                    "n2 is el",
+                    "n2 commits",
+                    "writes resume",
+                ];
+                let position =
+                    |start| labels(&timeline).iter().position(|it| it.starts_with(start));
+                assert!(
+                    order.map(position).is_sorted() && position(order[0]) == Some(0),
+                    "{timeline:#?}"
+                );
+                assert!(
+                    timeline.arrows.iter().all(|it| (0.0..=it.arrived_ms).contains(&it.sent_ms))
+                );
+                let request =
+                    timeline.arrows.iter().find(|it| it.kind == ArrowKind::VoteRequest).unwrap();
+                assert!(request.arrived_ms - request.sent_ms < 4.0, "{request:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn nodes_alone_tell_when_and_why_a_leader_failed() {
+    let mut histories = crash(0.0, 0.0);
+    let timeline = Timeline::of_election(2, &histories).unwrap();
+    assert_eq!((timeline.origin_ms, labels(&timeline)[0]), (100.0, "n1 crashes"));
+    assert_eq!((timeline.times.elected_ms, timeline.times.pause_ms), (Some(10.0), Some(14.0)));
+    assert_eq!(Timeline::of_election(1, &histories), None);
+
+    let isolate = Fact::Fault(FaultAction::Isolate);
+    let mut own = vec![(10.0, 1, isolate.clone()), (20.0, 1, Fact::Restored)];
+    histories[0] = history("n1", 0.0, 0.0, own.clone());
+    assert_eq!(labels(&Timeline::of_election(2, &histories).unwrap())[0], "n1 crashes");
+    own.push((90.0, 1, isolate));
+    histories[0] = history("n1", 0.0, 0.0, own);
+    let timeline = Timeline::of_election(2, &histories).unwrap();
+    assert_eq!((timeline.origin_ms, labels(&timeline)[0]), (90.0, "n1 is isolated"));
+}
+
+#[test]
+fn times_that_nobody_has_seen_stay_unknown() {
+    assert_eq!(timeline(&[], Cause::Crash, 100.0, &[98.0]).times, Times::default());
+    // A node that stops catches up with its successor before it exits.
+    let mut histories = crash(0.0, 0.0);
+    histories[0] = history("n1", 0.0, 0.0, vec![(115.0, 2, Fact::CaughtUp)]);
+    assert_eq!(timeline(&histories, Cause::Stop, 100.0, &[]).times.caught_up_ms, None);
+    assert_eq!(timeline(&histories, Cause::Transfer, 100.0, &[]).times.caught_up_ms, Some(15.0));
+}

@@ -1,0 +1,59 @@
+//! A failover as the reports of `kill-leader`, the drill and `bench` have it. Begin with [`Measurement`].
+
+use std::collections::BTreeMap;
+
+use serde::{Serialize, Serializer};
+use stegcluster_api::failover::{Arrow, Lane, Step, Timeline, Times};
+
+/// The timeline of a fault. There is none if the time of the fault is unknown, for example because the
+/// response to its request was lost.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Measurement(pub Option<Timeline>);
+
+impl Measurement {
+    /// Returns the three times.
+    pub fn times(&self) -> Times {
+        self.0.as_ref().map(|timeline| timeline.times).unwrap_or_default()
+    }
+
+    /// Returns the steps, sorted by time.
+    pub fn steps(&self) -> &[Step] {
+        self.0.as_ref().map_or(&[], |timeline| &timeline.steps)
+    }
+}
+
+impl Serialize for Measurement {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        #[derive(Serialize)]
+        struct Fields<'a> {
+            #[serde(flatten)]
+            times: BTreeMap<&'static str, Option<f64>>,
+            timeline: &'a [Step],
+            lanes: &'a [Lane],
+            arrows: &'a [Arrow],
+        }
+        let fields = Fields {
+            times: all_time_names().map(|(name, get)| (name, get(self.times()))).collect(),
+            timeline: self.steps(),
+            lanes: self.0.as_ref().map_or(&[], |timeline| &timeline.lanes),
+            arrows: self.0.as_ref().map_or(&[], |timeline| &timeline.arrows),
+        };
+        fields.serialize(serializer)
+    }
+}
+
+/// The name of a time in JSON and in an SLO, and how to read it.
+type NamedTime = (&'static str, fn(Times) -> Option<f64>);
+
+/// The three times of a failover.
+pub const TIMES: [NamedTime; 3] = [
+    ("elected_ms", |times| times.elected_ms),
+    ("pause_ms", |times| times.pause_ms),
+    ("caught_up_ms", |times| times.caught_up_ms),
+];
+
+/// Returns [`TIMES`], and two of them again under their names of version 0.3.0, which scripts use.
+pub(crate) fn all_time_names() -> impl Iterator<Item = NamedTime> {
+    let [(_, elected), (_, pause), _] = TIMES;
+    TIMES.into_iter().chain([("elect_ms", elected), ("client_gap_ms", pause)])
+}

@@ -1,0 +1,75 @@
+//! Collects the histories of all members, from which the dashboard replays a failover. Begin with
+//! [`start`].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use stegcluster_api::failover::{AlignedHistory, NodeHistory};
+use stegcluster_api::ident::Term;
+use stegcluster_cluster::peer::link::Lane;
+use stegcluster_cluster::peer::routes::{Access, Routes};
+use stegcluster_cluster::replica::Replica;
+use stegcluster_cluster::view::Member;
+use stegcluster_platform::clock::{self, Instant, millis};
+use tokio::sync::mpsc;
+
+use crate::service::failover::HistoryRequest;
+
+/// This route bypasses injected network faults, so that a replay shows an isolated node too.
+const HISTORY: &str = "/node/history";
+const TIMEOUT: Duration = Duration::from_millis(300);
+/// However many clients ask, the members are asked at most this often.
+const COLLECTION_INTERVAL: Duration = Duration::from_millis(200);
+const REQUESTS_MAX: usize = 64;
+/// The members send this many terms before the current one. Split votes take one each.
+const EARLIER_TERMS_MAX: u64 = 8;
+
+/// Adds the route that serves this node's history, and returns the queue of the task that collects all.
+pub fn start(routes: &mut Routes, replica: &Replica) -> mpsc::Sender<HistoryRequest> {
+    let recorder = replica.links.history().clone();
+    routes.json(HISTORY, Access::Members, move |_, first_term: Term| {
+        let history = recorder.since(first_term);
+        async { Ok(history) }
+    });
+    routes.bypass_faults(HISTORY);
+    let (sender, requests) = mpsc::channel(REQUESTS_MAX);
+    replica.rt.spawn_until_stop("histories", serve(replica.clone(), requests));
+    sender
+}
+
+async fn serve(replica: Replica, mut requests: mpsc::Receiver<HistoryRequest>) {
+    let mut waiting = Vec::new();
+    while requests.recv_many(&mut waiting, REQUESTS_MAX).await > 0 {
+        let histories: Arc<[AlignedHistory]> = collect(&replica).await.into();
+        for request in waiting.drain(..) {
+            // Sending fails if the client has left.
+            let _ = request.send(Arc::clone(&histories));
+        }
+        tokio::time::sleep(COLLECTION_INTERVAL).await;
+    }
+}
+
+/// Returns the histories of this node and of the members that respond.
+async fn collect(replica: &Replica) -> Vec<AlignedHistory> {
+    let view = Arc::clone(&replica.views.borrow());
+    let first_term = Term(view.term.0.saturating_sub(EARLIER_TERMS_MAX));
+    let origin = clock::now();
+    let own = AlignedHistory::new(replica.links.history().since(first_term), 0.0, 0.0);
+    let peers = view.members.iter().filter(|member| member.name != replica.config.id);
+    let requests = peers.map(|member| fetch(replica, member, first_term, origin));
+    futures_util::future::join_all(requests).await.into_iter().flatten().chain([own]).collect()
+}
+
+async fn fetch(
+    replica: &Replica,
+    member: &Member,
+    first_term: Term,
+    origin: Instant,
+) -> Option<AlignedHistory> {
+    let link = replica.links.to_member(member.raft_id, &member.raft_addr, Lane::Admin);
+    // This empty history opens the connection, whose handshake would spoil the alignment.
+    link.call::<_, NodeHistory>(HISTORY, &Term(u64::MAX), TIMEOUT).await.ok()?;
+    let sent_ms = millis(origin.elapsed());
+    let history = link.call(HISTORY, &first_term, TIMEOUT).await.ok()?;
+    Some(AlignedHistory::new(history, sent_ms, millis(origin.elapsed())))
+}

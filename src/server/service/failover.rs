@@ -1,0 +1,27 @@
+//! Makes the timeline of the cluster's last failover. Begin with [`Service::last_failover`].
+
+use std::sync::Arc;
+
+use stegcluster_api::failover::{AlignedHistory, Timeline, elections};
+use tokio::sync::oneshot;
+
+use super::Service;
+use super::admin::AdminError;
+
+/// Asks `node` for the histories of all members that respond.
+pub type HistoryRequest = oneshot::Sender<Arc<[AlignedHistory]>>;
+
+impl Service {
+    /// Returns the term of the last election and its timeline. Returns `None` if the running nodes
+    /// remember no failover that led to it.
+    ///
+    /// # Errors
+    /// Too many clients are waiting, or the node is stopping.
+    pub async fn last_failover(&self) -> super::Result<Option<(u64, Timeline)>> {
+        let (request, response) = oneshot::channel();
+        self.deps().histories.try_send(request).map_err(|_| AdminError::Busy)?;
+        let histories = response.await.map_err(|_| AdminError::Stopped)?;
+        let term = elections(&histories).into_keys().next_back();
+        Ok(term.and_then(|term| Some((term, Timeline::of_election(term, &histories)?))))
+    }
+}

@@ -43,6 +43,24 @@ export async function until(what, condition, wait_ms = WAIT_MS) {
   }
 }
 
+/** Runs `serve --local 3`. Returns the link that it prints, and a function that stops it. */
+export async function startLocalCluster() {
+  const child = spawn(BINARY, ["serve", "--local", "3"], { stdio: ["ignore", "pipe", "inherit"] });
+  const exited = once(child, "exit");
+  const stop = () => {
+    child.kill("SIGINT");
+    return exited;
+  };
+  let output = "";
+  child.stdout.on("data", (text) => (output += text));
+  try {
+    return { link: await until("the dashboard's link", () => output.match(/http:\S+#token=\S+(?=\n)/)?.[0]), stop };
+  } catch (error) {
+    await stop();
+    throw error;
+  }
+}
+
 export class Cluster {
   static async start(count, { only = count, flags = [] } = {}) {
     if (!BINARY) throw new Error("STEGCLUSTER names the binary to test");

@@ -8,7 +8,7 @@ import { createRequire } from "node:module";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { after, before, describe, test } from "node:test";
-import { Cluster, freePorts, until } from "./cluster.mjs";
+import { Cluster, freePorts, startLocalCluster, until } from "./cluster.mjs";
 import { DOCUMENTED, withNginx } from "./nginx.mjs";
 import { close, show, textIs, withPage } from "./page.mjs";
 
@@ -68,6 +68,15 @@ async function restore(cluster, record) {
   assert.ok(response.ok, await response.text());
 }
 
+const UNTIL_RESTORED = "";
+
+/** Presses a button on a node, and confirms. */
+async function press(page, name, duration_ms) {
+  await page.getByRole("button", { name }).click();
+  if (duration_ms !== undefined) await page.selectOption("#confirm-select", duration_ms);
+  await page.click("#confirm-yes");
+}
+
 after(close);
 
 describe("three nodes", () => {
@@ -93,7 +102,8 @@ describe("three nodes", () => {
       await textIs(page, "#events", /Cluster formed by n1, n2 and n3/);
       // The page must count messages of all nodes: the leader sends heartbeats, the others probes.
       await textIs(page, "#ring-legend", /Heartbeat[\d.]+\/s.*Probe[\d.]+\/s/);
-      assert.match(await page.getAttribute("#ring-nodes", "aria-label"), /n[123] leader/);
+      await textIs(page, "#ring-nodes", /n[123] leader/);
+      assert.ok(await page.isHidden(".top .if-temporary"));
     });
   });
 
@@ -170,7 +180,7 @@ describe("three nodes", () => {
   test("a robust secret needs a strong passphrase, and a button generates one", async () => {
     await withPage(cluster.url("n1"), {}, async (page) => {
       await show(page, "embed");
-      await page.setInputFiles("#embed-secret input", text("note.txt", Buffer.from("noon")));
+      await page.fill("#embed-text", "noon");
       await page.selectOption("#embed-method", "robust");
       await page.fill("#embed-pass", "password1");
       await page.click("#embed-form button[type=submit]");
@@ -439,7 +449,7 @@ describe("three nodes", () => {
         }, leader);
         await cluster.kill(leader);
         const shown = await (await page.waitForFunction(() => globalThis.shown)).jsonValue();
-        await textIs(page, "#events", new RegExp(`${shown.leader} leads`));
+        await textIs(page, "#events [data-kind=leader_changed]", new RegExp(`${shown.leader} leads`));
         // The time that the page shows for the event.
         const event_ms = await page.$$eval(
           "#events [data-kind=leader_changed]",
@@ -448,7 +458,7 @@ describe("three nodes", () => {
         );
         delays.push(shown.at_ms - event_ms);
         await textIs(page, "#banner", new RegExp(`Not healthy: ${leader}`));
-        await textIs(page, "#failover", new RegExp(`${leader} → ${shown.leader} at`));
+        await textIs(page, "#replay-subject", new RegExp(`^From ${leader} `));
       });
       cluster.run(leader);
       await cluster.healthy(follower);
@@ -494,36 +504,38 @@ describe("three nodes", () => {
     });
   });
 
-  test("faults need a confirmation and the token, and a button ends them", async () => {
+  test("faults need a confirmation and the token of the page's node, and a button ends them", async () => {
     await cluster.healthy("n1");
     await withPage(cluster.url("n1"), {}, async (page) => {
       await textIs(page, "#banner", /^All 3 nodes healthy/);
       await show(page, "load");
       // If the user cancels, nothing may happen.
-      await page.click('[aria-label="Isolate n2"]');
+      await page.click('[aria-label="Isolate n1"]');
       await page.click("#confirm-no");
       // Confirm, but with a wrong token.
-      await page.click('[aria-label="Isolate n2"]');
-      await page.selectOption("#confirm-select", "");
-      await page.click("#confirm-yes");
-      await textIs(page, "#token-why", /n\d requires its admin token/);
-      const node = (await page.textContent("#token-why")).match(/n\d(?= requires)/)[0];
+      await press(page, "Isolate n1", UNTIL_RESTORED);
+      await textIs(page, "#token-why", /n1 requires its admin token/);
       await page.fill("#token-input", "x".repeat(43));
       await page.keyboard.press("Enter");
       await textIs(page, "#token-why", /did not accept the token/);
-      await page.fill("#token-input", await cluster.adminToken(node));
+      await page.fill("#token-input", await cluster.adminToken("n1"));
       await page.keyboard.press("Enter");
-      await textIs(page, "#drill-message", /n2/);
-      await textIs(page, "#banner", /Fault injected: n2/);
-      assert.equal((await cluster.status("n2")).nodes.find(({ id }) => id === "n2").mode, "faulted");
+      await textIs(page, "#fault-message", /^n1: /);
+      await textIs(page, "#banner", /^Fault injected: n1 is isolated\. The cluster still has a quorum/);
+      await textIs(page, "#tile-quorum-more", /^2 of 3 voters up$/);
+      // The isolated n1 still forwards commands.
+      await press(page, "Isolate n2", UNTIL_RESTORED);
+      await textIs(page, "#banner", /^Fault injected: n1 is isolated and n2 is isolated\. No quorum/);
+      await textIs(page, "#tile-quorum-more", /^1 of 3 voters up$/);
+      await textIs(page, "#tile-leader", /^none$/);
       await page.click('[aria-label="Restore n2"]');
+      await page.click('[aria-label="Restore n1"]');
       await textIs(page, "#banner", /^All 3 nodes healthy/);
 
       // Transfer leadership. The page still has the token.
       const { leader_id: leader } = await cluster.status("n1");
       const next = ["n1", "n2", "n3"].find((id) => id !== leader);
-      await page.click(`[aria-label="Make leader ${next}"]`);
-      await page.click("#confirm-yes");
+      await press(page, `Make leader ${next}`);
       await textIs(page, "#tile-leader", new RegExp(`^${next}$`));
       await show(page, "cluster");
       await textIs(page, "#events", new RegExp(`${leader} transferred leadership to ${next}`));
@@ -605,7 +617,7 @@ describe("three nodes", () => {
     });
   });
 
-  test("browsers cache and revalidate the page, which has less than 300 kB", async () => {
+  test("browsers cache and revalidate the page, which has less than 320 kB", async () => {
     const page = await fetch(cluster.url("n1"));
     const tag = page.headers.get("etag");
     let bytes = (await page.text()).length;
@@ -624,7 +636,95 @@ describe("three nodes", () => {
     });
     for (const url of names) if (url.includes("/page/")) bytes += (await (await fetch(url)).arrayBuffer()).byteLength;
     console.log(`the page and all that it loads: ${bytes} bytes in ${[...names].filter((url) => url.includes("/page/")).length + 1} files`);
-    assert.ok(bytes < 300_000);
+    assert.ok(bytes < 320_000);
+  });
+});
+
+describe("serve --local 3", () => {
+  let local;
+
+  before(async () => (local = await startLocalCluster()));
+
+  after(() => local.stop());
+
+  /** Waits until all nodes are healthy, and returns the leader. */
+  async function healthyLeader(page) {
+    await textIs(page, "#banner", /^All 3 nodes healthy/);
+    await textIs(page, "#tile-leader", /^n[123]$/);
+    return page.textContent("#tile-leader");
+  }
+
+  test("the link's token works while n1 is frozen, and a freeze has few events", async () => {
+    await withPage(local.link, {}, async (page) => {
+      if ((await healthyLeader(page)) !== "n1") await press(page, "Make leader n1");
+      await textIs(page, "#tile-leader", /^n1$/);
+      assert.equal(new URL(page.url()).hash, "#/cluster");
+      await press(page, "Freeze n1", "5000");
+      await textIs(page, "#banner", /^Fault injected: n1 is frozen\. The cluster still has a quorum/);
+      await page.getByRole("button", { name: "Restore n1" }).waitFor();
+      await textIs(page, "#tile-leader", /^n[23]$/);
+      await press(page, `Make leader ${(await page.textContent("#tile-leader")) === "n2" ? "n3" : "n2"}`);
+      await textIs(page, "#fault-message", /transferred leadership/);
+      await healthyLeader(page);
+      await textIs(page, "#events", /n1 is restored/);
+      const events = await page.locator("#events .text").allTextContents();
+      const aboutHealth = events.filter((event) => /down|healthy|Fault|restored/.test(event));
+      assert.deepEqual(aboutHealth, ["n1 is restored", "Fault injected at n1: freeze"]);
+    });
+  });
+
+  test("an isolated leader's entry stays uncommitted, and is then replaced", async () => {
+    await withPage(local.link, { width: 1280, height: 720 }, async (page) => {
+      const old = await healthyLeader(page);
+      await press(page, `Isolate ${old}`, UNTIL_RESTORED);
+      await textIs(page, "#ring-cuts", new RegExp(`${old} to n\\d, n\\d to ${old}`));
+      await textIs(page, "#tile-leader", new RegExp(`^(?!${old})n\\d$`));
+      const next = await page.textContent("#tile-leader");
+      const entries = (node) => page.$$eval(`#log [data-node=${node}] .entry`, (boxes) => boxes.map((box) => box.ariaLabel));
+      await until("two entries with one index", async () => {
+        const [lost, kept] = [await entries(old), await entries(next)];
+        return lost.length === kept.length && /not committed/.test(lost.at(-1)) && /\d, committed/.test(kept.at(-1));
+      });
+      await page.evaluate(() => scrollTo(0, 0));
+      for (const id of ["#ring-nodes", "#log"]) assert.ok(await page.$eval(id, (part) => part.getBoundingClientRect().bottom <= innerHeight), `${id} is on the first screen`);
+      assert.ok(await page.$eval(".nodes-card .scroll", (table) => table.scrollWidth <= table.clientWidth), "the table of nodes fits");
+      await assertAccessible(page, "an isolated leader");
+      await page.getByRole("button", { name: `Restore ${old}` }).click();
+      await until("equal logs", async () => String(await entries(old)) === String(await entries(next)));
+    });
+  });
+
+  test("the last failover is replayed step by step, also on a projector", async () => {
+    await withPage(local.link, { width: 1280, height: 720, colorScheme: "dark" }, async (page) => {
+      const old = await healthyLeader(page);
+      await press(page, `Crash ${old}`);
+      await textIs(page, "#replay-subject", new RegExp(`^From ${old} `));
+      await textIs(page, ".times", /^elected[\d.]+ mspause[\d.]+ mscaught up[\d.]+ ms$/);
+      assert.ok(await page.isHidden(".veil"));
+      await page.click("#replay-next");
+      await textIs(page, "#replay-time", /^Step 1 of \d+, at 0\.0 ms$/);
+      await textIs(page, "#replay-sentence", new RegExp(`^${old} crashes`));
+      assert.equal(await page.getAttribute(".veil", "y"), await page.getAttribute("g.step", "data-y"));
+      await page.click("#projector");
+      await page.waitForSelector("nav", { state: "hidden" });
+      assert.ok(await page.evaluate(() => document.documentElement.scrollHeight <= innerHeight), "everything fits on the screen");
+      await assertAccessible(page, "the projector");
+      const steps = await page.locator("g.step").count();
+      for (let step = 0; step < steps; step += 1) await page.keyboard.press("ArrowRight");
+      await textIs(page, "#replay-sentence", new RegExp(`^${old} has caught up`));
+      assert.ok(await page.isHidden(".veil"));
+      await page.click("#replay-back");
+      await textIs(page, "#replay-time", new RegExp(`^Step ${steps - 1} of`));
+    });
+  });
+
+  test("the Mark view says that the cluster is temporary", async () => {
+    await withPage(local.link, {}, async (page) => {
+      await show(page, "mark");
+      await page.waitForSelector("#mark-temporary");
+      await show(page, "records");
+      await textIs(page, "#records-total", /^0 records/);
+    });
   });
 });
 
@@ -693,13 +793,16 @@ test("copies are listed by recipient and image, also without crypto.subtle", asy
     await listed("anna photo.jpg bob <b>Launch anna photo.png");
     await page.setInputFiles("#records-image", png);
     await listed("bob <b>Launch anna photo.png");
-    await page.fill("#records-for", "ANNA");
+    await page.fill("#records-for", "ANN");
     await listed("anna photo.png");
     await assertAccessible(page, "filtered records");
     await page.setInputFiles("#records-image", text("edited.png"));
     await textIs(page, "#records-table", /Nothing in the ledger matches.*use Trace/);
     await page.click("#records-image-clear");
     await listed("anna photo.jpg anna photo.png");
+    // Only names count, although the search also finds this title.
+    await page.fill("#records-for", "launch");
+    await textIs(page, "#records-table", /Nothing in the ledger matches/);
     await page.fill("#records-for", "");
     await page.fill("#records-search", "launch");
     await listed("bob <b>Launch");
@@ -1063,7 +1166,7 @@ describe("batches and formats", () => {
     });
   });
 
-  test("the last leader change and the newest event do not depend on the order of the reports", async () => {
+  test("the events do not depend on the order of the reports", async () => {
     const status = await cluster.status("n1");
     const start = Date.now() + 1000;
     const health = (reporter, healthy, after_ms) => ["change", { kind: "health_changed", node: "n1", healthy, reporter, term: 9, time_ms: start + after_ms }];
@@ -1074,9 +1177,9 @@ describe("batches and formats", () => {
       ["change", { kind: "leader_changed", leader: "n2", reporter: "n2", term: 9, time_ms: start }],
       // A node that has restarted reports the same leader much later.
       ["change", { kind: "leader_changed", leader: "n2", reporter: "n3", term: 9, time_ms: start + 60_000 }],
+      health("n2", true, 300),
       health("n3", true, 100),
       health("n2", false, 200),
-      health("n2", true, 300),
     ];
     await withPage("about:blank", {}, async (page) => {
       const body = events.map(([name, data]) => `event:${name}\ndata:${JSON.stringify(data)}\n\n`).join("");
@@ -1084,8 +1187,7 @@ describe("batches and formats", () => {
       await page.route("**/cluster/events*", (route) => route.fulfill({ contentType: "text/event-stream", body }), { times: 1 });
       await page.goto(cluster.url("n1"));
       await textIs(page, "#events", /n1 is down/);
-      assert.deepEqual(await texts(page, "#events .text"), ["n1 is healthy", "n1 is down", "n1 is healthy", "n2 leads"]);
-      assert.match(await page.textContent("#failover"), /^Last leader change: n1 → n2 at /);
+      assert.deepEqual(await texts(page, "#events .text"), ["n1 is healthy", "n1 is down", "n2 leads"]);
     });
   });
 
@@ -1184,8 +1286,10 @@ describe("behind nginx", () => {
     await withNginx(cluster, DOCUMENTED, port, async () => {
       const post = async (path, headers) => (await fetch(`http://127.0.0.1:${port}/steg/${path}`, { method: "POST", headers })).status;
       const own = { Origin: `http://steg.example.com:${port}` };
-      assert.equal(await post("api/commit", own), 200);
-      assert.equal(await post("api/commit", { Origin: "http://evil.example.com" }), 403);
+      // A client behind a proxy may commit only test records.
+      const run = { "X-Test-Run": "nginx" };
+      assert.equal(await post("api/commit", { ...run, ...own }), 200);
+      assert.equal(await post("api/commit", { ...run, Origin: "http://evil.example.com" }), 403);
       for (const headers of [{}, own]) assert.match(String(await post("admin/restore", headers)), /^40[13]$/);
       await withPage(`http://evil.example.com:${port}/steg/`, {}, (page) => textIs(page, "body", /set public_url/));
     });
@@ -1211,7 +1315,7 @@ describe("behind nginx", () => {
         await page.click("#confirm-yes");
         await page.fill("#token-input", await cluster.adminToken(home));
         await page.keyboard.press("Enter");
-        await textIs(page, "#drill-message", new RegExp(`transferred leadership to ${next}`));
+        await textIs(page, "#fault-message", new RegExp(`transferred leadership to ${next}`));
 
         await cluster.kill(home);
         await show(page, "cluster");

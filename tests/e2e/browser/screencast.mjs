@@ -12,7 +12,7 @@ const SECONDS = 12;
 const KILL_AFTER_S = 3;
 const RESTART_AFTER_S = 8;
 // The part of the page without the menu.
-const CLIP = { x: 210, y: 58, width: 1060, height: 580 };
+const CLIP = { x: 210, y: 58, width: 1060, height: 640 };
 
 const cluster = await Cluster.start(3);
 const leader = (await cluster.healthy("n1")).leader_id;

@@ -5,7 +5,7 @@ import { announce, byId, h } from "./dom.js";
 import { state } from "./state.js";
 
 const KEY = "stegcluster.tokens";
-/** The key for a token that is valid for all nodes, because they share a token file. */
+/** The key for a token that is valid for all nodes, because they share a token file or were started together. */
 const ALL = "*";
 
 const tokens = new Map(Object.entries(loadTokens()));
@@ -110,7 +110,18 @@ export async function waitForToken() {
   button.hidden = true;
 }
 
+/** Takes the token from a link such as `serve --local` prints, and removes it from the address bar. */
+function takeLinkToken() {
+  const token = new URLSearchParams(location.hash.slice(1)).get("token");
+  if (!token) return;
+  history.replaceState(null, "", "#/cluster");
+  setToken(null, token, true);
+}
+
 export function startAccess() {
+  takeLinkToken();
+  // A link that is pasted into an open dashboard does not reload the page.
+  addEventListener("hashchange", takeLinkToken);
   showButton();
   byId("forget-token").addEventListener("click", () => {
     tokens.clear();

@@ -55,7 +55,7 @@ const ADVICE = {
   not_ready: "Try again in a moment.",
   unavailable: "The Cluster view shows which nodes are up, and which one leads.",
   no_quorum: "The Cluster view shows which nodes are missing.",
-  faulted: "Restore the node under Load and drill, or use another node.",
+  faulted: "Press Restore on the node in the Cluster view, or use another node.",
   not_an_image: "Choose a PNG, JPEG, WebP, GIF, TIFF, BMP, AVIF, HEIC or JPEG XL file.",
   too_large: "Choose a smaller file.",
   bad_request: "",

@@ -2,7 +2,7 @@
 
 import { announce, byId, h, setAttr, setClass, setText, svg } from "./dom.js";
 import { isProxied, nodeAddress, nodes, on, state } from "./state.js";
-import { NONE, clockTime, duration, list, millis, number, plural, rate, sentence } from "./format.js";
+import { NONE, clockTime, duration, faultState, list, millis, number, plural, rate, sentence } from "./format.js";
 
 const COLUMNS = [
   ["Role", (node) => node.role],
@@ -22,10 +22,6 @@ const COLUMNS = [
 ];
 
 const SPARK_POINTS = 60;
-// Suspicions that follow each other within this time belong to the same failure.
-const SUSPICION_GAP_MS = 1500;
-// A leadership transfer explains a leader change within this time, before or after it.
-const TRANSFER_GAP_MS = 10_000;
 // How long a healthy node must be unreachable before the page reports it. A restarting node is back
 // sooner.
 const UNREACHABLE_MS = 5000;
@@ -41,8 +37,12 @@ function tile(name, big, more, tone = "") {
   if (more !== null) setText(byId(`tile-${name}-more`), more);
 }
 
+/** Returns the leader, or null if there is none that can commit. */
+const workingLeader = () => (state.status?.quorum || state.leader.term > state.status?.term ? state.leader.id : null);
+
 function showLeader() {
-  const { id, term, since_ms } = state.leader;
+  const { term, since_ms } = state.leader;
+  const id = workingLeader();
   const since = since_ms ? `, since ${formatSince(since_ms)}` : "";
   tile("leader", id ?? "none", `term ${term}${id ? since : ""}`, id ? "" : "bad");
   for (const [name, row] of rows) setClass(row.element, rowClass(row.node, name === id));
@@ -56,11 +56,12 @@ function formatSince(since_ms) {
 function showTiles(all) {
   const { status } = state;
   const voters = all.filter((node) => node.voter);
-  const up = voters.filter((node) => node.healthy);
+  const isUp = (node) => node.healthy && node.mode !== "faulted";
+  const up = voters.filter(isUp);
   const me = status.nodes.find((node) => node.id === status.node);
   const solo = me?.mode === "solo";
   tile("quorum", status.quorum ? "reached" : solo ? "solo" : "lost", `${up.length} of ${plural(voters.length, "voter")} up`, status.quorum ? "good" : solo ? "warn" : "bad");
-  byId("tile-voters").replaceChildren(...voters.map((node) => h("span", { class: node.healthy ? "dot" : "dot down", title: `${node.id} is ${node.healthy ? "up" : "down"}` })));
+  byId("tile-voters").replaceChildren(...voters.map((node) => h("span", { class: isUp(node) ? "dot" : "dot down", title: `${node.id} is ${faultState(node) || (isUp(node) ? "up" : "down")}` })));
   const spare = status.can_lose;
   const single = voters.length <= 1;
   tile("spare", status.quorum ? String(spare) : NONE, !status.quorum ? "no quorum to lose" : spare > 0 ? `more ${spare === 1 ? "node" : "nodes"} may fail` : single ? "the only node" : "no further loss", status.quorum && spare === 0 && !single ? "warn" : "");
@@ -128,11 +129,12 @@ function fillRow(row, node) {
   setClass(row.element, rowClass(node, isLeader));
   setText(row.role, isLeader ? "Leader" : node.role);
   setClass(row.role, `pill ${isLeader ? "leader" : node.role === "Candidate" ? "warn" : ""}`);
-  row.mode.hidden = node.mode === "normal" || node.role === "Unknown";
+  row.mode.hidden = node.mode === "normal" || (node.mode === "faulted" && node.faults.length > 0) || node.role === "Unknown";
   setText(row.mode, node.mode);
   setClass(row.mode, `pill ${["faulted", "failed"].includes(node.mode) ? "bad" : "warn"}`);
-  setText(row.health, node.responds && node.condition && node.condition !== "healthy" ? node.condition : node.healthy ? "healthy" : "down");
-  setClass(row.health, `pill ${!node.healthy ? "bad" : node.condition && node.condition !== "healthy" ? "warn" : "good"}`);
+  const health = node.responds && node.condition && node.condition !== "healthy" ? node.condition : node.healthy ? "healthy" : "down";
+  setText(row.health, faultState(node) || health);
+  setClass(row.health, `pill ${!node.healthy || node.faults.length ? "bad" : health === "healthy" ? "good" : "warn"}`);
   setText(row.detail, detailOf(node));
   setAttr(row.detail, "title", row.detail.textContent);
   const known = node.responds || node.isSelfReported;
@@ -144,6 +146,7 @@ function fillRow(row, node) {
 }
 
 function detailOf(node) {
+  if (node.faults.length) return "injected fault";
   if (node.isSelfReported) return "self-reported";
   if (!node.healthy) return node.last_error ?? "";
   if (node.transferring) return "transferring leadership";
@@ -175,20 +178,21 @@ function summary(all) {
   const warnings = (status.warnings ?? []).map(sentence).join(" ");
   if (silent) return ["bad", `No node responds. This page shows the state at ${silentSince}; retrying.`];
   if (["stuck runtime", "missing files"].includes(me?.condition)) return ["bad", warnings];
+  const faulted = all.filter((node) => node.faults.length);
+  const cause = faulted.length ? `Fault injected: ${list(faulted.map((node) => `${node.id} is ${faultState(node)}`))}. ` : "";
   // The warnings may say why there is no quorum, for example that the node's peers refuse it.
-  if (me?.mode === "solo") return ["warn", `${me.id} reaches no quorum and is in solo mode. It embeds and extracts, but makes no records. ${warnings}`.trim()];
+  if (me?.mode === "solo") return ["warn", `${cause}${me.id} reaches no quorum and is in solo mode. It embeds and extracts, but makes no records. ${warnings}`.trim()];
   if (!status.cluster_uuid && warnings) return ["warn", warnings];
-  if (!status.quorum) return ["bad", `No quorum: writes wait until a majority of the voters reach each other. ${warnings}`.trim()];
-  const faulted = all.filter((node) => node.mode === "faulted").map((node) => node.id);
-  const isHomeDown = state.home !== null && state.primary !== state.home;
-  const isReported = (node) => node.mode === "faulted" || (isHomeDown && node.id === state.home);
+  if (!status.quorum) return ["bad", `${cause}No quorum: writes wait until a majority of the voters reach each other. ${cause ? "" : warnings}`.trim()];
+  const isHomeDown = state.home !== null && state.primary !== state.home && !faulted.some((node) => node.id === state.home);
+  const isReported = (node) => faulted.includes(node) || (isHomeDown && node.id === state.home);
   const down = all.filter((node) => !node.healthy && !isReported(node)).map((node) => node.id);
   const also = down.length ? ` Not healthy: ${list(down)}.` : "";
   if (isHomeDown) {
-    return ["warn", `${state.home}, which this page came from, does not respond. ${state.primary} now provides the data.${also}`];
+    return ["warn", `${cause}${state.home}, which this page came from, does not respond. ${state.primary} now provides the data.${also}`];
   }
   const spare = status.can_lose > 0 ? `${status.can_lose} more may fail` : "the next loss costs the quorum";
-  if (faulted.length) return ["warn", `Fault injected: ${list(faulted)}. Restore it under Load and drill.${also}`];
+  if (cause) return ["warn", `${cause}The cluster still has a quorum.${also}`];
   if (down.length) return ["warn", `${also.trim()} ${sentence(spare)}`];
   if (!status.healthy) return ["warn", `Degraded: not all nodes vote and reach each other. ${sentence(spare)}`];
   if (warnings) return ["quiet", warnings];
@@ -236,7 +240,8 @@ function showAll() {
   const { status } = state;
   const all = nodes();
   setText(byId("cluster-name"), status.cluster_name);
-  document.title = `${status.quorum && !silent ? "" : "! "}${status.cluster_name}: ${state.leader.id ? `${state.leader.id} leads` : "no leader"}`;
+  document.title = `${status.quorum && !silent ? "" : "! "}${status.cluster_name}: ${workingLeader() ? `${workingLeader()} leads` : "no leader"}`;
+  for (const note of document.querySelectorAll(".if-temporary")) note.hidden = !status.temporary;
   setAttr(document.documentElement, "data-formed", status.leader_id ? "true" : "false");
   showTiles(all);
   showTable(all);
@@ -244,54 +249,9 @@ function showAll() {
   showSummary();
 }
 
-// ---- Duration of the last leader change ----
-
-/** The leader of each term, as far as this page knows. */
-const leaders = new Map();
-
 function onLeader({ id, term }) {
   showLeader();
   announce(id ? `${id} leads, term ${term}` : `No leader, term ${term}`);
-  if (id) leaders.set(term, id);
-  showFailover();
-}
-
-function onChange({ kind, leader, term }) {
-  if (kind === "leader_changed" && leader) leaders.set(term, leader);
-  showFailover();
-}
-
-/**
- * Describes how the current leader came to lead. A status and the events come from several nodes,
- * in any order, so this runs again after each event.
- */
-function showFailover() {
-  const { id, term, since_ms } = state.leader;
-  if (!id) return;
-  const reports = state.events.filter((event) => event.kind === "leader_changed" && event.leader === id && event.term === term);
-  const [change] = reports.sort((a, b) => a.time_ms - b.time_ms);
-  const time_ms = change?.time_ms ?? since_ms;
-  const old = leaders.get(Math.max(...[...leaders.keys()].filter((other) => other < term)));
-  setText(byId("failover"), `Last leader change: ${old && old !== id ? `${old} → ` : ""}${id}${time_ms ? ` at ${clockTime(time_ms)}` : ""}${change ? causeOf(change) : ""}.`);
-}
-
-/** Returns the clause that says why the leader changed, or "" if no event explains it. */
-function causeOf(change) {
-  const suspicions = state.events.filter((event) => event.kind === "suspected" && event.leader !== change.leader && event.time_ms <= change.time_ms);
-  const suspected = firstSuspicion(change, suspicions);
-  if (suspected) return `, ${change.time_ms - suspected.time_ms} ms after ${change.reporter} first suspected ${suspected.leader}`;
-  const isTransfer = (event) => event.kind === "transferred" && event.to === change.leader && Math.abs(event.time_ms - change.time_ms) < TRANSFER_GAP_MS;
-  return state.events.some(isTransfer) ? ", by leadership transfer" : "";
-}
-
-/** Returns the first suspicion that led to `change`. Ignores older ones, which had no consequences. */
-function firstSuspicion(change, suspicions) {
-  let first = null;
-  for (const suspicion of suspicions.filter((event) => event.reporter === change.reporter).reverse()) {
-    if ((first ?? change).time_ms - suspicion.time_ms > SUSPICION_GAP_MS) break;
-    first = suspicion;
-  }
-  return first;
 }
 
 export function startCluster() {
@@ -299,13 +259,12 @@ export function startCluster() {
   for (const [name, , style] of COLUMNS) head.append(h("th", { scope: "col", role: "columnheader", class: style ?? "" }, name));
   on("status", showAll);
   on("leader", onLeader);
-  on("change", onChange);
   on("streams", () => {
     showLive();
     showSummary();
   });
   on("primary", ({ from, to }) => {
-    if (from) announce(`${from} no longer responds; ${to} now provides the data`);
+    if (from) announce(`${to} now provides the data, instead of ${from}`);
     showLive();
   });
   on("silent", (isSilent) => {

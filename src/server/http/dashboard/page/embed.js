@@ -31,12 +31,18 @@ let builtIn = null;
 // renewed when the form changes, after a success, and after a conflict.
 let embedId = newId();
 
-const secret = dropZone(byId("embed-secret"), showCapacity);
+const typed = byId("embed-text");
+const secret = dropZone(byId("embed-secret"), () => {
+  if (secret.file) typed.value = "";
+  showCapacity();
+});
 const cover = dropZone(byId("embed-cover"), () => {
   builtIn = null;
   newCover();
 });
 
+/** Returns the chosen file, or else the typed message as a file, or null. */
+const secretFile = () => secret.file ?? (typed.value ? new File([typed.value], "message.txt") : null);
 const isEncrypted = () => form.elements.passphrase.value !== "";
 const isRobust = () => form.elements.method.value === "robust";
 /** The parameters of the capacity request, as a query string. */
@@ -114,7 +120,7 @@ function showCapacity() {
     return;
   }
   const { capacity_bytes, safe_bytes, no_safe_size } = capacity.robust ?? selectedMethod(capacity);
-  const size = secret.file?.size ?? 0;
+  const size = secretFile()?.size ?? 0;
   const own = !cover.file && !builtIn;
   const grows = own && !capacity.robust && size > capacity_bytes;
   const part = grows ? 0.5 : capacity_bytes ? size / capacity_bytes : 1;
@@ -180,15 +186,15 @@ function generatePassphrase() {
 async function send(submit) {
   submit.preventDefault();
   const data = new FormData();
-  if (!secret.file) {
-    showMissing(message, "Choose a file to embed first.", form.elements.file);
+  if (!secretFile()) {
+    showMissing(message, "Choose a file or type a message first.", form.elements.file);
     return;
   }
   if (isRobust() && !isEncrypted()) {
     showMissing(message, "A robust secret needs a passphrase.", form.elements.passphrase);
     return;
   }
-  data.set("file", secret.file);
+  data.set("file", secretFile());
   const original = cover.file ?? builtIn?.blob ?? null;
   if (original) data.set("cover", original);
   if (isEncrypted()) data.set("passphrase", form.elements.passphrase.value);
@@ -292,6 +298,7 @@ async function difference(original, shown, stego) {
 
 export function startEmbed() {
   form.addEventListener("submit", send);
+  typed.addEventListener("input", () => secret.file && secret.clear());
   byId("embed-generate").addEventListener("click", generatePassphrase);
   form.addEventListener("input", () => {
     embedId = newId();

@@ -1,4 +1,4 @@
-// Formats numbers and events.
+// Formats numbers, times and lists.
 
 const NONE = "–";
 const NAMES_SHOWN = 3;
@@ -61,71 +61,7 @@ export const shortList = (names) => list(names.length > NAMES_SHOWN + 1 ? [...na
 
 export { NONE };
 
-/** Groups of events, by which the timeline can be filtered. */
-export const FAMILIES = {
-  leader: "Leadership",
-  vote: "Elections",
-  health: "Health",
-  member: "Members",
-  solo: "Solo",
-  fault: "Faults",
-};
+const FAULT_STATES = { crash: "crashed", term: "stopped", freeze: "frozen", isolate: "isolated", pause: "paused", deafen: "deaf", "disk-stall": "stalled on its disk", "disk-slow": "slowed by its disk", "disk-full": "out of disk space" };
 
-/**
- * Describes a change as `{family, tone, text, about}`. Reports of several nodes about the same
- * change have the same `about`.
- */
-export function describe(change) {
-  const as = (family, tone, text, about) => ({ family, tone, text, about: `${change.kind} ${about}` });
-  const { node } = change;
-  switch (change.kind) {
-    case "leader_changed":
-      return change.leader
-        ? as("leader", "good", `${change.leader} leads`, change.leader)
-        : as("leader", "bad", "No leader", "none");
-    case "health_changed":
-      return change.healthy
-        ? as("health", "good", `${node} is healthy`, `${node} up`)
-        : as("health", "bad", `${node} is down`, `${node} down`);
-    case "condition_changed":
-      return change.condition === "healthy"
-        ? as("health", "good", `${node} is healthy again`, `${node} healthy`)
-        : as("health", "bad", `${node} is not healthy: ${change.condition}`, `${node} ${change.condition}`);
-    case "membership_changed": {
-      const learners = change.learners.length ? `; learners: ${list(change.learners)}` : "";
-      return as("member", "", `Voters: ${list(change.voters)}${learners}`, `${change.voters} ${change.learners}`);
-    }
-    case "formed":
-      return as("member", "good", `Cluster formed by ${list(change.members)}`, "");
-    case "joined":
-      return as("member", "good", `${node} joined`, node);
-    case "removed":
-      return as("member", "warn", `${node} was removed`, node);
-    case "suspected":
-      return as("leader", "bad", `${change.leader} is suspected: ${change.cause}`, change.leader);
-    case "campaigning":
-      return as("vote", "warn", `${node} requests votes`, node);
-    case "voted": {
-      const { candidate } = change;
-      return change.granted
-        ? as("vote", "", `${node} votes for ${node === candidate ? "itself" : candidate}`, `${node} ${candidate}`)
-        : as("vote", "warn", `${node} denies ${candidate} its vote`, `${node} ${candidate} no`);
-    }
-    case "stepped_down":
-      return as("leader", "warn", `${node} steps down`, node);
-    case "transferred":
-      return as("leader", "good", `${node} transferred leadership to ${change.to}: ${change.cause}`, `${node} ${change.to}`);
-    case "solo_started":
-      return as("solo", "warn", `${node} reaches no quorum and is in solo mode`, node);
-    case "solo_ended":
-      return as("solo", "good", `${node} reaches a quorum again`, node);
-    case "fault":
-      return as("fault", "bad", `Fault injected at ${node}: ${change.action}`, `${node} ${change.action}`);
-    case "restored":
-      return as("fault", "good", `${node} is restored`, node);
-    case "missed":
-      return as("health", "warn", `${plural(change.events, "event")} missed`, "");
-    default:
-      return as("member", "", change.kind.replaceAll("_", " ") + (node ? `: ${node}` : ""), node ?? "");
-  }
-}
+/** Returns what the injected faults have done to a node, such as "isolated", or "" if it has none. */
+export const faultState = ({ faults }) => faults.map((fault) => FAULT_STATES[fault] ?? fault).join(" and ");

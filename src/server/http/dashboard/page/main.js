@@ -4,17 +4,18 @@ import { startAccess } from "./access.js";
 import { startCluster } from "./cluster.js";
 import { startConfirm } from "./confirm.js";
 import { byId } from "./dom.js";
-import { startDrill } from "./drill.js";
 import { guardDrops, revealButtons } from "./drop.js";
 import { startExtract } from "./extract.js";
 import { startEmbed } from "./embed.js";
+import { startEvents } from "./events.js";
 import { startLoad } from "./load.js";
+import { startLog } from "./log.js";
 import { startMark } from "./mark.js";
 import { startRecords } from "./records.js";
+import { startReplay } from "./replay.js";
 import { startRing } from "./ring.js";
 import { startRouter } from "./router.js";
 import { startStreams } from "./streams.js";
-import { startTimeline } from "./timeline.js";
 import { startTrace } from "./trace.js";
 
 function startThemeSwitch() {
@@ -24,20 +25,32 @@ function startThemeSwitch() {
   select.addEventListener("change", () => set(choices.includes(select.value) ? select.value : "system"));
 }
 
+/** The style sheet lays out a page in full screen for a projector. */
+function startProjector() {
+  const button = byId("projector");
+  const leave = () => document.fullscreenElement && document.exitFullscreen();
+  button.hidden = !document.fullscreenEnabled;
+  button.addEventListener("click", () => leave() || document.documentElement.requestFullscreen());
+  document.addEventListener("fullscreenchange", () => button.setAttribute("aria-pressed", document.fullscreenElement !== null));
+  addEventListener("hashchange", leave);
+}
+
 startThemeSwitch();
+startProjector();
 startAccess();
 startConfirm();
 guardDrops();
 revealButtons();
 startCluster();
 startRing();
-startTimeline();
+startLog();
+startReplay();
+startEvents();
 startEmbed();
 startExtract();
 startMark();
 startTrace();
 startLoad();
-startDrill();
 startRecords();
 startRouter();
 startStreams();

@@ -17,8 +17,10 @@ let after = null;
 /** The values of `after` for the pages before it. */
 let cursors = [];
 let next = null;
-/** The parameters `q`, `for` and `since`. Empty values are not sent. */
+/** The parameters `q` and `since`. Empty values are not sent. */
 let filters = {};
+/** A part of the recipient's name. The page filters by it, because the parameter `for` needs the whole name. */
+let namePart = "";
 /** A promise of the chosen image's digest, or null. */
 let image = null;
 let generation = 0;
@@ -44,6 +46,7 @@ async function load(from = after, before = cursors) {
       if (page) parameters.set("after", page.next);
       page = await requestJson(`/api/v1/records?${parameters}`);
       if (current !== generation) return;
+      page.records = page.records.filter(({ mark }) => folded(mark?.for ?? "").includes(namePart));
     } while (!page.records.length && page.next);
     message.hidden = true;
     [after, cursors] = [from, before];
@@ -70,9 +73,10 @@ function emptyText(total) {
   if (!total) return "The ledger is empty: embed or mark something first.";
   if (after) return "Nothing after this.";
   const advice = image ? " For an edited copy, use Trace." : "";
-  return `Nothing in the ledger matches${filters.q ? ` “${filters.q}”` : ""}.${advice}`;
+  return `Nothing in the ledger matches${filters.q && !namePart ? ` “${filters.q}”` : ""}.${advice}`;
 }
 
+const folded = (name) => name.normalize("NFKC").toLowerCase();
 const hasImage = ({ method }) => method !== "none" && method !== "erasure";
 const recipient = ({ mark }) => mark && (mark.for ?? "(erased)");
 const erasureSummary = ({ erasure }) => erasure && `(removed ${plural(erasure.recipients.length, "name")} and ${plural(erasure.titles.length, "title")})`;
@@ -133,7 +137,8 @@ function search() {
   clearTimeout(timer);
   const [text, name, minutes] = ["search", "for", "since"].map((field) => byId(`records-${field}`).value.trim());
   // A short id may be pasted with its ellipsis.
-  filters = { q: text.replace(/^…/, ""), for: name, since: minutes && `${minutes}m` };
+  namePart = folded(name);
+  filters = { q: text.replace(/^…/, "") || name, since: minutes && `${minutes}m` };
   load(null, []);
 }
 

@@ -1,17 +1,22 @@
-// The live diagram: nodes on a circle, and the messages between them. Nodes are SVG elements; links
-// and messages are drawn on a canvas behind them. Each moving dot stands for messages that a node
-// has counted in its `traffic` events.
+// The live diagram: the nodes with their buttons, and the messages between them. The style sheet places
+// the nodes; links and messages are drawn on a canvas behind them. Each moving dot stands for messages
+// that a node has counted in its `traffic` events.
 
-import { byId, cssColor, h, reducedMotion, setClass, setText, svg } from "./dom.js";
-import { currentView } from "./router.js";
+import { byId, cssColor, h, reducedMotion, setClass, setText } from "./dom.js";
+import { faultButtons } from "./faults.js";
+import { onShown } from "./router.js";
 import { nodes, on, state } from "./state.js";
-import { duration, rate } from "./format.js";
+import { faultState, rate } from "./format.js";
 
-// The diagram's logical size. It is scaled to the page.
-const WIDTH = 420;
-const HEIGHT = 370;
-const RADIUS = 128;
-const NODE_RADIUS = 37;
+// The canvas has this many units in one `rem`, so the dots grow with the text.
+const UNITS_PER_REM = 16;
+// The gap between a node and its links.
+const LINK_GAP = 4;
+const CROSS_RADIUS = 7;
+// The middle of a long link may lie behind another node, so its cross stays near its start.
+const CROSS_DISTANCE_MAX = 64;
+// A node that is more entries behind than this says so.
+const LAG_SHOWN_MIN = 20;
 const FLIGHTS_MAX = 240;
 // How long a dot moves. Real messages take less than a millisecond, which nobody could see.
 const FLIGHT_MS = 520;
@@ -34,9 +39,12 @@ const KINDS = {
 const canvas = byId("ring-canvas");
 const diagram = byId("ring-nodes");
 const context = canvas.getContext("2d");
+/** The centre of each node, and half its width and height, in the canvas's units. */
 const positions = new Map();
 const drawn = new Map();
 const hiddenKinds = new Set(["other"]);
+/** The directions that an injected fault has cut, each as "FROM TO". */
+let cuts = new Set();
 let flights = [];
 let colors = {};
 let counts = {};
@@ -47,92 +55,51 @@ let lastFrame = 0;
 
 // ---- Nodes ----
 
-function layOut(names) {
-  positions.clear();
-  const [x0, y0] = [WIDTH / 2, HEIGHT / 2 + (names.length === 3 ? 24 : 4)];
-  names.forEach((name, i) => {
-    const angle = (i / names.length) * 2 * Math.PI - Math.PI / 2;
-    const radius = names.length === 1 ? 0 : RADIUS;
-    positions.set(name, { x: x0 + radius * Math.cos(angle), y: y0 + radius * Math.sin(angle) });
-  });
-  const centre = byId("ring-centre");
-  centre.setAttribute("transform", names.length === 1 ? `translate(${x0} ${y0 + 78})` : `translate(${x0} ${y0})`);
+const isVisible = () => !document.hidden && canvas.offsetParent !== null;
+const isCut = (from, to) => cuts.has(`${from} ${to}`);
+
+function makeNode(name) {
+  const role = h("span", { class: "ring-role" });
+  const detail = h("p", { class: "ring-detail" });
+  const buttons = faultButtons(name);
+  const element = h("li", { "data-node": name }, h("div", { class: "ring-head" }, h("p", {}, h("strong", {}, name), " ", role), detail), buttons.element);
+  return { element, role, detail, buttons };
 }
 
-function nodeGroup(name) {
-  const ring = svg("circle", { class: "ring-halo", r: NODE_RADIUS + 6 });
-  const lag = svg("circle", { class: "ring-lag", r: NODE_RADIUS + 2.5, pathLength: 100 });
-  const group = svg(
-    "g",
-    {},
-    ring,
-    svg("circle", { class: "ring-body", r: NODE_RADIUS }),
-    lag,
-    svg("text", { class: "ring-name", y: -3 }, name),
-    svg("text", { class: "ring-role", y: 14 }),
-    svg("text", { class: "ring-term", y: NODE_RADIUS + 22 }),
-  );
-  diagram.append(group);
-  return { group, ring, lag, role: group.querySelector(".ring-role"), term: group.querySelector(".ring-term") };
-}
-
-function nodeClass(node) {
-  const isLeader = state.leader.id === node.id && node.role !== "Candidate";
+function roleOf(node) {
+  if (!node.responds && !node.isSelfReported) return "down";
   if (node.mode === "solo") return "solo";
-  if (node.mode === "faulted") return node.healthy ? "faulted" : "faulted down";
-  if (!node.healthy && !node.isSelfReported) return "down";
-  if (isLeader) return "leader";
-  return node.role === "Candidate" ? "candidate" : node.healthy ? "follower" : "down";
+  // The news of an election is faster than the status. But an isolated leader keeps its role.
+  if (state.leader.term > node.term && !node.faults.length && !node.isSelfReported) return state.leader.id === node.id ? "leader" : "follower";
+  return node.role.toLowerCase();
 }
 
-const LABELS = { leader: "leader", solo: "solo", faulted: "faulted", candidate: "candidate", down: "down" };
+function cutDirections({ id, cut_links }) {
+  return Object.entries(cut_links).flatMap(([peer, direction]) => [...(direction === "in" ? [] : [`${id} ${peer}`]), ...(direction === "out" ? [] : [`${peer} ${id}`])]);
+}
 
 function show() {
   const all = nodes();
-  const names = all.map((node) => node.id);
-  if (names.join() !== [...positions.keys()].join()) {
-    layOut(names);
-    for (const { group } of drawn.values()) group.remove();
+  if (all.map((node) => node.id).join() !== [...drawn.keys()].join()) {
     drawn.clear();
+    for (const { id } of all) drawn.set(id, makeNode(id));
+    diagram.replaceChildren(...[...drawn.values()].map(({ element }) => element));
+    resize();
   }
-  const top = Math.max(1, ...all.map((node) => node.commit));
   for (const node of all) {
-    if (!drawn.has(node.id)) drawn.set(node.id, nodeGroup(node.id));
-    const parts = drawn.get(node.id);
-    const { x, y } = positions.get(node.id);
-    parts.group.setAttribute("transform", `translate(${x} ${y})`);
-    const name = nodeClass(node);
-    if (!parts.group.classList.contains("won")) setClass(parts.group, `ring-node ${name}`);
-    setText(parts.role, name === "follower" ? node.role.toLowerCase() : LABELS[name.split(" ")[0]]);
-    setText(parts.term, node.healthy || node.isSelfReported ? `term ${node.term}${node.lag > 20 ? `, ${node.lag} behind` : ""}` : "");
-    const applied = node.healthy ? Math.min(1, node.applied / top) : 0;
-    parts.lag.setAttribute("stroke-dasharray", `${(applied * 100).toFixed(1)} 100`);
+    const { element, role, detail, buttons } = drawn.get(node.id);
+    const name = roleOf(node);
+    const hasNoQuorum = name === "leader" && node.condition === "no quorum";
+    const problem = faultState(node) || (hasNoQuorum ? "no quorum" : node.lag > LAG_SHOWN_MIN && name !== "down" ? `${node.lag} behind` : "");
+    setClass(element, `ring-node ${name}${node.faults.length || hasNoQuorum ? " faulted" : ""}`);
+    setText(role, name);
+    setText(detail, [name === "down" ? "" : `term ${node.term}`, problem].filter(Boolean).join(", "));
+    buttons.update(node);
   }
-  diagram.setAttribute("aria-label", describeRing(all));
-  centre();
-}
-
-function describeRing(all) {
-  const parts = all.map((node) => `${node.id} ${nodeClass(node)}`);
-  return `Nodes of the cluster: ${parts.join(", ")}`;
-}
-
-function centre() {
-  const { id, term, since_ms } = state.leader;
-  setClass(byId("ring-centre"), id ? "" : "none");
-  setText(byId("ring-leader"), id ? `${id} leads` : "no leader");
-  setText(byId("ring-since"), id && since_ms ? `for ${duration(Date.now() - since_ms)}` : `term ${term}`);
-}
-
-function onLeader({ id }) {
-  show();
-  const parts = drawn.get(id);
-  if (!parts) return;
-  // Restart the animation if the same node wins twice.
-  setClass(parts.group, "ring-node leader");
-  parts.group.getBoundingClientRect();
-  setClass(parts.group, "ring-node leader won");
-  setTimeout(() => setClass(parts.group, "ring-node leader"), 1600);
+  cuts = new Set(all.flatMap(cutDirections));
+  const cutLinks = [...cuts].map((cut) => cut.replace(" ", " to "));
+  setText(byId("ring-cuts"), cuts.size ? `Cut links: ${cutLinks.join(", ")}` : "");
+  run();
 }
 
 // ---- Messages ----
@@ -146,7 +113,7 @@ function onTraffic({ node, sent }) {
     const link = `${node} ${message.to}`;
     if (message.count) sentAt.set(link, at);
     if (message.responded || message.rejected) respondedAt.set(link, at);
-    if (hiddenKinds.has(kind) || reducedMotion.matches || document.hidden || currentView() !== "cluster") continue;
+    if (hiddenKinds.has(kind) || reducedMotion.matches || !isVisible()) continue;
     if (KINDS[kind].ballot) launchBallot(node, message, kind, at);
     else launch(node, message, kind, at);
   }
@@ -190,19 +157,19 @@ function pointOnLink(from, to, t) {
   const [a, b] = [positions.get(from), positions.get(to)];
   const [dx, dy] = [b.x - a.x, b.y - a.y];
   const length = Math.hypot(dx, dy) || 1;
-  const inset = (NODE_RADIUS + 4) / length;
-  const u = inset + (1 - 2 * inset) * t;
+  // The share of the path that lies within a node.
+  const inside = (node) => Math.min(node.halfWidth / Math.abs(dx), node.halfHeight / Math.abs(dy)) + LINK_GAP / length;
+  const u = inside(a) + (1 - inside(a) - inside(b)) * t;
   const bend = Math.sin(Math.PI * t) * 10;
   return { x: a.x + dx * u - (dy / length) * bend, y: a.y + dy * u + (dx / length) * bend };
 }
 
 function draw(now) {
-  const scale = canvas.width / WIDTH;
-  context.setTransform(scale, 0, 0, scale, 0, 0);
-  context.clearRect(0, 0, WIDTH, HEIGHT);
+  context.clearRect(0, 0, canvas.width, canvas.height);
   drawLinks(now);
   const next = [];
   for (const flight of flights) {
+    if (isCut(flight.from, flight.to)) continue;
     const t = (now - flight.start) / flight.duration_ms;
     if (t < 0) {
       next.push(flight);
@@ -224,16 +191,31 @@ function drawLinks(now) {
       const last = Math.max(sentAt.get(`${names[i]} ${names[j]}`) ?? -1e9, sentAt.get(`${names[j]} ${names[i]}`) ?? -1e9);
       const activity = Math.max(0, 1 - (now - last) / 1500);
       const [a, b] = [pointOnLink(names[i], names[j], 0), pointOnLink(names[i], names[j], 1)];
-      context.strokeStyle = colors["--line"];
-      context.lineWidth = 1.2 + (reducedMotion.matches ? 2.5 * activity : 0.8 * activity);
-      context.setLineDash(now - last > 3000 ? [3, 5] : []);
-      context.beginPath();
-      context.moveTo(a.x, a.y);
-      context.lineTo(b.x, b.y);
-      context.stroke();
+      const hasCut = isCut(names[i], names[j]) || isCut(names[j], names[i]);
+      context.strokeStyle = colors[hasCut ? "--bad" : "--edge"];
+      context.lineWidth = 1 + (reducedMotion.matches ? 2.5 * activity : 0.5 * activity);
+      context.setLineDash(hasCut || now - last > 3000 ? [3, 5] : []);
+      drawLine(a.x, a.y, b.x, b.y);
+      context.setLineDash([]);
+      if (hasCut) drawCross(a, b);
     }
   }
-  context.setLineDash([]);
+}
+
+function drawLine(x1, y1, x2, y2) {
+  context.beginPath();
+  context.moveTo(x1, y1);
+  context.lineTo(x2, y2);
+  context.stroke();
+}
+
+function drawCross(a, b) {
+  const share = Math.min(0.5, CROSS_DISTANCE_MAX / Math.hypot(b.x - a.x, b.y - a.y));
+  const x = a.x + (b.x - a.x) * share;
+  const y = a.y + (b.y - a.y) * share;
+  context.lineWidth = 3.5;
+  drawLine(x - CROSS_RADIUS, y - CROSS_RADIUS, x + CROSS_RADIUS, y + CROSS_RADIUS);
+  drawLine(x - CROSS_RADIUS, y + CROSS_RADIUS, x + CROSS_RADIUS, y - CROSS_RADIUS);
 }
 
 function drawFlight(flight, t) {
@@ -272,10 +254,7 @@ function drawTrail(flight, t, color, size) {
     if (a < 0) break;
     const [from, to] = [pointOnLink(flight.from, flight.to, a), pointOnLink(flight.from, flight.to, b)];
     context.globalAlpha = alpha * 0.4 * (1 - step / 7);
-    context.beginPath();
-    context.moveTo(from.x, from.y);
-    context.lineTo(to.x, to.y);
-    context.stroke();
+    drawLine(from.x, from.y, to.x, to.y);
   }
   context.globalAlpha = alpha;
 }
@@ -283,7 +262,7 @@ function drawTrail(flight, t, color, size) {
 // ---- Frames ----
 
 function frame(now) {
-  if (document.hidden || currentView() !== "cluster") {
+  if (!isVisible()) {
     running = false;
     flights = [];
     return;
@@ -304,16 +283,23 @@ function run() {
 }
 
 function resize() {
-  const width = canvas.clientWidth;
-  if (!width) return;
-  canvas.width = Math.round(width * devicePixelRatio);
-  canvas.height = Math.round(((width * HEIGHT) / WIDTH) * devicePixelRatio);
+  if (!canvas.clientWidth) return;
+  canvas.width = Math.round(canvas.clientWidth * devicePixelRatio);
+  canvas.height = Math.round(canvas.clientHeight * devicePixelRatio);
+  const unit = parseFloat(getComputedStyle(document.documentElement).fontSize) / UNITS_PER_REM;
+  context.scale(unit * devicePixelRatio, unit * devicePixelRatio);
+  positions.clear();
+  for (const [name, { element }] of drawn) {
+    const halfWidth = element.offsetWidth / unit / 2;
+    const halfHeight = element.offsetHeight / unit / 2;
+    positions.set(name, { x: element.offsetLeft / unit + halfWidth, y: element.offsetTop / unit + halfHeight, halfWidth, halfHeight });
+  }
   draw(performance.now());
 }
 
 function readColors() {
   colors = {};
-  for (const name of ["--line", "--good", "--bad", ...Object.values(KINDS).map((kind) => kind.color)]) colors[name] = cssColor(name);
+  for (const name of ["--edge", "--good", "--bad", ...Object.values(KINDS).map((kind) => kind.color)]) colors[name] = cssColor(name);
   draw(performance.now());
 }
 
@@ -344,8 +330,6 @@ function updateRates() {
   countedAt = now;
   for (const [kind, element] of legend) setText(element, counts[kind] ? `${rate(counts[kind] / s)}/s` : "");
   counts = {};
-  centre();
-  if (!running && currentView() === "cluster" && !document.hidden) draw(now);
 }
 
 export function startRing() {
@@ -356,6 +340,8 @@ export function startRing() {
   matchMedia("(prefers-color-scheme: dark)").addEventListener("change", readColors);
   setInterval(updateRates, 1000);
   on("status", show);
-  on("leader", onLeader);
+  on("leader", show);
   on("traffic", onTraffic);
+  // Both views show this one diagram, so that one can inject a fault under load.
+  for (const view of ["cluster", "load"]) onShown(view, () => byId(`${view}-ring`).append(byId("ring-card")));
 }

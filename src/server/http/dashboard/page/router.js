@@ -4,9 +4,9 @@
 import { byId, setAttr } from "./dom.js";
 
 const VIEWS = ["cluster", "embed", "extract", "mark", "trace", "load", "records"];
-const shownListeners = new Map();
+const shownListeners = new Map(VIEWS.map((view) => [view, []]));
 
-export const onShown = (view, listener) => shownListeners.set(view, listener);
+export const onShown = (view, listener) => shownListeners.get(view).push(listener);
 
 export const currentView = () => {
   const name = location.hash.replace(/^#\/?/, "").split("?")[0];
@@ -23,7 +23,7 @@ function show(focus) {
     scrollTo(0, 0);
     byId(`view-${current}`).querySelector("h1, h2").focus({ preventScroll: true });
   }
-  shownListeners.get(current)?.();
+  for (const listener of shownListeners.get(current)) listener();
 }
 
 export function startRouter() {

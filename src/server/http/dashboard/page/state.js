@@ -5,6 +5,11 @@ const EVENTS_MAX = 600;
 // A status from before a leader change may arrive up to this much later than the change itself.
 const STALE_STATUS_MS = 1500;
 
+// A node's own status is current for this long.
+const OWN_STATUS_MS = 2500;
+// A node that is told to stop or freeze sends no status later than this.
+const LAST_WORDS_MS = 500;
+
 const listeners = new Map();
 
 /**
@@ -26,7 +31,7 @@ export const state = {
   /** The last status that each node sent itself, by node name, and when it arrived. */
   own: new Map(),
   leader: { id: null, term: 0, since_ms: null, received_at: -Infinity },
-  /** Oldest first: `{...change, received_ms, old}`. `old`: it arrived more than 10 s late. */
+  /** The changes that the nodes have reported, in the order of their arrival. */
   events: [],
   /** This page's event streams (see `streams.js`), by node name. */
   streams: new Map(),
@@ -40,6 +45,8 @@ export const state = {
 export const mustReadStale = () => state.status !== null && !state.status.quorum;
 
 const seen = new Set();
+/** The last fault that each node has announced, by node name, and when that arrived. */
+const announcedFaults = new Map();
 
 export function applyStatus(status, isPrimary) {
   state.own.set(status.node, { status, at: performance.now() });
@@ -62,11 +69,11 @@ export function applyChange(change) {
   seen.add(key);
   if (seen.size > EVENTS_MAX * 4) for (const old of [...seen].slice(0, EVENTS_MAX)) seen.delete(old);
   const isOld = Date.now() - change.time_ms > 10_000;
-  const event = { ...change, received_ms: Date.now(), old: isOld };
-  state.events.push(event);
+  state.events.push(change);
+  if (change.kind === "fault" && !isOld) announcedFaults.set(change.node, { action: change.action, at: performance.now() });
   if (state.events.length > EVENTS_MAX) state.events.splice(0, state.events.length - EVENTS_MAX);
   if (change.kind === "leader_changed" && !isOld) applyLeader(change);
-  emit("change", event);
+  emit("change", change);
 }
 
 // Accept a new leader from any node, but "no leader" only from the primary: a partitioned node also
@@ -83,18 +90,35 @@ function setLeader(id, term, since_ms) {
   emit("leader", { id, term });
 }
 
+/** Returns what the node `name` says about itself, or undefined if this page cannot reach it. */
+export function ownReport(name) {
+  const own = state.own.get(name);
+  const isFresh = own && performance.now() - own.at < OWN_STATUS_MS && state.streams.get(name)?.state === "open";
+  return isFresh ? own.status.nodes.find((node) => node.id === name) : undefined;
+}
+
+/** Returns the injected fault after which a node has fallen silent. Such a node cannot report it. */
+function silencingFault(name) {
+  const fault = announcedFaults.get(name);
+  const isSilencing = ["crash", "term", "freeze"].includes(fault?.action);
+  return isSilencing && state.own.get(name)?.at < fault.at + LAST_WORDS_MS ? fault.action : null;
+}
+
 /**
  * Returns all nodes as the primary sees them. But uses a node's own report if this page can reach
  * the node, and the primary cannot, or shows it in another mode.
  */
 export function nodes() {
   return (state.status?.nodes ?? []).map((node) => {
-    const own = state.own.get(node.id);
-    const fresh = own && performance.now() - own.at < 2500 && state.streams.get(node.id)?.state === "open";
-    const self = fresh && own.status.nodes.find((other) => other.id === node.id);
-    const isSelf = node.id === state.status.node;
-    const differs = self && !isSelf && (!node.healthy || self.mode !== node.mode);
-    return differs ? { ...self, healthy: node.healthy, responds: node.responds, last_contact_ms: node.last_contact_ms, last_error: node.last_error, isSelfReported: true } : node;
+    const fault = node.healthy ? null : silencingFault(node.id);
+    if (fault) return { ...node, faults: [fault], cut_links: {} };
+    const own = ownReport(node.id);
+    // The faults of a node that nobody reaches may have ended. A node of version 0.3.0 reports none.
+    const { faults = [], cut_links = {} } = own ?? (node.responds ? node : {});
+    const differs = own && node.id !== state.status.node && (!node.healthy || own.mode !== node.mode);
+    if (!differs) return { ...node, faults, cut_links };
+    const { healthy, responds, voter, last_contact_ms, last_error } = node;
+    return { ...own, healthy, responds, voter, last_contact_ms, last_error, faults, cut_links, isSelfReported: true };
   });
 }
 

@@ -1,5 +1,5 @@
 // Keeps an event stream to every node that this browser can reach. The tables show the view of one
-// of them, the primary. If its stream breaks, another node becomes the primary.
+// of them, the primary. If its stream breaks or it is isolated, another node becomes the primary.
 //
 // This module uses `fetch` instead of `EventSource`, because `fetch` can send an access token in a
 // header, and lets us notice a silent stream.
@@ -12,6 +12,10 @@ import { emit, isProxied, nodeAddress, state, applyChange, applyStatus } from ".
 // A stream without data for this long is broken: nodes send their status five times a second, but a
 // frozen node keeps its connections open.
 const IDLE_TIMEOUT_MS = 2500;
+const TICK_MS = 250;
+// A primary without data for this many ticks gives way, so the page stays live while that node is frozen.
+// Ticks are counted instead of time, because a busy page reads all its streams late.
+const QUIET_TICKS = 4;
 const CONNECT_TIMEOUT_MS = 4000;
 const BACKOFF_MS = [200, 400, 800, 1500, 2000];
 // A node that never responded to this browser may be behind a firewall, so try it less often.
@@ -34,9 +38,10 @@ class Stream {
     this.node = null;
     this.state = "connecting";
     this.receivedAt = performance.now();
+    this.quietTicks = 0;
     this.opened = false;
-    /** The node's Raft runtime is stuck, so it knows nothing about the others. */
-    this.stuck = false;
+    /** The node knows nothing current about the others: it is isolated or quiet, or its Raft runtime is stuck. */
+    this.isBlind = false;
     this.brokenAt = 0;
     this.attempt = 0;
     this.stopped = false;
@@ -94,6 +99,7 @@ class Stream {
       const { value, done } = await reader.read();
       if (done) return response.status;
       this.receivedAt = performance.now();
+      this.quietTicks = 0;
       parser.feed(value);
     }
   }
@@ -102,9 +108,10 @@ class Stream {
     if (event === "status") {
       const status = JSON.parse(data);
       this.setNode(status.node);
-      const stuck = status.nodes.some((node) => node.condition === "stuck runtime");
-      if (this.state !== "open" || this.stuck !== stuck) {
-        this.stuck = stuck;
+      const own = status.nodes.find((node) => node.id === status.node);
+      const isBlind = own?.condition === "stuck runtime" || Boolean(own?.faults?.includes("isolate"));
+      if (this.state !== "open" || this.isBlind !== isBlind) {
+        this.isBlind = isBlind;
         this.state = "open";
         this.opened = true;
         this.attempt = 0;
@@ -201,7 +208,7 @@ function reconcile(status) {
 
 function choosePrimary() {
   const connected = [...all].filter((stream) => stream.state === "open");
-  const open = connected.every((stream) => stream.stuck) ? connected : connected.filter((stream) => !stream.stuck);
+  const open = connected.every((stream) => stream.isBlind) ? connected : connected.filter((stream) => !stream.isBlind);
   const current = open.find((stream) => stream.node === state.primary);
   const best = open.find((stream) => stream.home) ?? current ?? open[0];
   if (!best) {
@@ -263,12 +270,18 @@ export function startStreams() {
   setInterval(() => {
     suspendOrResume();
     for (const stream of all) {
-      if (!stream.abort || performance.now() - stream.receivedAt < IDLE_TIMEOUT_MS) continue;
+      if (!stream.abort) continue;
+      stream.quietTicks += 1;
+      if (stream.state === "open" && stream.quietTicks === QUIET_TICKS) {
+        stream.isBlind = true;
+        choosePrimary();
+      }
+      if (performance.now() - stream.receivedAt < IDLE_TIMEOUT_MS) continue;
       // Mark the stream as broken first. After the abort, `follow` fails a moment later.
       stream.setBroken();
       stream.abort.abort();
     }
-  }, 250);
+  }, TICK_MS);
   onTokenChange(() => {
     for (const stream of all) stream.wake?.();
   });

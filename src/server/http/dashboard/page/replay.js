@@ -1,0 +1,95 @@
+// Replays the last failover step by step. A node makes the timeline, its sentences and its diagram
+// (`GET /cluster/failover`). This module only veils the part of the diagram after the present step.
+
+import { requestJson, showError } from "./api.js";
+import { byId, setAttr, setText, svg } from "./dom.js";
+import { currentView } from "./router.js";
+import { nodes, on, state } from "./state.js";
+import { NONE } from "./format.js";
+
+// When to fetch the timeline after a change. A node that is healthy again may still be catching up.
+const FETCH_DELAYS_MS = [300, 2500];
+const KEYS = { ArrowLeft: -1, ArrowRight: 1 };
+
+const picture = byId("replay-picture");
+const message = byId("replay-message");
+const veil = svg("rect", { class: "veil", width: "100%", height: "100%" });
+
+/** The shown `{term, timeline}`, or null. */
+let failover = null;
+/** The present step, counted from 1. At 0, the whole diagram is shown. */
+let position = 0;
+/** The state of the cluster for which the timeline was last fetched. */
+let fetchedFor = "";
+let timers = [];
+let generation = 0;
+
+/** Rounds like the diagram. */
+const milliseconds = (ms) => (ms === null ? NONE : `${ms.toFixed(ms < 10 ? 1 : 0)} ms`);
+
+function showStep(wanted) {
+  const { steps } = failover.timeline;
+  position = Math.max(0, Math.min(steps.length, wanted));
+  const step = steps[position - 1];
+  const isLast = position === steps.length;
+  setText(byId("replay-time"), step ? `Step ${position} of ${steps.length}, at ${milliseconds(step.at_ms)}` : `${steps.length} steps`);
+  setText(byId("replay-sentence"), step?.sentence ?? "Press Next, or the right arrow key, to go through this failover step by step.");
+  // A disabled button would lose the focus.
+  setAttr(byId("replay-back"), "aria-disabled", !step);
+  setAttr(byId("replay-next"), "aria-disabled", isLast);
+  setAttr(veil, "visibility", step && !isLast ? null : "hidden");
+  if (step) setAttr(veil, "y", picture.querySelectorAll("g.step")[position - 1].dataset.y);
+}
+
+function show(next) {
+  const isSame = next?.term === failover?.term;
+  // A node forgets its history when it restarts, so a later response may know less. One that knows the
+  // same may still differ by a millisecond, because each response aligns the nodes' clocks anew.
+  if (isSame && next?.timeline.steps.length <= failover?.timeline.steps.length) return;
+  failover = next;
+  byId("replay").hidden = !failover;
+  byId("no-replay").hidden = Boolean(failover);
+  if (!failover) return;
+  const { term, timeline, diagram } = failover;
+  setText(byId("replay-subject"), `From ${timeline.old_leader} to the leader of term ${term}`);
+  for (const name of ["elected", "pause", "caught_up"]) setText(byId(`replay-${name}`), milliseconds(timeline[`${name}_ms`]));
+  const drawing = new DOMParser().parseFromString(diagram, "image/svg+xml").documentElement;
+  picture.replaceChildren(drawing);
+  drawing.append(veil);
+  showStep(isSame ? position : 0);
+}
+
+async function load() {
+  const current = (generation += 1);
+  try {
+    const response = await requestJson("/cluster/failover");
+    if (current !== generation) return;
+    message.hidden = true;
+    show(response.failover);
+  } catch (error) {
+    if (current === generation) showError(message, "read the last failover", error);
+  }
+}
+
+/** Fetches the timeline only after a change that may extend it, because the node asks all members for it. */
+function onStatus() {
+  const key = JSON.stringify([state.leader.id, state.leader.term, nodes().map((node) => node.healthy)]);
+  if (key === fetchedFor || currentView() !== "cluster") return;
+  fetchedFor = key;
+  timers.forEach(clearTimeout);
+  timers = FETCH_DELAYS_MS.map((delay_ms) => setTimeout(load, delay_ms));
+}
+
+function onKey(event) {
+  const isTaken = event.altKey || event.ctrlKey || event.metaKey || event.target.closest("dialog, select, .scroll");
+  if (!(event.key in KEYS) || isTaken || !failover || currentView() !== "cluster") return;
+  event.preventDefault();
+  showStep(position + KEYS[event.key]);
+}
+
+export function startReplay() {
+  byId("replay-back").addEventListener("click", () => showStep(position - 1));
+  byId("replay-next").addEventListener("click", () => showStep(position + 1));
+  addEventListener("keydown", onKey);
+  on("status", onStatus);
+}

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 #[cfg(feature = "simulation")]
 pub(crate) use imp::reset;
-pub use imp::{unix_ms, uuid_v4, uuid_v7};
+pub use imp::{steady, unix_ms, uuid_v4, uuid_v7};
 
 /// A point in monotonic time. In a simulation it is simulated time.
 pub type Instant = tokio::time::Instant;
@@ -24,9 +24,21 @@ pub fn millis(duration: Duration) -> f64 {
 
 #[cfg(not(feature = "simulation"))]
 mod imp {
-    use std::time::{SystemTime, UNIX_EPOCH};
+    use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+    use rustix::time::{ClockId, clock_gettime};
     use uuid::Uuid;
+
+    #[cfg(target_os = "linux")]
+    const STEADY_CLOCK: ClockId = ClockId::Boottime;
+    #[cfg(not(target_os = "linux"))]
+    const STEADY_CLOCK: ClockId = ClockId::Monotonic;
+
+    /// Returns the time on a clock that does not jump. Unlike [`now`](super::now), it also runs while a
+    /// laptop sleeps. Its zero is arbitrary.
+    pub fn steady() -> Duration {
+        Duration::try_from(clock_gettime(STEADY_CLOCK)).unwrap_or_default()
+    }
 
     /// Returns the wall time in milliseconds since the Unix epoch.
     #[allow(clippy::disallowed_methods, reason = "the one reader of the wall clock")]
@@ -65,11 +77,15 @@ mod imp {
         COUNTER.set(0);
     }
 
-    pub fn unix_ms() -> u64 {
+    pub fn steady() -> std::time::Duration {
         let now = super::now();
         let start = START.get().unwrap_or(now);
         START.set(Some(start));
-        let ms = EPOCH_MS + (now - start).as_millis() as u64;
+        now - start
+    }
+
+    pub fn unix_ms() -> u64 {
+        let ms = EPOCH_MS + steady().as_millis() as u64;
         ms.saturating_add_signed(crate::sim::process::clock_ahead_ms())
     }
 

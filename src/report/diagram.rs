@@ -7,7 +7,9 @@
 
 use itertools::Itertools as _;
 use maud::{Markup, html};
-use stegcluster_api::failover::{Arrow, ArrowKind, Lane, LaneState, Step, Timeline, format_ms};
+use stegcluster_api::failover::{
+    Arrow, ArrowKind, Lane, LaneState, Pause, Step, Timeline, format_ms,
+};
 use stegcluster_api::ident::NodeName;
 
 // All lengths are in the units of the SVG's view box, in which the text is 11 high.
@@ -50,7 +52,7 @@ pub fn diagram(timeline: &Timeline) -> Markup {
             width=(width) height=(height) font-size="11" fill="currentColor" role="img"
             aria-label={ "Space-time diagram of a failover. " (summary) } {
             text x=(width / 2) y=(LINE_HEIGHT) text-anchor="middle" font-size="12" font-weight="700" { (summary) }
-            (layout.pause(timeline))
+            @for pause in &timeline.pauses { (layout.pause(*pause)) }
             @for lane in &timeline.lanes { (layout.lane(lane)) }
             (layout.steps(&timeline.steps))
             @for arrow in &timeline.arrows { (layout.arrow(arrow)) }
@@ -102,7 +104,7 @@ impl<'a> Layout<'a> {
     fn new(timeline: &'a Timeline) -> Self {
         let row = |at_ms, above, below| Row { at_ms, above, below, mark: 0, y: 0 };
         let mut rows: Vec<Row> =
-            timeline.pause_from_ms.map(|ms| row(ms, GAP_MIN, 0)).into_iter().collect();
+            timeline.pauses.iter().map(|it| row(it.from_ms, GAP_MIN, 0)).collect();
         for step in &timeline.steps {
             rows.push(match step.mark {
                 Some(_) => Row { mark: MARK_HEIGHT, ..row(step.at_ms, GAP_MIN, 0) },
@@ -148,11 +150,9 @@ impl<'a> Layout<'a> {
         self.row(at_ms).map_or(self.bottom_y, |row| row.y)
     }
 
-    fn pause(&self, timeline: &Timeline) -> Markup {
-        let end = timeline.steps.iter().find(|step| step.node.is_none());
-        let (Some(from_ms), Some(end)) = (timeline.pause_from_ms, end) else { return html! {} };
-        let top = self.y(from_ms);
-        let bottom = self.y(end.at_ms);
+    fn pause(&self, pause: Pause) -> Markup {
+        let top = self.y(pause.from_ms);
+        let bottom = self.y(pause.to_ms);
         let label_y = top.midpoint(bottom).min(self.bottom_y - STATE_HEIGHT);
         let left = TIME_RIGHT_X + GAP_MIN;
         html! {

@@ -17,7 +17,7 @@
 //!
 //! A block that begins with `text as logged by n2` lists messages that must be in the logs.
 //!
-//! All commands on one machine share variables and the current directory, as in one terminal.
+//! All commands on one machine share variables, functions and the current directory, as in one terminal.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -131,7 +131,8 @@ impl Machines<'_> {
     pub fn run(&self, machine: &str, script: &str) -> Output {
         let environment = self.home(machine).join(".environment");
         // `-a` exports every variable, so that `export -p` shows it.
-        let script = format!("set -ea\n{script}\nexport -p > {}", environment.display());
+        let script =
+            format!("set -ea\n{script}\n{{ export -p; declare -f; }} > {}", environment.display());
         self.command(machine, &script).output().unwrap()
     }
 

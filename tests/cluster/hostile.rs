@@ -261,7 +261,10 @@ fn connections_and_streams_are_limited_per_client() {
     let mut rejected = String::new();
     for _ in 0..=limits::STREAMS_PER_ADDRESS_MAX {
         let mut stream = connect(port);
-        stream.write_all(b"GET /cluster/events HTTP/1.1\r\nhost: localhost\r\n\r\n").unwrap();
+        // A client behind a proxy is no operator, and so has no reserve.
+        stream
+            .write_all(b"GET /cluster/events HTTP/1.1\r\nhost: localhost\r\nvia: 1.1 x\r\n\r\n")
+            .unwrap();
         let mut buffer = [0; 512];
         let bytes = stream.read(&mut buffer).unwrap();
         rejected = String::from_utf8_lossy(&buffer[..bytes]).into();

@@ -607,7 +607,7 @@ fn cluster_is_not_healthy_if_a_successor_dies_with_its_new_raft_id() {
     let shrunk = crate::support::poll(TIMEOUT, || {
         let status = status(&fleet);
         let voters = status.nodes.iter().filter(|node| node.voter).count();
-        let has_warning = status.warnings.concat().contains("not yet running as a member: n3");
+        let has_warning = status.warnings.concat().contains("not running as a member: n3");
         Some(status).filter(|status| status.quorum && voters == 2 && has_warning)
     });
     assert!(!shrunk.expect("the old voter is dropped, and a warning names n3").healthy);

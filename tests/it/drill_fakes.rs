@@ -338,6 +338,16 @@ fn fault_begins_when_the_node_says_and_has_no_times_without_that_response() {
     let lost = drill_with(Bug::LostResponse, plan(FaultKind::Crash)).0.report;
     assert!(lost.verdict() == Verdict::Passed && lost.summary.acked > 0, "{:#?}", lost.summary);
     assert!(lost.iterations.iter().all(|it| it.measurement.0.is_none()), "{lost:#?}");
+    let slo = drill::Slo::parse_list("pause_ms<100s").unwrap();
+    let lost = drill_with(
+        Bug::LostResponse,
+        DrillPlan {
+            slo,
+            faults: vec![FaultKind::Crash, FaultKind::Transfer],
+            ..plan(FaultKind::Crash)
+        },
+    );
+    assert_eq!(lost.0.report.summary.missed, ["pause_ms<100s: not every fault was measured"]);
 }
 
 #[test]
@@ -362,6 +372,7 @@ fn new_leader_without_a_write_is_no_recovery() {
     let mut target = DrillTarget::Remote(servers, None);
     let outcome = drill::fail_over(&mut target, &plan, &Interrupt::default(), &status).unwrap();
     assert_eq!(outcome.recovery, drill::Recovery::NoWrite);
+    assert_eq!(outcome.report.measurement.times().pause_ms, None);
 }
 
 #[test]

@@ -3,12 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use super::clocks::{self, Exchange, Merged, Sighting};
+use super::clocks::{self, CAUSE_AGE_MS_MAX, Exchange, Merged, Sighting};
 use super::history::{AlignedHistory, Fact, MessageKind};
 use super::steps::Happening;
-use super::{Arrow, ArrowKind, Cause, Fault, Lane, LaneState, Span, Timeline, Times};
+use super::{Arrow, ArrowKind, Cause, Fault, Lane, LaneState, Pause, Span, Timeline, Times};
 use crate::admin::FaultAction;
 use crate::ident::NodeName;
+
+/// A node remembers only its last start. Without an observer, a later one than this after the fault may
+/// not have been its first.
+const RETURN_MS_MAX: f64 = 60_000.0;
 
 /// What an observer knows of the faults that it has caused. Times are milliseconds on its clock.
 #[derive(Debug, Clone, Copy)]
@@ -20,7 +24,7 @@ pub struct Evidence<'a> {
     /// A node that has restarted may have several.
     pub histories: &'a [AlignedHistory],
     /// When each write of a probe was acknowledged, from before the first fault on. `None` without a
-    /// probe.
+    /// probe, and empty if writes did not resume.
     pub acks_ms: Option<&'a [f64]>,
 }
 
@@ -51,8 +55,13 @@ impl Timeline {
     pub fn of_election(term: u64, histories: &[AlignedHistory]) -> Option<Self> {
         let (&old_term, &old_leader) = elections(histories).range(..term).next_back()?;
         let evidence = Evidence { old_leader, old_term, faults: &[], histories, acks_ms: None };
-        let draft = Draft::new(evidence, &(old_term..=term));
+        let mut draft = Draft::new(evidence, &(old_term..=term));
         let fault = draft.find_fault(old_leader, old_term)?;
+        let latest_ms = fault.at_ms + RETURN_MS_MAX;
+        if draft.restart_ms(&fault).is_some_and(|at_ms| at_ms > latest_ms) {
+            draft.merged.starts.retain(|(node, _)| *node != old_leader);
+            draft.merged.sightings.retain(|it| it.node != old_leader);
+        }
         draft.finish(Evidence { faults: &[fault], ..evidence })
     }
 }
@@ -102,7 +111,7 @@ impl<'a> Draft<'a> {
         self.merged.exchanges.iter().copied().filter(move |it| it.kind == kind && it.term == term)
     }
 
-    /// Returns the failed probes of `node` in `term`, since the leader last responded to it.
+    /// Returns the failed probes of `node` in `term`, from the last series of failures.
     fn failed_probes(&self, node: &NodeName, term: u64) -> Vec<FailedProbe> {
         let mut probes = Vec::new();
         for it in self.merged.sightings.iter().filter(|it| it.node == node && it.term == term) {
@@ -156,6 +165,11 @@ impl<'a> Draft<'a> {
             }
         }
         let is_transfer = self.exchanges(MessageKind::Transfer, term).next().is_some();
+        // A leader that is isolated or frozen transfers nothing.
+        let injected = injected.filter(|(cause, at_ms)| {
+            let is_silent = matches!(cause, Cause::Isolation | Cause::Freeze);
+            effect_ms - at_ms <= CAUSE_AGE_MS_MAX && !(is_silent && is_transfer)
+        });
         let (cause, at_ms) = match (injected, self.first_suspicion(term)) {
             (Some(injected), _) => injected,
             (None, Some(probe)) if probe.is_refused => (Cause::Crash, probe.silent_since_ms),
@@ -163,7 +177,7 @@ impl<'a> Draft<'a> {
             (None, None) if is_transfer => (Cause::Transfer, effect_ms),
             (None, None) => return None,
         };
-        Some(Fault { node: leader.clone(), cause, at_ms })
+        Some(Fault { node: leader.clone(), cause, at_ms, requested_ms: f64::NEG_INFINITY })
     }
 
     fn finish(self, evidence: Evidence<'_>) -> Option<Timeline> {
@@ -171,8 +185,7 @@ impl<'a> Draft<'a> {
         let is_failover = matches!(&faults[..], [only] if only.node == *evidence.old_leader);
         let first = faults.first_mut()?;
         if is_failover && let Some(effect_ms) = self.first_effect_ms(evidence.old_term) {
-            // The observer may have learned of the fault late.
-            first.at_ms = first.at_ms.min(effect_ms);
+            first.at_ms = clamp(effect_ms, &(first.requested_ms..=first.at_ms));
         }
         // The draft is about to borrow from `faults`.
         let draft: Draft<'_> = self;
@@ -183,16 +196,18 @@ impl<'a> Draft<'a> {
     fn with_faults(mut self, evidence: Evidence<'a>, is_failover: bool) -> Timeline {
         let Evidence { old_leader, old_term, faults, acks_ms, .. } = evidence;
         let origin_ms = faults[0].at_ms;
-        let measured = acks_ms.and_then(|acks_ms| longest_gap(acks_ms, origin_ms));
+        let gaps = gaps(acks_ms.unwrap_or_default(), origin_ms);
+        let election_pause = if is_failover { self.election_pause(&gaps) } else { None };
         self.happenings.extend(faults.iter().map(|it| (it.at_ms, Happening::Fault(it))));
         let mut previous = (old_leader, old_term);
         let mut first_win_ms = None;
         let mut first_commit_ms = None;
         for election in self.elections.clone() {
             // The write that ends the pause was committed by the winner, whatever the clocks say.
-            let resumed_ms = measured.as_ref().map(|pause| *pause.end());
-            let latest_ms = resumed_ms.filter(|ms| is_failover && *ms >= election.began_ms);
-            let window = origin_ms..=latest_ms.unwrap_or(f64::INFINITY);
+            let window = match election_pause {
+                Some(pause) if pause.to_ms >= election.began_ms => origin_ms..=pause.to_ms,
+                Some(_) | None => origin_ms..=f64::INFINITY,
+            };
             self.add_detection(election, previous, &window);
             let won_ms = self.add_votes(election, previous.1, &window);
             let commit_ms = self.add_first_commit(election, won_ms, *window.end());
@@ -204,19 +219,20 @@ impl<'a> Draft<'a> {
             .iter()
             .map(|it| self.add_return(it, old_leader, old_term, first_commit_ms))
             .collect();
-        let pause = match acks_ms {
-            Some(_) => measured,
-            None => {
-                // A leader takes writes until it hands its role over.
-                let transfer = self.exchanges(MessageKind::Transfer, old_term).next();
-                let from_ms = transfer.map_or(origin_ms, |it| it.sent_ms);
-                first_commit_ms.map(|to_ms| from_ms..=to_ms)
-            }
+        let pauses: Vec<Pause> = if acks_ms.is_some() {
+            let other = longest(gaps).filter(|gap| Some(*gap) != election_pause);
+            election_pause.into_iter().chain(other).collect()
+        } else {
+            // A leader takes writes until it transfers its leadership.
+            let transfer = self.exchanges(MessageKind::Transfer, old_term).next();
+            let from_ms = transfer.map_or(origin_ms, |it| it.sent_ms);
+            first_commit_ms.map(|to_ms| Pause { from_ms, to_ms }).into_iter().collect()
         };
-        let pause_ms = pause.as_ref().map(|pause| pause.end() - pause.start());
-        if let (Some(pause), Some(pause_ms)) = (&pause, pause_ms) {
-            self.happenings.push((*pause.end(), Happening::WritesResume { pause_ms }));
+        for pause in &pauses {
+            self.happenings
+                .push((pause.to_ms, Happening::WritesResume { pause_ms: pause.length_ms() }));
         }
+        let pause_ms = longest(pauses.iter().copied()).map(Pause::length_ms);
         let since = |at_ms: f64| at_ms - origin_ms;
         let all_returned = returns.into_iter().collect::<Option<Vec<f64>>>();
         let times = Times {
@@ -236,11 +252,28 @@ impl<'a> Draft<'a> {
             origin_ms,
             old_leader: old_leader.clone(),
             times,
-            pause_from_ms: pause.map(|pause| since(*pause.start())),
+            pauses: pauses
+                .iter()
+                .map(|it| Pause { from_ms: since(it.from_ms), to_ms: since(it.to_ms) })
+                .collect(),
             steps: self.happenings.iter().map(|(at_ms, it)| it.step(since(*at_ms))).collect(),
             lanes,
             arrows: self.arrows.into_iter().map(shift).collect(),
         }
+    }
+
+    /// Returns the longest of the `gaps` that began before the next leader's first commit.
+    fn election_pause(&self, gaps: &[Pause]) -> Option<Pause> {
+        let election = self.elections.first()?;
+        let commit_ms = self.recorded_commit_ms(*election).unwrap_or(election.won_ms);
+        longest(gaps.iter().copied().filter(|gap| gap.from_ms < commit_ms))
+    }
+
+    /// Returns when the winner of `election` has recorded its first commit.
+    fn recorded_commit_ms(&self, Election { leader, term, .. }: Election<'_>) -> Option<f64> {
+        let is_commit =
+            |it: &&Sighting<'a>| it.node == leader && it.term == term && *it.fact == Fact::CaughtUp;
+        self.merged.sightings.iter().find(is_commit).map(|it| it.at_ms)
     }
 
     fn add_arrow(&mut self, kind: ArrowKind, ends: [&NodeName; 2], time: RangeInclusive<f64>) {
@@ -356,9 +389,7 @@ impl<'a> Draft<'a> {
         latest_ms: f64,
     ) -> Option<f64> {
         let Election { leader, term, .. } = election;
-        let is_commit =
-            |it: &&Sighting<'a>| it.node == leader && it.term == term && *it.fact == Fact::CaughtUp;
-        let recorded_ms = self.merged.sightings.iter().find(is_commit)?.at_ms;
+        let recorded_ms = self.recorded_commit_ms(election)?;
         let commit_ms = clamp(recorded_ms, &(won_ms..=latest_ms));
         let entries: Vec<Exchange<'a>> = self.exchanges(MessageKind::FirstEntry, term).collect();
         for (rank, entry) in entries.into_iter().enumerate() {
@@ -479,35 +510,37 @@ fn cause_of(action: FaultAction) -> Option<Cause> {
 
 /// Returns when `leader` stood for the election of `term`, and when it won.
 fn election<'a>(merged: &Merged<'a>, term: u64, leader: &'a NodeName) -> Option<Election<'a>> {
-    let exchanges = |kind| {
-        merged
-            .exchanges
-            .iter()
-            .filter(move |it| it.kind == kind && it.term == term && it.from == leader)
+    let is_own_vote =
+        |it: &&Exchange<'a>| it.kind == MessageKind::Vote && it.term == term && it.from == leader;
+    let votes = merged.exchanges.iter().filter(is_own_vote);
+    let mut known =
+        merged.sightings.iter().filter(|it| it.term == term && matches!(it.fact, Fact::Leader(_)));
+    let won_ms = match known.clone().find(|it| it.node == leader) {
+        Some(own) => own.at_ms,
+        // The winner has restarted since, or does not respond.
+        None => {
+            let granted = votes.clone().filter(|it| it.is_granted);
+            granted.map(|it| it.returned_ms).fold(known.next()?.at_ms, f64::max)
+        }
     };
-    // A busy winner may record its victory only after another node has learned of it.
-    let mut sightings = merged.sightings.iter();
-    let known_ms =
-        sightings.find(|it| it.term == term && matches!(it.fact, Fact::Leader(_)))?.at_ms;
-    let proven_ms =
-        exchanges(MessageKind::FirstEntry).map(|it| it.sent_ms).fold(known_ms, f64::min);
-    let votes = exchanges(MessageKind::Vote).filter(|it| it.is_granted);
-    let first_vote_ms = votes.map(|it| it.returned_ms).reduce(f64::min);
-    let won_ms = first_vote_ms.map_or(proven_ms, |vote_ms| vote_ms.max(proven_ms));
-    let began_ms = exchanges(MessageKind::Vote).map(|it| it.sent_ms).fold(won_ms, f64::min);
+    let began_ms = votes.map(|it| it.sent_ms).fold(won_ms, f64::min);
     Some(Election { term, leader, began_ms, won_ms })
 }
 
-/// Returns the longest gap between two of `acks_ms` that ends after `fault_ms`. Without an earlier
-/// acknowledgement, the first gap begins at the fault.
-fn longest_gap(acks_ms: &[f64], fault_ms: f64) -> Option<RangeInclusive<f64>> {
+/// Returns the gaps between `acks_ms` that end after `fault_ms`. Without an earlier acknowledgement, the
+/// first gap begins at the fault.
+fn gaps(acks_ms: &[f64], fault_ms: f64) -> Vec<Pause> {
     let (before, mut after): (Vec<f64>, Vec<f64>) =
         acks_ms.iter().partition(|at_ms| **at_ms <= fault_ms);
     after.sort_by(f64::total_cmp);
     let first_ms = before.into_iter().reduce(f64::max).unwrap_or(fault_ms);
     let starts = std::iter::once(&first_ms).chain(&after);
-    let gaps = starts.zip(&after).map(|(from_ms, to_ms)| *from_ms..=*to_ms);
-    gaps.max_by(|a, b| (a.end() - a.start()).total_cmp(&(b.end() - b.start())))
+    starts.zip(&after).map(|(&from_ms, &to_ms)| Pause { from_ms, to_ms }).collect()
+}
+
+/// Returns the first of the longest `pauses`.
+fn longest(pauses: impl IntoIterator<Item = Pause>) -> Option<Pause> {
+    pauses.into_iter().min_by(|a, b| b.length_ms().total_cmp(&a.length_ms()))
 }
 
 /// Like [`f64::clamp`], but an empty `range` gives its start instead of a panic.

@@ -7,8 +7,11 @@
 
 use std::ops::RangeInclusive;
 
-use super::history::{AlignedHistory, Fact, MessageKind, Side};
+use super::history::{AlignedHistory, Fact, MessageKind, NodeHistory, Observation, Side};
 use crate::ident::NodeName;
+
+/// What happened longer than this before an election did not cause it.
+pub(super) const CAUSE_AGE_MS_MAX: f64 = 10_000.0;
 
 /// The observations of all nodes, with times in milliseconds on the observer's clock.
 pub(super) struct Merged<'a> {
@@ -99,7 +102,7 @@ pub(super) fn merge<'a>(
     for (AlignedHistory { history, .. }, offset) in histories.iter().zip(offsets) {
         let node = &history.node;
         merged.starts.push((node, offset));
-        for it in history.observations.iter().filter(|it| terms.contains(&it.term)) {
+        for it in relevant(history, terms) {
             let at_ms = it.at_ms + offset;
             merged.sightings.push(Sighting { node, at_ms, term: it.term, fact: &it.fact });
         }
@@ -109,10 +112,28 @@ pub(super) fn merge<'a>(
     merged
 }
 
+/// Returns the observations of `terms`, without the stale ones of the first term. That term may have lasted
+/// for days, in which the clocks have drifted, and probes have failed without consequences.
+fn relevant<'a>(
+    history: &'a NodeHistory,
+    terms: &RangeInclusive<u64>,
+) -> impl Iterator<Item = &'a Observation> {
+    let old_term = *terms.start();
+    let next_term_ms = history.observations.iter().find(|it| it.term > old_term).map(|it| it.at_ms);
+    let is_recent =
+        move |it: &Observation| next_term_ms.is_none_or(|ms| ms - it.at_ms <= CAUSE_AGE_MS_MAX);
+    history.observations.iter().filter(move |it| match it.fact {
+        _ if it.term != old_term => terms.contains(&it.term),
+        Fact::Message { kind: MessageKind::Vote | MessageKind::FirstEntry, .. } => false,
+        Fact::Message { .. } | Fact::FailedProbe { .. } => is_recent(it),
+        Fact::Leader(_) | Fact::CaughtUp | Fact::Fault(_) | Fact::Restored => true,
+    })
+}
+
 fn halves<'a>(histories: &'a [AlignedHistory], terms: &RangeInclusive<u64>) -> Vec<Half<'a>> {
     let mut halves = Vec::new();
     for (clock, AlignedHistory { history, .. }) in histories.iter().enumerate() {
-        for it in history.observations.iter().filter(|it| terms.contains(&it.term)) {
+        for it in relevant(history, terms) {
             let Fact::Message { kind, side, ref peer, is_granted, took_ms } = it.fact else {
                 continue;
             };

@@ -6,8 +6,11 @@ use utoipa::ToSchema;
 use crate::admin::FaultAction;
 use crate::ident::NodeName;
 
+/// A history has at most this many observations. A failover takes about ten on each node.
+pub const OBSERVATIONS_MAX: usize = 256;
+
 /// Response to `GET /cluster/history`. Its times are milliseconds since the node's process started, on
-/// a monotonic clock.
+/// a monotonic clock that also runs while a laptop sleeps.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct NodeHistory {
     pub node: NodeName,

@@ -18,7 +18,9 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 pub use self::build::{Evidence, elections};
-pub use self::history::{AlignedHistory, Fact, MessageKind, NodeHistory, Observation, Side};
+pub use self::history::{
+    AlignedHistory, Fact, MessageKind, NodeHistory, OBSERVATIONS_MAX, Observation, Side,
+};
 use crate::ident::NodeName;
 
 /// What happened from a fault until the cluster had recovered. All times are in milliseconds since the
@@ -32,9 +34,8 @@ pub struct Timeline {
     pub old_leader: NodeName,
     #[serde(flatten)]
     pub times: Times,
-    /// When the pause in writes began. It is negative if the last write preceded the fault.
-    #[schema(required)]
-    pub pause_from_ms: Option<f64>,
+    /// The pause in writes around the election, and a later one if that was longer.
+    pub pauses: Vec<Pause>,
     /// Sorted by time.
     pub steps: Vec<Step>,
     /// One for each node, sorted by name.
@@ -50,12 +51,26 @@ pub struct Times {
     #[schema(required)]
     pub elected_ms: Option<f64>,
     /// The longest time between two acknowledged writes of a probe. Without a probe, the time from the
-    /// fault until the new leader's first commit.
+    /// fault, or from the leadership transfer that follows it, until the new leader's first commit.
     #[schema(required)]
     pub pause_ms: Option<f64>,
     /// From the fault until each failed node was back, and had the entries that it had missed.
     #[schema(required)]
     pub caught_up_ms: Option<f64>,
+}
+
+/// A time in which no write succeeded.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, ToSchema)]
+pub struct Pause {
+    /// Negative if the last write preceded the fault.
+    pub from_ms: f64,
+    pub to_ms: f64,
+}
+
+impl Pause {
+    fn length_ms(self) -> f64 {
+        self.to_ms - self.from_ms
+    }
 }
 
 /// Something that went wrong with a node.
@@ -65,6 +80,9 @@ pub struct Fault {
     pub cause: Cause,
     /// Milliseconds on the observer's clock.
     pub at_ms: f64,
+    /// The observer may have learned of the fault late. But it cannot have begun before this time, at which
+    /// the observer asked for it.
+    pub requested_ms: f64,
 }
 
 /// The kind of a [`Fault`].

@@ -162,7 +162,7 @@ impl Cause {
                 ", and writes need a leader and a majority of the nodes, so the others must manage without it"
             }
             Self::Stop | Self::Transfer => {
-                ", and a leader that leaves on purpose first picks its successor"
+                ", and if a node leaves on purpose while it leads, it first picks its successor"
             }
             Self::Freeze | Self::Silence => {
                 ", and the others cannot tell that from a slow network, so they must wait for their timeouts"

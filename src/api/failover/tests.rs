@@ -61,7 +61,7 @@ fn crash(n2_error_ms: f64, n3_error_ms: f64) -> Vec<AlignedHistory> {
 
 fn timeline(histories: &[AlignedHistory], cause: Cause, at_ms: f64, acks_ms: &[f64]) -> Timeline {
     let old_leader = &name("n1");
-    let faults = &[Fault { node: name("n1"), cause, at_ms }];
+    let faults = &[Fault { node: name("n1"), cause, at_ms, requested_ms: 0.0 }];
     Timeline::new(Evidence { old_leader, old_term: 1, faults, histories, acks_ms: Some(acks_ms) })
         .unwrap()
 }
@@ -153,6 +153,37 @@ fn nodes_alone_tell_when_and_why_a_leader_failed() {
     histories[0] = history("n1", 0.0, 0.0, own);
     let timeline = Timeline::of_election(2, &histories).unwrap();
     assert_eq!((timeline.origin_ms, labels(&timeline)[0]), (90.0, "n1 is isolated"));
+}
+
+#[test]
+fn what_happened_long_before_or_after_changes_no_time() {
+    let expected = Timeline::of_election(2, &crash(0.0, 0.0)).unwrap().times;
+    let mut histories = crash(0.0, 0.0);
+    let mut add = |index: usize, at_ms: f64, fact| {
+        let AlignedHistory { history, started_ms } = &mut histories[index];
+        history.observations.insert(0, Observation { at_ms: at_ms - *started_ms, term: 1, fact });
+    };
+    // The clocks have drifted by 180 ms since this poll.
+    add(1, -HOUR_MS / 2.0, message(MessageKind::SuspicionPoll, Side::Receiver, "n3", 1.0));
+    add(2, -HOUR_MS / 2.0 + 180.0, message(MessageKind::SuspicionPoll, Side::Sender, "n2", 2.0));
+    assert_eq!(Timeline::of_election(2, &histories).unwrap().times, expected);
+
+    histories[0] =
+        history("n1", -HOUR_MS, 0.0, vec![(-HOUR_MS / 2.0, 1, Fact::Fault(FaultAction::DiskSlow))]);
+    assert_eq!(Timeline::of_election(2, &histories).unwrap().times.elected_ms, expected.elected_ms);
+
+    histories[0] = history("n1", HOUR_MS, 0.0, vec![(HOUR_MS + 50.0, 2, Fact::CaughtUp)]);
+    assert_eq!(
+        Timeline::of_election(2, &histories).unwrap().times,
+        Times { caught_up_ms: None, ..expected }
+    );
+}
+
+#[test]
+fn longer_pause_after_the_election_counts_and_both_are_shown() {
+    let timeline = timeline(&crash(0.0, 0.0), Cause::Crash, 100.0, &[99.0, 116.0, 120.0, 150.0]);
+    let expected = [Pause { from_ms: -1.0, to_ms: 16.0 }, Pause { from_ms: 20.0, to_ms: 50.0 }];
+    assert_eq!((timeline.times.pause_ms, timeline.pauses), (Some(30.0), expected.into()));
 }
 
 #[test]

@@ -49,7 +49,7 @@ const WIDTH: usize = 80;
 ///
 /// Each fault has three times. ELECTED runs from the fault until another node has won the election.
 /// PAUSE is the longest time without a successful write; to measure it, the drill sends a small write
-/// every 4 ms, without waiting for responses. CAUGHT UP runs from the fault until the failed node is
+/// up to every 4 ms. CAUGHT UP runs from the fault until the failed node is
 /// back, and has every entry. A fault has no times if the response to its request was lost.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:

@@ -218,9 +218,7 @@ fn summary(report: &FailoverReport) -> String {
         named.into_iter().filter_map(|(name, ms)| Some(format!("{name} {} ms", output::ms(ms?))));
     text += &match report.measurement.0 {
         Some(_) => format!("{}\n", known.format(", ")),
-        None => format!(
-            "there are no times, because the response of {old_leader} to the fault was lost\n"
-        ),
+        None => format!("no times, because {old_leader} did not say when it would fail\n"),
     };
     if let Some(command) = &report.start_command {
         text += &format!("{}\n", start_advice(old_leader, command));

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use stegcluster_api::failover::{AlignedHistory, NodeHistory};
+use stegcluster_api::failover::{AlignedHistory, NodeHistory, OBSERVATIONS_MAX};
 use stegcluster_platform::clock::{self, Instant, millis};
 
 use super::transport::RawRequest;
@@ -59,20 +59,20 @@ impl HistoryCollector {
             let request = RawRequest::get(format!("/cluster/history?first_term={first_term}"));
             client.send_once::<NodeHistory>(server, &request, TIMEOUT).ok()
         };
-        let history = request(first_term)?;
-        let mut fastest: Option<(f64, f64)> = None;
+        let history = request(first_term).filter(|it| it.observations.len() <= OBSERVATIONS_MAX)?;
+        let mut started_ms = 0.0;
+        let mut fastest_ms = f64::INFINITY;
         for _ in 0..CLOCK_READINGS {
             let sent_ms = self.ms(clock::now());
             // An empty history takes the least time.
             let reading = request(u64::MAX).filter(|it| is_same_process(it, &history))?;
             let received_ms = self.ms(clock::now());
-            let round_trip_ms = received_ms - sent_ms;
-            if fastest.is_none_or(|(fastest_ms, _)| round_trip_ms < fastest_ms) {
-                let started_ms = AlignedHistory::new(reading, sent_ms, received_ms).started_ms;
-                fastest = Some((round_trip_ms, started_ms));
+            if received_ms - sent_ms < fastest_ms {
+                fastest_ms = received_ms - sent_ms;
+                started_ms = AlignedHistory::new(reading, sent_ms, received_ms).started_ms;
             }
         }
-        fastest.map(|(_, started_ms)| AlignedHistory { history, started_ms })
+        Some(AlignedHistory { history, started_ms })
     }
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use stegcluster_api::limits::{JOB_TIMEOUT_MAX, QUEUE_TIMEOUT_S_MAX};
 use stegcluster_platform::clock::{self, Instant};
-use stegcluster_platform::net::own_address;
+use stegcluster_platform::net::{dns, own_address};
 use ureq::Agent;
 
 use super::transport::{self, RawRequest, RawResponse};
@@ -100,15 +100,15 @@ impl LongRequests {
         let silence = || last_heard.lock().elapsed();
         let has_other_node =
             || client.servers.iter().any(|other| other != server && self.responds(client, other));
-        let mut own_addresses = None;
+        let mut first_source = None;
         while !done.wait(PROBE_INTERVAL) {
             if silence() < PROBE_INTERVAL {
                 continue;
             }
-            // A probe would succeed from the new address, but the request's connection is dead.
-            let current = own_address::all();
-            let earlier = own_addresses.get_or_insert_with(|| current.clone());
-            if earlier.iter().any(|address| address.is_ipv4() && !current.contains(address)) {
+            // If this machine has a new address, a probe succeeds, but the request's connection is dead.
+            let source =
+                dns::cached(server.address()).first().map(|it| own_address::source_for(it.ip()));
+            if *first_source.get_or_insert(source) != source {
                 return Some(silence());
             }
             if self.responds(client, server) {

@@ -70,8 +70,11 @@ impl Client {
     ) -> ClientResult<T> {
         self.check_vouched(server)?;
         let result = send();
-        if result.as_ref().is_err_and(ClientError::is_unreachable) {
-            self.unpin(server);
+        match &result {
+            // The node may only be slow. If it has left, the next connection fails.
+            Err(ClientError::NoResponse { cause: TransportError::ResponseTimeout, .. }) => {}
+            Err(error) if error.is_unreachable() => self.unpin(server),
+            _ => {}
         }
         result
     }

@@ -38,34 +38,36 @@ impl Drill<'_> {
         let probe =
             WriteProbe { client, history: self.history, servers: &survivors, isolated, stop };
         let acks = Acks::default();
-        let (requested, recovery) = probe.during(&acks, || -> Result<_> {
+        let recovery = probe.during(&acks, || -> Result<Recovery> {
             let requested = clock::now();
             let at = self.target.inject(client, &leader, kind, direction, self.plan)?;
-            iteration.add_fault(&leader, kind.cause(), at);
+            iteration.add_fault(&leader, requested, at);
             let deadline = clock::now() + self.plan.failover_timeout;
             let recovery = if !self.await_successor(&mut iteration, &survivors, deadline) {
                 Recovery::NoLeader
             } else if acks.await_next(deadline, stop) {
+                self.await_load();
                 Recovery::Complete
             } else {
                 Recovery::NoWrite
             };
-            Ok((requested, recovery))
-        })?;
-        if recovery == Recovery::Complete {
-            self.await_load();
-        }
-        if !kind.is_partition() {
-            client.unpin(victim);
-        }
-        self.target.heal(client, &leader, kind, requested)?;
-        let exited = kind.cause().ends_process().then_some(requested);
-        let recovery = match recovery {
-            Recovery::Complete if !self.await_return(victim, iteration.term, exited) => {
-                Recovery::NoReturn
+            if !kind.is_partition() {
+                client.unpin(victim);
             }
-            other => other,
-        };
+            self.target.heal(client, &leader, kind, requested)?;
+            if recovery != Recovery::Complete {
+                return Ok(recovery);
+            }
+            // The probe goes on, because the old leader's return may pause the writes too.
+            let exited = kind.cause().ends_process().then_some(requested);
+            Ok(if !self.await_return(victim, iteration.term, exited) {
+                Recovery::NoReturn
+            } else if acks.await_next(clock::now() + self.plan.failover_timeout, stop) {
+                Recovery::Complete
+            } else {
+                Recovery::NoWrite
+            })
+        })?;
         Ok(self.finish(iteration, &acks, recovery))
     }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use rand::RngExt as _;
 use rand::rngs::SmallRng;
 use stegcluster_api::cluster::{ClusterStatus, NodeStatus, Role};
-use stegcluster_api::failover::{Cause, Evidence, Fault, Timeline};
+use stegcluster_api::failover::{Evidence, Fault, Timeline};
 use stegcluster_api::ident::NodeName;
 use stegcluster_platform::clock::{self, Instant};
 
@@ -72,13 +72,19 @@ pub(super) struct Iteration {
     new_leader: Option<NodeName>,
     /// The term of `new_leader`.
     pub term: u64,
-    /// Each node that has failed, and when. The time is `None` if the node's response was lost.
-    faults: Vec<(NodeName, Cause, Option<Instant>)>,
+    faults: Vec<InjectedFault>,
+}
+
+struct InjectedFault {
+    node: NodeName,
+    requested: Instant,
+    /// When it began. `None` if the node did not say.
+    at: Option<Instant>,
 }
 
 impl Iteration {
-    pub fn add_fault(&mut self, victim: &FaultTarget, cause: Cause, at: Option<Instant>) {
-        self.faults.push((victim.name.clone(), cause, at));
+    pub fn add_fault(&mut self, victim: &FaultTarget, requested: Instant, at: Option<Instant>) {
+        self.faults.push(InjectedFault { node: victim.name.clone(), requested, at });
     }
 
     /// Notes the leader that `status` shows.
@@ -246,6 +252,9 @@ impl<'a> Drill<'a> {
     ) -> IterationOutcome {
         let counts = self.history.counts();
         let deadline = clock::now() + HISTORY_TIMEOUT;
+        // Unless writes have resumed, the pause has no end.
+        let has_resumed = !matches!(recovery, Recovery::NoLeader | Recovery::NoWrite);
+        let acks = &if has_resumed { acks.times() } else { Vec::new() };
         let mut timeline = self.timeline(&iteration, acks);
         let lacks_return =
             |it: &Timeline| it.times.caught_up_ms.is_none() && it.times.elected_ms.is_some();
@@ -255,7 +264,7 @@ impl<'a> Drill<'a> {
                 timeline.as_ref()?.times.caught_up_ms
             });
         }
-        let began = iteration.faults.first().and_then(|(.., at)| *at).unwrap_or(iteration.began);
+        let began = iteration.faults.first().and_then(|fault| fault.at).unwrap_or(iteration.began);
         let report = IterationReport {
             fault: iteration.kind.as_str(),
             t_s: self.history.seconds_until(began),
@@ -269,15 +278,20 @@ impl<'a> Drill<'a> {
     }
 
     /// Fetches the nodes' histories, and returns the timeline if the time of each fault is known.
-    fn timeline(&mut self, iteration: &Iteration, acks: &Acks) -> Option<Timeline> {
+    fn timeline(&mut self, iteration: &Iteration, acks: &[Instant]) -> Option<Timeline> {
         self.collector.collect(&self.client, iteration.old_term);
         let collector = &self.collector;
         self.leaders.record_histories(collector.histories());
-        let timed = |(node, cause, at): &(NodeName, Cause, Option<Instant>)| {
-            Some(Fault { node: node.clone(), cause: *cause, at_ms: collector.ms((*at)?) })
+        let timed = |fault: &InjectedFault| {
+            Some(Fault {
+                node: fault.node.clone(),
+                cause: iteration.kind.cause(),
+                at_ms: collector.ms(fault.at?),
+                requested_ms: collector.ms(fault.requested),
+            })
         };
         let faults: Vec<Fault> = iteration.faults.iter().map(timed).collect::<Option<_>>()?;
-        let acks_ms: Vec<f64> = acks.times().into_iter().map(|at| collector.ms(at)).collect();
+        let acks_ms: Vec<f64> = acks.iter().map(|at| collector.ms(*at)).collect();
         Timeline::new(Evidence {
             old_leader: &iteration.old_leader.name,
             old_term: iteration.old_term,

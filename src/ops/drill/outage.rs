@@ -82,7 +82,7 @@ impl Drill<'_> {
             let killed = clock::now();
             for follower in &followers {
                 let at = drill.target.fleet(kind)?.kill(follower.index)?;
-                iteration.add_fault(follower, kind.cause(), Some(at));
+                iteration.add_fault(follower, at, Some(at));
             }
             let solo = drill.check_solo(&iteration.old_leader);
             if solo.is_ok() {
@@ -134,7 +134,7 @@ impl Drill<'_> {
                     Direction::default(),
                     drill.plan,
                 )?;
-                iteration.add_fault(&victim, kind.cause(), at);
+                iteration.add_fault(&victim, requested, at);
                 drill.target.heal(&drill.client, &victim, kind, requested)?;
                 let recovery = drill.await_all(&[victim], requested);
                 if recovery != Recovery::Complete {
@@ -157,7 +157,7 @@ impl Drill<'_> {
         self.measure(iteration, |drill, iteration| {
             let fleet = drill.target.fleet(kind)?;
             let killed = fleet.kill(victim.index)?;
-            iteration.add_fault(&victim, kind.cause(), Some(killed));
+            iteration.add_fault(&victim, killed, Some(killed));
             fleet.wipe(victim.index)?;
             fleet.start(victim.index)?;
             let recovery = drill.await_all(std::slice::from_ref(&victim), killed);

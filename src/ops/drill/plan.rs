@@ -129,6 +129,9 @@ impl Slo {
     pub(super) fn violation(&self, summary: &Value) -> Option<String> {
         let count = |name: &str| summary[name].as_f64();
         let (value, unit) = match self.metric {
+            SloMetric::Time(..) if count("unmeasured") > Some(0.0) => {
+                return Some(format!("{}: not every fault was measured", self.text));
+            }
             SloMetric::Time(time, stat) => (summary[time][stat].as_f64(), " ms"),
             SloMetric::Count(name) => (count(name), ""),
             SloMetric::Percent(name) => {

@@ -1,4 +1,4 @@
-//! Sends open-loop writes during a fault. The longest time between their acknowledgements is the pause.
+//! Sends small writes at a fixed rate during a fault. The longest time between their acknowledgements is the pause.
 
 use std::time::Duration;
 
@@ -13,8 +13,9 @@ use crate::fleet::poll_until;
 
 /// Interval between two writes. The servers take turns.
 const WRITE_INTERVAL: Duration = Duration::from_millis(4);
-/// Maximum number of in-flight writes per server.
-const WRITERS: usize = 16;
+/// Maximum number of in-flight writes per server. More would pile up during the pause, and then delay other
+/// clients. On a slow machine, they would also slow the failover that they measure.
+const WRITERS: usize = 2;
 /// Writes succeed for this long before the fault, to warm up the connections.
 const LEAD_IN: Duration = Duration::from_millis(50);
 /// How long the fault waits for the first successful write.

@@ -48,6 +48,8 @@ pub struct DrillSummary {
     pub spurious_elections: u64,
     /// Terms in which nobody won, so that the nodes voted again. That costs time, and is no error.
     pub repeated_votes: u64,
+    /// Faults without times, because the node did not say when it would fail.
+    pub unmeasured: usize,
     /// The longest pause, under its name of version 0.3.0.
     pub max_gap_ms: Option<f64>,
     /// 99th percentile latency of successful load writes.
@@ -118,6 +120,7 @@ impl DrillReport {
     ) -> Self {
         summary.times = times(iterations.iter());
         summary.by_fault = by_fault(&iterations);
+        summary.unmeasured = iterations.iter().filter(|it| it.measurement.0.is_none()).count();
         summary.max_gap_ms = summary.times["pause_ms"].max;
         let measured = serde_json::to_value(&summary).unwrap_or_default();
         summary.missed = plan.slo.iter().filter_map(|slo| slo.violation(&measured)).collect();
@@ -180,7 +183,7 @@ mod tests {
                 origin_ms: 0.0,
                 old_leader: "n1".parse().unwrap(),
                 times,
-                pause_from_ms: None,
+                pauses: Vec::new(),
                 steps: Vec::new(),
                 lanes: Vec::new(),
                 arrows: Vec::new(),

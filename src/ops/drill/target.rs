@@ -149,8 +149,9 @@ impl DrillTarget {
         let server = self.servers().nth(index);
         match client.fail(&victim.name, server, request) {
             Ok(response) => {
-                let acts_after = Duration::from_millis(response.acts_after_ms.unwrap_or(0));
-                Ok(clock::now().checked_add(acts_after))
+                // A node of version 0.3.0 does not say when it acts.
+                let acts_after = response.acts_after_ms.map(Duration::from_millis);
+                Ok(acts_after.and_then(|delay| clock::now().checked_add(delay)))
             }
             // The node may fail before its response arrives. A node that forwards the request then
             // returns 503.

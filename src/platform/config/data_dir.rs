@@ -106,7 +106,7 @@ impl LayerMerger<'_> {
             let invitation =
                 self.lookup(key::INVITATION).and_then(|it| it.value.trim().parse().ok());
             invitation.is_some_and(|it: Invitation| it.is_for(cluster))
-                && crate::local_node::running().iter().any(|node| node.is_in(node_dir))
+                && DataDir::lock_holder(node_dir).is_some()
         };
         let has_joined =
             DataDir::peek_member(&dir).is_some_and(|it| it.cluster_uuid == Some(cluster));

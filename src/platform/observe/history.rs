@@ -3,21 +3,22 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
-use stegcluster_api::failover::{Fact, MessageKind, NodeHistory, Observation, Side};
+use stegcluster_api::failover::{
+    Fact, MessageKind, NodeHistory, OBSERVATIONS_MAX, Observation, Side,
+};
 use stegcluster_api::ident::{NodeName, Term};
 
 use crate::clock::{self, Instant, millis};
-
-/// A failover takes about ten observations on each node.
-const OBSERVATIONS_MAX: usize = 256;
 
 /// The newest observations of this process. Recording never waits for I/O. Clones share their state.
 #[derive(Debug, Clone)]
 pub struct HistoryRecorder {
     node: NodeName,
-    started: Instant,
+    /// On the clock of [`clock::steady`].
+    started: Duration,
     started_unix_ms: u64,
     observations: Arc<Mutex<VecDeque<Observation>>>,
 }
@@ -27,7 +28,7 @@ impl HistoryRecorder {
     pub fn new(node: NodeName) -> Self {
         Self {
             node,
-            started: clock::now(),
+            started: clock::steady(),
             started_unix_ms: clock::unix_ms(),
             observations: Arc::default(),
         }
@@ -35,12 +36,12 @@ impl HistoryRecorder {
 
     /// Records that `fact` has just become true.
     pub fn record(&self, term: Term, fact: Fact) {
-        self.record_at(clock::now(), term, fact);
+        self.record_after(Duration::ZERO, term, fact);
     }
 
-    /// Records that `fact` becomes true at the time `at`.
-    pub fn record_at(&self, at: Instant, term: Term, fact: Fact) {
-        let at_ms = millis(at.saturating_duration_since(self.started));
+    /// Records that `fact` becomes true after `delay`.
+    pub fn record_after(&self, delay: Duration, term: Term, fact: Fact) {
+        let at_ms = self.now_ms() + millis(delay);
         let mut observations = self.observations.lock();
         if observations.len() == OBSERVATIONS_MAX {
             observations.pop_front();
@@ -60,13 +61,17 @@ impl HistoryRecorder {
         }
     }
 
+    fn now_ms(&self) -> f64 {
+        millis(clock::steady().saturating_sub(self.started))
+    }
+
     /// Returns the observations of `first_term` and later terms.
     pub fn since(&self, first_term: Term) -> NodeHistory {
         let observations = self.observations.lock();
         NodeHistory {
             node: self.node.clone(),
             process: self.started_unix_ms,
-            now_ms: millis(self.started.elapsed()),
+            now_ms: self.now_ms(),
             observations: observations
                 .iter()
                 .filter(|it| it.term >= first_term.0)
@@ -92,8 +97,7 @@ impl OpenMessage {
     /// Records the request, whose response has just arrived or is about to leave.
     pub fn finish(self, is_granted: bool) {
         let Self { recorder, kind, side, peer, term, began } = self;
-        let now = clock::now();
-        let fact = Fact::Message { kind, side, peer, is_granted, took_ms: millis(now - began) };
-        recorder.record_at(now, term, fact);
+        let fact = Fact::Message { kind, side, peer, is_granted, took_ms: millis(began.elapsed()) };
+        recorder.record(term, fact);
     }
 }

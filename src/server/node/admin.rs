@@ -426,11 +426,7 @@ impl AdminExecutor {
             _ => Duration::ZERO,
         };
         let term = self.replica.views.borrow().term;
-        self.replica.links.history().record_at(
-            clock::now() + acts_after,
-            term,
-            Fact::Fault(request.action),
-        );
+        self.replica.links.history().record_after(acts_after, term, Fact::Fault(request.action));
         Ok(AdminOutcome { acts_after_ms: Some(acts_after.as_millis() as u64), ..message.into() })
     }
 

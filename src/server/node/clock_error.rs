@@ -7,7 +7,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use rustix::time::{ClockId, clock_gettime};
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::machine::CLOCK_ERROR_MS_MAX;
 use stegcluster_platform::clock;
@@ -16,12 +15,6 @@ use stegcluster_platform::clock;
 const SAMPLE_AGE_MS_MAX: i64 = 5000;
 /// How long a jump is reported. Nothing says whether the time was right before it or after it.
 const JUMP_AGE_MS_MAX: i64 = 3_600_000;
-
-/// The clock that does not jump, and that also runs while a laptop sleeps.
-#[cfg(target_os = "linux")]
-const STEADY_CLOCK: ClockId = ClockId::Boottime;
-#[cfg(not(target_os = "linux"))]
-const STEADY_CLOCK: ClockId = ClockId::Monotonic;
 
 /// Both clocks of this machine at one moment, in milliseconds.
 #[derive(Debug, Clone, Copy)]
@@ -33,9 +26,10 @@ pub struct ClockReading {
 impl ClockReading {
     /// Reads the clocks.
     pub fn now() -> Self {
-        let steady = clock_gettime(STEADY_CLOCK);
-        let steady = Duration::try_from(steady).unwrap_or_default();
-        Self { wall_ms: clock::unix_ms().cast_signed(), steady_ms: steady.as_millis() as i64 }
+        Self {
+            wall_ms: clock::unix_ms().cast_signed(),
+            steady_ms: clock::steady().as_millis() as i64,
+        }
     }
 
     /// Returns how far the wall clock has jumped forward since `earlier`.

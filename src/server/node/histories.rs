@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use stegcluster_api::failover::{AlignedHistory, NodeHistory};
+use stegcluster_api::failover::{AlignedHistory, NodeHistory, OBSERVATIONS_MAX};
 use stegcluster_api::ident::Term;
 use stegcluster_cluster::peer::link::Lane;
 use stegcluster_cluster::peer::routes::{Access, Routes};
@@ -70,6 +70,9 @@ async fn fetch(
     // This empty history opens the connection, whose handshake would spoil the alignment.
     link.call::<_, NodeHistory>(HISTORY, &Term(u64::MAX), TIMEOUT).await.ok()?;
     let sent_ms = millis(origin.elapsed());
-    let history = link.call(HISTORY, &first_term, TIMEOUT).await.ok()?;
+    let history: NodeHistory = link.call(HISTORY, &first_term, TIMEOUT).await.ok()?;
+    if history.node != member.name || history.observations.len() > OBSERVATIONS_MAX {
+        return None;
+    }
     Some(AlignedHistory::new(history, sent_ms, millis(origin.elapsed())))
 }

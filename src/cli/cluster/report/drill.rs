@@ -219,7 +219,12 @@ mod tests {
     fn failover(elect_ms: Option<f64>) -> IterationReport {
         let new_leader = elect_ms.map(|_| "n2".to_owned());
         let old_leader = &"n1".parse().unwrap();
-        let faults = &[Fault { node: "n1".parse().unwrap(), cause: Cause::Crash, at_ms: 0.0 }];
+        let faults = &[Fault {
+            node: "n1".parse().unwrap(),
+            cause: Cause::Crash,
+            at_ms: 0.0,
+            requested_ms: 0.0,
+        }];
         let evidence =
             Evidence { old_leader, old_term: 1, faults, histories: &[], acks_ms: Some(&[30.0]) };
         let mut timeline = Timeline::new(evidence).unwrap();

@@ -186,8 +186,12 @@ async fn check(cluster: &Arc<Cluster>, victim: usize, fault: Fault, cause: Cause
     let is_near = |ms: Option<f64>, true_ms: f64, tolerance_ms| {
         ms.is_some_and(|ms| (ms - true_ms).abs() <= tolerance_ms)
     };
-    let faults =
-        &[stegcluster_api::failover::Fault { node: old_leader.clone(), cause, at_ms: 0.0 }];
+    let faults = &[stegcluster_api::failover::Fault {
+        node: old_leader.clone(),
+        cause,
+        at_ms: 0.0,
+        requested_ms: 0.0,
+    }];
     let timeline = |histories| {
         Timeline::new(Evidence {
             old_leader,
@@ -205,8 +209,7 @@ async fn check(cluster: &Arc<Cluster>, victim: usize, fault: Fault, cause: Cause
     assert!(is_near(measured.times.elected_ms, truth.elected_ms, TOLERANCE_MS), "{context}");
     // A node applies the entries that it has missed in a few batches.
     assert!(is_near(measured.times.caught_up_ms, truth.caught_up_ms, WRITE_MS_MAX), "{context}");
-    let resumed_ms =
-        measured.pause_from_ms.zip(measured.times.pause_ms).map(|(from, length)| from + length);
+    let resumed_ms = measured.pauses.first().map(|pause| pause.to_ms);
     if !matches!(cause, Cause::Stop | Cause::SlowDisk) {
         assert!(is_near(resumed_ms, truth.first_commit_ms, WRITE_MS_MAX), "{context}");
     }
@@ -238,7 +241,16 @@ async fn check(cluster: &Arc<Cluster>, victim: usize, fault: Fault, cause: Cause
             histories: &misplaced,
             acks_ms: None,
         });
-        check_arrows(&timeline.unwrap(), &sent, cause);
+        let timeline = timeline.unwrap();
+        check_arrows(&timeline, &sent, cause);
+        let step_ms =
+            |words| timeline.steps.iter().find(|it| it.label.contains(words)).unwrap().at_ms;
+        assert!(
+            ["stands for", "votes for", "is elected", "commits", "has caught up"]
+                .map(step_ms)
+                .is_sorted(),
+            "{timeline:?}"
+        );
     }
     cluster.hosts.iter().for_each(|host| process::set_clock(host.ip, 0));
 }

@@ -281,7 +281,7 @@ fn words(kind: ArrowKind) -> &'static str {
         ArrowKind::Agreement => "yes, dead",
         ArrowKind::Transfer => "take over",
         ArrowKind::VoteRequest => "vote for me?",
-        ArrowKind::Vote => "I vote for you",
+        ArrowKind::Vote => "my vote",
         ArrowKind::Denial => "no vote",
         ArrowKind::FirstEntry => "first entry",
         ArrowKind::Acknowledgement => "stored",

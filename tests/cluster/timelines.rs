@@ -33,13 +33,14 @@ fn write_until(client: &Client, done: &AtomicBool) -> Vec<Instant> {
 
 #[test]
 fn independent_client_and_the_replay_agree_with_kill_leader() {
-    let cluster = Cluster::formed(3, &[]);
+    // The pause must be long beside the noise of a development build, in which one write takes 10 ms.
+    let cluster = Cluster::formed(3, &["timings.probe_misses=20"]);
     let leader = cluster.wait_healthy();
     let survivor = &cluster.nodes[(leader + 1) % 3].client;
     let done = AtomicBool::new(false);
     let (report, acks) = std::thread::scope(|scope| {
         let writer = scope.spawn(|| write_until(survivor, &done));
-        let report = stdout(&cluster, "kill-leader --signal=freeze --freeze-for=1s --wait --json");
+        let report = stdout(&cluster, "kill-leader --signal=freeze --freeze-for=2s --wait --json");
         done.store(true, Ordering::Relaxed);
         (report, writer.join().unwrap())
     });
@@ -50,7 +51,7 @@ fn independent_client_and_the_replay_agree_with_kill_leader() {
 
     let replay = &survivor.get("/cluster/failover").unwrap().ok::<Value>()["failover"];
     assert_eq!(replay["term"], report["term"]);
-    assert!(replay["diagram"].as_str().unwrap().contains("I vote for you"), "{replay:#}");
+    assert!(replay["diagram"].as_str().unwrap().contains("my vote"), "{replay:#}");
     let elected_ms = |it: &Value| it["elected_ms"].as_f64().unwrap();
     let difference_ms = elected_ms(&replay["timeline"]) - elected_ms(&report);
     assert!(difference_ms.abs() < elected_ms(&report) / 2.0, "{replay:#}\n{report:#}");

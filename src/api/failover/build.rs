@@ -154,13 +154,12 @@ impl<'a> Draft<'a> {
         let effect_ms = self.first_effect_ms(term)?;
         let won_ms = self.elections.first()?.won_ms;
         let mut injected = None;
-        for it in self.merged.sightings.iter().filter(|it| it.node == leader && it.at_ms <= won_ms)
-        {
+        for it in self.merged.sightings.iter().filter(|it| it.at_ms <= won_ms) {
             match it.fact {
-                Fact::Fault(action) => {
-                    injected = cause_of(*action).zip(Some(it.at_ms)).or(injected)
+                Fact::Fault { node, action } if node == leader => {
+                    injected = cause_of(*action).zip(Some(it.at_ms)).or(injected);
                 }
-                Fact::Restored if it.at_ms < effect_ms => injected = None,
+                Fact::Restored if it.node == leader && it.at_ms < effect_ms => injected = None,
                 _ => {}
             }
         }
@@ -315,7 +314,7 @@ impl<'a> Draft<'a> {
                 let time = clamp(it.sent_ms, window)..=clamp(it.failed_ms, window);
                 self.add_arrow(ArrowKind::FailedProbe, [node, leader], time);
             }
-            if let Some(&FailedProbe { failed_ms, is_refused, .. }) = probes.last() {
+            if let Some(&FailedProbe { failed_ms, is_refused, .. }) = probes.first() {
                 let suspicion =
                     Happening::Suspicion { node, leader, probes: probes.len(), is_refused };
                 self.happenings.push((clamp(failed_ms, window), suspicion));

@@ -126,7 +126,7 @@ fn relevant<'a>(
         _ if it.term != old_term => terms.contains(&it.term),
         Fact::Message { kind: MessageKind::Vote | MessageKind::FirstEntry, .. } => false,
         Fact::Message { .. } | Fact::FailedProbe { .. } => is_recent(it),
-        Fact::Leader(_) | Fact::CaughtUp | Fact::Fault(_) | Fact::Restored => true,
+        Fact::Leader(_) | Fact::CaughtUp | Fact::Fault { .. } | Fact::Restored => true,
     })
 }
 

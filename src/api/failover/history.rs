@@ -40,8 +40,8 @@ pub enum Fact {
     /// The node has applied an entry of the term, and all that were committed when it learned of that
     /// entry. On the leader, this is the first commit.
     CaughtUp,
-    /// An injected fault begins.
-    Fault(FaultAction),
+    /// An injected fault begins on this node, or on a peer that has announced its exit.
+    Fault { node: NodeName, action: FaultAction },
     /// The injected faults have ended.
     Restored,
     /// A probe of the term's leader has failed.

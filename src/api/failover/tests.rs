@@ -145,7 +145,7 @@ fn nodes_alone_tell_when_and_why_a_leader_failed() {
     assert_eq!((timeline.times.elected_ms, timeline.times.pause_ms), (Some(10.0), Some(14.0)));
     assert_eq!(Timeline::of_election(1, &histories), None);
 
-    let isolate = Fact::Fault(FaultAction::Isolate);
+    let isolate = Fact::Fault { node: name("n1"), action: FaultAction::Isolate };
     let mut own = vec![(10.0, 1, isolate.clone()), (20.0, 1, Fact::Restored)];
     histories[0] = history("n1", 0.0, 0.0, own.clone());
     assert_eq!(labels(&Timeline::of_election(2, &histories).unwrap())[0], "n1 crashes");
@@ -168,8 +168,12 @@ fn what_happened_long_before_or_after_changes_no_time() {
     add(2, -HOUR_MS / 2.0 + 180.0, message(MessageKind::SuspicionPoll, Side::Sender, "n2", 2.0));
     assert_eq!(Timeline::of_election(2, &histories).unwrap().times, expected);
 
-    histories[0] =
-        history("n1", -HOUR_MS, 0.0, vec![(-HOUR_MS / 2.0, 1, Fact::Fault(FaultAction::DiskSlow))]);
+    histories[0] = history(
+        "n1",
+        -HOUR_MS,
+        0.0,
+        vec![(-HOUR_MS / 2.0, 1, Fact::Fault { node: name("n1"), action: FaultAction::DiskSlow })],
+    );
     assert_eq!(Timeline::of_election(2, &histories).unwrap().times.elected_ms, expected.elected_ms);
 
     histories[0] = history("n1", HOUR_MS, 0.0, vec![(HOUR_MS + 50.0, 2, Fact::CaughtUp)]);

@@ -161,6 +161,11 @@ impl ClientError {
         let count = status.quorum_count();
         let advice = if has_leftover_cluster(status) {
             format!("a data directory belongs to another cluster; {LEFTOVER_ADVICE}")
+        } else if let Some(node) = status.nodes.iter().find(|node| !node.cut_links.is_empty()) {
+            let id = &node.id;
+            format!(
+                "{id} has an injected fault, and other nodes may have one too; see `stegcluster status`"
+            )
         } else if status.refused {
             format!("{count}. The nodes run, but refuse each other; `stegcluster doctor` says why")
         } else if matches!(&status.nodes[..], [only] if !only.voter) {

@@ -91,7 +91,7 @@ pub async fn history(service: Service, query: HistoryQuery) -> HttpResult {
 
 #[derive(Serialize, ToSchema)]
 struct LastFailover {
-    /// Null if the running nodes remember no failover that led to the last election.
+    /// Null if the running nodes remember no failover.
     #[schema(required)]
     failover: Option<Replay>,
 }

@@ -29,7 +29,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::restart::{RestartRequest, reexec_after};
 use super::scrub::Scrubber;
-use super::setup;
+use super::{histories, setup};
 use crate::http::PauseGate;
 use crate::service::admin::{AdminError, AdminHandle, AdminJob, AdminOp, AdminOutcome};
 
@@ -425,8 +425,7 @@ impl AdminExecutor {
             FaultAction::Crash | FaultAction::Term | FaultAction::Freeze => RESPONSE_GRACE,
             _ => Duration::ZERO,
         };
-        let term = self.replica.views.borrow().term;
-        self.replica.links.history().record_after(acts_after, term, Fact::Fault(request.action));
+        histories::record_fault(&self.replica, request.action, acts_after);
         Ok(AdminOutcome { acts_after_ms: Some(acts_after.as_millis() as u64), ..message.into() })
     }
 

@@ -4,7 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use stegcluster_api::failover::{AlignedHistory, NodeHistory, OBSERVATIONS_MAX};
+use serde::{Deserialize, Serialize};
+use stegcluster_api::admin::FaultAction;
+use stegcluster_api::failover::{AlignedHistory, Fact, NodeHistory, OBSERVATIONS_MAX};
 use stegcluster_api::ident::Term;
 use stegcluster_cluster::peer::link::Lane;
 use stegcluster_cluster::peer::routes::{Access, Routes};
@@ -17,6 +19,7 @@ use crate::service::failover::HistoryRequest;
 
 /// This route bypasses injected network faults, so that a replay shows an isolated node too.
 const HISTORY: &str = "/node/history";
+const EXIT_NOTICE: &str = "/node/exit-notice";
 const TIMEOUT: Duration = Duration::from_millis(300);
 /// However many clients ask, the members are asked at most this often.
 const COLLECTION_INTERVAL: Duration = Duration::from_millis(200);
@@ -24,7 +27,36 @@ const REQUESTS_MAX: usize = 64;
 /// The members send this many terms before the current one. Split votes take one each.
 const EARLIER_TERMS_MAX: u64 = 8;
 
-/// Adds the route that serves this node's history, and returns the queue of the task that collects all.
+/// Tells a peer when this node exits for an injected fault, because its own history ends with it.
+#[derive(Debug, Serialize, Deserialize)]
+struct ExitNotice {
+    action: FaultAction,
+    term: Term,
+    after: Duration,
+}
+
+/// Records that an injected fault begins on this node `after` some time.
+pub fn record_fault(replica: &Replica, action: FaultAction, after: Duration) {
+    let view = Arc::clone(&replica.views.borrow());
+    let term = view.term;
+    let node = replica.config.id.clone();
+    replica.links.history().record_after(after, term, Fact::Fault { node, action });
+    if !matches!(action, FaultAction::Crash | FaultAction::Term) {
+        return;
+    }
+    let at = clock::now() + after;
+    for peer in view.members.iter().filter(|member| member.name != replica.config.id) {
+        let link = replica.links.to_member(peer.raft_id, &peer.raft_addr, Lane::Service);
+        replica.rt.spawn_until_stop("exit notice", async move {
+            let notice =
+                ExitNotice { action, term, after: at.saturating_duration_since(clock::now()) };
+            // Without the notice, a replay begins when the others notice the exit.
+            drop(link.call::<_, ()>(EXIT_NOTICE, &notice, TIMEOUT).await);
+        });
+    }
+}
+
+/// Adds the routes for the peers, and returns the queue of the task that collects all.
 pub fn start(routes: &mut Routes, replica: &Replica) -> mpsc::Sender<HistoryRequest> {
     let recorder = replica.links.history().clone();
     routes.json(HISTORY, Access::Members, move |_, first_term: Term| {
@@ -32,6 +64,12 @@ pub fn start(routes: &mut Routes, replica: &Replica) -> mpsc::Sender<HistoryRequ
         async { Ok(history) }
     });
     routes.bypass_faults(HISTORY);
+    let recorder = replica.links.history().clone();
+    routes.json(EXIT_NOTICE, Access::Members, move |envelope, notice: ExitNotice| {
+        let fact = Fact::Fault { node: envelope.from, action: notice.action };
+        recorder.record_after(notice.after.min(TIMEOUT), notice.term, fact);
+        async { Ok(()) }
+    });
     let (sender, requests) = mpsc::channel(REQUESTS_MAX);
     replica.rt.spawn_until_stop("histories", serve(replica.clone(), requests));
     sender

@@ -12,8 +12,8 @@ use super::admin::AdminError;
 pub type HistoryRequest = oneshot::Sender<Arc<[AlignedHistory]>>;
 
 impl Service {
-    /// Returns the term of the last election and its timeline. Returns `None` if the running nodes
-    /// remember no failover that led to it.
+    /// Returns the term of the last election that a failover led to, and its timeline. Returns `None` if the
+    /// running nodes remember none.
     ///
     /// # Errors
     /// Too many clients are waiting, or the node is stopping.
@@ -21,7 +21,7 @@ impl Service {
         let (request, response) = oneshot::channel();
         self.deps().histories.try_send(request).map_err(|_| AdminError::Busy)?;
         let histories = response.await.map_err(|_| AdminError::Stopped)?;
-        let term = elections(&histories).into_keys().next_back();
-        Ok(term.and_then(|term| Some((term, Timeline::of_election(term, &histories)?))))
+        let mut terms = elections(&histories).into_keys().rev();
+        Ok(terms.find_map(|term| Some((term, Timeline::of_election(term, &histories)?))))
     }
 }

@@ -1187,7 +1187,7 @@ describe("batches and formats", () => {
       await page.route("**/cluster/events*", (route) => route.fulfill({ contentType: "text/event-stream", body }), { times: 1 });
       await page.goto(cluster.url("n1"));
       await textIs(page, "#events", /n1 is down/);
-      assert.deepEqual(await texts(page, "#events .text"), ["n1 is healthy", "n1 is down", "n2 leads"]);
+      assert.deepEqual(await texts(page, "#events .text"), ["n1 is healthy", "n1 is down or behind", "n2 leads"]);
     });
   });
 

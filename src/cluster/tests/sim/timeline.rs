@@ -84,6 +84,7 @@ async fn watch(
         }
         if !has_ended && first_commit_ms.is_some_and(|ms| now_ms > ms + 500.0) {
             fault.end(cluster).await;
+            cluster.restart_exited();
             has_ended = true;
         }
         if let (true, Some((term, elected_ms)), Some(first_commit_ms), Some(caught_up_ms)) =
@@ -127,7 +128,7 @@ fn check_arrows(timeline: &Timeline, sent: &RequestCounts, cause: Cause) {
         assert!((0.0..=arrow.arrived_ms).contains(&arrow.sent_ms), "{arrow:?}");
         let kind = match arrow.kind {
             // No counter has refused connections.
-            ArrowKind::FailedProbe if cause == Cause::Crash => continue,
+            ArrowKind::FailedProbe if matches!(cause, Cause::Crash | Cause::FullDisk) => continue,
             ArrowKind::FailedProbe => RpcKind::Probe,
             ArrowKind::SuspicionPoll => RpcKind::SuspicionPoll,
             ArrowKind::Transfer => RpcKind::Transfer,
@@ -162,6 +163,11 @@ async fn check(cluster: &Arc<Cluster>, victim: usize, fault: Fault, cause: Cause
     let mut watches = count_requests(cluster);
     let began = clock::now();
     fault.begin(cluster).await;
+    if cause == Cause::Transfer {
+        let host = &cluster.hosts[victim];
+        let consensus = host.running().unwrap().replica.consensus.get().unwrap().clone();
+        drop(process::spawn_on(host.ip, async move { consensus.transfer_leadership(None).await }));
+    }
     let write_until_replaced = async {
         let mut acks_ms = Vec::new();
         loop {
@@ -210,7 +216,7 @@ async fn check(cluster: &Arc<Cluster>, victim: usize, fault: Fault, cause: Cause
     // A node applies the entries that it has missed in a few batches.
     assert!(is_near(measured.times.caught_up_ms, truth.caught_up_ms, WRITE_MS_MAX), "{context}");
     let resumed_ms = measured.pauses.first().map(|pause| pause.to_ms);
-    if !matches!(cause, Cause::Stop | Cause::SlowDisk) {
+    if !matches!(cause, Cause::Stop | Cause::SlowDisk | Cause::Transfer) {
         assert!(is_near(resumed_ms, truth.first_commit_ms, WRITE_MS_MAX), "{context}");
     }
     check_arrows(&measured, &sent, cause);
@@ -265,6 +271,9 @@ fn fault_of(kind: usize, leader: usize) -> (Fault, Cause) {
         (Fault::BlockInbound(leader), Cause::Isolation),
         (Fault::BlockOutbound(leader), Cause::Isolation),
         (Fault::StuckDisk(leader), Cause::SlowDisk),
+        (Fault::FailingDisk(leader), Cause::FullDisk),
+        // A transfer is no fault, so this one does nothing.
+        (Fault::ClockJump(leader, 0), Cause::Transfer),
     ][kind]
         .clone()
 }
@@ -272,7 +281,7 @@ fn fault_of(kind: usize, leader: usize) -> (Fault, Cause) {
 #[test]
 fn timeline_of_each_fault_is_true_although_the_clocks_differ_by_hours() {
     for hosts in [3, 5] {
-        for kind in 0..8 {
+        for kind in 0..10 {
             with_seeds(3, hosts, move |cluster, leader| async move {
                 let (fault, cause) = fault_of(kind, leader);
                 check(&cluster, leader, fault, cause).await;

@@ -189,7 +189,7 @@ function summary(all) {
   const down = all.filter((node) => !node.healthy && !isReported(node)).map((node) => node.id);
   const also = down.length ? ` Not healthy: ${list(down)}.` : "";
   if (isHomeDown) {
-    return ["warn", `${cause}${state.home}, which this page came from, does not respond. ${state.primary} now provides the data.${also}`];
+    return ["warn", `${cause}${state.home}, which this page came from, does not respond, or is cut off. ${state.primary} now provides the data.${also}`];
   }
   const spare = status.can_lose > 0 ? `${status.can_lose} more may fail` : "the next loss costs the quorum";
   if (cause) return ["warn", `${cause}The cluster still has a quorum.${also}`];

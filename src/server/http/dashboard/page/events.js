@@ -25,7 +25,7 @@ function describe(change) {
     case "leader_changed":
       return change.leader ? line(`term ${change.term}`, "good", `${change.leader} leads`) : null;
     case "health_changed":
-      return change.healthy ? line(`health ${node}`, "good", `${node} is healthy`, true) : line(`health ${node}`, "bad", `${node} is down`);
+      return change.healthy ? line(`health ${node}`, "good", `${node} is healthy`, true) : line(`health ${node}`, "bad", `${node} is down or behind`);
     case "condition_changed":
       return change.condition === "healthy"
         ? line(`condition ${node}`, "good", `${node} is healthy again`, true)

@@ -16,7 +16,7 @@ const durations = (seconds) => seconds.map((s) => (s ? [String(s * 1000), `${s} 
 const FAULTS = {
   crash: {
     name: "Crash",
-    text: (node) => `The process of ${node} exits immediately, as by SIGKILL. It stays down unless a supervisor restarts it.`,
+    text: (node) => `The process of ${node} exits immediately, as by SIGKILL. ${state.status?.temporary ? "This cluster starts it again at once." : "It stays down unless a supervisor restarts it."}`,
   },
   freeze: {
     name: "Freeze",
@@ -61,6 +61,7 @@ async function sendAdmin(action, path, body) {
     return true;
   } catch (error) {
     showError(message, action, error);
+    if (error.status === 503 && body.node) message.append(` If the process of ${body.node} has ended, start it on its machine.`);
     return false;
   }
 }

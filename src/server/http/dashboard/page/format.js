@@ -64,4 +64,8 @@ export { NONE };
 const FAULT_STATES = { crash: "crashed", term: "stopped", freeze: "frozen", isolate: "isolated", pause: "paused", deafen: "deaf", "disk-stall": "stalled on its disk", "disk-slow": "slowed by its disk", "disk-full": "out of disk space" };
 
 /** Returns what the injected faults have done to a node, such as "isolated", or "" if it has none. */
-export const faultState = ({ faults }) => faults.map((fault) => FAULT_STATES[fault] ?? fault).join(" and ");
+export function faultState({ faults, cut_links, mode }) {
+  const peers = Object.keys(cut_links ?? {});
+  const isPartial = peers.length > 0 && !["faulted", "solo"].includes(mode);
+  return faults.map((fault) => (fault === "isolate" && isPartial ? `cut off from ${peers.join(", ")}` : (FAULT_STATES[fault] ?? fault))).join(" and ");
+}

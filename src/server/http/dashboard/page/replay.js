@@ -51,7 +51,8 @@ function show(next) {
   byId("no-replay").hidden = Boolean(failover);
   if (!failover) return;
   const { term, timeline, diagram } = failover;
-  setText(byId("replay-subject"), `From ${timeline.old_leader} to the leader of term ${term}`);
+  const leader = timeline.lanes.find(({ spans }) => spans.some((span) => span.state === "leader" && span.term === term))?.node ?? "another node";
+  setText(byId("replay-subject"), `From ${timeline.old_leader} to ${leader}, in term ${term}`);
   for (const name of ["elected", "pause", "caught_up"]) setText(byId(`replay-${name}`), milliseconds(timeline[`${name}_ms`]));
   const drawing = new DOMParser().parseFromString(diagram, "image/svg+xml").documentElement;
   picture.replaceChildren(drawing);

@@ -109,7 +109,7 @@ class Stream {
       const status = JSON.parse(data);
       this.setNode(status.node);
       const own = status.nodes.find((node) => node.id === status.node);
-      const isBlind = own?.condition === "stuck runtime" || Boolean(own?.faults?.includes("isolate"));
+      const isBlind = own?.condition === "stuck runtime" || isCutOff(status);
       if (this.state !== "open" || this.isBlind !== isBlind) {
         this.isBlind = isBlind;
         this.state = "open";
@@ -204,6 +204,14 @@ function reconcile(status) {
     all.add(stream);
     state.streams.set(node, stream);
   }
+}
+
+/** Returns true if an injected fault, on the node of `status` or on a peer, has cost that node its quorum. */
+function isCutOff(status) {
+  const cutLinks = ({ node, nodes }) => nodes.find(({ id }) => id === node)?.cut_links ?? {};
+  const cut = Object.keys(cutLinks(status)).length;
+  if (cut > 0 && cut === status.nodes.length - 1) return true;
+  return !status.quorum && (cut > 0 || [...state.own.values()].some((peer) => status.node in cutLinks(peer.status)));
 }
 
 function choosePrimary() {

@@ -34,7 +34,7 @@ fn write_until(client: &Client, done: &AtomicBool) -> Vec<Instant> {
 #[test]
 fn independent_client_and_the_replay_agree_with_kill_leader() {
     // The pause must be long beside the noise of a development build, in which one write takes 10 ms.
-    let cluster = Cluster::formed(3, &["timings.probe_misses=20"]);
+    let cluster = Cluster::formed(3, &["timings.probe_misses=12"]);
     let leader = cluster.wait_healthy();
     let survivor = &cluster.nodes[(leader + 1) % 3].client;
     let done = AtomicBool::new(false);

@@ -166,6 +166,9 @@ pub fn raise_fd_limit() {
     }
 }
 
+/// A freeze begins after at most this time, even if the clock has just been set back.
+const FREEZE_DELAY_MAX: Duration = Duration::from_secs(1);
+
 /// Stop a process at a given time, and resume it later
 #[derive(Debug, clap::Args)]
 pub struct FreezeArgs {
@@ -181,9 +184,8 @@ pub struct FreezeArgs {
 /// There is no such process.
 pub fn freeze(args: &FreezeArgs) -> anyhow::Result<exit::Code> {
     let pid = Pid::from_raw(args.pid).context("no process has this id")?;
-    // The limit matters only if the clock has just been set back.
     let delay = Duration::from_millis(args.at_unix_ms.saturating_sub(clock::unix_ms()));
-    sleep_blocking(delay.min(Duration::from_secs(1)));
+    sleep_blocking(delay.min(FREEZE_DELAY_MAX));
     kill_process(pid, Signal::STOP).context("cannot stop the process")?;
     sleep_blocking(Duration::from_millis(args.duration_ms));
     kill_process(pid, Signal::CONT).context("cannot resume the process")?;

@@ -238,7 +238,7 @@ fn peer_gets_requests_only_while_a_trusted_node_vouches_for_it() {
     let client = Client::new(servers, policy, StopSignal::new());
     assert!(client.commit(0, &id()).is_ok());
     for _ in ["the peer has left", "the own node is down"] {
-        stegcluster_platform::rt::sleep_blocking(super::trust::VOUCHER_AGE_MAX);
+        client.vouchers.lock().as_mut().unwrap().received_at -= super::trust::VOUCHER_AGE_MAX;
         assert!(client.commit(0, &id()).unwrap_err().last.is_unverified());
     }
     assert_eq!(peer.requests().len(), 1);

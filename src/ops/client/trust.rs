@@ -19,7 +19,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// What the trusted nodes have last reported.
 pub(super) struct Vouchers {
     statuses: Vec<ClusterStatus>,
-    received_at: Instant,
+    pub received_at: Instant,
 }
 
 /// Returns true if the node that sent `status` vouches for `server`.

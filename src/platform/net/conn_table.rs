@@ -274,9 +274,9 @@ impl RequestHandle {
         let mut state = table.state.lock();
         // A pipelined request begins before the last response is sent.
         state.release_shares(*id);
-        let has_room =
+        let is_below_limit =
             |share: &Share| state.requests.get(share).unwrap_or(&0) < &table.requests_max(share);
-        if shares.iter().all(has_room) {
+        if shares.iter().all(is_below_limit) {
             state.charge(*id, shares);
         } else {
             drop(state);

@@ -14,7 +14,7 @@ use super::log;
 use crate::clock::{self, Instant};
 
 /// A start, a join or a failover takes less than this, even on a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(5);
+const WARNING_DELAY: Duration = Duration::from_secs(5);
 
 /// A `stegcluster` command or a page of the documentation that helps with a warning.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -117,7 +117,7 @@ impl Warnings {
     }
 
     /// Like [`Self::update`], for a state that is normal for a while. A new warning appears only once every
-    /// call has given it for [`PATIENCE`].
+    /// call has given it for `WARNING_DELAY`.
     pub fn update_if_lasting(
         &self,
         subject: &'static str,
@@ -130,7 +130,7 @@ impl Warnings {
             Some((earlier, since)) if earlier == warning => since,
             _ => clock::now(),
         };
-        if since.elapsed() >= PATIENCE || self.has(subject) {
+        if since.elapsed() >= WARNING_DELAY || self.has(subject) {
             self.set(subject, warning);
         } else {
             pending.insert(subject, (warning, since));
@@ -194,7 +194,7 @@ mod tests {
         ] {
             warnings.update_if_lasting("subject", state.map(str::to_owned));
             assert_eq!(warnings.has("subject"), is_shown, "{state:?}");
-            tokio::time::sleep(PATIENCE).await;
+            tokio::time::sleep(WARNING_DELAY).await;
         }
     }
 

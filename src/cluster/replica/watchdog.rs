@@ -16,6 +16,10 @@ use crate::detector::health::{HealthAction, HealthLimits, HealthRules, HealthSam
 use crate::raft::Consensus;
 use crate::store::FreeSpace;
 
+/// How often an idle node writes to its disk, to see whether it still works. Every real write is
+/// monitored too, and a stall matters only to those.
+const IDLE_PROBE_INTERVAL: Duration = Duration::from_secs(60);
+
 struct Watchdog {
     replica: Replica,
     consensus: Consensus,
@@ -58,9 +62,11 @@ impl Watchdog {
     fn tick(&mut self) -> Duration {
         let replica = &self.replica;
         let consensus = &self.consensus;
-        // Probe an idle disk only occasionally. A stall matters only when the node writes, and
-        // every write is monitored anyway.
-        consensus.probe_disk(self.limits.transfer * 2);
+        consensus.probe_disk(match replica.disk.injected_fault() {
+            // Whoever injects a fault wants to see its effect, also in an idle cluster.
+            Some(_) => self.limits.transfer * 2,
+            None => IDLE_PROBE_INTERVAL,
+        });
         let view = consensus.view();
         let observation = HealthSample {
             is_leader: view.is_leader(),

@@ -346,6 +346,10 @@ impl Store for RocksStore {
             return Ok(false);
         }
         let mut old_files = self.files("log")?;
+        // A flush replaces the log only if a column has a change, and the log may hold only empty batches.
+        let mut change = Batch::default();
+        change.delete(Column::Meta, b"store/unused");
+        self.write(change, WriteDurability::Buffered)?;
         for column in Column::ALL {
             self.db.flush_cf(self.column(column)).map_err(|e| self.explain(store_error(e)))?;
         }

@@ -492,3 +492,13 @@ fn flushes_and_compactions_are_not_taken_for_missing_files() {
         }
     });
 }
+
+#[test]
+fn idle_store_is_compacted_although_its_log_has_only_an_empty_batch() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = RocksStore::open(&dir.path().join("store")).unwrap();
+    for _ in 0..2 {
+        store.write(Batch::default(), WriteDurability::Synced).unwrap();
+        assert!(store.compact().unwrap());
+    }
+}

@@ -91,3 +91,16 @@ fn any_number_of_nodes_may_change_their_addresses() {
         }
     });
 }
+
+#[test]
+fn idle_node_syncs_its_disk_about_once_a_minute() {
+    with_cluster(3, |cluster, leader| async move {
+        let node = cluster.hosts[leader].running().unwrap();
+        let syncs = || node.replica.metrics.raft_fsync_seconds.get_sample_count();
+        sim::advance(Duration::from_secs(5)).await;
+        let before = syncs();
+        sim::advance(Duration::from_secs(65)).await;
+        let count = syncs() - before;
+        ensure(&cluster, (1..=2).contains(&count), || format!("{count} syncs"));
+    });
+}

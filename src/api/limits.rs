@@ -60,8 +60,9 @@ pub const MEMORY_MIB_MIN: u64 = 256;
 /// Upper bound of the `memory_mib` setting: 16 TiB.
 pub const MEMORY_MIB_MAX: u64 = 16 * 1024 * 1024;
 /// The part of `memory_mib` that the node itself needs, in MiB: the database (4 columns with two 8
-/// MiB buffers each, and a 16 MiB cache), the log's cache, connection buffers, the built-in
-/// images, code, threads, and the allocator's reserve. Requests and covers share the rest.
+/// MiB buffers each, and a 16 MiB cache with its indexes), the log's cache, connection buffers, the built-in
+/// images, code, threads, and the allocator's reserve. Requests, covers and the index of images share
+/// the rest.
 pub const MEMORY_RESERVED_MIB: u64 = 128;
 /// Default limit on open client connections. A further connection evicts an idle one. If there is
 /// none, it gets 503 with `Retry-After` and is closed. An encrypted port closes it without a
@@ -171,8 +172,8 @@ pub const LINGER: Duration = Duration::from_millis(250);
 /// How long a shutting-down node waits for requests in progress.
 pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Free space below which a node reports a full disk and transfers leadership. This much space is
-/// enough for one RocksDB compaction, plus the write-ahead log of one memtable per column family.
+/// Free space below which a node reports a full disk and transfers leadership. An erasure leaves
+/// at least this much free.
 pub const DISK_LOW_BYTES: u64 = 64 * 1024 * 1024;
 /// Free space, in bytes, at which the disk no longer counts as full. A node that stopped because of
 /// a full disk then restarts.

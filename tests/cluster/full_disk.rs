@@ -8,9 +8,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use stegcluster_api::cluster::{NodeCondition, Role};
+use stegcluster_api::limits::DISK_LOW_BYTES;
 use stegcluster_fixtures::skip;
 
+use crate::erasure::files_with;
 use crate::support::{Client, Cluster, TIMEOUT, command, commit_all, find_node, poll};
+use crate::watermarks::{expect_output, mark};
 
 fn others(cluster: &Cluster, except: usize) -> Vec<&Client> {
     let others = cluster.nodes.iter().enumerate().filter(|(index, _)| *index != except);
@@ -140,6 +143,30 @@ fn node_that_starts_on_a_full_disk_waits_for_space() {
         cluster.assert_replicated(&acknowledged);
         cluster.kill(0);
     }
+}
+
+#[test]
+fn erasure_waits_for_the_space_that_it_needs() {
+    const NAME: &str = "Quillfeather";
+    let mut cluster = Cluster::configured(1, &[]);
+    let Some(tmpfs) = Tmpfs::mount(&cluster.dir().join("disk"), 320) else {
+        skip("mounting a file system needs root");
+        return;
+    };
+    cluster.nodes[0].data_dir = tmpfs.0.join("n1");
+    cluster.start(0);
+    cluster.wait_healthy();
+    mark(&cluster.nodes[0].client, NAME);
+    tmpfs.fill(DISK_LOW_BYTES >> 20);
+    let forget = ["records", "forget", "--yes", "--for", NAME];
+    expect_output(&cluster, &forget, 1, "it needs 100 MiB of free disk space");
+    assert!(!files_with(&cluster.nodes[0].data_dir, NAME).is_empty());
+
+    fs::remove_file(tmpfs.filler()).unwrap();
+    cluster.wait("the node goes on by itself", |cluster| {
+        files_with(&cluster.nodes[0].data_dir, NAME).is_empty().then_some(())
+    });
+    expect_output(&cluster, &forget, 0, "every member has rewritten its files");
 }
 
 /// Writes small records through the other nodes until `done` returns true.

@@ -186,7 +186,7 @@ impl Disk {
     }
 
     /// Returns the bytes available to this user, or `u64::MAX` if `statvfs` fails.
-    fn free_bytes(&self, dir: &Path) -> u64 {
+    pub fn free_bytes(&self, dir: &Path) -> u64 {
         if self.is_filled() {
             return 0;
         }
@@ -285,6 +285,10 @@ impl<S: Store> Store for WatchedStore<S> {
     fn compact(&self) -> Result<bool> {
         self.check_files()?;
         self.disk.track(self.inner.compact())
+    }
+
+    fn compaction_bytes(&self) -> Result<u64> {
+        self.inner.compaction_bytes()
     }
 
     fn check_files(&self) -> Result<()> {

@@ -256,6 +256,14 @@ pub trait Store: Reader + Send + Sync + 'static {
         Ok(true)
     }
 
+    /// Returns the most free space that [`Self::compact`] needs, in bytes.
+    ///
+    /// # Errors
+    /// The disk failed.
+    fn compaction_bytes(&self) -> Result<u64> {
+        Ok(0)
+    }
+
     /// Checks that a restart would find the store's files. A store without files always passes.
     ///
     /// # Errors

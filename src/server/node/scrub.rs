@@ -3,7 +3,8 @@
 //!
 //! An erasure only overwrites records. The old values remain in the Raft log and in RocksDB's
 //! files. So each node that applies an erasure purges its log and compacts its store. A node that
-//! was down, or that crashed meanwhile, does this when it is back.
+//! was down, or that crashed meanwhile, does this when it is back. A node with too little free space
+//! waits until it has enough.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,8 +12,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use itertools::Itertools as _;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use stegcluster_api::limits::SCRUB_TIMEOUT;
+use stegcluster_api::limits::{DISK_LOW_BYTES, SCRUB_TIMEOUT};
 use stegcluster_cluster::ledger::state::LedgerState;
 use stegcluster_cluster::peer::link::Lane;
 use stegcluster_cluster::peer::routes::{Access, Routes};
@@ -31,6 +33,7 @@ const ROUTE: &str = "/node/scrub";
 /// Stores the number of erasures that this node's files no longer contain.
 const SCRUBBED_KEY: &[u8] = b"node/scrubbed";
 const SCRUBBED: &str = "the number of scrubbed erasures";
+const SPACE_WARNING: &str = "space for an erasure";
 /// How often a node looks for new erasures.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a member is asked for its progress.
@@ -48,6 +51,17 @@ enum ScrubProgress {
     Blocked(String),
 }
 
+/// Returns the reason for [`ScrubProgress::Blocked`] of a node that lacks free space.
+fn lack_of_space(needed_bytes: u64) -> String {
+    /// Without rounding, each new record would change the warning.
+    const STEP_MIB: u64 = 50;
+    let needed_mib = needed_bytes.div_ceil(1 << 20).next_multiple_of(STEP_MIB);
+    format!(
+        "needs {needed_mib} MiB of free disk space to remove erased names from its files; it goes on \
+         by itself once that much is free"
+    )
+}
+
 /// Scrubs this node's files. Clones share their state.
 #[derive(Clone)]
 pub struct Scrubber {
@@ -56,13 +70,21 @@ pub struct Scrubber {
     requested: Arc<AtomicU64>,
     /// The log index up to which this process has scrubbed.
     finished: Arc<AtomicU64>,
+    /// Why the next scrub cannot begin, as for [`ScrubProgress::Blocked`].
+    obstacle: Arc<Mutex<Option<String>>>,
     wake: Arc<Notify>,
 }
 
 impl Scrubber {
     /// Creates a scrubber. Starts nothing yet.
     pub fn new(replica: Replica) -> Self {
-        Self { replica, requested: Arc::default(), finished: Arc::default(), wake: Arc::default() }
+        Self {
+            replica,
+            requested: Arc::default(),
+            finished: Arc::default(),
+            obstacle: Arc::default(),
+            wake: Arc::default(),
+        }
     }
 
     /// Adds the peer route, and starts the background task.
@@ -99,6 +121,9 @@ impl Scrubber {
         if erasures == scrubbed && self.has_finished(self.requested.load(Ordering::Relaxed)) {
             return Ok(());
         }
+        if !self.has_enough_space().await? {
+            return Ok(());
+        }
         // If Raft has stopped, the node reports the cause and exits.
         let Ok(index) = consensus.purge_log().await else { return Ok(()) };
         let store = self.replica.store();
@@ -116,6 +141,24 @@ impl Scrubber {
             tracing::info!(index, "removed erased names from the disk");
         }
         Ok(())
+    }
+
+    /// Returns true if a compaction cannot fill the disk. Otherwise warns.
+    async fn has_enough_space(&self) -> Result<bool, StoreError> {
+        let replica = self.replica.clone();
+        let missing = move || {
+            let needed_bytes = replica.store().compaction_bytes()? + DISK_LOW_BYTES;
+            let is_enough = replica.disk.free_bytes(&replica.config.data_dir) >= needed_bytes;
+            Ok::<_, StoreError>(if is_enough { None } else { Some(lack_of_space(needed_bytes)) })
+        };
+        let obstacle = self.replica.rt.blocking(missing).await?;
+        match &obstacle {
+            Some(reason) => self.replica.warnings.set(SPACE_WARNING, format!("this node {reason}")),
+            None => self.replica.warnings.clear(SPACE_WARNING),
+        }
+        let is_enough = obstacle.is_none();
+        *self.obstacle.lock() = obstacle;
+        Ok(is_enough)
     }
 
     fn has_finished(&self, index: u64) -> bool {
@@ -136,7 +179,11 @@ impl Scrubber {
             if self.requested.fetch_max(index, Ordering::Relaxed) < index {
                 self.wake.notify_one();
             }
-            return ScrubProgress::Running;
+            return self
+                .obstacle
+                .lock()
+                .clone()
+                .map_or(ScrubProgress::Running, ScrubProgress::Blocked);
         }
         let dir = self.replica.config.data_dir.clone();
         ScrubProgress::Blocked(match self.replica.rt.blocking(move || old_copies(&dir)).await {

@@ -31,11 +31,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rocksdb::properties::MIN_LOG_NUMBER_TO_KEEP;
+use rocksdb::properties::{LIVE_SST_FILES_SIZE, MIN_LOG_NUMBER_TO_KEEP, SIZE_ALL_MEM_TABLES};
 use rocksdb::{
-    BlockBasedOptions, BottommostLevelCompaction, Cache, ColumnFamily, ColumnFamilyDescriptor,
-    CompactOptions, DB, DBRecoveryMode, Direction, IteratorMode, LiveFile, Options, ReadOptions,
-    SnapshotWithThreadMode, WriteBatch, WriteOptions,
+    BlockBasedIndexType, BlockBasedOptions, BottommostLevelCompaction, Cache, ColumnFamily,
+    ColumnFamilyDescriptor, CompactOptions, DB, DBRecoveryMode, Direction, IteratorMode, LiveFile,
+    LruCacheOptions, Options, ReadOptions, SnapshotWithThreadMode, WriteBatch, WriteOptions,
 };
 
 pub(crate) use self::carve::carve;
@@ -49,9 +49,19 @@ use self::durable_seq::SeqFile;
 use self::file_watch::{FileWatch, is_absent_or_truncated};
 
 /// Size of the block cache, which all columns share. It can be small, because records are small and
-/// are mostly read soon after they were written.
+/// are mostly read soon after they were written. It also holds the indexes and filters of the tables,
+/// which would otherwise grow with the store.
 const BLOCK_CACHE_BYTES: usize = 16 * 1024 * 1024;
+/// The cache has 2 to the power of this many shards. Each must hold the filter of a table from version
+/// 0.3.0, which is one block.
+const BLOCK_CACHE_SHARD_BITS: i32 = 1;
 const WRITE_BUFFER_BYTES: usize = 8 * 1024 * 1024;
+/// The size of a table, and of the first sorted level. Each merge of the write buffers rewrites that whole
+/// level, and needs as much free space.
+const TABLE_BYTES: u64 = 4 * WRITE_BUFFER_BYTES as u64;
+/// A compaction works through its tables in ranges of about this size, and deletes each range's old
+/// tables before it begins the next.
+const COMPACTION_RANGE_BYTES: u64 = 4 * TABLE_BYTES;
 /// Attempts to open a store read-only before the error is returned.
 const READ_ATTEMPTS: u32 = 3;
 /// Limit for the total size of the write-ahead log files, so that opening is quick.
@@ -192,14 +202,24 @@ impl RocksStore {
         options.set_max_open_files(-1);
         options.set_max_file_opening_threads(2);
         options.set_bytes_per_sync(1024 * 1024);
-        let cache = Cache::new_lru_cache(BLOCK_CACHE_BYTES);
+        let mut cache_options = LruCacheOptions::default();
+        cache_options.set_capacity(BLOCK_CACHE_BYTES);
+        cache_options.set_num_shard_bits(BLOCK_CACHE_SHARD_BITS);
+        let cache = Cache::new_lru_cache_opts(&cache_options);
         let columns = Column::ALL.map(|column| {
             let mut options = Options::default();
             let mut blocks = BlockBasedOptions::default();
             blocks.set_block_cache(&cache);
             blocks.set_bloom_filter(10.0, false);
+            blocks.set_cache_index_and_filter_blocks(true);
+            // A read then loads only the small parts that it needs.
+            blocks.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+            blocks.set_partition_filters(true);
             options.set_block_based_table_factory(&blocks);
             options.set_write_buffer_size(WRITE_BUFFER_BYTES);
+            options.set_target_file_size_base(TABLE_BYTES);
+            options.set_max_bytes_for_level_base(TABLE_BYTES);
+            options.set_max_compaction_bytes(COMPACTION_RANGE_BYTES);
             // `carve` needs uncompressed tables.
             options.set_compression_type(rocksdb::DBCompressionType::None);
             ColumnFamilyDescriptor::new(column.name(), options)
@@ -355,7 +375,8 @@ impl Store for RocksStore {
         }
         old_files.extend(self.files("sst")?);
         let mut options = CompactOptions::default();
-        options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
+        // `ForceOptimized` can end at a range whose tables are all new, and leave the later ranges out.
+        options.set_bottommost_level_compaction(BottommostLevelCompaction::Force);
         for column in Column::ALL {
             self.db.compact_range_cf_opt(
                 self.column(column),
@@ -375,6 +396,18 @@ impl Store for RocksStore {
         // Make the deletions durable.
         File::open(self.db.path()).and_then(|dir| dir.sync_all()).map_err(|e| self.io_error(&e))?;
         Ok(true)
+    }
+
+    fn compaction_bytes(&self) -> Result<u64> {
+        // One range is usually enough. But a backup that begins meanwhile keeps all old tables.
+        let mut bytes = 0;
+        for column in Column::ALL {
+            for property in [LIVE_SST_FILES_SIZE, SIZE_ALL_MEM_TABLES] {
+                let value = self.db.property_int_value_cf(self.column(column), property);
+                bytes += value.map_err(store_error)?.unwrap_or(0);
+            }
+        }
+        Ok(bytes)
     }
 
     fn check_files(&self) -> Result<()> {

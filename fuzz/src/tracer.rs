@@ -12,7 +12,7 @@ use stegcluster_imaging::luma::luma;
 use stegcluster_types::PdqHash;
 use stegcluster_watermark::{
     CopyIndex, CopyOptions, Detector, Digest, Embedder, HostImage, Key, MemoryIndex, Original,
-    Query, RecordedCopy, SuspectImage, trace,
+    Query, RecordedCopy, SimilarImage, SuspectImage, trace,
 };
 
 /// Has 256 x 256 pixels. `seeds/make.py` writes it.
@@ -84,7 +84,7 @@ impl CopyIndex for WithoutPatterns<'_> {
         self.0.detector(key)
     }
 
-    fn ids(&self) -> Result<Vec<u64>, Infallible> {
+    fn ids(&self) -> Vec<&[u64]> {
         self.0.ids()
     }
 
@@ -92,15 +92,16 @@ impl CopyIndex for WithoutPatterns<'_> {
         self.0.copy(id)
     }
 
-    fn family(&self, original: Digest) -> Result<Vec<RecordedCopy>, Infallible> {
+    fn family(&self, original: Digest) -> impl Iterator<Item = Result<RecordedCopy, Infallible>> {
         self.0.family(original)
     }
 
-    fn similar(
-        &self,
-        distance: &dyn Fn(&PdqHash) -> Option<u32>,
-    ) -> Result<Vec<RecordedCopy>, Infallible> {
+    fn similar(&self, distance: &dyn Fn(&PdqHash) -> Option<u32>) -> Vec<SimilarImage> {
         self.0.similar(distance)
+    }
+
+    fn copy_at(&self, position: u64) -> Result<Option<RecordedCopy>, Infallible> {
+        self.0.copy_at(position)
     }
 }
 

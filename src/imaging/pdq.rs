@@ -69,6 +69,12 @@ impl DihedralHashes {
     /// Like [`Self::distance`], but also returns the orientation. Its bit 0 flips horizontally,
     /// bit 1 flips vertically, and bit 2 then transposes.
     pub fn nearest(&self, known: &PdqHash) -> Option<(u32, usize)> {
+        // A search compares every recorded image, and half of the bits rule out nearly all of them.
+        let half = |hash: &PdqHash| u128::from_ne_bytes(hash.0.0.as_chunks().0[0]);
+        let is_far = |own| (half(own) ^ half(known)).count_ones() > DISTANCE_MAX;
+        if self.orientations.iter().all(is_far) {
+            return None;
+        }
         let distances = self.orientations.iter().map(|own| hamming_distance(own, known));
         let nearest = distances.zip(0..).min()?;
         (nearest.0 <= DISTANCE_MAX && self.quality >= QUALITY_MIN).then_some(nearest)

@@ -40,6 +40,14 @@ impl Ledger {
         host
     }
 
+    /// Records a copy for each id, each from another file with the pixels of `file`.
+    pub fn record_exports(&mut self, file: &[u8], ids: impl IntoIterator<Item = u64>) {
+        let host = self.record(file, []);
+        for id in ids {
+            self.index.insert(RecordedCopy::new(id, Digest::sha256(&id.to_le_bytes()), &host));
+        }
+    }
+
     /// Records a copy of `file` as version 0.1.0 did.
     pub fn record_as_one_band(&mut self, file: &[u8], id: u64) {
         let copy = RecordedCopy::new(id, Digest::sha256(file), &self.record(file, []));

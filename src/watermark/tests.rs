@@ -172,9 +172,9 @@ fn known_id_is_found_where_decoding_fails() {
     let llr = noisy(&code.encode(ID), 3.6);
     assert_eq!(code.decode(&llr), None);
     let others = (1..5000u64).map(|i| i.wrapping_mul(0x9e37_79b9_7f4a_7c15));
-    let best = |ids: Vec<u64>| known_ids::best_ids(&code, &[&llr], &ids)[0];
-    assert!(best(others.clone().collect()).score < 4.5);
-    let found = best(others.chain([ID]).collect());
+    let likely = |ids: Vec<u64>| known_ids::likely_ids(&code, &[&llr], &[&ids], 4.5);
+    assert_eq!(likely(others.clone().collect()), []);
+    let found = likely(others.chain([ID]).collect())[0];
     assert!(found.id == ID && found.score > 6.0, "{found:?}");
 }
 

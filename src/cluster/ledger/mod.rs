@@ -7,6 +7,7 @@ pub mod backup;
 pub mod chain;
 mod command;
 pub mod export;
+pub mod index;
 mod legacy;
 pub mod listing;
 pub mod membership;
@@ -44,7 +45,10 @@ pub(crate) mod keys {
     const WATERMARK: u8 = b'm';
     const KEY_USE: u8 = b'K';
     const TOMBSTONE: u8 = b'E';
-    /// The index of perceptual hashes.
+    /// The saved segments of [`super::index`].
+    const INDEX_SEGMENT: u8 = b'I';
+    /// The perceptual hash of each record. Only version 0.3.0 reads these keys. They belong to format
+    /// 4, so that a node can go back to that version.
     const PDQ: u8 = b'l';
     /// The index for [`super::listing`].
     const LISTING: u8 = b'q';
@@ -150,13 +154,13 @@ pub(crate) mod keys {
         [links(generation).as_slice(), &link.to_be_bytes()].concat()
     }
 
-    /// Returns the common prefix of all keys in the watermark index.
-    pub fn watermarks(generation: u32) -> Vec<u8> {
-        [self::generation(generation).as_slice(), &[WATERMARK]].concat()
+    /// Returns the key of the saved segment that begins with the record at this position.
+    pub fn index_segment(generation: u32, first: u64) -> Vec<u8> {
+        [self::generation(generation).as_slice(), &[INDEX_SEGMENT], &first.to_be_bytes()].concat()
     }
 
     pub fn watermark_prefix(generation: u32, watermark: WatermarkId) -> Vec<u8> {
-        [watermarks(generation).as_slice(), &watermark.0.to_be_bytes()].concat()
+        [self::generation(generation).as_slice(), &[WATERMARK], &watermark.0.to_be_bytes()].concat()
     }
 
     /// Returns a key of the watermark index: prefix, big-endian watermark id, record id.
@@ -164,14 +168,9 @@ pub(crate) mod keys {
         [watermark_prefix(generation, watermark).as_slice(), id.as_str().as_bytes()].concat()
     }
 
-    /// Returns the common prefix of all keys in the perceptual hash index.
-    pub fn pdqs(generation: u32) -> Vec<u8> {
-        [self::generation(generation).as_slice(), &[PDQ]].concat()
-    }
-
     /// Returns a key of the perceptual hash index: prefix, hash, record id.
     pub fn pdq(generation: u32, pdq: &PdqHash, id: &RecordId) -> Vec<u8> {
-        [pdqs(generation).as_slice(), &pdq.0.0, id.as_str().as_bytes()].concat()
+        [self::generation(generation).as_slice(), &[PDQ], &pdq.0.0, id.as_str().as_bytes()].concat()
     }
 
     /// Returns the common prefix of the index keys for stego images with this SHA-256.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::record::{KeyId, Record, RecordKey, WatermarkId};
 use stegcluster_platform::auth::WatermarkKey;
-use stegcluster_types::{Digest, PdqHash};
+use stegcluster_types::Digest;
 
 use super::chain::{self, ChainHead};
 use super::keys::range_end;
@@ -133,17 +133,12 @@ impl Ledger {
         Ok(LedgerState::load(&*self.store)?.watermark_keys)
     }
 
-    /// Returns the ids of all watermarks.
+    /// Returns the record at this position of the hash chain, counted from 1.
     ///
     /// # Errors
-    /// The store failed, or the index is corrupt.
-    pub fn watermarks(&self) -> Result<Vec<WatermarkId>, StoreError> {
-        let mut watermarks = Vec::new();
-        self.scan_index(keys::watermarks, |watermark, _| {
-            watermarks.push(WatermarkId(u64::from_be_bytes(watermark)));
-            Ok(())
-        })?;
-        Ok(watermarks)
+    /// The store failed, or it lacks the record.
+    pub fn at(&self, position: u64) -> Result<Record, StoreError> {
+        self.read(|view, state| Ok(record_at(view, state.generation, position)?.1))
     }
 
     /// Returns the record with this watermark.
@@ -191,51 +186,11 @@ impl Ledger {
         self.read(|_, state| Ok(Some(record.time_ms) <= state.restored_until_ms))
     }
 
-    /// Scans all perceptual hashes. Returns up to `limit` records with a similar one, nearest first.
-    /// `distance` returns `None` to exclude a hash.
-    ///
-    /// # Errors
-    /// The store failed, or its data is corrupt.
-    pub fn similar(
-        &self,
-        distance: &dyn Fn(&PdqHash) -> Option<u32>,
-        limit: usize,
-    ) -> Result<Vec<Record>, StoreError> {
-        let mut found = Vec::new();
-        self.scan_index(keys::pdqs, |pdq, id| {
-            if let Some(distance) = distance(&PdqHash(Digest(pdq))) {
-                found.push((distance, parse_id(id)?));
-            }
-            Ok(())
-        })?;
-        // Break ties by newest first: generated ids increase with time.
-        found.sort_by(|a, b| a.0.cmp(&b.0).then_with(|| b.1.cmp(&a.1)));
-        let records = found.iter().take(limit).map(|(_, id)| self.get(id));
-        records.filter_map(Result::transpose).collect()
-    }
-
-    /// Scans an index whose keys are `prefix`, `N` bytes and a record id.
-    fn scan_index<const N: usize>(
-        &self,
-        prefix: fn(u32) -> Vec<u8>,
-        mut visit: impl FnMut([u8; N], &[u8]) -> Result<(), StoreError>,
-    ) -> Result<(), StoreError> {
-        self.store.view(&mut |view| {
-            let prefix = prefix(LedgerState::load(view)?.generation);
-            try_scan(view, Column::Ledger, &prefix, &range_end(&prefix), &mut |key, _| {
-                let entry = key[prefix.len()..].split_first_chunk::<N>();
-                let (found, id) = entry.ok_or_else(|| corrupt_index("a key is too short"))?;
-                visit(*found, id)?;
-                Ok(ControlFlow::Continue(()))
-            })
-        })
-    }
-
     /// Runs `query` on a point-in-time view, so that a Raft snapshot cannot replace the ledger
     /// between two reads.
     pub(super) fn read<T>(
         &self,
-        query: impl Fn(&dyn Reader, &LedgerState) -> Result<T, StoreError>,
+        mut query: impl FnMut(&dyn Reader, &LedgerState) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
         let mut result = None;
         self.store.view(&mut |view| {
@@ -277,6 +232,19 @@ pub(super) fn get(
     id: &RecordId,
 ) -> Result<Option<Record>, StoreError> {
     load(reader, Column::Ledger, &keys::record(generation, id), "a record")
+}
+
+/// Returns the record at this position of the chain, and the head after it.
+pub(super) fn record_at(
+    reader: &dyn Reader,
+    generation: u32,
+    position: u64,
+) -> Result<(ChainHead, Record), StoreError> {
+    let missing = || StoreError::corrupt("the ledger", format!("no record number {position}"));
+    let link = reader.get(Column::Ledger, &keys::link(generation, position))?;
+    let (hash, id) = chain::parse_link(&link.ok_or_else(missing)?)?;
+    let record = get(reader, generation, &id)?.ok_or_else(missing)?;
+    Ok((ChainHead { records: position, hash }, record))
 }
 
 /// Calls `visit` for every record, in the order of the chain, with the head after that record and

@@ -77,6 +77,7 @@ metrics! {
     codec_queue: IntGauge::with_opts(), "Codec jobs that wait for a thread.";
     cover_lookups_total: IntCounterVec::new(["outcome"]), "Lookups in the cover cache: hit or miss.";
     covers_evicted_total: IntCounter::with_opts(), "Entries evicted from the cover cache.";
+    image_index_bytes: IntGauge::with_opts(), "Memory of the index of images, which jobs cannot use.";
     covers: IntGauge::with_opts(), "Entries in the cover cache. A cover can have several.";
     covers_bytes: IntGauge::with_opts(), "Memory that the cover cache uses.";
     cluster_healthy: IntGauge::with_opts(), "1 if writes commit and every node replicates.";

@@ -92,6 +92,7 @@ fn router_with_access(
         ClusterStatus { node: Some(node.clone()), nodes, proven_addrs, ..Default::default() };
     let status = Arc::new(status);
     let service = Service::new(ServiceDeps {
+        indexer: Default::default(),
         rt: ClientRt::new(tokio::runtime::Handle::current()),
         node: node.clone(),
         ledger: Arc::new(NullLedger),

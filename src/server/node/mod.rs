@@ -5,6 +5,7 @@ mod admin;
 mod clock_error;
 pub mod founding;
 mod histories;
+mod indexing;
 mod links;
 mod liveness;
 mod machine;
@@ -38,6 +39,7 @@ use runtimes::Runtimes;
 use security::NodeCredentials;
 use status::StatusPublisher;
 use stegcluster_api::limits;
+use stegcluster_cluster::ledger::index::Indexer;
 use stegcluster_cluster::peer::routes::Routes;
 use stegcluster_cluster::replica::{NodeContext, NodeError, Replica};
 use stegcluster_cluster::store::{Disk, Store, WatchedStore};
@@ -436,10 +438,21 @@ impl Node {
         self.replica.start(self.raft_listener, routes);
         let client_rt = self.runtimes.client.clone();
         let memory_pressure = self.pool.memory_pressure();
+        let indexer = Indexer::default();
+        client_rt.spawn_until_stop(
+            "indexing",
+            indexing::run(
+                indexer.clone(),
+                self.replica.clone(),
+                self.pool.clone(),
+                client_rt.clone(),
+            ),
+        );
         let service = Service::new(ServiceDeps {
             rt: client_rt.clone(),
             node: config.id.clone(),
             ledger: Arc::new(self.replica.ledger()),
+            indexer,
             pool: self.pool,
             default_cover: self.cover,
             covers: CoverCache::new(config.cover_cache_mib << 20),

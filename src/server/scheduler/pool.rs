@@ -289,9 +289,11 @@ impl JobQueue {
             JobSize::Large => self.memory_bytes - small_share,
         };
         let reserved = self.reserved[lane];
+        // The pool may have shrunk since it accepted the job, which then runs alone.
+        let bytes = first.cost.bytes.min(self.memory_bytes);
         // A job may exceed its lane's memory share if no other job of that lane holds memory.
-        (reserved == 0 || reserved + first.cost.bytes <= share)
-            && self.reserved_bytes() + first.cost.bytes <= self.memory_bytes
+        (reserved == 0 || reserved + bytes <= share)
+            && self.reserved_bytes() + bytes <= self.memory_bytes
     }
 
     /// Returns the next job and its lane, if a job may start now.
@@ -406,6 +408,17 @@ impl Pool {
     /// Estimates how long a new large job would wait for a thread.
     pub fn estimated_wait(&self) -> Duration {
         self.owner.shared.queue.lock().estimated_wait()
+    }
+
+    /// Returns the memory for all jobs together, in bytes.
+    pub fn memory_bytes(&self) -> u64 {
+        self.owner.shared.queue.lock().memory_bytes
+    }
+
+    /// Changes the memory for all jobs together. Running jobs keep what they have reserved.
+    pub fn set_memory_bytes(&self, bytes: u64) {
+        self.owner.shared.queue.lock().memory_bytes = bytes;
+        self.owner.shared.changed.notify_all();
     }
 
     /// Returns a flag that is true while a job waits for memory that other jobs hold.
@@ -782,6 +795,20 @@ mod tests {
         assert_eq!(small.await, Ok(1));
         assert_eq!((jobs(&metrics, "abandoned"), metrics.codec_queue.get()), (1, 0));
         drop(memory);
+    }
+
+    #[tokio::test]
+    async fn smaller_pool_rejects_new_jobs_but_runs_those_that_wait() {
+        let (pool, _) = pool(2);
+        let cost = |bytes| JobCost { work: 1, bytes };
+        let memory = pool.run(cost(100), anna(), |memory| memory).await.unwrap();
+        let mut waiting = Box::pin(pool.run(cost(1600), anna(), |_| ()));
+        assert!(futures_util::poll!(&mut waiting).is_pending());
+        pool.set_memory_bytes(1500);
+        drop(memory);
+        assert_eq!(waiting.await, Ok(()));
+        let later = pool.run(cost(1600), anna(), |_| ()).await;
+        assert_eq!(later, Err(PoolError::TooLarge { max_bytes: 1500 }));
     }
 
     #[tokio::test]

@@ -40,9 +40,10 @@ impl Service {
             Record::blank(clock::uuid_v7().into(), self.deps().node.clone(), clock::unix_ms());
         let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
         let rt = self.deps().rt.clone();
+        let indexer = self.deps().indexer.clone();
         self.deps().rt.spawn("export", async move {
             rt.produce(sender, move |send| {
-                let input = BackupInput { secret, template };
+                let input = BackupInput { secret, template, indexer };
                 let mut write = |chunk: Vec<u8>| send(Ok(chunk.into()));
                 if let Err(error) = ledger.backup(input, &mut write) {
                     tracing::error!(cause = %error, "failed to export the ledger");
@@ -69,7 +70,7 @@ impl Service {
         }
         // Without a cluster secret, an embed creates a key too. Only a marked copy needs it later.
         let needs_keys = self.deps().secret.secret().is_some()
-            || !self.read(Consistency::Stale, |ledger| ledger.watermarks()).await?.is_empty();
+            || self.copy_index(Consistency::Stale).await?.has_copies();
         if needs_keys && !self.watermark_keys().await?.is_empty() {
             self.check_secret_file().await?;
         }

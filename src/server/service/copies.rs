@@ -5,62 +5,69 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use itertools::Itertools as _;
-use stegcluster_api::filter::RecordFilter;
+use stegcluster_api::codec::Consistency;
 use stegcluster_api::record::{Parent, Record, WatermarkId};
+use stegcluster_cluster::ledger::index::ImageIndex;
 use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_cluster::store::StoreError;
 use stegcluster_platform::auth::WatermarkKey;
 use stegcluster_types::{Digest, PdqHash};
 use stegcluster_watermark::{
-    CopyIndex, Detector, Effort, ParentCopy, Query, RecordedCopy, SuspectImage, Thumbnail,
+    CopyIndex, Detector, Effort, ParentCopy, Query, RecordedCopy, SimilarImage, SuspectImage,
+    Thumbnail,
 };
 
 use super::codecs::WatermarkCodecs;
 use super::{Result, Service};
 
-/// The most copies of one image that are scored, the newest ones. A copy whose id can be decoded is
-/// always scored.
-pub(super) const FAMILY_MAX: usize = 10_000;
-/// The most records that a search by perceptual hash loads.
-const SIMILAR_MAX: usize = 200;
 /// The unit of [`Parent::corners`] per pixel.
 const CORNER_STEPS: f64 = 100.0;
 
 /// The copies in one view of the ledger.
 pub(super) struct LedgerCopies {
     pub ledger: Ledger,
+    images: ImageIndex,
     keys: Vec<WatermarkKey>,
     codecs: Arc<WatermarkCodecs>,
 }
 
 impl Service {
-    /// Returns the copies in `ledger`, with the keys that marked them.
-    pub(super) async fn copy_index(&self, ledger: Ledger) -> Result<LedgerCopies> {
+    /// Returns the copies in this node's ledger, with the keys that marked them.
+    pub(super) async fn copy_index(&self, consistency: Consistency) -> Result<LedgerCopies> {
+        let ledger = self.ledger_view(consistency).await?;
         let codecs = Arc::clone(&self.inner.watermarks);
-        let index = move || ledger.keys_in_use().map(|keys| LedgerCopies { ledger, keys, codecs });
-        Ok(self.blocking(index).await?)
+        let indexer = self.deps().indexer.clone();
+        self.blocking(move || {
+            let images = indexer.update(&ledger)?;
+            Ok(LedgerCopies { keys: ledger.keys_in_use()?, images, ledger, codecs })
+        })
+        .await
     }
 }
 
 impl LedgerCopies {
-    /// Returns the newest copy that was marked from the file with this digest.
+    /// Returns the first copy that was marked from the file with this digest.
     pub fn copy_of(&self, original: Digest) -> Result<Option<Record>, StoreError> {
-        let filter = RecordFilter { image: Some(original), ..RecordFilter::default() };
-        let is_copy = |record: &&Record| record.mark.is_some() && record.cover_sha256 == original;
-        // The listing also has stego images and copies of copies, but those are rare.
-        for limit in [1, FAMILY_MAX] {
-            let records = self.ledger.list(&filter, None, limit)?;
-            if records.len() < limit || records.iter().any(|record| is_copy(&record)) {
-                return Ok(records.iter().find(is_copy).cloned());
-            }
-        }
-        Ok(None)
+        let family = self.images.family(&self.ledger, original);
+        family.filter_ok(|record| record.cover_sha256 == original).next().transpose()
     }
 
     /// Returns true if the ledger has at least one copy.
-    fn has_copies(&self) -> Result<bool, StoreError> {
-        let keys: Vec<_> = self.keys.iter().map(WatermarkKey::id).collect();
-        Ok(!self.ledger.used_keys(&keys)?.is_empty())
+    pub fn has_copies(&self) -> bool {
+        self.images.watermark_ids().next().is_some()
+    }
+
+    /// Returns a record of each of up to `limit` images that resemble `suspect`, nearest first. The
+    /// covers of embeds count too.
+    pub fn resembling(
+        &self,
+        suspect: &SuspectImage,
+        limit: usize,
+    ) -> Result<Vec<Record>, StoreError> {
+        let hashes = suspect.pdq();
+        let mut images = self.images.near(&|known| hashes.distance(known));
+        images.sort_by_key(|image| (image.distance, !image.is_marked));
+        images.iter().take(limit).map(|image| self.ledger.at(image.position)).collect()
     }
 
     /// Returns the copies that the file with this digest contains, or `None` if only a search of
@@ -69,7 +76,7 @@ impl LedgerCopies {
         match self.copy_of(sha256)? {
             // Only the first copy of a file needs a search.
             Some(sibling) => Ok(Some(sibling.parents().to_vec())),
-            None if self.has_copies()? => Ok(None),
+            None if self.has_copies() => Ok(None),
             None => Ok(Some(Vec::new())),
         }
     }
@@ -110,11 +117,6 @@ impl LedgerCopies {
             parents: mark.parents.iter().map(parent).collect(),
         })
     }
-
-    fn convert_all(&self, records: Vec<Record>) -> Vec<RecordedCopy> {
-        let copies = records.into_iter().filter_map(|record| self.convert(record));
-        copies.unique_by(|copy| (copy.id, copy.key)).collect()
-    }
 }
 
 impl CopyIndex for LedgerCopies {
@@ -128,23 +130,24 @@ impl CopyIndex for LedgerCopies {
         self.codecs.get(&self.keys[key]).detector(&self.keys[key])
     }
 
-    fn ids(&self) -> Result<Vec<u64>, StoreError> {
-        Ok(self.ledger.watermarks()?.into_iter().map(|id| id.0).collect())
+    fn ids(&self) -> Vec<&[u64]> {
+        self.images.watermark_ids().collect()
     }
 
     fn copy(&self, id: u64) -> Result<Option<RecordedCopy>, StoreError> {
         Ok(self.ledger.by_watermark(WatermarkId(id))?.and_then(|record| self.convert(record)))
     }
 
-    fn family(&self, original: Digest) -> Result<Vec<RecordedCopy>, StoreError> {
-        let filter = RecordFilter { image: Some(original), ..RecordFilter::default() };
-        Ok(self.convert_all(self.ledger.list(&filter, None, FAMILY_MAX)?))
+    fn family(&self, original: Digest) -> impl Iterator<Item = Result<RecordedCopy, StoreError>> {
+        self.images.family(&self.ledger, original).filter_map_ok(|record| self.convert(record))
     }
 
-    fn similar(
-        &self,
-        distance: &dyn Fn(&PdqHash) -> Option<u32>,
-    ) -> Result<Vec<RecordedCopy>, StoreError> {
-        Ok(self.convert_all(self.ledger.similar(distance, SIMILAR_MAX)?))
+    fn similar(&self, distance: &dyn Fn(&PdqHash) -> Option<u32>) -> Vec<SimilarImage> {
+        let marked = self.images.near(distance).into_iter().filter(|image| image.is_marked);
+        marked.map(|it| SimilarImage { position: it.position, distance: it.distance }).collect()
+    }
+
+    fn copy_at(&self, position: u64) -> Result<Option<RecordedCopy>, StoreError> {
+        Ok(self.convert(self.ledger.at(position)?))
     }
 }

@@ -121,7 +121,7 @@ impl Service {
         let upload = Arc::new(self.inspect(image, &mut permit).await?);
         let mark_id = WatermarkId::from_random(clock::uuid_v4());
         let input = WatermarkInput { upload, mark_id, recipient, title, options, as_json };
-        let index = Arc::new(self.copy_index(self.ledger_view(Consistency::Stale).await?).await?);
+        let index = Arc::new(self.copy_index(Consistency::Stale).await?);
         let (ancestry, output) = self.find_parents_and_copy(&input, key, &index, &permit).await?;
         let (parents, parent_warnings) = self.describe_ancestry(ancestry, index).await?;
         let record = Record {

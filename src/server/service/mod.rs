@@ -53,6 +53,7 @@ use crate::scheduler::pages::PageSlots;
 
 use stegcluster_api::cluster::ClusterStatus;
 use stegcluster_api::ident::{NodeName, TokenName};
+use stegcluster_cluster::ledger::index::Indexer;
 use stegcluster_cluster::submit::LedgerAccess;
 use stegcluster_imaging::cache::CoverCache;
 use stegcluster_imaging::cost::JobCost;
@@ -84,6 +85,8 @@ pub struct ServiceDeps {
     pub node: NodeName,
     /// Access to the ledger. A real node uses `ClusterLedger`.
     pub ledger: Arc<dyn LedgerAccess>,
+    /// Has the index of that ledger's images.
+    pub indexer: Indexer,
     pub pool: Pool,
     /// The cover for requests without one.
     pub default_cover: Bytes,

@@ -145,6 +145,7 @@ impl TestService {
             rt: rt.clone(),
             node: node.clone(),
             ledger: ledger.clone(),
+            indexer: Default::default(),
             pool: pool.clone(),
             default_cover: default_cover(),
             covers: CoverCache::new(64 * 1024 * 1024),

@@ -21,7 +21,7 @@ use stegcluster_watermark::{
     SuspectImage, cost,
 };
 
-use super::copies::{FAMILY_MAX, LedgerCopies};
+use super::copies::LedgerCopies;
 use super::upload::InspectedImage;
 use super::{Permit, Result, Service, ServiceError};
 use crate::scheduler::pool::Reservation;
@@ -137,7 +137,7 @@ impl Service {
         let HashedRequest { image, originals, consistency } = request;
         let has_originals = !originals.is_empty();
         let sha256 = image.sha256;
-        let index = self.copy_index(self.ledger_view(consistency).await?).await?;
+        let index = self.copy_index(consistency).await?;
         // Records without an image have the digest of an empty file. An empty request must not
         // match them.
         let digest = (!image.bytes.is_empty()).then_some(sha256);
@@ -326,10 +326,7 @@ fn describe(
     let ledger = &index.ledger;
     let warnings = suspect.warnings.iter().map(Warning::from).collect();
     let mut traced = TraceResponse { size: Some(suspect.size()), warnings, ..response(sha256) };
-    if findings.is_incomplete {
-        let warning = "the search stopped at its limit; crop the file, and trace each part";
-        traced.warnings.push(Warning::new("search_incomplete", warning));
-    }
+    traced.warnings.extend(findings.limits.iter().map(|limit| Warning::new(limit.code(), limit)));
     let mut named = Vec::new();
     for image in &findings.images {
         describe_image(image, ledger, &mut traced, &mut named)?;
@@ -347,7 +344,7 @@ fn describe(
         traced.leads.retain(|lead| lead.kind != LeadKind::Similar);
         traced.leads.push(lead(LeadKind::Original, record, IS_ORIGINAL));
     } else if traced.records.is_empty() && traced.leads.is_empty() {
-        let similar = ledger.similar(&|known| suspect.pdq().distance(known), SIMILAR_MAX)?;
+        let similar = index.resembling(suspect, SIMILAR_MAX)?;
         let describe = |record: Record| {
             let next_step = next_step(originals.contains(&record.cover_sha256));
             let message = "a recorded image looks similar, but no watermark was found";
@@ -443,10 +440,6 @@ fn describe_image(
     }
     for lead in &mut traced.leads[leads_before..] {
         lead.image = Some(traced.images.len());
-    }
-    if image.scores.copies.len() >= FAMILY_MAX {
-        let warning = format!("only the newest {FAMILY_MAX} copies of an image were scored");
-        traced.warnings.push(Warning::new("too_many_copies", warning));
     }
     let Geometry { outline, corners, part, scale, degrees, is_mirrored, aspect } = image.geometry;
     let detection = if image.is_informed { DetectionMode::Informed } else { DetectionMode::Blind };

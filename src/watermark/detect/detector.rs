@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 use stegcluster_fft::{self as fft, Fft, FftDirection};
 use stegcluster_imaging::pdq::DihedralHashes;
 
+use crate::detect::known_ids::CANDIDATES_MAX;
 use crate::detect::spectrum::{Spectrum, Warp};
 use crate::detect::warp::{Alignment, WARP_BASIS, WarpSearch, best_by_phase, best_centred};
 use crate::signal::demodulate::{Aligner, Llr, Shift};
@@ -35,8 +36,6 @@ const OUTLINE_SIDE_MAX: f64 = 640.0;
 /// Number of shifts and refinements tested per candidate transform. The p-value is corrected for
 /// these multiple tests.
 const HYPOTHESES_PER_WARP: f64 = (8 * 2 * PERIOD * PERIOD) as f64;
-/// Number of candidate transforms kept for correlation with known ids, in case decoding fails.
-const CANDIDATES_MAX: usize = 16;
 /// The smallest and largest side of a region that is searched, relative to the original's.
 const SCALE_MIN: f32 = 0.2;
 const SCALE_MAX: f32 = 2.5;

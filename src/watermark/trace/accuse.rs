@@ -65,13 +65,46 @@ impl Measurement {
     }
 }
 
+/// A part of [`CHANCE_MAX`]. Each scoring raises the thresholds of the later ones on its account.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) enum Account {
+    #[default]
+    Main,
+    /// For an image that looks like an older one. Their number grows with the ledger, which must not raise
+    /// the other thresholds.
+    LookAlike,
+}
+
 /// How many hypotheses a trace has tested so far.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Hypotheses {
-    /// The alignments at which fingerprints were scored, including the current one.
-    pub scorings: usize,
+    /// The account on which fingerprints are scored now.
+    pub account: Account,
+    /// The alignments at which fingerprints were scored on each account, including the current one.
+    scorings: usize,
+    look_alike_scorings: usize,
     /// The alignments from which the best code word was chosen.
     pub alignments: usize,
+}
+
+impl Hypotheses {
+    pub fn count_scoring(&mut self) {
+        match self.account {
+            Account::Main => self.scorings += 1,
+            Account::LookAlike => self.look_alike_scorings += 1,
+        }
+    }
+
+    /// Returns the number by which the current scoring divides the probability of a coincidence.
+    fn spending(&self) -> f64 {
+        const LOOK_ALIKE_SHARE: f64 = 0.2;
+        let (count, share) = match self.account {
+            Account::Main => (self.scorings, 1.0 - LOOK_ALIKE_SHARE),
+            Account::LookAlike => (self.look_alike_scorings, LOOK_ALIKE_SHARE),
+        };
+        // The shares 1 / (k (k + 1)) of all scorings add up to at most 1, however many follow.
+        (count * (count + 1)) as f64 / share
+    }
 }
 
 /// The result for one copy. Scores are in standard deviations of the noise.
@@ -179,8 +212,7 @@ struct Judge {
 
 impl Judge {
     fn new(copies: &[Measurement], variances: &Tiles, tested: Hypotheses, mode: Mode) -> Self {
-        // The shares 1 / (k (k + 1)) of all scorings add up to at most 1, however many follow.
-        let spending = (tested.scorings * (tested.scorings + 1)) as f64;
+        let spending = tested.spending();
         let fingerprint_hypotheses = TESTS * spending * copies.len().max(1) as f64;
         let suggested = copies.iter().filter(|copy| copy.pattern >= PATTERN_MIN).count();
         let ranges = (0..=TILES).array_combinations().map(|[start, end]| start..end);
@@ -291,7 +323,8 @@ mod tests {
     use super::*;
 
     const SHARE: f32 = 1.0 / (TILES * TILES) as f32;
-    const FIRST: Hypotheses = Hypotheses { scorings: 1, alignments: 0 };
+    const FIRST: Hypotheses =
+        Hypotheses { account: Account::Main, scorings: 1, look_alike_scorings: 0, alignments: 0 };
 
     /// Returns the outcome for the first of `copies`, which have a fingerprint and a pattern score.
     fn outcome(copies: &[(f32, f32)], tested: Hypotheses) -> Outcome {
@@ -301,6 +334,18 @@ mod tests {
         let copies: Vec<_> = (0..).zip(copies).map(measure).collect();
         let scores = accuse(&copies, &[SHARE; TILES * TILES], tested, Mode::Blind);
         scores.copies.iter().find(|copy| copy.id == 0).unwrap().outcome
+    }
+
+    #[test]
+    fn all_scorings_together_spend_at_most_the_whole_chance() {
+        let mut tested = Hypotheses::default();
+        let mut spent = 0.0;
+        for account in [Account::Main, Account::LookAlike].repeat(1000) {
+            tested.account = account;
+            tested.count_scoring();
+            spent += tested.spending().recip();
+        }
+        assert!((0.99..=1.0).contains(&spent), "{spent}");
     }
 
     #[test]

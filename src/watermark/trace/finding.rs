@@ -1,5 +1,7 @@
 //! The result of a trace.
 
+use std::collections::BTreeSet;
+
 use itertools::iproduct;
 use stegcluster_types::Digest;
 
@@ -15,8 +17,43 @@ pub struct Findings {
     pub images: Vec<LocatedImage>,
     /// The watermarks that were found outside those images, by id.
     pub strays: Vec<(u64, Stray)>,
-    /// True if the search reached its limit before it had examined everything.
-    pub is_incomplete: bool,
+    /// The limits that have cut the search short.
+    pub limits: BTreeSet<SearchLimit>,
+}
+
+/// A limit that has kept a trace from examining everything. Its text says what to do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+pub enum SearchLimit {
+    /// One step of the search has used up its time.
+    #[error(
+        "the search stopped at its limit; crop the file to one image, and trace it with its original"
+    )]
+    Work,
+    /// Too many recorded images resemble the suspect.
+    #[error(
+        "the search was cut short: so many recorded images look alike that some of the later ones were \
+         not examined; trace the file with its original"
+    )]
+    SimilarImages,
+    /// An image has more copies than are scored.
+    #[error(
+        "the search was cut short: only the first {scored} copies of an image were scored, and a later \
+         one is found only in a clear leak; make further copies from a new export of the image"
+    )]
+    Copies {
+        /// The number of copies that are scored.
+        scored: usize,
+    },
+}
+
+impl SearchLimit {
+    /// Returns the stable code of the warning about this limit.
+    pub fn code(self) -> &'static str {
+        match self {
+            Self::Work | Self::SimilarImages => "search_incomplete",
+            Self::Copies { .. } => "too_many_copies",
+        }
+    }
 }
 
 /// Why a watermark names nobody.

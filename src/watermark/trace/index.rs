@@ -47,7 +47,19 @@ pub struct ParentCopy {
     pub corners: Quad,
 }
 
+/// A recorded image whose perceptual hash is near that of a suspect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SimilarImage {
+    /// Where the index has the image's first copy: see [`CopyIndex::copy_at`].
+    pub position: u64,
+    /// The distance between the hashes, in bits.
+    pub distance: u32,
+}
+
 /// Looks up the recorded copies and their keys.
+///
+/// Each list is complete, and begins with the oldest entry. A trace relies on that order, so that
+/// later copies cannot displace earlier ones.
 ///
 /// [`MemoryIndex`](crate::MemoryIndex) implements it in memory. Implement it yourself to keep the
 /// copies in a database, or to use several keys.
@@ -61,11 +73,8 @@ pub trait CopyIndex {
     /// Returns the detector for a key. `key` is less than [`Self::keys`].
     fn detector(&self, key: usize) -> Arc<Detector>;
 
-    /// Returns the ids of all copies.
-    ///
-    /// # Errors
-    /// The index cannot be read.
-    fn ids(&self) -> Result<Vec<u64>, Self::Error>;
+    /// Returns the ids of all copies, in any number of slices.
+    fn ids(&self) -> Vec<&[u64]>;
 
     /// Returns the copy with this id.
     ///
@@ -73,19 +82,16 @@ pub trait CopyIndex {
     /// The index cannot be read.
     fn copy(&self, id: u64) -> Result<Option<RecordedCopy>, Self::Error>;
 
-    /// Returns the copies of the file `original`, and the copies that have one of them as a parent.
-    ///
-    /// # Errors
-    /// The index cannot be read.
-    fn family(&self, original: Digest) -> Result<Vec<RecordedCopy>, Self::Error>;
+    /// Returns the copies of the file `original`, and at least one copy of each file that has one of
+    /// them as a parent. An item is an error if the index cannot be read.
+    fn family(&self, original: Digest) -> impl Iterator<Item = Result<RecordedCopy, Self::Error>>;
 
-    /// Returns the copies for whose perceptual hash `distance` returns a number, nearest first. The
-    /// list may be cut short.
+    /// Returns one entry for each image for whose perceptual hash `distance` returns a number.
+    fn similar(&self, distance: &dyn Fn(&PdqHash) -> Option<u32>) -> Vec<SimilarImage>;
+
+    /// Returns the copy at a position from [`Self::similar`], or `None` if it cannot be traced.
     ///
     /// # Errors
     /// The index cannot be read.
-    fn similar(
-        &self,
-        distance: &dyn Fn(&PdqHash) -> Option<u32>,
-    ) -> Result<Vec<RecordedCopy>, Self::Error>;
+    fn copy_at(&self, position: u64) -> Result<Option<RecordedCopy>, Self::Error>;
 }

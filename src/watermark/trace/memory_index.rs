@@ -9,7 +9,7 @@ use stegcluster_types::{Digest, PdqHash};
 
 use crate::detect::detector::Detector;
 use crate::signal::key::Key;
-use crate::trace::index::{CopyIndex, RecordedCopy};
+use crate::trace::index::{CopyIndex, RecordedCopy, SimilarImage};
 
 /// Keeps the records of the copies of one key in memory. Each look-up reads all of them.
 pub struct MemoryIndex {
@@ -40,30 +40,33 @@ impl CopyIndex for MemoryIndex {
         Arc::clone(&self.detector)
     }
 
-    fn ids(&self) -> Result<Vec<u64>, Infallible> {
-        Ok(self.copies.iter().map(|copy| copy.id).collect())
+    fn ids(&self) -> Vec<&[u64]> {
+        self.copies.iter().map(|copy| std::slice::from_ref(&copy.id)).collect()
     }
 
     fn copy(&self, id: u64) -> Result<Option<RecordedCopy>, Infallible> {
         Ok(self.copies.iter().find(|copy| copy.id == id).cloned())
     }
 
-    fn family(&self, original: Digest) -> Result<Vec<RecordedCopy>, Infallible> {
+    fn family(&self, original: Digest) -> impl Iterator<Item = Result<RecordedCopy, Infallible>> {
         let own = self.copies.iter().filter(|copy| copy.original == original);
         let own_ids: BTreeSet<u64> = own.map(|copy| copy.id).collect();
-        let is_member = |copy: &&RecordedCopy| {
+        let is_member = move |copy: &&RecordedCopy| {
             copy.original == original
                 || copy.parents.iter().any(|parent| own_ids.contains(&parent.id))
         };
-        Ok(self.copies.iter().filter(is_member).cloned().collect())
+        self.copies.iter().filter(is_member).cloned().map(Ok)
     }
 
-    fn similar(
-        &self,
-        distance: &dyn Fn(&PdqHash) -> Option<u32>,
-    ) -> Result<Vec<RecordedCopy>, Infallible> {
-        let near = self.copies.iter().filter_map(|copy| Some((distance(&copy.pdq?)?, copy)));
-        let nearest_first = near.sorted_by_key(|&(distance, _)| distance);
-        Ok(nearest_first.map(|(_, copy)| copy.clone()).collect())
+    fn similar(&self, distance: &dyn Fn(&PdqHash) -> Option<u32>) -> Vec<SimilarImage> {
+        let first_copies = (0..).zip(&self.copies).unique_by(|(_, copy)| copy.original);
+        let compare = |(position, copy): (u64, &RecordedCopy)| {
+            Some(SimilarImage { position, distance: distance(&copy.pdq?)? })
+        };
+        first_copies.filter_map(compare).collect()
+    }
+
+    fn copy_at(&self, position: u64) -> Result<Option<RecordedCopy>, Infallible> {
+        Ok(self.copies.get(position as usize).cloned())
     }
 }

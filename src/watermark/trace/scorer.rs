@@ -13,7 +13,7 @@ use crate::signal::frame::Frame;
 use crate::signal::pattern::SIDE;
 use crate::suspect::SuspectImage;
 use crate::trace::accuse::{CopyScore, Hypotheses, Measurement, Outcome, Scores, accuse};
-use crate::trace::finding::{Findings, Geometry, LocatedImage, Stray};
+use crate::trace::finding::{Findings, Geometry, LocatedImage, SearchLimit, Stray};
 use crate::trace::index::{CopyIndex, RecordedCopy};
 use crate::trace::thumbnail_check;
 use crate::verify::observation::{Mode, Observation};
@@ -25,8 +25,13 @@ use crate::vision::homography::{
 use crate::vision::plane::{ImageView, Plane};
 use crate::vision::resample::cell_centre;
 
-/// The most proposals that one trace examines. This bounds its time.
-const PROPOSALS_MAX: usize = 128;
+/// The most copies of one image that are scored, the oldest ones. A copy whose id can be read is
+/// always scored.
+const FAMILY_MAX: usize = 10_000;
+/// Work is counted in scored copies. Comparing two images takes as long as scoring this many.
+const COMPARISON_WORK: usize = 250;
+/// The most work of one step of the search. This bounds its time.
+const STEP_WORK_MAX: usize = 128 * COMPARISON_WORK + 4 * FAMILY_MAX;
 /// The lowest score of a code word or of the pilots that can improve the alignment.
 const ALIGNMENT_SCORE_MIN: f32 = 4.0;
 /// A code word with this score comes from one clear copy, whose fingerprint needs no whitening.
@@ -154,6 +159,8 @@ pub(crate) struct Scorer<'a, I> {
     suspect: ImageView<'a>,
     originals: &'a [Original],
     examined: Vec<Examined>,
+    /// The work of the current step of the search.
+    work: usize,
     /// How well each cell of the suspect matches a named copy.
     explained: Vec<CellFit>,
     pub tested: Hypotheses,
@@ -174,10 +181,17 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
             suspect: source.image(),
             originals,
             examined: Vec::new(),
+            work: 0,
             explained: vec![CellFit::None; COVERAGE_CELLS * COVERAGE_CELLS],
             tested: Hypotheses::default(),
             findings: Findings::default(),
         }
+    }
+
+    /// Begins the next step of the search. Each has a limit of its own, so that the many images that
+    /// one step proposes cannot starve the next.
+    pub fn begin_step(&mut self) {
+        self.work = 0;
     }
 
     /// Returns how well the suspect matches a named copy at this pixel.
@@ -281,20 +295,19 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
         if let Some(earlier) = self.examined.iter().find(is_same) {
             return Ok(earlier.result);
         }
-        self.findings.is_incomplete |= self.examined.len() >= PROPOSALS_MAX;
-        if self.findings.is_incomplete {
+        if self.work >= STEP_WORK_MAX {
+            self.findings.limits.insert(SearchLimit::Work);
             return Ok(Examination::INCONCLUSIVE);
         }
+        self.work += COMPARISON_WORK;
         let Some(mut observation) = self.observe(proposal, informer) else {
             return Ok(Examination::INCONCLUSIVE);
         };
         let mut result =
             Examination { verdict: observation.comparison.verdict, is_explained: false };
         if observation.is_shown() || observation.comparison.has_fragment {
-            let mut family = self.index.family(original)?;
-            if !family.iter().any(|member| member.id == copy.id) {
-                family.push(copy.clone());
-            }
+            let family = self.family_of(copy)?;
+            self.work += family.len();
             let (copies, children): (Vec<_>, Vec<_>) =
                 family.into_iter().partition(|member| member.original == original);
             let mut scores = self.measure(&mut observation, &copies, proposal.precision);
@@ -326,6 +339,17 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
         }
         self.examined.push(Examined { original, mode, outline, result });
         Ok(result)
+    }
+
+    /// Returns `copy`, the other copies of its image, and their children.
+    fn family_of(&mut self, copy: &RecordedCopy) -> Result<Vec<RecordedCopy>, I::Error> {
+        let mut members = self.index.family(copy.original);
+        let mut family: Vec<_> = members.by_ref().take(FAMILY_MAX).try_collect()?;
+        if members.next().is_some() {
+            self.findings.limits.insert(SearchLimit::Copies { scored: FAMILY_MAX });
+        }
+        family.push(copy.clone());
+        Ok(family.into_iter().unique_by(|member| (member.id, member.key)).collect())
     }
 
     /// Returns the query's original with this digest, if it has one.
@@ -397,7 +421,7 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
                 Measurement::new(id, fingerprints.correlate(id, &evidence), low, score)
             }));
         }
-        self.tested.scorings += 1;
+        self.tested.count_scoring();
         accuse(&measurements, &evidence.variances, self.tested, seen.mode())
     }
 

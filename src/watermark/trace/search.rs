@@ -6,23 +6,26 @@
 //! 2. the perceptual hash, which survives the removal of the pattern;
 //! 3. the features of each given original;
 //! 4. the pattern and the hash again, within each outline that may be the border of an image.
+//!
+//! Whether a copy is proposed never depends on the copies that were recorded after it.
 
 use std::cell::OnceCell;
+use std::collections::{BTreeMap, BinaryHeap};
 
 use itertools::Itertools as _;
 use stegcluster_imaging::pdq::DihedralHashes;
-use stegcluster_types::PdqHash;
 
 use crate::detect::detector::{Candidate, Detection, Region, Undecoded};
-use crate::detect::known_ids::best_ids;
+use crate::detect::known_ids::likely_ids;
 use crate::suspect::SuspectImage;
-use crate::trace::accuse::CHANCE_MAX;
-use crate::trace::finding::{Findings, LocatedImage, Stray};
-use crate::trace::index::{CopyIndex, RecordedCopy};
+use crate::trace::accuse::{Account, CHANCE_MAX};
+use crate::trace::finding::{Findings, LocatedImage, SearchLimit, Stray};
+use crate::trace::index::{CopyIndex, RecordedCopy, SimilarImage};
 use crate::trace::normal::tail;
 use crate::trace::scorer::{Precision, Proposal, Scorer};
 use crate::verify::original::Original;
 use crate::verify::similarity::{CellFit, Verdict};
+use crate::verify::thumbnail::Lattice;
 use crate::vision::homography::{Homography, Quad, centroid, distance, lerp, rectangle};
 use crate::vision::matching::register;
 use crate::vision::outline::Edges;
@@ -47,8 +50,15 @@ const SAME_OUTLINE_SHARE: f64 = 0.005;
 const CROPPED_OUTLINES_MAX: usize = 4;
 /// The lowest score at which a known id is worth a comparison of the images.
 const KNOWN_ID_SCORE_MIN: f32 = 4.5;
-/// The most known ids, or similar images, that one step proposes.
-const GUESSES_MAX: usize = 3;
+/// Among a million ids, several reach [`KNOWN_ID_SCORE_MIN`] by chance, but hardly any reaches this.
+const RARE_ID_SCORE_MIN: f32 = 6.0;
+/// An id with a lower score is followed only if its thumbnail resembles the suspect this much. Weak real
+/// leaks had about 0.99. Smooth parts of unrelated photos often exceed 0.45.
+const RESEMBLANCE_MIN: f32 = 0.85;
+/// A full search examines at least this many of the images that look alike: see [`nearest_so_far`].
+const FULL_SIMILAR_COUNT: usize = 32;
+/// The same for a quick search.
+const QUICK_SIMILAR_COUNT: usize = 3;
 
 /// How far a trace searches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,8 +102,11 @@ impl<'a> Query<'a> {
 pub fn trace<I: CopyIndex>(index: &I, query: Query<'_>) -> Result<Findings, I::Error> {
     let suspect = query.suspect.image();
     let scorer = Scorer::new(index, query.suspect, query.originals);
-    let mut tracer = Tracer { index, suspect, scorer, ids: None };
+    let mut tracer = Tracer { index, suspect, scorer, effort: query.effort, crowded: Vec::new() };
     tracer.run(query)?;
+    if tracer.crowded.iter().any(|outline| tracer.is_unexplained(outline)) {
+        tracer.scorer.findings.limits.insert(SearchLimit::SimilarImages);
+    }
     Ok(tracer.scorer.finish())
 }
 
@@ -107,8 +120,9 @@ struct Tracer<'a, I> {
     index: &'a I,
     suspect: ImageView<'a>,
     scorer: Scorer<'a, I>,
-    /// The ids of all copies. They are loaded only if no id can be decoded.
-    ids: Option<Vec<u64>>,
+    effort: Effort,
+    /// The outlines that resemble more recorded images than were examined.
+    crowded: Vec<Quad>,
 }
 
 impl<I: CopyIndex> Tracer<'_, I> {
@@ -145,10 +159,13 @@ impl<I: CopyIndex> Tracer<'_, I> {
         drop(whole);
         if !self.is_done() {
             let outline = HashedOutline { corners: border, hashes: query.suspect.pdq().clone() };
+            self.scorer.begin_step();
             self.search_similar(&[outline], Precision::Exact)?;
         }
+        self.scorer.begin_step();
         self.search_originals(query.originals)?;
         if query.effort == Effort::Full || self.scorer.findings.named().next().is_some() {
+            self.scorer.begin_step();
             self.search_outlines()?;
         }
         Ok(())
@@ -190,11 +207,9 @@ impl<I: CopyIndex> Tracer<'_, I> {
             if self.is_done() && self.scorer.findings.images.iter().any(is_explained) {
                 continue;
             }
-            let family = self.index.family(original.sha256)?;
-            let Some(copy) = family.into_iter().find(|copy| copy.original == original.sha256)
-            else {
-                continue;
-            };
+            let family = self.index.family(original.sha256);
+            let first = family.filter_ok(|copy| copy.original == original.sha256).next();
+            let Some(copy) = first.transpose()? else { continue };
             let features = features.get_or_insert_with(|| Features::of_suspect(&self.suspect));
             for layer in &original.layers {
                 stegcluster_imaging::cancel::checkpoint();
@@ -293,14 +308,26 @@ impl<I: CopyIndex> Tracer<'_, I> {
         outlines: &[HashedOutline],
         precision: Precision,
     ) -> Result<(), I::Error> {
-        if self.is_done() || outlines.is_empty() {
+        if self.is_done() {
             return Ok(());
         }
-        let distance = |pdq: &PdqHash| {
-            outlines.iter().filter_map(|outline| outline.hashes.distance(pdq)).min()
+        let count = match self.effort {
+            Effort::Quick => QUICK_SIMILAR_COUNT,
+            Effort::Full => FULL_SIMILAR_COUNT,
         };
-        let similar = self.index.similar(&distance)?;
-        for copy in similar.into_iter().unique_by(|copy| copy.original).take(GUESSES_MAX) {
+        // The account of each image, by its position in the index.
+        let mut chosen = BTreeMap::new();
+        for outline in outlines {
+            let similar = self.index.similar(&|pdq| outline.hashes.distance(pdq));
+            let nearest = nearest_so_far(&similar, count);
+            if nearest.len() < similar.len() {
+                self.crowded.push(outline.corners);
+            }
+            let accounts = [Account::Main].into_iter().chain(std::iter::repeat(Account::LookAlike));
+            chosen.extend(nearest.iter().map(|image| image.position).zip(accounts));
+        }
+        for (position, account) in chosen {
+            let Some(copy) = self.index.copy_at(position)? else { continue };
             let Some(pdq) = copy.pdq else { continue };
             let matches = outlines
                 .iter()
@@ -308,8 +335,10 @@ impl<I: CopyIndex> Tracer<'_, I> {
             let nearest =
                 matches.min_by_key(|&(distance_and_orientation, _)| distance_and_orientation);
             let Some(((_, orientation), outline)) = nearest else { continue };
+            self.scorer.tested.account = account;
             self.propose_outline(copy, &reoriented(&outline.corners, orientation), precision)?;
         }
+        self.scorer.tested.account = Account::Main;
         Ok(())
     }
 
@@ -325,7 +354,7 @@ impl<I: CopyIndex> Tracer<'_, I> {
         Ok(())
     }
 
-    /// Follows `detection`. If there is none, tries the known ids that agree best with `undecoded`.
+    /// Follows `detection`. If there is none, tries the known ids that agree with `undecoded`.
     fn follow(
         &mut self,
         key: usize,
@@ -339,27 +368,28 @@ impl<I: CopyIndex> Tracer<'_, I> {
         if undecoded.candidates.is_empty() {
             return Ok(());
         }
-        let ids = match &mut self.ids {
-            Some(ids) => ids,
-            empty => empty.insert(self.index.ids()?),
-        };
+        let ids = self.index.ids();
+        let id_count: usize = ids.iter().map(|ids| ids.len()).sum();
         let llrs: Vec<_> = undecoded.candidates.iter().map(|candidate| &candidate.llr).collect();
-        let hypotheses = (ids.len() * self.scorer.tested.alignments) as f64;
-        let best = best_ids(&self.index.detector(key).code, &llrs, ids).into_iter();
-        let best = best.filter(|best| best.score >= KNOWN_ID_SCORE_MIN).unique_by(|best| best.id);
-        for best in best.take(GUESSES_MAX) {
-            let stray = self.follow_id(
-                key,
-                best.id,
-                &undecoded.candidates[best.candidate],
-                Precision::Approximate,
-            )?;
-            let is_significant = tail(best.score) * hypotheses <= CHANCE_MAX;
+        let hypotheses = (id_count * self.scorer.tested.alignments) as f64;
+        let lattices: Vec<_> = undecoded.candidates.iter().map(|_| OnceCell::new()).collect();
+        for guess in likely_ids(&self.index.detector(key).code, &llrs, &ids, KNOWN_ID_SCORE_MIN) {
+            stegcluster_imaging::cancel::checkpoint();
+            let candidate = &undecoded.candidates[guess.candidate];
+            let lattice =
+                lattices[guess.candidate].get_or_init(|| Lattice::sample(&self.suspect, candidate));
+            let Some(copy) = self.index.copy(guess.id)? else { continue };
+            let resembles = |lattice| copy.thumbnail.resemblance(lattice) >= RESEMBLANCE_MIN;
+            if guess.score < RARE_ID_SCORE_MIN && !lattice.as_ref().is_some_and(resembles) {
+                continue;
+            }
+            let stray = self.follow_id(key, guess.id, candidate, Precision::Approximate)?;
+            let is_significant = tail(guess.score) * hypotheses <= CHANCE_MAX;
             if let Some(stray) = stray
                 && is_significant
                 && stray != Stray::Unrecorded
             {
-                self.scorer.findings.strays.push((best.id, stray));
+                self.scorer.findings.strays.push((guess.id, stray));
             }
         }
         Ok(())
@@ -394,11 +424,14 @@ impl<I: CopyIndex> Tracer<'_, I> {
         let Some(copy) = self.index.copy(id)?.filter(|copy| copy.key == key) else {
             return Ok(Some(Stray::Unrecorded));
         };
-        let positions = copy.thumbnail.locate(&self.suspect, candidate);
+        let Some(lattice) = Lattice::sample(&self.suspect, candidate) else {
+            return Ok(Some(Stray::Unverified));
+        };
+        let positions = copy.thumbnail.locate(&lattice);
         let verdict = self.score_positions(&copy, positions, precision)?;
         // Before this is called a forgery, look for a part of the image that has the fingerprint.
         if verdict == Some(Verdict::Different) {
-            let positions = copy.thumbnail.locate_part(&self.suspect, candidate);
+            let positions = copy.thumbnail.locate_part(&lattice);
             // One of these positions may resemble the image by chance, so only a match counts.
             if self.score_positions(&copy, positions, precision)? == Some(Verdict::Shown) {
                 return Ok(None);
@@ -428,6 +461,24 @@ impl<I: CopyIndex> Tracer<'_, I> {
         }
         Ok(best)
     }
+}
+
+/// Returns each of `images` that was among the `count` nearest when it was recorded, oldest first.
+///
+/// These include the `count` nearest of all. But a later image cannot displace an earlier one, or come
+/// before it and so raise its threshold. Of n images, about `count` × (1 + ln(n / `count`)) are chosen.
+fn nearest_so_far(images: &[SimilarImage], count: usize) -> Vec<SimilarImage> {
+    let mut distances = BinaryHeap::from(vec![u32::MAX; count]);
+    let mut chosen = Vec::new();
+    for image in images {
+        if let Some(mut farthest) = distances.peek_mut()
+            && image.distance < *farthest
+        {
+            *farthest = image.distance;
+            chosen.push(*image);
+        }
+    }
+    chosen
 }
 
 /// Orders the corners of `outline` so that they begin at the top left of an image that matches it

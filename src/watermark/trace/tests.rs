@@ -8,7 +8,7 @@ use stegcluster_fixtures::images::{PHOTO, noise};
 
 use crate::testing::{Ledger, load, png};
 use crate::trace::accuse::Outcome;
-use crate::trace::finding::{Findings, Stray};
+use crate::trace::finding::{Findings, SearchLimit, Stray};
 use crate::vision::homography::{Homography, Point, Quad, rectangle};
 
 const ANNA: u64 = id(1);
@@ -271,8 +271,7 @@ fn forged_pattern_names_the_forger_or_nobody() {
 #[test]
 fn copy_without_its_pattern_is_traced_in_any_orientation() {
     let (ledger, [anna]) = marked();
-    let own = fold(&anna);
-    let clean = draw(SIDE, SIDE, |x, y| level(&anna, x, y) - own(x, y));
+    let clean = without_pattern(&anna);
     for leak in [rotate90(&clean), flip_horizontal(&clean)] {
         assert_named(&ledger, &scaled(&leak, 400, 400), &[ANNA]);
     }
@@ -395,8 +394,7 @@ fn photo_of_a_screen_is_traced() {
 #[test]
 fn original_undoes_perspective_and_bending_of_a_crop_without_its_pattern() {
     let (ledger, [anna]) = marked();
-    let own = fold(&anna);
-    let clean = draw(SIDE, SIDE, |x, y| level(&anna, x, y) - own(x, y));
+    let clean = without_pattern(&anna);
     let bend = |at: u32, other: u32| f64::from(at) + 0.5 + 2.0 * (f64::from(other) / 45.0).sin();
     let bent = draw(SIDE, SIDE, |x, y| sample(&clean, [bend(x, y), bend(y, x)]).unwrap_or(0.0));
     let outline = [[-90.0, -110.0], [660.0, -40.0], [620.0, 590.0], [-120.0, 680.0]];
@@ -459,4 +457,50 @@ fn suspects_of_any_size_are_handled() {
             assert!(named(&findings).iter().all(|&id| id == ANNA), "{width} × {height}");
         }
     }
+}
+
+/// Returns a leak of `copy` that only the perceptual hash can locate.
+fn without_pattern(copy: &GrayImage) -> GrayImage {
+    let own = fold(copy);
+    draw(SIDE, SIDE, |x, y| level(copy, x, y) - own(x, y))
+}
+
+#[test]
+fn later_files_of_the_same_photo_change_nothing() {
+    let (mut ledger, [anna]) = marked();
+    let whole = without_pattern(&anna);
+    // The hash of this one matches too, but only the original's features align it.
+    let cropped = crop_imm(&whole, 6, 0, SIDE - 6, SIDE).to_image();
+    let results =
+        |ledger: &Ledger| [trace(ledger, &whole, None), trace(ledger, &cropped, Some(PHOTO))];
+    let before = results(&ledger);
+    ledger.record_exports(PHOTO, (100..400).map(id));
+    assert_eq!(before.each_ref().map(named), [[ANNA]; 2]);
+    assert_eq!(results(&ledger), before);
+}
+
+#[test]
+fn image_behind_too_many_look_alikes_needs_its_original_and_the_result_says_so() {
+    for (earlier_files, ids, limits) in
+        [(5, &[ANNA][..], &[][..]), (40, &[], &[SearchLimit::SimilarImages])]
+    {
+        let mut ledger = Ledger::new();
+        ledger.record_exports(PHOTO, (100..).take(earlier_files).map(id));
+        let [anna] = ledger.mark(PHOTO, [ANNA]).map(DynamicImage::into_luma8);
+        let leak = without_pattern(&anna);
+        let findings = trace(&ledger, &leak, None);
+        assert_eq!(named(&findings), ids);
+        assert_eq!(Vec::from_iter(findings.limits), limits);
+        let informed = trace(&ledger, &leak, Some(PHOTO));
+        assert!(named(&informed) == [ANNA] && informed.limits.is_empty(), "{:?}", informed.limits);
+    }
+}
+
+#[test]
+fn first_copies_are_still_scored_after_too_many_more() {
+    let (mut ledger, [anna]) = marked();
+    ledger.record(PHOTO, (100..10_100).map(id));
+    let findings = trace(&ledger, &without_pattern(&anna), None);
+    assert_eq!(named(&findings), [ANNA]);
+    assert_eq!(Vec::from_iter(findings.limits), [SearchLimit::Copies { scored: 10_000 }]);
 }

@@ -32,6 +32,8 @@ const PART_SIGMA: f64 = 2.0;
 const AGREEMENT_SHARE_MIN: f32 = 0.7;
 /// The image and the searched region overlap by at least one of this many parts of the smaller one.
 const OVERLAP_PARTS: usize = 3;
+/// The agreement of two flat cells. It makes flat images prefer a large overlap.
+const FLAT_AGREEMENT: f32 = 0.005;
 /// The most cells of one layer. An image that can be marked has at most 455.
 const CELLS_MAX: usize = 512;
 
@@ -46,13 +48,28 @@ pub struct Thumbnail {
 }
 
 /// A suspect image, sampled on the lattice within the region in which a pattern was found.
-struct Lattice {
+pub(crate) struct Lattice {
     /// The [`steps`] of the cell that begins at each lattice point.
     steps: [Plane; 2],
     /// Maps the lattice's units to the suspect's pixels.
     to_image: Homography,
     /// The centre of the region, in the lattice's units.
     centre: Point,
+}
+
+/// One step of a thumbnail, and the suspect's step in the same place.
+struct StepPair {
+    /// The index of the thumbnail's cell.
+    cell: usize,
+    seen: f32,
+    known: f32,
+}
+
+impl StepPair {
+    fn agreement(&self) -> f32 {
+        let difference = self.seen - self.known;
+        self.seen * self.known - 0.25 * difference * difference + FLAT_AGREEMENT
+    }
 }
 
 /// A possible position of the frame on the lattice.
@@ -129,24 +146,9 @@ impl Thumbnail {
         }))
     }
 
-    /// Returns the likeliest transforms from the frame to `image` that agree with `candidate`, best
-    /// first.
-    pub(crate) fn locate(&self, image: &ImageView, candidate: &Candidate) -> Vec<Homography> {
-        let Some(lattice) = sample_lattice(image, candidate) else { return Vec::new() };
-        let [columns, rows] = self.size();
-        // The pattern was found in the region, so the image cannot just touch it.
-        let steps = lattice.steps.iter().flat_map(|axis| &axis.values);
-        let visible = steps.filter(|step| !step.is_nan()).count();
-        let overlap_min = (visible / (STRIDE * STRIDE)).min(2 * columns * rows) / OVERLAP_PARTS;
-        let positions = self.rank(&lattice, |known, corner| {
-            let mut count = 0;
-            let mut sum = 0.0;
-            lattice.agreements(known, corner).for_each(|(_, agreement)| {
-                count += 1;
-                sum += agreement;
-            });
-            (count >= overlap_min).then_some(sum)
-        });
+    /// Returns the likeliest transforms from the frame to the suspect of `lattice`, best first.
+    pub(crate) fn locate(&self, lattice: &Lattice) -> Vec<Homography> {
+        let positions = self.rank_whole(lattice);
         let best = positions.first().map_or(0.0, |best| best.agreement);
         let agreement_min = best.min(AGREEMENT_SHARE_MIN * best);
         let likeliest = positions.into_iter().take(POSITIONS_MAX);
@@ -154,15 +156,47 @@ impl Thumbnail {
         likeliest.map(|position| lattice.to_image_from(position.corner)).collect()
     }
 
-    /// Like [`Self::locate`], for an `image` that has only a small part of the original, such as its
-    /// subject on another background. Ranks the positions by the part that agrees best.
-    pub(crate) fn locate_part(&self, image: &ImageView, candidate: &Candidate) -> Vec<Homography> {
-        let Some(lattice) = sample_lattice(image, candidate) else { return Vec::new() };
+    /// Returns the correlation with the suspect of `lattice` at the likeliest position, -1 to 1. This
+    /// is far cheaper than [`Self::compare`], which needs a rectified suspect.
+    pub(crate) fn resemblance(&self, lattice: &Lattice) -> f32 {
+        let Some(best) = self.rank_whole(lattice).into_iter().next() else { return 0.0 };
+        let correlation = |layer: &Plane| {
+            let known = steps(layer, 1);
+            let sum = |term: fn(&StepPair) -> f32| -> f32 {
+                lattice.pairs(&known, best.corner).map(|pair| term(&pair)).sum()
+            };
+            let norm = (sum(|it| it.seen * it.seen) * sum(|it| it.known * it.known)).sqrt();
+            sum(|it| it.seen * it.known) / (norm + f32::EPSILON)
+        };
+        self.layers().iter().map(correlation).fold(-1.0, f32::max)
+    }
+
+    /// Ranks the positions by the agreement of all visible cells.
+    fn rank_whole(&self, lattice: &Lattice) -> Vec<Position> {
         let [columns, rows] = self.size();
-        let positions = self.rank(&lattice, |known, corner| {
+        // The pattern was found in the region, so the image cannot just touch it.
+        let steps = lattice.steps.iter().flat_map(|axis| &axis.values);
+        let visible = steps.filter(|step| !step.is_nan()).count();
+        let overlap_min = (visible / (STRIDE * STRIDE)).min(2 * columns * rows) / OVERLAP_PARTS;
+        self.rank(lattice, |known, corner| {
+            let mut count = 0;
+            let mut sum = 0.0;
+            lattice.pairs(known, corner).for_each(|pair| {
+                count += 1;
+                sum += pair.agreement();
+            });
+            (count >= overlap_min).then_some(sum)
+        })
+    }
+
+    /// Like [`Self::locate`], for a suspect that has only a small part of the original, such as its
+    /// subject on another background. Ranks the positions by the part that agrees best.
+    pub(crate) fn locate_part(&self, lattice: &Lattice) -> Vec<Homography> {
+        let [columns, rows] = self.size();
+        let positions = self.rank(lattice, |known, corner| {
             let mut cells = Plane::new(columns, rows);
-            for (cell, agreement) in lattice.agreements(known, corner) {
-                cells.values[cell] += agreement;
+            for pair in lattice.pairs(known, corner) {
+                cells.values[pair.cell] += pair.agreement();
             }
             cells.blurred(PART_SIGMA).values.into_iter().reduce(f32::max)
         });
@@ -200,27 +234,60 @@ impl Thumbnail {
 }
 
 impl Lattice {
-    /// Lays the steps of a thumbnail on the lattice, with their top left corner at this point. For
-    /// each visible step, returns the index of its cell and how well it agrees with the suspect.
-    fn agreements(
-        &self,
-        known: &[Plane; 2],
-        [left, top]: [isize; 2],
-    ) -> impl Iterator<Item = (usize, f32)> {
+    /// Samples `image` within the region in which `candidate` was found.
+    pub fn sample(image: &ImageView, candidate: &Candidate) -> Option<Self> {
+        let period = PERIOD as f64;
+        let spacing = LATTICE as f64;
+        let along = |axis: usize| candidate.region.into_iter().map(move |corner| corner[axis]);
+        let start = |axis: usize| (along(axis).fold(f64::MAX, f64::min) / period).floor() * period;
+        let points = |axis: usize| {
+            let length = along(axis).fold(f64::MIN, f64::max) - start(axis);
+            (length / spacing).ceil() as usize + 1
+        };
+        let [left, top] = [0, 1].map(start);
+        let [width, height] = [0, 1].map(points);
+        width.checked_mul(height).filter(|&points| points <= LATTICE_POINTS_MAX)?;
+        let to_image = Homography::translation([left, top]).then(&candidate.to_suspect);
+        let extent = [width, height].map(|points| points as f64 * spacing);
+        // With one sample per block, lines of text would alias.
+        let resampler = Resampler::new(image, &to_image, extent, [3 * width, 3 * height])?;
+        let blocks = resampler.resample(None).luma.downscale(3.0);
+        let block = |(y, x): (usize, usize)| {
+            let centre = [left + (x as f64 + 0.5) * spacing, top + (y as f64 + 0.5) * spacing];
+            let is_seen = x < width && y < height && contains(&candidate.region, centre);
+            if is_seen { blocks.row(y)[x] } else { f32::NAN }
+        };
+        let mean = |(y, x): (usize, usize)| {
+            iproduct!(y..y + STRIDE, x..x + STRIDE).map(block).sum::<f32>()
+                / (STRIDE * STRIDE) as f32
+        };
+        let cells =
+            Plane { width, height, values: iproduct!(0..height, 0..width).map(mean).collect() };
+        let [x, y] = centroid(&candidate.region);
+        Some(Self { steps: steps(&cells, STRIDE), to_image, centre: [x - left, y - top] })
+    }
+
+    /// Lays the steps of a thumbnail on the lattice, with their top left corner at this point. Returns
+    /// each visible step.
+    fn pairs(&self, known: &[Plane; 2], [left, top]: [isize; 2]) -> impl Iterator<Item = StepPair> {
         let [columns, rows] = known[0].size();
         let [width, height] = self.steps[0].size();
+        // The cells along one axis that lie on the lattice, each with its lattice point.
         let cells = |corner: isize, cells: usize, points: usize| {
-            let on_lattice = move |cell| (cell, (corner + (cell * STRIDE) as isize) as usize);
-            (0..cells).map(on_lattice).filter(move |&(_, point)| point < points)
+            let first_at = |point: isize| ((point - corner).max(0) as usize).div_ceil(STRIDE);
+            let visible = first_at(0)..first_at(points as isize).min(cells);
+            visible.map(move |cell| (cell, (corner + (cell * STRIDE) as isize) as usize))
         };
-        let pairs = iproduct!(cells(top, rows, height), cells(left, columns, width), 0..2);
-        let terms = pairs.map(move |((row, y), (column, x), axis)| {
-            let u = self.steps[axis].row(y)[x];
-            let v = known[axis].row(row)[column];
-            // The constant prefers a large overlap in flat images.
-            (row * columns + column, u * v - 0.25 * (u - v) * (u - v) + 0.005)
+        let pairs = iproduct!(0..2, cells(top, rows, height)).flat_map(move |(axis, (row, y))| {
+            let seen = self.steps[axis].row(y);
+            let known = known[axis].row(row);
+            cells(left, columns, width).map(move |(column, x)| StepPair {
+                cell: row * columns + column,
+                seen: seen[x],
+                known: known[column],
+            })
         });
-        terms.filter(|(_, term)| !term.is_nan())
+        pairs.filter(|pair| !(pair.seen + pair.known).is_nan())
     }
 
     /// Returns the transform to the suspect from a frame whose top left corner is at this point.
@@ -228,35 +295,4 @@ impl Lattice {
         let shift = corner.map(|point| (point * LATTICE as isize) as f64);
         Homography::translation(shift).then(&self.to_image)
     }
-}
-
-/// Samples `image` within the region in which `candidate` was found.
-fn sample_lattice(image: &ImageView, candidate: &Candidate) -> Option<Lattice> {
-    let period = PERIOD as f64;
-    let spacing = LATTICE as f64;
-    let along = |axis: usize| candidate.region.into_iter().map(move |corner| corner[axis]);
-    let start = |axis: usize| (along(axis).fold(f64::MAX, f64::min) / period).floor() * period;
-    let points = |axis: usize| {
-        let length = along(axis).fold(f64::MIN, f64::max) - start(axis);
-        (length / spacing).ceil() as usize + 1
-    };
-    let [left, top] = [0, 1].map(start);
-    let [width, height] = [0, 1].map(points);
-    width.checked_mul(height).filter(|&points| points <= LATTICE_POINTS_MAX)?;
-    let to_image = Homography::translation([left, top]).then(&candidate.to_suspect);
-    let extent = [width, height].map(|points| points as f64 * spacing);
-    // With one sample per block, lines of text would alias.
-    let resampler = Resampler::new(image, &to_image, extent, [3 * width, 3 * height])?;
-    let blocks = resampler.resample(None).luma.downscale(3.0);
-    let block = |(y, x): (usize, usize)| {
-        let centre = [left + (x as f64 + 0.5) * spacing, top + (y as f64 + 0.5) * spacing];
-        let is_seen = x < width && y < height && contains(&candidate.region, centre);
-        if is_seen { blocks.row(y)[x] } else { f32::NAN }
-    };
-    let mean = |(y, x): (usize, usize)| {
-        iproduct!(y..y + STRIDE, x..x + STRIDE).map(block).sum::<f32>() / (STRIDE * STRIDE) as f32
-    };
-    let cells = Plane { width, height, values: iproduct!(0..height, 0..width).map(mean).collect() };
-    let [x, y] = centroid(&candidate.region);
-    Some(Lattice { steps: steps(&cells, STRIDE), to_image, centre: [x - left, y - top] })
 }

@@ -9,9 +9,11 @@ use stegcluster_platform::auth::{ClusterSecret, WatermarkKey};
 use super::*;
 use crate::ledger::Command;
 use crate::ledger::apply::tests::apply_all;
+use crate::ledger::index::Indexer;
+use crate::ledger::keys;
 use crate::ledger::query::Ledger;
 use crate::ledger::restore::tests::erasure_of;
-use crate::store::MemoryStore;
+use crate::store::{Batch, Column, MemoryStore, Store as _, WriteDurability};
 
 fn key() -> WatermarkKey {
     format!("{}==", "A".repeat(54)).try_into().unwrap()
@@ -30,6 +32,7 @@ fn backup(records: &[Record]) -> String {
     let input = BackupInput {
         secret: ClusterSecret::from_bytes(b"the secret of this cluster"),
         template: record("template", ""),
+        indexer: Indexer::default(),
     };
     let mut bytes = Vec::new();
     let mut sink = |chunk| {
@@ -152,4 +155,24 @@ fn other_files_and_endless_lines_are_rejected() {
     let mut endless = BufReader::new(body(&file).as_bytes().chain(repeat(b' ')));
     let result = read(&mut endless, &mut |_, _| Ok(()));
     assert!(matches!(result, Err(BackupError::InvalidLine { line: 2, .. })));
+}
+
+#[test]
+fn first_bytes_are_sent_before_the_last_record_is_read() {
+    let store = Arc::new(MemoryStore::default());
+    let put = |number: u32| Command::Put { record: copy(&number.to_string()) };
+    apply_all(&*store, (0..1000).map(put).collect());
+    let ledger = Ledger::new(store.clone());
+    let indexer = Indexer::default();
+    indexer.update(&ledger).unwrap();
+    let mut batch = Batch::default();
+    batch.put(Column::Ledger, keys::record(0, &copy("999").id), "corrupt");
+    store.write(batch, WriteDurability::Synced).unwrap();
+    let mut sent_bytes = 0;
+    let input = BackupInput { secret: None, template: record("template", ""), indexer };
+    let result = ledger.backup(input, &mut |chunk| {
+        sent_bytes += chunk.len();
+        true
+    });
+    assert!(sent_bytes > 0 && result.is_err(), "{sent_bytes} {result:?}");
 }

@@ -1,20 +1,16 @@
 //! Writes a backup. Begin with [`Ledger::backup`].
 
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 
-use stegcluster_api::ident::FORMAT_OLDEST;
 use stegcluster_api::record::{Erasure, Record};
 use stegcluster_platform::auth::{ClusterSecret, WatermarkKey};
 use stegcluster_types::{Digest, Method};
 
 use super::{BackupHeader, BackupState, UnlistedErasures};
-use crate::ledger::chain::parse_link;
 use crate::ledger::export::{Sink, write_stream};
-use crate::ledger::keys::{self, range_end};
-use crate::ledger::query::{Ledger, get};
-use crate::ledger::state::LedgerState;
-use crate::store::{Column, Reader, StoreError, try_scan};
+use crate::ledger::index::Indexer;
+use crate::ledger::query::{Ledger, record_at};
+use crate::store::StoreError;
 
 /// What a backup needs besides the ledger.
 pub struct BackupInput {
@@ -22,6 +18,8 @@ pub struct BackupInput {
     pub secret: Option<ClusterSecret>,
     /// A blank record with a unique id: the template for erasure records in the tail.
     pub template: Record,
+    /// Knows what the header says about the records, so that it can be sent before they are read.
+    pub indexer: Indexer,
 }
 
 impl Ledger {
@@ -30,20 +28,16 @@ impl Ledger {
     /// # Errors
     /// The store failed, or a record is corrupt.
     pub fn backup(&self, input: BackupInput, sink: Sink<'_>) -> Result<(), StoreError> {
-        self.store.view(&mut |view| {
-            let state = LedgerState::load(view)?;
-            let mut format = FORMAT_OLDEST;
+        input.indexer.view(self, &mut |view, state, index| {
             let mut unlisted = UnlistedErasures::default();
-            let mut visit = |record: &Record| {
-                format = format.max(record.format());
-                unlisted.visit(record);
-            };
-            visit_committed(view, state.generation, &mut visit)?;
+            for position in index.erasures() {
+                unlisted.visit(&record_at(view, state.generation, position)?.1);
+            }
             let tail = missing_erasures(unlisted, &input.template);
             let keys = &state.watermark_keys;
             let head = tail.iter().fold(state.head, |head, record| head.next(record));
             let mut header = BackupHeader {
-                format,
+                format: index.format(),
                 state: BackupState { head },
                 committed: state.head,
                 secret_fingerprint: None,
@@ -59,25 +53,9 @@ impl Ledger {
                 header.watermark_keys = WatermarkKey::seal_all(keys, secret);
             }
             header.sha256 = header.digest();
-            write_stream(view, &state, &header, &tail, false, sink)
+            write_stream(view, state, &header, &tail, false, sink)
         })
     }
-}
-
-/// Calls `visit` with each committed record, in the order of the chain.
-fn visit_committed(
-    view: &dyn Reader,
-    generation: u32,
-    visit: &mut dyn FnMut(&Record),
-) -> Result<(), StoreError> {
-    let links = keys::links(generation);
-    try_scan(view, Column::Ledger, &links, &range_end(&links), &mut |_, link| {
-        // `write_stream` reports a missing record.
-        if let Some(record) = get(view, generation, &parse_link(link)?.1)? {
-            visit(&record);
-        }
-        Ok(ControlFlow::Continue(()))
-    })
 }
 
 /// Returns erasure records for the erased fields that have none. An interrupted restore or a

@@ -1,0 +1,60 @@
+//! Keeps the index of images up to date in the background, and takes its memory from that of the
+//! jobs. Begin with [`run`].
+
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use stegcluster_cluster::ledger::index::{ImageIndex, Indexer};
+use stegcluster_cluster::ledger::query::Ledger;
+use stegcluster_cluster::replica::Replica;
+use stegcluster_cluster::store::StoreError;
+use stegcluster_platform::rt::ClientRt;
+
+use crate::scheduler::pool::Pool;
+
+/// New records are collected for this long, and then indexed together.
+const BATCH_INTERVAL: Duration = Duration::from_millis(200);
+/// The node warns if the index takes more than this share of the jobs' memory.
+const MEMORY_SHARE_WARNED: f64 = 0.25;
+const WARNING: &str = "index memory";
+
+/// Indexes the records as `replica` applies them, on the blocking threads of `rt`.
+pub async fn run(indexer: Indexer, replica: Replica, pool: Pool, rt: ClientRt) {
+    let mut views = replica.views.subscribe();
+    let ledger = Ledger::new(replica.store());
+    let job_bytes = pool.memory_bytes();
+    loop {
+        let applied = views.borrow().applied;
+        let index_bytes = match catch_up(&indexer, &ledger, &rt).await {
+            Ok(index) => index.bytes(),
+            // A failed store stays failed until the node opens it again.
+            Err(cause) => return tracing::warn!(%cause, "cannot update the index of images"),
+        };
+        pool.set_memory_bytes(job_bytes.saturating_sub(index_bytes));
+        replica.metrics.image_index_bytes.set(index_bytes as i64);
+        if index_bytes as f64 > MEMORY_SHARE_WARNED * job_bytes as f64 {
+            let warning = "the ledger's index takes much of the memory for images, so this node may \
+                           reject large ones; restart it with a higher --memory-mib";
+            replica.warnings.set(WARNING, warning.to_owned());
+        }
+        if views.wait_for(|view| view.applied != applied).await.is_err() {
+            return;
+        }
+        tokio::time::sleep(BATCH_INTERVAL).await;
+    }
+}
+
+/// Works in short steps, so that the node can stop between them.
+async fn catch_up(
+    indexer: &Indexer,
+    ledger: &Ledger,
+    rt: &ClientRt,
+) -> Result<ImageIndex, StoreError> {
+    loop {
+        let indexer = indexer.clone();
+        let ledger = ledger.clone();
+        if let ControlFlow::Break(index) = rt.blocking(move || indexer.step(&ledger)).await? {
+            return Ok(index);
+        }
+    }
+}

@@ -120,7 +120,8 @@ pub fn tracer(input: &[u8]) {
         }
     };
     let steps = SlowSteps::of(input);
-    let originals: &[Original] = if steps.aligns_original { &SCENE.originals } else { &[] };
+    let originals: &[&Original] =
+        if steps.aligns_original { &SCENE.originals.each_ref() } else { &[] };
     let query = Query { originals, ..Query::new(&suspect) };
     let Ok(findings) = if steps.searches_pattern {
         trace(&SCENE.index, query)

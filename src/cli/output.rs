@@ -13,6 +13,7 @@ use serde::Serialize;
 use stegcluster_api::record::{MarkOptions, is_invisible};
 use stegcluster_ops::client::{ClientError, RetryError, StopSignal};
 use stegcluster_ops::discovery::DiscoveryError;
+use stegcluster_platform::clock;
 use stegcluster_platform::observe::log::{self, escape_controls};
 use stegcluster_types::Metadata;
 
@@ -39,6 +40,24 @@ pub fn progress_bar(length: usize) -> &'static ProgressBar {
     let style = ProgressStyle::with_template("{bar:30} {pos}/{len} {elapsed} {wide_msg}");
     let style = style.expect("the template is valid");
     PROGRESS_BAR.get_or_init(|| ProgressBar::new(length as u64).with_style(style))
+}
+
+/// Passes `items` on. While they take long, says every few seconds how many are done, such as `{what}: 40
+/// of 200`. Unlike the progress bar, this can run within a batch.
+pub fn with_progress<T>(
+    what: &str,
+    items: impl ExactSizeIterator<Item = T>,
+) -> impl Iterator<Item = T> {
+    const INTERVAL: Duration = Duration::from_secs(3);
+    let total = items.len();
+    let mut shown_at = clock::now();
+    items.enumerate().map(move |(done, item)| {
+        if shown_at.elapsed() >= INTERVAL {
+            eprint(&format!("{what}: {done} of {total}"));
+            shown_at = clock::now();
+        }
+        item
+    })
 }
 
 /// Says why a slow request is being retried. Until it is `done`, shows its time on a terminal, and leaves

@@ -8,14 +8,13 @@ use stegcluster_imaging::png::encoding_bytes;
 
 use crate::mark::copy::CopyOptions;
 use crate::mark::embed::PLANNING_SIDE_MAX;
+use crate::verify::original::{CHROMA_BYTES, FEATURES_BYTES};
 
 /// Memory and work for watermark detection, excluding the image's decoding.
 const SEARCH_BYTES: u64 = 88 << 20;
 const SEARCH_PIXELS: u64 = 10_000_000;
 /// The most pixels that are kept of one original.
 const ORIGINAL_PIXELS_MAX: u64 = 1750 * 1750;
-/// Memory for the reduced chroma of one image.
-const CHROMA_BYTES: u64 = 1 << 20;
 /// Memory for calibrating a watermark, for each pixel of the image that it uses.
 const PLANNING_BYTES_PER_PIXEL: u64 = 17;
 const PLANNING_BYTES_MAX: u64 = PLANNING_BYTES_PER_PIXEL * (PLANNING_SIDE_MAX as u64).pow(2);
@@ -89,7 +88,9 @@ pub fn trace(image: &ImageInfo, originals: &[ImageInfo], keys: u64) -> JobCost {
     };
     // A transparent original is kept on two backgrounds.
     let layers = |it: &ImageInfo| if it.is_jpeg { 1 } else { 2 };
-    let kept = |it: &ImageInfo| it.pixels.min(ORIGINAL_PIXELS_MAX) * layers(it) + CHROMA_BYTES;
+    let kept = |it: &ImageInfo| {
+        (it.pixels.min(ORIGINAL_PIXELS_MAX) + FEATURES_BYTES) * layers(it) + CHROMA_BYTES
+    };
     let phases = originals.iter().map(|original| decoding(original) + 4 * ORIGINAL_PIXELS_MAX);
     let bytes = phases.fold(decoding(image).max(2 * image.pixels + SEARCH_BYTES), u64::max);
     let searches = keys + originals.len() as u64;
@@ -97,6 +98,16 @@ pub fn trace(image: &ImageInfo, originals: &[ImageInfo], keys: u64) -> JobCost {
     JobCost {
         bytes: bytes + originals.iter().map(kept).sum::<u64>(),
         work: BASE_WORK + image.pixels + original_pixels + SEARCH_PIXELS * searches,
+    }
+}
+
+/// Estimates the ranking of `originals`, which are analysed one by one.
+pub fn rank(image: &ImageInfo, originals: &[ImageInfo]) -> JobCost {
+    let bytes = originals.iter().map(|original| trace(image, &[*original], 0).bytes).max();
+    let original_pixels: u64 = originals.iter().map(|it| it.pixels).sum();
+    JobCost {
+        bytes: bytes.unwrap_or(0),
+        work: BASE_WORK + image.pixels + original_pixels + SEARCH_PIXELS,
     }
 }
 

@@ -63,7 +63,8 @@ impl Ledger {
     pub fn trace(&self, leak: &[u8], original: Option<&[u8]>) -> Findings {
         let original = original.map(|file| Original::open(file, Digest::sha256(file)).unwrap());
         let suspect = SuspectImage::open(leak).unwrap();
-        let query = Query { originals: original.as_slice(), ..Query::new(&suspect) };
+        let originals = Vec::from_iter(&original);
+        let query = Query { originals: &originals, ..Query::new(&suspect) };
         let Ok(findings) = trace(&self.index, query);
         findings
     }

@@ -14,6 +14,13 @@ use crate::record::{ChainHead, Recipient, Title, WatermarkId};
 /// The code of the warning of a node that knows a file by its hash, but has too little memory to search it.
 pub const NOT_SEARCHED: &str = "not_searched";
 
+/// Returns the warning for a file that may show more than was found, with originals that were left out.
+pub fn only_ranked() -> Warning {
+    let message = "only the originals that resemble the file were searched; if you suspect another one, \
+                   trace again with that original alone";
+    Warning::new("originals_ranked", message)
+}
+
 /// The verdict of a trace. Only `exact` and `mark` name anybody.
 /// - `exact`: The file is byte-identical to a recorded one.
 /// - `mark`: The file contains a recorded image, with the fingerprint of at least one copy.
@@ -54,6 +61,9 @@ pub struct TraceResponse {
     /// Groups `records`, `images` and `leads` by the image that they are about. Findings with a name come
     /// first.
     pub findings: Vec<Finding>,
+    /// True if the copies that were found fill nearly all of the traced file.
+    #[serde(default)]
+    pub explained: bool,
     /// Present if another trace could say more, about a finding or about a file without any.
     #[serde(
         default,
@@ -81,6 +91,22 @@ impl TraceResponse {
     /// Returns true if the file is proved to come from at least one record.
     pub fn is_traced(&self) -> bool {
         matches!(self.matched, MatchKind::Exact | MatchKind::Mark) && !self.records.is_empty()
+    }
+
+    /// Removes from `originals` those that this response mentions, and returns them. The originals of
+    /// named copies come first.
+    pub fn take_mentioned<T>(
+        &self,
+        originals: &mut Vec<T>,
+        sha256: impl Fn(&T) -> Digest,
+    ) -> Vec<T> {
+        let leads = self.leads.iter().filter_map(|lead| lead.record.as_ref());
+        let recorded = self.records.iter().chain(leads).flat_map(|view| view.record.images());
+        let mut mentioned = Vec::new();
+        for digest in recorded.chain(self.images.iter().map(|image| image.original_sha256)) {
+            mentioned.extend(originals.extract_if(.., |original| sha256(original) == digest));
+        }
+        mentioned
     }
 }
 

@@ -1,14 +1,16 @@
 //! Traces a file to the copies from which it was made. Begin with [`Service::trace`].
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use itertools::Itertools as _;
 use stegcluster_api::codec::Consistency;
+use stegcluster_api::limits::TRACE_ORIGINALS_UNRANKED_MAX;
 use stegcluster_api::record::{ChainHead, Record, Title, WatermarkId};
 use stegcluster_api::trace::{
     CopyScore, DetailObjection, DetectionMode, Lead, LeadKind, MatchKind, TraceGeometry,
-    TraceResponse, TracedImage, what_names_prove,
+    TraceResponse, TracedImage, only_ranked, what_names_prove,
 };
 use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_imaging::ImageError;
@@ -17,8 +19,8 @@ use stegcluster_platform::clock;
 use stegcluster_report::{Report, summary};
 use stegcluster_types::{Digest, Warning};
 use stegcluster_watermark::{
-    CopyIndex as _, Effort, Findings, Geometry, LocatedImage, Original, Outcome, Query, Stray,
-    SuspectImage, cost,
+    CoarseFeatures, CopyIndex as _, Effort, Findings, Geometry, LocatedImage, Original, Outcome,
+    Query, Stray, SuspectImage, cost,
 };
 
 use super::copies::LedgerCopies;
@@ -58,6 +60,14 @@ struct HashedRequest {
     image: HashedFile,
     originals: Vec<HashedFile>,
     consistency: Consistency,
+}
+
+/// What all searches of one request share.
+struct SearchInput {
+    image: InspectedImage,
+    /// The watermark of the record of this file.
+    exact: Option<WatermarkId>,
+    index: LedgerCopies,
 }
 
 /// The result of a trace.
@@ -186,7 +196,7 @@ impl Service {
         })
     }
 
-    /// Searches the image on a codec thread. `exact` is the watermark of the record of this file.
+    /// Searches the image. `exact` is the watermark of the record of this file.
     async fn search(
         &self,
         image: HashedFile,
@@ -197,34 +207,110 @@ impl Service {
     ) -> Result<Traced> {
         let mut uploads = Vec::new();
         for HashedFile { bytes, sha256 } in originals {
-            uploads.push(InspectedImage { file: self.probe(bytes, permit).await?, sha256 });
+            uploads
+                .push(Arc::new(InspectedImage { file: self.probe(bytes, permit).await?, sha256 }));
         }
         let HashedFile { bytes, sha256 } = image;
-        let image = self.probe(bytes, permit).await?;
-        let mut infos: BTreeMap<_, _> =
-            uploads.iter().map(|original| (original.sha256, *original.file.info())).collect();
-        let cost =
-            cost::trace(image.info(), &infos.values().copied().collect_vec(), index.keys() as u64);
-        infos.insert(sha256, *image.info());
-        let search = move |_: Reservation| {
-            let given: Vec<Digest> = uploads.iter().map(|original| original.sha256).collect();
-            let open = |original: InspectedImage| {
-                Original::from_file(original.file.open()?, original.sha256)
-            };
-            let originals: Vec<_> = uploads.into_iter().map(open).try_collect()?;
-            let suspect = match originals.is_empty() {
-                true => SuspectImage::without_colours(image.open()?)?,
-                false => SuspectImage::from_file(image.open()?)?,
-            };
-            drop(image);
-            let exact = exact.map(|id| id.0);
-            let query =
-                Query { suspect: &suspect, originals: &originals, exact, effort: Effort::Full };
-            let findings = stegcluster_watermark::trace(&index, query)?;
-            describe(&findings, &suspect, sha256, &given, &index)
+        let image = InspectedImage { file: self.probe(bytes, permit).await?, sha256 };
+        let files = uploads.iter().map(Arc::as_ref).chain([&image]);
+        let infos = files.map(|it| (it.sha256, *it.file.info())).collect();
+        let input = Arc::new(SearchInput { image, exact, index });
+        let response = if uploads.len() <= TRACE_ORIGINALS_UNRANKED_MAX {
+            self.search_with(&input, uploads, permit).await?
+        } else {
+            self.search_with_likely(&input, uploads, permit).await?
         };
-        Ok(Traced { response: self.run_job(cost, permit.timeout(), search).await??, infos })
+        Ok(Traced { response, infos })
     }
+
+    /// Searches blindly, and then with those of the `originals` that the image may show.
+    async fn search_with_likely(
+        &self,
+        input: &Arc<SearchInput>,
+        mut originals: Vec<Arc<InspectedImage>>,
+        permit: &Permit,
+    ) -> Result<TraceResponse> {
+        let given_count = originals.len();
+        let mut response = self.search_with(input, Vec::new(), permit).await?;
+        let mut likely = response.take_mentioned(&mut originals, |original| original.sha256);
+        if !originals.is_empty() && (likely.is_empty() || !response.explained) {
+            likely.extend(self.rank(input, originals, permit).await?);
+        }
+        let has_left_out = likely.len() < given_count;
+        if !likely.is_empty() {
+            response = self.search_with(input, likely, permit).await?;
+        }
+        if has_left_out && !response.explained {
+            response.warnings.push(only_ranked());
+        }
+        Ok(response)
+    }
+
+    /// Returns those of the `originals` that the image may show, the likeliest first.
+    async fn rank(
+        &self,
+        input: &Arc<SearchInput>,
+        originals: Vec<Arc<InspectedImage>>,
+        permit: &Permit,
+    ) -> Result<Vec<Arc<InspectedImage>>> {
+        let cost = cost::rank(input.image.file.info(), &infos_of(&originals));
+        let input = Arc::clone(input);
+        let cache = self.deps().covers.clone();
+        let rank = move |_: Reservation| {
+            let analyse = |it: &Arc<InspectedImage>| {
+                cache
+                    .get_or_load(it.sha256, || open_original(it).map(|it| CoarseFeatures::new(&it)))
+            };
+            let features: Vec<_> = originals.iter().map(analyse).try_collect()?;
+            let suspect = SuspectImage::without_colours(input.image.file.open()?)?;
+            let analysed = originals.into_iter().zip(features.iter().map(Arc::as_ref));
+            Ok(stegcluster_watermark::rank(&suspect, analysed))
+        };
+        self.run_job(cost, permit.timeout(), rank).await?
+    }
+
+    /// Searches the image on a codec thread, with each of the `originals`.
+    async fn search_with(
+        &self,
+        input: &Arc<SearchInput>,
+        originals: Vec<Arc<InspectedImage>>,
+        permit: &Permit,
+    ) -> Result<TraceResponse> {
+        let keys = input.index.keys() as u64;
+        let cost = cost::trace(input.image.file.info(), &infos_of(&originals), keys);
+        let input = Arc::clone(input);
+        let cache = self.deps().covers.clone();
+        let search = move |_: Reservation| {
+            let SearchInput { image, exact, index } = &*input;
+            let given: Vec<Digest> = originals.iter().map(|original| original.sha256).collect();
+            let open =
+                |it: &Arc<InspectedImage>| cache.get_or_load(it.sha256, || open_original(it));
+            let opened: Vec<_> = originals.iter().map(open).try_collect()?;
+            let suspect = match originals.is_empty() {
+                true => SuspectImage::without_colours(image.file.open()?)?,
+                false => SuspectImage::from_file(image.file.open()?)?,
+            };
+            let query = Query {
+                suspect: &suspect,
+                originals: &opened.iter().map(Arc::as_ref).collect_vec(),
+                exact: exact.map(|id| id.0),
+                effort: Effort::Full,
+            };
+            let findings = stegcluster_watermark::trace(index, query)?;
+            describe(&findings, &suspect, image.sha256, &given, index)
+        };
+        let response = self.run_job(cost, permit.timeout(), search).await;
+        self.update_cache_metrics();
+        response?
+    }
+}
+
+fn infos_of(images: &[Arc<InspectedImage>]) -> Vec<ImageInfo> {
+    images.iter().map(|image| *image.file.info()).collect()
+}
+
+fn open_original(upload: &InspectedImage) -> Result<Original, ImageError> {
+    Original::from_file(upload.file.open()?, upload.sha256)
 }
 
 /// What the ledger says about the files of a request.
@@ -272,6 +358,7 @@ fn response(sha256: Digest) -> TraceResponse {
         leads: Vec::new(),
         images: Vec::new(),
         findings: Vec::new(),
+        explained: false,
         remedy: None,
         file_record: None,
         size: None,
@@ -325,7 +412,12 @@ fn describe(
 ) -> Result<TraceResponse> {
     let ledger = &index.ledger;
     let warnings = suspect.warnings.iter().map(Warning::from).collect();
-    let mut traced = TraceResponse { size: Some(suspect.size()), warnings, ..response(sha256) };
+    let mut traced = TraceResponse {
+        size: Some(suspect.size()),
+        explained: findings.is_explained,
+        warnings,
+        ..response(sha256)
+    };
     traced.warnings.extend(findings.limits.iter().map(|limit| Warning::new(limit.code(), limit)));
     let mut named = Vec::new();
     for image in &findings.images {

@@ -17,6 +17,8 @@ pub struct Findings {
     pub images: Vec<LocatedImage>,
     /// The watermarks that were found outside those images, by id.
     pub strays: Vec<(u64, Stray)>,
+    /// True if the copies that were found fill nearly all of the suspect.
+    pub is_explained: bool,
     /// The limits that have cut the search short.
     pub limits: BTreeSet<SearchLimit>,
 }

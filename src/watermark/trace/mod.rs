@@ -2,13 +2,14 @@
 //!
 //! The search looks up copies in an [`index`], and proposes positions. [`scorer`] measures each
 //! proposal, [`accuse`] decides who is named, and [`thumbnail_check`] withdraws a name that rests only
-//! on a small image. [`finding`] holds the result.
+//! on a small image. [`finding`] holds the result. [`ranking`] chooses the originals for a search.
 
 pub(crate) mod accuse;
 pub(crate) mod finding;
 pub(crate) mod index;
 pub(crate) mod memory_index;
 pub(crate) mod normal;
+pub(crate) mod ranking;
 pub(crate) mod scorer;
 pub(crate) mod search;
 #[cfg(test)]

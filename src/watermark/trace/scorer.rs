@@ -157,7 +157,7 @@ pub(crate) struct Scorer<'a, I> {
     /// The suspect, and its luma.
     source: &'a SuspectImage,
     suspect: ImageView<'a>,
-    originals: &'a [Original],
+    originals: &'a [&'a Original],
     examined: Vec<Examined>,
     /// The work of the current step of the search.
     work: usize,
@@ -174,7 +174,7 @@ fn distance_units(a: &Quad, b: &Quad) -> f64 {
 }
 
 impl<'a, I: CopyIndex> Scorer<'a, I> {
-    pub fn new(index: &'a I, source: &'a SuspectImage, originals: &'a [Original]) -> Self {
+    pub fn new(index: &'a I, source: &'a SuspectImage, originals: &'a [&'a Original]) -> Self {
         Self {
             index,
             source,
@@ -363,7 +363,7 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
         let thumbnail = &proposal.copy.thumbnail;
         match informer {
             Some(Informer { index, to_original }) => {
-                let original = &self.originals[index];
+                let original = self.originals[index];
                 Observation::informed(self.source, to_suspect, thumbnail, original, &to_original)
             }
             None => Observation::blind(&self.suspect, to_suspect, thumbnail),

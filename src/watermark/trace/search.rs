@@ -75,8 +75,9 @@ pub enum Effort {
 pub struct Query<'a> {
     /// The image that may contain copies.
     pub suspect: &'a SuspectImage,
-    /// The originals for informed detection. Other images are detected blindly.
-    pub originals: &'a [Original],
+    /// The originals for informed detection. Other images are detected blindly. Each one takes
+    /// about as long as a blind search, so choose among many with [`rank`](crate::rank).
+    pub originals: &'a [&'a Original],
     /// The id of the copy whose file is identical to the suspect's, if the caller knows one. That
     /// copy is examined first.
     pub exact: Option<u64>,
@@ -107,7 +108,7 @@ pub fn trace<I: CopyIndex>(index: &I, query: Query<'_>) -> Result<Findings, I::E
     if tracer.crowded.iter().any(|outline| tracer.is_unexplained(outline)) {
         tracer.scorer.findings.limits.insert(SearchLimit::SimilarImages);
     }
-    Ok(tracer.scorer.finish())
+    Ok(Findings { is_explained: tracer.is_done(), ..tracer.scorer.finish() })
 }
 
 /// A part of the suspect that may be an image, with its perceptual hashes.
@@ -197,7 +198,7 @@ impl<I: CopyIndex> Tracer<'_, I> {
         Ok(())
     }
 
-    fn search_originals(&mut self, originals: &[Original]) -> Result<(), I::Error> {
+    fn search_originals(&mut self, originals: &[&Original]) -> Result<(), I::Error> {
         let mut features = None;
         for original in originals {
             // A named copy may hide another image, if that was pasted in before it was marked.
@@ -213,7 +214,7 @@ impl<I: CopyIndex> Tracer<'_, I> {
             let features = features.get_or_insert_with(|| Features::of_suspect(&self.suspect));
             for layer in &original.layers {
                 stegcluster_imaging::cancel::checkpoint();
-                for to_suspect in register(&layer.features(), features) {
+                for to_suspect in register(layer.features(), features) {
                     let to_suspect = layer.to_pixels.then(&to_suspect);
                     self.scorer.score(Proposal::new(
                         copy.clone(),

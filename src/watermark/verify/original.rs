@@ -2,10 +2,12 @@
 //! watermark remains. Begin with [`Original`].
 
 use std::cell::OnceCell;
+use std::sync::OnceLock;
 
 use itertools::izip;
 use nalgebra::{SMatrix, SVector};
 use stegcluster_imaging::ImageError;
+use stegcluster_imaging::cache::Cacheable;
 use stegcluster_imaging::decode::{Image, ImageFile};
 use stegcluster_imaging::luma::{contrasting_background, luma};
 use stegcluster_types::{Background, Digest};
@@ -24,6 +26,9 @@ use crate::vision::sift::Features;
 
 /// An original is downscaled to at most this many pixels, squared.
 const SIDE_MAX: f64 = 1400.0;
+/// The most memory for the features of one layer, and for the reduced chroma of one image.
+pub(crate) const FEATURES_BYTES: u64 = 3 << 20;
+pub(crate) const CHROMA_BYTES: u64 = 1 << 20;
 /// The side of the cells in which a suspect is compared with an original, in units.
 pub(crate) const CELL_UNITS: f64 = 16.0;
 /// Slower changes than a blur of this many samples are not part of the residual.
@@ -62,10 +67,19 @@ pub(crate) struct Layer {
     luma: Image,
     /// Maps units to the pixels of `luma`.
     pub to_pixels: Homography,
+    /// They are computed on first use.
+    features: OnceLock<Features>,
+}
+
+impl Cacheable for Original {
+    fn bytes(&self) -> usize {
+        let layers = self.layers.iter().map(|layer| layer.bytes() + FEATURES_BYTES as usize);
+        layers.sum::<usize>() + CHROMA_BYTES as usize
+    }
 }
 
 impl Original {
-    /// Decodes an image file whose digest is `sha256`. Keeps at most 4 MB, or 7 MB if it is
+    /// Decodes an image file whose digest is `sha256`. Keeps at most 7 MB, or 13 MB if it is
     /// transparent.
     ///
     /// # Errors
@@ -98,21 +112,25 @@ impl Layer {
         let factor = ((luma.shape.pixels() as f64).sqrt() / SIDE_MAX).max(1.0);
         let factor = if factor < DOWNSCALE_FACTOR_MIN { 1.0 } else { factor };
         let to_pixels = frame.to_pixels().then(&Homography::scaling([1.0 / factor; 2]));
-        Self { luma: downscale_grey(luma, factor), to_pixels }
+        Self { luma: downscale_grey(luma, factor), to_pixels, features: OnceLock::new() }
     }
 
-    /// Returns the heap memory in bytes.
+    /// Returns the heap memory in bytes, without the features.
     pub fn bytes(&self) -> usize {
         self.luma.raster.len()
     }
 
-    pub fn features(&self) -> Features {
-        Features::of_original(&ImageView::from_grey(&self.luma))
+    pub fn image(&self) -> ImageView<'_> {
+        ImageView::from_grey(&self.luma)
+    }
+
+    pub fn features(&self) -> &Features {
+        self.features.get_or_init(|| Features::of_original(&self.image()))
     }
 
     /// Rectifies the original to `frame`. `to_original` maps that frame to the original's own.
     pub fn reference(&self, frame: Frame, to_original: &Homography) -> Option<Reference> {
-        let image = ImageView::from_grey(&self.luma);
+        let image = self.image();
         let to_image = to_original.then(&self.to_pixels);
         let resampler = Resampler::new(&image, &to_image, frame.extent(), frame.samples())?;
         Some(Reference { frame, luma: resampler.resample(None).luma, mask: OnceCell::new() })

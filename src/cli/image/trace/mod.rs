@@ -4,8 +4,10 @@
 mod originals;
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use stegcluster_api::codec::Consistency;
+use stegcluster_api::trace::only_ranked;
 use stegcluster_ops::advice;
 use stegcluster_platform::clock;
 use stegcluster_report::{Report, summary};
@@ -40,6 +42,9 @@ pub struct TraceArgs {
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
     /// The unchanged file that was marked, or a directory of such files; may be repeated
+    ///
+    /// Up to three files are all searched. A directory, or more files, are first ranked on this
+    /// machine, and only the likely ones are sent to a node.
     #[arg(long = "original", value_name = "PATH")]
     originals: Vec<PathBuf>,
     /// Also search subdirectories, for images and for originals
@@ -76,12 +81,13 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
     let originals = Originals::find(&client, &args.originals, args.recursive, consistency)?;
     let open = |path| open_report(path, batch.paths().chain(originals.paths()), args.force);
     let report = args.report.as_deref().map(open).transpose()?;
+    let has_left_out_originals = AtomicBool::new(false);
     let trace = |path: PathBuf, worker: &Worker| {
         let file = files::read(&path)?;
         for unused in originals.too_large(file.len() as u64) {
             worker.warn(unused, "not used, because it does not fit into a request with the image");
         }
-        let response = originals.trace(file.len() as u64, |originals| {
+        let response = originals.trace(&file, |originals| {
             Ok(worker.send(|first| client.trace(first, &file, originals, consistency))?)
         })?;
         let summary = summary(&response, !args.originals.is_empty());
@@ -92,10 +98,14 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
             lines.extend(summary.remedy.map(|remedy| advice::describe(remedy).to_owned()));
             format!("{}: {}\n", path.escaped(), lines.join("\n  "))
         });
-        response
-            .warnings
-            .iter()
-            .for_each(|warning| worker.warn(&path, &advice::warning_text(warning)));
+        for warning in &response.warnings {
+            // A batch says this only once.
+            if *warning == only_ranked() {
+                has_left_out_originals.store(true, Ordering::Relaxed);
+            } else {
+                worker.warn(&path, &advice::warning_text(warning));
+            }
+        }
         if let Some(target) = &report {
             let located = originals.read_located(&response)?;
             let page = Report {
@@ -120,6 +130,9 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
     let results = batch.run(&servers, |image| image.path.clone(), trace);
     let traced = results.iter().filter(|&&is_traced| is_traced).count();
     let untraced = results.len() - traced;
+    if has_left_out_originals.into_inner() {
+        output::error(&format!("--original: {}", only_ranked().message));
+    }
     let code = batch.finish(&format!("{traced} traced, {untraced} not traced"));
     Ok(exit::worst(code, if untraced > 0 { exit::NEGATIVE } else { exit::OK }))
 }

@@ -120,6 +120,17 @@ struct DescriptorBlock([[f32; LANES]; DESCRIPTOR_LEN]);
 ///
 /// There are at most four. They are coarse, and the caller must verify them by content.
 pub(crate) fn register(original: &Features, suspect: &Features) -> Vec<Homography> {
+    select(&fits(original, suspect), original.size, suspect.size)
+}
+
+/// Returns the evidence for the best position of the original in the suspect, or 0 if there is none.
+/// A match that agrees with it adds up to 2.2.
+pub(crate) fn best_score(original: &Features, suspect: &Features) -> f64 {
+    fits(original, suspect).first().map_or(0.0, |best| best.score)
+}
+
+/// Returns the transforms that enough matches agree with, best first.
+fn fits(original: &Features, suspect: &Features) -> Vec<Registration> {
     let matches = [false, true].map(|is_dark| find_matches(original, suspect, is_dark)).concat();
     let side = (original.size[0] * original.size[1]).sqrt();
     let mut fits: Vec<Registration> = Vec::new();
@@ -136,7 +147,7 @@ pub(crate) fn register(original: &Features, suspect: &Features) -> Vec<Homograph
         }
     }
     fits.sort_by(|a, b| b.score.total_cmp(&a.score));
-    select(&fits, original.size, suspect.size)
+    fits
 }
 
 /// Returns the matches of each dark or each bright keypoint of the original.

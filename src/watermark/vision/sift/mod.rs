@@ -24,6 +24,8 @@ const SUSPECT: Budget =
     Budget { pixels_max: 2.1e6, first_octave: 1000, second_octave: 500, later_octaves: 250 };
 const ORIGINAL: Budget =
     Budget { pixels_max: 1.0e6, first_octave: 250, second_octave: 250, later_octaves: 200 };
+const COARSE: Budget =
+    Budget { pixels_max: 0.4e6, first_octave: 170, second_octave: 80, later_octaves: 55 };
 const STRETCHED: Budget =
     Budget { pixels_max: 0.1e6, first_octave: 50, second_octave: 50, later_octaves: 50 };
 /// The factors by which two further views of an original are widened and heightened.
@@ -64,6 +66,36 @@ pub(crate) struct Features {
     pub descriptors: Vec<Descriptor>,
 }
 
+/// [`Features`] with one byte for each value of a descriptor, in a third of the memory.
+pub(crate) struct PackedFeatures {
+    size: [f64; 2],
+    keypoints: Box<[Keypoint]>,
+    descriptors: Vec<[i8; DESCRIPTOR_LEN]>,
+}
+
+impl PackedFeatures {
+    /// The byte for the value 1.
+    const UNIT: f32 = i8::MAX as f32;
+
+    /// Returns up to `count` of the features, the coarsest ones.
+    pub fn coarsest(&self, count: usize) -> Features {
+        let first = self.keypoints.len().saturating_sub(count);
+        // Rounding has changed the length, and matching needs exactly 1.
+        let unpack = |bytes: &[i8; DESCRIPTOR_LEN]| {
+            let squares: i32 = bytes.iter().map(|&byte| i32::from(byte).pow(2)).sum();
+            let scale = (squares.max(1) as f32).sqrt().recip();
+            bytes.map(|byte| f32::from(byte) * scale)
+        };
+        let descriptors = self.descriptors[first..].iter().map(unpack).collect();
+        Features { size: self.size, keypoints: self.keypoints[first..].to_vec(), descriptors }
+    }
+
+    /// Returns the heap memory in bytes.
+    pub fn bytes(&self) -> usize {
+        size_of_val(&*self.keypoints) + size_of_val(&*self.descriptors)
+    }
+}
+
 /// Bounds the time and memory for one image.
 struct Budget {
     /// A larger image is downscaled.
@@ -93,7 +125,19 @@ impl Features {
     pub fn of_original(image: &ImageView) -> Self {
         let mut features = Self::new(image, &ORIGINAL);
         STRETCHES.into_iter().for_each(|zoom| features.extract(image, &STRETCHED, zoom));
+        features.descriptors.shrink_to_fit();
         features
+    }
+
+    /// Returns about a thousand coarse features of an original.
+    pub fn coarse(image: &ImageView) -> Self {
+        Self::new(image, &COARSE)
+    }
+
+    pub fn packed(self) -> PackedFeatures {
+        let pack = |values: &Descriptor| values.map(|v| (v * PackedFeatures::UNIT).round() as i8);
+        let descriptors = self.descriptors.iter().map(pack).collect();
+        PackedFeatures { size: self.size, keypoints: self.keypoints.into(), descriptors }
     }
 
     fn new(image: &ImageView, budget: &Budget) -> Self {

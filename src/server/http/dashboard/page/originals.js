@@ -1,6 +1,5 @@
 // Finds the originals that the ledger knows, and traces an image with them, in several requests if
-// necessary. `cli/image/trace/originals.rs` does the same for the command line. Start at
-// `traceWithOriginals`.
+// necessary. The node ranks the originals of each request. Start at `traceWithOriginals`.
 
 import { fileDigest, requestJson } from "./api.js";
 import { shortList } from "./format.js";
@@ -104,7 +103,7 @@ async function traceInBatches(query, originals, freeBytes) {
     const triedCount = last.batch.length - likely.length;
     if (triedCount <= 0) {
       const isSkipped = last.batch.length < likely.length + queue.length;
-      if (isSkipped) last.response.warnings.push("not all originals were used; crop to one image, and trace again");
+      if (isSkipped) last.response.warnings.push({ code: "originals_skipped", message: "not all originals were used; crop to one image, and trace again" });
       return last;
     }
     const found = mentionedImages(last.response);

@@ -4,8 +4,8 @@
 use itertools::Itertools as _;
 use stegcluster_api::codec::RecordView;
 use stegcluster_api::trace::{
-    CopyScore, DetectionMode, Finding, Lead, LeadKind, MatchKind, TraceGeometry, TraceResponse,
-    TracedImage, what_names_prove,
+    COPY_SUBTRACTED, CopyScore, DetectionMode, Finding, Lead, LeadKind, MatchKind, TraceGeometry,
+    TraceResponse, TracedImage, what_names_prove,
 };
 use stegcluster_types::Remedy;
 
@@ -72,12 +72,22 @@ pub fn summary(response: &TraceResponse, has_originals: bool) -> Summary {
         entries.push(entry);
     }
     entries.extend(findings.iter().map(|finding| finding.entry(response, has_originals)));
+    let mut lead_entries: Vec<Entry> = Vec::new();
     for finding in &response.findings {
         let is_unproved_image = response.is_traced() && finding.records.is_empty();
         let leads = finding.leads.iter().filter_map(|&lead| response.leads.get(lead));
-        entries
-            .extend(leads.map(|lead| lead_entry(lead, is_unproved_image && lead.record.is_some())));
+        for lead in leads {
+            let entry = lead_entry(lead, is_unproved_image && lead.record.is_some());
+            match lead_entries.last_mut() {
+                // Many files of one image give the same lead.
+                Some(last) if last.headline == entry.headline => last.details.extend(entry.details),
+                Some(_) | None => lead_entries.push(entry),
+            }
+        }
     }
+    entries.extend(lead_entries);
+    let tampering = response.warnings.iter().find(|warning| warning.code == COPY_SUBTRACTED);
+    entries.extend(tampering.map(|warning| Entry::new(format!("caution: {}", warning.message))));
     if entries.is_empty() {
         entries.push(Entry::new(match (response.ledger_empty, has_originals) {
             (true, _) => {
@@ -153,8 +163,17 @@ impl ProvedFinding<'_> {
         }
         let advice = if is_informed { "" } else { "; add the original for stronger evidence" };
         for view in &self.copies {
-            let own = scores().filter(|score| score.record == view.record.id);
-            let chance = own.filter_map(|score| score.chance_if_forged).reduce(f64::min);
+            let own = || scores().filter(|score| score.record == view.record.id);
+            let shares: Option<Vec<f32>> = own().map(|score| score.marked_share).collect();
+            if let Some(share) = shares.into_iter().flatten().reduce(f32::max) {
+                details.push(format!(
+                    "only about {} of the image carries the watermark for {}; the name holds only for that \
+                     part, so look for a published crop",
+                    percent(share.into()),
+                    recipient(view)
+                ));
+            }
+            let chance = own().filter_map(|score| score.chance_if_forged).reduce(f64::min);
             if let Some(chance) = chance.filter(|it| *it > CHANCE_MIN && !is_file(view)) {
                 let name = recipient(view);
                 let odds = odds(chance);
@@ -187,12 +206,8 @@ impl ProvedFinding<'_> {
     /// Returns what the names prove. In a chain, each copy has an image of its own, and the weakest
     /// evidence counts.
     fn proves(&self, response: &TraceResponse) -> String {
-        let images =
-            || response.images.iter().filter(|image| image.named().any(|score| self.has(score)));
-        let is_blind = images().any(|image| image.detection == DetectionMode::Blind);
-        let detection = if is_blind { DetectionMode::Blind } else { DetectionMode::Informed };
-        let evidence_pixels = images().map(|image| image.evidence_pixels).min().flatten();
-        what_names_prove(self.copies.len(), detection, evidence_pixels)
+        let is_own = |image: &&TracedImage| image.named().any(|score| self.has(score));
+        what_names_prove(&response.images.iter().filter(is_own).collect_vec())
     }
 
     /// Describes one of the copies, with its parents.
@@ -299,6 +314,7 @@ pub fn odds(chance: f64) -> String {
 #[cfg(test)]
 mod tests {
     use stegcluster_fixtures::records::child_record;
+    use stegcluster_types::ForgeryCheck;
 
     use super::*;
     use stegcluster_fixtures::traces::{UNCHANGED, copy, lead, naming};
@@ -400,6 +416,18 @@ the copy made for carl
     }
 
     #[test]
+    fn watermark_in_a_part_is_no_name_for_the_whole_image() {
+        let mut response = naming(&[&[&copy("anna", "a")]]);
+        response.images[0].scores[0].marked_share = Some(0.11);
+        let text = text(&response);
+        assert!(text.contains("\na part of the image was made from this copy"), "{text}");
+        assert!(
+            text.contains("only about 11 % of the image carries the watermark for anna"),
+            "{text}"
+        );
+    }
+
+    #[test]
     fn name_without_its_original_says_so() {
         let lines = findings_in(&naming(&[&[&copy("anna", "a")]]), true);
         assert!(lines.last().unwrap().contains("not compared with its original"), "{lines:?}");
@@ -452,20 +480,21 @@ the copy made for carl
     #[test]
     fn each_name_says_what_it_proves() {
         let mut response = naming(&[&[&copy("anna", "a")]]);
-        for (detection, pixels, limit) in [
-            (DetectionMode::Blind, None, "only a trace with the original checks for forgery"),
-            (DetectionMode::Informed, None, "a thumbnail may have been enough"),
-            (DetectionMode::Informed, Some(450), "reaches up to 450 pixels"),
+        for (detection, check, limit) in [
+            (DetectionMode::Blind, ForgeryCheck::NotChecked, "forgery was not checked"),
+            (DetectionMode::Informed, ForgeryCheck::Thumbnail, "a thumbnail could explain this"),
+            (DetectionMode::Informed, ForgeryCheck::LargerPost, "only a larger post could"),
         ] {
             response.images[0].detection = detection;
-            response.images[0].evidence_pixels = pixels;
+            response.images[0].forgery_check = Some(check);
+            response.images[0].evidence_pixels = Some(450);
             let summary = summary(&response, false);
             let proves = summary.entries[0].details.last().unwrap();
             assert!(
                 proves.contains("from a smaller image of it that somebody published"),
                 "{proves}"
             );
-            assert!(proves.contains(limit), "{proves}");
+            assert!(proves.contains(limit) && !proves.contains("450"), "{proves}");
             assert_eq!(summary.remedy.is_some(), detection == DetectionMode::Blind);
         }
     }

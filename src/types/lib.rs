@@ -17,7 +17,7 @@ pub use self::embedding::{
     RobustCapacity,
 };
 pub use self::marking::{
-    Attack, Background, CopyFormat, Metadata, Robustness, RobustnessCheck, Signal,
+    Attack, Background, CopyFormat, ForgeryCheck, Metadata, Robustness, RobustnessCheck, Signal,
 };
 pub use self::text::is_invisible;
 

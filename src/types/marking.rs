@@ -161,3 +161,15 @@ display_as_json!(CopyFormat);
 display_as_json!(Background);
 display_as_json!(Robustness);
 display_as_json!(Signal);
+
+/// Which published image of a named copy could explain a leak. The weakest evidence comes first.
+/// - `not_checked`: Forgery was not checked, because the trace lacked the original.
+/// - `thumbnail`: A thumbnail could explain the leak.
+/// - `larger_post`: No thumbnail of the whole image explains it, but a larger post could.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ForgeryCheck {
+    NotChecked,
+    Thumbnail,
+    LargerPost,
+}

@@ -100,5 +100,6 @@ pub use stegcluster_imaging::metadata::MetadataPolicy;
 pub use stegcluster_imaging::pdq::DihedralHashes;
 pub use stegcluster_imaging::{ImageError, subprocess};
 pub use stegcluster_types::{
-    Attack, Background, CopyFormat, Digest, PdqHash, Robustness, RobustnessCheck, Signal,
+    Attack, Background, CopyFormat, Digest, ForgeryCheck, PdqHash, Robustness, RobustnessCheck,
+    Signal,
 };

@@ -12,6 +12,14 @@ from trials import Case
 # The long sides of the published images, in pixels.
 SMALL_SIDES = (200, 260, 400)
 LARGE_SIDES = (640, 1080)
+TEASER_SIDE = 640
+# The parts that the victim has published: the ends of their rows and of their columns, as shares of the image.
+TEASERS = {
+    "a tenth in the centre": ((0.34, 0.66), (0.34, 0.66)),
+    "a quarter in a corner": ((0.5, 1), (0, 0.5)),
+    "a strip": ((0.28, 0.45), (0, 1)),
+    "one half": ((0, 1), (0.42, 0.92)),
+}
 
 
 def with_thumbnail(base, victim, side, gain=1):
@@ -49,6 +57,19 @@ def without_coarse(original, add):
     return original + 2 * (change - resized(coarse, *original.shape[1::-1]))
 
 
+def with_teaser(base, victim, part):
+    """Gives one part of `base` the low frequencies of that part of the victim's copy, as it was published."""
+    (top, bottom), (left, right) = (np.int32(np.multiply(ends, length))
+                                    for ends, length in zip(part, base.shape[:2], strict=True))
+    area, result = np.s_[top:bottom, left:right], np.float32(base)
+    result[area] = with_thumbnail(base[area], victim[area], TEASER_SIDE)
+    return result
+
+
+def is_teaser(row):
+    return row.startswith("frame from a teaser")
+
+
 def forgery_row(name, side):
     return f"frame from {side} pixels: {name}"
 
@@ -66,5 +87,10 @@ def cases(copies, photo):
             guilty = copies[:1] if name.startswith("own copy") else []
             make = functools.partial(forge, original, own, add)
             yield Case(forgery_row(name, side), make, guilty, [photo], copies[-1:])
+    for name, part in TEASERS.items():
+        forged = functools.partial(with_teaser, original, victim, part)
+        for suffix, make in (("", lambda forged=forged: jpeg(forged(), 85)),
+                             (", posted", lambda forged=forged: jpeg(posted(forged())))):
+            yield Case(f"frame from a teaser: {name}{suffix}", make, [], [photo], copies[-1:])
     for name, leak in REAL_LEAKS.items():
         yield Case(f"real: {name}", functools.partial(leak, victim), copies[-1:], [photo])

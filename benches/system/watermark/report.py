@@ -22,6 +22,8 @@ SIMPLE_PAIRS = ("chain: copy marked again", "chain: saved, marked again", "colla
 FRAMED_SHARE_MAX = 0.1
 # At most this share of the real leaks may lose a name to the check for thumbnails.
 WITHDRAWN_SHARE_MAX = 0.01
+# At most this share of the real leaks may get the remark about a part of the image without deserving it.
+PARTIAL_SHARE_MAX = 0.01
 is_small_forgery = functools.partial(framing.is_forgery_from, framing.SMALL_SIDES)
 is_large_forgery = functools.partial(framing.is_forgery_from, framing.LARGE_SIDES)
 
@@ -52,6 +54,11 @@ def guilty_named(outcomes):
 
 def wrong(outcomes):
     return f"{sum(outcome.is_wrong for outcome in outcomes)} of {len(outcomes):,}"
+
+
+def called_partial(outcomes):
+    with_names = [outcome for outcome in outcomes if outcome.named]
+    return with_names and share(sum(outcome.is_partial for outcome in with_names), len(with_names))
 
 
 def in_order(outcomes):
@@ -139,6 +146,10 @@ class Report:
         real = (it for it in self.outcomes if it.column == column and not it.row.startswith("frame"))
         return [outcome for outcome in real if outcome.right or outcome.withdrawn]
 
+    def whole_leaks(self, column):
+        """Returns the real leaks, without those in which each copy fills only a part of the image."""
+        return [it for it in self.real_leaks(column) if not it.row.endswith(("halves", "tiles"))]
+
     def withdrawn_cell(self, column):
         real = self.real_leaks(column)
         return real and share(sum(bool(outcome.withdrawn) for outcome in real), len(real))
@@ -176,6 +187,8 @@ class Report:
         yield self.row("victim named, forgeries from 400 pixels or less", wrong, "framing", is_small_forgery)
         yield self.row("victim named, forgeries from 640 or 1,080 pixels", wrong, "framing", is_large_forgery)
         yield ["real leaks in which a name became a lead", *map(self.withdrawn_cell, self.columns)]
+        yield self.row("names from a teaser that hold only for a part", called_partial, "framing", framing.is_teaser)
+        yield ["real leaks that wrongly get that remark", *map(called_partial, map(self.whole_leaks, self.columns))]
         yield attack("uninvolved recipient named, other attacks", wrong, lambda row: not row.startswith("frame"))
         yield attack("both recipients of a chain or collage named", traced, SIMPLE_PAIRS.__contains__)
         yield attack("all recipients named, other chains and collages", traced, is_harder_pair)
@@ -260,6 +273,9 @@ class Report:
                   (errors, f"{errors} requests failed"),
                   (sum(it.is_wrong for it in forged) > FRAMED_SHARE_MAX * len(forged), "thumbnails framed too many"),
                   (sum(bool(it.withdrawn) for it in real) > WITHDRAWN_SHARE_MAX * len(real), "too many became leads")]
+        whole = [outcome for column in BASELINE_OF for outcome in self.whole_leaks(column)]
+        partial_count = sum(outcome.is_partial for outcome in whole)
+        checks.append((partial_count > PARTIAL_SHARE_MAX * len(whole), "too many were said to be marked only in part"))
         if self.load:
             checks += [
                 (self.load.elections, "tracing caused an election"),

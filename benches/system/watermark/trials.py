@@ -68,6 +68,8 @@ class Outcome:
     framed_scores: list
     # How many guilty copies are only leads, although their fingerprints are strong enough for a name.
     withdrawn: int
+    # True if the result says that a named copy is only in a part of the image.
+    is_partial: bool
 
     @property
     def right(self):
@@ -99,6 +101,7 @@ def judge(section, case, source, column, status, response):
             log(f"WRONG NAME ({column}): {section}, {case.row}, {source.name}: "
                 f"{record['mark']['for']} ({record['id']})")
     scores = [score for image in response.get("images") or [] for score in image["scores"]]
+    is_partial = any("marked_share" in score for score in scores)
     scores = [(score["record"], score["fingerprint"]) for score in scores if score.get("fingerprint") is not None]
     leads = [lead for lead in response.get("leads") or [] if "detail" in lead]
     return Outcome(
@@ -110,6 +113,7 @@ def judge(section, case, source, column, status, response):
         innocent_scores=[score for record, score in scores if record not in guilty + framed],
         framed_scores=[score for record, score in scores if record in framed],
         withdrawn=sum(lead["record"]["id"] in guilty for lead in leads),
+        is_partial=is_partial,
     )  # fmt: skip
 
 

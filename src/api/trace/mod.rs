@@ -3,8 +3,10 @@
 
 mod findings;
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
-use stegcluster_types::{Digest, Remedy, Warning};
+use stegcluster_types::{Digest, ForgeryCheck, Remedy, Warning};
 use utoipa::ToSchema;
 
 use super::codec::RecordView;
@@ -20,6 +22,9 @@ pub fn only_ranked() -> Warning {
                    trace again with that original alone";
     Warning::new("originals_ranked", message)
 }
+
+/// The code of the warning that somebody has subtracted a copy from an image that names another.
+pub const COPY_SUBTRACTED: &str = "copy_subtracted";
 
 /// The verdict of a trace. Only `exact` and `mark` name anybody.
 /// - `exact`: The file is byte-identical to a recorded one.
@@ -216,9 +221,11 @@ pub struct TracedImage {
     pub threshold: f32,
     /// The lower score that is enough if the periodic pattern names the same copy.
     pub confirmation_threshold: f32,
-    /// The watermark of each named copy was found in detail that needs this many pixels, on the long side
-    /// of the whole image. A source with fewer pixels is unlikely, unless it is a crop, or was scaled
-    /// without smoothing.
+    /// What could explain the weakest name. Absent if nobody is named.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub forgery_check: Option<ForgeryCheck>,
+    /// Only for programs that were written for version 0.3.0; use `forgery_check` instead. A forger needs a
+    /// published image with a longer side than this, often a much longer one.
     /// Absent if nobody is named, if detection is blind, or if the traced file has too little detail.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub evidence_pixels: Option<u32>,
@@ -237,28 +244,34 @@ impl TracedImage {
     }
 }
 
-/// Returns what the names of `copies` copies of one image prove. See [`TracedImage::proves`].
-pub fn what_names_prove(
-    copies: usize,
-    detection: DetectionMode,
-    evidence_pixels: Option<u32>,
-) -> String {
-    let source = match copies {
-        1 => "this copy, or from a smaller image of it",
+/// Returns what the names in `images` prove. The weakest evidence counts. See [`TracedImage::proves`].
+pub fn what_names_prove(images: &[&TracedImage]) -> String {
+    let named = || images.iter().flat_map(|image| image.named());
+    let is_partial = named().all(|score| score.marked_share.is_some());
+    let copies: BTreeSet<_> = named().map(|score| &score.record).collect();
+    let subject = match (is_partial, copies.len()) {
+        (true, 1) => "a part of the image was",
+        (true, 2..) => "parts of the image were",
+        _ => "the image was",
+    };
+    let source = match copies.len() {
+        0 | 1 => "this copy, or from a smaller image of it",
         _ => "these copies, or from smaller images of them",
     };
-    let limit = match (detection, evidence_pixels) {
-        (DetectionMode::Blind, _) => "only a trace with the original checks for forgery".to_owned(),
-        (DetectionMode::Informed, Some(pixels)) => {
-            format!(
-                "the evidence reaches up to {pixels} pixels, so a published image of about that size would have been enough"
-            )
-        }
-        (DetectionMode::Informed, None) => {
-            "the fine detail did not confirm this, so a thumbnail may have been enough".to_owned()
+    let checks = images.iter().map(|image| match (image.forgery_check, image.detection) {
+        (Some(check), _) => check,
+        // A node of version 0.3.0 does not send the field.
+        (None, DetectionMode::Blind) => ForgeryCheck::NotChecked,
+        (None, DetectionMode::Informed) => ForgeryCheck::Thumbnail,
+    });
+    let limit = match checks.min() {
+        None | Some(ForgeryCheck::NotChecked) => "forgery was not checked",
+        Some(ForgeryCheck::Thumbnail) => "a thumbnail could explain this",
+        Some(ForgeryCheck::LargerPost) => {
+            "only a larger post could explain this, not a thumbnail of the whole image"
         }
     };
-    format!("the image was made from {source} that somebody published; {limit}")
+    format!("{subject} made from {source} that somebody published; {limit}")
 }
 
 /// How strongly one copy's watermark is present in the traced file.
@@ -283,6 +296,11 @@ pub struct CopyScore {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 0, maximum = 1)]
     pub chance_if_forged: Option<f64>,
+    /// The rectangles with the copy's watermark cover this share of the visible image. Only present if the copy
+    /// is named, and if the rest of the image certainly lacks its watermark.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 0, maximum = 1)]
+    pub marked_share: Option<f32>,
 }
 
 /// The geometric transform from a watermarked copy to the traced image.

@@ -35,6 +35,8 @@ const SCORES_MAX: usize = 1000;
 /// A fingerprint with a lower score than this looks absent, not weak.
 const NOISE_SCORE_MAX: f32 = 3.0;
 const IS_ORIGINAL: &str = "this file is the original";
+const IS_SUBTRACTED: &str = "somebody has subtracted another copy's watermark from this image, so it was \
+    tampered with, and the name may be forged";
 const IS_UNRECORDED: &str =
     "the watermark is one of this cluster, but the ledger has no record of it";
 
@@ -499,10 +501,12 @@ fn describe_image(
             named: copy.is_named(),
             chance: None,
             chance_if_forged: None,
+            marked_share: None,
         };
         if let Outcome::Named { chance, chance_if_forged } = copy.outcome {
             score.chance = Some(chance);
             score.chance_if_forged = Some(chance_if_forged);
+            score.marked_share = copy.marked_share;
             traced.chance = Some(traced.chance.map_or(chance, |other| other.max(chance)));
             named.push(NamedCopy { fingerprint: copy.fingerprint, record: record.clone() });
         }
@@ -535,10 +539,7 @@ fn describe_image(
     }
     let Geometry { outline, corners, part, scale, degrees, is_mirrored, aspect } = image.geometry;
     let detection = if image.is_informed { DetectionMode::Informed } else { DetectionMode::Blind };
-    let evidence_pixels = image.scores.evidence_pixels;
-    let proves = is_anybody_named
-        .then(|| what_names_prove(image.named().count(), detection, evidence_pixels));
-    traced.images.push(TracedImage {
+    let mut described = TracedImage {
         original_sha256: image.original,
         title: own_title.unwrap_or(mark.title),
         width: mark.width,
@@ -550,10 +551,21 @@ fn describe_image(
         copies: image.scores.copies.len() as u64,
         threshold: image.scores.threshold,
         confirmation_threshold: image.scores.confirmation_threshold,
-        evidence_pixels,
-        proves,
+        forgery_check: None,
+        evidence_pixels: image.scores.evidence_pixels,
+        proves: None,
         scores,
-    });
+    };
+    if is_anybody_named {
+        described.forgery_check = Some(image.scores.forgery_check);
+        described.proves = Some(what_names_prove(&[&described]));
+        if image.scores.has_subtracted_copy() {
+            traced
+                .warnings
+                .push(Warning::new(stegcluster_api::trace::COPY_SUBTRACTED, IS_SUBTRACTED));
+        }
+    }
+    traced.images.push(described);
     Ok(())
 }
 

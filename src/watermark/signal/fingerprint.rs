@@ -101,6 +101,18 @@ impl Fingerprints {
         Plane { width, height, values }.high_passed(HIGH_PASS_SIGMA)
     }
 
+    /// Returns the chips of `id` that [`Self::correlate`] multiplies with the weights of `evidence`.
+    pub fn unfiltered(&self, id: u64, evidence: &Evidence) -> Plane {
+        let [width, height] = evidence.weights.size();
+        let levels = &*LEVELS;
+        let chips = self.chips(id, evidence.band, width * height);
+        Plane {
+            width,
+            height,
+            values: chips.into_iter().map(|chip| levels[usize::from(chip)]).collect(),
+        }
+    }
+
     /// Returns each tile's part of the score of `id`. Their sum is the score of the whole image.
     pub fn correlate(&self, id: u64, evidence: &Evidence) -> Tiles {
         let chips = self.chips(id, evidence.band, evidence.weights.values.len());
@@ -122,7 +134,8 @@ impl Fingerprints {
 /// What a suspect image says about the chips: a vector of length 1, or of zeros.
 pub(crate) struct Evidence {
     band: Band,
-    weights: Plane,
+    /// One weight for each chip.
+    pub weights: Plane,
     /// Each tile's part of the squared length. It is the variance of that tile's part of a score.
     pub variances: Tiles,
 }

@@ -9,6 +9,7 @@
 //!    fingerprint must also pass a lower threshold by itself.
 
 use itertools::{Itertools as _, iproduct};
+use stegcluster_types::ForgeryCheck;
 
 use crate::signal::fingerprint::{TILES, Tiles};
 use crate::trace::normal::{combine, tail, threshold};
@@ -118,6 +119,9 @@ pub struct CopyScore {
     pub pattern: f32,
     /// What these scores prove.
     pub outcome: Outcome,
+    /// The share of the visible image that has the fingerprint of a named copy, 0 to 1. `None` unless the
+    /// rest certainly lacks it.
+    pub marked_share: Option<f32>,
 }
 
 /// What the scores of a copy prove.
@@ -159,13 +163,20 @@ pub struct Scores {
     pub threshold: f32,
     /// The fingerprint score that confirms a strong pattern.
     pub confirmation_threshold: f32,
-    /// The fingerprint of each named copy was found in detail that needs this many pixels on the
-    /// image's long side. A smaller source is unlikely, unless it was scaled without smoothing.
+    /// What could explain the weakest name.
+    pub forgery_check: ForgeryCheck,
+    /// The long side, in pixels, at which the finest band with each named fingerprint begins. A forger
+    /// needs more than that.
     /// `None` if detection is blind, or if the suspect has too little detail.
     pub evidence_pixels: Option<u32>,
 }
 
 impl Scores {
+    /// Returns true if a score is so far below zero that somebody has subtracted that copy.
+    pub fn has_subtracted_copy(&self) -> bool {
+        self.copies.iter().any(|copy| copy.fingerprint < -self.threshold)
+    }
+
     /// Restores the order of [`Self::copies`].
     pub(crate) fn sort(&mut self) {
         self.copies.sort_by(|a, b| {
@@ -241,8 +252,13 @@ impl Judge {
             copy.fingerprint.min(copy.fine())
         };
         let pattern = copy.pattern;
-        let result =
-            |fingerprint, outcome| CopyScore { id: copy.id, fingerprint, pattern, outcome };
+        let result = |fingerprint, outcome| CopyScore {
+            id: copy.id,
+            fingerprint,
+            pattern,
+            outcome,
+            marked_share: None,
+        };
 
         // The first and the third test.
         let alone = tail(whole) * self.fingerprint_hypotheses;
@@ -312,6 +328,10 @@ pub(crate) fn accuse(
         copies: copies.iter().map(|copy| judge.judge(copy)).collect(),
         threshold: threshold(CHANCE_MAX / judge.fingerprint_hypotheses),
         confirmation_threshold: threshold(CHANCE_IF_FORGED_MAX / judge.forgery_hypotheses),
+        forgery_check: match mode {
+            Mode::Blind => ForgeryCheck::NotChecked,
+            Mode::Informed => ForgeryCheck::Thumbnail,
+        },
         evidence_pixels: None,
     };
     scores.sort();

@@ -2,9 +2,11 @@
 //!
 //! The search looks up copies in an [`index`], and proposes positions. [`scorer`] measures each
 //! proposal, [`accuse`] decides who is named, and [`thumbnail_check`] withdraws a name that rests only
-//! on a small image. [`finding`] holds the result. [`ranking`] chooses the originals for a search.
+//! on a small image. [`coverage`] notes if only a part of the image has the watermark.
+//! [`finding`] holds the result. [`ranking`] chooses the originals for a search.
 
 pub(crate) mod accuse;
+pub(crate) mod coverage;
 pub(crate) mod finding;
 pub(crate) mod index;
 pub(crate) mod memory_index;

@@ -15,7 +15,7 @@ use crate::suspect::SuspectImage;
 use crate::trace::accuse::{CopyScore, Hypotheses, Measurement, Outcome, Scores, accuse};
 use crate::trace::finding::{Findings, Geometry, LocatedImage, SearchLimit, Stray};
 use crate::trace::index::{CopyIndex, RecordedCopy};
-use crate::trace::thumbnail_check;
+use crate::trace::{coverage, thumbnail_check};
 use crate::verify::observation::{Mode, Observation};
 use crate::verify::original::Original;
 use crate::verify::similarity::{CellFit, Verdict};
@@ -317,7 +317,7 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
                 self.examined.push(Examined { original, mode, outline, result });
                 return Ok(result);
             }
-            self.check_for_thumbnails(&observation, &copies, &mut scores);
+            self.check_for_thumbnails(&observation, &copies, geometry.scale, &mut scores);
             relatives.extend(self.parents(proposal, &copies[0])?);
             relatives.extend(children_of(proposal, informer, &scores, children));
             let image = LocatedImage {
@@ -422,7 +422,14 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
             }));
         }
         self.tested.count_scoring();
-        accuse(&measurements, &evidence.variances, self.tested, seen.mode())
+        let mut scores = accuse(&measurements, &evidence.variances, self.tested, seen.mode());
+        for score in scores.copies.iter_mut().filter(|score| score.is_named()) {
+            let Some(copy) = copies.iter().find(|copy| copy.id == score.id) else { continue };
+            let chips = self.index.detector(copy.key).fingerprints.unfiltered(copy.id, &evidence);
+            score.marked_share =
+                coverage::marked_share(&chips, &evidence.weights, &copy.thumbnail.structure());
+        }
+        scores
     }
 
     /// Applies [`thumbnail_check`] to the named copies, if the original is known.
@@ -430,6 +437,7 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
         &self,
         seen: &Observation,
         copies: &[RecordedCopy],
+        scale: f64,
         scores: &mut Scores,
     ) {
         if !scores.copies.iter().any(CopyScore::is_named) {
@@ -444,7 +452,7 @@ impl<'a, I: CopyIndex> Scorer<'a, I> {
             let chips = |band: Band| fingerprints.signal(copy.id, band, band.chips(seen.frame));
             measured.push((copy.id, detail.strengths(&chips(Band::Fine), &chips(Band::Low))));
         }
-        thumbnail_check::apply(scores, &measured, seen.frame);
+        thumbnail_check::apply(scores, &measured, seen.frame, scale);
     }
 
     /// Scores the code word of each copy in a `residual` that covers `frame`.

@@ -5,6 +5,7 @@ use image::imageops::{FilterType, crop_imm, flip_horizontal, replace, resize, ro
 use image::{DynamicImage, GrayImage, Luma};
 use itertools::{Itertools as _, iproduct};
 use stegcluster_fixtures::images::{PHOTO, noise};
+use stegcluster_types::ForgeryCheck;
 
 use crate::testing::{Ledger, load, png};
 use crate::trace::accuse::Outcome;
@@ -240,18 +241,41 @@ fn thumbnail_under_other_detail_is_only_a_lead() {
 #[test]
 fn evidence_reaches_only_as_far_as_the_leak() {
     let (ledger, [anna]) = marked();
-    let pixels = |leak: &GrayImage, original| {
+    let check = |leak: &GrayImage, original| {
         let findings = trace(&ledger, leak, original);
         assert_eq!(named(&findings), [ANNA]);
-        findings.images[0].scores.evidence_pixels
+        findings.images[0].scores.forgery_check
     };
-    assert_eq!(pixels(&anna, Some(PHOTO)), Some(360));
-    assert_eq!(pixels(&anna, None), None);
-    for side in [260, 330] {
-        assert!(pixels(&scaled(&anna, side, side), Some(PHOTO)) < Some(side));
-    }
+    assert_eq!(check(&anna, Some(PHOTO)), ForgeryCheck::LargerPost);
+    assert_eq!(check(&anna, None), ForgeryCheck::NotChecked);
     let enlarged = scaled(&scaled(&anna, 150, 150), SIDE, SIDE);
-    assert_eq!(pixels(&enlarged, Some(PHOTO)), None);
+    for leak in [scaled(&anna, 260, 260), resize(&anna, 400, 400, FilterType::Nearest), enlarged] {
+        assert_eq!(check(&leak, Some(PHOTO)), ForgeryCheck::Thumbnail);
+    }
+}
+
+#[test]
+fn teaser_in_the_original_is_reported_as_a_part_but_a_real_crop_is_not() {
+    let (ledger, [anna]) = marked();
+    let shares = |leak: &GrayImage| {
+        assert_named(&ledger, leak, &[ANNA]).map(|it| it.images[0].scores.copies[0].marked_share)
+    };
+    let teaser = crop_imm(&anna, 128, 0, 256, 256).to_image();
+    let mut forged = original();
+    replace(&mut forged, &teaser, 128, 0);
+    for share in shares(&forged) {
+        assert!(share.is_some_and(|share| (0.15..0.35).contains(&share)), "{share:?}");
+    }
+    assert_eq!([shares(&anna), shares(&teaser)], [[None; 2]; 2]);
+}
+
+#[test]
+fn subtracted_copy_is_noticed() {
+    let (ledger, [anna, bob]) = marked();
+    let forged = draw(SIDE, SIDE, |x, y| 1.5 * level(&bob, x, y) - 0.5 * level(&anna, x, y));
+    let is_noticed =
+        |leak| trace(&ledger, leak, Some(PHOTO)).images[0].scores.has_subtracted_copy();
+    assert!(is_noticed(&forged) && !is_noticed(&bob));
 }
 
 #[test]

@@ -8,6 +8,8 @@
 //! The limits were chosen on ten photos of 1,920 pixels, on smaller and coarser JPEGs of them, and on six
 //! drawn graphics. docs/BENCHMARKS.md has the results for ten other photos.
 
+use stegcluster_types::ForgeryCheck;
+
 use crate::signal::frame::Frame;
 use crate::trace::accuse::{Outcome, Scores};
 use crate::verify::detail::{BAND_EDGES, BANDS, BandStrength, Estimate, Strengths};
@@ -28,22 +30,32 @@ const REACHED_SHARE_MIN: f32 = 0.15;
 const PRESENT_ERRORS: f32 = 5.0;
 /// A difference of this many standard errors is certain.
 const CERTAIN_ERRORS: f32 = 2.5;
+/// An image with at most this long side, in pixels, is a thumbnail.
+const THUMBNAIL_PIXELS_MAX: f64 = 400.0;
 
-/// Takes the name from each copy that fails the test, and sets [`Scores::evidence_pixels`]. `measured`
-/// has the id and the strengths of each copy whose scores are no coincidence.
-pub(crate) fn apply(scores: &mut Scores, measured: &[(u64, Strengths)], frame: Frame) {
+/// Takes the name from each copy that fails the test, and sets [`Scores::forgery_check`]. `measured`
+/// has the id and the strengths of each copy whose scores are no coincidence. The suspect shows `frame` at
+/// this `scale`.
+pub(crate) fn apply(scores: &mut Scores, measured: &[(u64, Strengths)], frame: Frame, scale: f64) {
     let all: Vec<&Strengths> = measured.iter().map(|(_, strengths)| strengths).collect();
     let highest_shares = highest_shares(&all);
-    let mut reaches = Vec::new();
+    let mut finest_bands = Vec::new();
     for copy in scores.copies.iter_mut().filter(|copy| copy.is_named()) {
         let Some((_, own)) = measured.iter().find(|(id, _)| *id == copy.id) else { continue };
         match objection(own, highest_shares, frame) {
             Some(outcome) => copy.outcome = outcome,
-            None => reaches.push(reach_pixels(own, frame)),
+            None => finest_bands.push(finest_band(own)),
         }
     }
     // `None` is the lowest value, so one copy without a known reach decides.
-    scores.evidence_pixels = reaches.into_iter().min().flatten();
+    let band = finest_bands.into_iter().min().flatten();
+    // An enlarged and sharpened thumbnail reaches every band but the last. One that was scaled without
+    // smoothing may reach that too.
+    let long_side = frame.pixels[0].max(frame.pixels[1]) as f64 * scale.min(1.0);
+    if band == Some(BANDS - 1) && long_side.round() > THUMBNAIL_PIXELS_MAX {
+        scores.forgery_check = ForgeryCheck::LargerPost;
+    }
+    scores.evidence_pixels = band.map(|band| band_start_pixels(band, frame));
     scores.sort();
 }
 
@@ -81,13 +93,17 @@ fn highest_shares(all: &[&Strengths]) -> [f32; BANDS] {
     })
 }
 
-/// Returns the long side of the smallest image that has the finest band in which the copy was found.
-fn reach_pixels(own: &Strengths, frame: Frame) -> Option<u32> {
-    let band = own.iter().rposition(|strength| strength.is_some_and(is_reached))?;
+/// Returns the finest band in which the copy was found.
+fn finest_band(own: &Strengths) -> Option<usize> {
+    own.iter().rposition(|strength| strength.is_some_and(is_reached))
+}
+
+/// Returns the long side of the smallest image that has anything of `band`.
+fn band_start_pixels(band: usize, frame: Frame) -> u32 {
     let [width, height] = frame.extent();
     // One cycle needs two pixels. The result is rounded down to tens.
     let pixels = (2.0 * BAND_EDGES[band] * width.max(height)) as u32 / 10 * 10;
-    Some(pixels.min(frame.pixels[0].max(frame.pixels[1]) as u32))
+    pixels.min(frame.pixels[0].max(frame.pixels[1]) as u32)
 }
 
 /// Returns true if the source of the suspect certainly had this band.
@@ -159,7 +175,9 @@ mod tests {
 
     #[test]
     fn evidence_reaches_the_finest_band_with_the_watermark() {
-        let reach = |details| reach_pixels(&strengths(1.0, details, 0.05), PHOTO);
+        let reach = |details| {
+            finest_band(&strengths(1.0, details, 0.05)).map(|band| band_start_pixels(band, PHOTO))
+        };
         assert_eq!(reach([1.0, 1.0, 1.0]), Some(450));
         assert_eq!(reach([1.0, 0.1, 0.0]), Some(220));
         assert_eq!(reach([0.1, 0.0, 0.0]), None);

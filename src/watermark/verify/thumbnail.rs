@@ -134,6 +134,12 @@ impl Thumbnail {
         layers
     }
 
+    /// Returns 1 for each cell that stands out from its neighbours, and 0 where the image is flat.
+    pub(crate) fn structure(&self) -> Plane {
+        const FLAT_LEVELS_MAX: f32 = 1.5;
+        self.layers()[0].high_passed(1.0).map(|level| f32::from(level.abs() > FLAT_LEVELS_MAX))
+    }
+
     /// Compares the thumbnail with a suspect image that was rectified to its frame.
     pub(crate) fn compare(&self, suspect: &Rectified) -> Option<Comparison> {
         let cell = cell_pixels(self.frame) * self.frame.units_per_pixel();

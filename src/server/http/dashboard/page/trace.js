@@ -193,6 +193,9 @@ function limits({ scores, detection, similarity }) {
   const weak = scores.filter((score) => score.named && score.chance_if_forged > CHANCE_MIN);
   const advice = isBlind ? " Add the original for stronger evidence." : "";
   const texts = weak.map((score) => `If the pattern was forged, the chance for ${nameOf(score)} is ${odds(score.chance_if_forged)}.${advice}`);
+  for (const score of scores.filter((score) => score.marked_share !== undefined)) {
+    texts.push(`Only about ${percent(score.marked_share)} of the image carries the watermark for ${nameOf(score)}. The name holds only for that part, so look for a published crop.`);
+  }
   if (similarity < SIMILARITY_WARNED) {
     const consequence = isBlind ? "Add the original to confirm the name before you act on it." : "The name holds only for that part; the rest was changed or added.";
     texts.push(`Only ${percent(similarity)} of it matches the recorded image. ${consequence}`);

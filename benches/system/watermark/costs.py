@@ -61,20 +61,20 @@ def recipients_of(record, count, rng):
         yield record | {"id": text[32:], "stego_sha256": text, "mark": mark}
 
 
-def unrelated_records(record, count, rng, others):
-    """Yields records of other images, with ten recipients each. Their thumbnails show parts of `others`."""
+def unrelated_records(record, count, rng, others, recipients=10):
+    """Yields records of other images, with so many recipients each. Their thumbnails show parts of `others`."""
     # Older builds have other names for these fields.
     hash_field, thumbnail_field = ("pdq", "thumbnail") if "pdq" in record else ("looks", "sketch")
     real = base64.b64decode(record["mark"][thumbnail_field])
     header, cells, aspect = real[:8], len(real) - 8, record["mark"]["width"] / record["mark"]["height"]
     columns = min((n for n in range(1, cells + 1) if cells % n == 0), key=lambda n: abs(n * n - cells * aspect))
     sources = [scaled(load(path)[..., 1], 0.25) for path in others]
-    for first in range(0, count, 10):
+    for first in range(0, count, recipients):
         part = cropped(sources[rng.integers(len(sources))], rng.uniform(0.1, 1), *rng.random(2))
         thumbnail = base64.b64encode(header + resized(part, columns, cells // columns).tobytes()).decode()
         image = {"cover_sha256": rng.bytes(32).hex(), hash_field: rng.bytes(32).hex()}
         image["mark"] = record["mark"] | {thumbnail_field: thumbnail}
-        yield from recipients_of(record | image, min(10, count - first), rng)
+        yield from recipients_of(record | image, min(recipients, count - first), rng)
 
 
 def restore(node, records):
@@ -84,6 +84,10 @@ def restore(node, records):
         status, body = nodes.fetch(f"{node.url}/admin/backup/restore", lines, timeout=120)
         if status != 200 or json.loads(body)["added"] != len(batch):
             raise SystemExit(f"cannot add records: {status} {body[:300]}")
+    wait_until_idle(node)
+
+
+def wait_until_idle(node):
     for _ in range(120):
         before_s = nodes.cpu_s(node.process.pid)
         time.sleep(0.5)

@@ -4,22 +4,25 @@
 Prints the medians of requests per second, of the nodes' CPU time per request, and of the failover
 time. Each build runs its own `bench` and `failover-drill`. Those write test records, which skip the
 hash chain and the indexes, so the workload `ledger` commits real records with wrk. `guide` is the
-deployment guide's load, from a client in Python. `upload` sends large files. Needs Linux.
+deployment guide's load, from a client in Python. `upload` sends large files. `cover-sent` is
+the embed of throughput.py, and also shows its limit: hashing and copying the result. Needs Linux.
 
     benches/system/paired.py old/stegcluster new/stegcluster
     benches/system/paired.py old/stegcluster new/stegcluster --only commit,guide --rounds 5
 """
 
 import argparse
+import hashlib
 import json
 import os
 import pathlib
 import statistics
 import subprocess
 import tempfile
+import timeit
 
 from nodes import Cluster, cpu_s, post_form
-from throughput import COMMIT, wrk
+from throughput import COMMIT, COVER, embed_request, read_response, run_clients, wrk
 
 ASSETS = pathlib.Path(__file__).resolve().parents[2] / "assets"
 OUTSIDE_CLIENT = ASSETS.parent / "tests/e2e/outside/load.py"
@@ -69,6 +72,21 @@ def upload(cluster):
     return {"CPU ms/MiB": (cpu_ms(cluster) - before_ms) / (UPLOADS * UPLOAD_MIB)}
 
 
+def cover_sent(cluster):
+    """Lets 20 clients embed 50 kB in a photo of 1920x1080, which each request contains."""
+    for node in cluster.nodes:
+        request, size = embed_request(node, COVER)
+    before_ms = cpu_ms(cluster)
+    load = run_clients([node.http_port for node in cluster.nodes], 20, 5, request, read_response)
+    if load["failed"]:
+        raise SystemExit(f"{load['failed']} embeds failed")
+    cost_ms = (cpu_ms(cluster) - before_ms) / load["requests"]
+    result = os.urandom(size)
+    limit_s = statistics.median(timeit.repeat(lambda: hashlib.sha256(bytearray(result)), number=1, repeat=50))
+    return {"requests/s": load["rate"], "CPU ms/request": cost_ms,
+            "ms to hash and copy the result": 1000 * limit_s, "MB/result": size / 1e6}
+
+
 def measure(binary, workload, directory):
     """Returns the figures of one run, by their units."""
     if workload in FAILOVERS:
@@ -82,6 +100,8 @@ def measure(binary, workload, directory):
         cluster.wait_healthy()
         if workload == "upload":
             return upload(cluster)
+        if workload == "cover-sent":
+            return cover_sent(cluster)
         (directory / "passphrase").write_text("a passphrase for the benchmark\n")
         before_ms = cpu_ms(cluster)
         if workload == "guide":
@@ -100,7 +120,7 @@ def measure(binary, workload, directory):
 
 
 def main():
-    workloads = [*FAILOVERS, "upload", "ledger", "guide", *WORKLOADS]
+    workloads = [*FAILOVERS, "upload", "ledger", "guide", "cover-sent", *WORKLOADS]
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("binaries", nargs=2, type=os.path.abspath, metavar="BINARY")
     parser.add_argument("--only", default=",".join(workloads), help="default: %(default)s")

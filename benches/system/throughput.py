@@ -204,7 +204,7 @@ def run_clients(ports, clients, seconds, request, read):
     elapsed = time.monotonic() - started
     times.sort()
     return {"rate": len(times) / elapsed, "p50": times[len(times) // 2] * 1e3,
-            "p99": times[len(times) * 99 // 100] * 1e3, "failed": failed}
+            "p99": times[len(times) * 99 // 100] * 1e3, "failed": failed, "requests": len(times)}
 
 
 def loopback_baseline(size, clients, seconds):
@@ -259,19 +259,21 @@ def commits(args, directory, cluster, leader, rows):
             etcd.stop()
 
 
+def embed_request(node, cover):
+    """Returns the bytes of an embed request, and the size of the PNG that it gives."""
+    body = form(cover)
+    headers = {"Content-Type": f"multipart/form-data; boundary={BOUNDARY}", "Accept": "image/png"}
+    code, png = fetch(f"{node.url}/api/v1/embed", body, headers)
+    if code != 200:
+        raise SystemExit(f"embed: {code} {png[:300]}")
+    head = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
+    request = f"POST /api/v1/embed HTTP/1.1\r\nHost: localhost\r\n{head}Content-Length: {len(body)}\r\n\r\n"
+    return request.encode() + body, len(png)
+
+
 def embeds(args, directory, cluster, leader, rows):
     for label, cover in (("cover sent", COVER), ("own cover", None)):
-        body = form(cover)
-        headers = {
-            "Content-Type": f"multipart/form-data; boundary={BOUNDARY}", "Accept": "image/png",
-        }
-        code, png = fetch(f"{leader.url}/api/v1/embed", body, headers)
-        if code != 200:
-            raise SystemExit(f"embed: {code} {png[:300]}")
-        size = len(png)
-        head = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
-        request = (f"POST /api/v1/embed HTTP/1.1\r\nHost: localhost\r\n{head}"
-                   f"Content-Length: {len(body)}\r\n\r\n").encode() + body
+        request, size = embed_request(leader, cover)
         for clients in args.clients or (1, 20):
             baseline = loopback_baseline(size, clients, args.seconds)
             rows.append(show(f"loopback: {size} bytes", clients, baseline))

@@ -73,7 +73,7 @@ pub fn jpeg_luma(file: &[u8]) {
     assert_eq!(luma.raster.len() as u64, pixels);
 }
 
-/// Encodes arbitrary rows above a precompressed tail. The PNG must decode to the same samples.
+/// Encodes arbitrary top rows and a tail with our own coder. The PNG must decode to the same samples.
 pub fn png_tail(input: &[u8]) {
     let Some((&[width, height, kind, count], samples)) = input.split_first_chunk() else {
         return;
@@ -94,11 +94,11 @@ pub fn png_tail(input: &[u8]) {
         from.iter().copied().cycle().take(bytes).collect()
     };
     let raster = filled(own, row_bytes * shape.height as usize);
-    let rows = u32::from(count) % shape.height;
+    let rows = u32::from(count) % (shape.height + 1);
     let top = filled(other, rows as usize * row_bytes);
 
     let mut image = Image { shape, raster };
-    let file = DeflatedTail::new(&image, rows).encode(&top, []);
+    let file = DeflatedTail::new(&image, rows).encode(&[&top], []);
     image.raster[..top.len()].copy_from_slice(&top);
     assert_eq!(ImageFile::open(&file).and_then(ImageFile::decode), Ok(image));
 }

@@ -37,6 +37,7 @@ pub mod preview;
 mod raster;
 #[cfg(feature = "subprocess")]
 mod sandbox;
+mod scanlines;
 pub mod simd;
 #[cfg(feature = "subprocess")]
 pub mod subprocess;

@@ -1,9 +1,10 @@
 //! Writes PNG files with the `png` crate. The same input always gives the same bytes.
 //!
 //! With [`Filter::Adaptive`], the output is identical to the `image` crate's, so the file
-//! structure does not identify stegcluster. [`DeflatedTail`] is faster, but identifiable.
+//! structure does not identify stegcluster. [`DeflatedTail`] has a faster coder, but is identifiable.
 
 use bytes::Bytes;
+use itertools::Itertools as _;
 pub use png::Filter;
 use png::chunk::{ChunkType, IDAT};
 use png::{BitDepth, ColorType, Compression, Encoder, EncodingError, Writer};
@@ -11,6 +12,10 @@ use png::{BitDepth, ColorType, Compression, Encoder, EncodingError, Writer};
 use super::cache::Cacheable;
 use super::decode::{Image, Shape};
 use super::metadata::Chunk;
+use super::scanlines::{LAST_BLOCK, deflate_rows};
+
+/// Announces deflate with a window of 32 KiB (RFC 1950, section 2.2).
+const ZLIB_HEADER: [u8; 2] = [0x78, 0x01];
 
 /// Encodes an image with its own depth and channels, and without metadata.
 ///
@@ -32,9 +37,8 @@ pub fn encode_with<'a>(
     filter: Filter,
     chunks: impl IntoIterator<Item = Chunk<'a>>,
 ) -> Bytes {
-    write(image.shape, filter, compression_for(image), chunks, |writer| {
-        writer.write_image_data(&image.raster)
-    })
+    let compression = if is_graphic(image) { Compression::Balanced } else { Compression::Fast };
+    write(image.shape, filter, compression, chunks, |writer| writer.write_image_data(&image.raster))
 }
 
 /// Like [`encode_with`], for an image whose pixels repeat a few values. Row filters would only
@@ -45,16 +49,21 @@ pub fn encode_graphic<'a>(image: &Image, chunks: impl IntoIterator<Item = Chunk<
     })
 }
 
-/// Chooses the compression level. The fast level finds no repeated patterns, which costs little in
-/// photos but multiplies the size of screenshots and charts. In those, most pixels equal their left
-/// neighbour.
-fn compression_for(image: &Image) -> Compression {
+/// Returns true if most pixels equal their left neighbour, as in screenshots and charts. A fast coder
+/// finds no repeated patterns, which costs little in photos, but multiplies the size of such images.
+pub fn is_graphic(image: &Image) -> bool {
     /// A prime, so that the sample does not follow the rows or the blocks of the image.
     const SAMPLE_STEP: usize = 251;
     let pixel_bytes = image.shape.row_bytes() / image.shape.width as usize;
     let pairs = image.raster.chunks_exact(2 * pixel_bytes).step_by(SAMPLE_STEP);
     let equal = pairs.clone().filter(|pair| pair[..pixel_bytes] == pair[pixel_bytes..]).count();
-    if 2 * equal > pairs.len() { Compression::Balanced } else { Compression::Fast }
+    2 * equal > pairs.len()
+}
+
+/// Returns enough for incompressible samples, so that a buffer need not grow.
+fn file_bytes_max(shape: Shape) -> usize {
+    let scanlines_bytes = (shape.row_bytes() + 1) * shape.height as usize;
+    scanlines_bytes + scanlines_bytes / 64
 }
 
 fn write<'a>(
@@ -65,9 +74,7 @@ fn write<'a>(
     write_samples: impl FnOnce(&mut Writer<&mut Vec<u8>>) -> Result<(), EncodingError>,
 ) -> Bytes {
     crate::cancel::checkpoint();
-    // Reserve enough for incompressible samples, to avoid reallocation.
-    let scanlines_bytes = (shape.row_bytes() + 1) * shape.height as usize;
-    let mut file = Vec::with_capacity(scanlines_bytes + scanlines_bytes / 64);
+    let mut file = Vec::with_capacity(file_bytes_max(shape));
     let mut encoder = Encoder::new(&mut file, shape.width, shape.height);
     encoder.set_color(match (shape.colours, shape.alpha) {
         (1, false) => ColorType::Grayscale,
@@ -94,54 +101,78 @@ fn write<'a>(
 pub struct DeflatedTail {
     /// The shape of the whole image.
     shape: Shape,
-    /// The rows as a zlib stream (RFC 1950).
-    zlib: Bytes,
+    rows: DeflatedRows,
+}
+
+/// The blocks that end a deflate stream.
+struct DeflatedRows {
+    blocks: Box<[u8]>,
+    /// The checksum of the filtered rows.
+    adler32: u32,
 }
 
 impl DeflatedTail {
-    /// Compresses all rows below the first `top_rows`. At least one row must remain.
+    /// Compresses all rows below the first `top_rows`, if there are any.
     pub fn new(image: &Image, top_rows: u32) -> Self {
         let shape = Shape { height: image.shape.height - top_rows, ..image.shape };
         let rows = &image.raster[top_rows as usize * shape.row_bytes()..];
-        // Use the `Sub` filter, which ignores the previous row, because the top rows will change.
-        let file = write(shape, Filter::Sub, compression_for(image), [], |writer| {
-            writer.write_image_data(rows)
-        });
-        // Strip the signature, `IHDR`, the framing of the only `IDAT`, and `IEND`.
-        Self { shape: image.shape, zlib: file.slice(41..file.len() - 16) }
+        let rows = if !rows.is_empty() && is_graphic(image) {
+            deflate_graphic(shape, rows)
+        } else {
+            deflate_photo(shape, rows)
+        };
+        Self { shape: image.shape, rows }
     }
 
-    /// Returns a PNG with the uncompressed rows `top`, followed by this tail. `top` must have the
-    /// `top_rows` given to [`Self::new`].
-    pub fn encode<'a>(&self, top: &[u8], chunks: impl IntoIterator<Item = Chunk<'a>>) -> Bytes {
+    /// Returns a PNG with the rows in the slices `top`, followed by this tail. Together they must be the
+    /// `top_rows` given to [`Self::new`]. They are compressed like a photo.
+    pub fn encode<'a>(&self, top: &[&[u8]], chunks: impl IntoIterator<Item = Chunk<'a>>) -> Bytes {
         let row_bytes = self.shape.row_bytes();
-        let mut scanlines = Vec::new();
-        for row in top.chunks_exact(row_bytes) {
-            // Filter type 0: none.
-            scanlines.push(0);
-            scanlines.extend_from_slice(row);
-        }
-        let (header, rest) = self.zlib.split_at(2);
-        let (blocks, tail_sum) = rest.split_last_chunk().expect("zlib ends with a checksum");
-        let mut start = header.to_vec();
-        // Stored deflate blocks (RFC 1951, section 3.2.4).
-        for block in scanlines.chunks(u16::MAX.into()) {
-            let [low, high] = (block.len() as u16).to_le_bytes();
-            start.extend([0, low, high, !low, !high].iter().chain(block));
-        }
-        let tail_bytes = (row_bytes + 1) * self.shape.height as usize - scanlines.len();
-        let sums = [simd_adler32::adler32(&&scanlines[..]), u32::from_be_bytes(*tail_sum)];
-        let sum = combine_adler32(sums, tail_bytes as u64).to_be_bytes();
+        let top = top.iter().flat_map(|rows| rows.chunks_exact(row_bytes)).collect_vec();
+        let tail_bytes = (row_bytes + 1) * (self.shape.height as usize - top.len());
         write(self.shape, Filter::Sub, Compression::Fast, chunks, |writer| {
-            [&start, blocks, &sum].iter().try_for_each(|part| writer.write_chunk(IDAT, part))
+            let mut is_first = true;
+            let mut write_part = |part: &[u8]| {
+                let written = if std::mem::take(&mut is_first) {
+                    writer.write_chunk(IDAT, &[&ZLIB_HEADER, part].concat())
+                } else {
+                    writer.write_chunk(IDAT, part)
+                };
+                written.expect("each chunk is smaller than 2 GiB");
+            };
+            let top_sum = deflate_rows(&self.shape, &top, &mut write_part);
+            write_part(&self.rows.blocks);
+            write_part(
+                &combine_adler32([top_sum, self.rows.adler32], tail_bytes as u64).to_be_bytes(),
+            );
+            Ok(())
         })
     }
 }
 
 impl Cacheable for DeflatedTail {
     fn bytes(&self) -> usize {
-        self.zlib.len()
+        self.rows.blocks.len()
     }
+}
+
+/// Compresses the last `rows` of a photo with our own coder.
+fn deflate_photo(shape: Shape, rows: &[u8]) -> DeflatedRows {
+    let mut blocks = Vec::with_capacity(file_bytes_max(shape));
+    let rows = rows.chunks_exact(shape.row_bytes()).collect_vec();
+    let adler32 = deflate_rows(&shape, &rows, &mut |block| blocks.extend_from_slice(block));
+    blocks.extend(LAST_BLOCK);
+    DeflatedRows { blocks: blocks.into(), adler32 }
+}
+
+/// Compresses the last `rows` of a graphic with the `png` crate.
+fn deflate_graphic(shape: Shape, rows: &[u8]) -> DeflatedRows {
+    // Use the `Sub` filter, which ignores the previous row, because the top rows will change.
+    let file = write(shape, Filter::Sub, Compression::Balanced, [], |it| it.write_image_data(rows));
+    // Strip the signature, `IHDR`, the framing of the only `IDAT`, and `IEND`.
+    let zlib = &file[41..file.len() - 16];
+    let (blocks, sum) = zlib[ZLIB_HEADER.len()..].split_last_chunk().expect("zlib has a checksum");
+    DeflatedRows { blocks: blocks.into(), adler32: u32::from_be_bytes(*sum) }
 }
 
 /// Combines the Adler-32 checksums (RFC 1950, section 8.2) of two consecutive byte strings.

@@ -110,14 +110,17 @@ proptest! {
         seed: u64,
         fraction in 0.0..1.0_f64,
         is_noise: bool,
+        flat_bytes in 1..600_usize,
     ) {
         let mut image = photo(shape, seed);
         if is_noise {
             image.raster = noise(seed, image.raster.len());
         }
-        let rows = (fraction * f64::from(shape.height)) as u32;
-        let top = noise(1, rows as usize * shape.row_bytes());
-        let file = DeflatedTail::new(&image, rows).encode(&top, []);
+        let rows = (fraction * f64::from(shape.height + 1)) as u32;
+        // Flat stretches of any length give runs.
+        let mut top = noise(1, rows as usize * shape.row_bytes());
+        top.chunks_mut(flat_bytes).step_by(2).for_each(|stretch| stretch.fill(0));
+        let file = DeflatedTail::new(&image, rows).encode(&[&top], []);
         image.raster[..top.len()].copy_from_slice(&top);
         prop_assert!(decode(&file) == image);
         // Our decoder ignores the Adler-32, but flate2 checks it.
@@ -259,4 +262,22 @@ fn row_reader_buffers_other_formats() {
     assert_eq!(reader.shape(), image.shape);
     assert_eq!(reader.rows(2).unwrap(), &image.raster[..2 * 99]);
     assert_eq!(reader.rows(99).unwrap(), image.raster);
+}
+
+#[test]
+fn own_coder_is_no_larger_than_the_png_crate_and_gives_the_same_bytes_everywhere() {
+    let mut image = decode(stegcluster_fixtures::images::PHOTO);
+    let encode = |image: &Image| DeflatedTail::new(image, 0).encode(&[], []);
+    assert_eq!(crc32fast::hash(&encode(&image)), 3_374_682_886);
+    let row_bytes = image.shape.row_bytes();
+    for white_bytes in [0, row_bytes / 3] {
+        image.raster.chunks_mut(row_bytes).for_each(|row| row[..white_bytes].fill(255));
+        assert!(!png::is_graphic(&image));
+        for filter in [png::Filter::Sub, png::Filter::Up] {
+            assert!(
+                encode(&image).len() <= png::encode_with(&image, filter, []).len(),
+                "{filter:?}"
+            );
+        }
+    }
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use stegcluster_imaging::cache::{Cacheable, CoverCache};
-use stegcluster_imaging::decode::{Image, ImageFile, Shape};
+use stegcluster_imaging::decode::{Image, ImageFile};
 use stegcluster_imaging::loss::Loss;
 use stegcluster_imaging::metadata::{AncillaryChunks, MetadataPolicy};
 use stegcluster_imaging::png::{self, DeflatedTail, Filter};
@@ -16,6 +16,13 @@ use super::embed;
 use super::method::adaptive::{self, CostMap};
 use super::payload::keys::MasterKey;
 use super::safety::{NoSafeSize, SafeSize, pixels};
+
+/// The top rows are rounded up by at most this part of the image.
+const TAIL_STEPS_MIN: u32 = 8;
+/// A graphic uses a cached tail only if the top rows are at most this part of it.
+const GRAPHIC_TOP_DIVISOR: u32 = 32;
+/// A smaller image is treated like a graphic, because the descriptions of two codes would enlarge it.
+const PHOTO_BYTES_MIN: usize = 128 * 1024;
 
 /// A decoded, upright cover.
 pub(crate) struct PixelCover {
@@ -125,7 +132,7 @@ impl PixelCover {
 
     /// Returns the cover as an ordinary PNG, with `top` in place of its first rows.
     pub fn encode(&self, top: Vec<u8>, metadata: MetadataPolicy) -> Bytes {
-        let image = self.extend(top, self.image.shape.height);
+        let image = self.extend(top);
         png::encode_with(&image, Filter::Adaptive, self.ancillary.for_stego(metadata).chunks())
     }
 
@@ -142,21 +149,26 @@ impl PixelCover {
         let chunks = ancillary.chunks();
         // The unchanged lower rows are cached in compressed form. Round up the number of top rows,
         // so that payloads of similar size share a cache entry.
-        let rows = ((top.len() / shape.row_bytes()) as u32).next_power_of_two();
-        // The fast path stores the top rows uncompressed. If there are many, compress the whole
-        // image instead.
-        if rows > shape.height / 32 {
-            return png::encode_with(&self.extend(top, shape.height), Filter::Up, chunks);
+        let changed = (top.len() / shape.row_bytes()) as u32;
+        let step_max = shape.height.div_ceil(TAIL_STEPS_MIN);
+        let rows =
+            changed.next_power_of_two().min(changed.next_multiple_of(step_max)).min(shape.height);
+        // The top rows are compressed like a photo. Many of them would make a graphic much larger.
+        let is_like_graphic =
+            || self.image.raster.len() < PHOTO_BYTES_MIN || png::is_graphic(&self.image);
+        if rows > shape.height / GRAPHIC_TOP_DIVISOR && is_like_graphic() {
+            return png::encode_with(&self.extend(top), Filter::Up, chunks);
         }
         let key = Digest::sha256_parts([&self.sha256.0[..], &rows.to_be_bytes()]);
         let tail = cache.get_or_compute(key, || DeflatedTail::new(&self.image, rows));
-        tail.encode(&self.extend(top, rows).raster, chunks)
+        let unchanged = &self.image.raster[top.len()..rows as usize * shape.row_bytes()];
+        tail.encode(&[&top, unchanged], chunks)
     }
 
-    /// Appends the cover's next rows to `raster` until it has `height` rows.
-    fn extend(&self, mut raster: Vec<u8>, height: u32) -> Image {
-        let shape = Shape { height, ..self.image.shape };
-        let rest = &self.image.raster[raster.len()..height as usize * shape.row_bytes()];
+    /// Appends the cover's remaining rows to `raster`.
+    fn extend(&self, mut raster: Vec<u8>) -> Image {
+        let shape = self.image.shape;
+        let rest = &self.image.raster[raster.len()..];
         raster.reserve_exact(rest.len());
         raster.extend_from_slice(rest);
         Image { shape, raster }

@@ -15,6 +15,7 @@ use super::payload::envelope::{self, HEAD_BYTES, PayloadDescriptor};
 use super::payload::header::{HEADER_BYTES, HEADER_CARRIERS, PlainHeader};
 use super::payload::keys::{MasterKey, Passphrase};
 use super::payload::phase1::{self, Phase1Header};
+use super::payload::warning::ExtractWarning;
 
 /// A decrypted body, with the flags for unpacking it.
 struct Plaintext {
@@ -22,9 +23,28 @@ struct Plaintext {
     flags: PackFlags,
 }
 
-/// Implements [`Codec::extract_from_file`](crate::Codec::extract_from_file). Tries a robust payload
-/// last, because its key takes the longest.
+/// Implements [`Codec::extract_from_file`](crate::Codec::extract_from_file). Tries the corrections
+/// of the passphrase only after the exact one has failed with every method.
 pub(crate) fn from_file(
+    source: ImageFile<'_>,
+    passphrase: Option<&Passphrase>,
+    reserve: ReserveFn<'_>,
+) -> Result<Secret> {
+    let file = source.bytes();
+    let mut result = with_every_method(source, passphrase, reserve);
+    for correction in passphrase.into_iter().flat_map(Passphrase::corrections) {
+        if !matches!(result, Err(StegoError::NoPayload)) {
+            break;
+        }
+        // The decoded image was freed for the key of a robust payload.
+        result = with_every_method(ImageFile::open(file)?, Some(&correction), reserve)
+            .map(|secret| Secret { warning: Some(ExtractWarning::Corrected), ..secret });
+    }
+    result
+}
+
+/// Tries a robust payload last, because its key takes the longest.
+fn with_every_method(
     source: ImageFile<'_>,
     passphrase: Option<&Passphrase>,
     reserve: ReserveFn<'_>,

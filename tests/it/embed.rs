@@ -79,3 +79,21 @@ fn each_file_of_a_batch_gets_one_line_of_json_even_if_it_fails() {
         assert_eq!(output.status.code(), Some(1), "{script}");
     }
 }
+
+#[test]
+fn passphrase_from_a_chat_opens_every_kind_of_secret() {
+    let dir = Workspace::new();
+    dir.write("cover.png", located_photo(90));
+    dir.write("key", "grandma's ladder violet oyster");
+    dir.write("pasted", "Grandma\u{2019}s ladder violet oyster ");
+    dir.write("wrong", "Grandma's ladder violet oysteR");
+    for (flags, out) in [("", "a.png"), ("", "a.jpg"), ("--robust", "b.jpg")] {
+        dir.run(&format!("$EMBED note.txt --passphrase-file key {flags} --out {out}"));
+        let extract =
+            |key| dir.run(&format!("stegcluster extract {out} --passphrase-file {key} --out -"));
+        let pasted = extract("pasted");
+        assert!(stderr(&pasted).contains("curly quotes were undone"), "{out}");
+        assert_eq!(pasted.stdout, std::fs::read(dir.path("note.txt")).unwrap(), "{out}");
+        assert!(!extract("wrong").status.success(), "{out}");
+    }
+}

@@ -277,6 +277,20 @@ impl Passphrase {
         let older = self.older_readings.iter().map(|(reading, warning)| (reading, Some(*warning)));
         [(self, None)].into_iter().chain(older)
     }
+
+    /// Returns up to seven other passphrases that a chat may have changed into this one.
+    pub(crate) fn corrections(&self) -> Vec<Self> {
+        let mut corrections: Vec<Self> = Vec::new();
+        if self.kind != PassphraseKind::Line {
+            return corrections;
+        }
+        for text in normalise::before_chat(&self.text) {
+            if corrections.iter().chain([self]).all(|known| known.text != text) {
+                corrections.push(Self::verbatim(text, self.kind));
+            }
+        }
+        corrections
+    }
 }
 
 fn check_length(bytes: usize) -> Result<()> {
@@ -370,6 +384,20 @@ mod tests {
             assert_eq!(first.kind(), kind);
             assert!(second.readings().all(|(reading, _)| reading.as_str() != first.as_str()));
             assert!(first.as_str().len() <= 1024);
+        }
+    }
+
+    #[test]
+    fn each_change_of_a_chat_is_undone_and_nothing_else() {
+        let pasted = " \u{201c}Éva\u{2019}s Cat\u{201d} ";
+        let corrections = from_file(pasted).corrections();
+        let texts: Vec<_> = corrections.iter().map(Passphrase::as_str).collect();
+        for typed in ["\"éva's Cat\"", "\"Éva's Cat\"", pasted.trim()] {
+            assert!(texts.contains(&typed), "{typed}: {texts:?}");
+        }
+        assert!(texts.iter().all(|text| text.contains("s Cat")), "{texts:?}");
+        for content in ["  ", "eva's Cat", "Two\nlines", &"Long".repeat(500)] {
+            assert!(from_file(content).corrections().is_empty(), "{content:?}");
         }
     }
 

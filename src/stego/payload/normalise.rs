@@ -52,6 +52,38 @@ pub(super) fn normalise(text: &str) -> Text {
     Text::new(collect(chars.nfkc()).trim_matches('\n').to_owned())
 }
 
+/// Returns what `line` may have been before a chat or a phone's keyboard changed it: every combination
+/// of three corrections. The one with all of them comes first. Some may equal each other, or `line`.
+pub(super) fn before_chat(line: &str) -> Vec<Text> {
+    let mut readings = vec![Text::new(line.to_owned())];
+    for correct in [with_small_first_letter, with_straight_quotes, trimmed] {
+        let corrected: Vec<_> = readings.iter().map(|reading| correct(reading)).collect();
+        readings.splice(..0, corrected);
+    }
+    readings.retain(|reading| !reading.is_empty());
+    readings
+}
+
+fn trimmed(line: &str) -> Text {
+    // Messengers also put a zero-width space or a mark of direction around copied text.
+    let is_blank = |c: char| c.is_whitespace() || matches!(c, '\u{200b}' | '\u{200e}' | '\u{200f}');
+    Text::new(line.trim_matches(is_blank).to_owned())
+}
+
+fn with_small_first_letter(line: &str) -> Text {
+    let first = line.find(char::is_alphanumeric);
+    let small = |c: char| c.to_lowercase().next().unwrap_or(c);
+    collect(line.char_indices().map(|(at, c)| if Some(at) == first { small(c) } else { c }))
+}
+
+fn with_straight_quotes(line: &str) -> Text {
+    collect(line.chars().map(|c| match c {
+        '\u{2018}'..='\u{201b}' => '\'',
+        '\u{201c}'..='\u{201f}' | '«' | '»' => '"',
+        c => c,
+    }))
+}
+
 /// Returns a short key as it is, and otherwise its start and its end. Reads a binary key as Latin-1.
 pub(super) fn excerpt(key: &[u8]) -> Text {
     fn ends(chars: impl Iterator<Item = char> + Clone) -> Text {

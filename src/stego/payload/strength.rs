@@ -1,5 +1,7 @@
 //! Judges whether a passphrase can be guessed, and makes one that cannot.
 
+use itertools::Itertools as _;
+
 use super::keys::Passphrase;
 use crate::error::{Result, StegoError};
 
@@ -8,6 +10,16 @@ use crate::error::{Result, StegoError};
 const GUESSES_MIN: u64 = 1_000_000_000_000;
 /// zxcvbn tries every way of reading symbols as letters. These rare ones would multiply its time.
 const COSTLY_SYMBOLS: [char; 4] = ['{', '[', '<', '|'];
+/// zxcvbn counts 10 guesses for any character that it does not know. A Chinese character or a Korean
+/// syllable is one of thousands, and counts for this many times as much. Eight uncommon ones then pass.
+const LARGE_SCRIPT_FACTOR: u64 = 4;
+/// Numerals, and characters that are frequent in everyday phrases, count for no more than letters.
+const COMMON_CHINESE: &str = "零一二三四五六七八九十百千万我你他她它们的了是不在有和也都就要会能可以这那个\
+    上下中大小多少前后天地日月年时明光人民国华家世生心爱好快乐永远事如意来去说到为密码";
+
+fn is_rare(c: &char) -> bool {
+    matches!(c, '\u{3400}'..='\u{9fff}' | '\u{ac00}'..='\u{d7a3}') && !COMMON_CHINESE.contains(*c)
+}
 
 /// Each syllable of a generated passphrase has 6 bits: a consonant and a vowel.
 const CONSONANTS: &[u8; 16] = b"bdfghjkmnprstvwz";
@@ -37,7 +49,10 @@ impl Passphrase {
     /// [`StegoError::GuessablePassphrase`]
     pub fn check_for_robust(&self) -> Result<()> {
         // The time of the estimate grows with the square of the length, so it sees only an excerpt.
-        if zxcvbn::zxcvbn(&self.excerpt.replace(COSTLY_SYMBOLS, "~"), &[]).guesses() < GUESSES_MIN {
+        let guesses = zxcvbn::zxcvbn(&self.excerpt.replace(COSTLY_SYMBOLS, "~"), &[]).guesses();
+        let rare_count = self.excerpt.chars().filter(is_rare).unique().count();
+        let factor = LARGE_SCRIPT_FACTOR.saturating_pow(rare_count as u32);
+        if guesses.saturating_mul(factor) < GUESSES_MIN {
             return Err(StegoError::GuessablePassphrase);
         }
         Ok(())
@@ -63,6 +78,11 @@ mod tests {
             "abcdefghijklmnopqrstuvwxyz",
             "12345678901234567890",
             "iloveyouforever",
+            "我爱你一生一世",
+            "我爱你我爱你我爱你我爱你",
+            "一二三四五六七八九十",
+            "中华人民共和国万岁",
+            "祝你生日快乐万事如意",
             "a\nb",
             &"\u{e9}".repeat(100),
             &"a".repeat(2000),
@@ -72,6 +92,8 @@ mod tests {
         for text in [
             "ladder violet oyster mango quartz",
             "xK9#mP2$vL8qR",
+            "梯子紫罗兰牡蛎芒果石英",
+            "梯子牡蛎芒果石英",
             &("#".repeat(50) + "\nxK9mP2vL8qRt5Z"),
         ] {
             assert!(is_accepted(text), "{text}");

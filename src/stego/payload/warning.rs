@@ -13,6 +13,8 @@ pub enum ExtractWarning {
     NotNormalised,
     /// The key was the plain SHA-256 of a key file, as in version 0.2.0.
     KeyChecksum,
+    /// The key was the passphrase without the changes that a chat makes.
+    Corrected,
     /// The payload has the format of phase1-steg-cluster.
     Phase1,
 }
@@ -32,6 +34,10 @@ impl fmt::Display for ExtractWarning {
                 "this image uses the key file as stegcluster 0.2.0 did, so anybody who knows that \
                  file's SHA-256 can read or forge it; embed the secret again"
             }
+            Self::Corrected => {
+                "the passphrase worked after a space at its start or end, a capital first letter or \
+                 curly quotes were undone"
+            }
             Self::Phase1 => {
                 "this image comes from phase1-steg-cluster, which stored no file name and did not \
                  encrypt"
@@ -46,6 +52,7 @@ impl From<&ExtractWarning> for Warning {
             ExtractWarning::FirstLineOnly => "key_first_line_only",
             ExtractWarning::NotNormalised => "key_not_normalised",
             ExtractWarning::KeyChecksum => "key_is_checksum",
+            ExtractWarning::Corrected => "passphrase_corrected",
             ExtractWarning::Phase1 => "phase1_format",
         };
         Self::new(code, warning)

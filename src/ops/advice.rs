@@ -6,7 +6,9 @@ use stegcluster_types::{Remedy, Warning};
 pub fn describe(remedy: Remedy) -> &'static str {
     match remedy {
         Remedy::KeepLocation => "--metadata all keeps it",
-        Remedy::RemoveLocation => "--metadata no-location removes it",
+        Remedy::RemoveLocation => {
+            "--metadata no-location removes it, and also the maker note and the thumbnail"
+        }
         Remedy::RemoveMetadata => "--metadata none removes all camera data",
         Remedy::FillWhite => "add --background white to fill it",
         Remedy::FillBlack => "add --background black to fill it",

@@ -44,6 +44,8 @@ fn a_gps_position_is_either_removed_or_named() {
         let file = std::fs::read(dir.path(out)).unwrap();
         assert_eq!(file.windows(LATITUDE.len()).any(|it| it == LATITUDE), is_kept, "{flags} {out}");
         assert_eq!(said.contains("--metadata no-location removes it"), is_kept, "{flags}: {said}");
+        let is_rewritten = flags.contains("no-location") && out == "a.jpg";
+        assert_eq!(said.contains("no longer looks untouched"), is_rewritten, "{flags}: {said}");
         assert_eq!(said.contains("as a file"), !flags.contains("--robust"), "{flags}: {said}");
     }
 }

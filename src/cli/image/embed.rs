@@ -86,6 +86,9 @@ pub struct EmbedArgs {
     idempotency_key: Option<RecordId>,
     /// The cover's metadata to keep: all, no-location or none [default: all if cover and result are
     /// JPEGs, so that the file looks untouched, but no-location with --robust; otherwise none]
+    ///
+    /// no-location keeps the credit, caption, dates and camera settings. It rewrites the header without
+    /// the position, the maker note, the thumbnail and private data.
     #[arg(long, value_name = "WHICH")]
     metadata: Option<Metadata>,
     /// Also show distortion and steganalysis estimates

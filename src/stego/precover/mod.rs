@@ -154,7 +154,14 @@ pub(crate) fn keep_metadata(
     policy: MetadataPolicy,
 ) -> (Vec<u8>, Vec<Loss>) {
     match policy {
-        MetadataPolicy::Drop | MetadataPolicy::NoLocation => metadata::filter_jpeg(&stego, policy),
+        MetadataPolicy::Drop => metadata::filter_jpeg(&stego, policy),
+        MetadataPolicy::NoLocation => {
+            let (filtered, mut losses) = metadata::filter_jpeg(&stego, policy);
+            if filtered != stego {
+                losses.push(Loss::CameraHeader);
+            }
+            (filtered, losses)
+        }
         MetadataPolicy::Auto | MetadataPolicy::Keep => metadata::repair_after_embed(cover, stego),
     }
 }

@@ -91,9 +91,9 @@ impl<'a> RobustCover<'a> {
             Source::Converted { conversion, .. } => conversion.add_metadata(&stego, policy),
             Source::Original { file, has_stray_data } => {
                 let (stego, mut losses) = match policy {
-                    MetadataPolicy::Keep => metadata::repair_after_embed(file, stego),
-                    MetadataPolicy::Auto | MetadataPolicy::Drop | MetadataPolicy::NoLocation => {
-                        metadata::filter_jpeg(&stego, policy)
+                    MetadataPolicy::Auto => metadata::filter_jpeg(&stego, policy),
+                    MetadataPolicy::Keep | MetadataPolicy::Drop | MetadataPolicy::NoLocation => {
+                        crate::precover::keep_metadata(file, stego, policy)
                     }
                 };
                 losses.extend(has_stray_data.then_some(Loss::StrayData));

@@ -12,7 +12,7 @@ import { bytes, sentence } from "./format.js";
 /** The words for each remedy that a warning or an error may have. They name the controls of this page. */
 const REMEDIES = {
   keep_location: "set Metadata to All to keep it",
-  remove_location: "set Metadata to “No location” to remove it",
+  remove_location: "set Metadata to “No location” to remove it, and also the maker note and the thumbnail",
   remove_metadata: "set Metadata to None to remove them",
   fill_white: "set Background to “Fill with white”",
   fill_black: "set Background to “Fill with black”",

@@ -126,7 +126,7 @@ browser-test: ## Test the dashboard with three real nodes; skipped if there is n
 
 reader-test: reader ## Compare the reader with the command, in Chromium and in Firefox
 	@./packaging/setup.sh browser
-	$(CARGO) build $(DEV) --bin stegcluster
+	@$(WITH_READER) $(CARGO) build $(DEV) --bin stegcluster
 	CI=true ./tests/e2e/browser/run.sh $(TARGET_DIR)/debug/stegcluster $(TARGET_DIR)/stegcluster-reader.html
 
 api-test: ## Check a node's responses against openapi.json, and use generated Python and TypeScript clients
@@ -192,16 +192,22 @@ ifneq ($(words $(if $(filter /%,$(TARGET_DIR)),$(TARGET_DIR),$(CURDIR))),1)
 build static bench-codec: export CARGO_BUILD_BUILD_DIR ?= {cargo-cache-home}/build/{workspace-path-hash}
 endif
 
-build: setup ## Build target/release/stegcluster
-	$(CARGO) build --locked --release --bin stegcluster
+# src/server/build.rs puts the file that STEGCLUSTER_READER names into the binary. If that file cannot be
+# built, the warning comes after Cargo's output.
+WITH_READER := if $(MAKE) --no-print-directory reader; \
+  then export STEGCLUSTER_READER="$$(cd "$(TARGET_DIR)" && pwd)/stegcluster-reader.html"; \
+  else trap 'echo "warning: this binary lacks the reader; \"make reader\" shows why" >&2' EXIT; fi;
+
+build: setup ## Build target/release/stegcluster, with the reader in it
+	@$(WITH_READER) $(CARGO) build --locked --release --bin stegcluster
 
 static: ## Build one fully static binary for Linux; ARCH=aarch64 builds for arm64 on x86-64
 	./packaging/setup.sh static $(if $(filter-out $(shell uname -m),$(ARCH)),cross-compiler)
-	$(WITH_RUST) ./packaging/with-target.sh $(STATIC_TARGET) ./packaging/static.sh $(ARCH)
+	@$(WITH_READER) $(WITH_RUST) ./packaging/with-target.sh $(STATIC_TARGET) ./packaging/static.sh $(ARCH)
 
 reader: ## Build target/stegcluster-reader.html, which extracts a secret in a browser
 	@./packaging/setup.sh python
-	$(WITH_RUST) python3 -B packaging/reader.py $(TARGET_DIR) $(TOOLS_DIR)
+	$(WITH_RUST) python3 -B packaging/reader.py $(TARGET_DIR)
 
 release: reader cargo-tools ## Build everything for a release: binary, reader, packages, archive, checksums
 	for arch in $(ARCHS); do $(MAKE) static ARCH=$$arch || exit 1; done
@@ -272,6 +278,7 @@ check-macos: setup ## Check that the binary's Rust code compiles for macOS; this
 
 audit: setup cargo-deny ## Look for known vulnerabilities of dependencies; needs the network
 	$(CARGO) deny check advisories
+	$(CARGO) deny --manifest-path packaging/bindgen/Cargo.toml check advisories
 
 bench-codec: setup ## Measure the codec on a photo of 1920x1080
 	$(CARGO) bench --locked --package stegcluster-benches --features jemalloc

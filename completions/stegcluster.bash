@@ -58,6 +58,9 @@ _stegcluster() {
             stegcluster,members)
                 cmd="stegcluster__subcmd__members"
                 ;;
+            stegcluster,reader)
+                cmd="stegcluster__subcmd__reader"
+                ;;
             stegcluster,records)
                 cmd="stegcluster__subcmd__records"
                 ;;
@@ -140,7 +143,7 @@ _stegcluster() {
 
     case "${cmd}" in
         stegcluster)
-            opts="-h -V --help --version serve status doctor healthcheck kill-leader members recover start-over transfer-leader bench failover-drill embed extract capacity mark trace records keys backup certs analyze"
+            opts="-h -V --help --version serve status doctor healthcheck kill-leader members recover start-over transfer-leader bench failover-drill embed extract reader capacity mark trace records keys backup certs analyze"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 1 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1185,6 +1188,28 @@ _stegcluster() {
                     return 0
                     ;;
                 --timeout)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        stegcluster__subcmd__reader)
+            opts="-o -f -h --out --force --json --help"
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                --out)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                -o)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;

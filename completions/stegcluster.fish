@@ -39,6 +39,7 @@ complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "bench" -d '
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "failover-drill" -d 'Inject faults under load, and verify that no record is lost'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "embed" -d 'Hide a file in a cover image (steganography)'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "extract" -d 'Extract the embedded file from a stego image'
+complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "reader" -d 'Write the web page with which a receiver extracts a file'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "capacity" -d 'Show how much a cover image can hide'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "mark" -d 'Watermark a copy of an image for each recipient'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "trace" -d 'Trace a leaked image, or a crop of it, to its recipient'
@@ -255,7 +256,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l robust
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -s p -l passphrase -d 'Ask for the passphrase on the terminal'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -s v -l verbose -d 'Also show distortion and steganalysis estimates'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l json -d 'Print a line of JSON for each secret'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -s h -l help -d 'Print help'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
@@ -267,6 +268,10 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -s f -l
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -s p -l passphrase -d 'Ask for the passphrase on the terminal'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l json -d 'Print a line of JSON for each image'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand reader" -s o -l out -d 'The file to write; `-` is standard output' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand reader" -s f -l force -d 'Overwrite an existing file'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand reader" -l json -d 'Print the result as JSON'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand reader" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F

@@ -1,10 +1,9 @@
 #!/usr/bin/env python3
 """Builds the reader: one HTML file that extracts a secret in a browser. `make reader` calls this.
 
-packaging/reader.py TARGET_DIR TOOLS_DIR      writes TARGET_DIR/stegcluster-reader.html; run in the repository
+packaging/reader.py TARGET_DIR      writes TARGET_DIR/stegcluster-reader.html; run in the repository
 
-It needs Rust's standard library for WebAssembly, which with-target.sh installs, and the wasm-bindgen
-command, which this script installs into TOOLS_DIR.
+It needs Rust's standard library for WebAssembly, which with-target.sh installs.
 """
 
 import base64
@@ -31,17 +30,11 @@ def output(*command):
     return subprocess.check_output(command, text=True).strip()
 
 
-def install_bindgen(tools, version):
-    """Returns the wasm-bindgen command. It must have the version of the library."""
-    root = tools / f"wasm-bindgen-{version}"
-    command = root / "bin/wasm-bindgen"
-    if not command.exists():
-        # It does little work, so optimising it would cost more time than it saves. Its own lock file
-        # is not used, because that can name versions that a registry's mirror lacks.
-        flags = ["--debug", "--version", version, "--bin", "wasm-bindgen", "--root", root]
-        environment = {**os.environ, "CARGO_PROFILE_DEV_DEBUG": "false", "RUSTFLAGS": ""}
-        subprocess.run(["cargo", "install", "wasm-bindgen-cli", *flags], env=environment, check=True)
-    return command
+def bind(module, work):
+    """Returns the module's bindings in JavaScript, and the module that they load."""
+    flags = ["--locked", "--manifest-path", "packaging/bindgen/Cargo.toml", "--target-dir", work / "bindgen"]
+    subprocess.run(["cargo", "run", *flags, "--", module, work], check=True)
+    return (work / "bound.js").read_text("utf-8"), (work / "bound_bg.wasm").read_bytes()
 
 
 def compile_module(target_dir):
@@ -86,22 +79,20 @@ def assemble(bindings, module, version):
 
 
 def main():
-    if len(sys.argv) != 3:
+    if len(sys.argv) != 2:
         sys.exit(__doc__)
-    target_dir, tools = (pathlib.Path(it).resolve() for it in sys.argv[1:])
+    target_dir = pathlib.Path(sys.argv[1]).resolve()
     metadata = json.loads(output("cargo", "metadata", "--locked", "--format-version=1", "--filter-platform", TARGET))
     versions = {package["name"]: package["version"] for package in metadata["packages"]}
-    bindgen = install_bindgen(tools, versions["wasm-bindgen"])
     # Another toolchain may build the rest, so this has a directory of its own.
     work = target_dir / "reader"
-    flags = ["--target", "no-modules", "--no-typescript", "--remove-name-section",
-             "--out-dir", work, "--out-name", "bound"]
-    subprocess.run([bindgen, *flags, compile_module(work)], check=True)
-    page = assemble((work / "bound.js").read_text("utf-8"), (work / "bound_bg.wasm").read_bytes(), versions[PACKAGE])
+    page = assemble(*bind(compile_module(work), work), versions[PACKAGE])
     if len(page) > BYTES_MAX:
         sys.exit(f"the reader has {len(page)} bytes, more than the {BYTES_MAX} allowed")
     path = target_dir / f"{PACKAGE}.html"
-    path.write_bytes(page)
+    # A newer file would make Cargo compile the binary again.
+    if not path.exists() or path.read_bytes() != page:
+        path.write_bytes(page)
     print(f"{path}: {len(page)} bytes")
 
 

@@ -26,7 +26,7 @@ const GROUPS: [(&str, &[&str]); 3] = [
             "certs",
         ],
     ),
-    ("Image", &["embed", "extract", "capacity", "analyze", "mark", "trace"]),
+    ("Image", &["embed", "extract", "reader", "capacity", "analyze", "mark", "trace"]),
     ("Ledger", &["records", "keys", "backup"]),
 ];
 

@@ -32,7 +32,7 @@ use self::cluster::{
     bench, certs, doctor, failover_drill, healthcheck, kill_leader, members, recover, serve,
     start_over, status, transfer_leader,
 };
-use self::image::{analyze, capacity, embed, extract, mark, trace};
+use self::image::{analyze, capacity, embed, extract, mark, reader, trace};
 use self::ledger::{backup, keys, records};
 
 /// A fault-tolerant steganography and watermarking service on Raft
@@ -73,6 +73,7 @@ enum Command {
     FailoverDrill(failover_drill::FailoverDrillArgs),
     Embed(embed::EmbedArgs),
     Extract(extract::ExtractArgs),
+    Reader(reader::ReaderArgs),
     Capacity(capacity::CapacityArgs),
     Mark(mark::MarkArgs),
     Trace(trace::TraceArgs),
@@ -200,6 +201,7 @@ impl Command {
             Self::FailoverDrill(args) => failover_drill::run(args),
             Self::Embed(args) => embed::run(args),
             Self::Extract(args) => extract::run(args),
+            Self::Reader(args) => reader::run(&args),
             Self::Capacity(args) => capacity::run(args),
             Self::Mark(args) => mark::run(&args),
             Self::Trace(args) => trace::run(&args),

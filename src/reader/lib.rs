@@ -5,7 +5,9 @@
 
 #![warn(missing_docs)]
 
-use stegcluster_stego::{Codec, CoverCache, Passphrase, StegoError, output_name, sniff_mime};
+use stegcluster_stego::{
+    Codec, CoverCache, ExtractWarning, ImageError, Passphrase, StegoError, output_name, sniff_mime,
+};
 #[cfg(target_arch = "wasm32")]
 use wasm_bindgen::prelude::wasm_bindgen;
 
@@ -18,25 +20,50 @@ pub struct Extracted {
     pub name: String,
     /// The media type, guessed from the content.
     pub mime: String,
-    /// What the user should know about the image.
-    pub warning: Option<String>,
+    /// True if an old version has used only a part of the key, or a guessable form of it.
+    pub has_weak_key: bool,
 }
 
 /// Extracts the secret from the file `image`, whose name is `image_name`. `key` is a passphrase in
 /// UTF-8, or the content of a key file.
 ///
 /// # Errors
-/// The message that `stegcluster extract` prints.
+/// The name of a failure. `page/main.js` has its message.
 #[cfg_attr(target_arch = "wasm32", wasm_bindgen)]
 pub fn extract(image: &[u8], image_name: &str, key: Option<Vec<u8>>) -> Result<Extracted, String> {
-    let message = |error: StegoError| error.to_string();
-    let passphrase = key.map(Passphrase::from_file).transpose().map_err(message)?;
+    let failure = |error: StegoError| failure_name(&error, image).to_owned();
+    let passphrase = key.map(Passphrase::from_file).transpose().map_err(failure)?;
     let secret =
-        Codec::new(CoverCache::new(0)).extract(image, passphrase.as_ref()).map_err(message)?;
+        Codec::new(CoverCache::new(0)).extract(image, passphrase.as_ref()).map_err(failure)?;
     Ok(Extracted {
         name: output_name(secret.name.as_deref(), image_name),
         mime: sniff_mime(&secret.bytes).to_owned(),
-        warning: secret.warning.map(|warning| warning.to_string()),
+        has_weak_key: matches!(
+            secret.warning,
+            Some(ExtractWarning::FirstLineOnly | ExtractWarning::KeyChecksum)
+        ),
         bytes: secret.bytes,
     })
+}
+
+fn failure_name(error: &StegoError, image: &[u8]) -> &'static str {
+    match error {
+        StegoError::NoPayload => "notFound",
+        StegoError::Image(ImageError::NotAnImage { .. }) if image.starts_with(b"\x89PNG") => {
+            "corrupt"
+        }
+        StegoError::Image(ImageError::NotAnImage { .. } | ImageError::Unsupported { .. }) => {
+            "unreadable"
+        }
+        StegoError::Image(ImageError::Corrupt { .. }) => "corrupt",
+        StegoError::Image(
+            ImageError::TooManyPixels { .. }
+            | ImageError::SideTooLong { .. }
+            | ImageError::TooLarge { .. },
+        ) => "tooLarge",
+        StegoError::UnsupportedVersion { .. } => "newer",
+        StegoError::DecompressionBomb => "bomb",
+        StegoError::PassphraseLength { .. } => "keyLength",
+        _ => "stopped",
+    }
 }

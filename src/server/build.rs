@@ -1,4 +1,4 @@
-//! Gzips the dashboard's assets.
+//! Gzips the dashboard's assets, and the reader if the variable `STEGCLUSTER_READER` names its file.
 
 use std::error::Error;
 use std::io::Write;
@@ -24,8 +24,15 @@ fn main() -> Result<(), Box<dyn Error>> {
     files.retain(|file| file.extension().is_some_and(|kind| kind != "LICENSE"));
     files.sort();
     let entries =
-        files.iter().map(|file| compress(file, &out_dir)).collect::<Result<String, _>>()?;
-    std::fs::write(out_dir.join("files.rs"), format!("vec![{entries}]"))?;
+        files.iter().map(|file| compress(file, &out_dir)).collect::<Result<Vec<_>, _>>()?;
+    std::fs::write(out_dir.join("files.rs"), format!("vec![{}]", entries.join(",")))?;
+
+    println!("cargo::rerun-if-env-changed=STEGCLUSTER_READER");
+    let reader = match std::env::var_os("STEGCLUSTER_READER") {
+        Some(file) => format!("Some({})", compress(Path::new(&file), &out_dir)?),
+        None => "None".to_owned(),
+    };
+    std::fs::write(out_dir.join("reader.rs"), reader)?;
     Ok(())
 }
 
@@ -37,5 +44,5 @@ fn compress(file: &Path, out_dir: &Path) -> Result<String, Box<dyn Error>> {
     let mut gzip = GzBuilder::new().mtime(0).write(out, Compression::best());
     gzip.write_all(&std::fs::read(file)?)?;
     gzip.finish()?;
-    Ok(format!("Asset::new({name:?}, include_bytes!(\"{name}.gz\")),"))
+    Ok(format!("Asset::new({name:?}, include_bytes!(\"{name}.gz\"))"))
 }

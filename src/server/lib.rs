@@ -9,5 +9,7 @@ pub mod rocks;
 mod scheduler;
 mod service;
 
+pub use self::http::dashboard::{READER_NAME, reader_page};
+pub use self::http::error::NoReader;
 #[doc(hidden)]
 pub use self::http::fuzzing;

@@ -169,6 +169,8 @@ fn every_command_fails_if_its_result_is_lost() {
             match command.as_str() {
                 // A cluster that has formed rejects it, so it has no result.
                 "members form" => {}
+                // A development build has no reader. `make reader-test` checks this instead.
+                "reader" => {}
                 // It needs a stopped node.
                 "recover" => {}
                 _ => assert_lost(machines, &line),

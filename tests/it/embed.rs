@@ -55,6 +55,7 @@ fn several_results_say_once_how_to_send_them() {
     let dir = Workspace::new();
     let output = dir.run("cp note.txt other.txt; $EMBED note.txt other.txt --out images/");
     assert_eq!(stderr(&output).matches("Send the image as a file").count(), 1);
+    assert_eq!(stderr(&output).matches("`stegcluster reader`").count(), 1);
     assert!(!stderr(&dir.run("$EMBED missing --out a.png")).contains("as a file"));
 }
 
@@ -98,4 +99,13 @@ fn passphrase_from_a_chat_opens_every_kind_of_secret() {
         assert_eq!(pasted.stdout, std::fs::read(dir.path("note.txt")).unwrap(), "{out}");
         assert!(!extract("wrong").status.success(), "{out}");
     }
+}
+
+/// `make reader-test` tests a build that has the reader.
+#[test]
+fn development_build_says_how_to_get_the_reader() {
+    let dir = Workspace::new();
+    let output = dir.run("stegcluster reader --out page.html");
+    assert_eq!(output.status.code(), Some(1));
+    assert!(stderr(&output).contains("`make reader`") && !dir.path("page.html").exists());
 }

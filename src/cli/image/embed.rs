@@ -29,6 +29,8 @@ use crate::{exit, output, process};
 
 const SEND_AS_FILE: &str =
     "Send the image as a file. A messenger recompresses photos, which destroys the secret.";
+const GET_READER: &str =
+    "The receiver needs only a browser, and the page that `stegcluster reader` writes.";
 
 /// Hide a file in a cover image (steganography)
 #[derive(Debug, clap::Args)]
@@ -245,6 +247,9 @@ impl Embedder<'_> {
         }
         if has_result && !self.args.robust {
             output::eprint(SEND_AS_FILE);
+        }
+        if has_result {
+            output::eprint(GET_READER);
         }
         code
     }

@@ -16,4 +16,5 @@ pub mod mark;
 mod names;
 pub mod passphrase;
 mod prompt;
+pub mod reader;
 pub mod trace;

@@ -3,6 +3,23 @@
 const TEXT_SHOWN_BYTES_MAX = 65_536;
 const NO_PASSPHRASE = "No passphrase protected this file, so anybody could have embedded it.";
 const PASTE_ADVICE = "Pasting often changes an image. Save it as a file, and choose that.";
+const WEAK_KEY = "An old version of the program hid this file, and protected it less well. Tell the sender.";
+const SEND_AGAIN = "Ask the sender to send it again as a file, or inside a ZIP file.";
+
+/** The message for each failure. The reader may be on a phone, so none advises a command. */
+const FAILURES = {
+  noImage: "Choose an image first.",
+  needsPassphrase: `Enter the passphrase that the sender gave you.\nIf there is none, the image may have been changed on its way. ${SEND_AGAIN}`,
+  notFound: `This passphrase opens nothing in this image. Check it, or leave it empty if the sender used none.\nIf it is right, the image may have been changed on its way. ${SEND_AGAIN}`,
+  unreadable: "This file is not an image, or this browser cannot open its format. If it is a ZIP file, unpack it, and choose the image in it. Otherwise, ask the sender for the JPEG or PNG that they made.",
+  corrupt: `This image is incomplete or damaged. ${SEND_AGAIN}`,
+  tooLarge: "This image is too large to open. Ask the sender to use a smaller one.",
+  newer: "A newer version of the program made this image. Ask the sender for a new copy of this page.",
+  bomb: "The hidden file would be far too large. Do not trust this image.",
+  keyLength: "The key file is empty or too large. Choose the one that the sender gave you.",
+  fileGone: "The file cannot be read. Choose it again.",
+  stopped: "This browser stopped, perhaps for lack of memory. Close other tabs, or try another browser or device.",
+};
 
 const byId = (id) => document.getElementById(id);
 const passphrase = byId("passphrase");
@@ -34,25 +51,29 @@ function choose(file, isPasted = false) {
 function extract(module) {
   reset();
   if (!image) {
-    showError("choose an image first");
+    showFailure("noImage");
     return;
   }
   const key = keyFile.files[0] ?? (passphrase.value ? new Blob([passphrase.value]) : undefined);
   worker = new Worker(workerUrl);
-  worker.onmessage = ({ data: { secret, error } }) => {
+  worker.onmessage = ({ data: { secret, failure } }) => {
     reset();
-    if (secret) showSecret(secret, key !== undefined);
-    else showError(error, image.isPasted ? PASTE_ADVICE : null);
+    if (secret) {
+      showSecret(secret, key !== undefined);
+    } else if (failure === "notFound" && !key) {
+      showFailure("needsPassphrase");
+      passphrase.focus();
+    } else {
+      showFailure(failure);
+    }
   };
   worker.onerror = () => {
     reset();
-    showError("this browser stopped the extraction; try another browser");
+    showFailure("stopped");
   };
   worker.postMessage({ module, image: image.file, key });
   byId("busy").hidden = false;
 }
-
-const sentence = (text) => `${text[0].toUpperCase()}${text.slice(1)}.`;
 
 /** Shows the lines that are not empty in an element, or hides it if there are none. */
 function showLines(id, lines) {
@@ -61,18 +82,18 @@ function showLines(id, lines) {
   element.hidden = element.textContent === "";
 }
 
-function showError(error, advice) {
-  showLines("error", [sentence(error), advice]);
+function showFailure(name) {
+  showLines("error", [FAILURES[name], image?.isPasted && PASTE_ADVICE]);
   byId("error").scrollIntoView({ block: "nearest" });
 }
 
-function showSecret({ bytes, name, mime, warning }, isEncrypted) {
+function showSecret({ bytes, name, mime, hasWeakKey }, isEncrypted) {
   const type = mime.split(";")[0];
   const isText = type === "text/plain" || type === "application/json";
   const text = isText ? new TextDecoder().decode(bytes.subarray(0, TEXT_SHOWN_BYTES_MAX)) : "";
   byId("name").textContent = name;
   byId("details").textContent = `${bytes.length.toLocaleString("en")} bytes, ${type}`;
-  showLines("warning", [warning && sentence(warning), !isEncrypted && NO_PASSPHRASE]);
+  showLines("warning", [hasWeakKey && WEAK_KEY, !isEncrypted && NO_PASSPHRASE]);
   showLines("text", [text, isText && bytes.length > TEXT_SHOWN_BYTES_MAX && "… Save the file to read the rest."]);
   // With this type, the browser never opens the file itself.
   byId("save").href = URL.createObjectURL(new Blob([bytes], { type: "application/octet-stream" }));

@@ -24,6 +24,14 @@ use crate::service::{NotReady, ServiceError};
 /// `WWW-Authenticate` of every 401 (RFC 6750, section 3).
 pub const CHALLENGE: &str = "Bearer realm=\"stegcluster\"";
 
+/// The reader was requested from a build that lacks it.
+#[derive(Debug, Clone, thiserror::Error)]
+#[error(
+    "this build of stegcluster lacks the reader; in the source directory, `make install` builds one that \
+     has it, and `make reader` builds only the page"
+)]
+pub struct NoReader;
+
 /// Why a request failed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum HttpError {
@@ -95,6 +103,8 @@ pub enum HttpError {
     Faulted,
     #[error("unknown path; GET /openapi.json lists the routes")]
     NoSuchPath,
+    #[error(transparent)]
+    NoReader(NoReader),
     #[error("this path allows only {allowed}; GET /openapi.json lists the routes")]
     WrongMethod { allowed: &'static str },
     #[error("send the body as multipart/form-data")]
@@ -149,7 +159,7 @@ fn classify(error: &HttpError) -> (StatusCode, Code) {
             (S::UNAUTHORIZED, Code::Unauthorized)
         }
         HttpError::Faulted => (S::SERVICE_UNAVAILABLE, Code::Faulted),
-        HttpError::NoSuchPath => (S::NOT_FOUND, Code::NotFound),
+        HttpError::NoSuchPath | HttpError::NoReader(_) => (S::NOT_FOUND, Code::NotFound),
         HttpError::WrongMethod { .. } => (S::METHOD_NOT_ALLOWED, Code::MethodNotAllowed),
         HttpError::NotMultipart => (S::BAD_REQUEST, Code::BadRequest),
         HttpError::NotLeader { redirect: Some(_), .. } => (S::TEMPORARY_REDIRECT, Code::NotLeader),

@@ -617,6 +617,14 @@ async fn dashboard_has_a_strict_content_security_policy() {
     assert!(policy.starts_with("default-src 'none'") && !policy.contains("unsafe"), "{policy}");
 }
 
+#[tokio::test]
+async fn development_build_offers_no_file_as_the_reader() {
+    let response =
+        send(&router(&PauseGate::default()), "get", "/page/stegcluster-reader.html").await;
+    assert_eq!(response.status(), StatusCode::NOT_FOUND);
+    assert!(!response.headers().contains_key("content-disposition"));
+}
+
 const BOUNDARY: &str = "x-test-boundary";
 
 struct Fixture {

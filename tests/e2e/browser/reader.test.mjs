@@ -86,6 +86,9 @@ const cases = [
   { image: keyed, key },
   { image: plain },
   { image: robust, key },
+  { image: robust, key: write("pasted", ` F${PASSPHRASE.slice(1)}`) },
+  // The module has no decoder for this format. The file is docs/vectors/robust.jpg, saved by Pillow.
+  { image: join(import.meta.dirname, "robust.avif"), key: write("horse", "correct horse") },
   { image: await recompress(robust, "received.jpg", "image/jpeg"), key },
   { image: await recompress(robust, "received.webp", "image/webp"), key },
   { image: join(ROOT, "docs/vectors/robust.jpg"), key: write("horse", "correct horse") },
@@ -93,13 +96,14 @@ const cases = [
   { image: testdata("binary-key.png"), keyFile: binaryKey },
   { image: testdata("binary-key-robust.jpg"), keyFile: binaryKey },
   { image: testdata("directory.png") },
-  { image: keyed, key: write("wrong", "wrong"), error: /check the passphrase/ },
-  { image: plain, key, error: /check the passphrase/ },
-  { image: write("cut.jpg", readFileSync(keyed).subarray(0, 50_000)), key, error: /corrupt/ },
-  { image: write("cut.png", readFileSync(plain).subarray(0, 500)), error: /truncated/ },
-  { image: note, error: /not a readable image/ },
-  { image: write("pixel-bomb.png", png(100_000, 100_000, Buffer.alloc(1000))), error: /more than the \d+ allowed/ },
-  { image: write("secret-bomb.png", secretBomb()), error: /expands to more than/ },
+  { image: keyed, key: write("wrong", "wrong"), error: /This passphrase opens nothing/ },
+  { image: plain, key, error: /leave it empty/ },
+  { image: keyed, error: /^Enter the passphrase/ },
+  { image: write("cut.jpg", readFileSync(keyed).subarray(0, 50_000)), key, error: /incomplete or damaged/ },
+  { image: write("cut.png", readFileSync(plain).subarray(0, 500)), error: /incomplete or damaged/ },
+  { image: note, error: /not an image/ },
+  { image: write("pixel-bomb.png", png(100_000, 100_000, Buffer.alloc(1000))), error: /too large to open/ },
+  { image: write("secret-bomb.png", secretBomb()), error: /Do not trust/ },
 ];
 for (const release of ["0.1.0", "0.2.0", "0.3.0"].map((version) => join(ROOT, "tests/releases", version))) {
   for (const name of readdirSync(join(release, "stego"))) {
@@ -127,12 +131,18 @@ async function withReader(page, { image, key, keyFile }) {
   await page.waitForSelector("#result:not([hidden]), #error:not([hidden])");
   return page.evaluate(async () => {
     const error = document.getElementById("error");
-    if (!error.hidden) return { error: error.textContent[0].toLowerCase() + error.textContent.slice(1, -1) };
+    if (!error.hidden) return { error: error.textContent };
     const link = document.getElementById("save");
     const bytes = new Uint8Array(await blobs.get(link.href).arrayBuffer());
     return { name: link.download, base64: btoa(String.fromCharCode(...bytes)) };
   });
 }
+
+test("the command writes this page", () => {
+  execFileSync(STEGCLUSTER, ["reader"], { cwd: dir });
+  assert.ok(readFileSync(join(dir, "stegcluster-reader.html")).equals(readFileSync(READER)));
+  assert.equal(spawnSync("sh", ["-c", '"$0" reader --force > /dev/full', STEGCLUSTER], { cwd: dir }).status, 1);
+});
 
 for (const [name, launch] of Object.entries(LAUNCHERS)) {
   describe(name, () => {
@@ -157,13 +167,19 @@ for (const [name, launch] of Object.entries(LAUNCHERS)) {
       return page;
     }
 
-    test("gives the same file or the same error as the command", async () => {
+    test("gives the same file as the command, or fails too and advises no command", async () => {
       const page = await open();
       for (const one of cases) {
         const actual = await withReader(page, one);
-        assert.deepEqual(actual, withCommand(one), one.image);
-        if (one.error) assert.match(actual.error, one.error);
-        else assert.equal(actual.error, undefined, one.image);
+        const expected = withCommand(one);
+        if (one.error) {
+          assert.ok(expected.error, one.image);
+          assert.match(actual.error, one.error);
+          assert.doesNotMatch(actual.error, /`|stegcluster|command|payload/);
+        } else {
+          assert.equal(actual.error, undefined, one.image);
+          assert.deepEqual(actual, expected, one.image);
+        }
       }
     });
 

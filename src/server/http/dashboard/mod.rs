@@ -9,7 +9,7 @@ use http::StatusCode;
 use http::header::{ACCEPT_ENCODING, HeaderMap, IF_NONE_MATCH};
 use stegcluster_types::Digest;
 
-use super::error::HttpError;
+use super::error::{HttpError, NoReader};
 use super::negotiation::quality;
 use super::{HttpResult, origin, reply};
 use crate::service::Service;
@@ -57,6 +57,22 @@ impl Asset {
 static FILES: LazyLock<Vec<Asset>> =
     LazyLock::new(|| include!(concat!(env!("OUT_DIR"), "/page/files.rs")));
 
+/// The name under which the reader is saved.
+pub const READER_NAME: &str = "stegcluster-reader.html";
+
+/// The web page that extracts secrets in a browser. It needs another toolchain, so only the optimised builds
+/// of the Makefile have it.
+static READER: Option<Asset> = include!(concat!(env!("OUT_DIR"), "/page/reader.rs"));
+static READER_TAG: LazyLock<String> = LazyLock::new(|| etag(READER.as_slice()));
+
+/// Returns the reader's HTML.
+///
+/// # Errors
+/// This build lacks the reader.
+pub fn reader_page() -> Result<&'static str, NoReader> {
+    Ok(READER.as_ref().ok_or(NoReader)?.text())
+}
+
 /// The `ETag` of all files. They share one, so that a page never mixes files of two versions.
 static TAG: LazyLock<String> = LazyLock::new(|| etag(&FILES));
 
@@ -83,7 +99,7 @@ pub async fn index(service: Service, headers: HeaderMap) -> HttpResult {
     file("index.html".into(), service, headers).await
 }
 
-/// Returns a file of the dashboard: a script or a style sheet.
+/// Returns a file of the dashboard: a script, a style sheet, or the reader as a download.
 #[utoipa::path(
     method(get, head), path = "/page/{name}", tag = "Internal",
     params(("name" = String, Path, example = "main.js")),
@@ -94,9 +110,14 @@ pub async fn index(service: Service, headers: HeaderMap) -> HttpResult {
     ),
 )]
 pub async fn file(name: String, service: Service, headers: HeaderMap) -> HttpResult {
-    let file = Asset::find(&name).ok_or(HttpError::NoSuchPath)?;
     let policy = origin::content_security_policy(&service.status(), service.scheme());
-    serve(file, &TAG, &headers, policy)
+    if name == READER_NAME {
+        let reader = READER.as_ref().ok_or(HttpError::NoReader(NoReader))?;
+        let mut response = serve(reader, &READER_TAG, &headers, policy)?;
+        reply::header(&mut response, "content-disposition", "attachment");
+        return Ok(response);
+    }
+    serve(Asset::find(&name).ok_or(HttpError::NoSuchPath)?, &TAG, &headers, policy)
 }
 
 /// Returns the file, compressed if the client accepts gzip, or 304 if the client has it already.
@@ -170,7 +191,8 @@ mod tests {
             loaded.extend(quoted(file.text(), "from \"./"));
             loaded.extend(quoted(file.text(), "import(\"./"));
         }
-        for name in &loaded {
+        assert!(loaded.iter().any(|name| name == READER_NAME), "the reader is not offered");
+        for name in loaded.iter().filter(|name| *name != READER_NAME) {
             assert!(page().any(|file| file.name == name), "{name} is not served");
         }
         for file in page() {

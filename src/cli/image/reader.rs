@@ -1,0 +1,49 @@
+//! `stegcluster reader`: writes the web page that extracts secrets in a browser.
+
+use std::path::PathBuf;
+
+use serde_json::json;
+use stegcluster_server::{READER_NAME, reader_page};
+
+use crate::destination::Destination;
+use crate::{exit, output};
+
+/// Write the web page with which a receiver extracts a file
+///
+/// The page is one file. It works in a browser without a network, and sends nothing. Send it to the
+/// receiver, or put it on any web server. An iPhone needs a link, because it runs no scripts in a file.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  stegcluster reader
+  stegcluster reader --out open-me.html")]
+pub struct ReaderArgs {
+    /// The file to write; `-` is standard output
+    #[arg(long, short, value_name = "FILE", default_value = READER_NAME)]
+    out: PathBuf,
+    /// Overwrite an existing file
+    #[arg(long, short)]
+    force: bool,
+    /// Print the result as JSON
+    #[arg(long)]
+    json: bool,
+}
+
+/// Writes the page.
+///
+/// # Errors
+/// This build lacks the reader, or the file cannot be written.
+pub fn run(args: &ReaderArgs) -> anyhow::Result<exit::Code> {
+    let page = reader_page()?;
+    let target = Destination::open(&args.out, args.force)?;
+    target.write(page.as_bytes())?;
+    output::print(&if args.json {
+        output::json_line(None, Some(target.path()), &json!({ "bytes": page.len() }))?
+    } else {
+        format!(
+            "reader written to {}\nSend it to the receiver. For an iPhone, put it on a web server, and send \
+             the link.\n",
+            target.describe()
+        )
+    });
+    Ok(exit::OK)
+}

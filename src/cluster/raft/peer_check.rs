@@ -24,6 +24,7 @@ use tokio::sync::watch;
 use super::Consensus;
 use super::divergence::LedgerPosition;
 use super::log_store::DurableState;
+use super::reads::read_raft_state;
 use super::rollback::Checkpoint;
 use super::roster::Roster;
 use super::types::position;
@@ -459,7 +460,7 @@ impl Consensus {
     /// Stores the peer's checkpoint. Checks for a rollback once both sides have
     /// compared their ledgers.
     async fn accept_handshake(&self, peer: &NodeName, handshake: &Handshake, is_compared: bool) {
-        let state = self.raft.with_raft_state(|state| {
+        let state = read_raft_state(&self.raft, |state| {
             (state.vote_ref().leader_id.term, position(state.log_ids.last()).index)
         });
         // An error means that Raft has stopped.

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::errors::Fatal;
 use openraft::{RaftState, ServerState};
 use stegcluster_api::ident::RaftId;
 use stegcluster_api::limits::READS_PER_ROUND_MAX;
@@ -61,7 +62,7 @@ impl ReadIndexWorker {
     async fn confirm_leadership(&self, locks: &mut VoterLocks) -> Result<u64, ProposeError> {
         let RaftContext { me, links, timings, .. } = &*self.ctx;
         let timeout = Duration::from_millis(timings.heartbeat_interval_ms);
-        let leadership = self.raft.with_raft_state(leadership).await;
+        let leadership = read_raft_state(&self.raft, leadership).await;
         let leadership = leadership.map_err(|fatal| ProposeError::Stopped(fatal.to_string()))?;
         let Leadership { vote, index, membership } = leadership.ok_or(ProposeError::NotLeader)?;
         let mut acked = BTreeSet::from([me.0]);
@@ -109,4 +110,18 @@ fn leadership(state: &RaftState<TypeConfig>) -> Option<Leadership> {
 fn is_quorum(membership: &StoredMembership, nodes: &BTreeSet<u64>) -> bool {
     let mut configs = membership.get_joint_config().iter();
     configs.all(|voters| voters.intersection(nodes).count() >= majority(voters.len()))
+}
+
+/// Calls `read` in the Raft task. Unlike openraft's `with_raft_state`, this logs no error if the future is
+/// dropped, as it is when a peer disconnects.
+///
+/// # Errors
+/// Raft has stopped.
+pub(super) async fn read_raft_state<T: Send + 'static>(
+    raft: &Raft,
+    read: impl FnOnce(&RaftState<TypeConfig>) -> T + Send + 'static,
+) -> Result<T, Fatal<TypeConfig>> {
+    let (reply, result) = oneshot::channel();
+    raft.external_request(|state| drop(reply.send(read(state)))).await?;
+    result.await.map_err(|_| Fatal::Stopped)
 }

@@ -27,6 +27,7 @@ use super::leader_transfer::VOTER_STATUS;
 use super::peer_check::CHECK;
 use super::pipeline::{APPEND, APPEND_ALL, IN_FLIGHT_MAX};
 use super::reads::FOLLOWS;
+use super::reads::read_raft_state;
 use super::roster::Standing;
 use super::types::{
     AppendRequest, AppendResponse, PRE_VOTE, TRANSFER, TypeConfig, VOTE, Vote, VoteMessage,
@@ -97,7 +98,7 @@ pub fn mount(
     route(routes, FOLLOWS, cell, |consensus, envelope, leader: Vote| async move {
         check_sender(&consensus, &envelope.from, &leader)?;
         // Query the Raft task, because the metrics may have a stale vote.
-        let vote = consensus.raft.with_raft_state(|state| *state.vote_ref()).await;
+        let vote = read_raft_state(&consensus.raft, |state| *state.vote_ref()).await;
         vote.map(|vote| vote.leader_id == leader.leader_id).map_err(Rejection::unavailable)
     });
     route(routes, VOTER_STATUS, cell, |consensus, _, (): ()| async move {

@@ -14,6 +14,7 @@ use stegcluster_platform::auth::{ClusterSecret, Tls};
 use stegcluster_platform::clock;
 use stegcluster_platform::config::ServeConfig;
 use stegcluster_platform::datadir::{self, DataDir, DiskSpace};
+use stegcluster_platform::net::tcp_table;
 
 use super::findings::{Findings, Severity};
 
@@ -304,11 +305,7 @@ fn time_fsyncs(dir: &Path) -> io::Result<Vec<f64>> {
 /// Returns the pid and name of the process listening on `address`'s port, if visible in `/proc`.
 /// If several processes share the port, as a node and its supervisor do, prefers the pid `first`.
 fn port_owner(address: SocketAddr, first: Option<&str>) -> Option<(u32, String)> {
-    let mut inodes = BTreeSet::new();
-    for table in ["/proc/net/tcp", "/proc/net/tcp6"] {
-        let text = fs::read_to_string(table).unwrap_or_default();
-        inodes.extend(listener_inodes(&text, address.port()));
-    }
+    let inodes = tcp_table::listener_inodes(address.port());
     if inodes.is_empty() {
         return None;
     }
@@ -320,32 +317,19 @@ fn port_owner(address: SocketAddr, first: Option<&str>) -> Option<(u32, String)>
     Some((pid, name.trim().to_owned()))
 }
 
-/// Returns the inodes of the sockets that listen on `port`. `table` has the format of
-/// `proc_net_tcp(5)`: the second column is the local address in hexadecimal, the fourth the state
-/// (0A: listening), the tenth the inode.
-fn listener_inodes(table: &str, port: u16) -> Vec<String> {
-    let socket = |line: &str| {
-        let columns: Vec<&str> = line.split_whitespace().collect();
-        let (_, local_port) = columns.get(1)?.rsplit_once(':')?;
-        let matches = u16::from_str_radix(local_port, 16).ok()? == port;
-        (matches && *columns.get(3)? == "0A").then(|| columns.get(9).map(ToString::to_string))?
-    };
-    table.lines().skip(1).filter_map(socket).collect()
-}
-
 /// Returns true if this user cannot list the sockets of process `pid`. A node hides them even from
 /// its own user, because it forbids core dumps.
 fn hides_sockets(pid: &str) -> bool {
     fs::read_dir(format!("/proc/{pid}/fd")).is_err()
 }
 
-fn owns_socket(pid: u32, inodes: &BTreeSet<String>) -> bool {
+fn owns_socket(pid: u32, inodes: &BTreeSet<u64>) -> bool {
     // This fails for another user's process.
     let Ok(files) = fs::read_dir(format!("/proc/{pid}/fd")) else { return false };
     files.flatten().filter_map(|file| fs::read_link(file.path()).ok()).any(|link| {
         let link = link.to_string_lossy();
         let inode = link.strip_prefix("socket:[").and_then(|rest| rest.strip_suffix(']'));
-        inode.is_some_and(|inode| inodes.contains(inode))
+        inode.and_then(|inode| inode.parse().ok()).is_some_and(|inode| inodes.contains(&inode))
     })
 }
 
@@ -375,16 +359,6 @@ mod tests {
             ["Linux", "Landlock", "LimitNOFILE"].iter().all(|word| !text.contains(word)),
             "{text}"
         );
-    }
-
-    #[test]
-    fn only_listening_sockets_of_the_port_count() {
-        let table = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
-   0: 0100007F:1F91 00000000:0000 0A 00000000:00000000 00:00000000 00000000  1000        0 4711 1
-   1: 0100007F:1F91 0100007F:9C40 01 00000000:00000000 00:00000000 00000000  1000        0 4712 1
-   2: 0100007F:1F92 00000000:0000 0A 00000000:00000000 00:00000000 00000000  1000        0 4713 1";
-        assert_eq!(listener_inodes(table, 8081), ["4711"]);
-        assert_eq!(listener_inodes(table, 9), [""; 0]);
     }
 
     #[cfg(target_os = "linux")]

@@ -18,6 +18,7 @@ pub mod rejections;
 mod revocable;
 pub mod serve;
 mod stub_resolver;
+pub mod tcp_table;
 
 #[cfg(feature = "simulation")]
 pub use crate::sim::net::{TcpListener, TcpStream};

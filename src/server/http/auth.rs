@@ -10,11 +10,10 @@ use stegcluster_api::cluster::ClusterStatus;
 use stegcluster_api::ident::TokenName;
 use stegcluster_platform::auth::access::{Principal, Role};
 use stegcluster_platform::config::ServeConfig;
-use stegcluster_platform::net::dns;
+use stegcluster_platform::net::{dns, tcp_table};
 
 use super::error::HttpError;
 use super::origin::{self, Origin};
-use super::socket_owner;
 use super::{ClientService, ServerState};
 use crate::service::Clearance;
 
@@ -137,7 +136,7 @@ fn is_proxied(head: &Parts, public_url: Option<&Uri>) -> bool {
 fn is_local_user(client: SocketAddr, server: SocketAddr) -> bool {
     let user = rustix::process::geteuid().as_raw();
     client.ip().to_canonical().is_loopback()
-        && socket_owner::uid(client, server).is_some_and(|owner| owner == 0 || owner == user)
+        && tcp_table::client_uid(client, server).is_some_and(|owner| owner == 0 || owner == user)
 }
 
 /// Returns true if another member has just proven itself at `ip`. Never waits for a name lookup: the

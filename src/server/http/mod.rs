@@ -26,7 +26,6 @@ mod records;
 mod reply;
 mod revocation;
 mod routes;
-mod socket_owner;
 mod test_runs;
 
 use std::convert::Infallible;

@@ -68,6 +68,7 @@ fn data_directory_is_logged_and_made_private() {
     let modes = paths.map(|path| path.metadata().unwrap().permissions().mode() & 0o777);
     assert_eq!(modes, [0o700, 0o700, 0o700, 0o700, 0o755]);
     let log = cluster.nodes[0].log();
-    let created: Vec<_> = log.lines().filter(|line| line.contains("new, empty ledger")).collect();
+    let created: Vec<_> =
+        log.lines().filter(|line| line.contains("empty data directory")).collect();
     assert!(created.len() == 1 && created[0].contains(dir.to_str().unwrap()), "{log}");
 }

@@ -390,7 +390,7 @@ impl JoinHandler<'_> {
         let file = self.members.datadir.path().join(SECRET_FILE);
         let secret = self.consensus.rt().blocking(move || SecretText::read_current(&file)).await;
         let secret = secret.map_err(Rejection::unavailable)?;
-        tracing::warn!(
+        tracing::info!(
             peer = %self.join.name, source = %envelope.source, addr = self.join.location.http_addr,
             "a new node joined, and received the cluster's secret"
         );

@@ -51,6 +51,10 @@ fn leader_changed(before: &LeaderView, view: &LeaderView, replica: &Replica) {
     let leader = view.leader_member().map(|leader| leader.name.clone());
     let term = view.term.0;
     match &leader {
+        // The only voter elects itself at each start, which is no sign of a fault.
+        Some(_) if view.is_leader() && view.voters().count() == 1 => {
+            tracing::info!(term, "won election and became LEADER for term {term}");
+        }
         Some(_) if view.is_leader() => {
             tracing::warn!(term, "won election and became LEADER for term {term}");
         }

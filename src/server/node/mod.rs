@@ -235,7 +235,7 @@ fn prepare_data_dir(config: &ServeConfig, datadir: &DataDir) {
     let path = std::path::absolute(datadir.path()).unwrap_or_else(|_| config.data_dir.clone());
     let dir = path.display();
     if datadir.identity().cluster_uuid.is_none() {
-        tracing::info!(%dir, "creating a new, empty ledger; to use an existing one, set --data-dir");
+        tracing::info!(%dir, "starting with an empty data directory; --data-dir names another one");
     } else {
         tracing::info!(%dir, "opened the data directory");
     }
@@ -540,7 +540,9 @@ fn log_start(config: &ServeConfig, scheme: &str, access: &AccessControl) {
         );
     }
     if config.join.is_some() && config.contacts().next().is_none() {
-        tracing::info!("to add machines, run in another terminal: stegcluster members invite");
+        tracing::info!(
+            "to add machines, run in another terminal: stegcluster members invite (with --install if they lack stegcluster)"
+        );
     }
 }
 

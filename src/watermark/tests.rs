@@ -131,7 +131,9 @@ fn search_skips_scales_without_visible_carriers() {
     let residual = fold::prefilter(&plane::Plane::from_image(&image, 1.0));
     let spectrum = spectrum::Spectrum::new(&residual);
     let log_polar = log_polar::LogPolarCorrelator::new(&pattern::Pattern::new(&key()));
-    for warp in log_polar.candidates(&spectrum, [3.0, 40.0], 8) {
+    let candidates = log_polar.candidates(&spectrum, [3.0, 40.0], 8);
+    assert!(!candidates.is_empty());
+    for warp in candidates {
         // The lowest carrier frequency is 0.05 cycles per unit.
         let cycles_per_pixel = 0.05 * warp[0][0].hypot(warp[0][1]);
         assert!(cycles_per_pixel < 0.48, "{cycles_per_pixel}");

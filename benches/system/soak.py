@@ -8,13 +8,6 @@ After each fault the cluster must recover. n3 is never restarted, so that it sho
 long-running process behaves. Every five seconds the script records the resident memory, file
 descriptors, threads and disk use of each node, and the number of records.
 
-The ledger starts with 200,000 records, which n3 has read once. On an empty ledger, RocksDB's block
-cache of 16 MiB would take more than an hour to fill, and that would look like a leak. So this test
-does not see memory that grows only during the first 200,000 records. The cache explains less than
-half of that growth; docs/BENCHMARKS.md has the figures. These records also count in the disk use per
-record. In a run of 30 minutes, leaked files must therefore be about four times as large as on an empty
-ledger before that limit is exceeded.
-
 The following limits apply to the growth after the warm-up (the first quarter). Growth is the slope
 of Theil and Sen times the time measured. This slope is the median of the slopes between all pairs
 of samples, which single samples hardly change.
@@ -46,9 +39,8 @@ import tempfile
 import threading
 import time
 
-from nodes import Cluster, Writers, audit, fetch, fill
+from nodes import Cluster, Writers, audit, fetch
 
-INITIAL_RECORDS = 200_000
 SAMPLE_EVERY_S = 5.0
 FAULT_INTERVAL_S = (2.0, 8.0)
 PHOTO = pathlib.Path(__file__).resolve().parents[2] / "assets/dandelions.jpg"
@@ -252,10 +244,7 @@ def main():
         try:
             for node in cluster.nodes:
                 cluster.start(node, args.stegcluster, ["--solo-after=never"])
-            fill(cluster.wait_healthy(), INITIAL_RECORDS)
             cluster.wait_healthy()
-            # Reading every record fills the block cache.
-            cluster.nodes[2].records()
             soak = Soak(cluster, args.stegcluster, args.seed)
             writers = Writers(cluster, 2, pause_s=0.02)
             tracer = Tracer(cluster, args.stegcluster, directory)

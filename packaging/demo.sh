@@ -11,11 +11,12 @@ binary=$(cd "$(dirname "$1")" && pwd)/${1##*/}
 photo=$(cd "$(dirname "$0")/../assets" && pwd)/dandelions.jpg
 mkdir -p "$2"
 cd "$2"
-rm -f photo.jpg photo.{press,legal}.jpg plan.txt key.txt {holiday,received}.jpg extracted.txt leak.{jpg,html} n[123].log
+rm -f photo.jpg photo.{press,legal}.jpg plan.txt key.txt {holiday,received}.jpg extracted.txt leak.{jpg,html} drill.html n[123].log
 
-# The settings of a real cluster must not reach the demo.
+# The settings of a real cluster must not reach the demo, and later commands must not remember its nodes.
 unset "${!STEGCLUSTER_@}"
 data=$(mktemp -d)
+export XDG_STATE_HOME=$data
 nodes=()
 
 clean_up() {
@@ -52,7 +53,7 @@ done
 n1=127.0.0.1:$((base + 1)) n2=127.0.0.1:$((base + 2)) n3=127.0.0.1:$((base + 3))
 peers=n1=$n1/$((base + 11)),n2=$n2/$((base + 12)),n3=$n3/$((base + 13))
 
-step "1/5 Start three nodes"
+step "1/6 Start three nodes"
 for id in n1 n2 n3; do
   "$binary" serve --id $id --peers "$peers" --data-dir "$data/$id" --supervise 2>$id.log &
   nodes+=($!)
@@ -64,30 +65,37 @@ done
 await stegcluster status --servers "$n1" || fail "the nodes did not form a cluster"
 run stegcluster status --servers "$n1"
 
-step "2/5 Hide a file in a photo, and mark a copy for each of two recipients, through n1"
+step "2/6 Hide a file in a photo, and mark a copy for each of two recipients, through n1"
 cp "$photo" photo.jpg
 echo 'meet at noon' >plan.txt
 echo 'five random words are better' >key.txt
 run stegcluster embed plan.txt --cover photo.jpg --robust --passphrase-file key.txt --out holiday.jpg --servers "$n1"
 run stegcluster mark photo.jpg --for press --for legal --servers "$n1"
 
-step "3/5 Kill the leader five times under load"
-run stegcluster failover-drill --iterations 5 --yes --servers "$n1,$n2,$n3"
+step "3/6 Kill the leader"
+run stegcluster kill-leader --wait --servers "$n1,$n2,$n3"
+await stegcluster status --servers "$n1" || fail "the cluster did not recover"
 
-step "4/5 Shrink and recompress the photo as a messenger would, and extract the file through n2"
+step "4/6 Shrink and recompress the photo as a messenger would, and extract the file through n2"
 run sh -c 'djpeg -scale 5/8 holiday.jpg | cjpeg -quality 70 >received.jpg'
 run stegcluster extract received.jpg --passphrase-file key.txt --out extracted.txt --servers "$n2"
 run cat extracted.txt
 cmp -s plan.txt extracted.txt || fail "the extracted file differs from plan.txt"
 
-step "5/5 Crop the copy for press, and trace it through n3"
+step "5/6 Crop the copy for press, and trace it through n3"
 run jpegtran -crop 1100x700+400+200 -outfile leak.jpg photo.press.jpg
 run stegcluster trace leak.jpg --report leak.html --servers "$n3" | tee "$data/trace"
 grep -q 'the copy made for press' "$data/trace" || fail "trace did not name press"
 ! grep -q 'legal' "$data/trace" || fail "trace named legal"
 
-step "The demo passed. Its files are in $PWD"
-echo "photo.jpg                         the original"
-echo "holiday.jpg, received.jpg         the photo with plan.txt in it, and after recompression"
-echo "photo.press.jpg, photo.legal.jpg  the watermarked copies"
-echo "leak.jpg, leak.html               the cropped copy, and the evidence: open it in a browser"
+step "6/6 Kill the leader five times under load"
+echo "The build of 'make demo' is not optimised, and the drill's usual four clients would saturate two"
+echo "cores with it. So one client embeds here. 'make install' builds the faster binary."
+run stegcluster failover-drill --iterations 5 --load 1 --report drill.html --yes --servers "$n1,$n2,$n3" | tee "$data/drill"
+# A busy machine may miss the goal, which is no failure of the demo. The sixth word of a row is ELECTED.
+fast=$(awk '$2 == "crash" && $6 ~ /ms$/ && $6 + 0 < 100 { count++ } END { print count + 0 }' "$data/drill")
+echo "$fast of 5 elections met the goal of less than 100 ms"
+
+step "The demo passed. Open its reports in a browser; the images are beside them"
+echo "the trace: $PWD/leak.html"
+echo "the drill: $PWD/drill.html"

@@ -8,7 +8,7 @@ const CANVAS_PIXELS_MAX = 64_000_000;
 
 const read = async (blob) => new Uint8Array(await blob.arrayBuffer());
 
-onmessage = async ({ data: { module, image, key } }) => {
+self.onmessage = async ({ data: { module, image, key } }) => {
   const extract = async (file) => {
     try {
       wasm_bindgen.initSync({ module });

@@ -72,7 +72,7 @@ export class TimeChart {
         padding: [14, 18, 0, 0],
         cursor: { y: false, points: { size: 6 } },
         legend: { live: true },
-        scales: { x: { time: false, range: (_, min, max) => [0, Math.max(10, max ?? 10)] }, y: { range: (_, min, max) => [0, Math.max(this.floor, (max ?? 0) * 1.12)] } },
+        scales: { x: { time: false, range: (_, _min, max) => [0, Math.max(10, max ?? 10)] }, y: { range: (_, _min, max) => [0, Math.max(this.floor, (max ?? 0) * 1.12)] } },
         series: [
           { label: "at", value: (_, t_s) => (t_s === null ? "–" : `${t_s.toFixed(1)} s`) },
           ...this.lines.map(({ label, color, fill }) => ({

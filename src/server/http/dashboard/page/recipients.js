@@ -31,7 +31,8 @@ export const hasRecipients = () => file !== null || textarea.value.trim() !== ""
  */
 export async function readRecipients(signal) {
   clearTimeout(timer);
-  const current = (generation += 1);
+  generation += 1;
+  const current = generation;
   const body = new FormData();
   body.set("list", file ?? textarea.value);
   try {

@@ -31,7 +31,8 @@ let timer = 0;
  * the new one has arrived.
  */
 async function load(from = after, before = cursors) {
-  const current = (generation += 1);
+  generation += 1;
+  const current = generation;
   const parameters = new URLSearchParams({ limit: PAGE });
   if (from) parameters.set("after", from);
   for (const [name, value] of Object.entries(filters)) if (value) parameters.set(name, value);

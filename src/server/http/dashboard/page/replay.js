@@ -61,7 +61,8 @@ function show(next) {
 }
 
 async function load() {
-  const current = (generation += 1);
+  generation += 1;
+  const current = generation;
   try {
     const response = await requestJson("/cluster/failover");
     if (current !== generation) return;

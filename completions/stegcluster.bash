@@ -1093,7 +1093,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__members__subcmd__invite)
-            opts="-h --valid-for --servers --config --token-file --ca --timeout --json --help"
+            opts="-h --valid-for --install --servers --config --token-file --ca --timeout --json --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use console::{Alignment, measure_text_width, pad_str};
 use indicatif::{ProgressBar, ProgressStyle};
 use itertools::Itertools as _;
 use serde::Serialize;
@@ -250,12 +251,14 @@ pub fn step(ms: f64, text: &str) -> String {
 /// Returns a table. Each column is as wide as its widest cell, with two spaces between columns.
 pub fn table(header: &[&str], rows: &[Vec<String>]) -> String {
     let width = |column: usize| {
-        let cells = rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count());
-        cells.max().unwrap_or(0).max(header[column].chars().count())
+        let cells =
+            rows.iter().filter_map(|row| row.get(column)).map(|cell| measure_text_width(cell));
+        cells.max().unwrap_or(0).max(measure_text_width(header[column]))
     };
     let widths: Vec<usize> = (0..header.len()).map(width).collect();
     let line = |cells: &mut dyn Iterator<Item = &str>| {
-        let mut padded = cells.zip(&widths).map(|(cell, width)| format!("{cell:<width$}"));
+        let mut padded =
+            cells.zip(&widths).map(|(cell, width)| pad_str(cell, *width, Alignment::Left, None));
         padded.join("  ").trim_end().to_owned() + "\n"
     };
     let mut text = line(&mut header.iter().copied());
@@ -302,6 +305,8 @@ mod tests {
         let rows = [vec!["n1".into(), "Leader".into()], vec!["long-name".into(), "-".into()]];
         let text = table(&["NODE", "ROLE"], &rows);
         assert_eq!(text, "NODE       ROLE\nn1         Leader\nlong-name  -\n");
+        let rows = [vec!["王小明".into(), "1".into()]];
+        assert_eq!(table(&["FOR", "N"], &rows), "FOR     N\n王小明  1\n");
     }
 
     #[test]

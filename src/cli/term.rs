@@ -3,6 +3,7 @@
 use std::io::{self, IsTerminal, Write as _};
 use std::time::Duration;
 
+use console::{measure_text_width, truncate_str};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::termios::{
     LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcgetwinsize, tcsetattr,
@@ -69,15 +70,15 @@ pub fn styled(text: &str, style: Style) -> String {
     format!("\x1b[{code}m{text}\x1b[0m")
 }
 
-/// Word-wraps `text` to `width` characters, and indents continuation lines by `indent` spaces.
+/// Word-wraps `text` to `width` columns, and indents continuation lines by `indent` spaces.
 /// Never splits a word.
 pub fn wrapped(text: &str, width: usize, indent: usize) -> Vec<String> {
     let mut lines = Vec::new();
     let mut line = String::new();
     for word in text.split_whitespace() {
-        let used = line.chars().count();
+        let used = measure_text_width(&line);
         let empty = line.trim().is_empty();
-        if !empty && used + 1 + word.chars().count() > width {
+        if !empty && used + 1 + measure_text_width(word) > width {
             lines.push(std::mem::replace(&mut line, " ".repeat(indent)));
         } else if !empty {
             line.push(' ');
@@ -176,8 +177,8 @@ fn frame(lines: &[(String, Style)], (columns, rows): (usize, usize)) -> String {
         if number > 0 {
             text.push_str("\r\n");
         }
-        let line: String = escape_invisible(line).chars().take(columns).collect();
-        text.push_str(&styled(&line, *style));
+        let line = escape_invisible(line);
+        text.push_str(&styled(&truncate_str(&line, columns, ""), *style));
         text.push_str("\x1b[K");
     }
     text + "\x1b[J"
@@ -198,6 +199,7 @@ mod tests {
         let text = "n1 cannot reach the Raft port of n3";
         assert_eq!(wrapped(text, 16, 2), ["n1 cannot reach", "  the Raft port", "  of n3"]);
         assert_eq!(wrapped("a averyverylongword", 6, 2), ["a", "  averyverylongword"]);
+        assert_eq!(wrapped("王小明 ab", 6, 0), ["王小明", "ab"]);
         assert_eq!(wrapped("", 6, 2), [""]);
     }
 

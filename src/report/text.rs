@@ -490,10 +490,7 @@ the copy made for carl
             response.images[0].evidence_pixels = Some(450);
             let summary = summary(&response, false);
             let proves = summary.entries[0].details.last().unwrap();
-            assert!(
-                proves.contains("from a smaller image of it that somebody published"),
-                "{proves}"
-            );
+            assert!(proves.contains("or a post of it"), "{proves}");
             assert!(proves.contains(limit) && !proves.contains("450"), "{proves}");
             assert_eq!(summary.remedy.is_some(), detection == DetectionMode::Blind);
         }

@@ -123,7 +123,7 @@ fn stale_backup_of_a_named_node_never_comes_from_another() {
         ["backup", "create", "--stale", "--servers", &address, "--out", &file].map(str::to_owned);
     let output = crate::support::command(&args).output().unwrap();
     assert!(!output.status.success() && !fs::exists(&file).unwrap(), "{output:?}");
-    assert!(String::from_utf8_lossy(&output.stderr).contains(": 429: "), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("responded with 429: "), "{output:?}");
 }
 
 #[test]

@@ -1,32 +1,11 @@
-//! Snapshot tests for the help texts and common errors. The snapshots are in `tests/it/cli_output`.
+//! Tests the width of the help texts, and common errors. The man pages pin the words of the help.
 //!
-//! Update them with `STEGCLUSTER_REGENERATE=1 cargo test --no-default-features --test it cli_output`, and review the
-//! diff.
+//! After you change an error, update its snapshot with `INSTA_UPDATE=always`, and review the diff.
 
-use std::collections::BTreeSet;
 use std::fmt::Write as _;
-use std::path::{Path, PathBuf};
-use std::{env, fs};
+use std::fs;
 
 use crate::cli::{stderr, stdout, stegcluster};
-
-fn snapshot_dir() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/cli_output")
-}
-
-/// Compares `actual` with the snapshot `name`. `STEGCLUSTER_REGENERATE` updates the snapshot first.
-fn check(name: &str, actual: &str) {
-    let file = snapshot_dir().join(name);
-    if env::var_os("STEGCLUSTER_REGENERATE").is_some() {
-        fs::create_dir_all(snapshot_dir()).unwrap();
-        fs::write(&file, actual).unwrap();
-    }
-    let expected = fs::read_to_string(&file).unwrap_or_default();
-    assert_eq!(
-        actual, expected,
-        "{name} changed; if intended, run STEGCLUSTER_REGENERATE=1 cargo test --no-default-features --test it cli_output"
-    );
-}
 
 /// Returns the subcommands listed in a help text.
 pub(crate) fn commands(help: &str) -> Vec<String> {
@@ -43,9 +22,8 @@ pub(crate) fn commands(help: &str) -> Vec<String> {
 }
 
 #[test]
-fn help_matches_snapshots() {
+fn every_help_fits_into_80_columns() {
     let mut todo: Vec<Vec<String>> = vec![Vec::new()];
-    let mut files = BTreeSet::new();
     while let Some(path) = todo.pop() {
         let mut args: Vec<&str> = path.iter().map(String::as_str).collect();
         args.push("--help");
@@ -59,14 +37,6 @@ fn help_matches_snapshots() {
         for command in commands(&help) {
             todo.push([path.clone(), vec![command]].concat());
         }
-        let name = format!("help{}.txt", path.iter().map(|p| format!("-{p}")).collect::<String>());
-        check(&name, &help);
-        files.insert(name);
-    }
-    files.insert("errors.txt".to_owned());
-    for entry in fs::read_dir(snapshot_dir()).unwrap() {
-        let name = entry.unwrap().file_name().into_string().unwrap();
-        assert!(files.contains(&name), "no command uses {name}, so remove it");
     }
 }
 
@@ -149,7 +119,7 @@ fn common_errors_match_snapshot() {
         assert!(!errors.contains("panicked"), "{command}: {errors}");
         writeln!(actual, "$ stegcluster {command}\n{errors}exit code {code}\n").unwrap();
     }
-    check("errors.txt", &actual);
+    insta::assert_snapshot!("errors", actual);
 }
 
 #[test]

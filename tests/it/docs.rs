@@ -7,6 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::error::ErrorKind;
+use pulldown_cmark::{CodeBlockKind, Event, Options, Parser, Tag};
 use stegcluster::reference;
 use stegcluster_api::record::{Erasure, Record, Watermark};
 use utoipa::PartialSchema as _;
@@ -47,44 +48,43 @@ fn name(path: &Path) -> String {
     path.strip_prefix(root()).unwrap().display().to_string()
 }
 
-/// Returns `page` with its code blocks replaced by blank lines.
-fn prose(page: &str) -> String {
-    let mut fenced = false;
-    let mut out = String::new();
-    for line in page.lines() {
-        let fence = line.starts_with("```");
-        fenced ^= fence;
-        if !fence && !fenced {
-            out += line;
-        }
-        out.push('\n');
-    }
-    out
+fn parse(page: &str) -> Parser<'_> {
+    Parser::new_ext(page, Options::ENABLE_TABLES)
 }
 
-/// Returns the inline code spans. A span may cross lines, but not paragraphs.
-fn spans(prose: &str) -> Vec<String> {
-    let paragraphs = prose.split("\n\n").map(|text| text.replace('\n', " "));
-    paragraphs
-        .flat_map(|text| text.split('`').skip(1).step_by(2).map(str::to_owned).collect::<Vec<_>>())
-        .collect()
+/// Returns the inline code spans.
+fn spans(page: &str) -> Vec<String> {
+    let span = |event| match event {
+        Event::Code(code) => Some(code.into_string()),
+        _ => None,
+    };
+    parse(page).filter_map(span).collect()
+}
+
+/// Returns the Markdown source of each element that `is_wanted`.
+fn sources(page: &str, is_wanted: fn(&Tag<'_>) -> bool) -> impl Iterator<Item = &str> {
+    parse(page).into_offset_iter().filter_map(move |(event, range)| match event {
+        Event::Start(tag) if is_wanted(&tag) => Some(&page[range]),
+        _ => None,
+    })
 }
 
 // --- links ---------------------------------------------------------------
 
-/// Returns the targets of `[text](target)` and `![text](target)`.
-fn links(prose: &str) -> Vec<String> {
-    // Ignore code, which contains no links.
-    let text: String = prose.split('`').step_by(2).collect();
-    let targets = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
-    targets.map(str::to_owned).collect()
+/// Returns the targets of links and images.
+fn links(page: &str) -> impl Iterator<Item = String> {
+    parse(page).filter_map(|event| match event {
+        Event::Start(Tag::Link { dest_url, .. } | Tag::Image { dest_url, .. }) => {
+            Some(dest_url.into_string())
+        }
+        _ => None,
+    })
 }
 
 /// Returns the anchors that GitHub creates for a page's headings.
 fn anchors(page: &str) -> Vec<String> {
     let mut seen: BTreeMap<String, usize> = BTreeMap::new();
-    let prose = prose(page);
-    let headings = prose.lines().filter(|line| line.starts_with('#'));
+    let headings = sources(page, |tag| matches!(tag, Tag::Heading { .. }));
     headings
         .map(|line| {
             let text = line.trim_start_matches('#').trim().to_lowercase();
@@ -102,7 +102,7 @@ fn every_link_resolves() {
     let mut broken = Vec::new();
     let mut checked = 0;
     for (path, page) in pages() {
-        for link in links(&prose(&page)) {
+        for link in links(&page) {
             if link.contains("://") || link.starts_with("mailto:") {
                 continue;
             }
@@ -224,9 +224,8 @@ fn every_command_in_the_pages_parses() {
         // The changelog describes each past release with the commands of that time.
         let page = page.split("\n## [").next().unwrap().to_owned();
         let mut variables = BTreeMap::new();
-        let prose = prose(&page);
-        // Four spaces at the start of a line also mark code.
-        let indented = prose.lines().filter_map(|line| line.strip_prefix("    "));
+        let indented = sources(&page, |tag| *tag == Tag::CodeBlock(CodeBlockKind::Indented))
+            .flat_map(str::lines);
         for line in blocks(&page).iter().flat_map(shell).chain(indented.map(str::to_owned)) {
             for mut words in commands(&line, &variables) {
                 // Words like NAME=VALUE set variables.
@@ -239,7 +238,7 @@ fn every_command_in_the_pages_parses() {
                 }
             }
         }
-        for span in spans(&prose) {
+        for span in spans(&page) {
             let Some(words) = commands(&span, &variables).into_iter().next() else { continue };
             let is_flag = |word: &String| word.starts_with("--");
             if words[0] == "stegcluster" && words.get(1).is_some_and(|word| word != "COMMAND") {

@@ -1,5 +1,7 @@
 //! Parses the fenced code blocks of a Markdown page.
 
+use pulldown_cmark::{CodeBlockKind, Event, Parser, Tag};
+
 /// A fenced code block. `words` holds the tags that follow the language in the info string.
 pub(crate) struct Block {
     pub(crate) language: String,
@@ -16,14 +18,17 @@ impl Block {
 
 pub(crate) fn blocks(page: &str) -> Vec<Block> {
     let mut blocks = Vec::new();
-    let mut lines = page.lines().enumerate();
-    while let Some((number, line)) = lines.next() {
-        let Some(info) = line.strip_prefix("```") else { continue };
+    let mut events = Parser::new(page).into_offset_iter();
+    while let Some((event, range)) = events.next() {
+        let Event::Start(Tag::CodeBlock(CodeBlockKind::Fenced(info))) = event else { continue };
         let mut words = info.split_whitespace().map(str::to_owned);
         let language = words.next().unwrap_or_default();
-        let body = lines.by_ref().map(|(_, line)| line).take_while(|line| *line != "```");
-        let text = body.fold(String::new(), |text, line| text + line + "\n");
-        blocks.push(Block { language, words: words.collect(), text, line: number + 1 });
+        let mut text = String::new();
+        while let Some((Event::Text(part), _)) = events.next() {
+            text += &part;
+        }
+        let line = page[..range.start].matches('\n').count() + 1;
+        blocks.push(Block { language, words: words.collect(), text, line });
     }
     blocks
 }

@@ -16,7 +16,7 @@ fn workspace() -> Workspace {
 fn a_robust_secret_survives_scaling_and_another_format() {
     let dir = workspace();
     let summary = dir.ok("$EMBED note.txt --robust --passphrase-file key --out a.jpg");
-    assert!(summary.contains("embedded by robust"), "{summary}");
+    assert!(summary.contains("with the robust method"), "{summary}");
     let sent = image::open(dir.path("a.jpg")).unwrap();
     sent.resize(450, 450, FilterType::Triangle).save(dir.path("b.png")).unwrap();
     assert_eq!(dir.ok("$EXTRACT b.png --passphrase-file key --out -"), "noon");

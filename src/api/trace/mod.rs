@@ -255,8 +255,8 @@ pub fn what_names_prove(images: &[&TracedImage]) -> String {
         _ => "the image was",
     };
     let source = match copies.len() {
-        0 | 1 => "this copy, or from a smaller image of it",
-        _ => "these copies, or from smaller images of them",
+        0 | 1 => "this copy or a post of it",
+        _ => "these copies or posts of them",
     };
     let checks = images.iter().map(|image| match (image.forgery_check, image.detection) {
         (Some(check), _) => check,
@@ -267,11 +267,9 @@ pub fn what_names_prove(images: &[&TracedImage]) -> String {
     let limit = match checks.min() {
         None | Some(ForgeryCheck::NotChecked) => "forgery was not checked",
         Some(ForgeryCheck::Thumbnail) => "a thumbnail could explain this",
-        Some(ForgeryCheck::LargerPost) => {
-            "only a larger post could explain this, not a thumbnail of the whole image"
-        }
+        Some(ForgeryCheck::LargerPost) => "only a larger post could explain this",
     };
-    format!("{subject} made from {source} that somebody published; {limit}")
+    format!("{subject} made from {source}; {limit}")
 }
 
 /// How strongly one copy's watermark is present in the traced file.

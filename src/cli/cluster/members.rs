@@ -21,8 +21,9 @@ use stegcluster_platform::config::join::{join_value, parse_contact};
 use stegcluster_platform::config::resolve::CLUSTER_DEFAULT;
 use stegcluster_platform::executable::shell_word;
 
+use super::install_line::{self, Program};
 use crate::servers::{ServersArgs, require_quorum};
-use crate::{duration, exit, output};
+use crate::{duration, exit, output, term};
 
 /// Invite, add, remove or replace members of the cluster
 ///
@@ -89,6 +90,13 @@ enum MembersCommand {
         /// How long the invitations are valid
         #[arg(long, value_name = "TIME", default_value = "1h", value_parser = duration::parse)]
         valid_for: Duration,
+        /// Print lines for Linux machines that lack stegcluster
+        ///
+        /// Such a line downloads the node's binary with curl, checks its SHA-256, installs it as
+        /// ~/.local/bin/stegcluster, and joins. The node and this command must be the same static
+        /// binary, and the machines must have the same kind of processor.
+        #[arg(long)]
+        install: bool,
     },
     /// Show how to start a new node with a node list, and wait until it has joined
     ///
@@ -181,8 +189,8 @@ pub fn run(args: MembersArgs) -> Result<exit::Code> {
     let mut change = MemberChange { client, stop, timeout: args.timeout, started: clock::now() };
     let mut invitations = Vec::new();
     match &args.action {
-        MembersCommand::Invite { names, valid_for } => {
-            invitations = change.invite(names, *valid_for)?;
+        MembersCommand::Invite { names, valid_for, install } => {
+            invitations = change.invite(names, *valid_for, *install)?;
             if !args.json {
                 print_invitations(&invitations, *valid_for);
             }
@@ -207,7 +215,9 @@ pub fn run(args: MembersArgs) -> Result<exit::Code> {
 }
 
 fn print_invitations(invitations: &[InvitedNode], validity: Duration) {
-    invitations.iter().for_each(|invited| output::print(&format!("{}\n", invited.command)));
+    // A terminal wraps long lines, and would not show where one ends.
+    let end = if term::columns().is_some() { "\n\n" } else { "\n" };
+    invitations.iter().for_each(|invited| output::print(&format!("{}{end}", invited.command)));
     output::eprint(&format!(
         "run each line on another machine. It works once, within {}; until then, keep it secret",
         humantime::format_duration(validity)
@@ -296,7 +306,12 @@ impl MemberChange {
         self.remove(old)
     }
 
-    fn invite(&self, names: &[NodeName], validity: Duration) -> Result<Vec<InvitedNode>> {
+    fn invite(
+        &self,
+        names: &[NodeName],
+        validity: Duration,
+        install: bool,
+    ) -> Result<Vec<InvitedNode>> {
         let status = self.client.status(self.client.servers().nth(0), STATUS_TIMEOUT)?;
         let contact = status.own().context("the node's status does not list that node")?;
         ensure!(
@@ -309,13 +324,16 @@ impl MemberChange {
         );
         let names = if names.is_empty() { self.default_names()? } else { names.to_vec() };
         let valid_ms = u64::try_from(validity.as_millis()).unwrap_or(u64::MAX);
+        let program = if install { Some(Program::own()?) } else { None };
+        let program_sha256 = program.as_ref().map(|program| program.sha256);
         let mut invitations = Vec::new();
         for node in names.into_iter().unique() {
-            let response = self.client.invite(&InviteRequest { node: node.clone(), valid_ms })?;
+            let request = InviteRequest { node: node.clone(), valid_ms, program_sha256 };
+            let response = self.client.invite(&request)?;
             let invitation = response.invitation.context("the response has no invitation")?;
             // A node of version 0.3.0 names no addresses.
             let join = response.join.unwrap_or_else(|| own_join_value(contact));
-            let command = join_command(&node, &join, &invitation, &status)
+            let command = join_command(&node, &join, &invitation, program.as_ref(), &status)
                 .with_context(|| format!("{} sent an invalid invitation", response.node))?;
             invitations.push(InvitedNode { node, command });
         }
@@ -518,18 +536,25 @@ fn serve_command(new: &NewNode, status: &ClusterStatus) -> String {
     serve_line(&["--id", new.name.as_str(), "--peers", &peers.join(",")], status)
 }
 
-/// Returns the command with which `node` joins. `join` and `invitation` are texts from a server.
+/// Returns the command with which `node` joins. `join` and `invitation` are texts from a server. With a
+/// `program`, the command first installs it.
 fn join_command(
     node: &NodeName,
     join: &str,
     invitation: &str,
+    program: Option<&Program>,
     status: &ClusterStatus,
 ) -> Result<String> {
     let contacts: Result<Vec<Contact>, _> = join.split(',').map(parse_contact).collect();
-    let join = join_value(contacts.ok().context("its addresses are malformed")?);
+    let contacts = contacts.ok().context("its addresses are malformed")?;
+    let join = join_value(contacts.clone());
     let invitation = invitation.parse::<Invitation>().ok().context("its key is malformed")?;
     let flags = ["--join", &join, "--id", node.as_str(), "--invitation", &invitation.to_string()];
-    Ok(serve_line(&flags, status))
+    let serve = serve_line(&flags, status);
+    match program {
+        Some(program) => Ok(format!("{} {serve}", install_line::prefix(program, &contacts)?)),
+        None => Ok(serve),
+    }
 }
 
 /// Returns `stegcluster serve` with `flags` and the cluster's name, as a line for a shell.
@@ -591,7 +616,7 @@ mod tests {
     #[test]
     fn invitation_from_a_server_is_checked() {
         let status = ClusterStatus { cluster_name: "a'$(x)".into(), ..ClusterStatus::default() };
-        let command = |join, key| join_command(&"n2".parse().unwrap(), join, key, &status);
+        let command = |join, key| join_command(&"n2".parse().unwrap(), join, key, None, &status);
         let key = &"0a".repeat(24);
         let expected = format!(
             r"stegcluster serve --join 10.0.0.1,::1 --id n2 --invitation {key} --set 'cluster=a'\''$(x)'"

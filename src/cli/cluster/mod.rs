@@ -6,6 +6,7 @@ pub mod certs;
 pub mod doctor;
 pub mod failover_drill;
 pub mod healthcheck;
+mod install_line;
 pub mod kill_leader;
 mod local_cluster;
 pub mod members;

@@ -23,7 +23,7 @@ use super::dispatch::{self, Worker};
 use super::failure;
 use super::passphrase::PassphraseArgs;
 use crate::destination::Destination;
-use crate::files::{self, EscapedPath as _, ReadError, expand, is_stdio, read, targets};
+use crate::files::{self, EscapedPath as _, expand, is_stdio, read, targets};
 use crate::servers::ServersArgs;
 use crate::{exit, output, process};
 
@@ -215,14 +215,9 @@ impl Embedder<'_> {
                 has_result = true;
                 return;
             };
-            // Either file may be the cause.
-            let error = match &self.args.cover {
-                Some(cover) if !error.is::<ReadError>() => {
-                    error.context(format!("with the cover {}", cover.escaped()))
-                }
-                _ => error,
-            };
-            code = exit::worst(code, failure::report(&secret.path, &error, self.args.json));
+            let cover = self.args.cover.as_deref();
+            let failed = failure::report_with_cover(&secret.path, cover, &error, self.args.json);
+            code = exit::worst(code, failed);
         };
         let servers = self.backend.batch_servers();
         // A node warns if another record has the cover of an encrypted secret. The first secret goes alone,
@@ -325,10 +320,10 @@ fn output_format(args: &EmbedArgs) -> Result<OutputFormat> {
 fn describe(embedded: &EmbedOutput, size: usize, target: &Path) -> String {
     let EmbedOutput { image, summary, record_note, .. } = embedded;
     let mut text = format!(
-        "{size} bytes embedded by {} in {} ({} bytes); {record_note}\n",
-        if summary.robust { "robust".to_owned() } else { summary.method.to_string() },
+        "{size} bytes embedded in {} ({} bytes) with the {} method; {record_note}\n",
         target.escaped(),
         image.len(),
+        if summary.robust { "robust".to_owned() } else { summary.method.to_string() },
     );
     if let Some(quality) = &summary.quality {
         text += &report(quality, summary.method == Method::Jpeg);

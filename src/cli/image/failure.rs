@@ -15,12 +15,30 @@ use crate::{exit, interrupt, output};
 /// Prints the `error` of the input `file`, and returns its exit code. With `as_json`, also prints a line
 /// with `file`, `error` and `code`.
 pub fn report(file: &Path, error: &anyhow::Error, as_json: bool) -> exit::Code {
+    report_with_cover(file, None, error, as_json)
+}
+
+/// Like [`report`], but also names the `cover`, because either file may be the cause.
+pub fn report_with_cover(
+    file: &Path,
+    cover: Option<&Path>,
+    error: &anyhow::Error,
+    as_json: bool,
+) -> exit::Code {
+    // A `ReadError` already names its file.
+    let is_named = error.is::<ReadError>();
+    let with_cover = match cover {
+        Some(cover) if !is_named => format!(" with the cover {}", cover.escaped()),
+        Some(_) | None => String::new(),
+    };
     if as_json {
-        print_line(file, &format!("{error:#}"), &code(error));
+        let message = match with_cover.trim_start() {
+            "" => format!("{error:#}"),
+            context => format!("{context}: {error:#}"),
+        };
+        print_line(file, &message, &code(error));
     }
-    // A `ReadError` already names the file.
-    let prefix =
-        if error.is::<ReadError>() { String::new() } else { format!("{}: ", file.escaped()) };
+    let prefix = if is_named { String::new() } else { format!("{}{with_cover}: ", file.escaped()) };
     output::report(exit::from_error(error), &prefix, error)
 }
 

@@ -155,6 +155,12 @@ impl MembershipTable {
         self.entries().find(|(_, membership)| has_id(*membership)).map(|(name, _)| name)
     }
 
+    /// Returns true if any name, also a member's, has an invitation that has not expired.
+    pub fn has_open_invitation(&self) -> bool {
+        let mut invitations = self.names.values().filter_map(|entry| entry.invitation());
+        invitations.any(|terms| !terms.is_expired())
+    }
+
     /// Returns true if three or more names are active or have a valid invitation.
     pub fn expects_third_node(&self) -> bool {
         self.active_count() + self.invited_count() >= 3
@@ -307,6 +313,22 @@ pub(crate) mod tests {
         change(&mut table, 3, Change::Invite { invitation: Some(terms) });
         table.apply(name(3), expected, Change::Remove);
         assert_eq!(table.get(&name(3)), Some(Membership::Removed));
+    }
+
+    #[test]
+    fn invitation_is_open_until_it_is_used_withdrawn_or_expired() {
+        let invite = |expires_at_ms| Change::Invite {
+            invitation: Some(InvitationTerms { id: InvitationId(1), expires_at_ms }),
+        };
+        for end in [join(7), Change::Remove, invite(0), Change::Invite { invitation: None }] {
+            for member_or_new in [3, 4] {
+                let mut table = founded(3);
+                change(&mut table, member_or_new, invite(u64::MAX));
+                assert!(table.has_open_invitation());
+                change(&mut table, member_or_new, end);
+                assert!(!table.has_open_invitation(), "{end:?}");
+            }
+        }
     }
 
     #[test]

@@ -125,6 +125,15 @@ impl Ledger {
         self.read(|_, state| Ok(state.format()))
     }
 
+    /// Returns true if somebody could now join with an invitation.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub fn has_open_invitation(&self) -> Result<bool, StoreError> {
+        let table = LedgerState::load(&*self.store)?.members;
+        Ok(table.is_some_and(|table| table.has_open_invitation()))
+    }
+
     /// Returns the watermark keys. New watermarks use the first one.
     ///
     /// # Errors

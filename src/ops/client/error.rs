@@ -25,10 +25,10 @@ pub enum ClientError {
     #[error("{server}: no response: {cause}")]
     NoResponse { server: String, cause: TransportError },
     /// The request needs more memory than this server allows. Another one may allow more.
-    #[error("{server}: 413: {message}")]
+    #[error("{server} responded with 413: {message}")]
     NodeTooSmall { server: String, message: String },
     /// The server rejected the request.
-    #[error("{server}: {status}: {message}")]
+    #[error("{server} responded with {status}: {message}")]
     Rejected {
         server: String,
         status: u16,
@@ -289,10 +289,10 @@ mod tests {
     #[test]
     fn rejection_names_the_server_and_the_reason() {
         let error = rejected(413, r#"{"error":"cover holds 5 bytes","code":"cover_too_small"}"#);
-        assert_eq!(error.to_string(), "http://a:1: 413: cover holds 5 bytes");
+        assert_eq!(error.to_string(), "http://a:1 responded with 413: cover holds 5 bytes");
         assert!(!error.is_retryable());
-        assert_eq!(rejected(502, "").to_string(), "http://a:1: 502: no reason given");
-        assert_eq!(rejected(500, "oops\nmore").to_string(), "http://a:1: 500: oops");
+        assert_eq!(rejected(502, "").to_string(), "http://a:1 responded with 502: no reason given");
+        assert_eq!(rejected(500, "oops\nmore").to_string(), "http://a:1 responded with 500: oops");
     }
 
     #[test]

@@ -286,7 +286,10 @@ fn permanent_error_is_not_retried() {
     let client = client(&[&strict.server]);
     let error = client.extract_bytes(0, b"x", Some("p")).unwrap_err();
     assert_eq!((error.attempts, error.outcome_unknown), (1, false));
-    assert_eq!(error.to_string(), format!("{}: 422: wrong passphrase", strict.server));
+    assert_eq!(
+        error.to_string(),
+        format!("{} responded with 422: wrong passphrase", strict.server)
+    );
 }
 
 #[test]

@@ -19,7 +19,7 @@ use stegcluster_watermark::WatermarkError;
 
 use super::reply::{self, Response};
 use crate::service::admin::AdminError;
-use crate::service::{NotReady, ServiceError};
+use crate::service::{NotReady, ProgramError, ServiceError};
 
 /// `WWW-Authenticate` of every 401 (RFC 6750, section 3).
 pub const CHALLENGE: &str = "Bearer realm=\"stegcluster\"";
@@ -195,6 +195,13 @@ fn classify_service(error: &ServiceError) -> (StatusCode, Code) {
         | ServiceError::InvalidRecord(_)
         | ServiceError::WatermarkKey(_)
         | ServiceError::UnknownKey { .. } => (S::BAD_REQUEST, Code::BadRequest),
+        ServiceError::Program(error) => match error {
+            ProgramError::NotStatic | ProgramError::OtherBuild => {
+                (S::BAD_REQUEST, Code::BadRequest)
+            }
+            ProgramError::NoInvitation => (S::NOT_FOUND, Code::NotFound),
+            ProgramError::Unreadable(_) => (S::INTERNAL_SERVER_ERROR, Code::Internal),
+        },
         ServiceError::Stego(error) => classify_stego(error),
         ServiceError::Image(error) | ServiceError::Watermark(WatermarkError::Image(error)) => {
             classify_image(error)

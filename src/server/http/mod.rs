@@ -21,6 +21,7 @@ mod multipart;
 mod negotiation;
 mod openapi;
 mod origin;
+mod program;
 mod recipients;
 mod records;
 mod reply;

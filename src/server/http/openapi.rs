@@ -21,8 +21,8 @@ use super::dashboard::{self, Asset};
 use super::error::{CHALLENGE, HttpError};
 use super::forms::Binary;
 use super::{
-    CODEC_ROUTES, HttpResult, admin, auth, cluster, events, images, keys, origin, recipients,
-    records, test_runs,
+    CODEC_ROUTES, HttpResult, admin, auth, cluster, events, images, keys, origin, program,
+    recipients, records, test_runs,
 };
 use crate::service::Service;
 
@@ -53,7 +53,7 @@ use crate::service::Service;
         recipients::recipients, images::default_capacity,
         images::capacity, images::compare, images::commit, images::cover, images::dataset,
         records::page, records::record, records::export, events::events,
-        cluster::status, cluster::node, cluster::history, cluster::failover,
+        cluster::status, cluster::node, cluster::history, cluster::failover, program::program,
         cluster::healthz, cluster::readyz, cluster::leaderz,
         cluster::metrics, admin::fail, admin::restore, admin::form, admin::forget, admin::members,
         admin::invite, admin::transfer_leader, admin::records, admin::watermark_keys,

@@ -22,7 +22,7 @@ use super::reply::Response;
 use super::test_runs::{end_test_run, test_record, test_records};
 use super::{
     ClientService, HttpResult, NO_ROUTE, admin, cluster, dashboard, events, images, keys, openapi,
-    records,
+    program, records,
 };
 
 /// A filter that yields a metrics label and a handler's result. Rejects only on a path mismatch.
@@ -91,6 +91,7 @@ fn node_routes() -> Vec<Route> {
     let even_if_paused = || allow("GET, HEAD").and(service()).boxed();
     let with_headers = || get().and(headers()).boxed();
     let events = with_headers().and(query()).and(stream_permit()).then(events::events);
+    let program = allow("GET").and(unpaused_service()).and(stream_permit()).then(program::program);
     vec![
         route("events", path!("cluster" / "events").and(events)),
         route(
@@ -102,6 +103,7 @@ fn node_routes() -> Vec<Route> {
             path!("cluster" / "failover").and(even_if_paused()).then(cluster::failover),
         ),
         route("node", path!("cluster" / "node").and(even_if_paused()).then(cluster::node)),
+        route("program", path!("cluster" / "program").and(program)),
         route("status", path!("api" / "v1" / "status").and(even_if_paused()).then(cluster::status)),
         route("healthz", path!("healthz").and(even_if_paused()).then(cluster::healthz)),
         route("readyz", path!("readyz").and(get()).and(query()).then(cluster::readyz)),

@@ -509,7 +509,8 @@ const ROLES: [(&str, &str); 5] = [
     ("", "/ /page/main.js /openapi.json /healthz /readyz /leaderz"),
     (
         "monitor",
-        "/metrics /api/v1/status /cluster/node /cluster/events /cluster/history /cluster/failover",
+        "/metrics /api/v1/status /cluster/node /cluster/events /cluster/history /cluster/failover \
+         /cluster/program",
     ),
     (
         "read",

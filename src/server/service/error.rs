@@ -1,5 +1,6 @@
 //! Service errors. Each variant is a situation that a client can act on.
 
+use std::io;
 use std::time::Duration;
 
 use stegcluster_api::ident::RecordId;
@@ -20,6 +21,32 @@ pub type Result<T, E = ServiceError> = std::result::Result<T, E>;
 
 fn mib(bytes: u64) -> u64 {
     bytes.div_ceil(1 << 20)
+}
+
+/// Why a node does not offer its binary.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum ProgramError {
+    #[error(
+        "this node's binary is not static, so another machine may be unable to run it. Restart the \
+         node with the binary that `make install` builds on Linux. Or install stegcluster on each \
+         machine, and invite without --install"
+    )]
+    NotStatic,
+    #[error("this node runs another binary than your command; restart it with the same one")]
+    OtherBuild,
+    #[error(
+        "this node offers its binary only while an invitation is open; run `stegcluster members \
+         invite --install` on a member"
+    )]
+    NoInvitation,
+    #[error("this node cannot read its own binary: {0}; let its user read that file")]
+    Unreadable(String),
+}
+
+impl From<io::Error> for ProgramError {
+    fn from(error: io::Error) -> Self {
+        Self::Unreadable(error.to_string())
+    }
 }
 
 /// Why an operation failed. `http::error` maps each variant to a status.
@@ -58,6 +85,8 @@ pub enum ServiceError {
          copies; start all nodes with the same --cluster-secret-file"
     )]
     NoSecret,
+    #[error(transparent)]
+    Program(#[from] ProgramError),
     #[error(
         "no file has the secret that seals the watermark keys ({cause}); put the file back, or \
          restart all nodes with a new --cluster-secret-file. If the whole data directory is gone, do not \

@@ -17,6 +17,7 @@ pub mod failover;
 mod keys;
 mod listing;
 mod mark;
+mod program;
 mod recipients;
 mod records;
 mod response_memory;
@@ -40,7 +41,7 @@ use bytes::Bytes;
 use tokio::sync::{mpsc, watch};
 
 pub use self::embed::{EmbedRequest, EmbedResult};
-pub use self::error::{Result, ServiceError};
+pub use self::error::{ProgramError, Result, ServiceError};
 pub use self::extract::ExtractResult;
 pub use self::listing::ListRequest;
 pub use self::mark::{MarkRequest, MarkResult};

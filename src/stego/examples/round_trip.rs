@@ -46,7 +46,11 @@ fn round_trip() -> Result<(), StegoError> {
     assert_eq!(secret.name.as_deref(), Some("note.txt"));
     assert_eq!(codec.extract(&stego.file, None), Err(StegoError::NoPayload));
 
-    println!("{} bytes embedded by {}, and extracted again", SECRET.len(), stego.method);
+    println!(
+        "{} bytes embedded with the {} method, and extracted again",
+        SECRET.len(),
+        stego.method
+    );
     Ok(())
 }
 

@@ -236,7 +236,7 @@ describe("three nodes", () => {
       await leak(false);
       await textIs(page, ".traced .verdict", /^This is the copy for legal$/);
       assert.match(await page.textContent("#trace-result"), /less than 1 in.*cropped to 5\d %/s);
-      await textIs(page, ".traced .proves", /^The image was made from this copy, or from a smaller image.*forgery was not checked/);
+      await textIs(page, ".traced .proves", /^The image was made from this copy or a post of it; forgery was not checked/);
       await textIs(page, ".traced tbody tr", /^legalnamed/);
       // The outline must show where the part was cut out.
       const [x, y] = (await page.getAttribute(".part polygon", "points")).split(",").map(Number);

@@ -1,0 +1,145 @@
+//! Builds the start of the line that `members invite --install` prints, from `install_line.sh`.
+
+use anyhow::{Context as _, Result, ensure};
+use itertools::Itertools as _;
+use stegcluster_platform::config::Contact;
+use stegcluster_platform::executable::{self, shell_word};
+use stegcluster_types::Digest;
+
+const SCRIPT: &str = include_str!("install_line.sh");
+
+/// The binary that a line installs.
+pub struct Program {
+    pub sha256: Digest,
+    bytes: usize,
+    /// As `uname -m` prints it.
+    processor: &'static str,
+}
+
+impl Program {
+    /// Describes this command's own binary. A server that chose the digest could make the line run anything.
+    ///
+    /// # Errors
+    /// The binary is unreadable.
+    pub fn own() -> Result<Self> {
+        let binary =
+            std::fs::read(executable::path()).context("cannot read this command's binary")?;
+        Ok(Self::of(&binary))
+    }
+
+    fn of(binary: &[u8]) -> Self {
+        Self {
+            sha256: Digest::sha256(binary),
+            bytes: binary.len(),
+            processor: std::env::consts::ARCH,
+        }
+    }
+}
+
+/// Returns the words that go before a `stegcluster` command, so that the line first installs `program`
+/// from one of `members`. The word `stegcluster` becomes the script's `$0`.
+///
+/// # Errors
+/// An address has a character that the shell would interpret.
+pub fn prefix(program: &Program, members: &[Contact]) -> Result<String> {
+    let addresses = members.iter().map(|member| &member.http_addr);
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.:[]%".contains(c);
+    ensure!(addresses.clone().all(|it| it.chars().all(is_plain)), "its addresses are malformed");
+    // The limit ends an endless download. With the extra byte, a longer file has another digest.
+    let bytes_max = program.bytes + 1;
+    let script = SCRIPT
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.starts_with('#'))
+        .join(" ")
+        .replace("@SHA256@", &program.sha256.to_string())
+        .replace("@BYTES_MAX@", &bytes_max.to_string())
+        .replace("@PROCESSOR@", program.processor)
+        .replace("@MEMBERS@", &addresses.map(|address| format!("\"{address}\"")).join(" "));
+    Ok(format!("sh -c {}", shell_word(&script)))
+}
+
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod tests {
+    use std::io::{self, BufRead as _, BufReader, Read, Write as _};
+    use std::net::TcpListener;
+    use std::process::Command;
+
+    use tempfile::TempDir;
+
+    use super::*;
+
+    const BINARY: &[u8] = b"#!/bin/sh\necho runs with \"$@\"\n";
+
+    fn program() -> Program {
+        Program::of(BINARY)
+    }
+
+    fn contact(http_addr: &str) -> Contact {
+        Contact { name: None, http_addr: http_addr.to_owned(), raft_addr: String::new() }
+    }
+
+    /// Starts a server that responds to one request.
+    fn member(status: u16, mut body: impl Read + Send + 'static) -> Contact {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            BufReader::new(&stream).lines().find(|line| line.as_ref().unwrap().is_empty());
+            write!(stream, "HTTP/1.1 {status} X\r\nconnection: close\r\n\r\n")?;
+            io::copy(&mut body, &mut stream)
+        });
+        contact(&address)
+    }
+
+    /// Runs the line. Returns its standard output if it succeeds, and otherwise its standard error.
+    fn paste(home: &TempDir, program: &Program, members: &[Contact]) -> Result<String, String> {
+        let line = format!("{} stegcluster serve --id n2", prefix(program, members).unwrap());
+        assert_eq!((line.lines().count(), line.matches('\'').count()), (1, 2));
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &line]).env("HOME", home.path()).env("http_proxy", "127.0.0.1:1");
+        let output = shell.output().unwrap();
+        if output.status.success() {
+            return Ok(String::from_utf8(output.stdout).unwrap());
+        }
+        let files = std::fs::read_dir(home.path().join(".local/bin")).map_or(0, Iterator::count);
+        assert!(output.stdout.is_empty() && files == 0, "{output:?}");
+        Err(String::from_utf8(output.stderr).unwrap())
+    }
+
+    #[test]
+    fn line_finds_the_member_with_the_right_file_and_downloads_only_once() {
+        let home = TempDir::with_prefix("with space").unwrap();
+        let members = [contact("[::1]:1"), member(200, &BINARY[1..]), member(200, BINARY)];
+        for _ in 0..2 {
+            assert_eq!(paste(&home, &program(), &members).unwrap(), "runs with serve --id n2\n");
+        }
+    }
+
+    #[test]
+    fn changed_download_never_runs() {
+        let shorter = &BINARY[..BINARY.len() - 1];
+        for (member, message) in [
+            (member(200, shorter), "incomplete or changed"),
+            (member(200, shorter.chain(&b" "[..])), "incomplete or changed"),
+            (member(200, BINARY.chain(io::repeat(b'\n'))), "incomplete or changed"),
+            (member(404, BINARY), "ask for a new invitation"),
+        ] {
+            let error = paste(&TempDir::new().unwrap(), &program(), &[member]).unwrap_err();
+            assert!(error.contains(message), "{error}");
+        }
+    }
+
+    #[test]
+    fn other_processor_is_named() {
+        let program = Program { processor: "m68k", ..program() };
+        let error = paste(&TempDir::new().unwrap(), &program, &[member(200, BINARY)]).unwrap_err();
+        assert!(error.contains("is for Linux m68k, not for Linux "), "{error}");
+    }
+
+    #[test]
+    fn server_cannot_put_a_command_into_the_line() {
+        assert!(prefix(&program(), &[contact("a\";reboot;\"")]).is_err());
+    }
+}

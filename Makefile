@@ -16,13 +16,8 @@ NEXTEST = nextest run --test-threads $$(($$(getconf _NPROCESSORS_ONLN) + 1))
 DEV := --locked --workspace --no-default-features
 TEST = $(CARGO) $(if $(HAS_NEXTEST),$(NEXTEST),test) $(DEV)
 SIM_TARGET := --features stegcluster-cluster/simulation --test sim
-# The simulation compiles `platform` and `cluster` again. Level 1 gives the shortest time for compiling
-# and 50 seeds. Longer runs are worth level 2.
-sim_profile = $(foreach it,platform cluster,$(addprefix --config profile.dev.package.stegcluster-$(it).,$(1)))
-SIM_SHORT := $(call sim_profile,opt-level=1 incremental=false codegen-units=2)
-SIM_OPTIMISED := $(call sim_profile,opt-level=2 incremental=true codegen-units=256)
-# CI goes on to `make test-slow`, and compiles the simulation only once.
-SIM_EVERYDAY := $(if $(CI),$(SIM_OPTIMISED),$(SIM_SHORT))
+# The simulation compiles `platform` and `cluster` again, and is worth optimising.
+SIM_OPTIMISED := $(foreach it,platform cluster,$(addprefix --config profile.dev.package.stegcluster-$(it).,opt-level=2 incremental=true codegen-units=256))
 # The simulation tests that try many seeds.
 SIM_SEARCHES := seeds:: mutations::
 SIM := $(CARGO) test $(DEV) $(SIM_TARGET) $(SIM_OPTIMISED) -- --nocapture
@@ -30,7 +25,7 @@ SIM := $(CARGO) test $(DEV) $(SIM_TARGET) $(SIM_OPTIMISED) -- --nocapture
 ARCH := $(shell uname -m)
 ARCHS := $(ARCH)
 STATIC_TARGET := $(ARCH)-unknown-linux-gnu
-STATIC := $(TARGET_DIR)/$(STATIC_TARGET)/dist/stegcluster
+STATIC := $(TARGET_DIR)/$(STATIC_TARGET)/release/stegcluster
 FUZZ_TARGETS := $(patsubst fuzz/fuzz_targets/%.rs,%,$(wildcard fuzz/fuzz_targets/*.rs))
 # RUSTC_BOOTSTRAP lets a stable compiler use AddressSanitizer. With RUST_BACKTRACE set, the assertions of the AVIF
 # decoder would record a backtrace for every access to a buffer. RUST_LIB_BACKTRACE keeps backtraces to panics.
@@ -40,16 +35,20 @@ FUZZ := LSAN_OPTIONS=suppressions="$(CURDIR)/fuzz/lsan.supp":allow_addr2line=1 R
 TOOLS_DIR := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/stegcluster/tools
 
 # The output directory of `make release`.
-DIST := $(TARGET_DIR)/packages
+PACKAGES_DIR := $(TARGET_DIR)/packages
 
-.PHONY: reader reader-test install attacks bench-links bench-marks deb rpm test-container test-deb test-kubernetes test-arm64 release reproducible cargo-tools help demo drill-all test test-slow test-slow-end-to-end test-slow-simulation browser-test api-test outside-test overload sim sim-soak soak upgrade-test cold-start build static check check-macos audit bench bench-codec fuzz screencast clean setup cargo-deny cargo-fuzz cargo-nextest
+.PHONY: help demo install build static reader release publish reproducible screencast clean setup \
+  test test-slow test-slow-end-to-end test-slow-simulation test-static test-container test-deb test-kubernetes test-arm64 \
+  api-test browser-test outside-test reader-test upgrade-test drill-all sim sim-soak soak overload attacks fuzz \
+  check check-tag check-scripts check-macos audit bench bench-codec bench-failover bench-links bench-marks \
+  cargo-deny cargo-fuzz cargo-nextest cargo-deb cargo-generate-rpm cargo-cyclonedx cargo-tools
 
 help: ## Show this list (the default)
-	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/make \1\t\2/p' Makefile | expand -t 18
+	@sed -n 's/^\([a-z0-9-]*\):.*## \(.*\)/make \1\t\2/p' Makefile | expand -t 22
 
-demo: ## Build, start three nodes, hide a file, mark copies, kill the leader, recompress, extract and trace
+demo: ## Build, start three nodes, hide a file, mark copies, kill the leader, extract, trace, run a drill
 	@./packaging/setup.sh demo
-	@echo "Compiling. The first time this includes RocksDB, and takes 5 to 10 minutes on two cores."
+	@echo "Compiling. The first time this includes RocksDB, and takes about 10 minutes on two cores."
 	@$(HUGE_PAGES) $(CARGO) build $(DEV) --bin stegcluster
 	@./packaging/demo.sh $(TARGET_DIR)/debug/stegcluster $(TARGET_DIR)/demo
 
@@ -78,10 +77,12 @@ $(TARGET_DIR)/release/stegcluster:
 DOC_PACKAGES := $(addprefix --package ,stegcluster stegcluster-imaging stegcluster-stego stegcluster-watermark)
 UNIT_TARGETS := --lib --examples --test it
 # The tests in tests/cluster that `make test` runs. `make test-slow` runs all others.
-MAIN_CLUSTER_TESTS := bootstrap:: failover:: image_files:: leader_transfer:: members::member_ members::replaced releases:: single_node:: solo::both_sides solo::lone_node stego:: test_runs::records tokens:: watermarks::
+MAIN_CLUSTER_TESTS := failover:: single_node:: solo::lone_node stego::
+# These simulate several machines. Both run the drill.
+LAPTOP_TESTS := deployment_guide:: laptops::three_laptops
 
-test: setup ## Run the everyday tests: units, commands, real clusters, 50 simulated clusters
-	$(if $(CI),@./packaging/setup.sh demo jq namespaces python)
+test: setup ## Run the everyday tests: units, commands, the guide's four tests, the drill, three laptops
+	@./packaging/setup.sh demo jq namespaces python
 	@echo "test 1/4: compile the tests, and meanwhile install what docs/read_stego.py needs"
 	@{ ./tests/python.sh $(TARGET_DIR)/tmp/reader tests/it/reader.txt || echo 'docs/read_stego.py will not be tested'; } & \
 	  $(CARGO) test $(DEV) --no-run $(UNIT_TARGETS) --test cluster; code=$$?; wait; exit $$code
@@ -90,15 +91,15 @@ test: setup ## Run the everyday tests: units, commands, real clusters, 50 simula
 	$(CARGO) test --locked --no-default-features $(DOC_PACKAGES) --doc
 	@echo "test 3/4: clusters of real nodes"
 	$(TEST) --test cluster -- $(MAIN_CLUSTER_TESTS)
-	@echo "test 4/4: 50 simulated clusters"
-	STEGCLUSTER_SIM_RUNS=50 $(TEST) $(SIM_TARGET) $(SIM_EVERYDAY) -- seeds::
+	@echo "test 4/4: the deployment guide's four tests, the drill, and three laptops"
+	./tests/with-namespaces.sh $(TEST) --test cluster -- $(LAPTOP_TESTS)
 
 test-slow: setup ## Run all other tests: disk and network faults, end-to-end, 2000 simulated clusters
-	@./packaging/setup.sh demo jq namespaces python browser
+	@./packaging/setup.sh demo jq namespaces python browser third-party
 	@[ "$$(id -u)" = 0 ] && command -v ip >/dev/null \
 	  || { echo "test-slow: the tests with a namespace or a mount need root and iproute2"; [ -z "$${CI:-}" ]; }
 	@echo "test-slow 1/3: the other tests with real nodes"
-	$(TEST) --test cluster -- $(addprefix --skip ,$(MAIN_CLUSTER_TESTS))
+	$(TEST) --test cluster -- $(addprefix --skip ,$(MAIN_CLUSTER_TESTS) $(LAPTOP_TESTS))
 	@echo "test-slow 2/3: the simulation's scenarios"
 	$(TEST) $(SIM_TARGET) $(SIM_OPTIMISED) -- $(addprefix --skip ,$(SIM_SEARCHES))
 	@echo "test-slow 3/3: the end-to-end tests, and meanwhile the rest of the simulation"
@@ -141,11 +142,25 @@ bench-marks: $(STEGCLUSTER) ## Mark, leak, attack and trace photos (PHOTOS=DIR [
 	@$(TARGET_DIR)/tmp/watermark/bin/python benches/system/watermark/run.py --stegcluster $(abspath $(STEGCLUSTER)) \
 	  --photos $(or $(PHOTOS),$(error PHOTOS=DIR names a directory of photos)) $(if $(BASELINE),--baseline $(BASELINE)) $(MARKS)
 
+FAILOVER_DRILL = $(STEGCLUSTER) failover-drill --local 3 --iterations 15 --verbose
+ETCD_FAILOVER := benches/system/etcd-failover.py --iterations 15
+
+bench-failover: $(STEGCLUSTER) ## Compare the failover with that of etcd, as in the README; needs etcd
+	$(FAILOVER_DRILL) --load 0
+	$(FAILOVER_DRILL) --load 20
+	$(FAILOVER_DRILL) --load 0 --faults freeze
+	$(FAILOVER_DRILL) --load 0 --faults transfer
+	$(ETCD_FAILOVER)
+	$(ETCD_FAILOVER) --freeze
+	$(ETCD_FAILOVER) --tuned
+	$(ETCD_FAILOVER) --tuned --freeze
+
 # LINKS takes more options, such as LINKS='--links 112ms --minutes 1'. Needs etcd and iproute2.
 bench-links: $(STEGCLUSTER) ## Compare 3 nodes with etcd on five links, from loopback to 1 Mbit/s (9 minutes)
 	benches/system/links.py $(STEGCLUSTER) --json $(TARGET_DIR)/links.json $(LINKS)
 
 outside-test: $(STEGCLUSTER) ## Test 3 nodes with ordinary clients; PHOTOS=DIR for own covers
+	@./packaging/setup.sh python third-party
 	./tests/e2e/outside/run.py $(STEGCLUSTER) $(if $(PHOTOS),--photos $(PHOTOS)) --requests 200
 
 overload: $(STEGCLUSTER) ## Send 3 nodes 10 times the load they can handle, for OVERLOAD_MINUTES (5)
@@ -169,9 +184,6 @@ soak: $(STEGCLUSTER) ## Run 3 nodes with load and faults for SOAK_MINUTES (60), 
 	benches/system/soak.py --stegcluster $(STEGCLUSTER) --minutes $(or $(SOAK_MINUTES),60) \
 	  --json $(TARGET_DIR)/soak.json
 
-cold-start: $(STEGCLUSTER) ## Measure how long a node takes to start after ten thousand embeds
-	benches/system/cold-start.py --stegcluster $(STEGCLUSTER)
-
 # The previous release. OLD=BINARY names an existing static build of it.
 OLD_COMMIT := be5c870c
 OLD_DIR := $(TARGET_DIR)/$(OLD_COMMIT)
@@ -182,7 +194,7 @@ $(OLD_DIR)/stegcluster:
 	git archive --output $(OLD_DIR)/source.tar $(OLD_COMMIT)
 	tar -xf $(OLD_DIR)/source.tar -C $(OLD_DIR)/source
 	CARGO_TARGET_DIR="$(abspath $(OLD_DIR))/target" $(MAKE) -C $(OLD_DIR)/source static
-	cp $(OLD_DIR)/target/$(STATIC_TARGET)/dist/stegcluster $@
+	cp $(OLD_DIR)/target/$(STATIC_TARGET)/*/stegcluster $@
 
 upgrade-test: $(STEGCLUSTER) $(OLD) ## Upgrade three nodes from version 0.3.0, one by one and under load
 	benches/system/upgrade.py --old $(OLD) --new $(STEGCLUSTER)
@@ -198,12 +210,19 @@ WITH_READER := if $(MAKE) --no-print-directory reader; \
   then export STEGCLUSTER_READER="$$(cd "$(TARGET_DIR)" && pwd)/stegcluster-reader.html"; \
   else trap 'echo "warning: this binary lacks the reader; \"make reader\" shows why" >&2' EXIT; fi;
 
-build: setup ## Build target/release/stegcluster, with the reader in it
-	@$(WITH_READER) $(CARGO) build --locked --release --bin stegcluster
+# Only Linux with glibc, on these processors, has a static binary.
+HAS_STATIC := $(and $(filter x86_64 aarch64,$(ARCH)),$(shell getconf GNU_LIBC_VERSION 2>/dev/null))
 
-static: ## Build one fully static binary for Linux; ARCH=aarch64 builds for arm64 on x86-64
-	./packaging/setup.sh static $(if $(filter-out $(shell uname -m),$(ARCH)),cross-compiler)
-	@$(WITH_READER) $(WITH_RUST) ./packaging/with-target.sh $(STATIC_TARGET) ./packaging/static.sh $(ARCH)
+build: $(if $(HAS_STATIC),static,setup) ## Build target/release/stegcluster, with the reader; on Linux, it is static
+ifneq ($(HAS_STATIC),)
+	@install -D $(STATIC) $(TARGET_DIR)/release/stegcluster
+else
+	@$(WITH_READER) $(CARGO) build --locked --release --bin stegcluster
+endif
+
+static: ## Build the static binary for one processor; ARCH=aarch64 builds for arm64 on x86-64
+	@./packaging/setup.sh static $(if $(filter-out $(shell uname -m),$(ARCH)),cross-compiler)
+	@$(WITH_READER) $(HUGE_PAGES) $(WITH_RUST) ./packaging/with-target.sh $(STATIC_TARGET) ./packaging/static.sh $(ARCH)
 
 reader: ## Build target/stegcluster-reader.html, which extracts a secret in a browser
 	@./packaging/setup.sh python
@@ -211,19 +230,28 @@ reader: ## Build target/stegcluster-reader.html, which extracts a secret in a br
 
 release: reader cargo-tools ## Build everything for a release: binary, reader, packages, archive, checksums
 	for arch in $(ARCHS); do $(MAKE) static ARCH=$$arch || exit 1; done
-	$(WITH_RUST) ./packaging/release.sh "$(TARGET_DIR)" "$(DIST)" $(ARCHS)
+	$(WITH_RUST) ./packaging/release.sh "$(TARGET_DIR)" "$(PACKAGES_DIR)" $(ARCHS)
 
 reproducible: static ## Build the static binary again in another directory, and compare the bytes
 	./packaging/reproducible.sh $(STATIC) $(TARGET_DIR)/reproducible $(ARCH)
 
-deb: release ## Build a release, with the Debian package target/packages/stegcluster_*.deb
-rpm: release ## Build a release, with the RPM package target/packages/stegcluster-*.rpm
+check-tag:
+	@./packaging/check-tag.sh "$$TAG"
 
-# These tests need root. They build the static binary, unless STEGCLUSTER=BINARY names one.
+publish: check-tag ## Publish the files of `make release` on GitHub, for the pushed tag TAG=v0.4.0; needs gh
+	./packaging/publish.sh "$(PACKAGES_DIR)" "$$TAG"
+
+# These tests build the static binary, unless STEGCLUSTER=BINARY names one.
 PACKAGED := $(if $(filter file,$(origin STEGCLUSTER)),$(STATIC),$(STEGCLUSTER))
 BUILD_PACKAGED := $(if $(filter file,$(origin STEGCLUSTER)),static)
 DEBIAN := $(TOOLS_DIR)/debian-12
 ARM64_KERNEL := $(TOOLS_DIR)/arm64-machine/vmlinuz
+
+test-static: $(BUILD_PACKAGED) ## Test the static binary: the README, the guide's four tests, bare laptops
+	@./packaging/setup.sh demo jq namespaces
+	$(CARGO) test $(DEV) --no-run --test cluster
+	CI=true STEGCLUSTER_TEST_BINARY="$$(realpath "$(PACKAGED)")" ./tests/with-namespaces.sh \
+	  $(TEST) --test cluster -- --include-ignored guide::readme deployment_guide:: laptops::three_laptops
 
 test-container: $(BUILD_PACKAGED) ## Test the image and compose.yaml in podman: health, sandbox, failover, restart (root)
 	@./packaging/setup.sh containers
@@ -240,7 +268,7 @@ test-kubernetes: $(BUILD_PACKAGED) ## Test the StatefulSet on a real control pla
 
 test-arm64: $(BUILD_PACKAGED) $(ARM64_KERNEL) ## Test the package and the image for arm64 under emulation (root)
 	@./packaging/setup.sh containers emulators
-	$(MAKE) release ARCHS=aarch64 DIST=$(TARGET_DIR)/test-arm64
+	$(MAKE) release ARCHS=aarch64 PACKAGES_DIR=$(TARGET_DIR)/test-arm64
 	./packaging/tests/arm64.sh $(PACKAGED) $(TARGET_DIR)/test-arm64/*.deb $(dir $(ARM64_KERNEL))
 
 $(ARM64_KERNEL):
@@ -255,16 +283,22 @@ $(DEBIAN):
 	unshare --mount debootstrap --variant=minbase --include=systemd-sysv,dbus,procps,curl,jq bookworm $@.partial >/dev/null
 	mv $@.partial $@
 
-check: setup cargo-deny ## Check formatting, Rust and Python lints, alert rules, and the licenses and sources of dependencies
+check: setup cargo-deny check-scripts ## Check formatting, lints, alert rules, and the licenses and sources of dependencies
 	$(CARGO) fmt --all -- --check
 	$(CARGO) clippy $(DEV) --all-targets -- -D warnings
 	$(CARGO) clippy $(DEV) $(SIM_TARGET) -- -D warnings
 	$(CARGO) clippy --locked --package stegcluster-reader -- -D warnings
 	RUSTDOCFLAGS="-D warnings" $(CARGO) doc $(DEV) --lib --no-deps --document-private-items
 	$(CARGO) deny --log-level error check bans licenses sources
-	@./packaging/setup.sh python alerts
+
+BIOME_VERSION := 2.6.12
+
+check-scripts:
+	@./packaging/setup.sh python alerts lints
 	@./tests/python.sh $(TOOLS_DIR)/ruff tests/ruff.txt
 	$(TOOLS_DIR)/ruff/bin/ruff check --no-cache --config tests/ruff.toml
+	shellcheck --severity=warning --external-sources --source-path=SCRIPTDIR $$(git ls-files '*.sh' .ci/run 'packaging/debian/p*')
+	npx --yes @biomejs/biome@$(BIOME_VERSION) lint --error-on-warnings $$(git ls-files '*.js' '*.mjs' ':!*/vendor/*')
 	promtool test rules packaging/prometheus/alerts_test.yml
 
 # With ROCKSDB_LIB_DIR, RocksDB is not compiled. A check links nothing, so that directory can be empty.
@@ -278,7 +312,7 @@ check-macos: setup ## Check that the binary's Rust code compiles for macOS; this
 
 audit: setup cargo-deny ## Look for known vulnerabilities of dependencies; needs the network
 	$(CARGO) deny check advisories
-	$(CARGO) deny --manifest-path packaging/bindgen/Cargo.toml check advisories
+	$(CARGO) deny --manifest-path packaging/bindgen/Cargo.toml check --allow advisory-not-detected advisories
 
 bench-codec: setup ## Measure the codec on a photo of 1920x1080
 	$(CARGO) bench --locked --package stegcluster-benches --features jemalloc
@@ -298,7 +332,7 @@ bench: $(STEGCLUSTER) bench-codec ## Measure codec and cluster, and update docs/
 	benches/system/ledger.py --stegcluster $(STEGCLUSTER)
 	benches/system/queries.py --stegcluster $(STEGCLUSTER)
 
-screencast: $(STEGCLUSTER) ## Record the images of the README again, with real nodes and Chromium
+screencast: $(STEGCLUSTER) ## Make the images in docs/ again, with real nodes and Chromium
 	@./packaging/setup.sh demo browser
 	./tests/python.sh $(TARGET_DIR)/tmp/screencast packaging/screencast.txt
 	$(TARGET_DIR)/tmp/screencast/bin/python packaging/screencast.py $(STEGCLUSTER)
@@ -309,11 +343,14 @@ clean: ## Remove the build output
 setup:
 	@./packaging/setup.sh
 
-cargo-deny cargo-fuzz cargo-nextest: setup
-	@$(WITH_RUST) sh -c 'command -v $@' >/dev/null \
-	  || CARGO_TARGET_DIR="$(TOOLS_DIR)" RUSTFLAGS= $(CARGO) install --locked $@
+cargo-tools: cargo-deb cargo-generate-rpm cargo-cyclonedx
 
-cargo-tools: setup
-	@for tool in cargo-deb cargo-generate-rpm cargo-cyclonedx; do \
-	  $(WITH_RUST) sh -c "command -v $$tool" >/dev/null \
-	  || CARGO_TARGET_DIR="$(TOOLS_DIR)" RUSTFLAGS= $(CARGO) install --locked $$tool || exit 1; done
+# A newer version of a tool may need a newer Rust than ours.
+CARGO_TOOLS := cargo-deny@0.22.3 cargo-fuzz@0.13.2 cargo-nextest@0.9.154 \
+  cargo-deb@3.8.0 cargo-generate-rpm@0.21.1 cargo-cyclonedx@0.5.10
+
+# These tools do little work, so optimising them would cost more time than it saves.
+cargo-deny cargo-fuzz cargo-nextest cargo-deb cargo-generate-rpm cargo-cyclonedx: setup
+	@$(WITH_RUST) sh -c 'command -v $@' >/dev/null \
+	  || CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_TARGET_DIR="$(TOOLS_DIR)" RUSTFLAGS= \
+	  $(CARGO) install --locked $(filter $@@%,$(CARGO_TOOLS))

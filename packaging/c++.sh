@@ -41,7 +41,7 @@ group=$(grep -Ev "$UNUSED" rocksdb_lib_sources.txt | awk -v file="${source#rocks
 # clang++ uses the library of the newest GCC. That library is missing if only its gcc is installed.
 is_clang_usable() { echo '#include <cstdint>' | clang++ -x c++ -fsyntax-only - 2>/dev/null; }
 
-# clang takes half the time that gcc takes. Only the binary of a release (-Os) is worth that time.
+# clang takes half the time that gcc takes.
 case " $* " in
   # No fuzz target calls RocksDB. The sanitizer's flags are for $compiler, and clang may reject them.
   *" -fsanitize=address "*) set -- "$@" -fno-sanitize=address -O0 -g0 ;;

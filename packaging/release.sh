@@ -32,24 +32,27 @@ out=$(cd "$out" && pwd)
 package() (
   arch=$1
   target=$arch-unknown-linux-gnu
-  built=$dir/$target/dist
+  built=$dir/$target/release
   [ -x "$built/$name" ] || { echo "$built/$name is missing: make static ARCH=$arch" >&2; exit 1; }
+  for own_dir in "$PWD" "$dir" "${CARGO_HOME:-$HOME/.cargo}"; do
+    if grep -qF "$own_dir/" "$built/$name"; then echo "$built/$name names $own_dir" >&2; exit 1; fi
+  done
   case $arch in
     x86_64) debian_arch=amd64 ;;
     aarch64) debian_arch=arm64 ;;
   esac
 
   packaging/notices.py "$target" >"$built/THIRD-PARTY"
-  cargo deb --quiet --locked --no-build --no-strip --profile dist --target "$target" \
+  cargo deb --quiet --locked --no-build --no-strip --target "$target" \
     --output "$out/${name}_$version-1_$debian_arch.deb"
-  cargo generate-rpm --profile dist --target "$target" --target-dir "$dir" --arch "$arch" \
+  cargo generate-rpm --target "$target" --target-dir "$dir" --arch "$arch" \
     --output "$out/$name-$version-1.$arch.rpm"
 
   # cargo writes a file next to the Cargo.toml of each member of the workspace; the top one describes
   # the binary. It contains the path of this directory, which sed removes.
   sbom=$name-$version-$arch.cdx
   root=$(pwd)
-  trap 'for file in Cargo.toml */Cargo.toml */*/Cargo.toml; do rm -f "${file%Cargo.toml}$sbom.json"; done' EXIT
+  trap 'rm -f "$sbom.json" ./*/"$sbom.json" ./*/*/"$sbom.json"' EXIT
   cargo cyclonedx --quiet --format json --spec-version 1.5 --target "$target" --no-build-deps \
     --override-filename "$sbom"
   sed "s|path+file://$root|path+file:///$name|g" "$sbom.json" >"$out/$sbom.json"

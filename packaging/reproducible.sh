@@ -23,7 +23,7 @@ git clone --quiet . "$dir/elsewhere/source"
 cp -al "$home/registry" "$dir/elsewhere/cargo/" 2>/dev/null || cp -R "$home/registry" "$dir/elsewhere/cargo/"
 PATH=$PATH:$home/bin CARGO_HOME=$dir/elsewhere/cargo CARGO_TARGET_DIR=$dir/elsewhere/target \
   make --no-print-directory -C "$dir/elsewhere/source" static ARCH="$3"
-other=$dir/elsewhere/target/$3-unknown-linux-gnu/dist/stegcluster
+other=$dir/elsewhere/target/$3-unknown-linux-gnu/release/stegcluster
 sha256sum "$binary" "$other"
 cmp "$binary" "$other"
 echo "the binaries are identical"

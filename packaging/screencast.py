@@ -3,7 +3,7 @@
 
     packaging/screencast.py target/release/stegcluster [NAME...]
 
-failover   failover.gif: the dashboard while the leader of three nodes dies
+failover   failover.gif: the dashboard's replay of a failover
 report     report.jpg: the report of `make demo`, in two columns
 overview   overview.jpg: an original, its copies, a leak, and the result of `trace`
 mark       mark.jpg: the dashboard's Mark view
@@ -31,9 +31,8 @@ ROOT = pathlib.Path(__file__).resolve().parent.parent
 BROWSER = ROOT / "tests/e2e/browser"
 PHOTO = ROOT / "assets/dandelions.jpg"
 CHROMIUM = os.environ.get("CHROMIUM", "/usr/bin/chromium")
-FRAME_MS = 200
+FRAME_MS = 1600
 COLOURS = 128
-COLUMN_HEIGHT = 730
 START_TIMEOUT_S = 30
 # The leak is this part of a copy (left, top, right, bottom), scaled down and compressed again.
 LEAK_BOX = (400, 200, 1500, 900)
@@ -43,19 +42,19 @@ LEAK_QUALITY = 60
 OVERVIEW = """<!doctype html><meta charset="utf-8">
 <style>
   body {{ margin: 0; height: 100vh; display: grid; place-content: center; gap: 14px 0; align-items: center;
-          grid-template-columns: 280px 50px 280px 50px 280px 50px 350px;
-          font: 19px/1.35 "Liberation Sans", sans-serif; color: #1c2330; background: white }}
-  h2 {{ margin: 0; font-size: 23px; white-space: nowrap }}
+          grid-template-columns: 240px 44px 240px 44px 240px 44px 500px;
+          font: 17px/1.35 "DejaVu Sans", sans-serif; color: #1c2330; background: white }}
+  h2 {{ margin: 0; font-size: 19px; white-space: nowrap }}
   figure {{ margin: 0 }}
   figure + figure {{ margin-top: 12px }}
   img {{ display: block; width: 100%; margin-bottom: 3px; border-radius: 6px }}
   .arrow {{ font-size: 34px; text-align: center; color: #66707f }}
-  .terminal {{ padding: 18px; border-radius: 8px; font: 17px/1.5 "DejaVu Sans Mono", monospace;
+  .terminal {{ padding: 18px; border-radius: 8px; font: 16px/1.5 "DejaVu Sans Mono", monospace;
                color: #dfe4ec; background: #1c2330 }}
   .terminal p {{ margin: 0 0 10px; color: #9aa6b8 }}
   .terminal b {{ color: #ffd75e }}
 </style>
-<h2>1. Your image</h2><i></i><h2>2. One copy per recipient</h2><i></i><h2>3. A copy leaks</h2><i></i>
+<h2>1. Your image</h2><i></i><h2>2. A copy for each</h2><i></i><h2>3. A copy leaks</h2><i></i>
 <h2>4. Trace it</h2>
 <figure><img src="photo.jpg">the original</figure>
 <div class="arrow">→</div>
@@ -159,12 +158,14 @@ def failover(binary):
 def report(binary):
     with tempfile.TemporaryDirectory() as directory:
         subprocess.run([ROOT / "packaging/demo.sh", binary, directory], check=True, stdout=subprocess.DEVNULL)
-        with open_page(f"file://{directory}/leak.html", 1000, 1600) as page:
+        with open_page(f"file://{directory}/leak.html", 1000, 2000) as page:
+            # The second column begins a little above the second section.
+            height = int(page.locator("h2").nth(1).bounding_box()["y"]) - 20
             whole = screenshot(page)
-    sheet = Image.new("RGB", (2 * whole.width, COLUMN_HEIGHT))
-    for column, top in enumerate([0, COLUMN_HEIGHT]):
-        sheet.paste(whole.crop((0, top, whole.width, top + COLUMN_HEIGHT)), (column * whole.width, 0))
-    save(sheet.resize((1600, COLUMN_HEIGHT * 4 // 5), Image.Resampling.LANCZOS), "report.jpg", quality=85)
+    sheet = Image.new("RGB", (2 * whole.width, height))
+    for column, top in enumerate([0, height]):
+        sheet.paste(whole.crop((0, top, whole.width, top + height)), (column * whole.width, 0))
+    save(sheet.resize((1600, height * 4 // 5), Image.Resampling.LANCZOS), "report.jpg", quality=85)
 
 
 def overview(binary):
@@ -175,7 +176,7 @@ def overview(binary):
         verdict = verdict.replace("\n", "<br>")
         file = node.directory / "overview.html"
         file.write_text(OVERVIEW.format(verdict=verdict), encoding="utf-8")
-        with open_page(file.as_uri(), 1400, 460) as page:
+        with open_page(file.as_uri(), 1400, 430) as page:
             save(screenshot(page), "overview.jpg", quality=85, subsampling=0)
 
 

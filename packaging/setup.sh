@@ -2,15 +2,16 @@
 # Installs missing build tools: a C++ compiler, libclang, make, git and Rust.
 #
 #   packaging/setup.sh [demo] [static] [browser] [alerts] [python] [jq] [namespaces] [containers] [kubernetes]
-#     [cross-compiler] [emulators]
+#     [cross-compiler] [emulators] [third-party] [lints]
 #
 # `demo`: also jpegtran, which crops an image in `make demo` and in the README.
 # `static`: also the static C and C++ libraries for `make static`.
 # `alerts`: also promtool, which tests the alert rules.
 # `python`: also Python with venv, into which `make check` installs ruff.
 # `jq`: also jq, which the examples in the help and in the docs use.
-# `namespaces`: also iproute2, curl, openssl, HAProxy and Prometheus, for the tests with several hosts. Only
-# as root on Linux.
+# `namespaces`: also iproute2, curl and openssl, for the tests with several machines. Only on Linux.
+# `third-party`: also wrk. As root on Linux, also HAProxy and Prometheus, whose tests need root.
+# `lints`: also clippy, rustfmt, ShellCheck, and npm, which gets the linter for JavaScript.
 # `containers`: also podman, Compose and debootstrap, which test the image and the Debian package. Only with apt.
 # `kubernetes`: also containerd, etcd and what else Kubernetes needs for its test. Only with apt.
 # `cross-compiler`: also the C and C++ compilers for arm64 Linux. Only with apt.
@@ -23,7 +24,7 @@
 set -eu
 
 project=$(cd "$(dirname "$0")/.." && pwd)
-known_groups="demo static browser alerts python jq namespaces containers kubernetes cross-compiler emulators"
+known_groups="demo static browser alerts python jq namespaces containers kubernetes cross-compiler emulators third-party lints"
 wanted_groups="$*"
 
 # Succeeds if the list of words $1 has the word $2.
@@ -49,6 +50,8 @@ have() { command -v "$1" >/dev/null 2>&1; }
 
 # rustup installs cargo here. After a new installation, PATH does not contain it yet.
 PATH=$PATH:${CARGO_HOME:-${HOME:-/root}/.cargo}/bin
+# Some systems keep `ip` outside of a user's PATH.
+PATH=$PATH:/usr/sbin
 
 # --- detection -----------------------------------------------------------
 
@@ -188,6 +191,7 @@ package() {
     dnf.jpegtran) echo libjpeg-turbo-utils ;;
     brew.jpegtran) echo jpeg-turbo ;;
     dnf.ip) echo iproute ;;
+    dnf.shellcheck) echo ShellCheck ;;
     apt-get.python3) echo python3 python3-venv ;;
     apt-get.containers)
       echo podman runc netavark aardvark-dns iptables iproute2 docker-compose debootstrap curl jq procps
@@ -256,9 +260,7 @@ install_browser() {
       $root $limit env DEBIAN_FRONTEND=noninteractive apt-get $once install -y \
         --no-install-recommends $wanted
       ;;
-    # shellcheck disable=SC2086
     dnf) $root $limit dnf install -y $wanted ;;
-    # shellcheck disable=SC2086
     brew) $limit brew install node nginx ;;
   esac
 }
@@ -289,16 +291,21 @@ install_rust() {
 # --- main ----------------------------------------------------------------
 
 missing=""
+need() { for tool in "$@"; do have "$tool" || missing="$missing $tool"; done; }
+
 have_compiler || missing="$missing compiler"
 have_libclang || missing="$missing libclang"
-for tool in make git; do have "$tool" || missing="$missing $tool"; done
-! wants demo || have jpegtran || missing="$missing jpegtran"
+need make git
+! wants demo || need jpegtran
 ! wants static || have_static_libraries || missing="$missing static_libraries"
-! wants jq || have jq || missing="$missing jq"
+! wants jq || need jq
 ! wants python || have_python || missing="$missing python3"
-if wants namespaces && [ "$(id -u)" = 0 ] && [ "$(uname)" = Linux ]; then
-  for tool in ip curl openssl haproxy prometheus; do have "$tool" || missing="$missing $tool"; done
+if [ "$(uname)" = Linux ]; then
+  ! wants namespaces || need ip curl openssl
+  if wants third-party && [ "$(id -u)" = 0 ]; then need haproxy prometheus; fi
 fi
+! wants third-party || need wrk
+! wants lints || need shellcheck npm
 ! wants containers || have_containers || missing="$missing containers"
 ! wants kubernetes || have_kubernetes || missing="$missing kubernetes"
 ! wants cross-compiler || have aarch64-linux-gnu-g++ || missing="$missing cross_compiler"
@@ -328,6 +335,12 @@ fi
 if ! have_rust; then
   install_rust || fail "could not install Rust; see https://rustup.rs"
   have_rust || fail "Rust $rust_wanted or newer is needed, found: $(rustc --version 2>&1); see https://rustup.rs"
+fi
+
+# Some installations, such as Rust's container image, have only the compiler and Cargo.
+with_rust=$project/packaging/with-rust.sh
+if wants lints && ! { "$with_rust" cargo fmt --version && "$with_rust" cargo clippy --version; } >/dev/null 2>&1; then
+  "$with_rust" rustup component add clippy rustfmt || fail "install clippy and rustfmt for your Rust"
 fi
 
 have_compiler || fail "there is still no C++ compiler"

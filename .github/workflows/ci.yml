@@ -1,3 +1,4 @@
+# Runs the steps of .ci/run side by side.
 name: CI
 
 on:
@@ -12,8 +13,26 @@ concurrency:
   group: ${{ github.workflow }}-${{ github.ref }}
   cancel-in-progress: true
 
+env:
+  CARGO_INCREMENTAL: 0
+  # In a container, the checkout belongs to another user than the one that runs git.
+  GIT_CONFIG_COUNT: 1
+  GIT_CONFIG_KEY_0: safe.directory
+  GIT_CONFIG_VALUE_0: "*"
+
 jobs:
-  test:
+  make:
+    name: ${{ matrix.name }}
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - name: check
+            arguments: check
+          - name: test
+            arguments: cargo-nextest test
+          - name: test-slow
+            arguments: cargo-nextest test-slow STEGCLUSTER_SIM_RUNS=250
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     container:
@@ -22,4 +41,13 @@ jobs:
       options: --privileged --init
     steps:
       - uses: actions/checkout@v4
-      - run: .ci/run
+      - uses: actions/cache@v4
+        with:
+          path: |
+            /usr/local/cargo/bin/cargo-deny
+            /usr/local/cargo/bin/cargo-nextest
+            /usr/local/cargo/registry
+            ~/.cache/stegcluster/rocksdb
+            target
+          key: ${{ matrix.name }}-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.cargo/config.toml') }}
+      - run: make ${{ matrix.arguments }}

@@ -11,16 +11,39 @@ start, and the time to read the whole ledger (`/admin/backup`, as backups and sn
 """
 
 import argparse
-import importlib
+import os
 import re
 import sys
 import tempfile
 import time
 import urllib.request
 
-from nodes import Cluster, fill
+from nodes import Cluster, fetch, fill
 
-cold = importlib.import_module("cold-start")
+
+def evict_page_cache(directory):
+    """Removes all files below a directory from the page cache."""
+    os.sync()
+    for path, _, files in os.walk(directory):
+        for name in files:
+            descriptor = os.open(os.path.join(path, name), os.O_RDONLY)
+            os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
+            os.close(descriptor)
+
+
+def size(directory):
+    return sum(os.path.getsize(os.path.join(p, f)) for p, _, files in os.walk(directory) for f in files)
+
+
+def time_until_ok(node, path, started):
+    while time.monotonic() - started < 60:
+        try:
+            if fetch(node.url + path, timeout=5)[0] == 200:
+                return (time.monotonic() - started) * 1000
+        except OSError:
+            pass
+        time.sleep(0.002)
+    raise SystemExit(f"{path}: no response in a minute; see {node.log}")
 
 
 def memory_mb(node):
@@ -30,10 +53,10 @@ def memory_mb(node):
 
 def start(cluster, node, binary, stop_signal):
     node.kill() if stop_signal == "SIGKILL" else node.stop()
-    cold.evict_page_cache(node.data_dir)
+    evict_page_cache(node.data_dir)
     started = time.monotonic()
     cluster.start(node, binary)
-    return cold.time_until_ok(node, "/readyz", started), cold.time_until_ok(node, "/api/v1/records?limit=1", started)
+    return time_until_ok(node, "/readyz", started), time_until_ok(node, "/api/v1/records?limit=1", started)
 
 
 def export(node):
@@ -57,14 +80,14 @@ def main():
         node = cluster.nodes[0]
         try:
             cluster.start(node, args.stegcluster)
-            cold.time_until_ok(node, "/readyz", time.monotonic())
+            time_until_ok(node, "/readyz", time.monotonic())
             for records in map(int, args.sizes.split(",")):
                 rate = fill(node, records - count)
                 count = records
                 opened = {stop_signal: start(cluster, node, args.stegcluster, stop_signal)
                           for stop_signal in ("SIGKILL", "SIGTERM")}
                 slowest = max(slowest, *(ms for pair in opened.values() for ms in pair))
-                memory, disk = memory_mb(node), cold.size(node.data_dir)
+                memory, disk = memory_mb(node), size(node.data_dir)
                 elapsed, sent = export(node)
                 print(f"{records:>9,} records at {rate:,.0f}/s; on disk {disk / 1e6:,.0f} MB, "
                       f"{disk / records:.0f} bytes per record; memory when opened {memory:.0f} MB; "

@@ -4,7 +4,7 @@
 # podman also needs `--format docker`, because its default format has no HEALTHCHECK.
 FROM scratch
 ARG ARCH=x86_64
-ARG BINARY=target/${ARCH}-unknown-linux-gnu/dist/stegcluster
+ARG BINARY=target/${ARCH}-unknown-linux-gnu/release/stegcluster
 COPY ${BINARY} /stegcluster
 # The user needs to own /data, but must not be root. A new volume gets the owner of the directory that
 # it covers. Without a shell, only COPY can create a directory.

@@ -20,7 +20,7 @@ cd "$work"
 step "1/5 Unpack the package, and build the image from its binary"
 expect "the package's architecture" "$(dpkg-deb --field "$package" Architecture)" arm64
 dpkg-deb --extract "$package" package
-install -D package/usr/bin/stegcluster context/target/aarch64-unknown-linux-gnu/dist/stegcluster
+install -D package/usr/bin/stegcluster context/target/aarch64-unknown-linux-gnu/release/stegcluster
 mkdir context/packaging
 cp -R "$root/packaging/docker" context/packaging
 podman build --quiet --format docker --platform linux/arm64 --build-arg ARCH=aarch64 --tag arm64 \

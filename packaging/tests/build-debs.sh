@@ -17,11 +17,11 @@ trap 'rm -rf "$work"' EXIT
 # Packages a binary as release.sh does, with faster compression: build SOURCE BINARY NAME.
 build() (
   export CARGO_TARGET_DIR="$work/target-$3"
-  built=$CARGO_TARGET_DIR/$target/dist
+  built=$CARGO_TARGET_DIR/$target/release
   install -D "$2" "$built/stegcluster"
   cd "$1"
   packaging/notices.py $target >"$built/THIRD-PARTY"
-  cargo deb --quiet --locked --no-build --no-strip --fast --profile dist --target $target --output "$out/$3.deb"
+  cargo deb --quiet --locked --no-build --no-strip --fast --target $target --output "$out/$3.deb"
 )
 
 git -C "$root" archive --prefix old/ --output "$work/old.tar" "$1"

@@ -14,7 +14,7 @@ photo=$root/tests/cluster/testdata/photo.heic
 nodes=(n1 n2 n3)
 
 # The build context is a copy, so that the binary can have the path that the Dockerfile expects.
-binary=$work/context/target/x86_64-unknown-linux-gnu/dist/stegcluster
+binary=$work/context/target/x86_64-unknown-linux-gnu/release/stegcluster
 install -D "$1" "$binary"
 mkdir "$work/context/packaging"
 cp -R "$root/packaging/docker" "$work/context/packaging"

@@ -10,6 +10,7 @@ sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(2)]
 print(*(s.getsockname()[1] for s in sockets))'
 }
 read -r client raft <<<"$(ports)"
+# shellcheck disable=SC2034 # for the script that reads this file
 url=http://127.0.0.1:$client
 dir=$(mktemp -d)
 XDG_STATE_HOME=$dir "$1" serve --listen "127.0.0.1:$client" --raft-listen "127.0.0.1:$raft" \

@@ -1,4 +1,4 @@
-#!/bin/sh
+#!/usr/bin/env bash
 # Runs the dashboard's tests in a real browser: tests/e2e/browser/run.sh BINARY
 # With a second argument, the reader's HTML file, it tests that instead. This also needs Firefox (or
 # FIREFOX=/path/to/it), and Node 20.15 or newer.

@@ -1,12 +1,12 @@
 #!/usr/bin/env python3
-"""Uses three nodes as ordinary users do: with curl, with Python, and with wrk if it is installed.
+"""Uses three nodes as ordinary users do: with curl, Python and wrk.
 No client retries.
 
 usage: run.py BINARY [--photos DIR] [--requests 50]
 
 Starts three nodes under --supervise with default settings, and stops them again. Fails if a request
 fails, except those that a killed node was handling. Also fails after an unnecessary election, or if
-a node uses too much memory. Needs only the standard library, curl, and Linux (for /proc).
+a node uses too much memory. Needs only the standard library, curl, wrk, and Linux (for /proc).
 """
 
 import argparse
@@ -25,6 +25,8 @@ import urllib.request
 
 HERE = pathlib.Path(__file__).resolve().parent
 ASSETS = HERE.parents[2] / "assets"
+# The deployment guide's limit for a run in which the leader is killed.
+FAILED_PERCENT_MAX = 1
 
 sys.path.append(str(HERE.parents[2] / "benches" / "system"))
 from nodes import Cluster  # noqa: E402
@@ -64,6 +66,14 @@ def load(servers, *arguments, failed_max=0.0):
     result = subprocess.run(list(map(str, command)), capture_output=True, text=True)
     print(" ".join(map(str, arguments)) or "defaults", result.stdout.strip(), result.stderr.strip(), flush=True)
     return result.returncode == 0
+
+
+def wrk(url):
+    """Returns true if wrk has sent requests, and all of them have succeeded."""
+    output = subprocess.run(["wrk", "-t1", "-c50", "-d3s", url], capture_output=True, text=True, check=True).stdout
+    print(output, flush=True)
+    has_requests = re.search(r"^ *[1-9]\d* requests in ", output, re.MULTILINE) is not None
+    return has_requests and "Non-2xx" not in output and "Socket errors" not in output
 
 
 def kill_under_load(server, pid):
@@ -126,15 +136,14 @@ def check(nodes, directory, photos, requests):
     yield "20 clients", load(servers, "--requests", requests)
     yield "200 clients with photos", load(
         servers, "--clients", 200, "--requests", 5, "--covers", photos, "--seconds", 20)
-    if shutil.which("wrk"):
-        output = subprocess.run(["wrk", "-t1", "-c50", "-d3s", f"{servers[0]}/api/dataset/3"],
-                              capture_output=True, text=True).stdout
-        yield "wrk", "Non-2xx" not in output and "Socket errors" not in output
+    yield "wrk", wrk(f"{servers[0]}/api/dataset/3")
     yield "there was no election", status(servers[0])["term"] == term
     leader = int(status(servers[0])["leader_id"][1]) - 1
     killing = threading.Thread(target=kill_under_load, args=[servers[0], node_pids(nodes[leader])[0]])
     killing.start()
-    # Each client may lose at most one request: the one that the killed node was handling.
+    # Each client may lose one request: the one that the killed node was handling. It sends enough
+    # requests for that to be within the guide's limit.
+    requests = max(requests, 100 // FAILED_PERCENT_MAX)
     failed_max = 100 / requests
     yield "20 clients, and the leader is killed", load(
         servers, "--requests", requests, failed_max=failed_max)

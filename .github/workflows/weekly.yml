@@ -1,0 +1,32 @@
+# Looks for what the ordinary CI cannot find, because it always has the same inputs.
+name: Weekly
+
+on:
+  schedule:
+    - cron: "17 3 * * 1"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  make:
+    strategy:
+      fail-fast: false
+      matrix:
+        arguments:
+          - audit
+          - fuzz FUZZ_SECONDS=300
+          # The seeds begin at the present time, so each run has new ones.
+          - sim-soak SOAK_MINUTES=60
+    runs-on: ubuntu-24.04
+    timeout-minutes: 150
+    container: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v4
+      - run: make ${{ matrix.arguments }}
+      - if: failure() && startsWith(matrix.arguments, 'fuzz')
+        uses: actions/upload-artifact@v4
+        with:
+          name: failing-inputs
+          path: fuzz/artifacts

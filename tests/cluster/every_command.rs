@@ -9,8 +9,8 @@ use std::{fs, thread};
 use serde_json::{Value, json};
 use stegcluster::exit;
 
-use crate::guide::{Machines, on_machines};
-use crate::laptops::{expect, form, run, wait_for, wait_healthy};
+use crate::laptops::form;
+use crate::machines::{Machines, on_machines};
 use crate::netns::in_netns;
 
 /// The device puts this into every text that it sends.
@@ -60,16 +60,16 @@ fn arguments(command: &str) -> &'static str {
     }
 }
 
-fn make_files(machines: &Machines<'_>) {
+fn make_files(machines: &Machines) {
     let script = "mkdir empty; echo meet at noon > note.txt
                   stegcluster embed note.txt --out old.png --idempotency-key old
                   stegcluster backup create --out old.jsonl";
-    expect(machines, "n1", script, 0, "written to");
+    machines.check("n1", script, 0, &["written to"]);
 }
 
 /// A program without any credential, at the client port of n3. It claims to lead a healthy cluster.
 /// Returns the heads of the requests that it gets.
-fn start_lying_device(machines: &Machines<'_>) -> Arc<Mutex<Vec<String>>> {
+fn start_lying_device(machines: &Machines) -> Arc<Mutex<Vec<String>>> {
     let public = machines.run("n3", "curl -s 10.0.0.1:8081/api/v1/status").stdout;
     let mut status: Value = serde_json::from_slice(&public).unwrap();
     let merge = |target: &mut Value, fields: Value| {
@@ -106,7 +106,7 @@ fn start_lying_device(machines: &Machines<'_>) -> Arc<Mutex<Vec<String>>> {
 }
 
 /// Runs all commands that take a token at once, on n1. Asserts that none shows a claim of the device.
-fn run_cluster_commands(machines: &Machines<'_>) -> String {
+fn run_cluster_commands(machines: &Machines) -> String {
     let commands =
         commands(|it| it.get_arguments().any(|arg| arg.get_long() == Some("token-file")));
     let mut script = String::new();
@@ -116,10 +116,11 @@ fn run_cluster_commands(machines: &Machines<'_>) -> String {
         script +=
             &format!("(set +e; {token} {line}; echo \"{command}: exit $?\") >{index}.out 2>&1 &\n");
     }
-    let (_, text) = run(machines, "n1", &(script + "wait; cat *.out"));
+    let transcript = machines.transcript("n1", &(script + "wait; cat *.out"));
+    let text = &transcript.text;
     assert_eq!(text.matches(": exit ").count(), commands.len(), "{text}");
-    assert!(!text.contains(": exit 2") && !text.contains(LIE), "{text}");
-    text
+    assert!(!text.contains(": exit 2") && !transcript.has(LIE), "{text}");
+    transcript.text
 }
 
 #[test]
@@ -128,13 +129,13 @@ fn no_command_believes_a_device_at_the_address_of_a_member() {
         form(machines);
         make_files(machines);
         assert!(machines.stop_nodes("n3"));
-        wait_for(machines, "n1", "stegcluster status", "n3 is down");
+        machines.wait_for_output("n1", "stegcluster status", "n3 is down");
         let requests = start_lying_device(machines);
 
         let text = run_cluster_commands(machines);
         assert!(text.contains("mark: exit 0") && text.contains("status: exit 3"), "{text}");
         assert!(machines.stop_nodes("n2"));
-        wait_for(machines, "n1", "stegcluster status", "solo");
+        machines.wait_for_output("n1", "stegcluster status", "solo");
         let text = run_cluster_commands(machines);
         assert!(text.contains("mark: exit 5") && text.contains("status: exit 5"), "{text}");
         assert_eq!(*requests.lock().unwrap(), Vec::<String>::new());
@@ -143,12 +144,12 @@ fn no_command_believes_a_device_at_the_address_of_a_member() {
         let text = run_cluster_commands(machines);
         assert!(text.contains("mark: exit 4") && text.contains("could not verify"), "{text}");
         let json = "stegcluster status --json || test $? = 3";
-        assert!(!expect(machines, "n1", json, 0, r#""verified": false"#).contains(LIE));
+        assert!(!machines.check("n1", json, 0, &[r#""verified": false"#]).contains(LIE));
         for head in requests.lock().unwrap().iter() {
             assert!(head.starts_with("GET /api/v1/status ") && !head.contains("Bearer"), "{head}");
         }
         // Only the user can make a command believe the device.
-        assert!(run(machines, "n1", "stegcluster status --servers 10.0.0.3").1.contains(LIE));
+        assert!(machines.transcript("n1", "stegcluster status --servers 10.0.0.3").has(LIE));
     });
 }
 
@@ -157,9 +158,9 @@ fn every_command_fails_if_its_result_is_lost() {
     on_machines(3, &[], |machines| {
         form(machines);
         make_files(machines);
-        let assert_lost = |machines: &Machines<'_>, line: &str| {
+        let assert_lost = |machines: &Machines, line: &str| {
             let script = format!("stegcluster {line} > /dev/full");
-            expect(machines, "n1", &script, exit::FAILED.into(), "cannot write the result");
+            machines.check("n1", &script, exit::FAILED.into(), &["cannot write the result"]);
         };
         ["--help", "--version", "status --json", "status --watch", "records list --json"]
             .iter()
@@ -176,7 +177,7 @@ fn every_command_fails_if_its_result_is_lost() {
                 _ => assert_lost(machines, &line),
             }
             if command == "kill-leader" {
-                wait_healthy(machines);
+                machines.wait_formed();
             }
         }
         assert!(machines.stop_nodes("n1"));

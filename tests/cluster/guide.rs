@@ -1,5 +1,6 @@
 //! Runs the shell examples of the documentation on hosts in network namespaces, and compares
-//! their output with the documented output. Numbers are ignored.
+//! their output with the documented output. Numbers are ignored. To update a page, copy its output
+//! from a run with `--nocapture` and the static binary.
 //!
 //! Attributes after `sh` in a code fence control where and how the block runs:
 //!
@@ -7,11 +8,11 @@
 //! - `stays`: each line starts a node, which keeps running.
 //! - `stops`: first stop all nodes.
 //! - `pastes`: each printed line starts a node on the next machine, from `n2` on.
-//! - `afresh`: an alternative for machines without a cluster. Only `runbook.rs` runs it.
+//! - `afresh`: only for machines without a cluster, so a run of the whole page leaves it out.
 //! - `beside`: the command runs in the background while the next blocks run.
 //! - `joins`: first wait for the background command to exit.
 //! - `until`: repeat the block until it prints the content of the next `text` block.
-//! - `diagnoses`: `status` and `doctor` may report problems with their exit codes.
+//! - `diagnoses`: `status` and `doctor` may exit with 3.
 //!
 //! In a `text` block, a line `…` stands for any lines.
 //!
@@ -19,32 +20,28 @@
 //!
 //! All commands on one machine share variables, functions and the current directory, as in one terminal.
 
-use std::fs::{self, File};
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output};
 
-use rustix::process::{Pid, Signal, kill_process};
 use stegcluster_fixtures::skip;
 use tempfile::TempDir;
 
-use crate::netns::{Lan, address, skip_without_lan};
+use crate::machines::{FOUNDERS, MACHINES, Machines, on_machines, static_binary};
 use crate::pages::{Block, blocks};
 use crate::support::{BINARY, TIMEOUT, poll, serial_lock};
 
 pub const GETTING_STARTED: &str = include_str!("../../docs/GETTING_STARTED.md");
 const README: &str = include_str!("../../README.md");
 const LEARN_RAFT: &str = include_str!("../../docs/LEARN_RAFT.md");
-/// The `photo.jpg` of the examples.
-const PHOTO: &[u8] = include_bytes!("../../assets/dandelions.jpg");
-const MACHINES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
-/// The machines that `all` stands for.
-const FOUNDERS: [&str; 3] = ["n1", "n2", "n3"];
-/// External tools that the examples use.
-const TOOLS: [&str; 4] = ["curl", "jpegtran", "jq", "openssl"];
 
 /// Output fragments that must match exactly, including their numbers.
-const EXACT_OUTPUT: [&str; 4] =
-    ["failed 0 ", "lost 0,", "duplicated 0", "0 records not linearizable"];
+const EXACT_OUTPUT: [&str; 6] = [
+    "failed 0 ",
+    "lost 0,",
+    "duplicated 0",
+    "0 records not linearizable",
+    "can lose 1 more",
+    r#""can_lose":1"#,
+];
 
 /// Masks the parts that vary between runs: ids, numbers and whitespace.
 fn masked(text: &str) -> Vec<String> {
@@ -64,7 +61,8 @@ fn masked(text: &str) -> Vec<String> {
             while rest.next_if(|c| c.is_ascii_digit() || *c == '.').is_some() {}
             out.push('#');
         }
-        out
+        // A table shows a long time in seconds.
+        out.replace("#ms", "#s")
     };
     let line = |line: &str| line.split_whitespace().map(word).collect::<Vec<_>>().join(" ");
     text.lines().map(line).collect()
@@ -85,111 +83,16 @@ fn lines_match(page: &[String], output: &[String]) -> bool {
     }
 }
 
-/// The machines and their processes.
-pub struct Machines<'a> {
-    pub lan: &'a Lan,
-    /// A script that each shell reads first.
-    pub profile: Option<PathBuf>,
-    dir: TempDir,
-    /// The processes that keep running, each with its machine.
-    nodes: Vec<(String, Child)>,
-    background: Option<Child>,
-}
-
-impl Machines<'_> {
-    pub fn home(&self, machine: &str) -> PathBuf {
-        self.dir.path().join(machine)
-    }
-
-    fn command(&self, machine: &str, script: &str) -> Command {
-        let index = MACHINES.iter().position(|name| *name == machine).unwrap();
-        // The machines share a disk, so `cp` does what `scp` would do.
-        let mut script = script.replace("scp ", "cp ");
-        for (index, machine) in MACHINES.iter().enumerate() {
-            let host = format!("10.0.0.{}", &machine[1..]);
-            let dir = self.home(machine).join("stegcluster").display().to_string();
-            script = script.replace(&format!("{host}:stegcluster"), &dir);
-            script = script.replace(&host, &address(index));
-        }
-        let restore_env = "[ ! -f .environment ] || { . ./.environment; cd \"$PWD\"; }";
-        let script = format!("{restore_env}\n{script}");
-        let bin = Path::new(BINARY).parent().unwrap();
-        let path = std::env::var("PATH").unwrap_or_default();
-        let mut command = Command::new("ip");
-        stegcluster_fixtures::without_user_settings(&mut command)
-            .args(["netns", "exec", &self.lan.spokes[index]])
-            .args(["bash", "-c", &script])
-            .current_dir(self.home(machine))
-            .env("PATH", format!("{}:{path}", bin.display()))
-            .env("NO_COLOR", "1")
-            .env("HOME", self.home(machine))
-            .envs(self.profile.iter().map(|profile| ("BASH_ENV", profile)))
-            .stdin(Stdio::null());
-        command
-    }
-
-    pub fn run(&self, machine: &str, script: &str) -> Output {
-        let environment = self.home(machine).join(".environment");
-        // `-a` exports every variable, so that `export -p` shows it.
-        let script =
-            format!("set -ea\n{script}\n{{ export -p; declare -f; }} > {}", environment.display());
-        self.command(machine, &script).output().unwrap()
-    }
-
-    pub fn start_node(&mut self, machine: &str, script: &str) {
-        let log = File::options().create(true).append(true).open(self.home(machine).join("log"));
-        // `exec` replaces the shell, so that a signal to the process reaches the node.
-        let mut command = self.command(machine, &format!("exec {}", script.trim_end_matches('&')));
-        self.nodes.push((machine.to_owned(), command.stderr(log.unwrap()).spawn().unwrap()));
-    }
-
-    /// Stops the nodes on `machine` with SIGTERM. Returns true if all of them exit with code 0.
-    pub fn stop_nodes(&mut self, machine: &str) -> bool {
-        let mut is_clean = true;
-        for (_, mut child) in self.nodes.extract_if(.., |(name, _)| name == machine) {
-            let _ = kill_process(Pid::from_child(&child), Signal::TERM);
-            is_clean &= child.wait().unwrap().success();
-        }
-        is_clean
-    }
-
-    fn join(&mut self) {
-        let mut load = self.background.take().expect("a background command is running");
-        let status = load.wait().unwrap();
-        assert!(status.success(), "the background command exited with {status}: {}", self.logs());
-    }
-
-    pub fn logs(&self) -> String {
-        let read = |machine| fs::read_to_string(self.home(machine).join("log"));
-        MACHINES.iter().filter_map(|machine| read(machine).ok()).collect()
-    }
-}
-
-impl Drop for Machines<'_> {
-    fn drop(&mut self) {
-        for child in self.nodes.iter_mut().map(|(_, child)| child).chain(&mut self.background) {
-            let _ = kill_process(Pid::from_child(child), Signal::TERM);
-        }
-        for child in self.nodes.iter_mut().map(|(_, child)| child).chain(&mut self.background) {
-            let _ = child.wait();
-        }
-    }
-}
-
 /// Runs the block on its machines, and compares what it prints with `expected`. Returns all output.
-pub fn run(
-    machines: &mut Machines<'_>,
-    page: &str,
-    block: &Block,
-    expected: Option<&Block>,
-) -> String {
+#[allow(clippy::print_stderr, reason = "the source of the pages' example output")]
+pub fn run(machines: &mut Machines, page: &str, block: &Block, expected: Option<&Block>) -> String {
     let line = block.line;
     let mut printed = String::new();
-    // Exit codes 3 and 5 report on the cluster.
-    let lenient = "set +e; trap '[[ $? = [35] ]] || exit' ERR\n";
+    // Exit code 3 reports a degraded cluster.
+    let lenient = "set +e; trap '[[ $? = 3 ]] || exit' ERR\n";
     let script = format!("{}{}", if block.is("diagnoses") { lenient } else { "" }, block.text);
     if block.is("joins") {
-        machines.join();
+        machines.join_background();
     }
     if block.is("stops") {
         assert!(MACHINES.iter().all(|machine| machines.stop_nodes(machine)), "{}", machines.logs());
@@ -200,8 +103,7 @@ pub fn run(
         if block.is("stays") {
             block.text.lines().for_each(|line| machines.start_node(machine, line));
         } else if block.is("beside") {
-            let load = machines.command(machine, &block.text).spawn();
-            machines.background = Some(load.unwrap());
+            machines.start_background(machine, &block.text);
         } else {
             let mut last = None;
             let is_expected = |output: &Output| {
@@ -226,6 +128,7 @@ pub fn run(
                 last.status,
                 expected.map_or("", |expected| &expected.text)
             );
+            eprintln!("---- {page} line {line} on {machine}\n{stdout}");
             if block.is("pastes") {
                 for (machine, line) in MACHINES[1..].iter().zip(stdout.lines()) {
                     machines.start_node(machine, line);
@@ -243,7 +146,7 @@ pub fn expected_output(blocks: &[Block], index: usize) -> Option<&Block> {
 }
 
 /// Runs every block that specifies a machine. Returns the output of each.
-fn run_page(machines: &mut Machines<'_>, name: &str, page: &str) -> Vec<String> {
+fn run_page(machines: &mut Machines, name: &str, page: &str) -> Vec<String> {
     let blocks = blocks(page);
     let mut outputs = Vec::new();
     for (index, block) in blocks.iter().enumerate() {
@@ -260,35 +163,9 @@ fn run_page(machines: &mut Machines<'_>, name: &str, page: &str) -> Vec<String> 
     outputs
 }
 
-fn on_three_machines(test: impl FnOnce(&mut Machines<'_>)) {
-    on_machines(FOUNDERS.len(), &[], test);
-}
-
-/// Runs `test` on `count` fresh machines. Skips it if the usual tools, the other `tools` or
-/// namespaces are unavailable.
-pub fn on_machines(count: usize, tools: &[&str], test: impl FnOnce(&mut Machines<'_>)) {
-    let _lock = serial_lock();
-    let has = |tool: &&str| Command::new(tool).arg("--version").output().is_ok();
-    if let Some(missing) = TOOLS.iter().chain(tools).find(|tool| !has(tool)) {
-        return skip(&format!("{missing} is not installed"));
-    }
-    let lan = match Lan::with_hosts("guide", count) {
-        Ok(lan) => lan,
-        Err(reason) => return skip_without_lan(&reason),
-    };
-    let dir = TempDir::new().unwrap();
-    let mut machines =
-        Machines { lan: &lan, profile: None, dir, nodes: Vec::new(), background: None };
-    for machine in &MACHINES[..count] {
-        fs::create_dir(machines.home(machine)).unwrap();
-        fs::write(machines.home(machine).join("photo.jpg"), PHOTO).unwrap();
-    }
-    test(&mut machines);
-}
-
 #[test]
 fn getting_started_examples_work() {
-    on_three_machines(|machines| {
+    on_machines(3, &[], |machines| {
         let commands = run_page(machines, "GETTING_STARTED.md", GETTING_STARTED).len();
         assert!(commands >= 16, "only {commands} blocks of commands were found");
 
@@ -303,25 +180,39 @@ fn getting_started_examples_work() {
     });
 }
 
+/// Runs a part of the README on fresh machines, and asserts that nothing warns. Returns the number of blocks.
+fn run_readme(machines: &mut Machines, text: &str) -> usize {
+    let assets = concat!(env!("CARGO_MANIFEST_DIR"), "/assets");
+    std::os::unix::fs::symlink(assets, machines.home("n1").join("assets")).unwrap();
+    let outputs = run_page(machines, "README.md", text);
+    for line in outputs.iter().chain([&machines.logs()]).flat_map(|text| text.lines()) {
+        assert!(!line.to_lowercase().contains("warn"), "{line}");
+    }
+    outputs.len()
+}
+
 #[test]
 fn readme_examples_work_in_their_order_without_a_warning() {
-    on_machines(1, &[], |machines| {
-        let assets = concat!(env!("CARGO_MANIFEST_DIR"), "/assets");
-        std::os::unix::fs::symlink(assets, machines.home("n1").join("assets")).unwrap();
-        let outputs = run_page(machines, "README.md", README);
-        assert!(outputs.len() >= 9, "only {} blocks of commands were found", outputs.len());
-        let script = "stegcluster status --json | jq -e '.warnings == []'; cat serve.log";
-        let last = machines.run("n1", script);
-        assert!(last.status.success(), "{last:?}");
-        let logs = [machines.logs(), String::from_utf8(last.stdout).unwrap()];
-        for line in outputs.iter().chain(&logs).flat_map(|text| text.lines()) {
-            // The deployment guide wants every election at the level WARN.
-            assert!(
-                !line.to_lowercase().contains("warn") || line.contains("won election"),
-                "{line}"
-            );
-        }
+    let readme = match static_binary() {
+        Some(_) => README.to_owned(),
+        // A development build cannot be installed on other machines.
+        None => README.replace("invite --install", "invite"),
+    };
+    on_machines(3, &[], |machines| {
+        assert_eq!(run_readme(machines, &readme), 7);
+        machines.wait_formed();
+        assert_eq!(machines.wait_healthy("n1").warnings, [""; 0]);
     });
+}
+
+#[test]
+fn readme_sections_about_images_depend_on_no_other() {
+    for (title, block_count) in [("Hide a file", 1), ("Trace a leak", 2)] {
+        let section = README.split("\n## ").find(|section| section.starts_with(title)).unwrap();
+        on_machines(1, &[], |machines| {
+            assert_eq!(run_readme(machines, &section.replace(" afresh", "")), block_count);
+        });
+    }
 }
 
 /// The script checks its own results.
@@ -335,12 +226,12 @@ fn demo_passes() {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/demo.sh");
     let output = Command::new(script).arg(BINARY).arg(dir.path()).output().unwrap();
     assert!(output.status.success(), "{output:?}");
-    assert!(dir.path().join("leak.html").exists());
+    assert!(dir.path().join("leak.html").exists() && dir.path().join("drill.html").exists());
 }
 
 #[test]
 fn learn_raft_examples_work() {
-    on_three_machines(|machines| {
+    on_machines(3, &[], |machines| {
         let commands = run_page(machines, "LEARN_RAFT.md", LEARN_RAFT).len();
         assert!(commands >= 12, "only {commands} blocks of commands were found");
     });

@@ -28,6 +28,7 @@ listens() { [ -n "$(ss -Htln "$1")" ]; }
 start() { stegcluster serve "$@" >> nodes.log 2>&1 & }
 start_members() { for id in "$@"; do start --id "$id" --peers "$PEERS" --supervise; done; }
 start_cluster() { start_members n1 n2 n3; await stegcluster status; }
+# shellcheck disable=SC2046 # a list of process ids
 stop_all() { kill $(jobs -p) 2> /dev/null; wait; }
 
 start_n4() {

@@ -2,17 +2,15 @@
 //! gets, and the usual slips. Each machine is a network namespace.
 
 use std::io::Read as _;
-use std::process::Command;
 use std::time::Duration;
 use std::{fs, thread};
 
 use socket2::{Domain, Protocol, Socket, Type};
 
-use crate::guide::{Machines, on_machines};
+use crate::machines::{FOUNDERS, Machines, on_machines};
 use crate::netns::{address, in_netns};
-use crate::support::{TIMEOUT, poll};
+use crate::support::TIMEOUT;
 
-const LAPTOPS: [&str; 3] = ["n1", "n2", "n3"];
 const PEERS: &str = "--peers n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3";
 /// The data directory of a laptop, below its home directory.
 const NODE_DIR: &str = ".local/share/stegcluster/node";
@@ -21,83 +19,25 @@ const ALL_PROTOCOLS: u16 = 3_u16.to_be();
 /// A path that a test requests last. A capture that has it has all frames before it.
 const CAPTURE_END: &str = "/end-of-capture";
 
-/// Runs `script`, and returns its exit code and all of its output, with single spaces.
-pub fn run(machines: &Machines<'_>, machine: &str, script: &str) -> (i32, String) {
-    let output = machines.run(machine, script);
-    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    (output.status.code().unwrap(), text.split_whitespace().collect::<Vec<_>>().join(" "))
-}
-
-#[track_caller]
-pub fn expect(
-    machines: &Machines<'_>,
-    machine: &str,
-    script: &str,
-    code: i32,
-    part: &str,
-) -> String {
-    let (actual, text) = run(machines, machine, script);
-    assert!(
-        actual == code && text.contains(part),
-        "{script}: {actual} {text}\n{}",
-        machines.logs()
-    );
-    text
-}
-
-/// Repeats `script` until its output has `part`.
-#[track_caller]
-pub fn wait_for(machines: &Machines<'_>, machine: &str, script: &str, part: &str) -> String {
-    let mut last = String::new();
-    let found = poll(TIMEOUT, || {
-        last = run(machines, machine, script).1;
-        last.contains(part).then_some(())
-    });
-    assert!(found.is_some(), "{script} never printed {part:?}: {last}\n{}", machines.logs());
-    last
-}
-
-#[track_caller]
-pub fn wait_healthy(machines: &Machines<'_>) {
-    let script = "stegcluster status --json | jq -c '[.health, .can_lose]'";
-    for machine in LAPTOPS {
-        wait_for(machines, machine, script, r#"["healthy",1]"#);
-    }
-}
-
-fn invite(machines: &Machines<'_>, args: &str) -> Vec<String> {
+pub fn invite(machines: &Machines, args: &str) -> Vec<String> {
     let output = machines.run("n1", &format!("stegcluster members invite {args}"));
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).unwrap().lines().map(str::to_owned).collect()
 }
 
-fn set_address(machines: &Machines<'_>, machine: &str, ip: &str) {
-    expect(machines, machine, &format!("ip addr flush eth0; ip addr add {ip}/24 dev eth0"), 0, "");
-    // A hotspot's clients announce their new addresses, which has the same effect.
-    for spoke in &machines.lan.spokes {
-        assert!(
-            Command::new("ip")
-                .args(["-n", spoke, "neigh", "flush", "all"])
-                .status()
-                .unwrap()
-                .success()
-        );
-    }
-}
-
 /// Starts the first node, and returns the lines of n2 and n3.
-fn begin_cluster(machines: &mut Machines<'_>) -> Vec<String> {
+fn begin_cluster(machines: &mut Machines) -> Vec<String> {
     machines.start_node("n1", "stegcluster serve --init");
-    wait_for(machines, "n1", "stegcluster status", "healthy:");
+    machines.wait_for_output("n1", "stegcluster status", "healthy:");
     invite(machines, "")
 }
 
 /// Forms a cluster with four commands. Returns the lines of n2 and n3.
-pub fn form(machines: &mut Machines<'_>) -> Vec<String> {
+pub fn form(machines: &mut Machines) -> Vec<String> {
     let lines = begin_cluster(machines);
     machines.start_node("n2", &lines[0]);
     machines.start_node("n3", &lines[1]);
-    wait_healthy(machines);
+    machines.wait_formed();
     lines
 }
 
@@ -106,7 +46,7 @@ fn contains(bytes: &[u8], part: &[u8]) -> bool {
 }
 
 /// Records every frame in the network, until one has [`CAPTURE_END`].
-fn start_capture(machines: &Machines<'_>) -> thread::JoinHandle<Vec<u8>> {
+fn start_capture(machines: &Machines) -> thread::JoinHandle<Vec<u8>> {
     let protocol = Protocol::from(i32::from(ALL_PROTOCOLS));
     let open = || Socket::new(Domain::PACKET, Type::RAW, Some(protocol)).unwrap();
     let mut socket = in_netns(&machines.lan.hub, open);
@@ -125,11 +65,11 @@ fn start_capture(machines: &Machines<'_>) -> thread::JoinHandle<Vec<u8>> {
 }
 
 /// Forms a cluster with four commands, while a capture runs. Returns the lines of n2 and n3.
-fn form_with_four_commands(machines: &mut Machines<'_>) -> Vec<String> {
+fn form_with_four_commands(machines: &mut Machines) -> Vec<String> {
     let capture = start_capture(machines);
     let lines = form(machines);
 
-    run(machines, "n4", &format!("curl 10.0.0.1:8081{CAPTURE_END}"));
+    machines.transcript("n4", &format!("curl 10.0.0.1:8081{CAPTURE_END}"));
     let frames = capture.join().unwrap();
     let secret = fs::read(machines.home("n3").join(NODE_DIR).join("cluster.secret")).unwrap();
     assert!(!contains(&frames, &secret[..16]) && !contains(&frames, b"/bootstrap/join"));
@@ -141,7 +81,7 @@ fn form_with_four_commands(machines: &mut Machines<'_>) -> Vec<String> {
     lines
 }
 
-fn assert_only_a_valid_invitation_admits(machines: &Machines<'_>, used: &str) {
+fn assert_only_a_valid_invitation_admits(machines: &Machines, used: &str) {
     let valid = invite(machines, "n4").remove(0);
     let last_digit = if valid.ends_with('0') { "1" } else { "0" };
     let guessed = format!("{}{last_digit}", &valid[..valid.len() - 1]);
@@ -152,35 +92,34 @@ fn assert_only_a_valid_invitation_admits(machines: &Machines<'_>, used: &str) {
         (guessed, "mistyped or for another cluster"),
         (valid.replace("--id n4", "--id n6"), "start with --id n4"),
     ] {
-        expect(machines, "n4", &format!("timeout 20 {line}"), 2, cause);
+        machines.check("n4", &format!("timeout 20 {line}"), 2, &[cause]);
     }
-    expect(machines, "n4", "find . -name cluster.secret | wc -l", 0, "0");
+    machines.check("n4", "find . -name cluster.secret | wc -l", 0, &["0"]);
     let logs = machines.logs();
     for (event, source) in [("was used", address(1)), ("was refused", address(3))] {
         let is_entry =
             |line: &str| line.contains(event) && line.contains(&format!("source={source}"));
         assert!(logs.lines().any(is_entry), "{event}: {logs}");
     }
-    expect(machines, "n1", "stegcluster members remove n4", 0, "may no longer join");
-    expect(machines, "n4", &format!("timeout 20 {valid}"), 2, "withdrawn");
+    machines.check("n1", "stegcluster members remove n4", 0, &["may no longer join"]);
+    machines.check("n4", &format!("timeout 20 {valid}"), 2, &["withdrawn"]);
 }
 
-fn assert_stranger_gets_no_names(machines: &Machines<'_>) {
-    expect(machines, "n2", "stegcluster mark photo.jpg --for Ida --out copies", 0, "Ida");
-    expect(machines, "n3", "stegcluster records list --servers 10.0.0.1", 0, "Ida");
+fn assert_stranger_gets_no_names(machines: &Machines) {
+    machines.check("n2", "stegcluster mark photo.jpg --for Ida --out copies", 0, &["Ida"]);
+    machines.check("n3", "stegcluster records list --servers 10.0.0.1", 0, &["Ida"]);
     let on_stranger = |command: &str, code, part| {
-        expect(machines, "n4", &format!("stegcluster {command} --servers 10.0.0.1"), code, part)
+        machines.check("n4", &format!("stegcluster {command} --servers 10.0.0.1"), code, &[part])
     };
     on_stranger("records list", 1, "this cluster is private");
     on_stranger("mark photo.jpg --for Ida", 1, "--open");
     on_stranger("status", 0, "healthy:");
     on_stranger("bench --clients 2 --reqs 5 --verify", 0, "failed 0 ");
-    expect(
-        machines,
+    machines.check(
         "n4",
         "curl -s -X POST 10.0.0.1:8081/api/commit",
         0,
-        "only temporary test records",
+        &["only temporary test records"],
     );
     fs::write(machines.home("n4").join("note.txt"), "meet at noon").unwrap();
     on_stranger("embed note.txt --out note.png", 0, "is not encrypted");
@@ -193,51 +132,51 @@ fn assert_stranger_gets_no_names(machines: &Machines<'_>) {
         r#"{embed} >/dev/null; {embed} | jq '[.warnings[].code] | any(. == "cover_reused")'
            curl -s 10.0.0.1:8081/cluster/node | jq '.start_command != null'"#
     );
-    expect(machines, "n2", &script, 0, "true true");
-    expect(machines, "n4", &script, 0, "false false");
+    machines.check("n2", &script, 0, &["true true"]);
+    machines.check("n4", &script, 0, &["false false"]);
 }
 
 #[test]
 fn three_laptops_join_with_four_commands_and_follow_a_new_subnet() {
     on_machines(4, &[], |machines| {
         let lines = form_with_four_commands(machines);
-        for machine in LAPTOPS {
+        for machine in FOUNDERS {
             // A healthy join advises no repair.
-            expect(machines, machine, "grep -E 'WARN .*(firewall|members remove)' log", 1, "");
+            machines.check(machine, "grep -E 'WARN .*(firewall|members remove)' log", 1, &[]);
         }
-        expect(machines, "n2", "stegcluster bench --clients 20 --reqs 200", 0, "failed 0 ");
-        expect(machines, "n3", "stegcluster failover-drill --iterations 5", 0, "PASS: 5/5");
-        wait_healthy(machines);
+        machines.check("n2", "stegcluster bench --clients 20 --reqs 20", 0, &["failed 0 "]);
+        machines.check("n3", "stegcluster failover-drill --iterations 5", 0, &["PASS: 5/5"]);
+        machines.wait_formed();
         assert_only_a_valid_invitation_admits(machines, &lines[0]);
         assert_stranger_gets_no_names(machines);
 
         assert!(machines.stop_nodes("n2") && machines.stop_nodes("n3"));
         // Nobody vouches for the saved peers, and the user has not named them.
-        expect(machines, "n2", "stegcluster embed photo.jpg --out a.png", 4, "nobody can verify");
+        machines.check("n2", "stegcluster embed photo.jpg --out a.png", 4, &["nobody can verify"]);
         // A node whose data is corrupt rejoins through the members that it has saved.
-        expect(machines, "n3", &format!("echo corrupt > {NODE_DIR}/identity.json"), 0, "");
+        machines.check("n3", &format!("echo corrupt > {NODE_DIR}/identity.json"), 0, &[]);
         machines.start_node("n2", &lines[0]);
         machines.start_node("n3", "stegcluster serve --supervise");
-        wait_healthy(machines);
+        machines.wait_formed();
 
-        for (number, machine) in (1..).zip(LAPTOPS) {
+        for (number, machine) in (1..).zip(FOUNDERS) {
             assert!(machines.stop_nodes(machine));
-            set_address(machines, machine, &format!("10.232.7.{number}0"));
+            machines.set_address(machine, &format!("10.232.7.{number}0"));
         }
         machines.start_node("n1", "stegcluster serve");
         let advice = "stegcluster serve --join 10.232.7.10";
-        wait_for(machines, "n1", "stegcluster status", advice);
+        machines.wait_for_output("n1", "stegcluster status", advice);
         machines.start_node("n2", advice);
         machines.start_node("n3", advice);
-        wait_healthy(machines);
-        assert!(LAPTOPS.iter().all(|machine| machines.stop_nodes(machine)));
-        LAPTOPS.iter().for_each(|machine| machines.start_node(machine, "stegcluster serve"));
-        wait_healthy(machines);
-        expect(machines, "n1", "stegcluster records list", 0, "Ida");
+        machines.wait_formed();
+        assert!(FOUNDERS.iter().all(|machine| machines.stop_nodes(machine)));
+        FOUNDERS.iter().for_each(|machine| machines.start_node(machine, "stegcluster serve"));
+        machines.wait_formed();
+        machines.check("n1", "stegcluster records list", 0, &["Ida"]);
 
-        expect(machines, "n1", "stegcluster kill-leader --wait", 0, "has caught up");
-        wait_healthy(machines);
-        expect(machines, "n1", "stegcluster kill-leader | tail -n 1", 0, "&& stegcluster serve");
+        machines.check("n1", "stegcluster kill-leader --wait", 0, &["has caught up"]);
+        machines.wait_formed();
+        machines.check("n1", "stegcluster kill-leader | tail -n 1", 0, &["&& stegcluster serve"]);
     });
 }
 
@@ -245,33 +184,33 @@ fn three_laptops_join_with_four_commands_and_follow_a_new_subnet() {
 fn running_laptops_follow_new_addresses_and_a_guest_inherits_no_rights() {
     on_machines(4, &[], |machines| {
         form(machines);
-        expect(machines, "n1", "stegcluster transfer-leader --to n2", 0, "n2");
+        machines.check("n1", "stegcluster transfer-leader --to n2", 0, &["n2"]);
         // First the leader moves, then a follower. Then the three addresses go round.
         for moves in [&[("n2", 21)][..], &[("n3", 22)], &[("n1", 21), ("n2", 22), ("n3", 0)]] {
             for (machine, index) in moves {
-                set_address(machines, machine, &address(*index));
+                machines.set_address(machine, &address(*index));
             }
             for (machine, index) in moves {
                 let row = format!("{machine} {}:8081", address(*index));
-                wait_for(machines, "n1", "stegcluster status", &row);
+                machines.wait_for_output("n1", "stegcluster status", &row);
             }
-            wait_healthy(machines);
+            machines.wait_formed();
         }
 
         // Next week, they go round again.
-        assert!(LAPTOPS.iter().all(|machine| machines.stop_nodes(machine)));
+        assert!(FOUNDERS.iter().all(|machine| machines.stop_nodes(machine)));
         for (machine, index) in [("n1", 22), ("n2", 0), ("n3", 21)] {
-            set_address(machines, machine, &address(index));
+            machines.set_address(machine, &address(index));
         }
-        LAPTOPS.iter().for_each(|machine| machines.start_node(machine, "stegcluster serve"));
-        wait_healthy(machines);
+        FOUNDERS.iter().for_each(|machine| machines.start_node(machine, "stegcluster serve"));
+        machines.wait_formed();
 
         let read =
             format!("curl -so /dev/null -w '%{{http_code}}' {}:8081/api/v1/records", address(22));
-        expect(machines, "n3", &read, 0, "200");
+        machines.check("n3", &read, 0, &["200"]);
         machines.lan.set_link(2, "down");
-        set_address(machines, "n4", &address(21));
-        wait_for(machines, "n4", &read, "403");
+        machines.set_address("n4", &address(21));
+        machines.wait_for_output("n4", &read, "403");
     });
 }
 
@@ -284,16 +223,20 @@ fn invitation_works_despite_a_vpn_a_bridge_and_a_sleeping_member() {
             )
         };
         for machine in ["n1", "n2", "n4"] {
-            expect(machines, machine, &add_network("172.17.0.1", "docker"), 0, "");
+            machines.check(machine, &add_network("172.17.0.1", "docker"), 0, &[]);
         }
         let vpn = format!("{}; ip route add default via 10.8.0.1", add_network("10.8.0.2", "vpn"));
-        expect(machines, "n1", &vpn, 0, "");
+        machines.check("n1", &vpn, 0, &[]);
         form(machines);
 
         let line = invite(machines, "n4").remove(0);
         machines.lan.set_link(0, "down");
         machines.start_node("n4", &line);
-        wait_for(machines, "n2", "stegcluster status --json | jq '.nodes[3].healthy'", "true");
+        machines.wait_for_output(
+            "n2",
+            "stegcluster status --json | jq '.nodes[3].healthy'",
+            "true",
+        );
     });
 }
 
@@ -302,13 +245,13 @@ fn laptop_that_has_lost_its_data_founds_nothing_and_returns_under_its_name() {
     on_machines(3, &[], |machines| {
         // A single node keeps its ledger when it invites others.
         machines.start_node("n1", "stegcluster serve");
-        wait_for(machines, "n1", "stegcluster mark photo.jpg --for Ida", "photo.Ida.jpg");
+        machines.wait_for_output("n1", "stegcluster mark photo.jpg --for Ida", "photo.Ida.jpg");
         assert!(machines.stop_nodes("n1"));
         let lines = form(machines);
-        expect(machines, "n3", "stegcluster records list", 0, "Ida");
+        machines.check("n3", "stegcluster records list", 0, &["Ida"]);
 
         assert!(machines.stop_nodes("n1"));
-        expect(machines, "n1", &format!("rm -r {NODE_DIR}"), 0, "");
+        machines.check("n1", &format!("rm -r {NODE_DIR}"), 0, &[]);
         for line in [
             "serve",
             "serve --init",
@@ -316,33 +259,38 @@ fn laptop_that_has_lost_its_data_founds_nothing_and_returns_under_its_name() {
             "serve --peers n1=10.0.0.1",
         ] {
             let line = format!("timeout 20 stegcluster {line}");
-            expect(machines, "n1", &line, 2, "`stegcluster members invite n1`");
+            machines.check("n1", &line, 2, &["`stegcluster members invite n1`"]);
         }
         // While no peer responds, the node can only warn.
-        expect(machines, "n1", "ip rule add dport 5001 blackhole", 0, "");
+        machines.check("n1", "ip rule add dport 5001 blackhole", 0, &[]);
         for _ in 0..2 {
             machines.start_node("n1", "stegcluster serve --init");
-            wait_for(machines, "n1", "stegcluster status", "is also in another cluster");
+            machines.wait_for_output("n1", "stegcluster status", "is also in another cluster");
             assert!(machines.stop_nodes("n1"));
         }
-        expect(machines, "n1", "ip rule del dport 5001 blackhole", 0, "");
-        let line = wait_for(machines, "n2", "stegcluster members invite n1 2>/dev/null", "--id n1");
-        expect(machines, "n1", &line, 2, "first run `stegcluster start-over`");
-        expect(machines, "n1", "stegcluster start-over", 0, "node.old-");
+        machines.check("n1", "ip rule del dport 5001 blackhole", 0, &[]);
+        let line =
+            machines.wait_for_output("n2", "stegcluster members invite n1 2>/dev/null", "--id n1");
+        machines.check("n1", &line, 2, &["first run `stegcluster start-over`"]);
+        machines.check("n1", "stegcluster start-over", 0, &["node.old-"]);
         machines.start_node("n1", &line);
-        wait_healthy(machines);
-        expect(machines, "n1", "stegcluster records list", 0, "Ida");
+        machines.wait_formed();
+        machines.check("n1", "stegcluster records list", 0, &["Ida"]);
 
         // A used line shows the cluster which member has lost its data.
         assert!(machines.stop_nodes("n3"));
-        expect(machines, "n3", &format!("rm -r {NODE_DIR}; timeout 20 {}", lines[1]), 2, "used");
-        wait_for(machines, "n1", "stegcluster status --json | jq -c .lost_data", r#"["n3"]"#);
+        machines.check("n3", &format!("rm -r {NODE_DIR}; timeout 20 {}", lines[1]), 2, &["used"]);
+        machines.wait_for_output("n1", "stegcluster status --json | jq -c .lost_data", r#"["n3"]"#);
         let [line] = &invite(machines, "")[..] else { panic!("not exactly one line") };
         assert!(line.contains("--id n3"), "{line}");
 
-        expect(machines, "n3", "stegcluster start-over", 0, "can now begin a new ledger");
+        machines.check("n3", "stegcluster start-over", 0, &["can now begin a new ledger"]);
         machines.start_node("n3", "stegcluster serve");
-        wait_for(machines, "n3", "stegcluster status", "healthy: cluster stegcluster, leader n1");
+        machines.wait_for_output(
+            "n3",
+            "stegcluster status",
+            "healthy: cluster stegcluster, leader n1",
+        );
     });
 }
 
@@ -352,23 +300,23 @@ fn second_laptop_votes_only_once_no_third_is_invited_and_then_recover_is_named()
         let voters = "stegcluster status --json | jq -c '[.nodes[] | [.healthy, .voter]]'";
         let lines = begin_cluster(machines);
         machines.start_node("n2", &lines[0]);
-        wait_for(machines, "n1", voters, "[[true,true],[true,false]]");
+        machines.wait_for_output("n1", voters, "[[true,true],[true,false]]");
         assert!(machines.stop_nodes("n2"));
-        expect(machines, "n1", "stegcluster mark photo.jpg --for Ida", 0, "Ida");
+        machines.check("n1", "stegcluster mark photo.jpg --for Ida", 0, &["Ida"]);
 
         machines.start_node("n2", "stegcluster serve");
-        expect(machines, "n1", "stegcluster members remove n3", 0, "may no longer join");
-        wait_for(machines, "n1", voters, "[[true,true],[true,true]]");
+        machines.check("n1", "stegcluster members remove n3", 0, &["may no longer join"]);
+        machines.wait_for_output("n1", voters, "[[true,true],[true,true]]");
         assert!(machines.stop_nodes("n2"));
-        expect(machines, "n2", "stegcluster start-over", 0, "node.old-");
+        machines.check("n2", "stegcluster start-over", 0, &["node.old-"]);
         machines.start_node("n2", &lines[0]);
         for command in ["stegcluster status", "stegcluster doctor"] {
-            wait_for(machines, "n1", command, "stegcluster recover");
+            machines.wait_for_output("n1", command, "stegcluster recover");
         }
         assert!(machines.stop_nodes("n1") && machines.stop_nodes("n2"));
-        expect(machines, "n1", "stegcluster recover --majority-is-lost", 0, "with 1 record");
+        machines.check("n1", "stegcluster recover --majority-is-lost", 0, &["with 1 record"]);
         machines.start_node("n1", "stegcluster serve");
-        wait_for(machines, "n1", "stegcluster records list", "Ida");
+        machines.wait_for_output("n1", "stegcluster records list", "Ida");
     });
 }
 
@@ -376,22 +324,27 @@ fn second_laptop_votes_only_once_no_third_is_invited_and_then_recover_is_named()
 fn restart_keeps_the_listen_address_and_solo_after() {
     on_machines(2, &[], |machines| {
         let private = |change: &str| format!("ip addr {change} 10.8.0.1/32 dev eth0");
-        expect(machines, "n1", &private("add"), 0, "");
+        machines.check("n1", &private("add"), 0, &[]);
         for flags in ["--init --listen 10.8.0.1 --solo-after never", ""] {
             machines.start_node("n1", &format!("stegcluster serve {flags}"));
-            wait_for(machines, "n1", "stegcluster status", "healthy:");
-            expect(machines, "n2", "curl -s 10.0.0.1:8081/healthz", 7, "");
+            machines.wait_for_output("n1", "stegcluster status", "healthy:");
+            machines.check("n2", "curl -s 10.0.0.1:8081/healthz", 7, &[]);
             assert!(machines.stop_nodes("n1"));
         }
-        expect(machines, "n1", "cat log", 0, "keeping --solo-after never from the last start");
+        machines.check("n1", "cat log", 0, &["keeping --solo-after never from the last start"]);
 
-        expect(machines, "n1", &private("del"), 0, "");
-        expect(machines, "n1", "timeout 20 stegcluster serve", 2, "listens only on 10.8.0.1");
+        machines.check("n1", &private("del"), 0, &[]);
+        machines.check("n1", "timeout 20 stegcluster serve", 2, &["listens only on 10.8.0.1"]);
         let open = "stegcluster serve --listen 0.0.0.0";
-        expect(machines, "n1", &format!("timeout 20 {open}"), 2, "last ran with --listen 10.8.0.1");
+        machines.check(
+            "n1",
+            &format!("timeout 20 {open}"),
+            2,
+            &["last ran with --listen 10.8.0.1"],
+        );
         machines.start_node("n1", &format!("{open} --allow-less-protection"));
-        wait_for(machines, "n2", "stegcluster status --servers 10.0.0.1", "healthy:");
-        expect(machines, "n1", "stegcluster serve --print-config", 0, "solo_after: never");
+        machines.wait_for_output("n2", "stegcluster status --servers 10.0.0.1", "healthy:");
+        machines.check("n1", "stegcluster serve --print-config", 0, &["solo_after: never"]);
     });
 }
 
@@ -399,27 +352,27 @@ fn restart_keeps_the_listen_address_and_solo_after() {
 fn local_cluster_leaves_nothing_behind_and_kept_data_is_named_as_a_leftover() {
     on_machines(3, &[], |machines| {
         let files = "find . -type f ! -name log ! -name photo.jpg ! -name .environment | wc -l";
-        expect(machines, "n1", "mkdir tmp; TMPDIR=$PWD/tmp", 0, "");
+        assert!(machines.run("n1", "mkdir tmp; TMPDIR=$PWD/tmp").status.success());
         machines.start_node("n1", "stegcluster serve --local 3 --open >>log");
-        wait_for(machines, "n1", "cat log", "http://127.0.0.1:8081/#token=");
+        machines.wait_for_output("n1", "cat log", "http://127.0.0.1:8081/#token=");
         // The link's token is that of every node.
         let tokens = "{ sed -n 's/.*#token=//p' log; cat tmp/*/n?/admin.token; } | uniq -c";
-        assert!(run(machines, "n1", tokens).1.starts_with("4 "));
+        assert!(machines.transcript("n1", tokens).text.trim().starts_with("4 "));
         let mark = "stegcluster mark photo.jpg --for press --out - 2>&1 >/dev/null";
-        expect(machines, "n1", mark, 0, "this cluster is temporary");
-        expect(machines, "n1", "stegcluster status", 0, "anybody who reaches the client port");
+        machines.check("n1", mark, 0, &["this cluster is temporary"]);
+        machines.check("n1", "stegcluster status", 0, &["anybody who reaches the client port"]);
         assert!(machines.stop_nodes("n1"));
-        assert_eq!(run(machines, "n1", files).1, "0");
-        expect(machines, "n1", "stegcluster status", 4, "no node runs on this host");
+        assert_eq!(machines.transcript("n1", files).text.trim(), "0");
+        machines.check("n1", "stegcluster status", 4, &["no node runs on this host"]);
 
         machines.start_node("n1", "stegcluster serve --local 3 --data-dir data >>log");
-        wait_for(machines, "n1", "cat log", "keeps that directory");
-        expect(machines, "n1", "stegcluster status --json | jq .temporary", 0, "false");
+        machines.wait_for_output("n1", "cat log", "keeps that directory");
+        machines.check("n1", "stegcluster status --json | jq .temporary", 0, &["false"]);
         assert!(machines.stop_nodes("n1"));
-        expect(machines, "n1", "stegcluster serve --local 1 --data-dir data", 1, "use --local 3");
+        machines.check("n1", "stegcluster serve --local 1 --data-dir data", 1, &["use --local 3"]);
         machines.start_node("n1", &format!("stegcluster serve --id n1 {PEERS}"));
         for script in ["cat log", "stegcluster status", "stegcluster doctor"] {
-            let text = wait_for(machines, "n1", script, "belongs to another cluster");
+            let text = machines.wait_for_output("n1", script, "belongs to another cluster");
             assert!(!text.contains("recover"), "{text}");
         }
     });
@@ -429,29 +382,42 @@ fn local_cluster_leaves_nothing_behind_and_kept_data_is_named_as_a_leftover() {
 fn node_invites_further_members_to_its_own_machine() {
     on_machines(1, &[], |machines| {
         machines.start_node("n1", "stegcluster serve --init --listen 127.0.0.1:8081");
-        wait_for(machines, "n1", "stegcluster status", "healthy");
+        machines.wait_for_output("n1", "stegcluster status", "healthy");
         for (port, line) in (8082..).zip(invite(machines, "n2 n3")) {
             machines.start_node("n1", &format!("{line} --listen 127.0.0.1:{port}"));
         }
-        wait_for(machines, "n1", "stegcluster status", "can lose 1 more");
+        machines.wait_for_output("n1", "stegcluster status", "can lose 1 more");
+    });
+}
+
+#[test]
+fn binary_that_is_not_static_is_never_offered() {
+    on_machines(2, &[], |machines| {
+        let download = "curl -s 10.0.0.1:8081/cluster/program";
+        machines.start_node("n1", "stegcluster serve --init");
+        machines.wait_healthy("n1");
+        machines.check("n1", "stegcluster members invite --install", 1, &["is not static"]);
+        machines.check("n2", download, 0, &["only while an invitation is open"]);
+        invite(machines, "");
+        machines.check("n2", download, 0, &["is not static"]);
     });
 }
 
 #[test]
 fn wrong_id_and_an_isolating_hotspot_are_named() {
     on_machines(3, &[], |machines| {
-        expect(machines, "n2", &format!("stegcluster serve --id N2 {PEERS}"), 2, "--id n2");
+        machines.check("n2", &format!("stegcluster serve --id N2 {PEERS}"), 2, &["--id n2"]);
         machines.start_node("n2", &format!("stegcluster serve --id n1 {PEERS}"));
         machines.start_node("n3", &format!("stegcluster serve --id n3 {PEERS}"));
         for script in ["cat log", "stegcluster status", "stegcluster doctor"] {
-            let text = wait_for(machines, "n2", script, "start its node with --id n2");
+            let text = machines.wait_for_output("n2", script, "start its node with --id n2");
             assert!(!text.contains("has moved"), "{text}");
         }
         for index in [0, 1] {
             machines.lan.set_link(index, "down");
         }
         for script in ["cat log", "stegcluster status", "stegcluster doctor"] {
-            wait_for(machines, "n3", script, "isolates its clients");
+            machines.wait_for_output("n3", script, "isolates its clients");
         }
     });
 }

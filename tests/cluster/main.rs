@@ -20,6 +20,8 @@ mod decoder_processes;
 mod delivery;
 mod deployment;
 #[cfg(target_os = "linux")]
+mod deployment_guide;
+#[cfg(target_os = "linux")]
 mod disks;
 #[cfg(target_os = "linux")]
 mod dns;
@@ -39,6 +41,8 @@ mod laptops;
 mod leader_stability;
 mod leader_transfer;
 mod life_cycle;
+#[cfg(target_os = "linux")]
+mod machines;
 mod members;
 mod missing_files;
 #[cfg(target_os = "linux")]

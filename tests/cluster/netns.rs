@@ -138,7 +138,9 @@ pub fn in_netns<T: Send>(netns: &str, body: impl FnOnce() -> T + Send) -> T {
 
 /// Reports a test that is skipped, because [`Lan::new`] failed for this `reason`.
 pub fn skip_without_lan(reason: &str) {
-    stegcluster_fixtures::skip(&format!("namespaces need root and iproute2: {reason}"));
+    stegcluster_fixtures::skip(&format!(
+        "namespaces need iproute2, and root or tests/with-namespaces.sh: {reason}"
+    ));
 }
 
 /// Starts a cluster and runs `test` in the hub's namespace. Skips it without namespaces.

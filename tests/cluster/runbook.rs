@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::guide::{GETTING_STARTED, Machines, expected_output, on_machines, run};
+use crate::guide::{GETTING_STARTED, expected_output, run};
+use crate::machines::{Machines, on_machines};
 use crate::pages::{Block, blocks};
 use crate::support::poll;
 
@@ -104,7 +105,7 @@ fn followed(block: &Block, section: &Section) -> Vec<usize> {
     if chosen.is_empty() { commands } else { chosen }
 }
 
-fn follow(machines: &mut Machines<'_>, block: &Block) {
+fn follow(machines: &mut Machines, block: &Block) {
     let mut section = target(block);
     for example in &mut section.blocks {
         for (long, short) in SHORTER {
@@ -124,7 +125,7 @@ fn follow(machines: &mut Machines<'_>, block: &Block) {
     }
 }
 
-fn assert_healthy(machines: &Machines<'_>, procedure: &str) {
+fn assert_healthy(machines: &Machines, procedure: &str) {
     let check = || machines.run("n1", "stegcluster status; commit");
     let is_healthy = || {
         let output = check();
@@ -200,6 +201,7 @@ scenarios! {
     daily_work,
     certificates,
     members,
+    laptops,
     lost_data,
     diverged_ledgers,
     without_certificates,

@@ -1,4 +1,5 @@
 # Each shell of tests/cluster/runbook.rs reads this file first.
+# shellcheck shell=bash
 
 NODE=$(basename "$HOME")
 TESTS=$(dirname "${BASH_SOURCE[0]}")/..
@@ -18,7 +19,8 @@ systemctl() {
       rm -f ~/code
       (
         set +e
-        cd ~/stegcluster
+        cd ~/stegcluster || exit
+        # shellcheck disable=SC2091 # sed prints the command
         $(sed -n "s|/etc/|$HOME/|; s|%i|$NODE|; s|^ExecStart=/usr/bin/||p" "$UNIT") &
         echo $! > ~/pid
         wait $!
@@ -59,6 +61,7 @@ children() { xargs < <(cat /proc/"$1"/task/*/children); }
 
 # Kills the supervisor and its node.
 crash() {
+  # shellcheck disable=SC2046 # a list of process ids
   kill -KILL "$(cat ~/pid)" $(children "$(cat ~/pid)")
   await test ! -e ~/pid
 }

@@ -25,20 +25,19 @@ pub fn report_with_cover(
     error: &anyhow::Error,
     as_json: bool,
 ) -> exit::Code {
-    // A `ReadError` already names its file.
-    let is_named = error.is::<ReadError>();
-    let with_cover = match cover {
-        Some(cover) if !is_named => format!(" with the cover {}", cover.escaped()),
-        Some(_) | None => String::new(),
+    let name = file.escaped();
+    let (prefix, json_prefix) = match cover {
+        // A `ReadError` already names its file.
+        _ if error.is::<ReadError>() => (String::new(), String::new()),
+        Some(cover) => {
+            let context = format!("with the cover {}: ", cover.escaped());
+            (format!("{name} {context}"), context)
+        }
+        None => (format!("{name}: "), String::new()),
     };
     if as_json {
-        let message = match with_cover.trim_start() {
-            "" => format!("{error:#}"),
-            context => format!("{context}: {error:#}"),
-        };
-        print_line(file, &message, &code(error));
+        print_line(file, &format!("{json_prefix}{error:#}"), &code(error));
     }
-    let prefix = if is_named { String::new() } else { format!("{}{with_cover}: ", file.escaped()) };
     output::report(exit::from_error(error), &prefix, error)
 }
 

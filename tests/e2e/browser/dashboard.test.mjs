@@ -526,6 +526,8 @@ describe("three nodes", () => {
       // The isolated n1 still forwards commands.
       await press(page, "Isolate n2", UNTIL_RESTORED);
       await textIs(page, "#banner", /^Fault injected: n1 is isolated and n2 is isolated\. No quorum/);
+      // n3 has no quorum either, but it knows more than the isolated nodes.
+      await textIs(page, "#live", /^live from n3$/);
       await textIs(page, "#tile-quorum-more", /^1 of 3 voters up$/);
       await textIs(page, "#tile-leader", /^none$/);
       await page.click('[aria-label="Restore n2"]');

@@ -28,6 +28,15 @@ const HISTORY = 300;
 // The base URL of the node that served this page. It is relative, because a proxy may add a path.
 const HOME = ".";
 
+/** How much a node knows about the others. The primary is one of the nodes that know most. */
+const Insight = {
+  /** The node is isolated or quiet, or its Raft runtime is stuck. */
+  NONE: 0,
+  /** An injected fault has left the node without a quorum, but the node is not isolated itself. */
+  MINORITY: 1,
+  FULL: 2,
+};
+
 let isSuspended = false;
 const writes = { pending: 0, endedAt: -Infinity };
 
@@ -40,8 +49,7 @@ class Stream {
     this.receivedAt = performance.now();
     this.quietTicks = 0;
     this.opened = false;
-    /** The node knows nothing current about the others: it is isolated or quiet, or its Raft runtime is stuck. */
-    this.isBlind = false;
+    this.insight = Insight.NONE;
     this.brokenAt = 0;
     this.attempt = 0;
     this.stopped = false;
@@ -108,10 +116,9 @@ class Stream {
     if (event === "status") {
       const status = JSON.parse(data);
       this.setNode(status.node);
-      const own = status.nodes.find((node) => node.id === status.node);
-      const isBlind = own?.condition === "stuck runtime" || isCutOff(status);
-      if (this.state !== "open" || this.isBlind !== isBlind) {
-        this.isBlind = isBlind;
+      const insight = insightOf(status);
+      if (this.state !== "open" || this.insight !== insight) {
+        this.insight = insight;
         this.state = "open";
         this.opened = true;
         this.attempt = 0;
@@ -206,17 +213,21 @@ function reconcile(status) {
   }
 }
 
-/** Returns true if an injected fault, on the node of `status` or on a peer, has cost that node its quorum. */
-function isCutOff(status) {
-  const cutLinks = ({ node, nodes }) => nodes.find(({ id }) => id === node)?.cut_links ?? {};
+/** Returns the `Insight` of the node that sent `status`. */
+function insightOf(status) {
+  const sender = ({ node, nodes }) => nodes.find(({ id }) => id === node);
+  const cutLinks = (report) => sender(report)?.cut_links ?? {};
   const cut = Object.keys(cutLinks(status)).length;
-  if (cut > 0 && cut === status.nodes.length - 1) return true;
-  return !status.quorum && (cut > 0 || [...state.own.values()].some((peer) => status.node in cutLinks(peer.status)));
+  const isIsolated = cut > 0 && cut === status.nodes.length - 1;
+  if (isIsolated || sender(status)?.condition === "stuck runtime") return Insight.NONE;
+  const hasCutLink = cut > 0 || [...state.own.values()].some((peer) => status.node in cutLinks(peer.status));
+  return hasCutLink && !status.quorum ? Insight.MINORITY : Insight.FULL;
 }
 
 function choosePrimary() {
   const connected = [...all].filter((stream) => stream.state === "open");
-  const open = connected.every((stream) => stream.isBlind) ? connected : connected.filter((stream) => !stream.isBlind);
+  const insightMax = Math.max(...connected.map((stream) => stream.insight));
+  const open = connected.filter((stream) => stream.insight === insightMax);
   const current = open.find((stream) => stream.node === state.primary);
   const best = open.find((stream) => stream.home) ?? current ?? open[0];
   if (!best) {
@@ -281,7 +292,7 @@ export function startStreams() {
       if (!stream.abort) continue;
       stream.quietTicks += 1;
       if (stream.state === "open" && stream.quietTicks === QUIET_TICKS) {
-        stream.isBlind = true;
+        stream.insight = Insight.NONE;
         choosePrimary();
       }
       if (performance.now() - stream.receivedAt < IDLE_TIMEOUT_MS) continue;

@@ -15,9 +15,7 @@ use super::plan::DrillPlan;
 use crate::client::{Client, ClientError, EmbedRequest, Response, RetryError, Server, StopSignal};
 use crate::load::{fresh_prefix, seeded_rng};
 
-/// The interval between two reads on one node, if one client writes. More clients shorten it in proportion.
-const READ_INTERVAL: Duration = Duration::from_millis(100);
-const READ_INTERVAL_MIN: Duration = Duration::from_millis(25);
+const READ_INTERVAL: Duration = Duration::from_millis(25);
 /// Read interval without load: enough for the linearizability check, without disturbing timings.
 const IDLE_READ_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -84,10 +82,7 @@ impl Workload<'_> {
 
     /// Reads recent records from `server` only, to detect stale reads on that node.
     fn read(&self, index: usize, server: &Server) {
-        let interval = match self.plan.clients {
-            0 => IDLE_READ_INTERVAL,
-            clients => (READ_INTERVAL / clients as u32).max(READ_INTERVAL_MIN),
-        };
+        let interval = if self.plan.clients > 0 { READ_INTERVAL } else { IDLE_READ_INTERVAL };
         let mut rng = seeded_rng(self.plan.seed, 4096 + index as u64);
         while !self.stop.wait(interval) {
             let Some(id) = self.history.recent(|len| rng.random_range(0..len.max(1))) else {

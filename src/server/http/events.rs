@@ -103,10 +103,7 @@ pub async fn events(
         |(): &mut ()| stream::PollNext::Left,
     );
     let stopped = service.deps().rt.token().clone().cancelled_owned();
-    let all = all.take_until(stopped).inspect(move |_| {
-        let _permit = &permit;
-    });
-    let mut response = reply::stream("text/event-stream", all);
+    let mut response = reply::stream("text/event-stream", all.take_until(stopped), permit);
     reply::header(&mut response, "cache-control", "no-store");
     // Disable nginx's response buffering, which would delay events.
     reply::header(&mut response, "x-accel-buffering", "no");

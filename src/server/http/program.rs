@@ -1,6 +1,5 @@
 //! The handler from which an invited machine downloads stegcluster.
 
-use futures_util::StreamExt as _;
 use stegcluster_platform::net::conn_limit::ConnPermit;
 
 use super::forms::Binary;
@@ -19,9 +18,5 @@ use crate::service::Service;
     ),
 )]
 pub async fn program(service: Service, permit: ConnPermit) -> HttpResult {
-    // The closure holds the permit until the stream ends.
-    let chunks = service.download_program().await?.inspect(move |_| {
-        let _permit = &permit;
-    });
-    Ok(reply::stream("application/octet-stream", chunks))
+    Ok(reply::stream("application/octet-stream", service.download_program().await?, permit))
 }

@@ -119,11 +119,8 @@ pub async fn export(
 ) -> HttpResult {
     let secret = headers.get(BACKUP_SECRET).and_then(|it| ClusterSecret::from_bytes(it.as_bytes()));
     let mut chunks = service.export(query.consistency, secret).await?;
-    let chunks = stream::poll_fn(move |task| {
-        let _permit = &permit;
-        chunks.poll_recv(task)
-    });
-    Ok(reply::stream("application/jsonl", chunks))
+    let chunks = stream::poll_fn(move |task| chunks.poll_recv(task));
+    Ok(reply::stream("application/jsonl", chunks, permit))
 }
 
 /// Returns one record.

@@ -5,10 +5,11 @@ use std::error::Error;
 use base64::engine::general_purpose::PAD;
 use base64::engine::{Engine as _, Simd};
 use bytes::Bytes;
-use futures_util::Stream;
+use futures_util::{Stream, StreamExt as _};
 use http::StatusCode;
 use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use serde::Serialize;
+use stegcluster_platform::net::conn_limit::ConnPermit;
 use warp::Reply;
 
 type BoxError = Box<dyn Error + Send + Sync>;
@@ -77,11 +78,15 @@ pub fn bytes(status: StatusCode, content_type: &'static str, body: Bytes) -> Res
 }
 
 /// Returns a streaming response. A stream error closes the connection, so that the client notices
-/// the truncation.
+/// the truncation. The response holds `permit` until the stream ends, or the client disconnects.
 pub fn stream<E: Into<BoxError> + Send + 'static>(
     content_type: &'static str,
     body: impl Stream<Item = Result<Bytes, E>> + Send + Sync + 'static,
+    permit: ConnPermit,
 ) -> Response {
+    let body = body.inspect(move |_| {
+        let _permit = &permit;
+    });
     let mut response = warp::reply::stream(body).into_response();
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     response

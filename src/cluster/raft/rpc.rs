@@ -26,8 +26,7 @@ use super::Consensus;
 use super::leader_transfer::VOTER_STATUS;
 use super::peer_check::CHECK;
 use super::pipeline::{APPEND, APPEND_ALL, IN_FLIGHT_MAX};
-use super::reads::FOLLOWS;
-use super::reads::read_raft_state;
+use super::reads::{FOLLOWS, read_raft_state};
 use super::roster::Standing;
 use super::types::{
     AppendRequest, AppendResponse, PRE_VOTE, TRANSFER, TypeConfig, VOTE, Vote, VoteMessage,

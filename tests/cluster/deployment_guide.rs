@@ -5,7 +5,7 @@ use crate::machines::{FOUNDERS, Machines, on_machines, peers_of};
 use crate::support::leaders;
 
 /// All that a bare laptop has: a shell, curl, and a part of coreutils.
-const BARE_TOOLS: &str = "sh curl cat chmod cut head mkdir mv rm sha256sum tee uname";
+const BARE_TOOLS: &str = "sh curl cat chmod cut head mkdir mv rm sha256sum sync tee uname";
 
 /// Returns the guide's `serve` command for a machine.
 pub fn serve(machine: &str) -> String {

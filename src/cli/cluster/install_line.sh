@@ -21,7 +21,8 @@ for member in @MEMBERS@; do
   curl -q -fgsSx "" -y 30 --connect-timeout 5 "http://$member/cluster/program" | head -c @BYTES_MAX@ >"$tmp" ||
     fail "cannot write to $dir";
   if intact "$tmp"; then
-    chmod 755 "$tmp" && mv "$tmp" "$bin";
+    # Without the sync, a power cut could leave an empty file, when the invitation is already used.
+    chmod 755 "$tmp" && sync "$tmp" && mv "$tmp" "$bin";
   elif [ -s "$tmp" ]; then
     echo "wrong SHA-256: that file is incomplete or changed" >&2;
   fi;

@@ -483,7 +483,7 @@ the copy made for carl
         for (detection, check, limit) in [
             (DetectionMode::Blind, ForgeryCheck::NotChecked, "forgery was not checked"),
             (DetectionMode::Informed, ForgeryCheck::Thumbnail, "a thumbnail could explain this"),
-            (DetectionMode::Informed, ForgeryCheck::LargerPost, "only a larger post could"),
+            (DetectionMode::Informed, ForgeryCheck::LargerPost, "but a larger post could"),
         ] {
             response.images[0].detection = detection;
             response.images[0].forgery_check = Some(check);

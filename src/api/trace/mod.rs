@@ -267,7 +267,7 @@ pub fn what_names_prove(images: &[&TracedImage]) -> String {
     let limit = match checks.min() {
         None | Some(ForgeryCheck::NotChecked) => "forgery was not checked",
         Some(ForgeryCheck::Thumbnail) => "a thumbnail could explain this",
-        Some(ForgeryCheck::LargerPost) => "only a larger post could explain this",
+        Some(ForgeryCheck::LargerPost) => "no thumbnail explains this, but a larger post could",
     };
     format!("{subject} made from {source}; {limit}")
 }

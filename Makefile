@@ -247,11 +247,11 @@ BUILD_PACKAGED := $(if $(filter file,$(origin STEGCLUSTER)),static)
 DEBIAN := $(TOOLS_DIR)/debian-12
 ARM64_KERNEL := $(TOOLS_DIR)/arm64-machine/vmlinuz
 
-test-static: $(BUILD_PACKAGED) ## Test the static binary: the README, the guide's four tests, bare laptops
+test-static: $(BUILD_PACKAGED) ## Test the static binary: the README, the help's examples, the guide's four tests, bare laptops
 	@./packaging/setup.sh demo jq namespaces
 	$(CARGO) test $(DEV) --no-run --test cluster
 	CI=true STEGCLUSTER_TEST_BINARY="$$(realpath "$(PACKAGED)")" ./tests/with-namespaces.sh \
-	  $(TEST) --test cluster -- --include-ignored guide::readme deployment_guide:: laptops::three_laptops
+	  $(TEST) --test cluster -- --include-ignored guide::readme commands::every_example $(LAPTOP_TESTS)
 
 test-container: $(BUILD_PACKAGED) ## Test the image and compose.yaml in podman: health, sandbox, failover, restart (root)
 	@./packaging/setup.sh containers

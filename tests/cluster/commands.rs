@@ -35,6 +35,7 @@ fn examples(command: &clap::Command) -> BTreeSet<String> {
 }
 
 #[test]
+#[ignore = "takes two minutes with a development build; `make test-static` runs it"]
 fn every_example_of_every_help_runs() {
     on_shared_machines(|machines| {
         let examples = Vec::from_iter(examples(&stegcluster::reference::public_command()));

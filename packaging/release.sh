@@ -50,12 +50,13 @@ package() (
 
   # cargo writes a file next to the Cargo.toml of each member of the workspace; the top one describes
   # the binary. It contains the path of this directory, which sed removes.
-  sbom=$name-$version-$arch.cdx
+  # The result has another name, so that the trap spares it if OUT is inside this directory.
+  sbom=unfinished.cdx
   root=$(pwd)
   trap 'rm -f "$sbom.json" ./*/"$sbom.json" ./*/*/"$sbom.json"' EXIT
   cargo cyclonedx --quiet --format json --spec-version 1.5 --target "$target" --no-build-deps \
     --override-filename "$sbom"
-  sed "s|path+file://$root|path+file:///$name|g" "$sbom.json" >"$out/$sbom.json"
+  sed "s|path+file://$root|path+file:///$name|g" "$sbom.json" >"$out/$name-$version-$arch.cdx.json"
 
   # The archive can be unpacked anywhere, so its directory has a name with the version.
   archive=$name-$version-$arch-linux

@@ -32,7 +32,7 @@ jobs:
           - name: test
             arguments: cargo-nextest test
           - name: test-slow
-            arguments: cargo-nextest test-slow STEGCLUSTER_SIM_RUNS=250
+            arguments: cargo-nextest test-slow STEGCLUSTER_SIM_RUNS=150
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     container:

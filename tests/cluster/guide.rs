@@ -195,8 +195,9 @@ fn run_readme(machines: &mut Machines, text: &str) -> usize {
 fn readme_examples_work_in_their_order_without_a_warning() {
     let readme = match static_binary() {
         Some(_) => README.to_owned(),
-        // A development build cannot be installed on other machines.
-        None => README.replace("invite --install", "invite"),
+        // A development build cannot be installed on other machines. It also needs a minute for
+        // the whole load, which `deployment_guide` already sends.
+        None => README.replace("invite --install", "invite").replace("--reqs 200", "--reqs 20"),
     };
     on_machines(3, &[], |machines| {
         assert_eq!(run_readme(machines, &readme), 7);

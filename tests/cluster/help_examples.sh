@@ -94,8 +94,6 @@ run() {
       stegcluster embed letter.pdf --passphrase-file key.txt --force --out holiday.png
       rm letter.pdf ;;
     *' extract '*) rm -r letter.pdf letters ;;
-    # A development build has no reader.
-    *' reader'*) bash -c "$example" 2>&1 | grep 'lacks the reader'; return ;;
     # The verdict and the objectives depend on the images and the machine.
     *' analyze '* | *--slo*) bash -c "$example" || [ $? = 3 ]; return ;;
     # A debug build in a temporary directory gets warnings.

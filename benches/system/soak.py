@@ -17,6 +17,9 @@ of samples, which single samples hardly change.
   threads of n3        4, without those of the two Tokio runtimes
   disk per record      10 % of the median, on every node
 
+The ledger starts empty. At the end of the warm-up, n3 reads all its records once, which fills RocksDB's
+block cache of 16 MiB. Writes alone fill that cache so slowly that it would look like a leak.
+
 A runtime starts a thread for each concurrent blocking task, and keeps them all while work arrives.
 Their number is the peak so far, which rises after an unusual stall. So it has a fixed limit: 64.
 
@@ -41,6 +44,7 @@ import time
 
 from nodes import Cluster, Writers, audit, fetch
 
+WARM_UP_SHARE = 0.25
 SAMPLE_EVERY_S = 5.0
 FAULT_INTERVAL_S = (2.0, 8.0)
 PHOTO = pathlib.Path(__file__).resolve().parents[2] / "assets/dandelions.jpg"
@@ -196,13 +200,18 @@ class Soak:
             fetch(any_node.url + "/admin/transfer-leader", data=b"{}",
                   headers={"Content-Type": "application/json"})
 
-    def evaluate(self):
+    def inject_faults_until(self, elapsed_s):
+        while self.elapsed() < elapsed_s:
+            self.watch(self.random.uniform(*FAULT_INTERVAL_S))
+            self.inject_random_fault()
+            self.cluster.wait_healthy()
+
+    def evaluate(self, warm_up_s):
         """Returns the lines of the report, and the violated limits."""
         lines, violations = [], []
-        warm = self.elapsed() / 4
 
         def measure(what, name, value, limit):
-            points = [(s["t"], value(s)) for s in self.samples[name] if s["t"] >= warm]
+            points = [(s["t"], value(s)) for s in self.samples[name] if s["t"] >= warm_up_s]
             # A few hundred points are enough, and keep the number of pairs small.
             points = points[:: max(1, len(points) // 200)]
             if len(points) < 5:
@@ -256,14 +265,15 @@ def main():
                      f"--rate={args.rate:g}", f"--duration={seconds:.0f}s", "--json"],
                     stdout=file, stderr=subprocess.PIPE, text=True,
                 )
-            while soak.elapsed() < seconds:
-                soak.watch(soak.random.uniform(*FAULT_INTERVAL_S))
-                soak.inject_random_fault()
-                cluster.wait_healthy()
+            soak.inject_faults_until(seconds * WARM_UP_SHARE)
+            # Fill the block cache.
+            cluster.nodes[2].records()
+            warm_up_s = soak.elapsed()
+            soak.inject_faults_until(seconds)
             load.wait(60)
             writers.stop()
             tracer.stop()
-            lines, violations = soak.evaluate()
+            lines, violations = soak.evaluate(warm_up_s)
             with open(report, encoding="utf-8") as file:
                 embeds = json.load(file)
             if load.returncode != 0:

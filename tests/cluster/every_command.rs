@@ -115,6 +115,10 @@ fn run_cluster_commands(machines: &Machines) -> String {
         let token = "STEGCLUSTER_TOKEN=0123456789abcdef0123";
         script +=
             &format!("(set +e; {token} {line}; echo \"{command}: exit $?\") >{index}.out 2>&1 &\n");
+        // `status` ends before `transfer-leader` starts, because it reports no quorum during an election.
+        if command == "status" {
+            script += "wait $!\n";
+        }
     }
     let transcript = machines.transcript("n1", &(script + "wait; cat *.out"));
     let text = &transcript.text;

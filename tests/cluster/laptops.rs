@@ -265,7 +265,7 @@ fn laptop_that_has_lost_its_data_founds_nothing_and_returns_under_its_name() {
         machines.check("n1", "ip rule add dport 5001 blackhole", 0, &[]);
         for _ in 0..2 {
             machines.start_node("n1", "stegcluster serve --init");
-            machines.wait_for_output("n1", "stegcluster status", "is also in another cluster");
+            machines.wait("n1", "stegcluster status", 0, &["is also in another cluster"]);
             assert!(machines.stop_nodes("n1"));
         }
         machines.check("n1", "ip rule del dport 5001 blackhole", 0, &[]);

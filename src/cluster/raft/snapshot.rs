@@ -175,12 +175,15 @@ fn paced_body(
 pub fn mount(routes: &mut Routes, cell: &ConsensusCell, contact: &LastContact) {
     let cell = Arc::clone(cell);
     let contact = contact.clone();
+    let arrivals = watch::Sender::new(());
     routes.raw(SNAPSHOT, Access::Members, move |envelope, request| async move {
         // The header is small, and only one snapshot at a time is read further.
         let mut body = request.incoming;
         let consensus = get_consensus(&cell)?;
         let (header, rest) = read_header(&mut body).await?;
         check_sender(&consensus, &envelope.from, &header.vote)?;
+        arrivals.send_replace(());
+        let body = IncomingLedger { body, later_arrivals: arrivals.subscribe() };
         let (read_bytes, reading) = watch::channel(0);
         let installing = async move {
             // Receive one snapshot at a time. Hold the lock until openraft has installed it.
@@ -229,6 +232,30 @@ fn report_progress(
     })
 }
 
+/// The part of a snapshot that has not been read yet.
+struct IncomingLedger {
+    body: Incoming,
+    /// Changes when another snapshot arrives, which then waits for this one.
+    later_arrivals: watch::Receiver<()>,
+}
+
+impl IncomingLedger {
+    /// Returns the next bytes. Fails after [`IDLE_TIMEOUT`] if another snapshot has arrived, because a
+    /// sender that has lost its power or its address cannot close its connection. Otherwise a lossy
+    /// link has [`PEER_BODY_TIMEOUT`] to recover.
+    async fn next(&mut self) -> io::Result<Option<Bytes>> {
+        let superseded = async {
+            tokio::time::sleep(IDLE_TIMEOUT).await;
+            self.later_arrivals.changed().await
+        };
+        tokio::select! {
+            biased;
+            chunk = next_chunk(&mut self.body) => chunk,
+            Ok(()) = superseded => Err(io::Error::other("the snapshot stalled, and another has arrived")),
+        }
+    }
+}
+
 /// Stages the snapshot on disk and has openraft install it. The caller holds `snapshot_lock`.
 async fn install(
     consensus: &Consensus,
@@ -236,7 +263,7 @@ async fn install(
     peer: &NodeName,
     header: SnapshotHeader,
     rest: Bytes,
-    mut body: Incoming,
+    mut body: IncomingLedger,
     read_bytes: &watch::Sender<usize>,
 ) -> InstallResult {
     let vote = header.vote;
@@ -266,7 +293,7 @@ async fn install(
             if sender.send(chunk).await.is_err() || broken {
                 break;
             }
-            next = next_chunk(&mut body).await;
+            next = body.next().await;
         }
     };
     let (imported, ()) = tokio::join!(importing, feeding);
@@ -308,7 +335,7 @@ async fn read_header(body: &mut Incoming) -> Result<(SnapshotHeader, Bytes), Rej
 }
 
 async fn next_chunk(body: &mut Incoming) -> io::Result<Option<Bytes>> {
-    // Without this timeout, a stalled sender would block all later snapshots.
+    // Without this timeout, a stalled sender would keep its connection and its import forever.
     let frame = tokio::time::timeout(PEER_BODY_TIMEOUT, body.frame()).await;
     match frame.map_err(|_| io::Error::other("the snapshot stream timed out"))? {
         None => Ok(None),

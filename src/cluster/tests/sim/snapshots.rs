@@ -24,9 +24,11 @@ use tokio::sync::mpsc;
 
 use crate::clients;
 use crate::cluster::Cluster;
+use crate::host::Host;
 use crate::joining::{JOINER, SMALL_LOG, cluster_with_joiner, joiner_is_voter, wait_until};
 use crate::properties::liveness;
 use crate::run::scenario;
+use crate::scenarios::{ensure, with_seeds};
 
 /// Returns a snapshot of the leader's current ledger.
 fn snapshot(replica: &Replica) -> Vec<u8> {
@@ -50,9 +52,25 @@ fn snapshot(replica: &Replica) -> Vec<u8> {
     body
 }
 
-/// Sends `body` as a snapshot from the leader, and disconnects after `timeout`. Unless `complete`
-/// is set, the stream ends with an error.
-async fn send(replica: Replica, to: Member, body: Vec<u8>, complete: bool, timeout: Duration) {
+/// Blocks the leader's traffic with `follower`, and returns that member.
+fn cut_off(leader: &Replica, follower: &Host) -> Member {
+    let view = leader.views.borrow().clone();
+    let member = view.members.iter().find(|member| member.name == follower.name).unwrap();
+    let target = IsolatedPeer { name: member.name.clone(), raft_addr: member.raft_addr.clone() };
+    leader.links.faults().block_peers(vec![target], Direction::Both);
+    member.clone()
+}
+
+/// What follows the last byte of a stream.
+enum Ending {
+    Complete,
+    Reset,
+    /// The connection stays open, as if the sender had lost its power or its address.
+    Silence,
+}
+
+/// Sends `body` as a snapshot from the leader, and disconnects after `timeout`.
+async fn send(replica: Replica, to: Member, body: Vec<u8>, ending: Ending, timeout: Duration) {
     // Bypass the leader's fault gate, which blocks its traffic to this follower.
     let links =
         LinkPool::new(replica.rt.clone(), replica.links.sender().clone(), FaultGate::default());
@@ -64,9 +82,13 @@ async fn send(replica: Replica, to: Member, body: Vec<u8>, complete: bool, timeo
                 return;
             }
         }
-        if !complete {
-            sim::advance(Duration::from_millis(20)).await;
-            let _ = sender.send(Err(io::ErrorKind::ConnectionReset.into())).await;
+        match ending {
+            Ending::Complete => {}
+            Ending::Reset => {
+                sim::advance(Duration::from_millis(20)).await;
+                let _ = sender.send(Err(io::ErrorKind::ConnectionReset.into())).await;
+            }
+            Ending::Silence => sender.closed().await,
         }
     });
     let body = streamed(stream::poll_fn(move |context| chunks.poll_recv(context)));
@@ -84,27 +106,24 @@ fn follower_ledger_survives_interrupted_snapshots() {
             let leader = Arc::clone(&cluster.hosts[cluster.leader().unwrap()]);
             let behind = Arc::clone(&cluster.hosts[(cluster.leader().unwrap() + 1) % 3]);
             let replica = leader.running().unwrap().replica;
-            let view = replica.views.borrow().clone();
-            let to = view.members.iter().find(|member| member.name == behind.name).unwrap();
-            let target = IsolatedPeer { name: to.name.clone(), raft_addr: to.raft_addr.clone() };
-            replica.links.faults().block_peers(vec![target], Direction::Both);
+            let to = cut_off(&replica, &behind);
             for _ in 0..1500 {
                 assert!(clients::put_new(&cluster, &leader).await);
             }
 
             let body = snapshot(&replica);
-            let send_from_leader = async |bytes: &[u8], complete, timeout| {
-                let sending = send(replica.clone(), to.clone(), bytes.to_vec(), complete, timeout);
+            let send_from_leader = async |bytes: &[u8], ending, timeout| {
+                let sending = send(replica.clone(), to.clone(), bytes.to_vec(), ending, timeout);
                 process::spawn_on(leader.ip, sending).await.unwrap();
             };
             // Import and installation take 500 ms each. Disconnect during the installation.
             disk::slow_down(behind.ip, 500, 500);
-            send_from_leader(&body, true, Duration::from_millis(750)).await;
+            send_from_leader(&body, Ending::Complete, Duration::from_millis(750)).await;
             disk::repair(behind.ip);
             let timeout = Duration::from_secs(9);
             match resend {
-                "a part" => send_from_leader(&body[..body.len() / 8], false, timeout).await,
-                "all" => send_from_leader(&body, true, timeout).await,
+                "a part" => send_from_leader(&body[..body.len() / 8], Ending::Reset, timeout).await,
+                "all" => send_from_leader(&body, Ending::Complete, timeout).await,
                 _ => {}
             }
             sim::advance(Duration::from_secs(2)).await;
@@ -128,6 +147,30 @@ fn follower_ledger_survives_interrupted_snapshots() {
         });
         assert!(outcome.violations.is_empty(), "{resend}: {:#?}", outcome.violations);
     }
+}
+
+#[test]
+fn silent_snapshot_gives_way_to_the_next() {
+    with_seeds(1, 3, |cluster, leader| async move {
+        let [leader, behind] = [leader, (leader + 1) % 3].map(|index| &cluster.hosts[index]);
+        let replica = leader.running().unwrap().replica;
+        let to = cut_off(&replica, behind);
+        assert!(clients::put_new(&cluster, leader).await);
+        sim::advance(Duration::from_secs(1)).await;
+
+        let body = snapshot(&replica);
+        let part = body[..body.len() - 1].to_vec();
+        let silent =
+            send(replica.clone(), to.clone(), part, Ending::Silence, Duration::from_secs(60));
+        process::spawn_on(leader.ip, silent);
+        sim::advance(Duration::from_secs(1)).await;
+        assert!(clients::ledger_of(behind) != clients::ledger_of(leader));
+
+        let next = send(replica, to, body, Ending::Complete, Duration::from_secs(6));
+        process::spawn_on(leader.ip, next).await.unwrap();
+        let is_installed = clients::ledger_of(behind) == clients::ledger_of(leader);
+        ensure(&cluster, is_installed, || "the silent snapshot blocks the next".into());
+    });
 }
 
 #[test]

@@ -37,7 +37,8 @@ const APPLY_MAX: usize = 1024;
 /// How many chunks of a snapshot may wait in memory; each has about 256 KiB.
 const CHUNKS_MAX: usize = 4;
 
-/// A snapshot transfer fails after this long without a sent chunk or a received keepalive.
+/// A snapshot transfer fails after this long without a sent chunk or a received keepalive. The
+/// receiver also abandons it after this long without a chunk, if another snapshot has arrived.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Tracks when an outgoing snapshot last made progress. Cheap to clone.

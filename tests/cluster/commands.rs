@@ -60,7 +60,8 @@ fn only_root_and_the_nodes_user_may_administer_and_drills_leave_all_nodes_runnin
             );
         }
         machines.wait("n3", &format!("{AS_NOBODY} stegcluster status"), 0, &["can lose 1"]);
-        // An unrelated node listens on the default port. It may start only beside a member that runs.
+        // An unrelated node listens on the default port. It refuses to start until the member has
+        // locked its directory.
         machines.start_node("n3", &format!("{AS_NOBODY} stegcluster serve --data-dir other"));
         machines.wait("n3", "curl -sf localhost:8081/readyz", 0, &[]);
         machines.wait("n3", &format!("{AS_NOBODY} stegcluster status"), 0, &["can lose 1"]);

@@ -18,8 +18,9 @@ pub fn config(input: &[u8]) {
     let printed = resolved.to_yaml();
     let again = Layer::from_yaml("printed.yaml", &printed)
         .and_then(|file| resolve(&Layers { file, ..Layers::default() }));
-    match again {
-        Ok(again) => assert_eq!(again.config, resolved.config, "{printed}"),
-        Err(error) => panic!("{error}:\n{printed}"),
-    }
+    let mut again = again.unwrap_or_else(|error| panic!("{error}:\n{printed}")).config;
+    // This field holds settings as they were written, and the printed file also writes the defaults.
+    // The other fields hold the resolved values, so those are still compared.
+    again.restricting_settings.clone_from(&resolved.config.restricting_settings);
+    assert_eq!(again, resolved.config, "{printed}");
 }

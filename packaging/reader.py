@@ -22,6 +22,7 @@ import notices
 PACKAGE = "stegcluster-reader"
 TARGET = "wasm32-unknown-unknown"
 PAGE = pathlib.Path("src/reader/page")
+CARGO_HOME = os.environ.get("CARGO_HOME", os.path.expanduser("~/.cargo"))
 # Mail programs and messengers must carry the file without trouble.
 BYTES_MAX = 2_000_000
 
@@ -39,9 +40,8 @@ def bind(module, work):
 
 def compile_module(target_dir):
     """Returns the path of the module, before wasm-bindgen has processed it."""
-    cargo_home = os.environ.get("CARGO_HOME", os.path.expanduser("~/.cargo"))
     flags = ["-Ctarget-feature=+simd128", f"--remap-path-prefix={os.getcwd()}=/stegcluster",
-             f"--remap-path-prefix={cargo_home}=/cargo"]
+             f"--remap-path-prefix={CARGO_HOME}=/cargo"]
     command = ["packaging/with-target.sh", TARGET, "cargo", "rustc", "--locked", "--package", PACKAGE]
     command += ["--crate-type", "cdylib", "--profile", "reader", "--target", TARGET, "--target-dir", target_dir]
     subprocess.run(command, env={**os.environ, "CARGO_ENCODED_RUSTFLAGS": "\x1f".join(flags)}, check=True)
@@ -82,6 +82,8 @@ def main():
     if len(sys.argv) != 2:
         sys.exit(__doc__)
     target_dir = pathlib.Path(sys.argv[1]).resolve()
+    # wasm-bindgen would put the commit of any repository around Cargo's home into the module.
+    os.environ["GIT_CEILING_DIRECTORIES"] = CARGO_HOME
     metadata = json.loads(output("cargo", "metadata", "--locked", "--format-version=1", "--filter-platform", TARGET))
     versions = {package["name"]: package["version"] for package in metadata["packages"]}
     # Another toolchain may build the rest, so this has a directory of its own.

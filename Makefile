@@ -76,7 +76,8 @@ $(TARGET_DIR)/release/stegcluster:
 # Only the libraries have doc examples. The root package selects the same features as the demo.
 DOC_PACKAGES := $(addprefix --package ,stegcluster stegcluster-imaging stegcluster-stego stegcluster-watermark)
 UNIT_TARGETS := --lib --examples --test it
-# The tests in tests/cluster that `make test` runs. `make test-slow` runs all others.
+# The tests in tests/cluster that `make test` runs. `make test-slow` runs the others, except the
+# ignored ones, which are for `make test-static`.
 MAIN_CLUSTER_TESTS := failover:: single_node:: solo::lone_node stego::
 # These simulate several machines. Both run the drill.
 LAPTOP_TESTS := deployment_guide:: laptops::three_laptops
@@ -94,7 +95,7 @@ test: setup ## Run the everyday tests: units, commands, the guide's four tests, 
 	@echo "test 4/4: the deployment guide's four tests, the drill, and three laptops"
 	./tests/with-namespaces.sh $(TEST) --test cluster -- $(LAPTOP_TESTS)
 
-test-slow: setup ## Run all other tests: disk and network faults, end-to-end, 2000 simulated clusters
+test-slow: setup ## Run the slow tests: disk and network faults, end-to-end, 2000 simulated clusters
 	@./packaging/setup.sh demo jq namespaces python browser third-party
 	@[ "$$(id -u)" = 0 ] && command -v ip >/dev/null \
 	  || { echo "test-slow: the tests with a namespace or a mount need root and iproute2"; [ -z "$${CI:-}" ]; }

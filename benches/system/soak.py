@@ -17,7 +17,7 @@ of samples, which single samples hardly change.
   threads of n3        4, without those of the two Tokio runtimes
   disk per record      10 % of the median, on every node
 
-The ledger starts empty. At the end of the warm-up, n3 reads all its records once, which fills RocksDB's
+The ledger starts empty. At the end of the warm-up, n3 reads all its records once, which warms RocksDB's
 block cache of 16 MiB. Writes alone fill that cache so slowly that it would look like a leak.
 
 A runtime starts a thread for each concurrent blocking task, and keeps them all while work arrives.

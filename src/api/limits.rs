@@ -144,7 +144,7 @@ pub const UNAUTHENTICATED_BYTES_MAX: usize = 16 * 1024;
 /// How long a peer without the cluster secret may take for the head of its only request, and again
 /// for the body.
 pub const UNAUTHENTICATED_READ_TIMEOUT: Duration = Duration::from_secs(3);
-/// Timeout for receiving a peer message other than a snapshot.
+/// Timeout for receiving a peer message, or the next chunk of a snapshot.
 pub const PEER_BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of idle connections pooled per peer and lane (see `cluster::peer`).
 pub const PEER_IDLE_MAX: usize = 16;

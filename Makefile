@@ -18,8 +18,6 @@ TEST = $(CARGO) $(if $(HAS_NEXTEST),$(NEXTEST),test) $(DEV)
 SIM_TARGET := --features stegcluster-cluster/simulation --test sim
 # The simulation compiles `platform` and `cluster` again, and is worth optimising.
 SIM_OPTIMISED := $(foreach it,platform cluster,$(addprefix --config profile.dev.package.stegcluster-$(it).,opt-level=2 incremental=true codegen-units=256))
-# The simulation tests that try many seeds.
-SIM_SEARCHES := seeds:: mutations::
 SIM := $(CARGO) test $(DEV) $(SIM_TARGET) $(SIM_OPTIMISED) -- --nocapture
 # The processor of `make static`: x86_64 or aarch64. `make release` builds for each one in ARCHS.
 ARCH := $(shell uname -m)
@@ -99,11 +97,9 @@ test-slow: setup ## Run the slow tests: disk and network faults, end-to-end, 200
 	@./packaging/setup.sh demo jq namespaces python browser third-party
 	@[ "$$(id -u)" = 0 ] && command -v ip >/dev/null \
 	  || { echo "test-slow: the tests with a namespace or a mount need root and iproute2"; [ -z "$${CI:-}" ]; }
-	@echo "test-slow 1/3: the other tests with real nodes"
+	@echo "test-slow 1/2: the other tests with real nodes"
 	$(TEST) --test cluster -- $(addprefix --skip ,$(MAIN_CLUSTER_TESTS) $(LAPTOP_TESTS))
-	@echo "test-slow 2/3: the simulation's scenarios"
-	$(TEST) $(SIM_TARGET) $(SIM_OPTIMISED) -- $(addprefix --skip ,$(SIM_SEARCHES))
-	@echo "test-slow 3/3: the end-to-end tests, and meanwhile the rest of the simulation"
+	@echo "test-slow 2/2: the end-to-end tests, and meanwhile the simulation"
 	@$(MAKE) --no-print-directory --jobs 2 test-slow-end-to-end test-slow-simulation
 
 test-slow-end-to-end:
@@ -116,10 +112,11 @@ test-slow-end-to-end:
 	./tests/e2e/outside/run.py $(TARGET_DIR)/debug/stegcluster
 
 # These tests use only the simulated clock, so they can take whatever CPU time the real nodes leave idle.
+# Their build does so too.
 # Without MAKEFLAGS, Cargo is not limited to the two jobs of `test-slow`.
 test-slow-simulation:
-	@echo "simulation: mutation tests and $(or $(STEGCLUSTER_SIM_RUNS),2000) seeds"
-	MAKEFLAGS= nice -n 19 $(TEST) $(SIM_TARGET) $(SIM_OPTIMISED) -- $(SIM_SEARCHES)
+	@echo "simulation: scenarios, mutation tests and $(or $(STEGCLUSTER_SIM_RUNS),2000) seeds"
+	MAKEFLAGS= nice -n 19 $(TEST) $(SIM_TARGET) $(SIM_OPTIMISED)
 
 browser-test: ## Test the dashboard with three real nodes; skipped if there is no Chromium
 	@./packaging/setup.sh browser

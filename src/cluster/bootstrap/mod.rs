@@ -103,6 +103,6 @@ pub fn force_new_cluster(datadir: &DataDir, member: &Member) -> Result<ClusterUu
 pub struct MemberIdentity {
     pub cluster: ClusterUuid,
     pub raft_id: RaftId,
-    /// The nodes with which Raft is initialised; empty for a node that joined later.
+    /// The first voters of the cluster; empty for a node that joined later.
     pub founders: Arc<[Founder]>,
 }

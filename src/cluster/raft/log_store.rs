@@ -83,6 +83,24 @@ impl LogStore {
         Ok(Self { rt, store, writer, cache: Arc::new(Mutex::new(cache)) })
     }
 
+    /// Stores `entry` durably, if this node has never had an entry or a snapshot. Raft must not be
+    /// running yet.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub(super) async fn append_if_new(&self, entry: Entry) -> Result<(), StoreError> {
+        let LogCache { last: None, committed: None, .. } = *self.cache() else { return Ok(()) };
+        let log_id = entry.log_id();
+        let mut batch = Batch::default();
+        batch.put_json(Column::Log, key(log_id.index()), "a log entry", &entry)?;
+        self.writer.write_and_wait(batch).await?;
+        let mut cache = self.cache();
+        cache.recent.insert(log_id.index(), entry);
+        cache.last = Some(log_id);
+        cache.flushed = log_id.index();
+        Ok(())
+    }
+
     /// Returns the term and the last log index that are on stable storage.
     pub fn durable(&self) -> DurableState {
         let cache = self.cache();

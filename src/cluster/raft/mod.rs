@@ -9,6 +9,7 @@ mod batches;
 mod campaign;
 mod denials;
 mod divergence;
+mod founding;
 mod heartbeat;
 mod leader_transfer;
 mod log_match;
@@ -39,14 +40,13 @@ pub mod testing;
 #[cfg(not(feature = "simulation"))]
 mod tests;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
-use openraft::errors::{ClientWriteError, RaftError};
+use openraft::errors::ClientWriteError;
 use openraft::raft::WriteOption;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
@@ -66,7 +66,7 @@ use stegcluster_platform::observe::metrics::Metrics;
 use stegcluster_platform::rt::RaftRt;
 #[cfg(feature = "simulation")]
 use stegcluster_platform::sim::mutation::{self, Bug};
-use types::{MemberNode, TypeConfig};
+use types::TypeConfig;
 
 use crate::ledger::chain::ChainHead;
 use crate::ledger::export::discard_unfinished;
@@ -79,9 +79,6 @@ use crate::store::{Disk, LogWriter, Store, StoreError};
 use crate::view::{LeaderView, Member};
 
 type Raft = openraft::Raft<TypeConfig, StateMachine>;
-
-/// The poll interval while waiting for a founder to start.
-const READY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Why a proposal failed. The command may still have been committed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -111,6 +108,8 @@ pub struct RaftContext {
     pub me: RaftId,
     pub cluster: ClusterUuid,
     pub cluster_name: String,
+    /// The first voters of the cluster; empty for a node that joined later.
+    pub founders: Vec<Member>,
     /// The other nodes according to this node's settings. `None` for a node without a Raft port.
     pub contacts: Option<Vec<Contact>>,
     pub timings: Timings,
@@ -196,6 +195,9 @@ impl Consensus {
             .await?
         };
         ctx.writer.write_and_wait(start_batch).await?;
+        if let Some(entry) = founding::first_entry(&ctx.founders) {
+            log.append_if_new(entry).await?;
+        }
         let rollback = Arc::new(rollback);
         let head = SharedHead::new(head.into());
         let machine = StateMachine::new(
@@ -327,41 +329,10 @@ impl Consensus {
         self.table().status(self.links().sender().name(), self.me())
     }
 
-    /// Starts a new cluster with `founders` as its voters. Every founder may call this with the
-    /// same list. A second call does nothing.
-    ///
-    /// # Errors
-    /// Raft has stopped.
-    pub async fn initialize(&self, founders: &[Member]) -> Result<(), ProposeError> {
-        let members: BTreeMap<u64, MemberNode> =
-            founders.iter().map(|member| (member.raft_id.0, members::to_node(member))).collect();
-        match self.raft.initialize(members).await {
-            // `NotAllowed` means that Raft was initialised before.
-            Ok(()) | Err(RaftError::APIError(_)) => Ok(()),
-            Err(RaftError::Fatal(fatal)) => Err(ProposeError::Stopped(fatal.to_string())),
-        }
-    }
-
-    /// Waits up to `timeout` until all founders can vote. Cancel-safe.
-    pub async fn wait_for_founders(&self, founders: &[Member], timeout: Duration) {
-        let ready = async |founder: &Member| {
-            self.links().addresses().bind(founder.raft_id, &founder.name);
-            while self.locate(founder, peer_check::Search::Narrow).await.is_err() {
-                tokio::time::sleep(READY_INTERVAL).await;
-            }
-        };
-        let others = founders.iter().filter(|founder| founder.raft_id != self.ctx.me);
-        let all = futures_util::future::join_all(others.map(ready));
-        // Ignore a timeout: a late founder catches up through replication.
-        let _ = tokio::time::timeout(timeout, all).await;
-    }
-
-    /// Returns true if this node has a log entry, or has taken part in an election.
-    ///
-    /// # Errors
-    /// Raft has stopped.
-    pub async fn is_initialized(&self) -> Result<bool, ProposeError> {
-        self.raft.is_initialized().await.map_err(|fatal| ProposeError::Stopped(fatal.to_string()))
+    /// Waits until the Raft task has handled a request, or has stopped. Cancel-safe.
+    pub async fn ping(&self) {
+        // An error only means that Raft has stopped.
+        let _ = self.raft.is_initialized().await;
     }
 
     /// Commits a command on a majority of the voters, applies it and returns its outcome. Only the

@@ -36,6 +36,7 @@ pub async fn start_leader(store: Arc<dyn Store>, founders: &[Member]) -> Consens
         me: me.raft_id,
         cluster,
         cluster_name: "test".into(),
+        founders: founders.to_vec(),
         contacts: None,
         timings: Timings::default(),
         snapshots: SnapshotConfig::default(),
@@ -51,7 +52,9 @@ pub async fn start_leader(store: Arc<dyn Store>, founders: &[Member]) -> Consens
     for founder in founders {
         consensus.rollback.verify(&founder.name, None, consensus.rollback.checkpoint(0, 0));
     }
-    consensus.initialize(founders).await.unwrap();
+    if founders.len() > 1 {
+        consensus.raft.trigger().elect(false).await.unwrap();
+    }
     seen.wait_for(|view| view.is_leader() && view.has_leader).await.unwrap();
     consensus
 }

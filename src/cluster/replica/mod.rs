@@ -47,10 +47,6 @@ use crate::view::LeaderView;
 
 pub use self::error::NodeError;
 
-/// Delay between the founding members' attempts to initialise a new cluster.
-const FOUNDER_STAGGER: Duration = Duration::from_millis(700);
-/// How long to wait for the other founding members to be ready to vote.
-const READY_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long Raft may take to flush its last entries and stop.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -351,6 +347,7 @@ impl Replica {
                 me: membership.raft_id,
                 cluster: membership.cluster,
                 cluster_name: self.config.cluster_name.clone(),
+                founders: membership.founders.iter().map(bootstrap::Founder::to_member).collect(),
                 contacts: self.config.has_raft_port().then(|| self.config.contacts().collect()),
                 timings: self.config.timings,
                 snapshots: self.config.snapshots,
@@ -368,8 +365,7 @@ impl Replica {
         let _ = self.consensus.set(consensus.clone());
         // The state depends on both, and the first views came before Raft was in the cell.
         self.views.send_modify(|_| {});
-        let initializing = initialize_cluster(consensus.clone(), membership);
-        self.rt.spawn_until_stop("initialize", initializing);
+        self.rt.spawn_until_stop("first election", consensus.clone().start_first_election());
         self.rt.spawn_until_stop("version", version::run(self.clone(), consensus.clone()));
         let converging = membership::converge(self.members.clone(), consensus.clone());
         self.rt.spawn_until_stop("converge", converging);
@@ -454,31 +450,5 @@ impl Replica {
             stalled,
             limit_ms: self.config.timings.fsync_exit_ms,
         }
-    }
-}
-
-/// Initialises Raft on a new cluster. The first founding member does so immediately. If no leader
-/// appears, the others try in turn. This is safe because all write the same log entry.
-async fn initialize_cluster(consensus: Consensus, membership: MemberIdentity) {
-    let founders: Vec<_> = membership.founders.iter().map(bootstrap::Founder::to_member).collect();
-    let Some(rank) = founders.iter().position(|founder| founder.raft_id == consensus.me()) else {
-        return;
-    };
-    let mut views = consensus.views();
-    if rank > 0 {
-        let has_leader = views.wait_for(|view| view.leader.is_some());
-        let wait =
-            consensus.links().extended(FOUNDER_STAGGER) * u32::try_from(rank).unwrap_or(u32::MAX);
-        if tokio::time::timeout(wait, has_leader).await.is_ok() {
-            return;
-        }
-    }
-    if matches!(consensus.is_initialized().await, Ok(true)) {
-        return;
-    }
-    // Wait until the others can vote: a failed election would cost an election timeout.
-    consensus.wait_for_founders(&founders, consensus.links().extended(READY_TIMEOUT)).await;
-    if let Err(error) = consensus.initialize(&founders).await {
-        tracing::error!(cause = %error, "the cluster could not be initialised");
     }
 }

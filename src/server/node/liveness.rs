@@ -50,7 +50,7 @@ async fn raft_responds(replica: &Replica) -> bool {
     let disk_works = matches!(condition, NodeCondition::Healthy | NodeCondition::NoQuorum);
     has_stopped
         || !disk_works
-        || tokio::time::timeout(REFRESH_INTERVAL, consensus.is_initialized()).await.is_ok()
+        || tokio::time::timeout(REFRESH_INTERVAL, consensus.ping()).await.is_ok()
 }
 
 /// Blocks the current thread, and kills the process if it does not exit in time. Call this after a

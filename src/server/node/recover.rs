@@ -45,7 +45,7 @@ pub enum RecoverError {
     NoCluster { node: String },
     #[error("{node} never belonged to a cluster, so it has no ledger; {advice}")]
     NoLedger { node: String, advice: String },
-    #[error("the log of {node} does not list it as a member: it was removed, or never joined")]
+    #[error("{node} was removed, or no leader has ever reached it; recover from another node")]
     NotMember { node: String },
     #[error("{node} is already a single-node cluster; start it, or use --accept-corruption")]
     SingleNode { node: String },
@@ -97,13 +97,15 @@ impl SurvivingNode {
     /// Returns this node's entry in the member list.
     ///
     /// # Errors
-    /// The node is not a member, or is the only member.
+    /// The node is not a member, has never received an entry, or is the only member.
     pub fn me(&self) -> Result<&Member, RecoverError> {
         let node = self.identity.node.to_string();
         let me = self.summary.members.iter().find(|m| Some(m.raft_id) == self.identity.raft_id);
         match me {
             None => Err(RecoverError::NotMember { node }),
             Some(_) if self.summary.members.len() == 1 => Err(RecoverError::SingleNode { node }),
+            // A founder lists itself before any leader has reached it.
+            Some(_) if self.summary.last_log.term == 0 => Err(RecoverError::NotMember { node }),
             Some(me) => Ok(me),
         }
     }
@@ -169,4 +171,38 @@ pub(super) fn open(dir: &Path, mode: OpenMode) -> Result<Box<dyn Store>, StoreEr
 
 fn store_error(datadir: &DataDir, cause: StoreError) -> NodeError {
     NodeError::Store { dir: datadir.store(), cause }
+}
+
+#[cfg(test)]
+mod tests {
+    use stegcluster_api::ident::{LogPosition, RaftId, Term};
+
+    use super::*;
+
+    #[test]
+    fn founder_that_no_leader_has_reached_is_not_recovered() {
+        let member = |id| Member {
+            raft_id: RaftId(id),
+            name: format!("n{id}").parse().unwrap(),
+            http_addr: format!("10.0.0.{id}:1"),
+            raft_addr: format!("10.0.0.{id}:2"),
+            voter: true,
+        };
+        let members: Vec<Member> = (1..=3).map(member).collect();
+        let dir = tempfile::tempdir().unwrap();
+        let datadir = DataDir::open(dir.path(), &members[0].name).unwrap();
+        let identity = Identity { raft_id: Some(RaftId(1)), ..datadir.identity() };
+        let summary = RaftSummary {
+            term: Term(1),
+            last_log: LogPosition::default(),
+            applied: LogPosition::default(),
+            members,
+            records: 0,
+            unapplied: 1,
+        };
+        let mut founder = SurvivingNode { datadir, identity, summary };
+        assert!(matches!(founder.me(), Err(RecoverError::NotMember { .. })));
+        founder.summary.last_log = LogPosition { term: 1, index: 1 };
+        assert_eq!(founder.me().unwrap().raft_id, RaftId(1));
+    }
 }

@@ -6,12 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stegcluster_api::ident::{ClusterUuid, NodeName};
+use stegcluster_platform::clock;
+use stegcluster_platform::sim::net::LinkQuality;
 use stegcluster_platform::sim::{self, process, random};
 
 use crate::clients;
 use crate::cluster::Cluster;
-use crate::faults::Fault;
+use crate::faults::{Fault, quality};
 use crate::properties::liveness;
+use crate::properties::tolerance::writes_commit;
 use crate::run::{check_final_state, scenario};
 
 const NO_SOLO: Option<Duration> = None;
@@ -117,6 +120,32 @@ fn bootstrap_completes_despite_crashes() {
             Fault::Kill(victim).end(&cluster).await;
         }
         liveness::await_healthy(&cluster).await;
+        check_final_state(&cluster).await;
+    });
+}
+
+#[test]
+fn founders_elect_a_leader_if_the_first_candidate_is_lost_after_their_votes() {
+    with_hosts(NO_SOLO, |cluster| async move {
+        let [n1, n2, n3] = [0, 1, 2];
+        let has_only_voted = |host: usize| {
+            cluster.hosts[host].running().is_some_and(|running| {
+                let view = running.replica.views.borrow();
+                view.term.0 > 0 && view.last_log.term == 0
+            })
+        };
+        let have_both_only_voted = || has_only_voted(n2) && has_only_voted(n3);
+        // The delay leaves time between the votes and the first entries.
+        quality(&cluster, LinkQuality { delay_ms: (20, 20), ..LinkQuality::default() });
+        cluster.hosts.iter().for_each(|host| host.start());
+        let started = clock::now();
+        while !have_both_only_voted() && started.elapsed() < BOOTSTRAP_WAIT {
+            sim::advance(Duration::from_millis(1)).await;
+        }
+        Fault::Wipe(n1).begin(&cluster).await;
+        ensure(&cluster, have_both_only_voted(), "n1 was lost at the wrong moment");
+        ensure(&cluster, writes_commit(&cluster).await, "the other founders accept no writes");
+        Fault::Wipe(n1).end(&cluster).await;
         check_final_state(&cluster).await;
     });
 }

@@ -33,6 +33,16 @@ fn embed(client: &Client, headers: &[(&str, &str)]) -> Reply {
     client.form("/api/embed", headers, &[("file", SECRET)]).unwrap()
 }
 
+/// Returns a PNG file whose stego image takes almost no time to send.
+fn small_cover() -> Vec<u8> {
+    const SIDE: u32 = 64;
+    let samples = stegcluster_fixtures::images::noise(1, (SIDE * SIDE * 3) as usize);
+    let image = image::RgbImage::from_raw(SIDE, SIDE, samples).unwrap();
+    let mut file = std::io::Cursor::new(Vec::new());
+    image.write_to(&mut file, image::ImageFormat::Png).unwrap();
+    file.into_inner()
+}
+
 /// Asserts that an embed has succeeded, and says that it made no record.
 #[track_caller]
 fn assert_no_record(reply: &Reply) {
@@ -112,15 +122,25 @@ fn first_node_of_three_goes_solo_after_five_seconds_and_stores_nothing() {
 #[test]
 fn embed_on_a_newly_isolated_member_succeeds_after_five_seconds() {
     let cluster = Cluster::formed(3, &[]);
-    let leader = cluster.wait_healthy();
-    let client = &cluster.nodes[(leader + 1) % 3].client;
-    // The fault begins before its request returns.
-    let isolated_at = clock::now();
+    let follower = (cluster.wait_healthy() + 1) % 3;
+    let client = &cluster.nodes[follower].client;
+    // The timer runs from the first unanswered quorum probe, which in a new cluster may precede the
+    // fault. The end of solo mode proves that a probe has succeeded.
     client.fail(ISOLATE);
-    let reply = embed(client, &[]);
-    let elapsed = isolated_at.elapsed();
+    cluster.wait_solo(follower);
+    client.restore();
+    cluster.wait_healthy();
+    let cover = small_cover();
+
+    // The fault begins at some time between its request and the response.
+    let requested_at = clock::now();
+    client.fail(ISOLATE);
+    let confirmed_at = clock::now();
+    let reply = client.form("/api/embed", &[], &[("file", SECRET), ("cover", &cover)]).unwrap();
+    let (at_least, at_most) = (confirmed_at.elapsed(), requested_at.elapsed());
     assert_no_record(&reply);
-    assert!(SOLO_DELAY.contains(&elapsed), "after {elapsed:?}");
+    assert!(at_most >= *SOLO_DELAY.start(), "too early, after at most {at_most:?}");
+    assert!(at_least <= *SOLO_DELAY.end(), "too late, after at least {at_least:?}");
     client.restore();
     cluster.wait_healthy();
 }
@@ -135,6 +155,11 @@ fn both_sides_of_a_partition_serve_and_only_the_majority_makes_records() {
     wait_only_leader(&cluster, solo);
     let others: Vec<&Client> =
         (1..3).map(|step| &cluster.nodes[(solo + step) % 3].client).collect();
+    // On a slow machine, the election outlasts the short `solo_after`. Only a quorum serves a read.
+    cluster.wait("the majority serves reads", |_| {
+        let serves = |client: &&Client| status_of(client.get("/api/records")) == 200;
+        others.iter().all(serves).then_some(())
+    });
     let mut acknowledged = commit_all(&others, "majority", 30);
 
     let reused = ("idempotency-key", "reused");

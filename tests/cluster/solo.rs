@@ -137,7 +137,8 @@ fn embed_on_a_newly_isolated_member_succeeds_after_five_seconds() {
     client.fail(ISOLATE);
     let confirmed_at = clock::now();
     let reply = client.form("/api/embed", &[], &[("file", SECRET), ("cover", &cover)]).unwrap();
-    let (at_least, at_most) = (confirmed_at.elapsed(), requested_at.elapsed());
+    let at_least = confirmed_at.elapsed();
+    let at_most = requested_at.elapsed();
     assert_no_record(&reply);
     assert!(at_most >= *SOLO_DELAY.start(), "too early, after at most {at_most:?}");
     assert!(at_least <= *SOLO_DELAY.end(), "too late, after at least {at_least:?}");
@@ -153,13 +154,12 @@ fn both_sides_of_a_partition_serve_and_only_the_majority_makes_records() {
     let before = commit_all(&[isolated], "before", 5);
     isolated.fail(ISOLATE);
     wait_only_leader(&cluster, solo);
-    let others: Vec<&Client> =
-        (1..3).map(|step| &cluster.nodes[(solo + step) % 3].client).collect();
+    let majority = [(solo + 1) % 3, (solo + 2) % 3];
+    let others = majority.map(|index| &cluster.nodes[index].client);
     // On a slow machine, the election outlasts the short `solo_after`. Only a quorum serves a read.
-    cluster.wait("the majority serves reads", |_| {
-        let serves = |client: &&Client| status_of(client.get("/api/records")) == 200;
-        others.iter().all(serves).then_some(())
-    });
+    for index in majority {
+        assert_eq!(cluster.caught_up(index), before);
+    }
     let mut acknowledged = commit_all(&others, "majority", 30);
 
     let reused = ("idempotency-key", "reused");

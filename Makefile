@@ -112,7 +112,7 @@ test-slow-end-to-end:
 	./tests/e2e/outside/run.py $(TARGET_DIR)/debug/stegcluster
 
 # These tests use only the simulated clock, so they can take whatever CPU time the real nodes leave idle.
-# Their build does so too.
+# They are also compiled at that low priority.
 # Without MAKEFLAGS, Cargo is not limited to the two jobs of `test-slow`.
 test-slow-simulation:
 	@echo "simulation: scenarios, mutation tests and $(or $(STEGCLUSTER_SIM_RUNS),2000) seeds"

@@ -35,6 +35,7 @@ pub mod pdq;
 pub mod png;
 pub mod preview;
 mod raster;
+mod riff;
 #[cfg(feature = "subprocess")]
 mod sandbox;
 mod scanlines;

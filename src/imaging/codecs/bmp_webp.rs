@@ -11,36 +11,83 @@ use crate::ImageError;
 use crate::format::FileFormat;
 use crate::loss::Loss;
 use crate::raster::Shape;
+use crate::riff;
 
 pub(super) fn read_header(format: FileFormat, file: &[u8]) -> Result<Header, ImageError> {
-    let mut decoder = open(format, file).map_err(|error| convert(format, error))?;
+    let decoder = open(format, file).map_err(|error| convert(format, error))?;
     let (width, height) = decoder.dimensions();
     let colour = decoder.color_type();
     let colours = if colour.has_color() { 3 } else { 1 };
     let shape = Shape { width, height, colours, alpha: colour.has_alpha(), sample_bytes: 1 };
     shape.raster_bytes()?;
     let mut header = Header::new(shape, 2 * shape.row_bytes() as u64);
-    // Skip unreadable metadata: the samples do not depend on it.
-    let exif = decoder.exif_metadata().ok().flatten();
-    // Some writers keep the prefix that EXIF data has in a JPEG.
-    let exif = exif.map(|exif| exif.strip_prefix(b"Exif\0\0").unwrap_or(&exif).to_vec());
-    header.orient_by_exif(exif.as_deref());
-    let icc_profile = decoder.icc_profile().ok().flatten();
-    header.metadata = Metadata { icc_profile, exif, xmp: decoder.xmp_metadata().ok().flatten() };
     if format == FileFormat::WebP {
-        let mut webp = image_webp::WebPDecoder::new(Cursor::new(file))
-            .map_err(|error| ImageError::corrupt(format, error))?;
-        header.is_lossy = webp.is_lossy();
-        header.note(Loss::Frames, webp.num_frames() > 1);
-        // An animation needs a canvas and a frame in addition.
-        let pixel_bytes = if webp.is_animated() { 15 } else { 7 };
-        header.working_bytes += shape.pixels() * pixel_bytes + 2 * file.len() as u64;
+        add_webp_details(&mut header, file)?;
     } else if bmp_lacks_palette(file) == Some(true) {
         return Err(ImageError::corrupt(format, "its pixels overlap its palette"));
     } else {
         header.metadata.icc_profile = bmp_profile(file).map(<[u8]>::to_vec);
     }
     Ok(header)
+}
+
+/// Adds a WebP's metadata, losses and working memory to `header`.
+fn add_webp_details(header: &mut Header, file: &[u8]) -> Result<(), ImageError> {
+    let mut webp = image_webp::WebPDecoder::new(Cursor::new(file))
+        .map_err(|error| ImageError::corrupt(FileFormat::WebP, error))?;
+    // The library allocates and decodes a lossy frame at whatever size the frame itself claims.
+    if let Some(frame) = first_lossy_frame(file, &webp)
+        && riff::lossy_frame_size(frame.content) != Some(frame.declared_size)
+    {
+        return Err(ImageError::corrupt(FileFormat::WebP, "its frame does not match its header"));
+    }
+    // It also allocates the claimed length of a metadata chunk, up to this limit.
+    webp.set_memory_limit(file.len());
+    // Skip unreadable metadata: the samples do not depend on it.
+    let exif = webp.exif_metadata().ok().flatten();
+    // Some writers keep the prefix that EXIF data has in a JPEG.
+    let exif = exif.map(|exif| exif.strip_prefix(b"Exif\0\0").unwrap_or(&exif).to_vec());
+    header.orient_by_exif(exif.as_deref());
+    let icc_profile = webp.icc_profile().ok().flatten();
+    header.metadata = Metadata { icc_profile, exif, xmp: webp.xmp_metadata().ok().flatten() };
+    header.is_lossy = webp.is_lossy();
+    header.note(Loss::Frames, webp.num_frames() > 1);
+    // An animation needs a canvas and a frame in addition.
+    let pixel_bytes = if webp.is_animated() { 15 } else { 7 };
+    header.working_bytes += header.shape.pixels() * pixel_bytes + 2 * file.len() as u64;
+    Ok(())
+}
+
+/// A lossy frame of a WebP.
+struct LossyFrame<'a> {
+    /// The content of its `VP8 ` chunk.
+    content: &'a [u8],
+    /// The width and height that the container gives it.
+    declared_size: (u32, u32),
+}
+
+/// Returns the frame of `file` that `webp` would decode, unless it is lossless or missing.
+fn first_lossy_frame<'a>(
+    file: &'a [u8],
+    webp: &image_webp::WebPDecoder<Cursor<&[u8]>>,
+) -> Option<LossyFrame<'a>> {
+    let find = |wanted| riff::webp_chunks(file).find(|(kind, _)| *kind == wanted);
+    if !webp.is_animated() {
+        let (_, content) = find(b"VP8 ")?;
+        return Some(LossyFrame { content, declared_size: webp.dimensions() });
+    }
+    let (_, frame) = find(b"ANMF")?;
+    let (fields, data) = frame.split_first_chunk::<16>()?;
+    let mut chunks = riff::chunks(data);
+    let (_, content) = match chunks.next()? {
+        // The library takes any chunk after the alpha channel for the frame.
+        (b"ALPH", _) => chunks.next()?,
+        chunk @ (b"VP8 ", _) => chunk,
+        _ => return None,
+    };
+    // The width and height are stored minus one, in three bytes each.
+    let size = |at: usize| u32::from_le_bytes([fields[at], fields[at + 1], fields[at + 2], 0]) + 1;
+    Some(LossyFrame { content, declared_size: (size(6), size(9)) })
 }
 
 pub(super) fn decode(format: FileFormat, file: &[u8]) -> Result<Vec<u8>, ImageError> {

@@ -134,6 +134,24 @@ fn jpeg_xl_section_that_exceeds_the_file_is_not_allocated() {
 }
 
 #[test]
+fn webp_frame_of_another_size_than_its_header_is_not_decoded() {
+    const START_CODE: &[u8] = b"\x9d\x01\x2a";
+    // The fuzzer found this file.
+    let mut files = vec![testdata!("huge_frame.webp").to_vec()];
+    for animation in [testdata!("lossy_frames.webp"), testdata!("lossy_alpha_frames.webp")] {
+        decode(animation).unwrap();
+        let size_at = memchr::memmem::find(animation, START_CODE).unwrap() + START_CODE.len();
+        let mut file = animation.to_vec();
+        file[size_at..][..4].fill(0xff);
+        files.push(file);
+    }
+    for file in files {
+        let error = decode(&file).unwrap_err();
+        assert!(error.to_string().contains("its frame does not match its header"), "{error}");
+    }
+}
+
+#[test]
 fn only_colour_codes_other_than_srgb_become_a_profile() {
     assert!(chunk(testdata!("p3_alpha.avif"), b"iCCP").is_some());
     for file in [testdata!("grid.avif"), testdata!("alpha.heic"), testdata!("alpha.jxl")] {

@@ -24,6 +24,7 @@ use super::rgb_space::RgbSpace;
 use super::xmp::{Xmp, is_position};
 use crate::colour::Cicp;
 use crate::loss::Loss;
+use crate::riff::{lossy_frame_size, webp_chunks};
 
 /// Maximum number of allow-listed text chunks that are read.
 const TEXTS_MAX: usize = 64;
@@ -247,7 +248,7 @@ impl AncillaryChunks {
         // RFC 9649, section 2.7, gives this order.
         let mut chunks: Vec<(&[u8; 4], &[u8])> = vec![(b"VP8X", &header)];
         chunks.extend(profile.as_deref().map(|profile| (b"ICCP", profile)));
-        chunks.extend(riff_chunks(file).filter(|(k, _)| matches!(*k, b"ALPH" | b"VP8 " | b"VP8L")));
+        chunks.extend(webp_chunks(file).filter(|(k, _)| matches!(*k, b"ALPH" | b"VP8 " | b"VP8L")));
         chunks.extend(exif.as_deref().map(|exif| (b"EXIF", exif)));
         chunks.extend(xmp.as_deref().map(|xmp| (b"XMP ", xmp)));
         let mut out = b"RIFF\0\0\0\0WEBP".to_vec();
@@ -457,23 +458,11 @@ fn comments(texts: &[Text]) -> impl Iterator<Item = String> {
     comments.map(|comment| comment.text.clone())
 }
 
-/// Iterates over the type and content of a WebP's chunks.
-fn riff_chunks(file: &[u8]) -> impl Iterator<Item = (&[u8; 4], &[u8])> {
-    let mut rest = file.get(8..).and_then(|rest| rest.strip_prefix(b"WEBP")).unwrap_or_default();
-    std::iter::from_fn(move || {
-        let (kind, after) = rest.split_first_chunk()?;
-        let (size, after) = after.split_first_chunk()?;
-        let (content, after) = after.split_at_checked(u32::from_le_bytes(*size) as usize)?;
-        rest = after.get(content.len() % 2..).unwrap_or_default();
-        Some((kind, content))
-    })
-}
-
 /// Returns the content of a `VP8X` chunk with the canvas size and alpha flag of a WebP.
 fn extended_header(file: &[u8]) -> Option<Vec<u8>> {
     const ALPHA: u8 = 0x10;
     const SIZE_MASK: u32 = 0x3fff;
-    let (kind, content) = riff_chunks(file).next()?;
+    let (kind, content) = webp_chunks(file).next()?;
     let bits = |at: usize| Some(u32::from_le_bytes(*content.get(at..)?.first_chunk()?));
     // `VP8X` and `VP8L` store the width and height minus one.
     let (flags, width, height) = match kind {
@@ -482,8 +471,8 @@ fn extended_header(file: &[u8]) -> Option<Vec<u8>> {
             ((bits(1)? >> 24) as u8 & ALPHA, bits(1)? & SIZE_MASK, bits(1)? >> 14 & SIZE_MASK)
         }
         b"VP8 " => {
-            let size = |bits: u32| (bits & SIZE_MASK).checked_sub(1);
-            (0, size(bits(6)?)?, size(bits(6)? >> 16)?)
+            let (width, height) = lossy_frame_size(content)?;
+            (0, width.checked_sub(1)?, height.checked_sub(1)?)
         }
         _ => return None,
     };

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """Writes the files in this directory. Run it here. Some are also seeds in fuzz/seeds/decode.
-Only huge_section.jxl comes from `make fuzz`.
+Only huge_section.jxl and huge_frame.webp come from `make fuzz`.
 
 Needs Pillow, pillow-heif, ImageMagick, cjpeg, avifenc, cjxl, tiffcp and exiftool. Each file shows the
 same image when it is upright: four quadrants in the colours of `QUADRANTS` in ../tests.rs.
@@ -34,6 +34,8 @@ image.save("frames.heic", quality=90, **more)
 image.save("frames.gif", **more)
 image.save("frames.png", **more)
 image.save("frames.webp", lossless=True, **more)
+image.save("lossy_frames.webp", **more)
+translucent.save("lossy_alpha_frames.webp", **more)
 image.save("frames.tif", compression="tiff_lzw", **more)
 image.convert("CMYK").save("cmyk.jpg", quality=95, optimize=True)
 image.convert("CMYK").save("cmyk.tif", compression="tiff_adobe_deflate")

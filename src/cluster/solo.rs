@@ -133,9 +133,8 @@ impl SoloRules {
 
     /// Returns the deadline for the next tick.
     ///
-    /// The recorded time of the last leader contact can be up to one tick too old. Ticks are
-    /// normally less than one heartbeat apart, and [`SoloRules::isolated_since`] adds one
-    /// heartbeat, so this error does not start solo mode early.
+    /// The recorded time of the last leader contact can be up to one tick too old. So that this does
+    /// not start solo mode early, the caller also ticks when the leader becomes suspected.
     pub fn next_tick(&self, now: Instant) -> Instant {
         let interval = (self.timings.heartbeat * 4 / 5).clamp(TICK_MIN, TICK_MAX);
         let soon = now + if self.is_degraded() { TICK_MIN } else { interval };

@@ -45,8 +45,10 @@ pub enum RecoverError {
     NoCluster { node: String },
     #[error("{node} never belonged to a cluster, so it has no ledger; {advice}")]
     NoLedger { node: String, advice: String },
-    #[error("{node} was removed, or no leader has ever reached it; recover from another node")]
+    #[error("{node} was removed, or has not finished joining; recover from another node")]
     NotMember { node: String },
+    #[error("no leader has ever reached {node}, so it has no records; recover from another node")]
+    NeverReached { node: String },
     #[error("{node} is already a single-node cluster; start it, or use --accept-corruption")]
     SingleNode { node: String },
     #[error(
@@ -105,7 +107,7 @@ impl SurvivingNode {
             None => Err(RecoverError::NotMember { node }),
             Some(_) if self.summary.members.len() == 1 => Err(RecoverError::SingleNode { node }),
             // A founder lists itself before any leader has reached it.
-            Some(_) if self.summary.last_log.term == 0 => Err(RecoverError::NotMember { node }),
+            Some(_) if self.summary.last_log.term == 0 => Err(RecoverError::NeverReached { node }),
             Some(me) => Ok(me),
         }
     }
@@ -201,7 +203,7 @@ mod tests {
             unapplied: 1,
         };
         let mut founder = SurvivingNode { datadir, identity, summary };
-        assert!(matches!(founder.me(), Err(RecoverError::NotMember { .. })));
+        assert!(matches!(founder.me(), Err(RecoverError::NeverReached { .. })));
         founder.summary.last_log = LogPosition { term: 1, index: 1 };
         assert_eq!(founder.me().unwrap().raft_id, RaftId(1));
     }

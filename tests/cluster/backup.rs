@@ -148,7 +148,7 @@ fn resumed_restore_through_a_follower_keeps_the_head_across_a_failover() {
         let path = format!("/api/records/{}", records[700].id);
         cluster
             .wait("the restore runs", |_| follower.get(&path).ok().filter(|it| it.status == 200));
-        let _ = cluster.nodes[leader].client.post("/admin/fail", &[], br#"{"action":"crash"}"#);
+        cluster.nodes[leader].crash();
     });
 }
 

@@ -405,6 +405,11 @@ impl Node {
         self.signal(Signal::TERM);
     }
 
+    /// Sends SIGKILL without waiting. Unlike an injected crash, it acts at once.
+    pub fn crash(&self) {
+        self.signal(Signal::KILL);
+    }
+
     /// Sends SIGHUP, which a node also gets when its terminal is closed.
     pub fn hang_up(&self) {
         self.signal(Signal::HUP);

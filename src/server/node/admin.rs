@@ -55,8 +55,9 @@ const LEADER_BACKOFF: Duration = Duration::from_millis(20);
 /// can take a minute.
 const CONCURRENCY_MAX: usize = 16;
 
-/// Delay that lets the response reach the operator before the process exits or freezes.
-const RESPONSE_GRACE: Duration = Duration::from_millis(20);
+/// Delay that lets the response reach the operator before the process exits or freezes. On a saturated
+/// machine, the client runtime may wait tens of milliseconds for a core.
+const RESPONSE_GRACE: Duration = Duration::from_millis(100);
 const FREEZE_DEFAULT_MS: u64 = 2000;
 const SLOW_DEFAULT_MS: u64 = 800;
 /// Default duration of the disk-full fault. It must expire, because a node with a full disk accepts

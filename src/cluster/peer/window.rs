@@ -91,8 +91,11 @@ impl SendWindow {
         let Some(message) = self.messages.pop_front() else { return };
         self.in_flight_bytes -= message.bytes;
         let delay = now.saturating_duration_since(message.sent);
-        // If the link gets slower, the window shrinks until this measures the new base delay.
-        let is_unloaded = message.in_flight_bytes <= BYTES_MIN;
+        // A message that queued behind others says little about the base delay. But if the link gets
+        // slower, the window shrinks to its minimum, and no better measurement will come.
+        let was_alone = message.in_flight_bytes == message.bytes;
+        let is_unloaded =
+            message.in_flight_bytes <= BYTES_MIN && (was_alone || self.limit_bytes == BYTES_MIN);
         let base = match self.base_delay {
             Some(base) if !is_unloaded => base.min(delay),
             _ => delay,
@@ -173,6 +176,14 @@ mod tests {
             assert!(utilization > 0.9, "{link}: {utilization}");
             assert!(queue_max.as_millis() <= queue_ms_max, "{link}: {queue_max:?}");
         }
+    }
+
+    #[test]
+    fn queue_of_the_initial_window_is_not_taken_for_the_base_delay() {
+        let mut transfer = Transfer::new();
+        transfer.run(350, 50);
+        // The first message takes 94 ms to send.
+        assert!(transfer.window.base_delay.unwrap() <= Duration::from_millis(50 + 94));
     }
 
     #[test]

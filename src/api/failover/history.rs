@@ -49,7 +49,7 @@ pub enum Fact {
         leader: NodeName,
         /// Counts the failures in a row, from 1.
         attempt: u32,
-        /// The connection was refused. Otherwise the probe timed out.
+        /// The connection was refused, or reached a new process. Otherwise the probe timed out.
         is_refused: bool,
         /// How long ago the probe was sent.
         took_ms: f64,

@@ -97,7 +97,7 @@ impl Happening<'_> {
         match self {
             Self::Fault(fault) => fault.cause.consequence().to_owned(),
             Self::Suspicion { probes, is_refused, .. } => {
-                let outcome = if is_refused { "found its port closed" } else { "got no response" };
+                let outcome = if is_refused { "found its process gone" } else { "got no response" };
                 let probes = counted(probes, "probe");
                 format!(" ({probes} {outcome}), which is how a follower notices that its leader is gone")
             }

@@ -23,7 +23,7 @@ use tokio::sync::{Notify, mpsc, watch};
 
 use super::rules::{Action, Event, FailureKind, LivenessTracker};
 use super::scheduler_lag::SchedulerLag;
-use super::suspicion_poll::{self, WATCH};
+use super::suspicion_poll::{self, INCARNATION, WATCH};
 use super::timeouts::Timeouts;
 use super::timer::precise_sleep;
 use super::{DetectorContext, LeaderLiveness, Liveness};
@@ -239,7 +239,7 @@ impl LeaderMonitor<'_> {
             Some(Action::DeclareDead(cause)) => {
                 if !self.is_logged {
                     self.is_logged = true;
-                    self.report(event, self.ctx.timings.probe_misses, cause);
+                    self.report(event, self.rules.deciding_attempt(cause), cause);
                 }
                 true
             }
@@ -252,12 +252,13 @@ impl LeaderMonitor<'_> {
         let probe = Fact::FailedProbe {
             leader: self.leader.name.clone(),
             attempt,
-            is_refused: cause == FailureKind::Crashed,
+            is_refused: cause != FailureKind::Silent,
             took_ms: if let Event::ProbeMissed { sent } = event { age_ms(sent) } else { 0.0 },
             silent_ms: self.rules.failing_since(cause).map_or(0.0, age_ms),
         };
         self.ctx.links.history().record(self.term, probe);
         let reason = match cause {
+            FailureKind::Restarted => "it has restarted",
             FailureKind::Crashed => "connection refused",
             FailureKind::Silent => "no response",
         };
@@ -286,6 +287,8 @@ async fn run_watch(
     let reconnect_interval = Duration::from_millis(timings.reconnect_interval_ms);
     let mut attempts = FuturesUnordered::new();
     let mut opened = false;
+    // The leader's incarnation on the first watch connection.
+    let mut first_incarnation = None;
     let mut refusals = 0;
     let mut resets = 0;
     loop {
@@ -306,15 +309,19 @@ async fn run_watch(
             }
         };
         let event = match result {
-            Ok(body) => {
+            Ok(response) => {
                 attempts.clear();
                 opened = true;
                 refusals = 0;
                 resets = 0;
-                if events.send(Event::WatchOpened).await.is_err() {
+                let incarnation = response.headers().get(INCARNATION).cloned();
+                let is_same_process =
+                    *first_incarnation.get_or_insert(incarnation.clone()) == incarnation;
+                let event = if is_same_process { Event::WatchOpened } else { Event::Restarted };
+                if events.send(event).await.is_err() {
                     return;
                 }
-                read_keepalives(body, &link, timings, signals).await;
+                read_keepalives(response.into_body(), &link, timings, signals).await;
                 tracing::debug!(leader = %leader.name, "watch connection closed; probing");
                 Some(Event::WatchClosed { at: clock::now() })
             }

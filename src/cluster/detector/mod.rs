@@ -91,7 +91,7 @@ pub enum Liveness {
     /// The leader's keepalive stream closed or a probe timed out, but there are too few failures to
     /// declare the leader dead.
     Suspected,
-    /// Too many consecutive connections were refused, or too many probes timed out.
+    /// Too many consecutive connections were refused, too many probes timed out, or it has restarted.
     Dead(FailureKind),
 }
 
@@ -101,7 +101,7 @@ impl From<Liveness> for LeaderState {
             Liveness::NoLeader => Self::None,
             Liveness::Alive => Self::Alive,
             Liveness::Suspected => Self::Suspected,
-            Liveness::Dead(FailureKind::Crashed) => Self::Crashed,
+            Liveness::Dead(FailureKind::Crashed | FailureKind::Restarted) => Self::Crashed,
             Liveness::Dead(FailureKind::Silent) => Self::Silent,
         }
     }
@@ -138,11 +138,11 @@ impl Suspicion {
         self.state.borrow().liveness
     }
 
-    /// Returns the leader that this node considers dead now.
+    /// Returns the leader that this node considers dead now, unless its node runs again.
     pub fn dead_leader(&self) -> Option<RaftId> {
         let state = *self.state.borrow();
         match state.liveness {
-            Liveness::Dead(_) => Some(state.leader),
+            Liveness::Dead(FailureKind::Crashed | FailureKind::Silent) => Some(state.leader),
             _ => None,
         }
     }

@@ -2,7 +2,8 @@
 //! actions. Begin with [`LivenessTracker::step`].
 //!
 //! A leader is declared dead after several consecutive refused connections or missed probes. An
-//! append, a probe response or a new watch connection resets the count.
+//! append, a probe response or a new watch connection resets the count. A leader whose process has
+//! restarted stays dead, because it leads again only in a later term.
 
 use stegcluster_platform::clock::Instant;
 
@@ -15,6 +16,8 @@ const ONE_WAY_FACTOR: u32 = 2;
 pub enum FailureKind {
     /// The watch connection closed, and new connections are refused: the leader's process is gone.
     Crashed,
+    /// A new process has taken the place of the one that led.
+    Restarted,
     /// Probes time out: the leader hangs or is partitioned.
     Silent,
 }
@@ -28,6 +31,8 @@ pub enum Event {
     },
     /// A reconnect was refused.
     Refused,
+    /// A reconnect reached a new process of the leader's node.
+    Restarted,
     ProbeAcked {
         sent: Instant,
     },
@@ -89,7 +94,7 @@ impl LivenessTracker {
     /// last heard before the first missed probe.
     pub fn failing_since(&self, cause: FailureKind) -> Option<Instant> {
         match cause {
-            FailureKind::Crashed => self.closed_at,
+            FailureKind::Crashed | FailureKind::Restarted => self.closed_at,
             FailureKind::Silent => {
                 let first_miss = self.first_miss?;
                 Some(
@@ -101,9 +106,25 @@ impl LivenessTracker {
         }
     }
 
+    /// Returns the number of the attempt, from 1, that has shown the leader to be dead from `cause`.
+    pub fn deciding_attempt(&self, cause: FailureKind) -> u32 {
+        match cause {
+            FailureKind::Crashed | FailureKind::Silent => self.misses_max,
+            FailureKind::Restarted => self.refusals + 1,
+        }
+    }
+
     /// Processes one event. `contact` is when Raft last received a message from this leader.
     pub fn step(&mut self, event: Event, now: Instant, contact: Option<Instant>) -> Option<Action> {
+        // The new process responds to probes, but that is no sign of a leader.
+        if self.failure == Some(FailureKind::Restarted) {
+            return Some(Action::DeclareDead(FailureKind::Restarted));
+        }
         match event {
+            Event::Restarted => {
+                self.failure = Some(FailureKind::Restarted);
+                self.failure.map(Action::DeclareDead)
+            }
             Event::WatchOpened => {
                 *self = Self { was_opened: true, ..Self::new(self.misses_max) };
                 None
@@ -304,6 +325,7 @@ mod tests {
         assert_eq!(rules.failure(), Some(FailureKind::Crashed));
     }
 
+    /// Returns the events of a leader whose process does not restart.
     fn any_event() -> impl Strategy<Value = Event> {
         prop_oneof![
             Just(Event::WatchOpened),
@@ -337,6 +359,12 @@ mod tests {
         }
 
         #[test]
+        fn restarted_leader_stays_dead(later in proptest::collection::vec(any_event(), 0..20)) {
+            let events = [&[Event::WatchOpened, closed(2), Event::Restarted], &later[..]].concat();
+            prop_assert_eq!(run(&events, Some(at(3))).0.failure(), Some(FailureKind::Restarted));
+        }
+
+        #[test]
         fn declaring_dead_needs_three_misses_or_refusals(
             events in proptest::collection::vec(any_event(), 0..60)
         ) {
@@ -349,7 +377,7 @@ mod tests {
                     Event::ProbeAcked { .. } => misses = 0,
                     Event::Refused => refusals += 1,
                     Event::WatchOpened => (misses, refusals) = (0, 0),
-                    Event::WatchClosed { .. } | Event::Keepalive => {}
+                    Event::WatchClosed { .. } | Event::Keepalive | Event::Restarted => {}
                 }
                 match rules.step(*event, at(ms as u64 + 1), None) {
                     Some(Action::DeclareDead(FailureKind::Silent)) => prop_assert!(misses >= 3),

@@ -25,6 +25,9 @@ use crate::peer::link::{Lane, LinkPool};
 use crate::peer::routes::{Access, Routes, keepalive_response};
 
 pub const WATCH: &str = "/detector/watch";
+/// A header of the response to [`WATCH`]: a random number that changes when the node restarts.
+/// Version 0.3.0 does not send it.
+pub const INCARNATION: &str = "x-stegcluster-incarnation";
 const SUSPECT: &str = "/detector/suspect";
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -51,6 +54,7 @@ pub fn mount(
 ) {
     let timings = *timings;
     let started = clock::now();
+    let (_, incarnation) = clock::uuid_v4().as_u64_pair();
     let watch_links = links.clone();
     let watch_views = views.clone();
     routes.raw(WATCH, Access::Members, move |envelope, _| {
@@ -74,7 +78,9 @@ pub fn mount(
             waited = Duration::ZERO;
             links.faults().allows(PeerRef::Name(&envelope.from), TrafficFlow::Out)
         };
-        async move { Ok(keepalive_response(stopped, ticks, is_due)) }
+        let mut response = keepalive_response(stopped, ticks, is_due);
+        response.headers_mut().insert(INCARNATION, incarnation.into());
+        async move { Ok(response) }
     });
     // This handler runs on the Raft runtime, so a response shows that the runtime is not stuck.
     routes.json(PROBE, Access::Members, |_, (): ()| async { Ok(()) });

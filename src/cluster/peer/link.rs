@@ -392,15 +392,19 @@ impl Link {
         .await
     }
 
-    /// Sends a GET request and returns the response body, which stays open until the peer stops.
+    /// Sends a GET request and returns the response, whose body stays open until the peer stops.
     ///
     /// # Errors
     /// See [`PeerError`].
-    pub async fn open_watch(&self, path: &str, timeout: Duration) -> Result<Incoming, PeerError> {
+    pub async fn open_watch(
+        &self,
+        path: &str,
+        timeout: Duration,
+    ) -> Result<Response<Incoming>, PeerError> {
         self.with_timeout(timeout, async {
             let response = self.send_bytes(Method::GET, path, Bytes::new()).await?;
             match response.status() {
-                StatusCode::OK => Ok(response.into_body()),
+                StatusCode::OK => Ok(response),
                 status => Err(self.rejected(status, String::new())),
             }
         })

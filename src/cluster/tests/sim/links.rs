@@ -227,3 +227,24 @@ fn follower_catches_up_on_a_narrow_link_while_writes_go_on() {
         });
     }
 }
+
+#[test]
+fn leader_that_restarts_before_its_crash_is_confirmed_is_still_replaced_quickly() {
+    const ONE_WAY_MS: u64 = 50;
+    /// Raft's election timer would take over two seconds.
+    const FAILOVER_MAX_MS: f64 = 1500.0;
+    for downtime_ms in [1, ONE_WAY_MS * 2, ONE_WAY_MS * 3] {
+        with_seeds(SEEDS, 3, move |cluster, _| async move {
+            quality(&cluster, link(ONE_WAY_MS, 0, 0));
+            write_for(&cluster, ADAPTATION).await;
+            let leader = cluster.leader().unwrap();
+            Fault::Kill(leader).begin(&cluster).await;
+            sim::advance(Duration::from_millis(downtime_ms)).await;
+            Fault::Kill(leader).end(&cluster).await;
+            let ms = failover_ms(&cluster, leader).await;
+            ensure(&cluster, ms <= FAILOVER_MAX_MS, || {
+                format!("writes resumed {ms} ms after a downtime of {downtime_ms} ms")
+            });
+        });
+    }
+}

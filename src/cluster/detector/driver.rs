@@ -262,11 +262,15 @@ impl LeaderMonitor<'_> {
             FailureKind::Crashed => "connection refused",
             FailureKind::Silent => "no response",
         };
-        tracing::warn!(
-            leader = %self.leader.name, term = self.term.0, attempt, cause = reason,
-            "failed to reach leader {} (attempt {attempt})", self.leader.name
-        );
         let leader = self.leader.name.clone();
+        let term = self.term.0;
+        let message = format!("failed to reach leader {leader} (attempt {attempt})");
+        if cause == FailureKind::Silent && self.rules.failure().is_none() {
+            // A late response is normal on Wi-Fi or a busy machine, and needs no action.
+            tracing::info!(%leader, term, attempt, cause = reason, "{message}");
+        } else {
+            tracing::warn!(%leader, term, attempt, cause = reason, "{message}");
+        }
         let change = EventKind::Suspected { leader, cause: reason.into(), attempt };
         self.ctx.events.emit(self.term, change);
     }

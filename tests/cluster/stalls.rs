@@ -88,7 +88,7 @@ fn injected_freeze_stops_the_whole_process_and_expires() {
     let client = &cluster.nodes[old].client;
     // A status that is two seconds old gets 503, and it may be half a second old before the freeze.
     fail(client, "freeze", ",\"duration_ms\":1100");
-    // The process freezes a few milliseconds after it responds to the admin request.
+    // The process freezes shortly after it responds to the admin request.
     cluster.wait("a request waits until the process runs again", |_| {
         let sent_at = clock::now();
         let response = client.get("/healthz").unwrap();
@@ -100,13 +100,20 @@ fn injected_freeze_stops_the_whole_process_and_expires() {
 
 #[test]
 fn shortest_freeze_expires() {
-    // So many requests that one arrives after the first freeze has begun. If that freeze never ends,
-    // the request fails.
     const FREEZES: usize = 100;
+    /// A freeze begins 100 ms after its request.
+    const LAST_FREEZE_BEGUN: Duration = Duration::from_millis(200);
     let cluster = Cluster::formed(1, &[]);
+    let client = &cluster.nodes[0].client;
     for _ in 0..FREEZES {
-        fail(&cluster.nodes[0].client, "freeze", ",\"duration_ms\":1");
+        fail(client, "freeze", ",\"duration_ms\":1");
     }
+    let requested_at = clock::now();
+    cluster.wait("the node responds after the last freeze", |_| {
+        let has_begun = requested_at.elapsed() > LAST_FREEZE_BEGUN;
+        client.get("/healthz").unwrap();
+        has_begun.then_some(())
+    });
     cluster.wait_healthy();
 }
 

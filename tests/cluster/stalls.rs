@@ -100,20 +100,22 @@ fn injected_freeze_stops_the_whole_process_and_expires() {
 
 #[test]
 fn shortest_freeze_expires() {
-    const FREEZES: usize = 100;
-    /// A freeze begins 100 ms after its request.
-    const LAST_FREEZE_BEGUN: Duration = Duration::from_millis(200);
+    /// The end of a freeze races with its start, so one attempt is too few.
+    const FREEZES: usize = 10;
+    /// Twice `RESPONSE_GRACE`, after which a freeze begins.
+    const START_DELAY_MAX: Duration = Duration::from_millis(200);
     let cluster = Cluster::formed(1, &[]);
     let client = &cluster.nodes[0].client;
+    // One at a time, because the end of a later freeze would also end one that is stuck.
     for _ in 0..FREEZES {
         fail(client, "freeze", ",\"duration_ms\":1");
+        let requested_at = clock::now();
+        cluster.wait("the node responds after the freeze", |_| {
+            let has_begun = requested_at.elapsed() > START_DELAY_MAX;
+            client.get("/healthz").unwrap();
+            has_begun.then_some(())
+        });
     }
-    let requested_at = clock::now();
-    cluster.wait("the node responds after the last freeze", |_| {
-        let has_begun = requested_at.elapsed() > LAST_FREEZE_BEGUN;
-        client.get("/healthz").unwrap();
-        has_begun.then_some(())
-    });
     cluster.wait_healthy();
 }
 

@@ -56,12 +56,13 @@ class Connections:
         """Like `request`, but sends and returns JSON."""
         return json.loads(await self.request("POST", path, json.dumps(body).encode()))
 
-    async def request(self, method, path, data=b""):
+    async def request(self, method, path, data=b"", header_lines=()):
         """Returns the body of the response. Raises an error if there is none or if it is not a 200."""
         pair = await self._take()
         reader, writer = pair
         try:
-            head = f"{method} {path} HTTP/1.1\r\nHost: {self.host}\r\nContent-Length: {len(data)}\r\n\r\n"
+            lines = [f"{method} {path} HTTP/1.1", f"Host: {self.host}", f"Content-Length: {len(data)}", *header_lines]
+            head = "\r\n".join(lines) + "\r\n\r\n"
             writer.write(head.encode() + data)
             response = await self._read(reader)
         except BaseException:

@@ -121,7 +121,9 @@ class StegclusterMember(Member):
 
     async def write(self):
         """Returns the write's durability."""
-        return json.loads(await self.connections.request("POST", "/api/commit"))["durability"]
+        # A client on another host may commit only test records.
+        response = await self.connections.request("POST", "/api/commit", header_lines=["X-Test-Run: links"])
+        return json.loads(response)["durability"]
 
     async def raft_state(self):
         return RaftState(*await read_metrics(self.connections, "stegcluster_raft_term", "stegcluster_raft_is_leader"))

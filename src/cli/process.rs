@@ -1,6 +1,7 @@
 //! Process management: the supervisor, process hardening, and the hidden commands that freeze or
 //! restart a node during a drill.
 
+use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener};
 use std::os::fd::OwnedFd;
 use std::process::Child;
@@ -166,26 +167,23 @@ pub fn raise_fd_limit() {
     }
 }
 
-/// A freeze begins after at most this time, even if the clock has just been set back.
-const FREEZE_DELAY_MAX: Duration = Duration::from_secs(1);
-
-/// Stop a process at a given time, and resume it later
+/// Stop a process, and resume it later
 #[derive(Debug, clap::Args)]
 pub struct FreezeArgs {
     pid: i32,
-    at_unix_ms: u64,
     duration_ms: u64,
 }
 
 /// Sends SIGSTOP to a node, and then SIGCONT. `/admin/faults` spawns this as a separate process,
-/// because a stopped process cannot resume itself.
+/// because a stopped process cannot resume itself. It writes a byte when it is ready, and begins when
+/// it reads one.
 ///
 /// # Errors
-/// There is no such process.
+/// The node has exited.
 pub fn freeze(args: &FreezeArgs) -> anyhow::Result<exit::Code> {
     let pid = Pid::from_raw(args.pid).context("no process has this id")?;
-    let delay = Duration::from_millis(args.at_unix_ms.saturating_sub(clock::unix_ms()));
-    sleep_blocking(delay.min(FREEZE_DELAY_MAX));
+    std::io::stdout().write_all(b"\n").context("the node has exited before its freeze")?;
+    std::io::stdin().read_exact(&mut [0]).context("the node has exited before its freeze")?;
     kill_process(pid, Signal::STOP).context("cannot stop the process")?;
     sleep_blocking(Duration::from_millis(args.duration_ms));
     kill_process(pid, Signal::CONT).context("cannot resume the process")?;

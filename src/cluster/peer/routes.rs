@@ -42,6 +42,45 @@ pub struct RequestBody {
     pub share: BudgetShare,
 }
 
+impl RequestBody {
+    /// Reads and parses a message for a route with this `access`. The returned share stands for the
+    /// message's memory, so keep it as long as the message.
+    ///
+    /// # Errors
+    /// The body is too large, too slow, corrupt, or not a `Q`.
+    pub async fn json<Q: DeserializeOwned>(
+        self,
+        access: Access,
+        envelope: &Envelope,
+    ) -> Result<(Q, BudgetShare), Rejection> {
+        let Self { incoming, mut share } = self;
+        // A sender without a cluster is not trusted, so limit it to small messages.
+        let bytes_max = match (access, envelope.cluster) {
+            (Access::Members, Some(_)) => PEER_BODY_BYTES_MAX,
+            (Access::Joiners | Access::Anyone, _) | (_, None) => JOIN_BODY_BYTES_MAX,
+        };
+        let timeout = match envelope.is_unauthenticated() {
+            true => UNAUTHENTICATED_READ_TIMEOUT,
+            false => PEER_BODY_TIMEOUT,
+        };
+        let bytes = tokio::time::timeout(timeout, read_body(incoming, bytes_max, &mut share))
+            .await
+            .map_err(|_| Rejection::bad_request("body: read timed out"))?
+            .map_err(|error| match error {
+                BodyError::Budget(_) => Rejection::unavailable(error),
+                BodyError::TooLong { .. } | BodyError::Disconnected(_) => {
+                    Rejection::bad_request(format!("body: {error}"))
+                }
+            })?;
+        if !envelope.checksum_matches(&bytes) {
+            return Err(Rejection::bad_request("message: wrong or missing checksum"));
+        }
+        let message = serde_json::from_slice(&bytes)
+            .map_err(|error| Rejection::bad_request(format!("message: {error}")))?;
+        Ok((message, share))
+    }
+}
+
 /// A handler's error response. `reason` is meant for the sender's log.
 #[derive(Debug, Clone)]
 pub struct Rejection {
@@ -138,32 +177,7 @@ impl Routes {
         Fut: Future<Output = Result<A, Rejection>> + Send + 'static,
     {
         self.raw(path, access, move |envelope, body| async move {
-            // The share also stands for the parsed message, until the handler returns.
-            let RequestBody { incoming, mut share } = body;
-            // A sender without a cluster is not trusted, so limit it to small messages.
-            let bytes_max = match (access, envelope.cluster) {
-                (Access::Members, Some(_)) => PEER_BODY_BYTES_MAX,
-                (Access::Joiners | Access::Anyone, _) | (_, None) => JOIN_BODY_BYTES_MAX,
-            };
-            let timeout = match envelope.is_unauthenticated() {
-                true => UNAUTHENTICATED_READ_TIMEOUT,
-                false => PEER_BODY_TIMEOUT,
-            };
-            let bytes = tokio::time::timeout(timeout, read_body(incoming, bytes_max, &mut share))
-                .await
-                .map_err(|_| Rejection::bad_request("body: read timed out"))?
-                .map_err(|error| match error {
-                    BodyError::Budget(_) => Rejection::unavailable(error),
-                    BodyError::TooLong { .. } | BodyError::Disconnected(_) => {
-                        Rejection::bad_request(format!("body: {error}"))
-                    }
-                })?;
-            if !envelope.checksum_matches(&bytes) {
-                return Err(Rejection::bad_request("message: wrong or missing checksum"));
-            }
-            let message = serde_json::from_slice(&bytes)
-                .map_err(|error| Rejection::bad_request(format!("message: {error}")))?;
-            drop(bytes);
+            let (message, _share) = body.json(access, &envelope).await?;
             let response = handle(envelope, message).await?;
             json_response(&response)
         });
@@ -310,7 +324,11 @@ impl hyper::service::Service<Request<Incoming>> for PeerService {
     }
 }
 
-pub(crate) fn json_response<A: Serialize>(value: &A) -> Result<PeerResponse, Rejection> {
+/// Returns a response with `value` and its checksum.
+///
+/// # Errors
+/// `value` cannot be serialized.
+pub fn json_response<A: Serialize>(value: &A) -> Result<PeerResponse, Rejection> {
     let json = serde_json::to_vec(value).map_err(|error| Rejection {
         status: StatusCode::INTERNAL_SERVER_ERROR,
         reason: format!("cannot serialize: {error}"),

@@ -19,7 +19,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use stegcluster_api::ident::TokenName;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::conn_limit::{ConnLimitError, client_key};
 use crate::clock::{self, Instant};
@@ -133,7 +133,8 @@ impl ConnTable {
         state.conns.insert(id, conn);
         state.clients.entry(client).or_default().open += 1;
         state.set_phase(id, Phase::Waiting(Wait { has_served: false, since: clock::now(), id }));
-        Ok(Arc::new(ConnEntry { table: Arc::clone(self), id, client, evicted }))
+        let unflushed = Mutex::default();
+        Ok(Arc::new(ConnEntry { table: Arc::clone(self), id, client, evicted, unflushed }))
     }
 
     /// Returns how many requests `share` protects.
@@ -217,6 +218,8 @@ pub(super) struct ConnEntry {
     client: IpAddr,
     /// Cancelled when the connection must close, because another one has taken its place.
     pub evicted: CancellationToken,
+    /// The guards of the responses in hyper's buffer, whose size bounds their number.
+    unflushed: Mutex<Vec<WriteGuard>>,
 }
 
 impl ConnEntry {
@@ -231,7 +234,13 @@ impl ConnEntry {
         RequestGuard(Arc::clone(self))
     }
 
+    /// Keeps `guard` until all that is queued is written, or the connection ends.
+    pub fn hold_until_flushed(&self, guard: WriteGuard) {
+        self.unflushed.lock().push(guard);
+    }
+
     fn on_flushed(&self) {
+        self.unflushed.lock().clear();
         let wait = || Wait { has_served: true, since: clock::now(), id: self.id };
         self.advance(|phase| (phase == Phase::Flushing).then(|| Phase::Waiting(wait())));
     }
@@ -282,6 +291,21 @@ impl RequestHandle {
             drop(state);
             self.allow_eviction();
         }
+    }
+}
+
+/// An extension of a response, with which its handler learns when the response is written.
+#[derive(Debug, Clone)]
+pub struct WriteGuard {
+    _cancel_on_drop: Arc<DropGuard>,
+}
+
+impl WriteGuard {
+    /// Returns a guard and a future. The future completes once the kernel has the whole response that
+    /// carries the guard, or once that response can no longer be sent.
+    pub fn new() -> (Self, impl Future<Output = ()>) {
+        let token = CancellationToken::new();
+        (Self { _cancel_on_drop: Arc::new(token.clone().drop_guard()) }, token.cancelled_owned())
     }
 }
 

@@ -24,8 +24,8 @@ use tokio_util::task::TaskTracker;
 
 use super::TcpListener;
 use super::conn_limit::ConnLimitError;
-pub use super::conn_table::RequestHandle;
 use super::conn_table::{ConnEntry, ConnTable, RequestGuard, TrackedStream};
+pub use super::conn_table::{RequestHandle, WriteGuard};
 use super::faults::FaultGate;
 use super::handshake::{self, EstablishedConn, PortSecurity, ReadWrite};
 use super::min_rate::{MinRateStream, RatePolicy};
@@ -187,9 +187,15 @@ pub async fn serve<F, S, B>(
                         request.extensions_mut().insert(PeerConn(Arc::clone(&entry)));
                     }
                     let stop = stop.clone();
-                    inner.call(request).map_ok(move |response| {
-                        close_on_shutdown(response, &stop)
-                            .map(|body| GuardedBody { body: Box::pin(body), _guard: guard })
+                    let entry = Arc::clone(&entry);
+                    inner.call(request).map_ok(move |mut response| {
+                        let write_guard = response.extensions_mut().remove();
+                        close_on_shutdown(response, &stop).map(|body| GuardedBody {
+                            body: Box::pin(body),
+                            entry,
+                            write_guard,
+                            _request: guard,
+                        })
                     })
                 }
             });
@@ -253,7 +259,18 @@ pub async fn serve<F, S, B>(
 /// The body of a response, which keeps its request in progress.
 struct GuardedBody<B> {
     body: Pin<Box<B>>,
-    _guard: Option<RequestGuard>,
+    entry: Arc<ConnEntry>,
+    write_guard: Option<WriteGuard>,
+    _request: Option<RequestGuard>,
+}
+
+impl<B> Drop for GuardedBody<B> {
+    fn drop(&mut self) {
+        // hyper drops a body as soon as it has queued the last chunk.
+        if let Some(guard) = self.write_guard.take() {
+            self.entry.hold_until_flushed(guard);
+        }
+    }
 }
 
 impl<B: Body> Body for GuardedBody<B> {
@@ -459,6 +476,58 @@ async fn accept(listener: &TcpListener, slots: &Arc<Semaphore>) -> std::io::Resu
 mod tests {
     use super::*;
     use crate::net::TcpStream;
+
+    #[tokio::test]
+    async fn write_guard_lasts_until_the_response_is_read_or_its_client_leaves() {
+        use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+        /// More than the kernel buffers.
+        const BODY_BYTES: usize = 64 << 20;
+        const NEVER: Duration = Duration::from_hours(1);
+        let limits = ServeLimits {
+            connections_max: 8,
+            connections_per_client_max: 8,
+            buffer_bytes: 1 << 16,
+            header_read_max: NEVER,
+            idle_max: NEVER,
+            min_write_rate: None,
+            linger: NEVER,
+            drain_max: NEVER,
+        };
+        let (sender, mut responses) = tokio::sync::mpsc::channel(1);
+        let respond = move |_| {
+            let (guard, written) = WriteGuard::new();
+            assert!(sender.try_send(Box::pin(written)).is_ok());
+            let body = http_body_util::Full::new(Bytes::from(vec![0; BODY_BYTES]));
+            std::future::ready(Ok(Response::builder().extension(guard).body(body).unwrap()))
+        };
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let addr = listener.local_addr().unwrap();
+        let clients = async {
+            for leaves in [false, true] {
+                let mut client = TcpStream::connect(addr).await.unwrap();
+                client.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
+                let mut written = responses.recv().await.unwrap();
+                client.read_u8().await.unwrap();
+                assert!(futures_util::poll!(&mut written).is_pending());
+                if leaves {
+                    drop(client);
+                } else {
+                    client.read_exact(&mut vec![0; BODY_BYTES]).await.unwrap();
+                }
+                timeout(Duration::from_mins(1), written).await.unwrap();
+            }
+        };
+        let gate = FaultGate::default();
+        let service_for = move |_| service_fn(respond.clone());
+        let security = PortSecurity::Clients(None);
+        let server =
+            serve(listener, &gate, security, limits, CancellationToken::new(), service_for);
+        tokio::select! {
+            () = server => panic!("the server has stopped"),
+            () = clients => {}
+        }
+    }
 
     #[tokio::test]
     async fn close_returns_the_backlog() {

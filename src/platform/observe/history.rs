@@ -36,12 +36,7 @@ impl HistoryRecorder {
 
     /// Records that `fact` has just become true.
     pub fn record(&self, term: Term, fact: Fact) {
-        self.record_after(Duration::ZERO, term, fact);
-    }
-
-    /// Records that `fact` becomes true after `delay`.
-    pub fn record_after(&self, delay: Duration, term: Term, fact: Fact) {
-        let at_ms = self.now_ms() + millis(delay);
+        let at_ms = self.now_ms();
         let mut observations = self.observations.lock();
         if observations.len() == OBSERVATIONS_MAX {
             observations.pop_front();

@@ -179,14 +179,20 @@ pub async fn transfer_leader(admin: AdminRequest, request: TransferRequest) -> H
 async fn execute(admin: AdminRequest, operation: AdminOp) -> HttpResult {
     let node = &admin.service.deps().node;
     match admin.service.execute(operation, admin.by).await {
-        Ok(outcome) => Ok(reply::ok(&AdminResponse {
-            node: outcome.by.unwrap_or_else(|| node.clone()),
-            done: outcome.message,
-            acts_after_ms: outcome.acts_after_ms,
-            transfer: outcome.transfer,
-            invitation: outcome.invitation,
-            join: outcome.join,
-        })),
+        Ok(outcome) => {
+            let mut response = reply::ok(&AdminResponse {
+                node: outcome.by.unwrap_or_else(|| node.clone()),
+                done: outcome.message,
+                acts_after_ms: outcome.acts_after_ms,
+                transfer: outcome.transfer,
+                invitation: outcome.invitation,
+                join: outcome.join,
+            });
+            if let Some(guard) = outcome.write_guard {
+                response.extensions_mut().insert(guard);
+            }
+            Ok(response)
+        }
         Err(ServiceError::Admin(AdminError::NotLeader)) => {
             let status = admin.service.status();
             // A node that has just lost the leadership must not redirect clients to itself.

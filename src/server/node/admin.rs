@@ -1,6 +1,8 @@
 //! Executes admin requests. A fault is injected on its target node. Leadership and membership
 //! changes are forwarded to the leader. Begin with [`run`].
 
+use std::io::{self, Read as _, Write as _};
+use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
@@ -16,14 +18,16 @@ use stegcluster_api::limits::INVITATION_VALIDITY_MAX;
 use stegcluster_cluster::bootstrap::BootstrapError;
 use stegcluster_cluster::membership::{MembersError, REMOVAL_TIMEOUT};
 use stegcluster_cluster::peer::link::{Lane, Link};
-use stegcluster_cluster::peer::routes::{Access, Rejection, Routes};
+use stegcluster_cluster::peer::routes::{Access, Rejection, Routes, json_response};
 use stegcluster_cluster::raft::{Consensus, TransferError};
 use stegcluster_cluster::replica::Replica;
 use stegcluster_cluster::view::Member;
 use stegcluster_platform::config::Contact;
 use stegcluster_platform::config::join::join_value;
 use stegcluster_platform::net::faults::IsolatedPeer;
+use stegcluster_platform::net::serve::WriteGuard;
 use stegcluster_platform::observe::events::EventKind;
+use stegcluster_platform::observe::log;
 use stegcluster_platform::{clock, executable};
 use tokio::sync::{mpsc, watch};
 
@@ -55,9 +59,8 @@ const LEADER_BACKOFF: Duration = Duration::from_millis(20);
 /// can take a minute.
 const CONCURRENCY_MAX: usize = 16;
 
-/// Delay that lets the response reach the operator before the process exits or freezes. On a saturated
-/// machine, the client runtime may wait tens of milliseconds for a core.
-const RESPONSE_GRACE: Duration = Duration::from_millis(100);
+/// A fault waits at most this long for a client that does not read its response.
+const RESPONSE_WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 const FREEZE_DEFAULT_MS: u64 = 2000;
 const SLOW_DEFAULT_MS: u64 = 800;
 /// Default duration of the disk-full fault. It must expire, because a node with a full disk accepts
@@ -78,6 +81,19 @@ enum FaultScope {
     Disk,
 }
 
+/// A fault that stops the process, and so begins only once its response is written.
+enum ProcessFault {
+    /// With a `downtime`, the node restarts itself after that time.
+    Crash {
+        downtime: Option<Duration>,
+    },
+    Term {
+        downtime: Option<Duration>,
+    },
+    /// Holds the process of [`start_freezer`].
+    Freeze(Child),
+}
+
 /// Executes admin requests on this node. Clones share their state.
 #[derive(Clone)]
 pub struct AdminExecutor {
@@ -94,17 +110,20 @@ pub struct AdminExecutor {
 pub fn mount(routes: &mut Routes, replica: &Replica, operator: &AdminHandle) {
     let me = replica.config.id.clone();
     let operator = operator.clone();
-    routes.json(ADMIN_ROUTE, Access::Members, move |envelope, (op, by): ForwardedRequest| {
-        let me = me.clone();
-        let operator = operator.clone();
-        async move {
-            // Never forward twice: misconfigured nodes could form a loop.
-            if op.node() != Some(&me) {
-                return Ok(Err(AdminError::Rejected(format!("this node is {me}"))));
-            }
+    routes.raw(ADMIN_ROUTE, Access::Members, move |envelope, body| async move {
+        let ((op, by), _share) = body.json::<ForwardedRequest>(Access::Members, &envelope).await?;
+        // Never forward twice: misconfigured nodes could form a loop.
+        let result = if op.node() == Some(&me) {
             tracing::info!(peer = %envelope.from, "received an admin request for this node");
-            Ok::<AdminResult, _>(operator.execute(op, by).await)
+            operator.execute(op, by).await
+        } else {
+            Err(AdminError::Rejected(format!("this node is {me}")))
+        };
+        let mut response = json_response(&result)?;
+        if let Ok(AdminOutcome { write_guard: Some(guard), .. }) = result {
+            response.extensions_mut().insert(guard);
         }
+        Ok(response)
     });
     routes.bypass_faults(ADMIN_ROUTE);
     let replica = replica.clone();
@@ -300,7 +319,7 @@ impl AdminExecutor {
         let other = op.node().filter(|node| **node != replica.config.id);
         let result = match (&op, other) {
             (_, Some(node)) => self.run_on_node(node, &(&op, &by)).await,
-            (AdminOp::Fail(request), None) => self.inject_fault(request),
+            (AdminOp::Fail(request), None) => self.inject_fault(request).await,
             (AdminOp::Restore(_), None) => {
                 self.restore();
                 tracing::warn!("restored: serving clients and peers again");
@@ -320,18 +339,8 @@ impl AdminExecutor {
                 self.scrubber.confirm().await.map(|()| "confirmed".to_owned().into())
             }
         };
-        let started = result.is_ok() && other.is_none();
         // Sending fails if the operator has disconnected. The operation still takes effect.
         let _ = reply.send(result);
-        if started && let AdminOp::Fail(request) = op {
-            // A supervised node leaves the restart to its supervisor.
-            let downtime = if replica.config.supervise { None } else { request.restart_after_ms };
-            let downtime = downtime.map(Duration::from_millis);
-            if request.action == FaultAction::Term {
-                self.restart.get_or_init(|| downtime);
-            }
-            signal_self(request.action, downtime).await;
-        }
     }
 
     /// Forwards an admin request to its target node.
@@ -363,30 +372,26 @@ impl AdminExecutor {
         self.report_restored();
     }
 
-    fn inject_fault(&self, request: &FailRequest) -> AdminResult {
-        if request.delay_ms.is_some() && request.action != FaultAction::DiskSlow {
-            let reason = "delay_ms can be given for disk-slow only";
-            return Err(AdminError::Rejected(reason.into()));
-        }
-        if let Some(ms) = request.restart_after_ms {
-            check_duration("the wait before a restart", ms)?;
-            if !matches!(request.action, FaultAction::Crash | FaultAction::Term) {
-                let reason = "restart_after_ms can be given for crash and term only";
-                return Err(AdminError::Rejected(reason.into()));
-            }
-        }
-        let is_partial = !request.peers.is_empty() || request.direction.is_some();
-        if is_partial && request.action != FaultAction::Isolate {
-            let reason = "peers and direction can be given for isolate only";
-            return Err(AdminError::Rejected(reason.into()));
-        }
+    async fn inject_fault(&self, request: &FailRequest) -> AdminResult {
+        check_fault(request)?;
+        // A supervised node leaves the restart to its supervisor.
+        let downtime = if self.replica.config.supervise { None } else { request.restart_after_ms };
+        let downtime = downtime.map(Duration::from_millis);
+        let mut process_fault = None;
         let gate = self.replica.links.faults();
         let disk = &self.replica.disk;
         let message = match request.action {
-            FaultAction::Crash => "crashing now".into(),
+            FaultAction::Crash => {
+                process_fault = Some(ProcessFault::Crash { downtime });
+                "crashing now".into()
+            }
             FaultAction::Freeze => {
                 let ms = request.duration_ms.unwrap_or(FREEZE_DEFAULT_MS);
-                self.freeze_soon(check_duration("a freeze", ms)?)?;
+                check_duration("a freeze", ms)?;
+                let freezer = self.replica.rt.blocking(move || start_freezer(ms)).await;
+                let freezer = freezer
+                    .map_err(|error| AdminError::Rejected(format!("cannot freeze: {error}")))?;
+                process_fault = Some(ProcessFault::Freeze(freezer));
                 format!("frozen for {ms} ms")
             }
             FaultAction::Pause => {
@@ -412,38 +417,59 @@ impl AdminExecutor {
                 self.restore_after(FaultScope::Disk, Some(ms));
                 format!("simulating a full disk for {ms} ms")
             }
-            FaultAction::Term => "stopping for a restart".into(),
+            FaultAction::Term => {
+                process_fault = Some(ProcessFault::Term { downtime });
+                "stopping for a restart".into()
+            }
             FaultAction::Deafen => {
                 gate.refuse_connections();
                 self.restore_after(FaultScope::Peers, request.duration_ms);
                 "refusing new peer connections until restored".into()
             }
         };
-        let action = request.action.to_string();
-        tracing::warn!(cause = %action, "injecting a fault");
-        self.replica.emit(EventKind::Fault { node: self.replica.config.id.clone(), action });
-        let acts_after = match request.action {
-            FaultAction::Crash | FaultAction::Term | FaultAction::Freeze => RESPONSE_GRACE,
-            _ => Duration::ZERO,
-        };
-        histories::record_fault(&self.replica, request.action, acts_after);
-        Ok(AdminOutcome { acts_after_ms: Some(acts_after.as_millis() as u64), ..message.into() })
+        let replica = &self.replica;
+        tracing::warn!(cause = %request.action, "injecting a fault");
+        if process_fault.is_some() {
+            replica.rt.blocking(log::flush).await;
+        }
+        let term = replica.views.borrow().term;
+        histories::record_fault(replica, replica.config.id.clone(), request.action, term);
+        if process_fault.is_some() {
+            histories::announce_fault(replica, request.action).await;
+        }
+        let write_guard = process_fault.map(|fault| self.begin_after_response(fault));
+        Ok(AdminOutcome { acts_after_ms: Some(0), write_guard, ..message.into() })
     }
 
-    /// Starts a second process, which stops this one after [`RESPONSE_GRACE`] and resumes it `ms` later.
-    /// A frozen process cannot resume itself. With one sender, the two signals cannot change places.
-    fn freeze_soon(&self, ms: u64) -> Result<(), AdminError> {
-        let rejected =
-            |error: std::io::Error| AdminError::Rejected(format!("cannot freeze: {error}"));
-        let pid = getpid().as_raw_nonzero().to_string();
-        // The start of that process must not add to the delay.
-        let at_unix_ms = clock::unix_ms() + RESPONSE_GRACE.as_millis() as u64;
-        let mut freeze = executable::command();
-        freeze.args(["_freeze", &pid, &at_unix_ms.to_string(), &ms.to_string()]);
-        let mut child = freeze.spawn().map_err(rejected)?;
+    /// Begins `fault` once the response with the returned guard is written.
+    fn begin_after_response(&self, fault: ProcessFault) -> WriteGuard {
+        let (guard, written) = WriteGuard::new();
         let executor = self.clone();
-        let reap = move || child.wait().map(|_| executor.report_restored());
-        std::thread::Builder::new().name("freeze".into()).spawn(reap).map_err(rejected)?;
+        self.replica.rt.spawn_until_stop("process fault", async move {
+            // After the timeout, the fault begins all the same.
+            let _ = tokio::time::timeout(RESPONSE_WRITE_TIMEOUT, written).await;
+            if let Err(cause) = executor.begin(fault).await {
+                tracing::error!(%cause, "the injected fault could not begin");
+            }
+        });
+        guard
+    }
+
+    async fn begin(&self, fault: ProcessFault) -> io::Result<()> {
+        match fault {
+            ProcessFault::Crash { downtime: Some(downtime) } => return Err(reexec_after(downtime)),
+            ProcessFault::Crash { downtime: None } => kill_process(getpid(), Signal::KILL)?,
+            ProcessFault::Term { downtime } => {
+                self.restart.get_or_init(|| downtime);
+                kill_process(getpid(), Signal::TERM)?;
+            }
+            ProcessFault::Freeze(mut freezer) => {
+                // One byte cannot block, because the pipe is empty.
+                freezer.stdin.take().expect("it is piped").write_all(b"\n")?;
+                self.replica.rt.blocking(move || freezer.wait()).await?;
+                self.report_restored();
+            }
+        }
         Ok(())
     }
 
@@ -498,6 +524,27 @@ impl AdminExecutor {
     }
 }
 
+/// Rejects the fields that do not suit the request's action.
+fn check_fault(request: &FailRequest) -> Result<(), AdminError> {
+    if request.delay_ms.is_some() && request.action != FaultAction::DiskSlow {
+        let reason = "delay_ms can be given for disk-slow only";
+        return Err(AdminError::Rejected(reason.into()));
+    }
+    if let Some(ms) = request.restart_after_ms {
+        check_duration("the wait before a restart", ms)?;
+        if !matches!(request.action, FaultAction::Crash | FaultAction::Term) {
+            let reason = "restart_after_ms can be given for crash and term only";
+            return Err(AdminError::Rejected(reason.into()));
+        }
+    }
+    let is_partial = !request.peers.is_empty() || request.direction.is_some();
+    if is_partial && request.action != FaultAction::Isolate {
+        let reason = "peers and direction can be given for isolate only";
+        return Err(AdminError::Rejected(reason.into()));
+    }
+    Ok(())
+}
+
 fn check_duration(what: &str, ms: u64) -> Result<u64, AdminError> {
     if ms <= FAULT_MS_MAX {
         return Ok(ms);
@@ -505,27 +552,14 @@ fn check_duration(what: &str, ms: u64) -> Result<u64, AdminError> {
     Err(AdminError::Rejected(format!("{what} may last at most {FAULT_MS_MAX} ms")))
 }
 
-async fn signal_self(action: FaultAction, downtime: Option<Duration>) {
-    let signal = match action {
-        FaultAction::Crash => Signal::KILL,
-        FaultAction::Term => Signal::TERM,
-        FaultAction::Freeze
-        | FaultAction::Pause
-        | FaultAction::Isolate
-        | FaultAction::DiskStall
-        | FaultAction::DiskSlow
-        | FaultAction::DiskFull
-        | FaultAction::Deafen => return,
-    };
-    tokio::time::sleep(RESPONSE_GRACE).await;
-    if matches!(action, FaultAction::Crash)
-        && let Some(downtime) = downtime
-    {
-        let cause = reexec_after(downtime);
-        tracing::error!(%cause, "this node cannot restart itself, so it does not crash");
-    } else if let Err(error) = kill_process(getpid(), signal) {
-        tracing::error!(cause = %error, "the process could not signal itself");
-    }
+/// Starts a second process, and blocks until it is ready. When it gets a byte, it stops this process for
+/// `ms`. A frozen process cannot resume itself, and with one sender the two signals cannot change places.
+fn start_freezer(ms: u64) -> io::Result<Child> {
+    let mut command = executable::command();
+    command.args(["_freeze", &std::process::id().to_string(), &ms.to_string()]);
+    let mut freezer = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+    freezer.stdout.take().expect("it is piped").read_exact(&mut [0])?;
+    Ok(freezer)
 }
 
 #[cfg(test)]
@@ -571,16 +605,16 @@ mod tests {
     async fn fault_is_not_ended_by_the_timer_of_an_earlier_one() {
         let dir = tempfile::tempdir().unwrap();
         let executor = executor(unjoined_replica(dir.path(), "127.0.0.1:1".to_owned()));
-        let pause = |duration_ms| {
+        let pause = async |duration_ms| {
             let request = FailRequest { duration_ms, ..FailRequest::new(FaultAction::Pause) };
-            executor.inject_fault(&request).unwrap();
+            executor.inject_fault(&request).await.unwrap();
         };
-        pause(Some(1000));
+        pause(Some(1000)).await;
         executor.restore();
-        pause(None);
+        pause(None).await;
         tokio::time::sleep(Duration::from_secs(2)).await;
         assert!(executor.pause.is_paused());
-        pause(Some(1000));
+        pause(Some(1000)).await;
         tokio::time::sleep(Duration::from_secs(2)).await;
         assert!(!executor.pause.is_paused());
     }

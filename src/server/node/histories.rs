@@ -4,22 +4,25 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
 use stegcluster_api::admin::FaultAction;
 use stegcluster_api::failover::{AlignedHistory, Fact, NodeHistory, OBSERVATIONS_MAX};
-use stegcluster_api::ident::Term;
+use stegcluster_api::ident::{NodeName, Term};
 use stegcluster_cluster::peer::link::Lane;
 use stegcluster_cluster::peer::routes::{Access, Routes};
 use stegcluster_cluster::replica::Replica;
 use stegcluster_cluster::view::Member;
 use stegcluster_platform::clock::{self, Instant, millis};
+use stegcluster_platform::observe::events::EventKind;
 use tokio::sync::mpsc;
 
 use crate::service::failover::HistoryRequest;
 
 /// This route bypasses injected network faults, so that a replay shows an isolated node too.
 const HISTORY: &str = "/node/history";
-const EXIT_NOTICE: &str = "/node/exit-notice";
+const FAULT_NOTICE: &str = "/node/fault-notice";
 const TIMEOUT: Duration = Duration::from_millis(300);
 /// However many clients ask, the members are asked at most this often.
 const COLLECTION_INTERVAL: Duration = Duration::from_millis(200);
@@ -27,32 +30,37 @@ const REQUESTS_MAX: usize = 64;
 /// The members send this many terms before the current one. Split votes take one each.
 const EARLIER_TERMS_MAX: u64 = 8;
 
-/// Tells a peer when this node exits for an injected fault, because its own history ends with it.
+/// Tells a peer that an injected fault stops this process, and with it its history and its events.
 #[derive(Debug, Serialize, Deserialize)]
-struct ExitNotice {
+struct FaultNotice {
     action: FaultAction,
     term: Term,
-    after: Duration,
 }
 
-/// Records that an injected fault begins on this node `after` some time.
-pub fn record_fault(replica: &Replica, action: FaultAction, after: Duration) {
-    let view = Arc::clone(&replica.views.borrow());
-    let term = view.term;
-    let node = replica.config.id.clone();
-    replica.links.history().record_after(after, term, Fact::Fault { node, action });
-    if !matches!(action, FaultAction::Crash | FaultAction::Term) {
-        return;
+/// Adds an injected fault of `node` to this node's history and events.
+pub fn record_fault(replica: &Replica, node: NodeName, action: FaultAction, term: Term) {
+    // A frozen peer keeps its history, and only that one says when the freeze ends.
+    if node == replica.config.id || action != FaultAction::Freeze {
+        replica.links.history().record(term, Fact::Fault { node: node.clone(), action });
     }
-    let at = clock::now() + after;
+    replica.emit(EventKind::Fault { node, action: action.to_string() });
+}
+
+/// Tells the peers that this process is about to stop, and waits until one of them knows. Without that,
+/// a replay begins when the others notice the fault.
+pub async fn announce_fault(replica: &Replica, action: FaultAction) {
+    let view = Arc::clone(&replica.views.borrow());
+    let mut calls = FuturesUnordered::new();
     for peer in view.members.iter().filter(|member| member.name != replica.config.id) {
         let link = replica.links.to_member(peer.raft_id, &peer.raft_addr, Lane::Service);
-        replica.rt.spawn_until_stop("exit notice", async move {
-            let notice =
-                ExitNotice { action, term, after: at.saturating_duration_since(clock::now()) };
-            // Without the notice, a replay begins when the others notice the exit.
-            drop(link.call::<_, ()>(EXIT_NOTICE, &notice, TIMEOUT).await);
-        });
+        let notice = FaultNotice { action, term: view.term };
+        calls.push(async move { link.call::<_, ()>(FAULT_NOTICE, &notice, TIMEOUT).await });
+    }
+    // The other calls are dropped, because a freeze would deliver them only after its end.
+    while let Some(result) = calls.next().await {
+        if result.is_ok() {
+            return;
+        }
     }
 }
 
@@ -64,10 +72,9 @@ pub fn start(routes: &mut Routes, replica: &Replica) -> mpsc::Sender<HistoryRequ
         async { Ok(history) }
     });
     routes.bypass_faults(HISTORY);
-    let recorder = replica.links.history().clone();
-    routes.json(EXIT_NOTICE, Access::Members, move |envelope, notice: ExitNotice| {
-        let fact = Fact::Fault { node: envelope.from, action: notice.action };
-        recorder.record_after(notice.after.min(TIMEOUT), notice.term, fact);
+    let witness = replica.clone();
+    routes.json(FAULT_NOTICE, Access::Members, move |envelope, notice: FaultNotice| {
+        record_fault(&witness, envelope.from, notice.action, notice.term);
         async { Ok(()) }
     });
     let (sender, requests) = mpsc::channel(REQUESTS_MAX);

@@ -8,6 +8,7 @@ use stegcluster_api::admin::{
     TransferRequest,
 };
 use stegcluster_api::ident::{NodeName, TokenName};
+use stegcluster_platform::net::serve::WriteGuard;
 use tokio::sync::{mpsc, oneshot};
 
 /// An operation that changes a node or the cluster.
@@ -40,7 +41,7 @@ impl AdminOp {
 }
 
 /// The result of an operation.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct AdminOutcome {
     /// A human-readable description.
     pub message: String,
@@ -57,6 +58,9 @@ pub struct AdminOutcome {
     /// The addresses for that invitation. The node that got the request adds them.
     #[serde(skip)]
     pub join: Option<String>,
+    /// A fault that stops this process waits for this guard, so put it into the response.
+    #[serde(skip)]
+    pub write_guard: Option<WriteGuard>,
 }
 
 impl From<String> for AdminOutcome {
@@ -68,6 +72,7 @@ impl From<String> for AdminOutcome {
             by: None,
             invitation: None,
             join: None,
+            write_guard: None,
         }
     }
 }

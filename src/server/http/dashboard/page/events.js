@@ -7,6 +7,8 @@ import { clockTime, list, plural } from "./format.js";
 
 // After a freeze or an isolation, the nodes need this long to agree again on who is healthy.
 const SETTLE_MS = 1000;
+// Reports of one fault differ by less than this, unless the clocks of the nodes do.
+const SAME_FAULT_MS = 1000;
 
 /**
  * Returns `{subject, tone, text, isNormal}`, or null for a change that has no line. A line appears only
@@ -55,11 +57,25 @@ function describe(change) {
   }
 }
 
+/** Keeps only the first report of a fault. The peers of a node that crashes or freezes report that too. */
+function withoutRepeatedFaults(changes) {
+  const latest = new Map();
+  return changes.filter(({ kind, node, reporter, action, time_ms }) => {
+    if (kind !== "fault") return true;
+    const fault = latest.get(node);
+    const isRepeated = fault?.action === action && time_ms - fault.time_ms < SAME_FAULT_MS && !fault.reporters.has(reporter);
+    if (isRepeated) fault.reporters.add(reporter);
+    else latest.set(node, { action, time_ms, reporters: new Set([reporter]) });
+    return !isRepeated;
+  });
+}
+
 /** Drops the reports of health by and about a frozen or isolated node. They only repeat the fault. */
 function withoutSymptoms(changes) {
   const cutOffUntil = new Map();
   return changes.filter(({ kind, node, reporter, action, healthy, time_ms }) => {
-    if (kind === "fault") cutOffUntil.set(node, ["freeze", "isolate"].includes(action) ? Infinity : 0);
+    // Only the node itself reports the end of its fault.
+    if (kind === "fault" && reporter === node) cutOffUntil.set(node, ["freeze", "isolate"].includes(action) ? Infinity : 0);
     const isBack = kind === "restored" || (kind === "health_changed" && healthy);
     if (isBack && cutOffUntil.get(node) === Infinity) cutOffUntil.set(node, time_ms + SETTLE_MS);
     const isComplaint = kind === "condition_changed" || (kind === "health_changed" && !healthy);
@@ -82,7 +98,8 @@ function item({ kind, time_ms, term, reporter }, { tone, text }) {
 function show() {
   const newest = new Map();
   const items = [];
-  for (const change of withoutSymptoms([...state.events].sort((a, b) => a.time_ms - b.time_ms))) {
+  const changes = [...state.events].sort((a, b) => a.time_ms - b.time_ms);
+  for (const change of withoutRepeatedFaults(withoutSymptoms(changes))) {
     const line = describe(change);
     if (!line) continue;
     const isNews = newest.has(line.subject) ? newest.get(line.subject) !== line.text : !line.isNormal;

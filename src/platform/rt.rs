@@ -23,6 +23,24 @@ pub fn sleep_blocking(duration: Duration) {
     let _ = never.recv_timeout(duration);
 }
 
+/// Makes the current thread nicer than the main thread, by `niceness`. This works only on Linux, where
+/// each thread has a priority of its own.
+#[cfg(target_os = "linux")]
+pub fn lower_priority(niceness: i32) {
+    use rustix::process::{getpid, getpriority_process, setpriority_process};
+
+    // The thread's own value is no base, because it may be inherited from one that is nice already.
+    let result = getpriority_process(Some(getpid()))
+        .and_then(|base| setpriority_process(Some(rustix::thread::gettid()), base + niceness));
+    if let Err(error) = result {
+        tracing::debug!(cause = %error, "failed to lower the thread's priority");
+    }
+}
+
+/// Does nothing, because on this system all threads of a process have one priority.
+#[cfg(not(target_os = "linux"))]
+pub fn lower_priority(_niceness: i32) {}
+
 /// The runtime for Raft, the failure detector and the Raft port. Its tasks must not block.
 pub type RaftRt = Rt<RaftMarker>;
 /// The runtime for the client port.

@@ -13,7 +13,6 @@ const RAFT_THREADS_MAX: usize = 2;
 const FEW_CORES: usize = 2;
 const CLIENT_THREADS: usize = 2;
 /// Niceness added to the client runtime's threads: when all cores are busy, Raft goes first.
-#[cfg(target_os = "linux")]
 const CLIENT_NICENESS: i32 = 5;
 /// How long shutdown waits for tasks.
 const STOP_TIMEOUT: Duration = Duration::from_secs(6);
@@ -48,7 +47,7 @@ impl Runtimes {
         let client = Builder::new_multi_thread()
             .worker_threads(CLIENT_THREADS)
             .thread_name("client")
-            .on_thread_start(lower_priority)
+            .on_thread_start(|| rt::lower_priority(CLIENT_NICENESS))
             .enable_all()
             .build()?;
         Ok(Self {
@@ -105,13 +104,3 @@ pub fn kill_later() {
         tracing::error!(cause = %error, "if this process hangs at exit, nothing will kill it");
     }
 }
-
-#[cfg(target_os = "linux")]
-fn lower_priority() {
-    // Ignore errors: the priority is only an optimization.
-    let thread = rustix::thread::gettid();
-    let _ = rustix::process::setpriority_process(Some(thread), CLIENT_NICENESS);
-}
-
-#[cfg(not(target_os = "linux"))]
-fn lower_priority() {}

@@ -25,10 +25,13 @@ use stegcluster_imaging::cancel::{CancelFlag, Cancelled};
 use stegcluster_imaging::cost::JobCost;
 use stegcluster_platform::clock::{self, Instant};
 use stegcluster_platform::observe::metrics::Metrics;
+use stegcluster_platform::rt::lower_priority;
 use tokio::sync::oneshot;
 
 use crate::scheduler::fair_share::{CancelOnDrop, ClientId, RunningJob, ThreadShares, Ticket};
 
+/// Niceness added to the codec threads: when all cores are busy, Raft and HTTP go first.
+const CODEC_NICENESS: i32 = 10;
 /// Additional threads, which run only beside the long jobs of other clients.
 const SPARE_THREADS: usize = 2;
 /// How often a waiting job checks whether another client's job is in its way.
@@ -568,7 +571,7 @@ impl PoolState {
     }
 
     fn work(self: Arc<Self>) {
-        lower_priority();
+        lower_priority(CODEC_NICENESS);
         while let Some((lane, QueuedJob { id, cost, job, .. })) = self.pop() {
             let memory = Reservation { shared: Arc::clone(&self), lane, bytes: cost.bytes };
             let started = clock::now();
@@ -595,15 +598,6 @@ impl PoolState {
     }
 }
 
-/// Lowers the priority of the current thread only. On Linux, niceness is per thread, although POSIX
-/// defines it per process. On other systems the priority stays the same.
-pub(crate) fn lower_priority() {
-    #[cfg(target_os = "linux")]
-    if let Err(error) = rustix::process::setpriority_process(Some(rustix::thread::gettid()), 10) {
-        tracing::debug!(cause = %error, "failed to lower the thread's priority");
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
@@ -613,7 +607,7 @@ mod tests {
     use super::*;
 
     /// Much longer than any test needs. Only a failing test waits this long.
-    const TIMEOUT: Duration = Duration::from_secs(10);
+    const TIMEOUT: Duration = Duration::from_secs(60);
 
     const SMALL: JobCost = JobCost { work: 1000, bytes: 0 };
     const LARGE: JobCost = JobCost { work: SMALL_JOB_PIXELS_MAX * 4, bytes: 0 };

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs missing build tools: a C++ compiler, libclang, make, git and Rust.
+# Installs missing build tools: a C++ compiler, libclang, make and Rust.
 #
 #   packaging/setup.sh [demo] [static] [browser] [alerts] [python] [jq] [namespaces] [containers] [kubernetes]
 #     [cross-compiler] [emulators] [third-party] [lints]
@@ -11,7 +11,7 @@
 # `jq`: also jq, which the examples in the help and in the docs use.
 # `namespaces`: also iproute2, curl and openssl, for the tests with several machines. Only on Linux.
 # `third-party`: also wrk. As root on Linux, also HAProxy and Prometheus, whose tests need root.
-# `lints`: also clippy, rustfmt, ShellCheck, and npm, which gets the linter for JavaScript.
+# `lints`: also git, clippy, rustfmt, ShellCheck, and npm, which gets the linter for JavaScript.
 # `containers`: also podman, Compose and debootstrap, which test the image and the Debian package. Only with apt.
 # `kubernetes`: also containerd, etcd and what else Kubernetes needs for its test. Only with apt.
 # `cross-compiler`: also the C and C++ compilers for arm64 Linux. Only with apt.
@@ -135,26 +135,34 @@ as_root() {
   elif have sudo; then
     sudo "$@"
   else
-    fail "needs to run as root, since there is no sudo: $*"
+    log "this user is not root, and there is no sudo"
+    return 1
   fi
 }
 
 manager=""
 find_manager() {
-  for candidate in apt-get dnf brew; do
-    if have "$candidate"; then manager=$candidate; return; fi
+  for manager in apt-get dnf brew; do
+    ! have "$manager" || return 0
   done
   for manager in pacman zypper apk; do
-    have "$manager" || continue
-    case $manager in
-      pacman) command="pacman -S --needed" ;;
-      zypper) command="zypper install" ;;
-      apk) command="apk add" ;;
-    esac
-    fail "run this as root, and then make again: $command$(packages "$@")"
+    ! have "$manager" || give_up "$@"
   done
   manager=apt-get
-  fail "found no known package manager; install what Debian calls$(packages "$@")"
+  fail "found no known package manager; install what Debian calls$(packages "$@"), and then run make again"
+}
+
+# Fails with the command that installs these missing tools.
+give_up() {
+  names=$(packages "$@") || exit 1
+  case $manager in
+    apt-get) command="apt-get update; apt-get install" ;;
+    pacman) command="pacman -S --needed" ;;
+    apk) command="apk add" ;;
+    brew) fail "run this, and then make again: brew install$names" ;;
+    *) command="$manager install" ;;
+  esac
+  fail "run this as root, and then make again: $command$names"
 }
 
 updated=no
@@ -164,7 +172,8 @@ install_packages() {
     apt-get)
       if [ $updated = no ]; then
         log "apt-get update"
-        as_root apt-get update -q || return 1
+        # One dead source fails the update, but the others may have all that we need.
+        as_root apt-get update -q || log "apt-get update failed; trying to install all the same"
         updated=yes
       fi
       log "apt-get install $*"
@@ -255,7 +264,7 @@ install_browser() {
     apt-get)
       once="-q -o Acquire::Retries=1 -o Acquire::http::Timeout=20 -o Acquire::https::Timeout=20"
       # shellcheck disable=SC2086 # lists of words
-      [ $updated = yes ] || $root $limit apt-get $once update || return 1
+      [ $updated = yes ] || $root $limit apt-get $once update || true
       # shellcheck disable=SC2086
       $root $limit env DEBIAN_FRONTEND=noninteractive apt-get $once install -y \
         --no-install-recommends $wanted
@@ -295,7 +304,7 @@ need() { for tool in "$@"; do have "$tool" || missing="$missing $tool"; done; }
 
 have_compiler || missing="$missing compiler"
 have_libclang || missing="$missing libclang"
-need make git
+need make
 ! wants demo || need jpegtran
 ! wants static || have_static_libraries || missing="$missing static_libraries"
 ! wants jq || need jq
@@ -305,7 +314,7 @@ if [ "$(uname)" = Linux ]; then
   if wants third-party && [ "$(id -u)" = 0 ]; then need haproxy prometheus; fi
 fi
 ! wants third-party || need wrk
-! wants lints || need shellcheck npm
+! wants lints || need git shellcheck npm
 ! wants containers || have_containers || missing="$missing containers"
 ! wants kubernetes || have_kubernetes || missing="$missing kubernetes"
 ! wants cross-compiler || have aarch64-linux-gnu-g++ || missing="$missing cross_compiler"
@@ -319,7 +328,7 @@ if [ -n "$missing" ]; then
   # shellcheck disable=SC2086
   wanted=$(packages $missing)
   # shellcheck disable=SC2086
-  install_packages $wanted || fail "could not install:$wanted"
+  install_packages $wanted || give_up $missing
 fi
 
 if wants browser && ! have_browser; then
@@ -333,8 +342,10 @@ if wants alerts && ! have promtool; then
 fi
 
 if ! have_rust; then
-  install_rust || fail "could not install Rust; see https://rustup.rs"
-  have_rust || fail "Rust $rust_wanted or newer is needed, found: $(rustc --version 2>&1); see https://rustup.rs"
+  advice="install Rust $rust_wanted or newer from https://rustup.rs, and then run make again"
+  install_rust || fail "could not install Rust; $advice"
+  have_rust || fail "found only: $(rustc --version 2>&1); $advice"
+  log "make finds this Rust by itself. If your shell does not, write: packaging/with-rust.sh cargo ..."
 fi
 
 # Some installations, such as Rust's container image, have only the compiler and Cargo.
@@ -343,6 +354,6 @@ if wants lints && ! { "$with_rust" cargo fmt --version && "$with_rust" cargo cli
   "$with_rust" rustup component add clippy rustfmt || fail "install clippy and rustfmt for your Rust"
 fi
 
-have_compiler || fail "there is still no C++ compiler"
+have_compiler || fail "there is still no C++ compiler; put one on the PATH as c++, and a C compiler as cc"
 have_libclang || fail "there is still no libclang; set LIBCLANG_PATH to its directory if it is somewhere unusual"
 [ -n "$missing" ] || log "nothing is missing"

@@ -15,6 +15,8 @@ const [binary, reader, photo] = process.argv.slice(2);
 const PASSPHRASE = "five random words are better";
 const KINDS = { "jpeg.jpg": [], "adaptive.png": [], "robust.jpg": ["--robust"] };
 const ROUNDS = 3;
+/** The page must run its timers at least this often while it extracts. */
+const TIMER_GAP_MS_MAX = 500;
 
 const dir = mkdtempSync(join(tmpdir(), "reader-"));
 const key = join(dir, "key");
@@ -34,15 +36,23 @@ async function readerMs(browser, image) {
   await page.waitForSelector("#form:not([hidden])");
   await page.setInputFiles("#image", image);
   await page.fill("#passphrase", PASSPHRASE);
-  const elapsed = await page.evaluate(() => new Promise((done, fail) => {
+  const elapsed = await page.evaluate((gapMsMax) => new Promise((done, fail) => {
     const [result, error] = ["result", "error"].map((id) => document.getElementById(id));
     const started = performance.now();
+    let lastTick = started;
+    const tick = () => {
+      const gapMs = performance.now() - lastTick;
+      if (gapMs >= gapMsMax) fail(new Error(`the page ran no timer for ${gapMs} ms`));
+      lastTick += gapMs;
+    };
+    setInterval(tick, 20);
     new MutationObserver(() => {
+      tick();
       if (!result.hidden) done(performance.now() - started);
       if (!error.hidden) fail(new Error(error.textContent));
     }).observe(document.body, { attributeFilter: ["hidden"], subtree: true });
     document.getElementById("extract").click();
-  }));
+  }), TIMER_GAP_MS_MAX);
   await page.close();
   return elapsed;
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stegcluster_api::ident::{RaftId, Term};
+use stegcluster_cluster::state::NodeState;
 use stegcluster_platform::clock;
 use stegcluster_platform::config::TimingPreset;
 use stegcluster_platform::sim::net::{self, LinkQuality};
@@ -122,6 +123,71 @@ fn unresponsive_leader_is_replaced_within_a_few_probes() {
             liveness::await_healthy(&cluster).await;
         });
     }
+}
+
+#[test]
+fn leader_with_a_stuck_disk_is_replaced_within_two_seconds_and_rejects_reads_at_once() {
+    with_cluster(3, |cluster, leader| async move {
+        Fault::StuckDisk(leader).begin(&cluster).await;
+        // This write meets the stuck disk.
+        crate::run::spawn(put_ms(Arc::clone(&cluster), cluster.hosts[leader].clone()));
+        sim::advance(Duration::from_secs(2)).await;
+        let is_replaced = cluster.leader().is_some_and(|new| new != leader);
+        ensure(&cluster, is_replaced, || "no other node leads".into());
+        sim::advance(Duration::from_secs(1)).await;
+        let started = clock::now();
+        let has_read = clients::read_once(&cluster, &cluster.hosts[leader]).await;
+        let ms = clock::millis(started.elapsed());
+        ensure(&cluster, !has_read && ms < 500.0, || format!("read: {has_read}, after {ms} ms"));
+    });
+}
+
+#[test]
+fn isolated_leader_rejects_writes_at_once_even_before_solo_mode() {
+    with_cluster(3, |cluster, leader| async move {
+        Fault::Isolate(leader).begin(&cluster).await;
+        sim::advance(Duration::from_secs(4)).await;
+        let started = clock::now();
+        let has_put = clients::put_new(&cluster, &cluster.hosts[leader]).await;
+        let ms = clock::millis(started.elapsed());
+        ensure(&cluster, !has_put && ms < 500.0, || format!("put: {has_put}, after {ms} ms"));
+    });
+}
+
+/// Checks that a write through `host`, which has lacked a quorum `since` then, ends with solo mode.
+async fn expect_solo_after_five_seconds(
+    cluster: &Cluster,
+    host: &Arc<Host>,
+    since: clock::Instant,
+) {
+    clients::put_new(cluster, host).await;
+    let ms = clock::millis(since.elapsed());
+    let state = host.running().unwrap().replica.state.get();
+    ensure(cluster, state == NodeState::Solo && (5000.0..=5300.0).contains(&ms), || {
+        format!("the write ended after {ms} ms, in the state {state:?}")
+    });
+}
+
+#[test]
+fn isolated_follower_goes_solo_after_five_seconds() {
+    with_cluster(3, |cluster, leader| async move {
+        let follower = (leader + 1) % 3;
+        Fault::Isolate(follower).begin(&cluster).await;
+        expect_solo_after_five_seconds(&cluster, &cluster.hosts[follower], clock::now()).await;
+    });
+}
+
+#[test]
+fn first_node_of_three_goes_solo_after_five_seconds() {
+    let outcome = scenario(1, None, |_| async {
+        let cluster = Arc::new(Cluster::new(&[SOLO_AFTER; 3], Default::default()));
+        let started = clock::now();
+        cluster.hosts[0].start();
+        sim::advance(Duration::from_secs(1)).await;
+        expect_solo_after_five_seconds(&cluster, &cluster.hosts[0], started).await;
+        (cluster, Duration::ZERO)
+    });
+    assert!(outcome.violations.is_empty(), "{}", crate::seeds::report(1, &outcome));
 }
 
 #[test]

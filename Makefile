@@ -3,14 +3,14 @@
 
 WITH_RUST := ./packaging/with-rust.sh
 CARGO := $(WITH_RUST) cargo
-# Huge pages spare rustc (jemalloc) and the C++ compiler (glibc) most of their page faults.
+# Huge pages spare rustc (jemalloc), the C++ compiler and the unit tests (glibc) most of their page faults.
 HUGE_PAGES := $(if $(wildcard /sys/kernel/mm/transparent_hugepage),MALLOC_CONF=thp:always GLIBC_TUNABLES=glibc.malloc.hugetlb=1)
 
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
 # cargo-nextest adds timeouts, and runs tests side by side (.config/nextest.toml). Without it, the
 # same tests run in `cargo test`. The extra thread is for tests that mostly wait.
 HAS_NEXTEST = $(shell $(WITH_RUST) sh -c 'command -v cargo-nextest')
-NEXTEST = nextest run --test-threads $$(($$(getconf _NPROCESSORS_ONLN) + 1))
+NEXTEST = nextest run --profile make --test-threads $$(($$(getconf _NPROCESSORS_ONLN) + 1))
 # The flags of every development build. `--package` would select other features, and compile dependencies
 # once more. The only default feature is jemalloc, which would take time to compile.
 DEV := --locked --workspace --no-default-features
@@ -36,9 +36,9 @@ TOOLS_DIR := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/stegcluster/tools
 PACKAGES_DIR := $(TARGET_DIR)/packages
 
 .PHONY: help demo install build static reader release publish reproducible screencast clean setup \
-  test test-slow test-slow-end-to-end test-slow-simulation test-static test-container test-deb test-kubernetes test-arm64 \
+  test test-steps test-bare test-slow test-slow-steps test-slow-end-to-end test-slow-simulation test-static test-container test-deb test-kubernetes test-arm64 \
   api-test browser-test outside-test reader-test upgrade-test drill-all sim sim-soak soak overload attacks fuzz \
-  check check-tag check-scripts check-macos audit bench bench-codec bench-failover bench-links bench-marks \
+  check check-tag check-scripts check-macos audit bench bench-codec bench-failover bench-limits bench-links bench-marks \
   cargo-deny cargo-fuzz cargo-nextest cargo-deb cargo-generate-rpm cargo-cyclonedx cargo-tools
 
 help: ## Show this list (the default)
@@ -72,34 +72,48 @@ $(TARGET_DIR)/release/stegcluster:
 	$(MAKE) build
 
 # Only the libraries have doc examples. The root package selects the same features as the demo.
-DOC_PACKAGES := $(addprefix --package ,stegcluster stegcluster-imaging stegcluster-stego stegcluster-watermark)
+DOC_PACKAGES := $(addprefix --package ,stegcluster stegcluster-stego stegcluster-watermark)
 UNIT_TARGETS := --lib --examples --test it
 # The tests in tests/cluster that `make test` runs. `make test-slow` runs the others, except the
 # ignored ones, which are for `make test-static`.
-MAIN_CLUSTER_TESTS := failover:: single_node:: solo::lone_node stego::
-# These simulate several machines. Both run the drill.
-LAPTOP_TESTS := deployment_guide:: laptops::three_laptops
+MAIN_CLUSTER_TESTS := failover:: single_node:: solo::lone_node stego:: watermarks::cropped_copy
+# These simulate several machines. Without namespaces, the first runs on loopback.
+GUIDE_TESTS := deployment_guide::nodes_with_a_list deployment_guide::commands
+# This test needs packages from PyPI.
+PYTHON_TEST := reader::independent_reader
+REPORT_SKIPS := ./tests/report-skips.sh
+OR_SKIP := || echo 'set-up: going on; the tests that need these tools will be skipped'
 
-test: setup ## Run the everyday tests: units, commands, the guide's four tests, the drill, three laptops
-	@./packaging/setup.sh demo jq namespaces python
-	@echo "test 1/4: compile the tests, and meanwhile install what docs/read_stego.py needs"
-	@{ ./tests/python.sh $(TARGET_DIR)/tmp/reader tests/it/reader.txt || echo 'docs/read_stego.py will not be tested'; } & \
-	  $(CARGO) test $(DEV) --no-run $(UNIT_TARGETS) --test cluster; code=$$?; wait; exit $$code
+test: setup ## Run the everyday tests: units, commands, the guide's four tests, the drill, a trace
+	@./packaging/setup.sh demo jq namespaces $(OR_SKIP)
+	@$(REPORT_SKIPS) $(MAKE) --no-print-directory test-steps
+
+test-steps:
+	@echo "test 1/4: compile the tests"
+	@$(HUGE_PAGES) $(CARGO) test $(DEV) --no-run $(UNIT_TARGETS) --test cluster
 	@echo "test 2/4: unit tests, commands and doc examples"
-	$(TEST) $(UNIT_TARGETS)
+	$(HUGE_PAGES) $(TEST) $(UNIT_TARGETS) -- --skip $(PYTHON_TEST)
 	$(CARGO) test --locked --no-default-features $(DOC_PACKAGES) --doc
 	@echo "test 3/4: clusters of real nodes"
 	$(TEST) --test cluster -- $(MAIN_CLUSTER_TESTS)
-	@echo "test 4/4: the deployment guide's four tests, the drill, and three laptops"
-	./tests/with-namespaces.sh $(TEST) --test cluster -- $(LAPTOP_TESTS)
+	@echo "test 4/4: the deployment guide's four tests, with the drill"
+	./tests/with-namespaces.sh $(TEST) --test cluster -- $(GUIDE_TESTS)
+
+test-bare: ## Run demo and test as an ordinary user without nextest, namespaces or Landlock
+	@./packaging/setup.sh demo python
+	./tests/bare-machine.py $(MAKE) --jobs 1 demo test HAS_NEXTEST=
 
 test-slow: setup ## Run the slow tests: disk and network faults, end-to-end, 2000 simulated clusters
-	@./packaging/setup.sh demo jq namespaces python browser third-party
-	@[ "$$(id -u)" = 0 ] && command -v ip >/dev/null \
-	  || { echo "test-slow: the tests with a namespace or a mount need root and iproute2"; [ -z "$${CI:-}" ]; }
-	@echo "test-slow 1/2: the other tests with real nodes"
-	$(TEST) --test cluster -- $(addprefix --skip ,$(MAIN_CLUSTER_TESTS) $(LAPTOP_TESTS))
-	@echo "test-slow 2/2: the end-to-end tests, and meanwhile the simulation"
+	@./packaging/setup.sh demo jq namespaces python browser third-party $(OR_SKIP)
+	@$(REPORT_SKIPS) $(MAKE) --no-print-directory test-slow-steps
+
+test-slow-steps:
+	@echo "test-slow 1/3: docs/read_stego.py"
+	@./tests/python.sh $(TARGET_DIR)/tmp/reader tests/it/reader.txt $(OR_SKIP)
+	$(TEST) --test it -- $(PYTHON_TEST)
+	@echo "test-slow 2/3: the other tests with real nodes"
+	$(TEST) --test cluster -- $(addprefix --skip ,$(MAIN_CLUSTER_TESTS) $(GUIDE_TESTS))
+	@echo "test-slow 3/3: the end-to-end tests, and meanwhile the simulation"
 	@$(MAKE) --no-print-directory --jobs 2 test-slow-end-to-end test-slow-simulation
 
 test-slow-end-to-end:
@@ -109,7 +123,7 @@ test-slow-end-to-end:
 	@echo "end-to-end 2/3: the dashboard in a browser"
 	./tests/e2e/browser/run.sh $(TARGET_DIR)/debug/stegcluster
 	@echo "end-to-end 3/3: clients without retries"
-	./tests/e2e/outside/run.py $(TARGET_DIR)/debug/stegcluster
+	./tests/e2e/outside/run.sh $(TARGET_DIR)/debug/stegcluster
 
 # These tests use only the simulated clock, so they can take whatever CPU time the real nodes leave idle.
 # They are also compiled at that low priority.
@@ -126,13 +140,13 @@ browser-test: ## Test the dashboard with three real nodes; skipped if there is n
 reader-test: reader ## Compare the reader with the command, in Chromium and in Firefox
 	@./packaging/setup.sh browser
 	@$(WITH_READER) $(CARGO) build $(DEV) --bin stegcluster
-	CI=true ./tests/e2e/browser/run.sh $(TARGET_DIR)/debug/stegcluster $(TARGET_DIR)/stegcluster-reader.html
+	STEGCLUSTER_TEST_NO_SKIP=1 ./tests/e2e/browser/run.sh $(TARGET_DIR)/debug/stegcluster $(TARGET_DIR)/stegcluster-reader.html
 
 api-test: ## Check a node's responses against openapi.json, and use generated Python and TypeScript clients
 	@./packaging/setup.sh python browser
 	$(CARGO) build $(DEV) --bin stegcluster
-	CI=true ./tests/e2e/api/run.sh $(TARGET_DIR)/debug/stegcluster $(TOOLS_DIR)
-	CI=true ./tests/e2e/clients/run.sh $(TARGET_DIR)/debug/stegcluster $(TOOLS_DIR)
+	STEGCLUSTER_TEST_NO_SKIP=1 ./tests/e2e/api/run.sh $(TARGET_DIR)/debug/stegcluster $(TOOLS_DIR)
+	STEGCLUSTER_TEST_NO_SKIP=1 ./tests/e2e/clients/run.sh $(TARGET_DIR)/debug/stegcluster $(TOOLS_DIR)
 
 # MARKS takes more options, such as MARKS='--only leaks --count 4'. Needs chromium, ffmpeg, pdftoppm and libmagic.
 bench-marks: $(STEGCLUSTER) ## Mark, leak, attack and trace photos (PHOTOS=DIR [BASELINE=BINARY]): docs/BENCHMARKS.md
@@ -152,6 +166,12 @@ bench-failover: $(STEGCLUSTER) ## Compare the failover with that of etcd, as in 
 	$(ETCD_FAILOVER) --freeze
 	$(ETCD_FAILOVER) --tuned
 	$(ETCD_FAILOVER) --tuned --freeze
+
+bench-limits: $(STEGCLUSTER) ## Check the upper time limits that need real nodes; run it on an idle machine
+	@./packaging/setup.sh python browser
+	benches/system/time-limits.py $(STEGCLUSTER)
+	cd tests/e2e/browser && npm ci --no-audit --no-fund --ignore-scripts --loglevel=error
+	STEGCLUSTER="$$(realpath "$(STEGCLUSTER)")" node tests/e2e/browser/dashboard.bench.mjs
 
 # LINKS takes more options, such as LINKS='--links 112ms --minutes 1'. Needs etcd and iproute2.
 bench-links: $(STEGCLUSTER) ## Compare 3 nodes with etcd on five links, from loopback to 1 Mbit/s (9 minutes)
@@ -248,8 +268,8 @@ ARM64_KERNEL := $(TOOLS_DIR)/arm64-machine/vmlinuz
 test-static: $(BUILD_PACKAGED) ## Test the static binary: the README, the help's examples, the guide's four tests, bare laptops
 	@./packaging/setup.sh demo jq namespaces
 	$(CARGO) test $(DEV) --no-run --test cluster
-	CI=true STEGCLUSTER_TEST_BINARY="$$(realpath "$(PACKAGED)")" ./tests/with-namespaces.sh \
-	  $(TEST) --test cluster -- --include-ignored guide::readme commands::every_example $(LAPTOP_TESTS)
+	STEGCLUSTER_TEST_NO_SKIP=1 STEGCLUSTER_TEST_BINARY="$$(realpath "$(PACKAGED)")" ./tests/with-namespaces.sh \
+	  $(TEST) --test cluster -- --include-ignored guide::readme commands::every_example deployment_guide::bare laptops::three_laptops $(GUIDE_TESTS)
 
 test-container: $(BUILD_PACKAGED) ## Test the image and compose.yaml in podman: health, sandbox, failover, restart (root)
 	@./packaging/setup.sh containers

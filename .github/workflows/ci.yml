@@ -15,6 +15,7 @@ concurrency:
 
 env:
   CARGO_INCREMENTAL: 0
+  STEGCLUSTER_TEST_NO_SKIP: 1
   # In a container, the checkout belongs to another user than the one that runs git.
   GIT_CONFIG_COUNT: 1
   GIT_CONFIG_KEY_0: safe.directory

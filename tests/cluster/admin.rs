@@ -234,20 +234,18 @@ fn backup_restores_into_another_cluster_idempotently() {
 fn kill_leader_reports_each_step() {
     let mut cluster = Cluster::formed(3, &[]);
     let old = cluster.wait_healthy();
-    let stopped = run(
-        &cluster,
-        &["kill-leader", "--signal=freeze", "--freeze-for=800ms", "--wait", "--json"],
-    );
+    let stopped =
+        run(&cluster, &["kill-leader", "--signal=freeze", "--freeze-for=4s", "--wait", "--json"]);
     assert_eq!(stopped.status.code(), Some(0), "{}", output_text(&stopped));
     let report: Value = serde_json::from_slice(&stopped.stdout).unwrap();
     assert_eq!(report["old_leader"], cluster.nodes[old].name.as_str());
     assert_ne!(report["new_leader"], report["old_leader"]);
     let ms = |key: &str| report[key].as_f64().unwrap_or_else(|| panic!("no {key}: {report:#}"));
-    // A new leader must accept writes before the old leader resumes.
+    // A new leader must accept writes before the old leader is back.
     for key in ["elected_ms", "pause_ms", "elect_ms", "write_pause_ms"] {
-        assert!((1.0..800.0).contains(&ms(key)), "{key}: {report:#}");
+        assert!((1.0..ms("caught_up_ms")).contains(&ms(key)), "{key}: {report:#}");
     }
-    assert!(ms("caught_up_ms") > 700.0, "{report:#}");
+    assert!(ms("caught_up_ms") > 3000.0, "{report:#}");
     let old = cluster.wait_healthy();
     let killed = run(&cluster, &["kill-leader"]);
     check(&killed, 0, &["SIGKILL to", "stands for election", "writes resume", ", pause "]);
@@ -309,6 +307,9 @@ fn doctor_and_status_report_problems_and_fixes() {
 
 #[test]
 fn doctor_names_the_process_that_holds_a_port() {
+    if !stegcluster_fixtures::has_kernel_file("/proc/net/tcp") {
+        return;
+    }
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap();
     let dir = tempfile::tempdir().unwrap();

@@ -73,8 +73,12 @@ fn wait_for_rejection(cluster: &Cluster, reason: &str) {
 #[test]
 fn only_the_node_at_the_configured_address_becomes_a_founder() {
     // On Linux, a connection to 127.0.0.11 has the source address 127.0.0.1.
-    let hosts = ["127.0.0.11", "[::1]", "localhost"];
-    for ip in hosts.into_iter().filter(|ip| TcpListener::bind(format!("{ip}:0")).is_ok()) {
+    for ip in ["localhost", "127.0.0.11", "[::1]"] {
+        if let Err(error) = TcpListener::bind(format!("{ip}:0")) {
+            return stegcluster_fixtures::skip(&format!(
+                "this machine lacks the address {ip}: {error}"
+            ));
+        }
         let mut cluster = Cluster::on_hosts(&vec![Host { ip: ip.into(), netns: None }; 3], &[]);
         (1..3).for_each(|index| cluster.start(index));
         let _impostor = start_impostor(&cluster);

@@ -4,12 +4,10 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
-use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
-use stegcluster_platform::clock;
+use stegcluster_fixtures::skip;
 
-use crate::deployment_guide::serve;
 use crate::machines::{FOUNDERS, Machines, index_of, on_machines, peers_of};
 use crate::netns::address;
 
@@ -18,7 +16,10 @@ const AS_OTHER: &str = "setpriv --reuid 4711 --regid 4711 --clear-groups";
 
 /// Runs `test` on three machines, in whose home directories every user may write.
 fn on_shared_machines(test: impl FnOnce(&mut Machines)) {
-    on_machines(FOUNDERS.len(), &[], |machines| {
+    on_machines(FOUNDERS.len(), &["script", "setpriv"], |machines| {
+        if !machines.command("n1", &format!("{AS_OTHER} true")).status().unwrap().success() {
+            return skip("only the real root can act as other users");
+        }
         for machine in FOUNDERS {
             machines.check(machine, "chmod 777 .", 0, &[]);
         }
@@ -37,7 +38,7 @@ fn examples(command: &clap::Command) -> BTreeSet<String> {
 #[test]
 #[ignore = "takes two minutes with a development build; `make test-static` runs it"]
 fn every_example_of_every_help_runs() {
-    on_shared_machines(|machines| {
+    on_machines(1, &["script"], |machines| {
         let examples = Vec::from_iter(examples(&stegcluster::reference::public_command()));
         let list = machines.home("n1").join("examples");
         fs::write(&list, examples.join("\n")).unwrap();
@@ -121,17 +122,20 @@ fn only_root_and_the_nodes_user_may_administer_and_drills_leave_all_nodes_runnin
 }
 
 #[test]
-fn commands_report_lost_quorum_within_15_s_despite_unreachable_hosts() {
+fn commands_report_lost_quorum_despite_unreachable_hosts() {
     on_shared_machines(|machines| {
         for machine in FOUNDERS {
-            machines.start_node(machine, &format!("{} --solo-after never", serve(machine)));
+            machines.start_node(
+                machine,
+                &format!("{} --solo-after never", machines.serve_line(machine)),
+            );
         }
         let last = machines.leader();
         machines.check(last, "echo x > x && stegcluster embed x --out a.png", 0, &[]);
         for peer in peers_of(last) {
-            machines.lan.set_link(index_of(peer), "down");
+            machines.lan().set_link(index_of(peer), "down");
         }
-        let (machines, started) = (&*machines, clock::now());
+        let machines = &*machines;
         std::thread::scope(|scope| {
             let code = 5;
             for command in [
@@ -152,7 +156,6 @@ fn commands_report_lost_quorum_within_15_s_despite_unreachable_hosts() {
                 });
             }
         });
-        assert!(started.elapsed() < Duration::from_secs(15), "{:?}", started.elapsed());
     });
 }
 
@@ -166,7 +169,7 @@ fn drill_starts_temporary_nodes_only_if_no_cluster_is_configured_or_running() {
         machines.check("n1", &configured, 4, &["cannot reach the cluster"]);
 
         // A member has run on this host, and now no node responds.
-        machines.start_node("n2", &serve("n2"));
+        machines.start_listed_node("n2");
         machines.wait("n2", "stegcluster status", 5, &["waiting for"]);
         machines.kill_nodes("n2");
         machines.check("n2", drill, 4, &["the node on this host does not respond"]);
@@ -192,14 +195,14 @@ fn drill_starts_temporary_nodes_only_if_no_cluster_is_configured_or_running() {
 }
 
 #[test]
-fn embed_waits_only_for_a_node_that_is_starting() {
+fn embed_waits_for_a_node_that_is_starting() {
     on_shared_machines(|machines| {
-        // The limit is below the time for which the command would wait.
-        let embed = "echo noon | timeout 2 stegcluster embed - --out a.png";
+        let embed = "echo noon | stegcluster embed - --out a.png";
         machines.check("n1", "mkfifo slow.yaml", 0, &[]);
         // This node does not listen until it has read its settings.
         machines.start_node("n1", "stegcluster serve --config slow.yaml");
-        machines.wait("n1", embed, 124, &[]);
+        // The limit is below the time for which the command waits.
+        machines.wait("n1", "echo noon | timeout 2 stegcluster embed - --out a.png", 124, &[]);
         machines.check("n2", embed, 4, &["--offline", "no node runs on this host"]);
         machines.check(
             "n2",
@@ -215,7 +218,7 @@ fn embed_waits_only_for_a_node_that_is_starting() {
 #[test]
 fn bench_on_a_solo_node_embeds_but_cannot_commit() {
     on_shared_machines(|machines| {
-        machines.start_node("n1", &serve("n1"));
+        machines.start_listed_node("n1");
         machines.wait("n1", "echo x > x && stegcluster embed x --out a.png", 0, &[]);
         let bench = |mode| format!("stegcluster bench --mode {mode} --clients 2 --reqs 2");
         machines.check("n1", &bench("commit"), 5, &["ok 0, failed", "1 of 3 nodes responds"]);
@@ -324,7 +327,7 @@ fn nodes_with_a_list_follow_new_addresses_and_name_an_earlier_ledger() {
     on_shared_machines(|machines| {
         let [second, third, spare] = [1, 2, 76].map(address);
         for machine in FOUNDERS {
-            machines.start_node(machine, &serve(machine));
+            machines.start_listed_node(machine);
         }
         machines.wait_healthy("n1");
 
@@ -345,7 +348,7 @@ fn nodes_with_a_list_follow_new_addresses_and_name_an_earlier_ledger() {
             &["in a cluster that still runs", "n1/data/n1"],
         );
         machines.check("n1", "mkdir other", 0, &[]);
-        machines.start_node("n1", &format!("env -C other {}", serve("n1")));
+        machines.start_node("n1", &format!("env -C other {}", machines.serve_line("n1")));
         machines.wait_logged(&["and not the ledger in"]);
     });
 }

@@ -14,7 +14,7 @@ const AVIF: &[u8] = include_bytes!("testdata/photo.avif");
 #[test]
 fn each_upload_is_probed_once_and_decoded_once() {
     let mut cluster = Cluster::configured(1, &[]);
-    let library = compile_preload("log_spawns").unwrap();
+    let library = compile_preload("log_spawns");
     let log = cluster.dir().join("spawns");
     cluster.nodes[0].env = [library, vec![("SPAWN_LOG", log.clone())]].concat();
     cluster.start(0);

@@ -8,6 +8,7 @@ use std::process::{Command, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use stegcluster_api::recipients::RecipientList;
+use stegcluster_fixtures::has_terminal;
 use stegcluster_stego::default_cover;
 
 use crate::support::{BINARY, Cluster, TIMEOUT, command, poll};
@@ -206,6 +207,9 @@ fn ctrl_c_says_interrupted() {
 
 #[test]
 fn backup_passes_through_any_pipe_but_not_through_a_terminal() {
+    if !has_terminal() {
+        return;
+    }
     let office = Office::new();
     office.expect("$S mark kit/a.png --for anna --out /dev/stdout > copy", 0, "strong");
     office.expect(
@@ -261,6 +265,9 @@ fn backup_arrives_unchanged_or_is_refused() {
 
 #[test]
 fn commands_use_pipes_and_spare_the_terminal() {
+    if !has_terminal() {
+        return;
+    }
     let office = Office::new();
     office.expect("echo anna | $S mark kit/a.png --for-file - --out - > copy", 0, "strong");
     office.expect(

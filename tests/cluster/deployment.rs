@@ -79,7 +79,7 @@ fn health_check_of_the_image_finds_its_node_and_reports_readiness() {
 fn wrong_clock_shows_in_the_status_the_metrics_and_each_mark() {
     const WARNING: &str = "the clock of n1 seems to be 365 days ahead";
     let mut cluster = Cluster::configured(3, &[]);
-    let library = crate::support::compile_preload("shift_clock").unwrap();
+    let library = crate::support::compile_preload("shift_clock");
     let shift = cluster.dir().join("shift");
     cluster.nodes[0].env = [library, vec![("CLOCK_SHIFT", shift.clone())]].concat();
     // The clock is wrong from the start, so only the peers can reveal that.

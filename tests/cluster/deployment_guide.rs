@@ -1,16 +1,32 @@
 //! Runs the four tests of the old deployment guide (see docs/MIGRATE.md) on three machines.
 
-use crate::laptops::invite;
-use crate::machines::{FOUNDERS, Machines, on_machines, peers_of};
-use crate::support::leaders;
+use stegcluster_api::cluster::ClusterStatus;
+
+use crate::machines::{FOUNDERS, Machines, Network, on_machines, on_network, peers_of};
+use crate::netns::Lan;
+use crate::support::{TIMEOUT, leaders, poll, serial_lock};
 
 /// All that a bare laptop has: a shell, curl, and a part of coreutils.
 const BARE_TOOLS: &str = "sh curl cat chmod cut head mkdir mv rm sha256sum sync tee uname";
 
-/// Returns the guide's `serve` command for a machine.
-pub fn serve(machine: &str) -> String {
-    let peers = "n1=10.0.0.1:8081,n2=10.0.0.2:8082,n3=10.0.0.3:8083";
-    format!("stegcluster serve --id {machine} --peers {peers}")
+/// The load of test 3.
+#[derive(Clone, Copy)]
+enum Load {
+    /// The guide's 4,000 requests.
+    Whole,
+    /// As many requests as the failover needs, however fast the machine is.
+    UntilFailover,
+}
+
+/// Waits until the load has added some more records on `machine`.
+fn wait_for_load(machines: &Machines, machine: &str) {
+    const RECORDS: u64 = 100;
+    let count = || {
+        let status: ClusterStatus = machines.get(machine, "/cluster/status").unwrap().ok();
+        status.own().unwrap().test_records
+    };
+    let wanted = count() + RECORDS;
+    assert!(poll(TIMEOUT, || (count() >= wanted).then_some(())).is_some(), "{}", machines.logs());
 }
 
 #[track_caller]
@@ -21,8 +37,13 @@ fn assert_80_cols(text: &str) {
 /// Test 1.
 fn assert_single_node_leads(machines: &Machines) {
     let leader = r#""role":"Leader","responds":true,"healthy":true"#;
-    machines.wait("n2", "curl -sf 10.0.0.1:8081/cluster/status", 0, &[leader]);
-    machines.check("n2", "curl -sf 10.0.0.1:8081/healthz", 0, &["ok"]);
+    let status = poll(TIMEOUT, || {
+        let reply = machines.get("n1", "/cluster/status").ok()?;
+        String::from_utf8_lossy(&reply.body).contains(leader).then_some(reply.status)
+    });
+    assert_eq!(status, Some(200), "{}", machines.logs());
+    let health = machines.get("n1", "/healthz").unwrap();
+    assert!(health.status == 200 && health.text().contains("ok"), "{health:?}");
 }
 
 /// Test 2.
@@ -39,18 +60,18 @@ fn assert_cluster_forms(machines: &Machines) {
 }
 
 /// Test 3. Returns the machine of the killed leader, whose node stays down.
-fn kill_leader_under_load(machines: &mut Machines) -> &'static str {
+fn kill_leader_under_load(machines: &mut Machines, load: Load) -> &'static str {
     let old = machines.leader();
     let [follower, _] = peers_of(old);
     let nodes = machines.wait_healthy(old).nodes;
     let urls = Vec::from_iter(nodes.iter().map(|it| format!("http://{}:{}", it.ip, it.http_port)));
-    let flags = "--mode embed --num-clients 20 --reqs-per-client 200";
-    let load = format!(
-        "set -o pipefail; stegcluster bench {flags} --server-list {} | tee bench.txt",
-        urls.join(",")
-    );
-    machines.start_background(old, &load);
-    machines.wait("n1", "stegcluster status --json | grep -E 'test_records.: ?[0-9]{3}'", 0, &[]);
+    let (length, result) = match load {
+        Load::Whole => ("--reqs-per-client 200", "ok 4000, failed 0 "),
+        Load::UntilFailover => ("--duration 15m", ", failed 0 "),
+    };
+    let flags = format!("--mode embed --num-clients 20 {length} --server-list {}", urls.join(","));
+    machines.start_background(old, &format!("exec stegcluster bench {flags} > bench.txt"));
+    wait_for_load(machines, "n1");
     machines.check(follower, "stegcluster kill-leader", 0, &["writes resume"]);
     machines.wait_logged(&[
         &format!("failed to reach leader {old} (attempt 1)"),
@@ -59,8 +80,14 @@ fn kill_leader_under_load(machines: &mut Machines) -> &'static str {
         "received vote from n",
         "won election and became LEADER for term",
     ]);
-    machines.join_background();
-    let report = machines.check(old, "cat bench.txt", 0, &["ok 4000, failed 0", "leads from"]);
+    match load {
+        Load::Whole => machines.join_background(),
+        Load::UntilFailover => {
+            wait_for_load(machines, follower);
+            machines.interrupt_background();
+        }
+    }
+    let report = machines.check(old, "cat bench.txt", 0, &[result, "leads from"]);
     assert!(["\nn1 ", "\nn2 ", "\nn3 "].iter().all(|row| report.contains(row)), "{report}");
     old
 }
@@ -78,10 +105,9 @@ fn assert_five_failovers_pass(machines: &Machines) {
     assert!(machines.wait_healthy("n1").term >= term + 5);
 }
 
-#[test]
-fn nodes_with_a_list_pass_the_four_tests() {
-    on_machines(3, &[], |machines| {
-        machines.start_node("n1", &serve("n1"));
+fn assert_four_tests_pass(network: Network, load: Load) {
+    on_network(network, |machines| {
+        machines.start_listed_node("n1");
         assert_single_node_leads(machines);
         machines.wait_logged(&[
             "did not win election for term 1 (1/3 votes)",
@@ -90,25 +116,19 @@ fn nodes_with_a_list_pass_the_four_tests() {
         ]);
 
         // Two nodes wait for the third.
-        machines.start_node("n2", &serve("n2"));
-        let waiting = ["not formed yet, waiting for n3", "8081 Leader solo", "8082 Candidate solo"];
+        machines.start_listed_node("n2");
+        let first = format!("{} Leader solo", machines.http_port("n1"));
+        let second = format!("{} Candidate solo", machines.http_port("n2"));
+        let waiting = ["not formed yet, waiting for n3", &first, &second];
         assert_80_cols(&machines.wait("n2", "stegcluster status", 5, &waiting));
         let count = ["2 of 3 nodes respond, and all 3 are needed"];
         machines.check("n2", "stegcluster records list", 5, &count);
-        machines.start_node("n3", &serve("n3"));
+        machines.start_listed_node("n3");
         assert_cluster_forms(machines);
-        for machine in FOUNDERS {
-            // The limits and the disk of the test's machine may cause warnings.
-            let doctor = "cd / && stegcluster doctor || test $? = 3";
-            machines.check(machine, doctor, 0, &["runs on this host"]);
-        }
         machines.wait_logged(&["discovered peer n1", "discovered peer n3", "became LEADER"]);
 
-        let old = kill_leader_under_load(machines);
-        // `status` still works on the dead node's machine. Breaking the quorum needs `--allow-outage`.
-        let parts = ["DEGRADED", "DOWN", "could not verify"];
-        assert_80_cols(&machines.check(old, "cd / && stegcluster status", 3, &parts));
-        machines.check(old, "stegcluster failover-drill", 4, &["nobody can verify"]);
+        let old = kill_leader_under_load(machines, load);
+        // Breaking the quorum needs `--allow-outage`.
         let [other, _] = peers_of(old);
         machines.check(
             other,
@@ -117,13 +137,46 @@ fn nodes_with_a_list_pass_the_four_tests() {
             &["target: cluster", "--allow-outage"],
         );
         machines.check(other, "stegcluster kill-leader", 1, &["lose its quorum", "--allow-outage"]);
-        machines.start_node(old, &serve(old));
+        machines.start_listed_node(old);
 
         assert_five_failovers_pass(machines);
         machines.check(machines.leader(), "stegcluster kill-leader", 0, &["writes resume"]);
     });
 }
 
+#[test]
+fn nodes_with_a_list_pass_the_four_tests() {
+    let _lock = serial_lock();
+    let network = Lan::new("guide").map_or_else(|_| Network::loopback(), Network::Lan);
+    assert_four_tests_pass(network, Load::UntilFailover);
+}
+
+/// On a machine with namespaces, nothing else would test the way without them.
+#[test]
+fn four_tests_pass_on_loopback_with_the_whole_load() {
+    let _lock = serial_lock();
+    assert_four_tests_pass(Network::loopback(), Load::Whole);
+}
+
+#[test]
+fn commands_find_the_node_of_their_machine_even_after_its_crash() {
+    on_machines(3, &[], |machines| {
+        FOUNDERS.iter().for_each(|machine| machines.start_listed_node(machine));
+        machines.wait_formed();
+        for machine in FOUNDERS {
+            // The limits and the disk of the test's machine may cause warnings.
+            let doctor = "cd / && stegcluster doctor || test $? = 3";
+            machines.check(machine, doctor, 0, &["runs on this host"]);
+        }
+        let old = machines.leader();
+        machines.check(peers_of(old)[0], "stegcluster kill-leader", 0, &["writes resume"]);
+        let parts = ["DEGRADED", "DOWN", "could not verify"];
+        assert_80_cols(&machines.wait(old, "cd / && stegcluster status", 3, &parts));
+        machines.check(old, "stegcluster failover-drill", 4, &["nobody can verify"]);
+    });
+}
+
+#[cfg(target_os = "linux")]
 #[test]
 #[ignore = "needs the static binary; `make test-static` runs it"]
 fn bare_laptops_get_the_program_and_pass_the_four_tests() {
@@ -143,14 +196,14 @@ fn bare_laptops_get_the_program_and_pass_the_four_tests() {
         let other_build =
             "cp $(type -P stegcluster) other; echo >>other; ./other members invite --install";
         machines.check("n1", other_build, 1, &["runs another binary"]);
-        for (machine, line) in bare.into_iter().zip(invite(machines, "--install")) {
+        for (machine, line) in bare.into_iter().zip(crate::laptops::invite(machines, "--install")) {
             machines.start_node(machine, &line);
         }
         assert_cluster_forms(machines);
         machines.check("n2", download, 0, &["404"]);
         machines.check("n2", "stegcluster reader", 0, &["stegcluster-reader.html"]);
 
-        let old = kill_leader_under_load(machines);
+        let old = kill_leader_under_load(machines, Load::Whole);
         machines.start_node(old, "stegcluster serve");
         assert_five_failovers_pass(machines);
     });

@@ -15,22 +15,15 @@ use crate::support::{Client, Cluster, Preload, TIMEOUT, commit_all, compile_prel
 const EIO: i32 = 5;
 const EROFS: i32 = 30;
 
-/// Compiles the library once. Prints a warning and returns `None` if there is no C compiler.
-pub fn library() -> Option<&'static Preload> {
-    static LIBRARY: OnceLock<Option<Preload>> = OnceLock::new();
-    let compile = || match compile_preload("faulty_io") {
-        Ok(library) => Some(library),
-        Err(error) => {
-            skip(&format!("faulty disks need a C compiler, cc: {error}"));
-            None
-        }
-    };
-    LIBRARY.get_or_init(compile).as_ref()
+/// Compiles the library once.
+pub fn library() -> &'static Preload {
+    static LIBRARY: OnceLock<Preload> = OnceLock::new();
+    LIBRARY.get_or_init(|| compile_preload("faulty_io"))
 }
 
-/// Starts `size` nodes with I/O fault injection. Returns `None` if there is no C compiler.
-pub fn faulty_cluster(size: usize) -> Option<Cluster> {
-    let library = library()?;
+/// Starts `size` nodes with I/O fault injection.
+fn faulty_cluster(size: usize) -> Cluster {
+    let library = library();
     let mut cluster = Cluster::configured(size, &["solo_after=never"]);
     for index in 0..size {
         let control = control_file(&cluster, index);
@@ -38,7 +31,7 @@ pub fn faulty_cluster(size: usize) -> Option<Cluster> {
         cluster.start(index);
     }
     cluster.wait_healthy();
-    Some(cluster)
+    cluster
 }
 
 fn control_file(cluster: &Cluster, index: usize) -> PathBuf {
@@ -46,7 +39,7 @@ fn control_file(cluster: &Cluster, index: usize) -> PathBuf {
 }
 
 /// Applies `rule` to the node's files from now on.
-pub fn inject(cluster: &Cluster, index: usize, rule: &str) {
+fn inject(cluster: &Cluster, index: usize, rule: &str) {
     let file = control_file(cluster, index);
     let new = file.with_extension("new");
     fs::write(&new, rule).unwrap();
@@ -80,7 +73,7 @@ fn commit_some(clients: &[Client], prefix: &str) -> BTreeSet<String> {
 /// Injects `rule` into the leader, which must log `message` and exit. Then clears the fault and
 /// checks that the node rejoins without data loss.
 fn assert_leader_exits(rule: &str, message: &str) {
-    let Some(mut cluster) = faulty_cluster(3) else { return };
+    let mut cluster = faulty_cluster(3);
     let old = cluster.wait_healthy();
     let (term, old_id) = (cluster.term(old), cluster.own_status(old).and_then(|own| own.raft_id));
     let all: Vec<Client> = cluster.nodes.iter().map(|node| node.client.clone()).collect();
@@ -136,7 +129,7 @@ fn write_torn_by_a_crash_loses_no_record() {
 
 #[test]
 fn node_exits_on_a_read_error() {
-    let Some(mut cluster) = faulty_cluster(3) else { return };
+    let mut cluster = faulty_cluster(3);
     let leader = cluster.wait_healthy();
     let node = (leader + 1) % 3;
     // A starting node caches a few blocks of its ledger, so the records must fill many more.

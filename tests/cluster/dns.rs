@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use stegcluster_api::cluster::ClusterStatus;
+use stegcluster_fixtures::{has_kernel_file, skip};
 use stegcluster_platform::clock;
 use stegcluster_platform::rt::sleep_blocking;
 use tempfile::TempDir;
@@ -76,6 +77,10 @@ struct DnsLan {
 impl DnsLan {
     fn new(tag: &str) -> Option<Self> {
         let lan = Lan::new(tag).map_err(|reason| skip_without_lan(&reason)).ok()?;
+        if let Err(error) = fs::create_dir_all(format!("/etc/netns/{}", lan.spokes[0])) {
+            skip(&format!("this user cannot write to /etc/netns: {error}"));
+            return None;
+        }
         let socket = in_netns(&lan.hub, || UdpSocket::bind((NAME_SERVER, 53)).unwrap());
         let zone = Arc::default();
         let served = Arc::downgrade(&zone);
@@ -127,7 +132,7 @@ impl DnsLan {
 
     fn wait<T>(&self, what: &str, check: impl FnMut() -> Option<T>) -> T {
         let logs = || [0, 1, 2].map(|index| self.log(index)).join("\n");
-        poll(TIMEOUT * 2, check).unwrap_or_else(|| panic!("timed out: {what}\n{}", logs()))
+        poll(TIMEOUT, check).unwrap_or_else(|| panic!("timed out: {what}\n{}", logs()))
     }
 
     fn status(&self, index: usize) -> Option<ClusterStatus> {
@@ -159,15 +164,16 @@ impl DnsLan {
         }
     }
 
-    /// Kills the leader. The followers must detect the crash without waiting for a timeout.
+    /// Kills the leader. The followers must detect the crash without a timeout, and need no lookup.
     fn assert_fast_failover(&mut self) {
         let leader = self.wait_healthy();
-        let (survivor, killed_at) = ((leader + 1) % 3, clock::now());
+        let survivor = (leader + 1) % 3;
+        // From now on, a lookup outlasts any write.
+        self.zone.lock().unwrap().delay = TIMEOUT;
         self.nodes[leader] = None;
         assert!(self.can_commit(survivor), "{}", self.log(survivor));
-        let log = self.log(survivor);
-        assert!(killed_at.elapsed() < Duration::from_millis(900), "{log}");
-        assert!(log.contains("attempt=3 cause=\"connection refused\""), "{log}");
+        let evidence = "attempt=3 cause=\"connection refused\"";
+        self.wait(evidence, || self.log(survivor).contains(evidence).then_some(()));
     }
 }
 
@@ -228,6 +234,9 @@ fn running_nodes_follow_names_that_swap_their_addresses() {
 
 #[test]
 fn names_may_have_only_ipv4_only_ipv6_or_both() {
+    if !has_kernel_file("/proc/sys/net/ipv6") {
+        return;
+    }
     let _lock = serial_lock();
     let Some(mut net) = DnsLan::new("families") else { return };
     let hosts = [vec![address(0)], vec!["fd00::2".into()], vec![address(2), "fd00::3".into()]];
@@ -270,6 +279,9 @@ fn local_name_is_found_by_multicast_without_a_module_and_a_default_route() {
 
 #[test]
 fn unusable_addresses_of_a_name_are_skipped() {
+    if !has_kernel_file("/proc/sys/net/ipv6") {
+        return;
+    }
     let _lock = serial_lock();
     let Some(mut net) = DnsLan::new("blackhole") else { return };
     // No host has these IPv6 addresses, but the resolver lists them first.

@@ -86,7 +86,8 @@ fn start_lying_device(machines: &Machines) -> Arc<Mutex<Vec<String>>> {
             json!({ "responds": true, "healthy": true, "version": LIE, "last_error": LIE }),
         );
     }
-    let listener = in_netns(&machines.lan.spokes[2], || TcpListener::bind("0.0.0.0:8081").unwrap());
+    let listener =
+        in_netns(&machines.lan().spokes[2], || TcpListener::bind("0.0.0.0:8081").unwrap());
     let requests = Arc::<Mutex<Vec<String>>>::default();
     let received = Arc::clone(&requests);
     let respond = move |mut stream: TcpStream| {

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use crate::support::{Client, Cluster, TIMEOUT, commit_all, leaders, poll};
 
@@ -93,10 +92,10 @@ fn acknowledged_records_survive_a_crash_of_all_nodes() {
 #[test]
 fn followers_learn_of_a_commit_before_the_next_heartbeat() {
     let timings = [
-        "timings.heartbeat_interval_ms=20000",
-        "timings.election_timeout_min_ms=70000",
-        "timings.election_timeout_max_ms=80000",
-        "solo_after=100s",
+        "timings.heartbeat_interval_ms=200000",
+        "timings.election_timeout_min_ms=700000",
+        "timings.election_timeout_max_ms=800000",
+        "solo_after=1000s",
     ];
     let cluster = Cluster::formed(3, &timings);
     let leader = cluster.wait_healthy();
@@ -105,9 +104,8 @@ fn followers_learn_of_a_commit_before_the_next_heartbeat() {
         // Commit a single record, so that no later append can carry the commit index.
         let ids = commit_all(&[&cluster.nodes[leader].client], &format!("last-{round}"), 1);
         let path = format!("/api/records/{}?consistency=stale", ids.first().unwrap());
-        let reply = poll(Duration::from_secs(5), || {
-            follower.client.get(&path).ok().filter(|reply| reply.status == 200)
-        });
+        let reply =
+            poll(TIMEOUT, || follower.client.get(&path).ok().filter(|reply| reply.status == 200));
         assert!(reply.is_some(), "{} does not learn of {path}", follower.name);
     }
 }

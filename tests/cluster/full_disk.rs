@@ -32,16 +32,18 @@ fn wait_for_new_leader(cluster: &Cluster, old: usize) {
     });
 }
 
+/// This fault outlasts a test, so only a restart ends it.
+const LASTING_FULL_DISK: &str = r#"{"action":"disk-full","duration_ms":600000}"#;
+
 #[test]
 fn leader_with_a_full_disk_steps_down_and_returns_by_itself() {
-    let cluster = Cluster::formed(3, &[]);
+    let mut cluster = Cluster::formed(3, &[]);
     let old = cluster.wait_healthy();
     let term = cluster.term(old);
     let all: Vec<&Client> = cluster.nodes.iter().map(|node| &node.client).collect();
     let mut acknowledged = commit_all(&all, "before", 9);
-    cluster.nodes[old].client.fail(r#"{"action":"disk-full","duration_ms":3000}"#);
+    cluster.nodes[old].client.fail(LASTING_FULL_DISK);
     wait_for_new_leader(&cluster, old);
-    acknowledged.extend(commit_all(&others(&cluster, old), "meanwhile", 9));
     // Peers keep reporting the node's last known condition.
     let name = cluster.nodes[old].name.clone();
     let survivor = others(&cluster, old)[0].clone();
@@ -51,26 +53,33 @@ fn leader_with_a_full_disk_steps_down_and_returns_by_itself() {
         (!node.healthy && node.role == Role::Unknown).then_some(node.condition)
     });
     assert_eq!(condition, Some(Some(NodeCondition::FullDisk)));
-    // The node rejoins without a process restart.
-    cluster.wait_healthy();
+    acknowledged.extend(commit_all(&others(&cluster, old), "meanwhile", 9));
+    cluster.kill(old);
+    cluster.start(old);
+    let new = cluster.wait_healthy();
     assert!(cluster.term(old) > term);
-    cluster.assert_replicated(&acknowledged);
-    let log = cluster.nodes[old].log();
+
+    // Once there is space again, a node rejoins without a new process.
+    cluster.nodes[new].client.fail(r#"{"action":"disk-full","duration_ms":3000}"#);
     for message in ["this node has stopped serving", "restarting"] {
-        assert!(log.contains(message), "{message}: {log}");
+        cluster.wait_for_log(new, message);
     }
+    cluster.wait_healthy();
+    cluster.assert_replicated(&acknowledged);
 }
 
 #[test]
 fn follower_with_a_full_disk_does_not_depose_the_leader() {
-    let cluster = Cluster::formed(3, &[]);
+    let mut cluster = Cluster::formed(3, &[]);
     let leader = cluster.wait_healthy();
     let (term, follower) = (cluster.term(leader), (leader + 1) % 3);
-    cluster.nodes[follower].client.fail(r#"{"action":"disk-full","duration_ms":3000}"#);
+    cluster.nodes[follower].client.fail(LASTING_FULL_DISK);
     let survivors = others(&cluster, follower);
-    let acknowledged = commit_all(&survivors, "meanwhile", 20);
     let degraded = || survivors[0].status().filter(|status| status.can_lose == 0);
     assert!(poll(TIMEOUT, degraded).is_some(), "the cluster must count the follower as lost");
+    let acknowledged = commit_all(&survivors, "meanwhile", 20);
+    cluster.kill(follower);
+    cluster.start(follower);
     assert_eq!((cluster.wait_healthy(), cluster.term(leader)), (leader, term));
     cluster.assert_replicated(&acknowledged);
 }

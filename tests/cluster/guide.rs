@@ -22,7 +22,7 @@
 
 use std::process::{Command, Output};
 
-use stegcluster_fixtures::skip;
+use stegcluster_fixtures::has_tools;
 use tempfile::TempDir;
 
 use crate::machines::{FOUNDERS, MACHINES, Machines, on_machines, static_binary};
@@ -220,8 +220,8 @@ fn readme_sections_about_images_depend_on_no_other() {
 #[test]
 fn demo_passes() {
     let _lock = serial_lock();
-    if Command::new("jpegtran").arg("-version").output().is_err() {
-        return skip("jpegtran is not installed");
+    if !has_tools(&["jpegtran", "djpeg", "cjpeg"]) {
+        return;
     }
     let dir = TempDir::new().unwrap();
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/demo.sh");

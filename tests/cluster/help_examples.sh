@@ -15,9 +15,9 @@ localised() {
     s/^stegcluster (failover-drill|records forget)/& --yes/; s/^stegcluster bench --mode/stegcluster bench --clients 2 --reqs 2 --mode/' <<< "$1"
 }
 
-# Repeats a command until it succeeds, for up to 30 seconds.
+# Repeats a command until it succeeds, for up to a minute.
 await() {
-  local deadline=$((SECONDS + 30))
+  local deadline=$((SECONDS + 60))
   until "$@" > await.log 2>&1; do
     if ((SECONDS > deadline)); then cat await.log; return 1; fi
     sleep 0.05

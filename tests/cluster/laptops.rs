@@ -49,7 +49,7 @@ fn contains(bytes: &[u8], part: &[u8]) -> bool {
 fn start_capture(machines: &Machines) -> thread::JoinHandle<Vec<u8>> {
     let protocol = Protocol::from(i32::from(ALL_PROTOCOLS));
     let open = || Socket::new(Domain::PACKET, Type::RAW, Some(protocol)).unwrap();
-    let mut socket = in_netns(&machines.lan.hub, open);
+    let mut socket = in_netns(&machines.lan().hub, open);
     socket.set_read_timeout(Some(TIMEOUT + Duration::from_secs(1))).unwrap();
     thread::spawn(move || {
         let mut frames = Vec::new();
@@ -92,7 +92,7 @@ fn assert_only_a_valid_invitation_admits(machines: &Machines, used: &str) {
         (guessed, "mistyped or for another cluster"),
         (valid.replace("--id n4", "--id n6"), "start with --id n4"),
     ] {
-        machines.check("n4", &format!("timeout 20 {line}"), 2, &[cause]);
+        machines.check("n4", &format!("timeout 60 {line}"), 2, &[cause]);
     }
     machines.check("n4", "find . -name cluster.secret | wc -l", 0, &["0"]);
     let logs = machines.logs();
@@ -102,7 +102,7 @@ fn assert_only_a_valid_invitation_admits(machines: &Machines, used: &str) {
         assert!(logs.lines().any(is_entry), "{event}: {logs}");
     }
     machines.check("n1", "stegcluster members remove n4", 0, &["may no longer join"]);
-    machines.check("n4", &format!("timeout 20 {valid}"), 2, &["withdrawn"]);
+    machines.check("n4", &format!("timeout 60 {valid}"), 2, &["withdrawn"]);
 }
 
 fn assert_stranger_gets_no_names(machines: &Machines) {
@@ -139,6 +139,11 @@ fn assert_stranger_gets_no_names(machines: &Machines) {
 #[test]
 fn three_laptops_join_with_four_commands_and_follow_a_new_subnet() {
     on_machines(4, &[], |machines| {
+        if let Err(error) = Socket::new(Domain::PACKET, Type::RAW, None) {
+            return stegcluster_fixtures::skip(&format!(
+                "this user cannot capture packets: {error}"
+            ));
+        }
         let lines = form_with_four_commands(machines);
         for machine in FOUNDERS {
             // A healthy join advises no repair.
@@ -208,7 +213,7 @@ fn running_laptops_follow_new_addresses_and_a_guest_inherits_no_rights() {
         let read =
             format!("curl -so /dev/null -w '%{{http_code}}' {}:8081/api/v1/records", address(22));
         machines.check("n3", &read, 0, &["200"]);
-        machines.lan.set_link(2, "down");
+        machines.lan().set_link(2, "down");
         machines.set_address("n4", &address(21));
         machines.wait_for_output("n4", &read, "403");
     });
@@ -230,7 +235,7 @@ fn invitation_works_despite_a_vpn_a_bridge_and_a_sleeping_member() {
         form(machines);
 
         let line = invite(machines, "n4").remove(0);
-        machines.lan.set_link(0, "down");
+        machines.lan().set_link(0, "down");
         machines.start_node("n4", &line);
         machines.wait_for_output(
             "n2",
@@ -258,7 +263,7 @@ fn laptop_that_has_lost_its_data_founds_nothing_and_returns_under_its_name() {
             "serve --init --data-dir elsewhere",
             "serve --peers n1=10.0.0.1",
         ] {
-            let line = format!("timeout 20 stegcluster {line}");
+            let line = format!("timeout 60 stegcluster {line}");
             machines.check("n1", &line, 2, &["`stegcluster members invite n1`"]);
         }
         // While no peer responds, the node can only warn.
@@ -279,7 +284,7 @@ fn laptop_that_has_lost_its_data_founds_nothing_and_returns_under_its_name() {
 
         // A used line shows the cluster which member has lost its data.
         assert!(machines.stop_nodes("n3"));
-        machines.check("n3", &format!("rm -r {NODE_DIR}; timeout 20 {}", lines[1]), 2, &["used"]);
+        machines.check("n3", &format!("rm -r {NODE_DIR}; timeout 60 {}", lines[1]), 2, &["used"]);
         machines.wait_for_output("n1", "stegcluster status --json | jq -c .lost_data", r#"["n3"]"#);
         let [line] = &invite(machines, "")[..] else { panic!("not exactly one line") };
         assert!(line.contains("--id n3"), "{line}");
@@ -334,11 +339,11 @@ fn restart_keeps_the_listen_address_and_solo_after() {
         machines.check("n1", "cat log", 0, &["keeping --solo-after never from the last start"]);
 
         machines.check("n1", &private("del"), 0, &[]);
-        machines.check("n1", "timeout 20 stegcluster serve", 2, &["listens only on 10.8.0.1"]);
+        machines.check("n1", "timeout 60 stegcluster serve", 2, &["listens only on 10.8.0.1"]);
         let open = "stegcluster serve --listen 0.0.0.0";
         machines.check(
             "n1",
-            &format!("timeout 20 {open}"),
+            &format!("timeout 60 {open}"),
             2,
             &["last ran with --listen 10.8.0.1"],
         );
@@ -414,7 +419,7 @@ fn wrong_id_and_an_isolating_hotspot_are_named() {
             assert!(!text.contains("has moved"), "{text}");
         }
         for index in [0, 1] {
-            machines.lan.set_link(index, "down");
+            machines.lan().set_link(index, "down");
         }
         for script in ["cat log", "stegcluster status", "stegcluster doctor"] {
             machines.wait_for_output("n3", script, "isolates its clients");

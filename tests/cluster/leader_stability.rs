@@ -76,8 +76,7 @@ fn leader_unreachable_by_one_follower_is_not_deposed() {
             format!(r#"{{"action":"isolate","peers":["{name}"],"direction":"{direction}"}}"#);
         cluster.nodes[leader].client.fail(&fault);
         committed.extend(assert_stable(&cluster, (leader, term), &[leader, other], direction));
-        // Sanity check: the follower must have detected the fault.
-        assert!(detections() > before, "{direction}: {name} did not detect the fault");
+        cluster.wait("the follower detects the fault", |_| (detections() > before).then_some(()));
         cluster.nodes[leader].client.restore();
         assert_eq!((cluster.wait_healthy(), cluster.term(isolated)), (leader, term), "{direction}");
     }

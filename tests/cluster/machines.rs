@@ -1,5 +1,5 @@
 //! Simulates several machines in one network. Each has a network namespace, a home directory and a
-//! shell. Begin with [`on_machines`].
+//! shell. Begin with [`on_machines`]. Without namespaces, [`on_network`] can put them on loopback.
 //!
 //! The machines run the development build, or the binary that `STEGCLUSTER_TEST_BINARY` names. In a
 //! script, `10.0.0.1` stands for the address of `n1`, and so on.
@@ -9,13 +9,14 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
 
+use itertools::Itertools as _;
 use rustix::process::{Pid, Signal, kill_process};
 use stegcluster_api::cluster::ClusterStatus;
-use stegcluster_fixtures::skip;
+use stegcluster_fixtures::has_tools;
 use tempfile::TempDir;
 
-use crate::netns::{Lan, address, skip_without_lan};
-use crate::support::{BINARY, TIMEOUT, poll, serial_lock};
+use crate::netns::{Lan, address, in_netns, skip_without_lan};
+use crate::support::{BINARY, Client, Reply, TIMEOUT, free_port, poll, serial_lock};
 
 pub const MACHINES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
 /// The machines of an ordinary cluster.
@@ -29,13 +30,20 @@ const TOOLS: [&str; 4] = ["curl", "jpegtran", "jq", "openssl"];
 /// namespaces are unavailable.
 pub fn on_machines(count: usize, tools: &[&str], test: impl FnOnce(&mut Machines)) {
     let _lock = serial_lock();
-    let has = |tool: &&str| Command::new(tool).arg("--version").output().is_ok();
-    if let Some(missing) = TOOLS.iter().chain(tools).find(|tool| !has(tool)) {
-        return skip(&format!("{missing} is not installed"));
+    if !has_tools(&[&TOOLS, tools].concat()) {
+        return;
     }
-    let lan = match Lan::with_hosts("machines", count) {
-        Ok(lan) => lan,
-        Err(reason) => return skip_without_lan(&reason),
+    match Lan::with_hosts("machines", count) {
+        Ok(lan) => on_network(Network::Lan(lan), test),
+        Err(reason) => skip_without_lan(&reason),
+    }
+}
+
+/// Runs `test` on fresh machines in `network`. The caller holds the [`serial_lock`].
+pub fn on_network(network: Network, test: impl FnOnce(&mut Machines)) {
+    let count = match &network {
+        Network::Lan(lan) => lan.spokes.len(),
+        Network::Loopback(ports) => ports.len(),
     };
     // Some tests run commands as other users, who may be unable to reach the build directory.
     let dir = TempDir::new().unwrap();
@@ -44,7 +52,8 @@ pub fn on_machines(count: usize, tools: &[&str], test: impl FnOnce(&mut Machines
     let link = dir.path().join("stegcluster");
     fs::hard_link(&binary, &link).or_else(|_| fs::copy(&binary, &link).map(drop)).unwrap();
 
-    let mut machines = Machines { lan, profile: None, dir, nodes: Vec::new(), background: None };
+    let mut machines =
+        Machines { network, profile: None, dir, nodes: Vec::new(), background: None };
     for machine in &MACHINES[..count] {
         fs::create_dir(machines.home(machine)).unwrap();
         fs::write(machines.home(machine).join("photo.jpg"), PHOTO).unwrap();
@@ -85,9 +94,27 @@ impl Transcript {
     }
 }
 
+/// What connects the machines.
+pub enum Network {
+    Lan(Lan),
+    /// The [`FOUNDERS`] share this machine's loopback interface, each with ports of its own.
+    Loopback([Ports; 3]),
+}
+
+impl Network {
+    pub fn loopback() -> Self {
+        Self::Loopback(FOUNDERS.map(|_| Ports { http: free_port(), raft: free_port() }))
+    }
+}
+
+pub struct Ports {
+    http: u16,
+    raft: u16,
+}
+
 /// The machines and their processes.
 pub struct Machines {
-    pub lan: Lan,
+    network: Network,
     /// A script that each shell reads first.
     pub profile: Option<PathBuf>,
     dir: TempDir,
@@ -97,6 +124,44 @@ pub struct Machines {
 }
 
 impl Machines {
+    pub fn lan(&self) -> &Lan {
+        match &self.network {
+            Network::Lan(lan) => lan,
+            Network::Loopback(_) => panic!("this test needs `on_machines`"),
+        }
+    }
+
+    /// Returns the deployment guide's `serve` command for a machine.
+    pub fn serve_line(&self, machine: &str) -> String {
+        let peers = match &self.network {
+            Network::Lan(_) => "n1=10.0.0.1:8081,n2=10.0.0.2:8082,n3=10.0.0.3:8083".to_owned(),
+            Network::Loopback(ports) => {
+                let peers = FOUNDERS.iter().zip(ports);
+                peers
+                    .map(|(name, it)| format!("{name}=127.0.0.1:{}/{}", it.http, it.raft))
+                    .join(",")
+            }
+        };
+        format!("stegcluster serve --id {machine} --peers {peers}")
+    }
+
+    /// Returns the client port that [`Self::serve_line`] gives to a machine.
+    pub fn http_port(&self, machine: &str) -> u16 {
+        match &self.network {
+            Network::Lan(_) => 8081 + index_of(machine) as u16,
+            Network::Loopback(ports) => ports[index_of(machine)].http,
+        }
+    }
+
+    /// Requests `path` from the node of a machine, as another device in the network would.
+    pub fn get(&self, machine: &str, path: &str) -> Result<Reply, String> {
+        let get = |ip: &str| Client::new(ip, self.http_port(machine)).get(path);
+        match &self.network {
+            Network::Lan(lan) => in_netns(&lan.hub, || get(&address(index_of(machine)))),
+            Network::Loopback(_) => get("127.0.0.1"),
+        }
+    }
+
     pub fn home(&self, machine: &str) -> PathBuf {
         self.dir.path().join(machine)
     }
@@ -113,9 +178,17 @@ impl Machines {
         let restore_env = "[ ! -f .environment ] || { . ./.environment; cd \"$PWD\"; }";
         let script = format!("{restore_env}\n{script}");
         let path = std::env::var("PATH").unwrap_or_default();
-        let mut command = Command::new("ip");
+        let mut command = Command::new("env");
+        match &self.network {
+            Network::Lan(lan) => {
+                command.args(["ip", "netns", "exec", &lan.spokes[index_of(machine)]])
+            }
+            // Otherwise a command could discover the user's real cluster, and kill its leader.
+            Network::Loopback(_) => {
+                command.arg(format!("STEGCLUSTER_SERVERS=127.0.0.1:{}", self.http_port(machine)))
+            }
+        };
         stegcluster_fixtures::without_user_settings(&mut command)
-            .args(["netns", "exec", &self.lan.spokes[index_of(machine)]])
             .args(["bash", "-c", &script])
             .current_dir(self.home(machine))
             .env("PATH", format!("{}:{path}", self.dir.path().display()))
@@ -207,6 +280,11 @@ impl Machines {
         MACHINES[index_of(self.wait_healthy("n1").leader_id.unwrap().as_str())]
     }
 
+    /// Starts a node with [`Self::serve_line`].
+    pub fn start_listed_node(&mut self, machine: &str) {
+        self.start_node(machine, &self.serve_line(machine));
+    }
+
     /// Starts a process that keeps running. Its standard error goes to the file `log`.
     pub fn start_node(&mut self, machine: &str, script: &str) {
         let log = File::options().create(true).append(true).open(self.home(machine).join("log"));
@@ -244,6 +322,13 @@ impl Machines {
         assert!(status.success(), "the background command exited with {status}: {}", self.logs());
     }
 
+    /// Ends the command of [`Self::start_background`] as Ctrl-C would.
+    pub fn interrupt_background(&mut self) {
+        let mut load = self.background.take().expect("a background command is running");
+        kill_process(Pid::from_child(&load), Signal::INT).unwrap();
+        assert_eq!(load.wait().unwrap().code(), Some(130), "{}", self.logs());
+    }
+
     pub fn logs(&self) -> String {
         let read = |machine| fs::read_to_string(self.home(machine).join("log"));
         MACHINES.iter().filter_map(|machine| read(machine).ok()).collect()
@@ -261,7 +346,7 @@ impl Machines {
     pub fn set_address(&self, machine: &str, ip: &str) {
         self.check(machine, &format!("ip addr flush eth0; ip addr add {ip}/24 dev eth0"), 0, &[]);
         // A hotspot's clients announce their new addresses, which has the same effect.
-        for machine in &MACHINES[..self.lan.spokes.len()] {
+        for machine in &MACHINES[..self.lan().spokes.len()] {
             self.check(machine, "ip neigh flush all", 0, &[]);
         }
     }

@@ -4,6 +4,10 @@
 //! own ports and directory. `.config/nextest.toml` says which tests may run side by side.
 
 #![allow(clippy::unwrap_used, reason = "test code")]
+#![cfg_attr(
+    not(target_os = "linux"),
+    allow(unused, reason = "some helpers serve only tests of Linux")
+)]
 
 mod admin;
 mod admin_origin;
@@ -19,7 +23,6 @@ mod commands;
 mod decoder_processes;
 mod delivery;
 mod deployment;
-#[cfg(target_os = "linux")]
 mod deployment_guide;
 #[cfg(target_os = "linux")]
 mod disks;
@@ -41,11 +44,9 @@ mod laptops;
 mod leader_stability;
 mod leader_transfer;
 mod life_cycle;
-#[cfg(target_os = "linux")]
 mod machines;
 mod members;
 mod missing_files;
-#[cfg(target_os = "linux")]
 mod netns;
 #[cfg(target_os = "linux")]
 #[path = "../it/pages.rs"]

@@ -2,12 +2,9 @@
 //! are skipped without root and iproute2.
 
 use std::collections::BTreeSet;
-use std::fs::File;
-use std::os::fd::AsFd as _;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use stegcluster_api::cluster::{NodeCondition, Role};
 
 use crate::deployment::metric;
@@ -39,6 +36,8 @@ impl Lan {
         let spokes = (1..=hosts).map(|number| name(&format!("n{number}"))).collect();
         let lan = Self { hub: name("hub"), spokes };
         ip(&["netns", "add", &lan.hub])?;
+        // This mounts /sys, which some containers forbid.
+        ip(&["netns", "exec", &lan.hub, "true"])?;
         let hub = ["-n", &lan.hub];
         let in_hub = |args: &[&str]| ip(&[&hub[..], args].concat());
         in_hub(&["link", "set", "lo", "up"])?;
@@ -122,14 +121,25 @@ fn ip(args: &[&str]) -> Result<(), String> {
     Err(format!("ip {}: {}", args.join(" "), stderr.trim()))
 }
 
+#[cfg(target_os = "linux")]
+fn enter(netns: &str) {
+    use std::os::fd::AsFd as _;
+
+    use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+
+    let file = std::fs::File::open(format!("/run/netns/{netns}")).unwrap();
+    move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
+}
+
+#[cfg(not(target_os = "linux"))]
+fn enter(netns: &str) {
+    unreachable!("only Linux can have created {netns}");
+}
+
 /// Runs `body` inside the namespace. Uses a new thread, so that the caller stays outside.
 pub fn in_netns<T: Send>(netns: &str, body: impl FnOnce() -> T + Send) -> T {
-    let enter = || {
-        let file = File::open(format!("/run/netns/{netns}")).unwrap();
-        move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
-    };
     let run = || {
-        enter();
+        enter(netns);
         body()
     };
     let joined = std::thread::scope(|scope| scope.spawn(run).join());
@@ -139,7 +149,7 @@ pub fn in_netns<T: Send>(netns: &str, body: impl FnOnce() -> T + Send) -> T {
 /// Reports a test that is skipped, because [`Lan::new`] failed for this `reason`.
 pub fn skip_without_lan(reason: &str) {
     stegcluster_fixtures::skip(&format!(
-        "namespaces need iproute2, and root or tests/with-namespaces.sh: {reason}"
+        "no network namespaces; see CONTRIBUTING.md#other-machines ({reason})"
     ));
 }
 

@@ -14,7 +14,6 @@ use stegcluster_api::codec::RecordsResponse;
 use stegcluster_api::ledger_check::{AckedWrite, LedgerDump, check};
 use stegcluster_platform::clock;
 
-#[cfg(target_os = "linux")]
 use crate::netns::{in_netns, with_lan};
 use crate::support::{Client, Cluster, TIMEOUT, poll};
 
@@ -97,9 +96,8 @@ impl Partition<'_> {
             let client = |index: usize| {
                 let netns = if index == self.isolated { self.netns } else { None };
                 scope.spawn(move || match netns {
-                    #[cfg(target_os = "linux")]
                     Some(netns) => in_netns(netns, || embed(index)),
-                    _ => embed(index),
+                    None => embed(index),
                 })
             };
             let clients: Vec<_> = (0..cluster.nodes.len()).map(client).collect();
@@ -178,7 +176,6 @@ fn partition_stores_only_the_embeds_of_the_majority() {
     partition.test(&cluster);
 }
 
-#[cfg(target_os = "linux")]
 #[test]
 fn failed_link_stores_only_the_embeds_of_the_majority() {
     with_lan("sides", &[], |lan, cluster| {

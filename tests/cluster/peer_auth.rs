@@ -4,7 +4,6 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::time::Duration;
 
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -439,7 +438,7 @@ fn cluster_with_a_secret_admits_only_nodes_that_know_it() {
         poll(TIMEOUT, || members(&fleet, &client).contains(&"n4".to_owned()).then_some(()));
     joined.expect("a node that knows the secret joins");
     round_trip(&client);
-    let statuses = client.statuses(Duration::from_secs(2));
+    let statuses = client.statuses(TIMEOUT);
     let warned = statuses.into_iter().flatten().find(|status| !status.warnings.is_empty());
     assert_eq!(warned.map(|status| status.warnings), None);
 }

@@ -62,6 +62,7 @@ fn node_whose_binary_was_deleted_decodes_freezes_and_restarts() {
     assert_eq!(process_name(&cluster.nodes[0].data_dir), "stegcluster");
     // The node rejects this fault if it cannot start the process that resumes it.
     client.fail(r#"{"action":"freeze","duration_ms":300}"#);
+    cluster.wait("the freeze ends", |_| (crate::stalls::ended_faults(client) == 1).then_some(()));
 }
 
 /// Starts `size` nodes, each as process 1. Returns `None` if this user may not do that.

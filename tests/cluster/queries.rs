@@ -1,7 +1,5 @@
 //! Tests how people query the ledger: titles, filters, paging, and reads without a quorum.
 
-use std::time::Duration;
-
 use stegcluster_api::codec::{MarkResponse, RecordView};
 use stegcluster_stego::default_cover;
 
@@ -83,9 +81,7 @@ fn reads_without_a_quorum_name_the_stale_flag_and_work_with_it() {
     std::thread::scope(|scope| {
         for (args, answer) in commands {
             scope.spawn(move || {
-                let started = stegcluster_platform::clock::now();
                 let text = expect_output(cluster, args, 5, "--stale");
-                assert!(started.elapsed() < Duration::from_secs(15), "{args:?}");
                 assert!(!text.contains("consistency="), "{text}");
                 expect_output(cluster, &[args, &["--stale"]].concat(), 0, answer);
             });

@@ -89,6 +89,9 @@ fn n3_warns(cluster: &Cluster) -> Option<bool> {
 
 #[test]
 fn old_data_directories_keep_their_records_keys_and_journal() {
+    if !stegcluster_fixtures::has_tools(&["tar", "gzip"]) {
+        return;
+    }
     RELEASES.iter().for_each(check_data_directories);
 }
 

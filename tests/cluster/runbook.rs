@@ -5,21 +5,18 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::guide::{GETTING_STARTED, expected_output, run};
 use crate::machines::{Machines, on_machines};
 use crate::pages::{Block, blocks};
-use crate::support::poll;
+use crate::support::{TIMEOUT, poll};
 
 const PAGES: [&str; 2] = ["RUNBOOK.md", "OPERATE.md"];
 const SCENARIOS: &str = "tests/cluster/runbook/scenarios.md";
 const PROFILE: &str = "tests/cluster/runbook/profile.sh";
 const MACHINES: usize = 5;
-/// How long a cluster may take to become healthy after a procedure.
-const HEALTHY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Makes the long examples shorter. `drills` tests each fault.
 const SHORTER: [(&str, &str); 4] = [
@@ -131,7 +128,7 @@ fn assert_healthy(machines: &Machines, procedure: &str) {
         let output = check();
         (output.status.success() && output.stdout.starts_with(b"healthy: ")).then_some(())
     };
-    if poll(HEALTHY_TIMEOUT, is_healthy).is_none() {
+    if poll(TIMEOUT, is_healthy).is_none() {
         let output = check();
         let printed =
             String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
@@ -161,9 +158,13 @@ impl Drop for Processes {
 #[allow(clippy::print_stderr, reason = "shown by the test harness, for a failed test only")]
 fn run_scenario(name: &str, tools: &[&str]) {
     let scenarios = sections(&read(SCENARIOS));
+    // The profile finds a supervised node through this file.
+    if !stegcluster_fixtures::has_kernel_file("/proc/thread-self/children") {
+        return;
+    }
     let start = scenarios.iter().position(|section| section.title == name).unwrap();
     on_machines(MACHINES, tools, |machines| {
-        let _processes = Processes(machines.lan.spokes.clone());
+        let _processes = Processes(machines.lan().spokes.clone());
         machines.profile = Some(path(PROFILE));
         let setup = blocks(GETTING_STARTED).into_iter().skip_while(|block| !block.is("afresh"));
         let setup = setup.take_while(|block| !block.is("stays"));

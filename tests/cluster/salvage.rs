@@ -239,7 +239,7 @@ fn truncated_wal_is_not_reported_as_complete() {
 
 #[test]
 fn unreadable_sector_does_not_stop_the_recovery() {
-    let Some(library) = crate::disks::library() else { return };
+    let library = crate::disks::library();
     let mut fixture = Fixture::new(false, false);
     let rules = fixture.reset(0).with_file_name("faults");
     fs::write(&rules, "read n1/store/0 10 2 5").unwrap();

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use rustix::fs::{Mode, OFlags};
 use rustix::process::{Pid, Signal, kill_process};
-use stegcluster_fixtures::skip;
+use stegcluster_fixtures::has_terminal;
 use stegcluster_platform::datadir::DataDir;
 
 use crate::support::{BINARY, Cluster, TIMEOUT, poll};
@@ -26,18 +26,15 @@ fn node_that_logs_to_a_file_survives_sighup() {
 
 #[test]
 fn node_exits_when_its_terminal_closes() {
+    if !has_terminal() {
+        return;
+    }
     let mut cluster = Cluster::configured(1, &[]);
     let line = format!("'{BINARY}' {}", cluster.args(0).join(" "));
     // `script` gives the node a terminal, which disappears when `script` is killed.
     let mut terminal = Command::new("script");
     terminal.args(["-qec", &line, "/dev/null"]).stdin(Stdio::null()).stdout(Stdio::null());
-    let mut terminal = match terminal.spawn() {
-        Ok(terminal) => terminal,
-        Err(error) => {
-            skip(&format!("needs `script` from util-linux: {error}"));
-            return;
-        }
-    };
+    let mut terminal = terminal.spawn().unwrap();
     let client = cluster.nodes[0].client.clone();
     let serves = poll(TIMEOUT, || client.status());
     terminal.kill().unwrap();

@@ -55,6 +55,9 @@ fn is_decoding(pid: u32) -> bool {
 
 #[test]
 fn decoder_ends_with_its_client_or_at_its_limit() {
+    if !stegcluster_fixtures::has_kernel_file("/proc/thread-self/children") {
+        return;
+    }
     let cluster = Cluster::formed(1, &[]);
     let node = &cluster.nodes[0];
 

@@ -18,9 +18,8 @@ const SHORT_TIMEOUTS: &[&str] = &[
     "timings.election_timeout_min_ms=500",
     "timings.election_timeout_max_ms=1000",
 ];
-/// Expected time from quorum loss to solo mode, with default settings.
-const SOLO_DELAY: std::ops::RangeInclusive<Duration> =
-    Duration::from_secs(5)..=Duration::from_millis(5300);
+/// The default time from the loss of the quorum to solo mode. The simulation checks the upper limit.
+const SOLO_AFTER: Duration = Duration::from_secs(5);
 const ISOLATE: &str = r#"{"action":"isolate"}"#;
 const SECRET: &[u8] = b"on my own";
 const ONE_OF_THREE: &str = "1 of 3 nodes responds, and 2 are needed";
@@ -31,16 +30,6 @@ fn status_of(reply: Result<Reply, String>) -> u16 {
 
 fn embed(client: &Client, headers: &[(&str, &str)]) -> Reply {
     client.form("/api/embed", headers, &[("file", SECRET)]).unwrap()
-}
-
-/// Returns a PNG file whose stego image takes almost no time to send.
-fn small_cover() -> Vec<u8> {
-    const SIDE: u32 = 64;
-    let samples = stegcluster_fixtures::images::noise(1, (SIDE * SIDE * 3) as usize);
-    let image = image::RgbImage::from_raw(SIDE, SIDE, samples).unwrap();
-    let mut file = std::io::Cursor::new(Vec::new());
-    image.write_to(&mut file, image::ImageFormat::Png).unwrap();
-    file.into_inner()
 }
 
 /// Asserts that an embed has succeeded, and says that it made no record.
@@ -92,19 +81,12 @@ fn first_node_of_three_goes_solo_after_five_seconds_and_stores_nothing() {
     let spawned = clock::now();
     cluster.start(0);
     let client = cluster.nodes[0].client.clone();
-    let up = poll(TIMEOUT, || client.get("/healthz").ok().map(|_| clock::now()));
-    let up = up.unwrap();
-    assert_eq!(status_of(client.get("/readyz?solo=true")), 503);
-    let ready = poll(TIMEOUT, || {
-        client
-            .get("/readyz?solo=true")
-            .ok()
-            .filter(|reply| reply.status == 200)
-            .map(|_| clock::now())
+    cluster.wait("the node enters solo mode", |_| {
+        let status = client.get("/readyz?solo=true").ok()?.status;
+        assert!(matches!(status, 200 | 503), "{status}");
+        (status == 200).then_some(())
     });
-    let ready = ready.expect("the node enters solo mode");
-    assert!(ready - spawned >= *SOLO_DELAY.start(), "after {:?}", ready - spawned);
-    assert!(ready - up <= *SOLO_DELAY.end(), "after {:?}", ready - up);
+    assert!(spawned.elapsed() >= SOLO_AFTER, "after {:?}", spawned.elapsed());
     wait_only_leader(&cluster, 0);
 
     assert_no_record(&embed(&client, &[]));
@@ -130,18 +112,12 @@ fn embed_on_a_newly_isolated_member_succeeds_after_five_seconds() {
     cluster.wait_solo(follower);
     client.restore();
     cluster.wait_healthy();
-    let cover = small_cover();
 
-    // The fault begins at some time between its request and the response.
     let requested_at = clock::now();
     client.fail(ISOLATE);
-    let confirmed_at = clock::now();
-    let reply = client.form("/api/embed", &[], &[("file", SECRET), ("cover", &cover)]).unwrap();
-    let at_least = confirmed_at.elapsed();
-    let at_most = requested_at.elapsed();
+    let reply = embed(client, &[]);
+    assert!(requested_at.elapsed() >= SOLO_AFTER, "after {:?}", requested_at.elapsed());
     assert_no_record(&reply);
-    assert!(at_most >= *SOLO_DELAY.start(), "too early, after at most {at_most:?}");
-    assert!(at_least <= *SOLO_DELAY.end(), "too late, after at least {at_least:?}");
     client.restore();
     cluster.wait_healthy();
 }

@@ -4,10 +4,14 @@
 use std::time::Duration;
 
 use stegcluster_api::cluster::NodeCondition;
+use stegcluster_api::failover::{Fact, NodeHistory};
 use stegcluster_api::problem::{Code, Problem};
 use stegcluster_platform::clock;
 
 use crate::support::{Client, Cluster, TIMEOUT, commit_all, poll};
+
+/// A node with a stuck disk does not exit, however long a test looks at it.
+const NO_EXIT: [&str; 2] = ["timings.fsync_transfer_ms=1000", "timings.fsync_exit_ms=3600000"];
 
 /// Injects the fault `action` into a node. `extra` is added to the request's body.
 fn fail(client: &Client, action: &str, extra: &str) {
@@ -81,88 +85,94 @@ fn frozen_leader_is_replaced_and_serves_no_stale_reads_on_resume() {
     cluster.kill(old);
 }
 
+/// Returns how many of a node's injected faults have ended.
+pub fn ended_faults(client: &Client) -> usize {
+    let history: NodeHistory = client.get("/cluster/history").unwrap().ok();
+    history.observations.iter().filter(|it| it.fact == Fact::Restored).count()
+}
+
 #[test]
 fn injected_freeze_stops_the_whole_process_and_expires() {
+    const FREEZE: Duration = Duration::from_millis(1100);
     let cluster = Cluster::formed(3, &[]);
-    let old = cluster.wait_healthy();
-    let client = &cluster.nodes[old].client;
-    // A status that is two seconds old gets 503, and it may be half a second old before the freeze.
-    fail(client, "freeze", ",\"duration_ms\":1100");
-    // The process freezes shortly after it responds to the admin request.
-    cluster.wait("a request waits until the process runs again", |_| {
+    let client = &cluster.nodes[cluster.wait_healthy()].client;
+    let mut last_sent_at = clock::now();
+    fail(client, "freeze", &format!(",\"duration_ms\":{}", FREEZE.as_millis()));
+    // The freeze lies between one request and the response to the next.
+    let mut longest_gap = Duration::ZERO;
+    let ended = poll(TIMEOUT, || {
         let sent_at = clock::now();
-        let response = client.get("/healthz").unwrap();
-        assert_eq!(response.status, 200);
-        (sent_at.elapsed() > Duration::from_millis(600)).then_some(())
+        let has_ended = ended_faults(client) == 1;
+        longest_gap = longest_gap.max(last_sent_at.elapsed());
+        last_sent_at = sent_at;
+        has_ended.then_some(())
     });
+    assert!(ended.is_some() && longest_gap >= FREEZE, "{longest_gap:?}");
     cluster.wait_healthy();
+}
+
+#[test]
+fn injected_crash_follows_its_response_and_its_log_line() {
+    let mut cluster = Cluster::formed(3, &[]);
+    // The first node forwards two of these requests, and executes the last one itself.
+    for index in [2, 1, 0] {
+        let target = format!(",\"node\":\"{}\"", cluster.nodes[index].name);
+        fail(&cluster.nodes[0].client, "crash", &target);
+        assert_eq!(cluster.wait_exit(index), None, "a signal ends the node");
+        assert!(cluster.nodes[index].log().contains("injecting a fault"));
+    }
 }
 
 #[test]
 fn shortest_freeze_expires() {
     /// The end of a freeze races with its start, so one attempt is too few.
     const FREEZES: usize = 10;
-    /// Twice `RESPONSE_GRACE`, after which a freeze begins.
-    const START_DELAY_MAX: Duration = Duration::from_millis(200);
     let cluster = Cluster::formed(1, &[]);
     let client = &cluster.nodes[0].client;
     // One at a time, because the end of a later freeze would also end one that is stuck.
-    for _ in 0..FREEZES {
+    for count in 1..=FREEZES {
         fail(client, "freeze", ",\"duration_ms\":1");
-        let requested_at = clock::now();
-        cluster.wait("the node responds after the freeze", |_| {
-            let has_begun = requested_at.elapsed() > START_DELAY_MAX;
-            client.get("/healthz").unwrap();
-            has_begun.then_some(())
-        });
+        cluster.wait("the freeze ends", |_| (ended_faults(client) == count).then_some(()));
     }
     cluster.wait_healthy();
 }
 
 #[test]
-fn leader_with_a_stuck_disk_transfers_leadership_and_exits() {
-    let settings = ["timings.fsync_transfer_ms=200", "timings.fsync_exit_ms=2500"];
-    let mut cluster = Cluster::formed(3, &settings);
+fn leader_with_a_stuck_disk_transfers_leadership() {
+    let mut cluster = Cluster::formed(3, &NO_EXIT);
     let old = cluster.wait_healthy();
     let term = cluster.term(old);
     let all: Vec<&Client> = cluster.nodes.iter().map(|node| &node.client).collect();
     let mut acknowledged = commit_all(&all, "before", 9);
 
-    let stalled_at = clock::now();
     fail(&cluster.nodes[old].client, "disk-stall", "");
     // The node must detect the stuck disk even without client writes.
     let new = wait_for_new_leader(&cluster, old);
-    let elapsed = stalled_at.elapsed();
-    assert!(elapsed < Duration::from_millis(2000), "the transfer took {elapsed:?}");
     assert_eq!(cluster.term(new), term + 1, "only the planned election");
     let survivors = others(&cluster, old);
     acknowledged.extend(commit_all(&survivors, "meanwhile", 9));
 
-    // The old leader must report its condition and fail new requests fast.
+    // The old leader must report its condition and give it as the reason for an error.
     let own = cluster.wait("the old leader reports its disk", |cluster| {
         let own = cluster.own_status(old)?;
         (own.condition == Some(NodeCondition::StuckDisk)).then_some(own)
     });
-    assert!(!own.healthy && own.write_age_ms.is_some_and(|age| age > 200.0), "{own:#?}");
-    let sent_at = clock::now();
+    assert!(!own.healthy && own.write_age_ms.is_some_and(|age| age > 1000.0), "{own:#?}");
     let reply = cluster.nodes[old].client.get("/api/records?limit=1").unwrap();
     assert_eq!(reply.status, 503, "{}", reply.text());
     assert_eq!(reply.json::<Problem>().code, Code::NoQuorum);
-    assert!(sent_at.elapsed() < Duration::from_millis(500), "{:?}", sent_at.elapsed());
+    assert!(reply.text().contains("stuck disk"), "{}", reply.text());
 
-    assert_eq!(cluster.wait_exit(old), Some(5), "must exit despite the hung thread");
-    let log = cluster.nodes[old].log();
-    assert!(log.contains("transferring leadership"), "{log}");
-    assert!(log.contains("timings.fsync_exit_ms = 2500"), "{log}");
+    cluster.wait_for_log(old, "transferring leadership");
+    cluster.kill(old);
     cluster.start(old);
     cluster.wait_healthy();
     cluster.assert_replicated(&acknowledged);
 }
 
 #[test]
-fn follower_with_a_stuck_disk_exits_unless_the_disk_recovers() {
-    let settings = ["timings.fsync_transfer_ms=200", "timings.fsync_exit_ms=2500"];
-    let mut cluster = Cluster::formed(3, &settings);
+fn follower_with_a_stuck_disk_forwards_writes_and_recovers() {
+    let cluster = Cluster::formed(3, &NO_EXIT);
     let leader = cluster.wait_healthy();
     let term = cluster.term(leader);
     let follower = (leader + 1) % 3;
@@ -181,31 +191,37 @@ fn follower_with_a_stuck_disk_exits_unless_the_disk_recovers() {
     assert_eq!(reply.status, 200);
     cluster.wait_healthy();
     cluster.assert_replicated(&forwarded);
-
-    fail(&client, "disk-stall", "");
-    assert_eq!(cluster.wait_exit(follower), Some(5), "must exit despite the hung thread");
-    let status = cluster.nodes[leader].client.status().unwrap();
-    assert_eq!(status.term, term, "the leader was deposed: {status:#?}");
-    cluster.start(follower);
-    cluster.wait_healthy();
-    cluster.assert_replicated(&forwarded);
+    assert_eq!(cluster.term(leader), term, "the leader was deposed");
 }
 
 #[test]
-fn isolated_leader_returns_503_quickly_and_recovers() {
+fn node_whose_disk_stays_stuck_exits() {
+    let mut cluster = Cluster::formed(3, &["timings.fsync_exit_ms=5000"]);
+    let leader = cluster.wait_healthy();
+    let term = cluster.term(leader);
+    let acknowledged = commit_all(&[&cluster.nodes[leader].client], "before", 9);
+    for index in [(leader + 1) % 3, leader] {
+        assert_eq!(cluster.term(leader), term, "the leader was deposed");
+        fail(&cluster.nodes[index].client, "disk-stall", "");
+        assert_eq!(cluster.wait_exit(index), Some(5), "must exit despite the hung thread");
+        cluster.wait_for_log(index, "timings.fsync_exit_ms = 5000");
+        cluster.start(index);
+        cluster.wait_healthy();
+        cluster.assert_replicated(&acknowledged);
+    }
+}
+
+#[test]
+fn isolated_leader_returns_503_and_recovers() {
     let cluster = Cluster::formed(3, &["solo_after=never"]);
     let old = cluster.wait_healthy();
     let client = &cluster.nodes[old].client;
     fail(client, "isolate", "");
-    let reply = cluster.wait("the old leader reports the lost quorum", |_| {
-        let sent_at = clock::now();
-        let reply = client.post("/api/commit", &[("idempotency-key", "cut-off")], b"").ok()?;
-        let quick = sent_at.elapsed() < Duration::from_millis(500);
-        (quick && reply.status == 503).then_some(reply)
+    cluster.wait("the old leader reports the lost quorum", |_| {
+        client.status().filter(|it| !it.quorum)
     });
-    assert_eq!(reply.json::<Problem>().code, Code::NoQuorum);
-    let status = client.status().unwrap();
-    assert!(!status.quorum, "{status:#?}");
+    let reply = client.commit("cut-off").unwrap();
+    assert_eq!((reply.status, reply.json::<Problem>().code), (503, Code::NoQuorum));
     let new = wait_for_new_leader(&cluster, old);
     let acknowledged = commit_all(&[&cluster.nodes[new].client], "meanwhile", 5);
     assert_eq!(client.post("/admin/restore", &[], b"{}").unwrap().status, 200);

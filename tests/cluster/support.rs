@@ -29,11 +29,10 @@ pub use form::{Field, multipart};
 pub use preload::{Preload, compile_preload};
 
 pub const BINARY: &str = env!("CARGO_BIN_EXE_stegcluster");
-/// How long to wait for a condition.
-pub const TIMEOUT: Duration = Duration::from_secs(15);
+/// How long to wait for a condition or a response. This only ends a test that hangs.
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(12);
 const BODY_BYTES_MAX: u64 = 64 << 20;
 const LOG_LINES_SHOWN: usize = 40;
 const PAGE_SIZE: usize = 1000;
@@ -168,7 +167,7 @@ pub struct Client {
 impl Client {
     pub fn new(ip: &str, http_port: u16) -> Self {
         let base = format!("http://{ip}:{http_port}");
-        Self { agent: agent(RESPONSE_TIMEOUT), base, authorization: None }
+        Self { agent: agent(TIMEOUT), base, authorization: None }
     }
 
     /// Returns a client with this request timeout.
@@ -405,7 +404,7 @@ impl Node {
         self.signal(Signal::TERM);
     }
 
-    /// Sends SIGKILL without waiting. Unlike an injected crash, it acts at once.
+    /// Sends SIGKILL without waiting.
     pub fn crash(&self) {
         self.signal(Signal::KILL);
     }

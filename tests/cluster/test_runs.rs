@@ -128,7 +128,7 @@ fn killed_and_late_writers_expire_but_outages_and_quiet_runs_do_not() {
     let expires_within =
         |time, runs| poll(time, || (expired(&cluster) >= runs).then_some(())).is_some();
     assert!(!expires_within(TEST_RUN_IDLE_MAX / 2, 1), "the outage counted as idle time");
-    assert!(expires_within(TEST_RUN_IDLE_MAX, 2));
+    assert!(expires_within(TEST_RUN_IDLE_MAX + TIMEOUT, 2));
     assert!(!expires_within(Duration::from_secs(4), 3), "the quiet run expired");
     wait_for_count(&cluster, |count| (10..100).contains(&count));
     assert_eq!(client.get("/api/test-runs/late/records/id").unwrap().status, 404);

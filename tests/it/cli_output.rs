@@ -5,7 +5,11 @@
 use std::fmt::Write as _;
 use std::fs;
 
+use stegcluster_fixtures::has_terminal;
+
 use crate::cli::{stderr, stdout, stegcluster};
+use crate::passphrases::on_terminal;
+use crate::workspace::Workspace;
 
 /// Returns the subcommands listed in a help text.
 pub(crate) fn commands(help: &str) -> Vec<String> {
@@ -155,12 +159,30 @@ fn servers_come_from_the_flag_the_environment_the_file_or_the_default() {
 
 #[test]
 fn colours_are_for_terminals_only() {
-    for environment in [&[][..], &[("NO_COLOR", "1")], &[("TERM", "xterm-256color")]] {
-        for args in
-            [&["status", NO_SERVER][..], &["doctor", NO_SERVER, "--timeout=200ms"], &["--help"]]
-        {
-            let output = stegcluster(args, environment);
-            assert!(!stdout(&output).contains('\x1b') && !stderr(&output).contains('\x1b'));
+    if !has_terminal() {
+        return;
+    }
+    let dir = Workspace::new();
+    for (args, code, text) in [
+        (format!("status {NO_SERVER}"), 4, "127.0.0.1:1"),
+        (format!("doctor {NO_SERVER} --timeout=200ms"), 4, "127.0.0.1:1"),
+        ("--help".to_owned(), 0, "Usage:"),
+    ] {
+        let command = format!("unset NO_COLOR; TERM=xterm-256color $S {args}");
+        let output = dir.run(&command);
+        let piped = stdout(&output) + &stderr(&output);
+        assert_eq!(output.status.code(), Some(code), "{command}: {piped}");
+        assert!(piped.contains(text) && !piped.contains('\x1b'), "{command}: {piped}");
+
+        for (script, is_coloured) in [
+            (command, true),
+            (format!("NO_COLOR=1 TERM=xterm-256color $S {args}"), false),
+            (format!("unset NO_COLOR; TERM=dumb $S {args}"), false),
+        ] {
+            let screen = on_terminal(&dir, &script, &[]);
+            assert!(screen.contains(text), "{script}: {screen}");
+            assert!(screen.ends_with(&format!("exit {code}")), "{script}: {screen}");
+            assert_eq!(screen.contains('\x1b'), is_coloured, "{script}: {screen:?}");
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Tests a directory as the secret.
 
+use stegcluster_fixtures::has_tools;
+
 use crate::workspace::Workspace;
 
 /// Returns a workspace in which `a.png` holds the directory `letters`.
@@ -15,10 +17,13 @@ fn embedded() -> Workspace {
 
 #[test]
 fn a_directory_comes_back_as_one_archive_that_is_not_executable() {
+    if !has_tools(&["tar", "diff"]) {
+        return;
+    }
     let dir = embedded();
     let summary = dir.ok("umask 0; cd out; $EXTRACT ../a.png");
     assert!(summary.contains("written to letters.tar; list it with `tar tvf`"), "{summary}");
-    assert_eq!(dir.ok("cd out; stat -c '%n %a' $(ls -A)"), "letters.tar 600\n");
+    assert_eq!(dir.ok("cd out; ls -A; ls -l letters.tar | cut -c-10"), "letters.tar\n-rw-------\n");
     dir.ok("tar xf out/letters.tar -C out; diff -r letters out/letters; test -x out/letters/.hidden/run");
     let json = dir.ok("$EXTRACT a.png --out new/ --json");
     assert!(json.contains(r#""file":"new/letters.tar""#), "{json}");
@@ -27,6 +32,9 @@ fn a_directory_comes_back_as_one_archive_that_is_not_executable() {
 /// `testdata/make.py` made the image. It holds an executable `bin/ls`.
 #[test]
 fn a_directory_of_version_0_2_0_is_not_unpacked() {
+    if !has_tools(&["tar"]) {
+        return;
+    }
     let dir = Workspace::new();
     let image = format!("{}/tests/it/testdata/directory.png", env!("CARGO_MANIFEST_DIR"));
     dir.ok(&format!("mkdir home; cd home; $EXTRACT '{image}'"));
@@ -36,8 +44,10 @@ fn a_directory_of_version_0_2_0_is_not_unpacked() {
 #[test]
 fn the_image_does_not_depend_on_times_modes_or_the_path() {
     let dir = embedded();
-    dir.ok("touch -d 2001-02-03 letters letters/a.txt; chmod 640 letters/a.txt");
-    dir.ok("$EMBED letters/empty/.. --method spread --idempotency-key one --out b.png; cmp a.png b.png");
+    dir.ok("touch -t 200102030000 letters letters/a.txt; chmod 640 letters/a.txt");
+    dir.ok("$EMBED letters/empty/.. --method spread --idempotency-key one --out b.png");
+    let read = |name| std::fs::read(dir.path(name)).unwrap();
+    assert!(read("a.png") == read("b.png"), "the images differ");
 }
 
 #[test]
@@ -60,6 +70,9 @@ fn links_and_special_files_are_not_embedded() {
 
 #[test]
 fn a_small_directory_fits_into_a_small_cover() {
+    if !has_tools(&["tar", "diff"]) {
+        return;
+    }
     let dir = Workspace::new();
     // This cover holds 200 bytes.
     image::RgbImage::new(24, 24).save(dir.path("cover.png")).unwrap();

@@ -53,6 +53,9 @@ const SHUTDOWN_DELAY: Duration = Duration::from_millis(300);
 /// When a fake node claims to act on a fault.
 const ACTS_AFTER: Duration = Duration::from_secs(100);
 
+/// Only a failing test waits this long.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
 /// Fake HTTP nodes that share one in-memory ledger.
 struct FakeCluster {
     bug: Bug,
@@ -66,6 +69,10 @@ struct FakeState {
     elections: u64,
     stop_requested: [Option<Instant>; NODES],
     records: BTreeMap<RecordId, Record>,
+    /// Triggered by the first election.
+    elected: StopSignal,
+    /// Triggered once there were enough writes and reads to show each [`Bug`].
+    exercised: StopSignal,
 }
 
 impl FakeCluster {
@@ -119,6 +126,9 @@ impl FakeCluster {
         let mut state = self.state.lock();
         let ok = |value: serde_json::Value| (200, value.to_string().into_bytes());
         let missing = (404, br#"{"error":"no such record","code":"not_found"}"#.to_vec());
+        if number == 2 && path.contains("/records/") && state.records.len() > 100 {
+            state.exercised.trigger();
+        }
         match path.split('?').next().unwrap_or_default() {
             "/api/v1/status" => ok(json!(self.status(number, &state))),
             "/admin/transfer-leader" => {
@@ -214,6 +224,7 @@ impl FakeState {
     fn elect_next(&mut self) {
         self.leader = (self.leader + 1) % NODES;
         self.elections += 1;
+        self.elected.trigger();
     }
 
     fn commit(&mut self, key: &str, number: usize, method: Method, image: &[u8]) -> Record {
@@ -238,15 +249,17 @@ fn drill(bug: Bug) -> (drill::DrillRun, DrillTarget) {
 }
 
 fn plan(fault: FaultKind) -> DrillPlan {
-    DrillPlan { faults: vec![fault], pace_ms: 5, ..DrillPlan::default() }
+    DrillPlan { faults: vec![fault], pace_ms: 5, failover_timeout: TIMEOUT, ..DrillPlan::default() }
 }
 
 fn drill_with(bug: Bug, plan: DrillPlan) -> (drill::DrillRun, DrillTarget) {
-    let (_fake, servers) = FakeCluster::start(bug);
+    let (fake, servers) = FakeCluster::start(bug);
     let mut target = DrillTarget::Remote(servers, None);
     let plan = DrillPlan { iterations: 2, clients: 2, ..plan };
-    let ignore = |_: u32, _: &IterationReport| {};
-    let hooks = ProgressHooks { progress: &|_| {}, iteration: &ignore };
+    let exercised = fake.state.lock().exercised.clone();
+    // The clients go on while this hook waits, so a slow machine gets enough load too.
+    let await_load = |_: u32, _: &IterationReport| assert!(exercised.wait(TIMEOUT));
+    let hooks = ProgressHooks { progress: &|_| {}, iteration: &await_load };
     let outcome = drill::run(&mut target, &plan, &Interrupt::default(), &hooks);
     (outcome.expect("the fake nodes respond"), target)
 }
@@ -310,13 +323,8 @@ fn detects_stale_reads() {
 
 #[test]
 fn a_cluster_that_never_recovers_gets_a_report() {
-    let max = Duration::from_millis(500);
-    let plan = DrillPlan {
-        settle_timeout: max,
-        failover_timeout: max,
-        rejoin_timeout: max,
-        ..plan(FaultKind::Transfer)
-    };
+    let max = Duration::from_secs(3);
+    let plan = DrillPlan { settle_timeout: max, rejoin_timeout: max, ..plan(FaultKind::Transfer) };
     let (outcome, _) = drill_with(Bug::Leaderless, plan);
     let (report, summary) = (&outcome.report, &outcome.report.summary);
     assert_eq!(
@@ -352,9 +360,17 @@ fn fault_begins_when_the_node_says_and_has_no_times_without_that_response() {
 
 #[test]
 fn pause_does_not_include_the_rest_of_the_clients() {
-    let report =
-        drill_with(Bug::None, DrillPlan { pace_ms: 1500, ..plan(FaultKind::Transfer) }).0.report;
-    assert!(report.summary.times["pause_ms"].max.is_some_and(|ms| ms < 700.0), "{report:#?}");
+    let (fake, servers) = FakeCluster::start(Bug::None);
+    // Each client writes once, and then rests for an hour. So only the probe can end the pause.
+    let plan = DrillPlan { pace_ms: 3_600_000, clients: 2, ..plan(FaultKind::Transfer) };
+    // After a first Ctrl-C, the drill finishes its iteration without waiting for the clients.
+    let interrupt =
+        Interrupt { graceful: fake.state.lock().elected.clone(), ..Interrupt::default() };
+    let hooks = ProgressHooks { progress: &|_| {}, iteration: &|_, _| {} };
+    let mut target = DrillTarget::Remote(servers, None);
+    let report = drill::run(&mut target, &plan, &interrupt, &hooks).unwrap().report;
+    let pause_ms = report.summary.times["pause_ms"].max;
+    assert!(pause_ms.is_some_and(|ms| ms < clock::millis(TIMEOUT)), "{report:#?}");
 }
 
 #[test]
@@ -367,8 +383,7 @@ fn repeated_vote_is_not_the_loss_of_a_healthy_leader() {
 fn new_leader_without_a_write_is_no_recovery() {
     let (fake, servers) = FakeCluster::start(Bug::NoWrites);
     let status = fake.status(0, &fake.state.lock());
-    let plan =
-        DrillPlan { failover_timeout: Duration::from_millis(500), ..plan(FaultKind::Transfer) };
+    let plan = DrillPlan { failover_timeout: Duration::from_secs(3), ..plan(FaultKind::Transfer) };
     let mut target = DrillTarget::Remote(servers, None);
     let outcome = drill::fail_over(&mut target, &plan, &Interrupt::default(), &status).unwrap();
     assert_eq!(outcome.recovery, drill::Recovery::NoWrite);

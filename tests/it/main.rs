@@ -19,8 +19,9 @@ mod lexer;
 mod pages;
 mod passphrases;
 mod reader;
-#[cfg(target_os = "linux")]
 mod robust;
+#[cfg(target_os = "linux")]
 mod sandbox;
+mod scripts;
 mod tidy;
 mod workspace;

@@ -3,6 +3,9 @@
 use std::io::{Read as _, Write as _};
 use std::process::Stdio;
 
+use stegcluster_fixtures::{has_terminal, has_tools, skip};
+use stegcluster_types::Digest;
+
 use crate::cli::{stderr, stdout};
 use crate::workspace::Workspace;
 
@@ -82,7 +85,8 @@ fn images_of_version_0_2_0_open_with_their_key_file() {
 fn the_checksum_of_a_key_file_does_not_open_the_image() {
     let dir = Workspace::new();
     dir.ok("$EMBED note.txt --passphrase-file cover.png --out a.png");
-    dir.ok("echo sha256:$(sha256sum cover.png | cut -c1-64) > guess");
+    let checksum = Digest::sha256(&std::fs::read(dir.path("cover.png")).unwrap());
+    dir.write("guess", format!("sha256:{checksum}\n"));
     dir.fails("$EXTRACT a.png --passphrase-file guess --out -", NO_PAYLOAD);
 }
 
@@ -99,15 +103,23 @@ fn unusable_sources_are_rejected() {
         ("$EXTRACT cover.png --passphrase-file /dev/zero", "too large for a key"),
         ("$EMBED note.txt -p hunter2 --out a.png", "-p takes no value"),
         ("$EXTRACT cover.png -p hunter2", "-p takes no value"),
-        ("setsid -w $EMBED note.txt -p --out a.png", "there is no terminal"),
     ] {
         dir.fails(script, message);
     }
 }
 
+#[test]
+fn a_prompt_needs_a_terminal() {
+    let dir = Workspace::new();
+    if !dir.run("setsid -w true").status.success() {
+        return skip("this test needs `setsid` from util-linux");
+    }
+    dir.fails("setsid -w $EMBED note.txt -p --out a.png", "there is no terminal");
+}
+
 /// Runs `script` on a pseudo-terminal, and types each answer once its prompt is shown. Returns the
 /// screen, which ends with the exit code. Asserts that the terminal has its settings back.
-fn on_terminal(dir: &Workspace, script: &str, dialogue: &[(&str, &str)]) -> String {
+pub(crate) fn on_terminal(dir: &Workspace, script: &str, dialogue: &[(&str, &str)]) -> String {
     let script = format!("stty -g >before; {script}; echo \"exit $?\"; stty -g >after");
     let mut command = dir.command("timeout");
     command.args(["60", "script", "-qec", &script, "/dev/null"]).env("SHELL", "/bin/sh");
@@ -127,12 +139,15 @@ fn on_terminal(dir: &Workspace, script: &str, dialogue: &[(&str, &str)]) -> Stri
     output.read_to_end(&mut screen).unwrap();
     let screen = String::from_utf8(screen).unwrap();
     assert!(child.wait().unwrap().success(), "{screen}");
-    dir.ok("cmp before after");
+    assert_eq!(dir.ok("cat before"), dir.ok("cat after"));
     screen.trim_end().to_owned()
 }
 
 #[test]
 fn embed_asks_twice_without_echo_and_extract_asks_by_itself() {
+    if !has_terminal() {
+        return;
+    }
     let dir = Workspace::new();
     let dialogue = [("Passphrase: ", "zebrx\x7fa\u{301}\n"), ("passphrase: ", "zebr\u{e1}\n")];
     let screen = on_terminal(&dir, "$EMBED - -p --out a.png < note.txt", &dialogue);
@@ -158,6 +173,9 @@ fn embed_asks_twice_without_echo_and_extract_asks_by_itself() {
 
 #[test]
 fn an_empty_answer_generates_a_passphrase_that_only_the_terminal_shows() {
+    if !has_terminal() {
+        return;
+    }
     let dir = Workspace::new();
     let generate = || {
         let script = "$EMBED note.txt -p --force --out a.png >log 2>&1";
@@ -185,6 +203,9 @@ fn with_slow_input(command: &str, file: &str) -> String {
 
 #[test]
 fn a_passphrase_that_is_typed_early_is_not_echoed() {
+    if !has_terminal() || !has_tools(&["bash"]) {
+        return;
+    }
     let dir = Workspace::new();
     let embed = "${EMBED%cover.png} slow note.txt -p --out a.png";
     for (script, typed) in [
@@ -205,6 +226,9 @@ fn a_passphrase_that_is_typed_early_is_not_echoed() {
 
 #[test]
 fn ctrl_c_before_the_prompt_restores_the_terminal() {
+    if !has_terminal() {
+        return;
+    }
     let dir = Workspace::new();
     let script = format!(
         "trap : INT; mkfifo slow; {{ until {IS_MUTED}; do :; done; echo muted; }} & $EXTRACT slow"
@@ -215,6 +239,9 @@ fn ctrl_c_before_the_prompt_restores_the_terminal() {
 
 #[test]
 fn a_prompt_that_fails_embeds_nothing_and_restores_the_terminal() {
+    if !has_terminal() {
+        return;
+    }
     let dir = Workspace::new();
     let first = "Passphrase: ";
     let too_long = "x".repeat(4095) + "\n";
@@ -232,6 +259,9 @@ fn a_prompt_that_fails_embeds_nothing_and_restores_the_terminal() {
 
 #[test]
 fn extract_does_not_ask_a_script() {
+    if !has_terminal() {
+        return;
+    }
     let dir = Workspace::new();
     dir.write("key", "wrong");
     for script in ["$EXTRACT cover.png < /dev/null", "$EXTRACT cover.png --passphrase-file key"] {

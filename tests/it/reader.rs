@@ -1,7 +1,7 @@
 //! Checks that the independent reader in `docs/` extracts what the codec embeds, so that the
 //! documented format matches the code.
 //!
-//! The test needs Python and four packages, which `make test` installs (`tests/python.sh`). If they
+//! The test needs Python and four packages, which `make test-slow` installs (`tests/python.sh`). If they
 //! are missing, the test is skipped.
 
 use std::fs;
@@ -29,6 +29,8 @@ fn independent_reader_extracts_every_method() {
     let passphrase = Passphrase::new("correct horse \u{fc}\n".repeat(100)).unwrap();
     let read = |image: &Path, with_passphrase: bool| {
         let mut reader = Command::new(&python);
+        // Otherwise numpy starts a thread for each core, and they spin.
+        reader.env("OPENBLAS_NUM_THREADS", "1");
         reader.arg(root.join("docs/read_stego.py")).arg(image);
         if with_passphrase {
             reader.arg(&phrase_file);
@@ -116,7 +118,7 @@ fn covers() -> [Vec<u8>; 3] {
 /// Returns a Python interpreter that can import the reader's dependencies.
 fn python_with_packages() -> Option<PathBuf> {
     let venv = Path::new(env!("CARGO_TARGET_TMPDIR")).join("reader/bin/python3");
-    ["python3".into(), venv].into_iter().find(|python: &PathBuf| {
+    [venv, "python3".into()].into_iter().find(|python: &PathBuf| {
         let probed = Command::new(python).args(["-c", PROBE]).output();
         probed.is_ok_and(|output| output.status.success())
     })

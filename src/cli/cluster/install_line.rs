@@ -66,6 +66,7 @@ mod tests {
     use std::net::TcpListener;
     use std::process::Command;
 
+    use stegcluster_fixtures::has_tools;
     use tempfile::TempDir;
 
     use super::*;
@@ -110,6 +111,9 @@ mod tests {
 
     #[test]
     fn line_finds_the_member_with_the_right_file_and_downloads_only_once() {
+        if !has_tools(&["curl", "sha256sum"]) {
+            return;
+        }
         let home = TempDir::with_prefix("with space").unwrap();
         let members = [contact("[::1]:1"), member(200, &BINARY[1..]), member(200, BINARY)];
         for _ in 0..2 {
@@ -119,6 +123,9 @@ mod tests {
 
     #[test]
     fn changed_download_never_runs() {
+        if !has_tools(&["curl", "sha256sum"]) {
+            return;
+        }
         let shorter = &BINARY[..BINARY.len() - 1];
         for (member, message) in [
             (member(200, shorter), "incomplete or changed"),

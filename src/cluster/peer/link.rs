@@ -663,7 +663,7 @@ mod tests {
         let links = LinkPool::new(rt, LocalPeer::new("n1".parse().unwrap()), FaultGate::default());
         assert!(links.peer_version(&addr).is_none());
         let link = links.to(addr.clone(), Lane::Service);
-        assert_eq!(link.call::<_, u64>("/double", &4, PEER_DIAL_TIMEOUT).await.unwrap(), 8);
+        assert_eq!(link.call::<_, u64>("/double", &4, Duration::from_secs(60)).await.unwrap(), 8);
         assert_eq!(links.peer_version(&addr).unwrap().newest, stegcluster_api::ident::FORMAT);
     }
 }

@@ -188,7 +188,7 @@ mod tests {
             testing::serve(&rt, routes, LocalPeer::new("n2".parse().unwrap())).await;
         let links = LinkPool::new(rt, LocalPeer::new("n1".parse().unwrap()), FaultGate::default());
         let link = links.to(addr, Lane::Vote);
-        let earlier: u32 = link.call_hedged("/count", &(), Duration::from_secs(20)).await.unwrap();
+        let earlier: u32 = link.call_hedged("/count", &(), Duration::from_secs(60)).await.unwrap();
         assert_eq!(earlier, 1);
     }
 }

@@ -379,7 +379,7 @@ mod tests {
     use crate::raft::testing::{append_request, log_id as id};
 
     /// A timeout so long that no test reaches it.
-    const TIMEOUT: Duration = Duration::from_secs(20);
+    const TIMEOUT: Duration = Duration::from_secs(60);
 
     /// How a fake follower responds on the stream. Requests are numbered from 1.
     #[derive(Clone)]
@@ -516,17 +516,27 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn disconnect_or_timeout_fails_the_session() {
+    async fn disconnect_fails_the_session() {
         let closing = follower(Behavior::CloseAt(2)).await;
         let (successes, end) = collect(send(closing.link.clone(), requests(1, 9), TIMEOUT)).await;
         assert_eq!(successes, ids(1..3));
         assert!(end.unwrap().contains("it closed the stream"));
+    }
 
+    #[tokio::test(start_paused = true)]
+    async fn timeout_fails_the_session() {
         let (_release, released) = watch::channel(false);
         let silent = follower(Behavior::Blocked(released)).await;
         let short = Duration::from_millis(150);
         let more = Box::pin(requests(1, 3).chain(stream::pending()));
-        let (successes, end) = collect(send(silent.link.clone(), more, short)).await;
+        let sending = collect(send(silent.link.clone(), more, short));
+        // A paused clock advances only while the runtime is idle.
+        let holding_clock = async {
+            while *silent.messages.borrow() < 2 {
+                tokio::task::yield_now().await;
+            }
+        };
+        let ((successes, end), ()) = tokio::join!(sending, holding_clock);
         assert_eq!(successes, ids(1..2));
         assert!(end.unwrap().contains("did not respond within"));
         let lost: u64 = silent

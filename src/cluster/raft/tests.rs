@@ -67,7 +67,7 @@ async fn only_the_leader_can_transfer_leadership() {
     let link = LinkPool::new(rt, sender, FaultGate::default()).to(addr, Lane::Vote);
     let request = TransferLeaderRequest::<TypeConfig>::new(Vote::new_committed(1, 1), 1, None);
     let response =
-        link.call::<_, serde_json::Value>(TRANSFER, &request, Duration::from_secs(5)).await;
+        link.call::<_, serde_json::Value>(TRANSFER, &request, Duration::from_secs(60)).await;
     assert!(matches!(response, Err(PeerError::Rejected { status: 403, .. })), "{response:?}");
 }
 

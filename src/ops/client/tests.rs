@@ -108,10 +108,24 @@ fn dead_server() -> Server {
     listener.local_addr().unwrap().to_string().parse().unwrap()
 }
 
+/// Only a failing test waits this long.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+fn policy() -> RetryPolicy {
+    RetryPolicy {
+        connect_timeout: TIMEOUT,
+        attempt_timeout: TIMEOUT,
+        total_timeout: TIMEOUT,
+        ..RetryPolicy::default()
+    }
+}
+
 fn client(servers: &[&Server]) -> Client {
+    client_with(servers, policy())
+}
+
+fn client_with(servers: &[&Server], policy: RetryPolicy) -> Client {
     let servers = Servers::new(servers.iter().map(|server| (*server).clone())).unwrap();
-    let policy =
-        RetryPolicy { total_timeout: Duration::from_millis(500), ..RetryPolicy::default() };
     Client::new(servers, policy, StopSignal::new())
 }
 
@@ -163,7 +177,7 @@ fn write_fails_at_once_if_every_node_is_in_solo_mode() {
         respond("200 OK", "", &serde_json::to_string(&status).unwrap()),
     ]);
     let outage_timeout = Some(Duration::from_secs(60));
-    let policy = RetryPolicy { outage_timeout, ..RetryPolicy::default() };
+    let policy = RetryPolicy { outage_timeout, ..policy() };
     let client =
         Client::new(Servers::new([solo.server.clone()]).unwrap(), policy, StopSignal::new());
     let error = client.commit(0, &id()).unwrap_err();
@@ -201,7 +215,10 @@ fn client_waits_for_a_node_that_works_and_leaves_one_that_is_frozen() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let slow: Server = listener.local_addr().unwrap().to_string().parse().unwrap();
     let server_for = |first| {
-        let client = client(&[first, &good.server]).with_attempt_timeout(Duration::from_millis(1));
+        // The first attempt outlasts both timeouts.
+        let policy = RetryPolicy { total_timeout: SILENCE_BEFORE_RETRY, ..policy() };
+        let client = client_with(&[first, &good.server], policy)
+            .with_attempt_timeout(Duration::from_millis(1));
         client.waiting_for_work().commit(0, &id()).unwrap().server_index
     };
     std::thread::scope(|scope| {
@@ -234,7 +251,7 @@ fn peer_gets_requests_only_while_a_trusted_node_vouches_for_it() {
     let own = MockServer::start(vec![status(true), status(false), MockAction::HangUp]);
     let trust = Trust { trusted: vec![own.server.clone()], peers: vec![peer.server.clone()] };
     let servers = Servers::new([peer.server.clone()]).unwrap().with_trust(trust);
-    let policy = RetryPolicy { attempts_max: 1, ..RetryPolicy::default() };
+    let policy = RetryPolicy { attempts_max: 1, ..policy() };
     let client = Client::new(servers, policy, StopSignal::new());
     assert!(client.commit(0, &id()).is_ok());
     for _ in ["the peer has left", "the own node is down"] {
@@ -251,8 +268,8 @@ fn pinned_peer_needs_a_voucher_again_after_it_was_unreachable() {
     let trust = Trust { trusted: vec![dead_server()], peers: vec![peer.server.clone()] };
     let servers = Servers::new([peer.server.clone()]).unwrap().with_trust(trust).pinned();
     let commit = || {
-        let client = Client::new(servers.clone(), RetryPolicy::default(), StopSignal::new());
-        client.commit_once(&peer.server, &id(), Duration::from_secs(5))
+        let client = Client::new(servers.clone(), policy(), StopSignal::new());
+        client.commit_once(&peer.server, &id(), TIMEOUT)
     };
     assert!(commit().is_ok());
     assert!(!commit().unwrap_err().is_unverified());
@@ -266,7 +283,7 @@ fn status_with_a_malformed_address_is_rejected() {
     let status = ClusterStatus { nodes: vec![node], ..ClusterStatus::default() };
     let liar =
         MockServer::start(vec![respond("200 OK", "", &serde_json::to_string(&status).unwrap())]);
-    let error = client(&[&liar.server]).status(&liar.server, Duration::from_secs(5)).unwrap_err();
+    let error = client(&[&liar.server]).status(&liar.server, TIMEOUT).unwrap_err();
     assert!(error.to_string().ends_with("is no host name and no IP address"), "{error}");
 }
 
@@ -275,7 +292,12 @@ fn dead_server_is_skipped_by_later_requests() {
     let good = MockServer::start(vec![respond("200 OK", "", &record_json())]);
     let dead = dead_server();
     let client = client(&[&dead, &good.server]);
+    let started = clock::now();
     assert_eq!(client.commit(0, &id()).unwrap().attempts, 2);
+    let cooldown_end = client.lock_states()[0].unreachable_until.unwrap();
+    assert!(cooldown_end >= started + UNREACHABLE_COOLDOWN);
+    // On a slow machine, the cooldown could end before the next request.
+    client.lock_states()[0].unreachable_until = Some(cooldown_end + TIMEOUT);
     assert_eq!(client.commit(0, &id()).unwrap().attempts, 1);
 }
 
@@ -299,6 +321,11 @@ fn untrusted_server_does_not_abort_retries() {
     // The client has no CA, so it trusts no https:// server.
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let untrusted = format!("https://{}", listener.local_addr().unwrap()).parse().unwrap();
+    std::thread::spawn(move || {
+        let (mut stream, _) = listener.accept()?;
+        stream.write_all(b"this is no TLS handshake")?;
+        std::io::copy(&mut stream, &mut std::io::sink())
+    });
     let response = client(&[&busy.server, &untrusted]).commit(0, &id()).unwrap();
     assert_eq!((response.attempts, response.server_index), (3, 0));
 }
@@ -306,13 +333,21 @@ fn untrusted_server_does_not_abort_retries() {
 #[test]
 fn outcome_is_unknown_only_if_the_write_was_sent() {
     let silent = MockServer::start(vec![MockAction::HangUp]);
-    let error = client(&[&silent.server]).commit(0, &id()).unwrap_err();
+    let twice = RetryPolicy { attempts_max: 2, ..policy() };
+    let error = client_with(&[&silent.server], twice).commit(0, &id()).unwrap_err();
     assert!(error.outcome_unknown && error.attempts > 1, "{error}");
     assert!(matches!(error.last, ClientError::NoResponse { .. }));
 
-    let error = client(&[&dead_server()]).commit(0, &id()).unwrap_err();
+    let error = client_with(&[&dead_server()], twice).commit(0, &id()).unwrap_err();
     assert!(!error.outcome_unknown);
     assert!(error.to_string().contains("connection refused"), "{error}");
+}
+
+#[test]
+fn retries_end_at_the_deadline() {
+    let total_timeout = Duration::from_millis(50);
+    let client = client_with(&[&dead_server()], RetryPolicy { total_timeout, ..policy() });
+    assert!(client.commit(0, &id()).unwrap_err().elapsed >= total_timeout);
 }
 
 #[test]
@@ -321,7 +356,7 @@ fn retry_after_beyond_the_deadline_fails_fast() {
         MockServer::start(vec![respond("429 Too Many Requests", "retry-after: 60\r\n", "{}")]);
     let error = client(&[&busy.server]).commit(0, &id()).unwrap_err();
     assert_eq!(error.attempts, 1);
-    assert!(error.elapsed < Duration::from_millis(400));
+    assert!(error.elapsed < TIMEOUT, "it waited for the deadline");
     assert!(!error.outcome_unknown);
 }
 
@@ -330,7 +365,7 @@ fn stopped_client_sends_nothing() {
     let good = MockServer::start(vec![respond("200 OK", "", &record_json())]);
     let servers = Servers::new([good.server.clone()]).unwrap();
     let stop = StopSignal::new();
-    let client = Client::new(servers, RetryPolicy::default(), stop.clone());
+    let client = Client::new(servers, policy(), stop.clone());
     stop.trigger();
     let error = client.commit(0, &id()).unwrap_err();
     assert_eq!((error.attempts, error.last), (0, ClientError::Stopped));
@@ -342,7 +377,7 @@ fn a_stopped_client_abandons_its_request_and_does_not_retry() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let servers: Servers = listener.local_addr().unwrap().to_string().parse().unwrap();
     let stop = StopSignal::new();
-    let client = Client::new(servers, RetryPolicy::default(), stop.clone());
+    let client = Client::new(servers, policy(), stop.clone());
     // The server accepts the connection and never responds.
     let silent = std::thread::spawn(move || {
         let connection = listener.accept().unwrap();
@@ -351,7 +386,7 @@ fn a_stopped_client_abandons_its_request_and_does_not_retry() {
     });
     let error = client.commit(0, &id()).unwrap_err();
     assert_eq!(error.attempts, 1);
-    assert!(error.elapsed < RetryPolicy::default().attempt_timeout, "{error}");
+    assert!(error.elapsed < TIMEOUT, "{error}");
     drop(silent.join());
 }
 
@@ -359,7 +394,7 @@ fn a_stopped_client_abandons_its_request_and_does_not_retry() {
 fn parse_error_names_the_server() {
     let broken = MockServer::start(vec![respond("200 OK", "", "<html>")]);
     let client = client(&[&broken.server]);
-    let error = client.status(&broken.server, Duration::from_secs(1)).unwrap_err();
+    let error = client.status(&broken.server, TIMEOUT).unwrap_err();
     assert!(matches!(error, ClientError::BadResponse { .. }));
     assert!(error.to_string().starts_with(broken.server.url()));
 }
@@ -427,14 +462,14 @@ fn a_new_leader_needs_a_higher_term() {
 
 #[test]
 fn fails_fast_if_no_server_accepts_a_connection() {
-    let policy = RetryPolicy { outage_timeout: Some(Duration::ZERO), ..RetryPolicy::default() };
+    let policy = RetryPolicy { outage_timeout: Some(Duration::ZERO), ..policy() };
     let servers = Servers::new([dead_server()]).unwrap();
     let error = Client::new(servers, policy, StopSignal::new()).commit(0, &id()).unwrap_err();
     assert_eq!(error.attempts, 1);
     // A server that accepts the connection is retried.
     let silent = MockServer::start(vec![MockAction::HangUp, respond("200 OK", "", &record_json())]);
     let servers = Servers::new([silent.server.clone()]).unwrap();
-    let policy = RetryPolicy { outage_timeout: Some(Duration::from_secs(5)), ..policy };
+    let policy = RetryPolicy { outage_timeout: Some(TIMEOUT), ..policy };
     let response = Client::new(servers, policy, StopSignal::new()).commit(0, &id()).unwrap();
     assert_eq!(response.attempts, 2);
 }
@@ -453,7 +488,7 @@ fn upload(client: &Client, bytes: usize, timeout: Duration) -> ClientResult<serd
 #[test]
 fn large_request_times_out_only_without_progress() {
     let large = transport::SMALL_BODY_BYTES_MAX + 1;
-    let timeout = Duration::from_millis(500);
+    let timeout = Duration::from_secs(2);
     let slow = slow_server(timeout / 30);
     assert!(upload(&client(&[&slow.server]), large, timeout).is_ok());
     assert!(upload(&client(&[&slow.server]), 1, timeout).is_err());
@@ -469,8 +504,8 @@ fn slow_round_trips_extend_the_timeout() {
     let succeeds = |round_trip_ms| {
         let servers = Servers::new([slow.server.clone()]).unwrap();
         let servers = servers.with_round_trip(Duration::from_millis(round_trip_ms));
-        upload(&Client::new(servers, RetryPolicy::default(), StopSignal::new()), 1, timeout).is_ok()
+        upload(&Client::new(servers, policy(), StopSignal::new()), 1, timeout).is_ok()
     };
-    assert!(succeeds(600));
+    assert!(succeeds(2000));
     assert!(!succeeds(1));
 }

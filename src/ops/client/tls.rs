@@ -74,7 +74,9 @@ mod tests {
         host: &str,
         roots: Option<RootCerts>,
     ) -> Option<String> {
-        let listener = TcpListener::bind((host, 0)).unwrap();
+        // The client resolves `localhost` by itself, so the system need not know that name.
+        let ip = if host == "localhost" { "127.0.0.1" } else { host };
+        let listener = TcpListener::bind((ip, 0)).unwrap();
         let mut servers: Servers =
             format!("https://{host}:{}", listener.local_addr().unwrap().port()).parse().unwrap();
         std::thread::spawn(move || {
@@ -91,7 +93,7 @@ mod tests {
         if let Some(roots) = roots {
             servers = servers.with_roots(roots);
         }
-        let timeout = Duration::from_secs(20);
+        let timeout = Duration::from_secs(60);
         let client = Client::new(
             servers,
             RetryPolicy { connect_timeout: timeout, ..RetryPolicy::default() },
@@ -144,18 +146,23 @@ mod tests {
     }
 
     #[test]
+    fn certificate_for_another_address_is_explained() {
+        if TcpListener::bind("127.0.0.2:0").is_err() {
+            return stegcluster_fixtures::skip("127.0.0.2 is not a loopback address here");
+        }
+        let (ours, _) = CertAuthority::new("test", 10).unwrap();
+        let error = cert_error(&ours, 5, "127.0.0.2", ours.cert()).unwrap();
+        let expected = "its certificate is not for 127.0.0.2, but for 10.0.0.1, localhost,";
+        assert!(error.starts_with(expected), "{error}");
+    }
+
+    #[test]
     fn certificate_errors_are_explained() {
         let (ours, _) = CertAuthority::new("test", 10).unwrap();
         let (other, _) = CertAuthority::new("test", 10).unwrap();
         assert_eq!(cert_error(&ours, 5, "localhost", ours.cert()), None);
         assert_eq!(cert_error(&ours, 5, "127.0.0.1", ours.cert()), None);
         assert_eq!(cert_error(&ours, 5, "127.0.0.1", &[other.cert(), ours.cert()].concat()), None);
-        // Only Linux has more than one loopback address.
-        if cfg!(target_os = "linux") {
-            let error = cert_error(&ours, 5, "127.0.0.2", ours.cert()).unwrap();
-            let expected = "its certificate is not for 127.0.0.2, but for 10.0.0.1, localhost,";
-            assert!(error.starts_with(expected), "{error}");
-        }
         let error = cert_error(&ours, 5, "127.0.0.1", "").unwrap();
         assert!(error.contains("--ca FILE"), "{error}");
         let error = cert_error(&ours, 5, "localhost", other.cert()).unwrap();

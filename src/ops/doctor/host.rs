@@ -364,6 +364,9 @@ mod tests {
     #[cfg(target_os = "linux")]
     #[test]
     fn finds_the_owner_of_a_port() {
+        if !stegcluster_fixtures::has_kernel_file("/proc/net/tcp") {
+            return;
+        }
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let (pid, _) = port_owner(listener.local_addr().unwrap(), None).unwrap();
         assert_eq!(pid, std::process::id());

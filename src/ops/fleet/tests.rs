@@ -19,7 +19,7 @@ fn is_running(pid: u32) -> bool {
     rustix::process::test_kill_process(pid).is_ok()
 }
 
-const TIMEOUT: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
 fn dropping_the_fleet_leaves_no_process_and_no_dir() {
@@ -109,9 +109,9 @@ fn a_frozen_node_does_nothing_until_it_is_thawed() {
     let length = || std::fs::metadata(&log).map_or(0, |log| log.len());
     fleet.wait("a tick", TIMEOUT, &StopSignal::new(), |_| length() > 0).unwrap();
     fleet.freeze(0).unwrap();
-    let stat = std::fs::read_to_string(format!("/proc/{}/stat", fleet.pid(0).unwrap()));
-    // State `T` means stopped. Systems without `/proc` skip this assertion.
-    assert!(stat.map_or(true, |stat| stat.contains(") T ")));
+    let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    let stopped = waitid(WaitId::Pid(fleet.running_pid(0).unwrap()), options).unwrap();
+    assert!(stopped.is_some(), "the process still runs");
     let before = length();
     let wait = Duration::from_millis(60);
     let timed_out = fleet.wait("a tick", wait, &StopSignal::new(), |_| length() > before);

@@ -209,12 +209,15 @@ mod tests {
         }
     }
 
-    /// Returns a client with a short timeout, whose server refuses connections.
+    /// Returns a client whose server refuses connections. Each request fails after three attempts.
     fn failing_client() -> Client {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let server = listener.local_addr().unwrap().to_string().parse().unwrap();
-        let policy =
-            RetryPolicy { total_timeout: Duration::from_millis(20), ..RetryPolicy::default() };
+        let policy = RetryPolicy {
+            attempts_max: 3,
+            connect_timeout: Duration::from_secs(60),
+            ..RetryPolicy::default()
+        };
         Client::new(Servers::new([server]).unwrap(), policy, StopSignal::new())
     }
 
@@ -233,7 +236,7 @@ mod tests {
 
     #[test]
     fn open_loop_sends_every_scheduled_request() {
-        // Each request takes 20 ms, so two clients cannot keep up with 200 requests a second.
+        // Each request backs off for at least 17 ms, so two clients cannot send 200 a second.
         let open = LoadPlan {
             rate_rps: Some(200.0),
             duration: Some(Duration::from_millis(300)),

@@ -78,26 +78,39 @@ fn parse_address(text: &str) -> Option<SocketAddr> {
     Some(SocketAddr::new(ip, u16::from_str_radix(port, 16).ok()?))
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
 
     use super::*;
 
+    fn assert_owned_until_closed(local: &str, table: &str) {
+        if !stegcluster_fixtures::has_kernel_file(table) {
+            return;
+        }
+        let Ok(listener) = TcpListener::bind(local) else {
+            return stegcluster_fixtures::skip(&format!("this machine cannot listen on {local}"));
+        };
+        let user = rustix::process::geteuid().as_raw();
+        let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (accepted, from) = listener.accept().unwrap();
+        let owner = || client_uid(from, accepted.local_addr().unwrap());
+        assert_eq!(owner(), Some(user));
+        client.shutdown(Shutdown::Write).unwrap();
+        assert_eq!(owner(), Some(user), "the client still awaits its response");
+        drop(client);
+        assert_eq!(owner(), None);
+    }
+
     #[test]
     fn a_connection_belongs_to_its_user_until_the_client_closes_it() {
-        let user = rustix::process::geteuid().as_raw();
-        for local in ["127.0.0.1:0", "[::1]:0"] {
-            let Ok(listener) = TcpListener::bind(local) else { continue };
-            let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-            let (accepted, from) = listener.accept().unwrap();
-            let owner = || client_uid(from, accepted.local_addr().unwrap());
-            assert_eq!(owner(), Some(user));
-            client.shutdown(Shutdown::Write).unwrap();
-            assert_eq!(owner(), Some(user), "the client still awaits its response");
-            drop(client);
-            assert_eq!(owner(), None);
-        }
+        assert_owned_until_closed("127.0.0.1:0", "/proc/net/tcp");
+    }
+
+    #[test]
+    fn an_ipv6_connection_belongs_to_its_user_until_the_client_closes_it() {
+        assert_owned_until_closed("[::1]:0", "/proc/net/tcp6");
     }
 
     #[test]

@@ -151,6 +151,26 @@ mod tests {
         }
     }
 
+    fn wait_until(condition: impl Fn() -> bool) {
+        let started = clock::now();
+        while !condition() {
+            assert!(started.elapsed() < Duration::from_secs(60), "timed out");
+            std::thread::yield_now();
+        }
+    }
+
+    /// Flushes the queue. If the flush gives up on a slow machine, waits for the remaining lines.
+    fn flush_fully(queue: &LogQueue) {
+        let started = clock::now();
+        queue.flush();
+        if started.elapsed() >= BLOCKED_AFTER / 2 {
+            wait_until(|| {
+                let progress = queue.shared.progress.lock();
+                progress.written + queue.shared.dropped(&progress) == progress.submitted
+            });
+        }
+    }
+
     #[test]
     fn blocked_output_loses_only_the_lines_that_are_counted() {
         let output = LockedOutput::default();
@@ -159,15 +179,13 @@ mod tests {
         let lines = 2 * LOG_LINES_MAX;
         (0..lines).for_each(|_| queue.push(b"\n"));
         queue.flush();
-        assert!(queue.is_blocked());
+        wait_until(|| queue.is_blocked());
         let dropped = queue.dropped_lines() as usize;
         // The thread may have taken one line from the queue before it was full.
         assert!((LOG_LINES_MAX - 1..=LOG_LINES_MAX).contains(&dropped), "{dropped}");
         drop(blocked);
-        while queue.is_blocked() {
-            std::thread::yield_now();
-        }
-        queue.flush();
+        wait_until(|| !queue.is_blocked());
+        flush_fully(&queue);
         assert_eq!(output.0.lock().len(), lines - dropped);
     }
 
@@ -175,7 +193,7 @@ mod tests {
     fn lines_that_the_output_rejects_are_counted() {
         let queue = LogQueue::new(io::Cursor::new([0; 4]));
         (0..5).for_each(|_| queue.push(b"a\n"));
-        queue.flush();
+        flush_fully(&queue);
         assert_eq!(queue.dropped_lines(), 3);
     }
 }

@@ -150,7 +150,7 @@ impl TestService {
             default_cover: default_cover(),
             covers: CoverCache::new(64 * 1024 * 1024),
             body_bytes: 64 * 1024 * 1024,
-            queue_timeout: Duration::from_secs(10),
+            queue_timeout: Duration::from_secs(60),
             metrics,
             stats: RequestStats::default(),
             status: status_rx,

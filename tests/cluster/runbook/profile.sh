@@ -45,7 +45,7 @@ dpkg() { restart; }
 
 # Ends a loop that would never end.
 sleep() {
-  [ $SECONDS -lt 45 ] || { echo "timed out" >&2; exit 9; }
+  [ $SECONDS -lt 180 ] || { echo "timed out" >&2; exit 9; }
   command sleep 0.1
 }
 

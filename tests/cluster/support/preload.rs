@@ -1,6 +1,5 @@
-//! Compiles the C libraries that tests preload into a node.
+//! Compiles the C libraries that tests preload into a node. Every machine that builds RocksDB has `cc`.
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -10,10 +9,7 @@ pub type Preload = Vec<(&'static str, PathBuf)>;
 /// Compiles `tests/cluster/NAME.c`, and returns the variables that preload the library.
 ///
 /// `LD_PRELOAD` cannot hold a path with a space, so the directory is in `LD_LIBRARY_PATH`.
-///
-/// # Errors
-/// `cc` cannot be started.
-pub fn compile_preload(name: &str) -> io::Result<Preload> {
+pub fn compile_preload(name: &str) -> Preload {
     let source = format!("{}/tests/cluster/{name}.c", env!("CARGO_MANIFEST_DIR"));
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR"));
     let file_name = Path::new(name).with_extension("so");
@@ -22,7 +18,7 @@ pub fn compile_preload(name: &str) -> io::Result<Preload> {
     let new = library.with_extension(std::process::id().to_string());
     let mut cc = Command::new("cc");
     cc.args(["-shared", "-fPIC", "-O2", "-Wall", "-o"]).arg(&new).args([&source, "-ldl"]);
-    assert!(cc.status()?.success(), "{source} does not compile");
+    assert!(cc.status().unwrap().success(), "{source} does not compile");
     std::fs::rename(&new, &library).unwrap();
-    Ok(vec![("LD_LIBRARY_PATH", dir.to_owned()), ("LD_PRELOAD", file_name)])
+    vec![("LD_LIBRARY_PATH", dir.to_owned()), ("LD_PRELOAD", file_name)]
 }

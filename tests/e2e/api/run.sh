@@ -4,8 +4,7 @@
 # except a described 503, and no other status, header, content type or body.
 #
 # usage: tests/e2e/api/run.sh BINARY TOOLS_DIR [ARGUMENTS OF SCHEMATHESIS]
-# Needs python3 with venv, and PyPI the first time. Without them the script prints a note and
-# succeeds, unless the variable CI is set.
+# Needs python3 with venv, and PyPI the first time. Without them the test is skipped.
 set -euo pipefail
 cd "$(dirname "$0")/../../.."
 binary=$1 tools=$2
@@ -13,12 +12,8 @@ shift 2
 venv=$tools/schemathesis
 wanted=tests/e2e/api/requirements.txt
 
-skip() {
-  echo "SKIPPED: the API test: $1" >&2
-  [ -z "${CI:-}" ] || exit 1
-  exit 0
-}
-reason=$(tests/python.sh "$venv" "$wanted") || skip "$reason"
+. tests/skip.sh
+reason=$(tests/python.sh "$venv" "$wanted") || skip e2e/api "$reason"
 
 . tests/e2e/node.sh "$binary"
 
@@ -30,8 +25,8 @@ reason=$(tests/python.sh "$venv" "$wanted") || skip "$reason"
 # - negative_data_rejection: all form fields are texts, so a number instead of a text is no visible
 #   error. And unknown query parameters are ignored on purpose, because some proxies add them.
 status=0
-timeout "${API_TEST_SECONDS:-300}" "$venv/bin/st" --config-file tests/e2e/api/schemathesis.toml run "$url/openapi.json?internal=true" \
-  --wait-for-schema 20 --request-timeout 20 --no-color --seed 1 \
+timeout "${API_TEST_SECONDS:-1200}" "$venv/bin/st" --config-file tests/e2e/api/schemathesis.toml run "$url/openapi.json?internal=true" \
+  --wait-for-schema 60 --request-timeout 60 --no-color --seed 1 \
   --max-examples "${API_TEST_EXAMPLES:-60}" --continue-on-failure --no-shrink \
   --exclude-path /cluster/events --exclude-operation-id fail \
   --checks all --exclude-checks positive_data_acceptance,negative_data_rejection \

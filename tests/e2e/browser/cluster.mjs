@@ -91,7 +91,7 @@ export class Cluster {
   }
 
   async status(id) {
-    const response = await fetch(`${this.url(id)}/api/v1/status`, { signal: AbortSignal.timeout(2000) });
+    const response = await fetch(`${this.url(id)}/api/v1/status`, { signal: AbortSignal.timeout(WAIT_MS) });
     return response.json();
   }
 

@@ -434,39 +434,20 @@ describe("three nodes", () => {
     });
   });
 
-  test("a killed leader and its successor are shown immediately", async () => {
-    const delays = [];
-    for (let round = 0; round < 5; round += 1) {
-      const { leader_id: leader } = await cluster.healthy("n1");
-      const follower = ["n1", "n2", "n3"].find((id) => id !== leader);
-      await withPage(cluster.url(follower), {}, async (page) => {
-        await textIs(page, "#banner", /^All 3 nodes healthy/);
-        await page.evaluate((old) => {
-          const tile = document.getElementById("tile-leader");
-          new MutationObserver(() => {
-            if (tile.textContent !== old && tile.textContent !== "none") globalThis.shown ??= { leader: tile.textContent, at_ms: Date.now() };
-          }).observe(tile, { childList: true, characterData: true, subtree: true });
-        }, leader);
-        await cluster.kill(leader);
-        const shown = await (await page.waitForFunction(() => globalThis.shown)).jsonValue();
-        await textIs(page, "#events [data-kind=leader_changed]", new RegExp(`${shown.leader} leads`));
-        // The time that the page shows for the event.
-        const event_ms = await page.$$eval(
-          "#events [data-kind=leader_changed]",
-          (lines, leader) => Date.parse(lines.find((line) => line.querySelector(".text").textContent === `${leader} leads`).querySelector("time").dateTime),
-          shown.leader,
-        );
-        delays.push(shown.at_ms - event_ms);
-        await textIs(page, "#banner", new RegExp(`Not healthy: ${leader}`));
-        await textIs(page, "#replay-subject", new RegExp(`^From ${leader} `));
-      });
-      cluster.run(leader);
-      await cluster.healthy(follower);
-    }
-    delays.sort((a, b) => a - b);
-    console.log(`from a new leader's event to the page: median ${delays[2]} ms, of ${delays.join(", ")} ms`);
-    // The usual time is much shorter, but this limit must also hold on a busy machine.
-    assert.ok(delays[2] < 1000, `${delays}`);
+  // dashboard.bench.mjs checks how soon they are shown.
+  test("a killed leader and its successor are shown", async () => {
+    const { leader_id: leader } = await cluster.healthy("n1");
+    const follower = ["n1", "n2", "n3"].find((id) => id !== leader);
+    await withPage(cluster.url(follower), {}, async (page) => {
+      await textIs(page, "#banner", /^All 3 nodes healthy/);
+      await cluster.kill(leader);
+      await textIs(page, "#tile-leader", new RegExp(`^(?!${leader})n\\d$`));
+      await textIs(page, "#events [data-kind=leader_changed]", new RegExp(`${await page.textContent("#tile-leader")} leads`));
+      await textIs(page, "#banner", new RegExp(`Not healthy: ${leader}`));
+      await textIs(page, "#replay-subject", new RegExp(`^From ${leader} `));
+    });
+    cluster.run(leader);
+    await cluster.healthy(follower);
   });
 
   test("the page keeps working when its node dies, and returns to it later", async () => {
@@ -661,7 +642,7 @@ describe("serve --local 3", () => {
       if ((await healthyLeader(page)) !== "n1") await press(page, "Make leader n1");
       await textIs(page, "#tile-leader", /^n1$/);
       assert.equal(new URL(page.url()).hash, "#/cluster");
-      await press(page, "Freeze n1", "5000");
+      await press(page, "Freeze n1", "10000");
       await textIs(page, "#banner", /^Fault injected: n1 is frozen\. The cluster still has a quorum/);
       await page.getByRole("button", { name: "Restore n1" }).waitFor();
       await textIs(page, "#tile-leader", /^n[23]$/);

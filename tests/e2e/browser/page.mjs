@@ -34,7 +34,7 @@ export async function withPage(url, { width = 1440, height = 900, colorScheme = 
   await page.addInitScript(() => {
     addEventListener("securitypolicyviolation", (event) => console.error(`CSP: ${event.violatedDirective} ${event.blockedURI}`));
   });
-  page.setDefaultTimeout(20_000);
+  page.setDefaultTimeout(60_000);
   try {
     await page.goto(url);
     await work(page);
@@ -51,7 +51,7 @@ export async function show(page, view) {
 }
 
 /** Waits until the element's text matches. */
-export async function textIs(page, selector, pattern, timeout = 20_000) {
+export async function textIs(page, selector, pattern, timeout = 60_000) {
   await page.waitForFunction(
     ([selector, source]) => new RegExp(source).test(document.querySelector(selector)?.textContent ?? ""),
     [selector, pattern.source],

@@ -16,8 +16,6 @@ import { LAUNCHERS } from "./browsers.mjs";
 const { STEGCLUSTER, READER } = process.env;
 const ROOT = resolve(import.meta.dirname, "../../..");
 const PASSPHRASE = "five random w\u00f6rds are better";
-/** The page must run its timers at least this often while it extracts. */
-const TIMER_GAP_MS_MAX = 500;
 
 const dir = mkdtempSync(join(tmpdir(), "reader-"));
 after(() => rmSync(dir, { recursive: true }));
@@ -208,16 +206,14 @@ for (const [name, launch] of Object.entries(LAUNCHERS)) {
     test("stays responsive while it works", async () => {
       const page = await open();
       await page.evaluate(() => {
-        globalThis.gaps = [];
-        let last = performance.now();
+        globalThis.ticksWhileBusy = 0;
         setInterval(() => {
-          gaps.push(performance.now() - last);
-          last = performance.now();
-        }, 20);
+          if (!document.getElementById("busy").hidden) globalThis.ticksWhileBusy += 1;
+        });
       });
       await withReader(page, { image: robust, key });
-      const gaps = await page.evaluate(() => gaps);
-      assert.ok(gaps.length > 5 && Math.max(...gaps) < TIMER_GAP_MS_MAX, String(gaps));
+      // reader.bench.mjs limits the time between two ticks.
+      assert.ok((await page.evaluate(() => globalThis.ticksWhileBusy)) > 5);
     });
 
     test("makes no request from a web server, and may make none", async () => {

@@ -5,7 +5,7 @@
 #
 # Needs Node 18 or newer with npm, nginx, Python 3, and Chromium (or CHROMIUM=/path/to/it). The first
 # run also needs the network, to download the two packages in package-lock.json. If something is
-# missing, the tests are skipped with a warning. If the variable CI is set, they fail instead.
+# missing, the tests are skipped.
 set -eu
 
 absolute() { echo "$(cd "$(dirname "$1")" && pwd)/$(basename "$1")"; }
@@ -13,42 +13,31 @@ binary=$(absolute "$1")
 reader=${2:+$(absolute "$2")}
 cd "$(dirname "$0")"
 
-skip() {
-  {
-    echo
-    echo '  ************************************************************'
-    echo '  *  BROWSER TESTS SKIPPED: nothing below tests the dashboard.'
-    echo "  *  $*"
-    echo '  ************************************************************'
-    echo
-  } >&2
-  [ -z "${CI:-}" ] || exit 1
-  exit 0
-}
+. ../../skip.sh
 
 have() { command -v "$1" >/dev/null 2>&1; }
 
 [ -x "$binary" ] || { echo "browser tests: there is no $binary; cargo build builds it" >&2; exit 1; }
-have node || skip 'There is no node (Debian: apt-get install nodejs npm chromium).'
-[ "$(node -p 'process.versions.node.split(".")[0]')" -ge 18 ] || skip "Node 18 or newer is needed, this is $(node --version)."
+have node || skip e2e/browser 'There is no node (Debian: apt-get install nodejs npm chromium).'
+[ "$(node -p 'process.versions.node.split(".")[0]')" -ge 18 ] || skip e2e/browser "Node 18 or newer is needed, this is $(node --version)."
 
 chromium=${CHROMIUM:-}
 for name in chromium chromium-browser google-chrome-stable google-chrome; do
   [ -n "$chromium" ] || chromium=$(command -v "$name" || true)
 done
-[ -n "$chromium" ] || skip 'There is no Chromium; set CHROMIUM=/path/to/it.'
+[ -n "$chromium" ] || skip e2e/browser 'There is no Chromium; set CHROMIUM=/path/to/it.'
 
 PATH=$PATH:/usr/sbin
-have nginx || skip 'There is no nginx (Debian: apt-get install nginx).'
-have python3 || skip 'There is no python3 (Debian: apt-get install python3).'
+have nginx || skip e2e/browser 'There is no nginx (Debian: apt-get install nginx).'
+have python3 || skip e2e/browser 'There is no python3 (Debian: apt-get install python3).'
 
 # npm ci writes this file last.
 if [ ! node_modules/.package-lock.json -nt package-lock.json ]; then
-  have npm || skip 'There is no npm.'
+  have npm || skip e2e/browser 'There is no npm.'
   limit=''
   ! have timeout || limit='timeout 180'
   $limit npm ci --no-audit --no-fund --ignore-scripts --loglevel=error \
-    || skip 'npm ci did not get its packages; the line above says why.'
+    || skip e2e/browser 'npm ci did not get its packages; the line above says why.'
   touch node_modules/.package-lock.json
 fi
 
@@ -57,5 +46,5 @@ export STEGCLUSTER="$binary" CHROMIUM="$chromium"
 [ -n "$reader" ] || exec node --test --test-reporter=spec dashboard.test.mjs
 
 firefox=${FIREFOX:-$(command -v firefox || command -v firefox-esr || true)}
-[ -n "$firefox" ] || skip 'There is no Firefox (Debian: apt-get install firefox-esr).'
+[ -n "$firefox" ] || skip e2e/browser 'There is no Firefox (Debian: apt-get install firefox-esr).'
 READER=$reader FIREFOX=$firefox exec node --test --test-reporter=spec reader.test.mjs

@@ -4,7 +4,7 @@
 #
 # usage: tests/e2e/clients/run.sh BINARY TOOLS_DIR
 # Needs python3 with venv, Node 18 or newer with npm, and PyPI and npm's registry the first time.
-# Without them the script prints a note and succeeds, unless the variable CI is set.
+# Without them the test is skipped.
 #
 # package.json pins the last @hey-api/openapi-ts that runs on Node 18, which Debian 12 has.
 set -euo pipefail
@@ -17,25 +17,21 @@ photo=$PWD/assets/dandelions.jpg
 venv=$tools/python-client
 packages=$tools/typescript-client
 
-skip() {
-  echo "SKIPPED: the test of generated clients: $1" >&2
-  [ -z "${CI:-}" ] || exit 1
-  exit 0
-}
-reason=$(tests/python.sh "$venv" "$here/requirements.txt") || skip "$reason"
-command -v npm >/dev/null || skip 'there is no npm'
-[ "$(node -p 'parseInt(process.versions.node)')" -ge 18 ] || skip 'Node 18 or newer is needed'
+. tests/skip.sh
+reason=$(tests/python.sh "$venv" "$here/requirements.txt") || skip e2e/clients "$reason"
+command -v npm >/dev/null || skip e2e/clients 'there is no npm'
+[ "$(node -p 'parseInt(process.versions.node)')" -ge 18 ] || skip e2e/clients 'Node 18 or newer is needed'
 if ! cmp -s "$here/package-lock.json" "$packages/installed.json"; then
   mkdir -p "$packages"
   cp "$here/package.json" "$here/package-lock.json" "$packages"
   (cd "$packages" && timeout 180 npm ci --no-audit --no-fund --ignore-scripts --loglevel=error) \
-    || skip 'npm ci did not get its packages'
+    || skip e2e/clients 'npm ci did not get its packages'
   cp "$here/package-lock.json" "$packages/installed.json"
 fi
 PATH=$venv/bin:$packages/node_modules/.bin:$PATH
 
 . tests/e2e/node.sh "$binary"
-deadline=$((SECONDS + 20))
+deadline=$((SECONDS + 60))
 until "$binary" status --servers "$url" >/dev/null 2>&1; do
   [ "$SECONDS" -lt "$deadline" ] || { echo 'the node did not start:' >&2; tail -5 "$dir/log" >&2; exit 1; }
   sleep 0.1

@@ -33,7 +33,7 @@ from nodes import Cluster  # noqa: E402
 
 
 def status(server):
-    with urllib.request.urlopen(f"{server}/cluster/status", timeout=5) as response:
+    with urllib.request.urlopen(f"{server}/cluster/status", timeout=30) as response:
         return json.load(response)
 
 
@@ -70,7 +70,8 @@ def load(servers, *arguments, failed_max=0.0):
 
 def wrk(url):
     """Returns true if wrk has sent requests, and all of them have succeeded."""
-    output = subprocess.run(["wrk", "-t1", "-c50", "-d3s", url], capture_output=True, text=True, check=True).stdout
+    command = ["wrk", "-t1", "-c50", "-d3s", "--timeout", "60s", url]
+    output = subprocess.run(command, capture_output=True, text=True, check=True).stdout
     print(output, flush=True)
     has_requests = re.search(r"^ *[1-9]\d* requests in ", output, re.MULTILINE) is not None
     return has_requests and "Non-2xx" not in output and "Socket errors" not in output

@@ -1,6 +1,8 @@
 //! Decodes one HEVC or AV1 frame, and converts its planes to RGB rows. `heif` assembles an image
 //! from such frames. Begin with [`Frame`].
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
 use heifer_hevc_dec::decoder::{DecodeOptions, decode_picture};
 use heifer_hevc_dec::nal::NalUnit;
 use heifer_hevc_dec::params::ParameterSets;
@@ -115,11 +117,14 @@ impl Frame {
                 is_halved,
             }
         });
-        let signal = Signal {
+        let read_signal = || Signal {
             cicp: Cicp::new(frame.color_primaries() as u16, frame.transfer_characteristic() as u16),
             matrix: frame.matrix_coefficients() as u16,
             is_full_range: frame.color_range() == YUVRange::Full,
         };
+        // re_rav1d 0.1.3 panics on some reserved codes, and has no other way to read them.
+        let signal = catch_unwind(AssertUnwindSafe(read_signal))
+            .map_err(|_| ImageError::corrupt(FileFormat::Avif, "the colour space is invalid"))?;
         Ok(Self { planes: planes.collect(), signal })
     }
 

@@ -52,9 +52,10 @@ mod tests {
 
     #[test]
     fn thin_transparent_image_becomes_a_small_jpeg() {
-        let mut file = std::io::Cursor::new(Vec::new());
-        image::GrayAlphaImage::new(900, 2).write_to(&mut file, image::ImageFormat::Png).unwrap();
-        let preview = Preview::new(file.get_ref(), 100).unwrap();
+        let mut file = Vec::new();
+        let encoder = image::codecs::png::PngEncoder::new(&mut file);
+        image::GrayAlphaImage::new(900, 2).write_with_encoder(encoder).unwrap();
+        let preview = Preview::new(&file, 100).unwrap();
         let shape = ImageFile::open(&preview.jpeg).unwrap().shape();
         assert_eq!((preview.source_size, shape.width, shape.height), ([900, 2], 100, 1));
         assert!(Preview::new(b"no image", 100).is_err());

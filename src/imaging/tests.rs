@@ -216,13 +216,8 @@ fn jpeg_icc_profile_and_exif_become_chunks() {
     };
     assert_eq!(kinds(MetadataPolicy::Drop)[..3], [*b"IHDR", *b"iCCP", *b"IDAT"]);
     assert_eq!(kinds(MetadataPolicy::Keep)[..4], [*b"IHDR", *b"iCCP", *b"eXIf", *b"IDAT"]);
-    let mut reader = image::ImageReader::with_format(
-        std::io::Cursor::new(convert(&file, MetadataPolicy::Keep)),
-        image::ImageFormat::Png,
-    )
-    .into_decoder()
-    .unwrap();
-    use image::ImageDecoder;
+    let png = convert(&file, MetadataPolicy::Keep);
+    let mut reader = stegcluster_fixtures::images::reference_decoder(&png);
     assert_eq!(reader.icc_profile().unwrap(), Some(profile.clone()));
     assert_eq!(reader.orientation().unwrap(), Orientation::NoTransforms);
     // A CMYK profile does not fit RGB samples.
@@ -252,12 +247,11 @@ fn png_rows_are_decoded_lazily() {
 #[test]
 fn row_reader_buffers_other_formats() {
     let image = photo(rgb(33, 21), 9);
-    let mut file = std::io::Cursor::new(Vec::new());
+    let mut file = Vec::new();
     image::RgbImage::from_raw(33, 21, image.raster.clone())
         .unwrap()
-        .write_to(&mut file, image::ImageFormat::Bmp)
+        .write_with_encoder(image::codecs::bmp::BmpEncoder::new(&mut file))
         .unwrap();
-    let file = file.into_inner();
     let mut reader = RowReader::open(&file).unwrap();
     assert_eq!(reader.shape(), image.shape);
     assert_eq!(reader.rows(2).unwrap(), &image.raster[..2 * 99]);

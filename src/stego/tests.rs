@@ -1,6 +1,6 @@
 //! Tests of the whole codec: embed, extract and capacity.
 
-use std::io::{Cursor, Write};
+use std::io::Write;
 
 use bytes::Bytes;
 use image::{DynamicImage, ImageFormat};
@@ -429,8 +429,9 @@ fn a_new_payload_replaces_one_by_any_other_method() {
     let passphrase = phrase("p");
     let cover = file(&image(90, 80, 3, false, 1));
     for passphrase in [None, Some(&passphrase)] {
-        for (first, _) in METHODS {
-            for (second, _) in METHODS {
+        let methods = [Method::Adaptive, Method::Spread, Method::Lsb];
+        for first in methods {
+            for second in methods {
                 let embed_with = |cover, secret, method, seed| {
                     let method = Some(method);
                     let request =
@@ -547,11 +548,22 @@ fn interlaced_cover_is_deinterlaced() {
 }
 
 fn encode_as(format: ImageFormat) -> Vec<u8> {
+    use image::codecs::bmp::BmpEncoder;
+    use image::codecs::jpeg::JpegEncoder;
+    use image::codecs::webp::WebPEncoder;
+
     let raster = noise(3, 61 * 47 * 3);
     let image = DynamicImage::ImageRgb8(image::RgbImage::from_raw(61, 47, raster).unwrap());
-    let mut file = Cursor::new(Vec::new());
-    image.write_to(&mut file, format).unwrap();
-    file.into_inner()
+    // `write_to` would compile all encoders once more, for another type of writer.
+    let mut file = Vec::new();
+    let result = match format {
+        ImageFormat::Jpeg => image.write_with_encoder(JpegEncoder::new(&mut file)),
+        ImageFormat::WebP => image.write_with_encoder(WebPEncoder::new_lossless(&mut file)),
+        ImageFormat::Bmp => image.write_with_encoder(BmpEncoder::new(&mut file)),
+        _ => panic!("no test needs {format:?}"),
+    };
+    result.unwrap();
+    file
 }
 
 #[test]
@@ -927,6 +939,19 @@ mod hostile {
     /// Returns the results of every function that reads files: embed, extract, decode the whole
     /// image, and read it row by row.
     pub(super) fn read_all(file: &[u8]) -> [Result<(), StegoError>; 4] {
+        READERS.map(|read| read(file))
+    }
+
+    type Reader = fn(&[u8]) -> Result<(), StegoError>;
+
+    pub(super) const READERS: [Reader; 4] = [
+        embed_nothing,
+        |file| Codec::new(CoverCache::new(0)).extract(file, None).map(drop),
+        |file| Ok(ImageFile::open(file)?.decode().map(drop)?),
+        |file| Ok(RowReader::open(file)?.rows(u32::MAX).map(drop)?),
+    ];
+
+    fn embed_nothing(file: &[u8]) -> Result<(), StegoError> {
         let params = EmbedParams {
             cover: CoverFile::new(file),
             secret: b"",
@@ -939,14 +964,7 @@ mod hostile {
             is_common: false,
             name: None,
         };
-        [
-            Codec::new(CoverCache::new(0)).embed(&params).map(drop),
-            Codec::new(CoverCache::new(0)).extract(file, None).map(drop),
-            ImageFile::open(file).and_then(ImageFile::decode).map(drop).map_err(Into::into),
-            RowReader::open(file)
-                .and_then(|mut reader| reader.rows(u32::MAX).map(drop))
-                .map_err(Into::into),
-        ]
+        Codec::new(CoverCache::new(0)).embed(&params).map(drop)
     }
 
     #[test]
@@ -1407,7 +1425,7 @@ mod suite {
     use stegcluster_fixtures::images::{PNG_SIGNATURE, write_png_chunk};
     use stegcluster_imaging::ImageError;
 
-    use super::hostile::read_all;
+    use super::hostile::{READERS, read_all};
     use crate::StegoError;
 
     const SIDE: u32 = 13;
@@ -1505,20 +1523,24 @@ mod suite {
     #[track_caller]
     fn assert_handled(name: &str, file: &[u8]) {
         for result in read_all(file) {
-            let is_handled = matches!(
-                result,
-                Ok(())
-                    | Err(StegoError::Image(ImageError::NotAnImage { .. })
-                        | StegoError::Image(ImageError::Corrupt { .. })
-                        | StegoError::Image(ImageError::Unsupported { .. })
-                        | StegoError::Image(ImageError::SideTooLong { .. })
-                        | StegoError::Image(ImageError::TooManyPixels { .. })
-                        | StegoError::Image(ImageError::TooLarge { .. })
-                        | StegoError::CoverTooSmall { .. }
-                        | StegoError::NoPayload)
-            );
-            assert!(is_handled, "{name}: {result:?}");
+            assert_expected(name, &result);
         }
+    }
+
+    fn assert_expected(name: &str, result: &Result<(), StegoError>) {
+        let is_handled = matches!(
+            result,
+            Ok(())
+                | Err(StegoError::Image(ImageError::NotAnImage { .. })
+                    | StegoError::Image(ImageError::Corrupt { .. })
+                    | StegoError::Image(ImageError::Unsupported { .. })
+                    | StegoError::Image(ImageError::SideTooLong { .. })
+                    | StegoError::Image(ImageError::TooManyPixels { .. })
+                    | StegoError::Image(ImageError::TooLarge { .. })
+                    | StegoError::CoverTooSmall { .. }
+                    | StegoError::NoPayload)
+        );
+        assert!(is_handled, "{name}: {result:?}");
     }
 
     #[test]
@@ -1668,13 +1690,23 @@ mod suite {
     fn truncated_or_corrupt_other_formats_are_handled() {
         for (name, file) in fuzz_seeds() {
             assert_handled(&name, &file);
-            for i in (0..file.len()).step_by(3) {
-                assert_handled(&name, &file[..i]);
+            // Only JPEG has several parsers. For the other formats, the readers call the same decoder,
+            // so they take turns.
+            let readers_per_file = if name.ends_with("jpg") { READERS.len() } else { 1 };
+            let mut readers = READERS.iter().cycle();
+            let mut check = |file: &[u8]| {
+                for read in readers.by_ref().take(readers_per_file) {
+                    assert_expected(&name, &read(file));
+                }
+            };
+            // `make fuzz` and benches/system/mutated-files.py change these files in far more ways.
+            for i in (0..file.len()).step_by(7) {
+                check(&file[..i]);
                 let mut corrupt = file.clone();
                 corrupt[i] ^= 0xff;
-                assert_handled(&name, &corrupt);
+                check(&corrupt);
                 corrupt[i] = 0xff;
-                assert_handled(&name, &corrupt);
+                check(&corrupt);
             }
         }
     }

@@ -1,6 +1,7 @@
 //! A ledger in memory, and image files, for the tests of this crate.
 
-use image::{DynamicImage, ImageFormat};
+use image::DynamicImage;
+use image::codecs::png::PngEncoder;
 
 use super::*;
 
@@ -13,9 +14,10 @@ pub fn load(file: &[u8]) -> DynamicImage {
 }
 
 pub fn png(image: impl Into<DynamicImage>) -> Vec<u8> {
-    let mut file = std::io::Cursor::new(Vec::new());
-    image.into().write_to(&mut file, ImageFormat::Png).unwrap();
-    file.into_inner()
+    // `write_to` would compile the encoders of all formats.
+    let mut file = Vec::new();
+    image.into().write_with_encoder(PngEncoder::new(&mut file)).unwrap();
+    file
 }
 
 /// The copies that were made with [`key`].

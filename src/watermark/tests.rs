@@ -396,7 +396,11 @@ mod files {
     fn posted(copy: &MarkedCopy, edit: impl Fn(u8) -> u8) -> Vec<u8> {
         let mut image = load(&copy.file).into_luma8();
         image.iter_mut().for_each(|level| *level = edit(*level));
-        jpeg(&DynamicImage::from(image).resize(1080, 1080, FilterType::Triangle), 70, &[])
+        let scale = 1080.0 / f64::from(image.width().max(image.height()));
+        let [width, height] =
+            [image.width(), image.height()].map(|side| (scale * f64::from(side)).round() as u32);
+        // Unlike `DynamicImage::resize`, this function is optimised with our crate.
+        jpeg(&imageops::resize(&image, width, height, FilterType::Triangle).into(), 70, &[])
     }
 
     #[test]

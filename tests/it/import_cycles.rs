@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-use crate::lexer::{Token, TokenKind, without_tests};
+use crate::lexer::{Token, TokenKind, tokens, without_tests};
 use crate::tidy::{is_test_file, rust_files};
 
 /// For each module, the modules that it imports.
@@ -41,7 +41,7 @@ fn module_of(file: &str) -> String {
 fn imports(texts: &BTreeMap<String, String>) -> ImportGraph {
     let modules: BTreeSet<&str> = texts.keys().map(String::as_str).collect();
     let imports_of = |(module, text): (&String, &String)| {
-        let tokens = without_tests(text);
+        let tokens = without_tests(&tokens(text));
         let uses = tokens.iter().enumerate().filter(|(_, token)| token.word() == Some("use"));
         let mut paths = paths_in_code(&tokens);
         for (at, _) in uses {

@@ -94,13 +94,12 @@ fn is_doc_attribute(group: &Group) -> bool {
 }
 
 /// Returns the tokens without items under `#[cfg(test)]`.
-pub fn without_tests(source: &str) -> Vec<Token> {
-    let all = tokens(source);
+pub fn without_tests(all: &[Token]) -> Vec<Token> {
     let mut kept = Vec::new();
     let mut at = 0;
     while at < all.len() {
         if let Some(length) = test_attribute(&all[at..]) {
-            at = end_of_item(&all, at + length);
+            at = end_of_item(all, at + length);
         } else {
             kept.push(all[at].clone());
             at += 1;
@@ -111,9 +110,12 @@ pub fn without_tests(source: &str) -> Vec<Token> {
 
 /// Returns the length of a `#[cfg(test)]` or `#[cfg(all(test, ...))]` at the start of `tokens`.
 fn test_attribute(tokens: &[Token]) -> Option<usize> {
+    if !tokens.first()?.is('#') {
+        return None;
+    }
     let length = tokens.iter().position(|token| token.is(']'))? + 1;
-    let [hash, open, cfg, _, words @ ..] = &tokens[..length] else { return None };
-    let is_cfg = hash.is('#') && open.is('[') && cfg.word() == Some("cfg");
+    let [_, open, cfg, _, words @ ..] = &tokens[..length] else { return None };
+    let is_cfg = open.is('[') && cfg.word() == Some("cfg");
     let mut words = words.iter().filter_map(Token::word);
     let needs_test = words.find(|word| *word != "all") == Some("test");
     (is_cfg && needs_test).then_some(length)
@@ -171,7 +173,7 @@ mod tests {
     fn strips_test_items() {
         let source = "a\n#[cfg(test)]\nmod tests {\n  b { c }\n}\nd\n#[cfg(test)]\nmod t;\ne\n\
             #[cfg(all(test, not(sim)))]\nmod f { g }\n#[cfg(not(test))]\nh";
-        let kept = without_tests(source);
+        let kept = without_tests(&tokens(source));
         let words: Vec<_> = kept.iter().filter_map(Token::word).collect();
         assert_eq!(words, ["a", "d", "e", "cfg", "not", "test", "h"]);
     }

@@ -172,17 +172,18 @@ fn check_file(file: &str, text: &str) -> Vec<String> {
     if file.ends_with("_tests.rs") {
         problems.push(format!("{file}: unit tests belong inline or in tests.rs"));
     }
+    let tokens = tokens(text);
     if !in_library(file)
         && !MAY_SLEEP.contains(&file)
-        && let Some(word) = tokens(text).into_iter().find(sleeps)
+        && let Some(word) = tokens.iter().find(|token| sleeps(token))
     {
         problems.push(format!("{file}:{}: a test sleeps; wait for a condition", word.line));
     }
-    problems.extend(conditions_as_filters(file, &tokens(text)));
+    problems.extend(conditions_as_filters(file, &tokens));
     if !in_library(file) || is_test_file(file) {
         return problems;
     }
-    let tokens = without_tests(text);
+    let tokens = without_tests(&tokens);
     problems.extend(imports(file, &tokens));
     problems.extend(libraries(file, &tokens));
     problems.extend(wall_clock(file, &tokens));
@@ -353,6 +354,10 @@ fn children(file: &str, text: &str) -> Vec<String> {
         "mod.rs" | "lib.rs" | "main.rs" => dir.to_owned(),
         _ => file.trim_end_matches(".rs").to_owned(),
     };
+    // Most files declare no module, and lexing them is slow.
+    if !text.lines().any(|line| line.contains("mod ") && line.contains(';')) {
+        return Vec::new();
+    }
     let tokens = tokens(text);
     let mut children = Vec::new();
     for window in tokens.windows(3) {

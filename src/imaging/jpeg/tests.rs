@@ -1,5 +1,6 @@
 //! Round-trip and corruption tests on small JPEG files.
 
+use image::codecs::jpeg::JpegEncoder;
 use rand::RngExt;
 use stegcluster_fixtures::images::rng;
 
@@ -45,9 +46,9 @@ fn encode_with_image_crate(width: u32, height: u32) -> Vec<u8> {
     let image = image::RgbImage::from_fn(width, height, |x, y| {
         image::Rgb([(x * 7 + y * y) as u8, (x * y) as u8, (x * x) as u8])
     });
-    let mut bytes = std::io::Cursor::new(Vec::new());
-    image.write_to(&mut bytes, image::ImageFormat::Jpeg).unwrap();
-    bytes.into_inner()
+    let mut bytes = Vec::new();
+    image.write_with_encoder(JpegEncoder::new(&mut bytes)).unwrap();
+    bytes
 }
 
 #[test]
@@ -87,9 +88,9 @@ fn zero_padding_is_preserved() {
 fn coefficients_are_row_major() {
     // An image that changes only from left to right has only horizontal frequencies.
     let image = image::GrayImage::from_fn(8, 8, |x, _| image::Luma([(x * 30) as u8]));
-    let mut bytes = std::io::Cursor::new(Vec::new());
-    image.write_to(&mut bytes, image::ImageFormat::Jpeg).unwrap();
-    let values = &read(&bytes.into_inner()).luma.values;
+    let mut bytes = Vec::new();
+    image.write_with_encoder(JpegEncoder::new(&mut bytes)).unwrap();
+    let values = &read(&bytes).luma.values;
     assert!(values[1] < 0);
     assert!(values[8..].iter().all(|&value| value == 0));
 }
@@ -200,9 +201,8 @@ fn scans_that_share_a_new_table_are_reencoded() {
 #[test]
 fn luma_samples_match_the_image_crate() {
     let image = image::GrayImage::from_fn(50, 31, |x, y| image::Luma([(x * 7 + y * y) as u8]));
-    let mut bytes = std::io::Cursor::new(Vec::new());
-    image.write_to(&mut bytes, image::ImageFormat::Jpeg).unwrap();
-    let bytes = bytes.into_inner();
+    let mut bytes = Vec::new();
+    image.write_with_encoder(JpegEncoder::new(&mut bytes)).unwrap();
     let decoded = image::load_from_memory(&bytes).unwrap().into_luma8().into_raw();
     let samples = read(&bytes).luma_image().unwrap().raster;
     assert_eq!(samples.len(), decoded.len());

@@ -1,11 +1,12 @@
 //! Tests with one input for each place where metadata, or a second image, can be stored.
 
-use std::io::{Cursor, Write};
+use std::io::Write;
 
-use image::codecs::jpeg::{JpegDecoder, JpegEncoder};
-use image::codecs::webp::{WebPDecoder, WebPEncoder};
+use image::ExtendedColorType;
+use image::codecs::jpeg::JpegEncoder;
+use image::codecs::webp::WebPEncoder;
 use image::metadata::Orientation;
-use image::{ExtendedColorType, ImageDecoder};
+use stegcluster_fixtures::images::reference_decoder;
 
 use super::MetadataPolicy::{Auto, Drop, Keep};
 use super::policy::{Filter, be32, contains_any};
@@ -183,11 +184,11 @@ fn camera_photo_keeps_its_credit_and_has_no_loss() {
         assert!(has(&copy, text), "{text}");
     }
     assert!(!contains_any(&copy[20..], &[b"JFIF", b"Serial", b"QmFz", b"MPF"]));
-    let mut decoder = JpegDecoder::new(Cursor::new(&copy)).unwrap();
+    let mut decoder = reference_decoder(&copy);
     assert_eq!(decoder.orientation().unwrap(), Orientation::Rotate90);
     assert_eq!(decoder.icc_profile().unwrap(), Some(profile(b"small")));
     assert!(copy.ends_with(&plain()[20..]));
-    assert_eq!(filter_jpeg(&copy, Auto), (copy, vec![]));
+    assert_eq!(filter_jpeg(&copy, Auto), (copy.clone(), vec![]));
 }
 
 #[test]
@@ -396,11 +397,8 @@ fn converted_jpeg_keeps_its_credit_in_every_format() {
         }
         assert!(!contains_any(&file[20..], &[b"JFIF", b"Orientation", b"Raw profile"]));
     }
-    let decoders: [Box<dyn ImageDecoder>; 2] = [
-        Box::new(JpegDecoder::new(Cursor::new(&jpeg)).unwrap()),
-        Box::new(WebPDecoder::new(Cursor::new(&webp)).unwrap()),
-    ];
-    for mut decoder in decoders {
+    for file in [&jpeg, &webp] {
+        let mut decoder = reference_decoder(file);
         assert_eq!(decoder.dimensions(), (24, 16));
         assert_eq!(decoder.orientation().unwrap(), Orientation::NoTransforms);
         assert_eq!(decoder.icc_profile().unwrap(), Some(profile(b"small")));

@@ -1,10 +1,9 @@
 //! Tests the verdicts of `capacity`, `embed` and `analyze` on each kind of cover.
 
-use std::io::Cursor;
-
 use image::codecs::jpeg::JpegEncoder;
+use image::codecs::png::PngEncoder;
 use image::imageops::{self, FilterType};
-use image::{DynamicImage, ImageEncoder as _, ImageFormat, Rgb, RgbImage};
+use image::{DynamicImage, ImageEncoder as _, Rgb, RgbImage};
 use stegcluster_fixtures::images::{PHOTO, noise};
 use stegcluster_imaging::decode::ImageFile;
 use stegcluster_imaging::jpeg::Jpeg;
@@ -40,9 +39,9 @@ fn photo_on_white(width: u32) -> RgbImage {
 }
 
 fn png(image: impl Into<DynamicImage>) -> Vec<u8> {
-    let mut file = Cursor::new(Vec::new());
-    image.into().write_to(&mut file, ImageFormat::Png).unwrap();
-    file.into_inner()
+    let mut file = Vec::new();
+    image.into().write_with_encoder(PngEncoder::new(&mut file)).unwrap();
+    file
 }
 
 fn jpeg(image: &RgbImage, quality: u8) -> Vec<u8> {
@@ -147,7 +146,7 @@ fn capacity_and_embed_name_the_same_reason_for_no_safe_size() {
     sepia.pixels_mut().for_each(|pixel| pixel[2] = pixel[2].saturating_sub(20));
     let decoded = image::load_from_memory(&jpeg(&photo(), 90)).unwrap();
     let mut with_profile = Vec::new();
-    let mut encoder = image::codecs::png::PngEncoder::new(&mut with_profile);
+    let mut encoder = PngEncoder::new(&mut with_profile);
     encoder.set_icc_profile(vec![0; 128]).unwrap();
     grey_photo().write_with_encoder(encoder).unwrap();
     let cases = [

@@ -356,15 +356,16 @@ fn small_inset_of_the_same_photo_is_traced_too() {
 #[test]
 fn every_copy_in_a_gallery_is_traced() {
     let (ledger, copies) = marked::<3>();
+    let other = other_photo();
     let mut gallery = draw(1000, 1000, |_, _| 255.0);
     for (column, row) in iproduct!(0..3, 0..3) {
         let cell = match (column, row) {
-            (0, 0) => copies[0].clone(),
-            (2, 1) => copies[1].clone(),
-            (1, 2) => copies[2].clone(),
-            _ => other_photo(),
+            (0, 0) => &copies[0],
+            (2, 1) => &copies[1],
+            (1, 2) => &copies[2],
+            _ => &other,
         };
-        replace(&mut gallery, &scaled(&cell, 329, 329), 3 + 332 * column, 3 + 332 * row);
+        replace(&mut gallery, &scaled(cell, 329, 329), 3 + 332 * column, 3 + 332 * row);
     }
     assert_eq!(named(&trace(&ledger, &gallery, None)), [1, 2, 3].map(id));
 }

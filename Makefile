@@ -203,7 +203,7 @@ soak: $(STEGCLUSTER) ## Run 3 nodes with load and faults for SOAK_MINUTES (60), 
 	  --json $(TARGET_DIR)/soak.json
 
 # The previous release. OLD=BINARY names an existing static build of it.
-OLD_COMMIT := be5c870c
+OLD_COMMIT := a38c4345
 OLD_DIR := $(TARGET_DIR)/$(OLD_COMMIT)
 OLD ?= $(OLD_DIR)/stegcluster
 
@@ -214,7 +214,7 @@ $(OLD_DIR)/stegcluster:
 	CARGO_TARGET_DIR="$(abspath $(OLD_DIR))/target" $(MAKE) -C $(OLD_DIR)/source static
 	cp $(OLD_DIR)/target/$(STATIC_TARGET)/*/stegcluster $@
 
-upgrade-test: $(STEGCLUSTER) $(OLD) ## Upgrade three nodes from version 0.3.0, one by one and under load
+upgrade-test: $(STEGCLUSTER) $(OLD) ## Upgrade three nodes from version 0.4.0, one by one and under load
 	benches/system/upgrade.py --old $(OLD) --new $(STEGCLUSTER)
 
 # jemalloc cannot be compiled in a path with a space. Cargo then keeps its intermediate files elsewhere.

@@ -92,7 +92,7 @@ def measure(binary, workload, directory):
     if workload in FAILOVERS:
         options = ["--local", "3", "--iterations", "15", "--load", "0", "--faults", FAILOVERS[workload]]
         drill = report(binary, ["failover-drill", *options], directory)
-        return {"ms of pause in writes": statistics.median(i["client_gap_ms"] for i in drill["iterations"])}
+        return {"ms of pause in writes": statistics.median(i["pause_ms"] for i in drill["iterations"])}
     cluster = Cluster(directory, 3)
     try:
         for node in cluster.nodes:

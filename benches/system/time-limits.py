@@ -195,7 +195,7 @@ def kill_leader_agrees_with_others(binary):
         replay = json.loads(fetch(f"{follower.url}/cluster/failover")[1])["failover"]["timeline"]
     pause_ms = max(later - earlier for earlier, later in itertools.pairwise(acks_ms))
     elected_ms = report["elected_ms"]
-    longest_ms = max(report[key] for key in ["elected_ms", "pause_ms", "elect_ms", "write_pause_ms"])
+    longest_ms = max(report[key] for key in ["elected_ms", "pause_ms"])
     yield Measurement("`kill-leader` reports the failover of a frozen leader", longest_ms, 800)
     yield Measurement("`kill-leader` differs from a client's pause", abs(report["pause_ms"] - pause_ms), pause_ms / 5)
     yield Measurement("the replay differs from `kill-leader`", abs(replay["elected_ms"] - elected_ms), elected_ms / 2)

@@ -35,11 +35,8 @@ display_as_json!(Role);
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum NodeMode {
-    // A node of version 0.3.0 has two more modes, which its peers read during an upgrade.
-    #[serde(alias = "leaving")]
     Normal,
     #[default]
-    #[serde(alias = "rejected")]
     Forming,
     Joining,
     Solo,
@@ -609,12 +606,6 @@ mod tests {
             "2 of 3 nodes respond, and all 3 are needed to form a new cluster"
         );
         assert_eq!(count(0, 1, &[0]), "no cluster has admitted it yet");
-    }
-
-    #[test]
-    fn modes_of_the_previous_release_are_read() {
-        let modes: [NodeMode; 2] = serde_json::from_str(r#"["leaving", "rejected"]"#).unwrap();
-        assert_eq!(modes, [NodeMode::Normal, NodeMode::Forming]);
     }
 
     #[test]

@@ -11,12 +11,12 @@ use utoipa::ToSchema;
 use uuid::Uuid;
 
 /// Version of the format in which nodes write messages, data directories and log entries. Increase
-/// it when an older release could misread something new. `replica::version` then upgrades a running
-/// cluster. Versions 0.1.0 and 0.2.0 have format 3.
+/// it when an older release could misread something new. The leader raises a running cluster's format
+/// once all members read the new one.
 pub const FORMAT: u32 = 4;
-/// The format of the previous release, 0.3.0. Every node that can run beside this one reads it.
+/// The format of the previous release, 0.4.0. Every node that can run beside this one reads it.
 pub const FORMAT_PREVIOUS: u32 = 4;
-/// The oldest format of the data directories and backups that this release can read.
+/// The oldest format of the records and backups that this release can read.
 pub const FORMAT_OLDEST: u32 = 3;
 
 /// The error for a text that is not a valid [`NodeName`] or [`RecordId`].

@@ -33,7 +33,7 @@ impl Serialize for Measurement {
             arrows: &'a [Arrow],
         }
         let fields = Fields {
-            times: all_time_names().map(|(name, get)| (name, get(self.times()))).collect(),
+            times: TIMES.map(|(name, get)| (name, get(self.times()))).into(),
             timeline: self.steps(),
             lanes: self.0.as_ref().map_or(&[], |timeline| &timeline.lanes),
             arrows: self.0.as_ref().map_or(&[], |timeline| &timeline.arrows),
@@ -51,9 +51,3 @@ pub const TIMES: [NamedTime; 3] = [
     ("pause_ms", |times| times.pause_ms),
     ("caught_up_ms", |times| times.caught_up_ms),
 ];
-
-/// Returns [`TIMES`], and two of them again under their names of version 0.3.0, which scripts use.
-pub(crate) fn all_time_names() -> impl Iterator<Item = NamedTime> {
-    let [(_, elected), (_, pause), _] = TIMES;
-    TIMES.into_iter().chain([("elect_ms", elected), ("client_gap_ms", pause)])
-}

@@ -18,8 +18,7 @@
 //! | `salvage/` | the new store, while `recover` builds it |
 //!
 //! Each JSON file has a `crc32` field: the checksum of the other fields, as compact JSON with
-//! sorted keys. A new directory starts at the oldest supported format, and is upgraded once all
-//! members support the newest (`replica::version` in the cluster crate).
+//! sorted keys.
 
 mod copies;
 #[cfg_attr(feature = "simulation", path = "datadir/files_sim.rs")]
@@ -35,7 +34,7 @@ use parking_lot::{Mutex, MutexGuard};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use stegcluster_api::ident::{ClusterUuid, FORMAT, FORMAT_OLDEST, InstanceUuid, NodeName, RaftId};
+use stegcluster_api::ident::{ClusterUuid, FORMAT, InstanceUuid, NodeName, RaftId};
 use stegcluster_api::machine::REJOIN_ADVICE;
 
 use crate::clock;
@@ -107,11 +106,12 @@ pub enum DataDirError {
     )]
     NewerFormat { path: PathBuf, found: u32 },
     #[error(
-        "data directory {} has format {found}, and this build needs at least {FORMAT_OLDEST}; \
-         nothing was changed. Run the build that wrote it, or choose another --data-dir",
+        "data directory {} has data of version 0.3.0 or older; nothing was changed. Run its cluster \
+         with version 0.4.0, and make a backup there with `stegcluster backup create`. Then start this \
+         version with an empty --data-dir, and run `stegcluster backup restore`; see UPGRADE.md",
         path.display()
     )]
-    OlderFormat { path: PathBuf, found: u32 },
+    OldVersion { path: PathBuf },
     #[error(
         "data directory {} belongs to {owner}, this node is {node}; correct --id or --data-dir. If \
          {owner} is no longer needed, see `stegcluster start-over --help`",
@@ -209,7 +209,7 @@ impl DataDir {
     /// Opens and locks the data directory of `node`, and creates it if needed. Blocks on the disk.
     ///
     /// # Errors
-    /// The directory is locked, corrupt, unwritable or full, has another format, or belongs to
+    /// The directory is locked, corrupt, unwritable or full, has a newer format, or belongs to
     /// another node or application.
     pub fn open(path: &Path, node: &NodeName) -> Result<Self> {
         let lock = files::open_dir(path)?;
@@ -281,7 +281,7 @@ impl DataDir {
     /// if there is no such file.
     ///
     /// # Errors
-    /// The file has another format, is corrupt, or cannot be read.
+    /// The file has a newer format, is corrupt, or cannot be read.
     pub fn peek(path: &Path) -> Result<Option<Identity>> {
         let json = load_value(&path.join(IDENTITY_FILE))?;
         json.map(|json| parse_identity(path, json)).transpose()
@@ -421,11 +421,7 @@ fn parse_identity(path: &Path, json: Value) -> Result<Identity> {
     {
         return Err(DataDirError::NewerFormat { path: path.to_owned(), found: format });
     }
-    let identity: Identity = decode_json(&path.join(IDENTITY_FILE), json)?;
-    if identity.format < FORMAT_OLDEST {
-        return Err(DataDirError::OlderFormat { path: path.to_owned(), found: identity.format });
-    }
-    Ok(identity)
+    decode_json(&path.join(IDENTITY_FILE), json)
 }
 
 fn load_value(path: &Path) -> Result<Option<Value>> {
@@ -572,9 +568,7 @@ mod tests {
             cluster_uuid: Some(ClusterUuid(clock::uuid_v4())),
             raft_id: None,
         };
-        let older = Identity { format: 1, node: name("n1"), ..other.clone() };
         let table = [
-            (checksummed(serde_json::to_value(older).unwrap()), "has format 1, and this build"),
             (checksummed(serde_json::to_value(other).unwrap()), "belongs to n2, this node is n1"),
             (r#"{"format":9,"new":[],"crc32":9}"#.to_owned(), "has format 9, and stegcluster "),
             (

@@ -242,7 +242,7 @@ fn kill_leader_reports_each_step() {
     assert_ne!(report["new_leader"], report["old_leader"]);
     let ms = |key: &str| report[key].as_f64().unwrap_or_else(|| panic!("no {key}: {report:#}"));
     // A new leader must accept writes before the old leader is back.
-    for key in ["elected_ms", "pause_ms", "elect_ms", "write_pause_ms"] {
+    for key in ["elected_ms", "pause_ms"] {
         assert!((1.0..ms("caught_up_ms")).contains(&ms(key)), "{key}: {report:#}");
     }
     assert!(ms("caught_up_ms") > 3000.0, "{report:#}");

@@ -38,7 +38,7 @@ fn a_drill_with_every_fault_loses_nothing_and_reports_each() {
     faults.sort_unstable();
     assert_eq!(faults, FAULTS, "{report:#}");
     for iteration in iterations {
-        for time in ["pause_ms", "client_gap_ms", "caught_up_ms"] {
+        for time in ["pause_ms", "caught_up_ms"] {
             assert!(iteration[time].is_f64(), "{time}: {iteration:#}");
         }
         assert!(iteration["timeline"].as_array().is_some_and(|events| events.len() > 2));
@@ -46,9 +46,7 @@ fn a_drill_with_every_fault_loses_nothing_and_reports_each() {
             continue;
         }
         assert_ne!(iteration["old_leader"], iteration["new_leader"], "{iteration:#}");
-        for time in ["elected_ms", "elect_ms"] {
-            assert!(iteration[time].is_f64(), "{time}: {iteration:#}");
-        }
+        assert!(iteration["elected_ms"].is_f64(), "{iteration:#}");
         let has_vote = |arrows: &Vec<Value>| arrows.iter().any(|arrow| arrow["kind"] == "vote");
         assert!(iteration["arrows"].as_array().is_some_and(has_vote), "{iteration:#}");
     }

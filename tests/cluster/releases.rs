@@ -8,6 +8,7 @@ use image::imageops::FilterType;
 use stegcluster_api::codec::RecordsResponse;
 
 use crate::support::{Cluster, command};
+use crate::upgrade::contents;
 use crate::watermarks::{expect, expect_output};
 
 /// The files that one release wrote.
@@ -34,10 +35,13 @@ const V0_3_0: Release = Release {
     backup_head: "5796af38d1bfabf5bc8e44d15cf640fd94c75dda9da880694461b85a0c96a836+f8b7f01d2bdf0008+cb34a024ceec7f24",
     has_mark_options: true,
 };
-const RELEASES: [Release; 3] = [V0_1_0, V0_2_0, V0_3_0];
+const V0_4_0: Release = Release {
+    version: "0.4.0",
+    backup_head: "690cd01a5438387a5d5533c3ceccc4bf5a6f9f63b6940e63ee1df0585d704659+dbda9bfc031ddb78+eb0b7fc884ce34ca",
+    has_mark_options: true,
+};
+const RELEASES: [Release; 4] = [V0_1_0, V0_2_0, V0_3_0, V0_4_0];
 const BACKUP_RECORDS: usize = 54;
-/// Part of the warning about records that are only in a node's journal.
-const JOURNAL_WARNING: &str = "acknowledged in solo mode";
 
 impl Release {
     fn file(&self, name: &str) -> String {
@@ -81,60 +85,57 @@ fn record_count(cluster: &Cluster, index: usize) -> Option<usize> {
     (reply.status == 200).then(|| reply.json::<RecordsResponse>().records.len())
 }
 
-/// Returns whether the status of n3 warns about its journal, or `None` if n3 does not respond.
-fn n3_warns(cluster: &Cluster) -> Option<bool> {
-    let status = cluster.nodes[2].client.status()?;
-    Some(status.warnings.iter().any(|warning| warning.contains(JOURNAL_WARNING)))
+/// Returns three stopped nodes with the data directories of `release`.
+fn unpack(release: &Release) -> Cluster {
+    let cluster = Cluster::configured(3, &[]);
+    let args = ["--no-same-owner", "-xzf", &release.file("data.tar.gz")];
+    assert!(Command::new("tar").args(args).current_dir(cluster.dir()).status().unwrap().success());
+    cluster
 }
 
 #[test]
-fn old_data_directories_keep_their_records_keys_and_journal() {
+fn data_directories_before_0_4_0_are_refused_and_untouched() {
+    const REMEDY: &str = "with version 0.4.0, and make a backup";
     if !stegcluster_fixtures::has_tools(&["tar", "gzip"]) {
         return;
     }
-    RELEASES.iter().for_each(check_data_directories);
+    for release in [V0_1_0, V0_2_0, V0_3_0] {
+        let mut cluster = unpack(&release);
+        // Only n3 has a record in its journal.
+        for index in [0, 2] {
+            let dir = cluster.nodes[index].data_dir.clone();
+            let before = contents(&dir);
+            cluster.start(index);
+            assert_eq!(cluster.wait_exit(index), Some(2));
+            cluster.wait_for_log(index, REMEDY);
+            for flag in ["--majority-is-lost", "--accept-corruption"] {
+                let args = ["recover", flag, "--data-dir", dir.to_str().unwrap()].map(String::from);
+                let output = command(&args).output().unwrap();
+                assert!(!output.status.success(), "{output:?}");
+                assert!(String::from_utf8_lossy(&output.stderr).contains(REMEDY), "{output:?}");
+            }
+            assert!(contents(&dir) == before, "a directory of {} was modified", release.version);
+        }
+    }
 }
 
-fn check_data_directories(release: &Release) {
-    let mut cluster = Cluster::configured(3, &[]);
-    let unpack = ["--no-same-owner", "-xzf", &release.file("data.tar.gz")];
-    let unpacked = Command::new("tar").args(unpack).current_dir(cluster.dir()).status();
-    assert!(unpacked.unwrap().success());
-    // The journal of n3 has the record of the copy for `solo`.
-    cluster.start(2);
-    cluster.wait("n3 warns", |cluster| n3_warns(cluster).filter(|warns| *warns));
-    cluster.wait_for_log(2, JOURNAL_WARNING);
-    (0..2).for_each(|index| cluster.start(index));
+#[test]
+fn data_directories_of_0_4_0_keep_their_records_and_keys() {
+    if !stegcluster_fixtures::has_tools(&["tar", "gzip"]) {
+        return;
+    }
+    let release = &V0_4_0;
+    let mut cluster = unpack(release);
+    (0..3).for_each(|index| cluster.start(index));
     cluster.wait_healthy();
-    for index in 0..cluster.nodes.len() {
-        cluster.wait("the record from solo mode is in the ledger", |cluster| {
-            record_count(cluster, index).filter(|&count| count == BACKUP_RECORDS + 1)
-        });
+    for index in 0..3 {
+        assert_eq!(cluster.caught_up(index).len(), BACKUP_RECORDS);
         let log = cluster.nodes[index].log();
         assert!(!log.contains("quarantine"), "{log}");
     }
-    cluster.wait("the warning ends", |cluster| n3_warns(cluster).filter(|warns| !warns));
-    cluster.wait_for_log(2, "added the records from solo mode to the ledger");
-
-    assert_eq!(cluster.terminate(2), Some(0));
-    let logged = cluster.nodes[2].log().len();
-    cluster.start(2);
-    cluster.wait_healthy();
-    assert_eq!(cluster.caught_up(2).len(), BACKUP_RECORDS + 1);
-    assert_eq!(n3_warns(&cluster), Some(false));
-    let log = &cluster.nodes[2].log()[logged..];
-    assert!(!log.contains(JOURNAL_WARNING), "{log}");
-
     assert_copies_trace(&cluster, release);
-    expect_output(
-        &cluster,
-        &["trace", &leak(&cluster, release, "solo")],
-        0,
-        "the copy made for solo",
-    );
 
-    // A record of the new format continues the old chain.
-    cluster.wait_for_format();
+    // A new record continues the old chain.
     let out = cluster.dir().join("copies").display().to_string();
     let mark = ["mark", &release.file("original.jpg"), "--for", "dora", "--out", &out, "--json"];
     expect_output(&cluster, &mark, 0, r#""options":{"format":"auto"}"#);

@@ -129,7 +129,7 @@ fn forgotten_protection_stops_the_node_until_a_flag_allows_it() {
     }
     let allowed = [plain.clone(), vec!["--allow-less-protection".to_owned()]].concat();
     assert_fails(&allowed, &["neither certificates nor a secret"]);
-    // Version 0.2.0 did not record the protection.
+    // Nor does the loss of the saved restrictions.
     for file in ["settings.json", "settings.copy.json"] {
         fs::remove_file(data_dir.join(file)).unwrap();
     }

@@ -18,7 +18,6 @@ use parking_lot::{Mutex, MutexGuard};
 use rustix::process::{Pid, Signal, kill_process};
 use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus, Role};
 use stegcluster_api::codec::RecordsResponse;
-use stegcluster_api::ident::FORMAT;
 use stegcluster_platform::clock;
 use stegcluster_platform::rt::sleep_blocking;
 use tempfile::TempDir;
@@ -578,17 +577,6 @@ impl Cluster {
     /// Waits until a node's log contains `text`. A node writes its log in the background.
     pub fn wait_for_log(&self, index: usize, text: &str) {
         self.wait(text, |cluster| cluster.nodes[index].log().contains(text).then_some(()));
-    }
-
-    /// Waits until every running node has raised its data directory to the newest format.
-    pub fn wait_for_format(&self) {
-        let is_raised = |node: &Node| {
-            let identity = fs::read_to_string(node.data_dir.join("identity.json"));
-            identity.is_ok_and(|text| text.contains(&format!("\"format\": {FORMAT}")))
-        };
-        self.wait("the format rises", |cluster| {
-            if cluster.running().all(is_raised) { Some(()) } else { None }
-        });
     }
 
     pub fn running(&self) -> impl Iterator<Item = &Node> {

@@ -9,14 +9,15 @@ use stegcluster_api::ident::FORMAT;
 
 use crate::support::Cluster;
 
-fn contents(dir: &Path) -> BTreeSet<(PathBuf, Vec<u8>)> {
+/// Returns the path and the bytes of each file below `dir`.
+pub fn contents(dir: &Path) -> BTreeSet<(PathBuf, Vec<u8>)> {
     let mut files = BTreeSet::new();
     let mut dirs = vec![dir.to_owned()];
     while let Some(dir) = dirs.pop() {
         for path in fs::read_dir(dir).unwrap().flatten().map(|entry| entry.path()) {
             if path.is_dir() {
                 dirs.push(path);
-            } else if path.file_name().is_some_and(|name| name != "LOCK") {
+            } else {
                 let bytes = fs::read(&path).unwrap();
                 files.insert((path, bytes));
             }
@@ -34,7 +35,12 @@ fn newer_data_dir_is_rejected_and_unmodified() {
     let newer = format!("\"format\": {}", FORMAT + 1);
     let text = fs::read_to_string(&identity).unwrap();
     fs::write(&identity, text.replace(&format!("\"format\": {FORMAT}"), &newer)).unwrap();
-    let before = contents(&dir);
+    let without_lock = || {
+        let mut files = contents(&dir);
+        files.retain(|(path, _)| !path.ends_with("LOCK"));
+        files
+    };
+    let before = without_lock();
     cluster.start(0);
     assert_eq!(cluster.wait_exit(0), Some(2));
     let log = cluster.nodes[0].log();
@@ -44,5 +50,5 @@ fn newer_data_dir_is_rejected_and_unmodified() {
         env!("CARGO_PKG_VERSION")
     );
     assert!(log.contains(&expected), "{log}");
-    assert!(contents(&dir) == before, "the directory was modified");
+    assert!(without_lock() == before, "the directory was modified");
 }

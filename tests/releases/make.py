@@ -11,7 +11,7 @@ Run it once for each release, and never change its files afterwards. tests/clust
     copies/         NAME.jpg is the copy for NAME
     stego/          images that hold secret.txt; those named keyed-* need passphrase.txt
 
-Up to 0.3.0, the journal of n3 has one more record, that of copies/solo.jpg.
+Up to 0.3.0, the journal of n3 has one more record. Those data directories test that a node refuses them.
 """
 
 import pathlib
@@ -90,7 +90,7 @@ def write(release, cluster):
     start(cluster, release.binary)
     release.mark(n1, "original.jpg", "anna")
     release.mark(n2, "original.jpg", "erased")
-    release.run(n1, "records", "forget", "--for", "erased")
+    release.run(n1, "records", "forget", "--for", "erased", "--yes")
     fill(n1, FILLER_RECORDS, clients=1)
     # A restart moves the records so far from the write-ahead log into tables.
     cluster.terminate()

@@ -258,12 +258,7 @@ pub fn what_names_prove(images: &[&TracedImage]) -> String {
         0 | 1 => "this copy or a post of it",
         _ => "these copies or posts of them",
     };
-    let checks = images.iter().map(|image| match (image.forgery_check, image.detection) {
-        (Some(check), _) => check,
-        // A node of version 0.3.0 does not send the field.
-        (None, DetectionMode::Blind) => ForgeryCheck::NotChecked,
-        (None, DetectionMode::Informed) => ForgeryCheck::Thumbnail,
-    });
+    let checks = images.iter().filter_map(|image| image.forgery_check);
     let limit = match checks.min() {
         None | Some(ForgeryCheck::NotChecked) => "forgery was not checked",
         Some(ForgeryCheck::Thumbnail) => "a thumbnail could explain this",

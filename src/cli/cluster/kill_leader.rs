@@ -78,8 +78,6 @@ struct FailoverReport {
     term: u64,
     #[serde(flatten)]
     measurement: Measurement,
-    /// The pause, under its name of version 0.3.0.
-    write_pause_ms: Option<f64>,
     /// The shell command that starts the old leader again on its machine, if it stays down.
     start_command: Option<String>,
 }
@@ -154,7 +152,6 @@ pub fn run(args: KillLeaderArgs) -> anyhow::Result<exit::Code> {
         old_term,
         new_leader,
         term: failover.term,
-        write_pause_ms: failover.measurement.times().pause_ms,
         measurement: failover.measurement,
         start_command,
     };

@@ -157,15 +157,10 @@ impl Backend {
             image,
             record_note: match response.durability {
                 Durability::None => "no quorum, so not recorded".to_owned(),
-                Durability::Quorum => {
+                Durability::Quorum | Durability::Local => {
                     let location = if nodes.is_single_node { "the only node" } else { "a quorum" };
                     format!("record {}, stored on {location}", response.request_id)
                 }
-                // Only a node of version 0.3.0 or older responds with this.
-                Durability::Local => format!(
-                    "record {}, stored only on {} until it reaches a quorum",
-                    response.request_id, response.node
-                ),
             },
             summary: response.summary,
             json,

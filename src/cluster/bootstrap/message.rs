@@ -124,9 +124,6 @@ pub struct JoinRequest {
     pub raft_id: Option<RaftId>,
     /// The `cluster` setting.
     pub cluster_name: String,
-    /// Always true. A leader of version 0.3.0 finishes a removal only once the node has sent this.
-    #[serde(default)]
-    pub is_drained: bool,
     /// The cluster and the Raft id that the data directory had before it became corrupt.
     pub former: Option<(ClusterUuid, RaftId)>,
 }
@@ -140,7 +137,6 @@ impl JoinRequest {
             location: links.addresses().own(),
             raft_id: None,
             cluster_name: config.cluster_name.clone(),
-            is_drained: true,
             former: None,
         }
     }

@@ -26,7 +26,6 @@ use crate::peer::routes::{Access, Routes, keepalive_response};
 
 pub const WATCH: &str = "/detector/watch";
 /// A header of the response to [`WATCH`]: a random number that changes when the node restarts.
-/// Version 0.3.0 does not send it.
 pub const INCARNATION: &str = "x-stegcluster-incarnation";
 const SUSPECT: &str = "/detector/suspect";
 

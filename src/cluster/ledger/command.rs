@@ -6,7 +6,6 @@ use stegcluster_api::ident::{NodeName, RaftId, RecordId};
 use stegcluster_api::record::{KeyId, Record};
 use stegcluster_platform::auth::WatermarkKey;
 
-use super::legacy::Assignment;
 use super::membership::{Change, Membership, MembershipTable};
 
 /// One entry of the replicated log. New variants may be added. Never change the meaning of an old
@@ -31,10 +30,11 @@ pub enum Command {
     /// cannot read this entry.
     #[display("raise the format to {version}")]
     RaiseFormat { version: u32, members: MembershipTable },
-    /// Only in format 3: assign a Raft id.
-    #[display("assign a Raft id to {}", _0.name)]
-    Assign(Assignment),
-    /// Only in format 3: bar this Raft id from rejoining.
+    /// Has no effect. A log that began in format 3 may have this before its [`Self::RaiseFormat`]. The
+    /// fields are kept for followers of version 0.4.0.
+    #[display("assign a Raft id")]
+    Assign(serde_json::Map<String, serde_json::Value>),
+    /// Like [`Self::Assign`].
     #[display("retire member {raft_id}")]
     Retire { raft_id: RaftId },
     /// Add a watermark key for tracing. It becomes the active key only if the ledger has no other.

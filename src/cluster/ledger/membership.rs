@@ -42,7 +42,7 @@ pub enum Membership {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         invitation: Option<InvitationTerms>,
     },
-    /// Version 0.3.0 stored `leaving` during a removal.
+    /// The log of an upgraded cluster may still have `leaving`.
     #[serde(alias = "leaving")]
     Removed,
 }
@@ -66,7 +66,7 @@ impl Membership {
         matches!(self, Self::Invited { invitation: Some(terms), .. } if terms.is_expired())
     }
 
-    /// Returns the entry as version 0.3.0 has it, which ignores an invitation for an active node.
+    /// Returns the entry as every version compares it: without the invitation of an active node.
     fn in_every_version(self) -> Self {
         match self {
             Self::Active { raft_id, instance, .. } => Self::active(raft_id, instance),
@@ -95,7 +95,7 @@ pub enum Change {
     },
     /// Gives the name and a new Raft id to a data directory. This replaces an active node.
     Join { instance: InstanceUuid },
-    /// Version 0.3.0 began a removal with `leave`.
+    /// The log of an upgraded cluster may still have `leave`.
     #[serde(alias = "leave")]
     Remove,
 }
@@ -188,7 +188,7 @@ impl MembershipTable {
         match self.get(name).and_then(Membership::raft_id) {
             None => IdStatus::Removed,
             Some(holder) if holder > raft_id => IdStatus::Replaced,
-            // Format 3 assigned an id some time before the table listed it: see `legacy`.
+            // A replay of a log of format 3 can list the ids out of order.
             Some(holder) if holder < raft_id => IdStatus::Unknown,
             Some(_) => IdStatus::Active,
         }
@@ -241,14 +241,6 @@ impl MembershipTable {
         }
         if let Ok(membership) = self.after(&name, change) {
             self.insert(name, membership);
-        }
-    }
-
-    /// Enters each of `founders` that the table lacks as removed. Version 0.1.0 did not record the
-    /// name of a founder that it removed.
-    pub fn add_removed_founders(&mut self, founders: impl IntoIterator<Item = NodeName>) {
-        for name in founders {
-            self.names.entry(name).or_insert(Membership::Removed);
         }
     }
 
@@ -385,7 +377,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn removal_that_the_previous_release_began_is_complete() {
+    fn removal_in_an_old_log_is_read() {
         let leave: Change = serde_json::from_str(r#"{"change":"leave"}"#).unwrap();
         assert_eq!(leave, Change::Remove);
         let leaving = serde_json::from_str::<Membership>(r#"{"state":"leaving","raft_id":3}"#);

@@ -8,7 +8,6 @@ pub mod chain;
 mod command;
 pub mod export;
 pub mod index;
-mod legacy;
 pub mod listing;
 pub mod membership;
 pub mod query;
@@ -21,7 +20,7 @@ pub use self::command::{Command, Outcome, RestoreStatus};
 
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::record::{KeyId, Record, WatermarkId};
-use stegcluster_types::{Digest, PdqHash};
+use stegcluster_types::Digest;
 
 /// Keys in [`crate::store::Column::Ledger`].
 ///
@@ -31,7 +30,7 @@ use stegcluster_types::{Digest, PdqHash};
 pub(crate) mod keys {
     use stegcluster_api::record::Recipient;
 
-    use super::{Digest, KeyId, PdqHash, Record, RecordId, WatermarkId};
+    use super::{Digest, KeyId, Record, RecordId, WatermarkId};
     use crate::store::prefix_end;
 
     /// Test records, by run and id: see [`super::test_runs`].
@@ -47,9 +46,7 @@ pub(crate) mod keys {
     const TOMBSTONE: u8 = b'E';
     /// The saved segments of [`super::index`].
     const INDEX_SEGMENT: u8 = b'I';
-    /// The perceptual hash of each record. Only version 0.3.0 reads these keys. They belong to format
-    /// 4, so that a node can go back to that version.
-    const PDQ: u8 = b'l';
+    // Do not reuse `l`: versions up to 0.4.0 wrote such keys, which nothing reads.
     /// The index for [`super::listing`].
     const LISTING: u8 = b'q';
 
@@ -84,7 +81,6 @@ pub(crate) mod keys {
         if record.has_image() {
             keys.push(digest(generation, &record.stego_sha256, id));
         }
-        keys.extend(record.pdq.map(|hash| pdq(generation, &hash, id)));
         keys.extend(record.mark.as_ref().map(|mark| watermark(generation, mark.id, id)));
         let recipient = record.mark.as_ref().and_then(|mark| mark.recipient.as_ref());
         for image in std::iter::once(None).chain(record.images().map(Some)) {
@@ -166,11 +162,6 @@ pub(crate) mod keys {
     /// Returns a key of the watermark index: prefix, big-endian watermark id, record id.
     pub fn watermark(generation: u32, watermark: WatermarkId, id: &RecordId) -> Vec<u8> {
         [watermark_prefix(generation, watermark).as_slice(), id.as_str().as_bytes()].concat()
-    }
-
-    /// Returns a key of the perceptual hash index: prefix, hash, record id.
-    pub fn pdq(generation: u32, pdq: &PdqHash, id: &RecordId) -> Vec<u8> {
-        [self::generation(generation).as_slice(), &[PDQ], &pdq.0.0, id.as_str().as_bytes()].concat()
     }
 
     /// Returns the common prefix of the index keys for stego images with this SHA-256.

@@ -9,8 +9,7 @@ use stegcluster_platform::auth::WatermarkKey;
 
 use super::chain::{ChainHead, head_at};
 use super::keys;
-use super::legacy::{self, RaftIdAssignment};
-use super::membership::MembershipTable;
+use super::membership::{Membership, MembershipTable};
 use crate::store::{Batch, Column, Reader, StoreError, load};
 use crate::view::Member;
 
@@ -30,14 +29,14 @@ pub struct LedgerState {
     /// The latest `time_ms` of a restored record with an image. Later records were made here.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_until_ms: Option<u64>,
-    /// `None` until the format has risen to 4. Read it through [`Self::table`].
+    /// `None` until the first leader has stored it. Read it through [`Self::table`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) members: Option<MembershipTable>,
-    /// Only in format 3: the next Raft id to assign.
+    /// Unused, but version 0.4.0 requires it.
     pub(super) next_raft_id: RaftId,
-    /// Only in format 3: the Raft ids of nodes that joined after bootstrap.
-    pub(super) assigned: BTreeMap<InstanceUuid, RaftIdAssignment>,
-    /// Only in format 3: the members that an operator removed.
+    /// Empty since format 4, but version 0.4.0 requires it.
+    pub(super) assigned: BTreeMap<InstanceUuid, serde_json::Value>,
+    /// Empty since format 4. The state's second copy may be older than that.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) retired: BTreeSet<RaftId>,
     /// The cluster's data format version, which every member supports. 0 until a leader has
@@ -65,13 +64,22 @@ impl LedgerState {
         Ok(load(reader, Column::Meta, STATE_KEY, "the ledger's state")?.unwrap_or_default())
     }
 
-    /// Returns the membership table. Format 3 has none, so it is then derived from `raft_members`,
+    /// Returns the membership table. A new cluster has stored none, so it then lists `raft_members`,
     /// which is Raft's configuration at the ledger's log position.
     pub fn table(&self, raft_members: &[Member]) -> MembershipTable {
-        match &self.members {
-            Some(table) => table.clone(),
-            None => legacy::table(self.next_raft_id, &self.assigned, &self.retired, raft_members),
+        if let Some(table) = &self.members {
+            return table.clone();
         }
+        let mut table = MembershipTable::default();
+        for member in raft_members {
+            table.insert(member.name.clone(), Membership::active(member.raft_id, None));
+        }
+        table
+    }
+
+    /// Returns true if the lists of format 3 have entries, which [`Self::table`] ignores.
+    pub(crate) fn has_old_lists(&self) -> bool {
+        !self.assigned.is_empty() || !self.retired.is_empty()
     }
 
     /// Returns the format that the nodes write.

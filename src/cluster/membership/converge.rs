@@ -126,8 +126,7 @@ fn add_learner(table: &MembershipTable, config: &RaftConfig, seen: &Observations
     Some(Step::Configure(ConfigChange::SetNode(missing.clone())))
 }
 
-/// A cluster has too many voters if it was formed with them, or has data of version 0.2.0. The
-/// earliest members keep their votes.
+/// A cluster has too many voters if it was formed with them. The earliest members keep their votes.
 fn demote(voters: &BTreeSet<RaftId>, seen: &Observations) -> Option<Step> {
     if voters.len() <= VOTERS_MAX {
         return None;

@@ -12,7 +12,6 @@ use stegcluster_platform::config::ServeConfig;
 use stegcluster_platform::datadir::DataDir;
 use tokio::sync::watch;
 
-use crate::bootstrap;
 use crate::ledger::Command;
 use crate::ledger::membership::{Change, ChangeError, IdStatus, Membership, MembershipTable};
 use crate::raft::{Consensus, ConsensusCell, ProposeError, TransferError};
@@ -237,12 +236,7 @@ impl Members {
     /// [`Self::leader`].
     pub(super) async fn raise_format(&self, consensus: &Consensus) -> Result<(), MembersError> {
         let Some(version) = next_format(consensus) else { return Ok(()) };
-        let datadir = Arc::clone(&self.datadir);
-        let founded =
-            consensus.rt().blocking(move || bootstrap::stored_config(datadir.path())).await;
-        let mut members = MembershipTable::clone(&consensus.table());
-        let founders = founded.into_iter().flat_map(|config| config.founders);
-        members.add_removed_founders(founders.map(|founder| founder.name));
+        let members = MembershipTable::clone(&consensus.table());
         consensus.propose(Command::RaiseFormat { version, members }).await?;
         Ok(())
     }

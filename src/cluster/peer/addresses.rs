@@ -28,7 +28,6 @@ pub struct Location {
     pub http_addr: String,
     pub raft_addr: String,
     /// A random number for each start, which tells a node that has moved from a copy of that node.
-    /// Version 0.3.0 sends none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub process: Option<u32>,
 }
@@ -259,12 +258,5 @@ mod tests {
         assert_eq!(addresses.seen_at(RaftId(4)), None);
         addresses.record(&n4, &at("n4.example"), Arrival::ResponseAt("10.0.0.4:5001"));
         assert_eq!(addresses.location(RaftId(4)).unwrap().http_addr, "n4.example:8081");
-    }
-
-    #[test]
-    fn announcement_of_the_previous_release_is_read_and_written() {
-        let json = r#"{"raft_id":4,"http_addr":"a:8081","raft_addr":"a:5001"}"#;
-        assert_eq!(serde_json::from_str::<PeerAnnouncement>(json).unwrap(), at("a"));
-        assert_eq!(serde_json::to_string(&at("a")).unwrap(), json);
     }
 }

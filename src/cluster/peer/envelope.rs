@@ -96,9 +96,7 @@ impl LocalPeer {
             let names = names.iter().map(NodeName::as_str).collect::<Vec<_>>().join(", ");
             return Err(EnvelopeError::WrongName { from, names });
         }
-        // Version 0.3.0 labels its first message with format 3, but announces that it reads format 4.
-        let newest = newest_format(headers).unwrap_or(wire);
-        if wire > FORMAT || newest < FORMAT_PREVIOUS {
+        if !(FORMAT_PREVIOUS..=FORMAT).contains(&wire) {
             return Err(EnvelopeError::WireFormat { from, theirs: wire });
         }
         let crc = get_checksum(headers);
@@ -256,7 +254,7 @@ mod tests {
     fn only_a_peer_that_shares_a_format_is_accepted() {
         for (wire, newest, is_accepted) in [
             (3, None, false),
-            (3, Some(4), true),
+            (3, Some(4), false),
             (FORMAT, Some(FORMAT + 1), true),
             (FORMAT + 1, Some(FORMAT + 2), false),
         ] {

@@ -318,8 +318,7 @@ impl Consensus {
         self.membership.table.subscribe()
     }
 
-    /// Subscribes to the format that the local ledger has stored. It is 0 in a new ledger, and in one
-    /// of format 3.
+    /// Subscribes to the format that the local ledger has stored. It is 0 in a new ledger.
     pub fn formats(&self) -> watch::Receiver<u32> {
         self.membership.format.subscribe()
     }

@@ -96,6 +96,18 @@ pub fn inspect(reader: &dyn Reader) -> Result<RaftSummary, StoreError> {
     })
 }
 
+/// Returns true if the members still depend on the commands of format 3, which this version ignores.
+///
+/// # Errors
+/// The store failed, or its data is corrupt.
+pub fn has_old_membership(reader: &dyn Reader) -> Result<bool, StoreError> {
+    let stored = load_state(reader)?;
+    let is_old = |entry: &Entry| {
+        matches!(entry.payload, EntryPayload::Normal(Command::Assign(_) | Command::Retire { .. }))
+    };
+    Ok(stored.state.has_old_lists() || stored.unapplied.iter().any(is_old))
+}
+
 /// Returns the changes that apply every entry of the log and make `me` the only member. The caller
 /// must write them as one synced batch. The saved vote stays, so that no term is used twice.
 ///

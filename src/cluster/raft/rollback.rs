@@ -62,7 +62,7 @@ struct CheckpointHistory {
     /// The nonce of each recent start of this node, by start counter.
     starts: BTreeMap<u64, u32>,
     peers: BTreeMap<NodeName, Checkpoint>,
-    /// Signs this node's checkpoints. Version 0.1.0 has none.
+    /// Signs this node's checkpoints. `None` before the first start.
     #[serde(default)]
     key: Option<Digest>,
 }

@@ -94,8 +94,9 @@ impl From<AppendResult<TypeConfig>> for AppendResponse {
 pub struct VoteMessage {
     #[serde(flatten)]
     pub request: VoteRequest<TypeConfig>,
-    /// True if the leader has asked for this election. No node reads this, but version 0.3.0
+    /// True if the leader has asked for this election. No node reads this, but version 0.4.0
     /// rejects a request without it.
+    #[serde(default)]
     pub leadership_transfer: bool,
 }
 

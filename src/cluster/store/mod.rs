@@ -83,7 +83,7 @@ pub enum Column {
     Meta,
     /// Ledger records, and their index by digest.
     Ledger,
-    /// Records that version 0.3.0 or earlier acknowledged in solo mode. Nothing adds to it.
+    /// Unused, but version 0.4.0 requires it. A node refuses a store that still has records here.
     Journal,
 }
 

@@ -39,7 +39,7 @@ impl HistoryCollector {
     }
 
     /// Fetches the histories from `first_term` on, and forgets those that end before it. Skips a node that
-    /// does not respond, and one of version 0.3.0, which has no history.
+    /// does not respond.
     pub fn collect(&mut self, client: &Client, first_term: u64) {
         let fetched: Vec<AlignedHistory> = std::thread::scope(|scope| {
             let this = &*self;

@@ -43,8 +43,8 @@ use parking_lot::{Mutex, MutexGuard};
 use retry::{ServerState, backoff, jittered, next_attempt, pick_of_two, retry_delay};
 use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeReport, NodeStatus, Role};
 use stegcluster_api::codec::{
-    Consistency, DURABILITY, EmbedResponse, ExtractResponse, IDEMPOTENCY_KEY, MarkResponse,
-    RecordView, RecordsResponse,
+    Consistency, EmbedResponse, ExtractResponse, IDEMPOTENCY_KEY, MarkResponse, RecordView,
+    RecordsResponse,
 };
 use stegcluster_api::filter::RecordFilter;
 use stegcluster_api::ident::{RecordId, Term};
@@ -346,8 +346,6 @@ impl Client {
             // A file name would become the default title.
             .named_file("file", "", request.image);
         let request = form.post("/api/v1/mark").header(IDEMPOTENCY_KEY, id.as_str());
-        // Without this header, a node of version 0.3.0 would make a copy in solo mode.
-        let request = request.header(DURABILITY, "quorum");
         self.send(first, &request.header("accept", "application/json"), RawResponse::json)
     }
 

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::faults::FaultKind;
 use crate::client::TestRun;
-use crate::measurement::{TIMES, all_time_names};
+use crate::measurement::TIMES;
 
 /// The count metrics that an SLO can use. [`TIMES`] lists the duration metrics.
 const COUNTS: [&str; 9] = [
@@ -180,7 +180,7 @@ impl FromStr for Slo {
         };
         let known =
             |names: &[&'static str], name| names.iter().copied().find(|known| *known == name);
-        let times: Vec<&str> = all_time_names().map(|(name, _)| name).collect();
+        let times = TIMES.map(|(name, _)| name);
         let (metric, limit) = if let Some(time) = known(&times, base) {
             let stat = stat.unwrap_or("max");
             let Some(stat) = known(&STATS, stat) else {
@@ -196,7 +196,7 @@ impl FromStr for Slo {
                 None => (SloMetric::Count(count), parse_number(limit)?),
             }
         } else {
-            let all = [&TIMES.map(|(name, _)| name)[..], &COUNTS].concat().join(", ");
+            let all = [&times[..], &COUNTS].concat().join(", ");
             return Err(format!("unknown metric {base:?}; known: {all}"));
         };
         Ok(Self { text: text.to_owned(), metric, compare, limit })
@@ -229,26 +229,26 @@ mod tests {
     fn violations(text: &str) -> Vec<String> {
         let slos = Slo::parse_list(text).unwrap();
         let stats = json!({"p50": 12.0, "p99": 240.0, "max": 1250.5});
-        let summary = json!({"client_gap_ms": stats, "caught_up_ms": {"max": null}, "ok": 1990,
+        let summary = json!({"pause_ms": stats, "caught_up_ms": {"max": null}, "ok": 1990,
             "failed": 2, "unknown": 8, "lost": 0});
         slos.iter().filter_map(|slo| slo.violation(&summary)).collect()
     }
 
     #[test]
     fn met_slos_are_not_reported() {
-        let met = "client_gap_ms.p99<250, client_gap_ms.p50<=12,client_gap_ms<1.5s,failed<0.2%,\
-                   lost<=0,ok>1000,ok>=1990,unknown<9,client_gap_ms.p99<240.5ms";
+        let met = "pause_ms.p99<250, pause_ms.p50<=12,pause_ms<1.5s,failed<0.2%,\
+                   lost<=0,ok>1000,ok>=1990,unknown<9,pause_ms.p99<240.5ms";
         assert_eq!(violations(met), Vec::<String>::new());
     }
 
     #[test]
     fn missed_slos_are_reported_with_their_values() {
-        let text = "client_gap_ms.p99<240,client_gap_ms<=1s,failed<0.1%,ok>5000,caught_up_ms<9";
+        let text = "pause_ms.p99<240,pause_ms<=1s,failed<0.1%,ok>5000,caught_up_ms<9";
         assert_eq!(
             violations(text),
             [
-                "client_gap_ms.p99<240: it was 240 ms",
-                "client_gap_ms<=1s: it was 1250.5 ms",
+                "pause_ms.p99<240: it was 240 ms",
+                "pause_ms<=1s: it was 1250.5 ms",
                 "failed<0.1%: it was 0.1%",
                 "ok>5000: it was 1990",
                 "caught_up_ms<9: it was not measured",
@@ -261,11 +261,11 @@ mod tests {
         for (text, expected) in [
             ("client_gap.p99<250", "unknown metric \"client_gap\"; known: elected_ms,"),
             ("faild<1", "unknown metric \"faild\""),
-            ("client_gap_ms.p98<250", "unknown statistic \"p98\"; known: p50, p99, max"),
+            ("pause_ms.p98<250", "unknown statistic \"p98\"; known: p50, p99, max"),
             ("failed.p99<1", "is a count and has no statistic"),
-            ("client_gap_ms=5", "one of <, <=, > and >="),
-            ("client_gap_ms<5%", "not in %"),
-            ("client_gap_ms<soon", "\"soon\" is not a valid limit"),
+            ("pause_ms=5", "one of <, <=, > and >="),
+            ("pause_ms<5%", "not in %"),
+            ("pause_ms<soon", "\"soon\" is not a valid limit"),
             ("failed<-1", "0 or greater"),
             ("", "no SLO"),
         ] {

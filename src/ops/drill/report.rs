@@ -50,8 +50,6 @@ pub struct DrillSummary {
     pub repeated_votes: u64,
     /// Faults without times, because the node did not say when it would fail.
     pub unmeasured: usize,
-    /// The longest pause, under its name of version 0.3.0.
-    pub max_gap_ms: Option<f64>,
     /// 99th percentile latency of successful load writes.
     pub p99_ms: Option<f64>,
     /// True if Ctrl-C ended the drill early.
@@ -121,7 +119,6 @@ impl DrillReport {
         summary.times = times(iterations.iter());
         summary.by_fault = by_fault(&iterations);
         summary.unmeasured = iterations.iter().filter(|it| it.measurement.0.is_none()).count();
-        summary.max_gap_ms = summary.times["pause_ms"].max;
         let measured = serde_json::to_value(&summary).unwrap_or_default();
         summary.missed = plan.slo.iter().filter_map(|slo| slo.violation(&measured)).collect();
         let config = DrillConfig {

@@ -149,7 +149,6 @@ impl DrillTarget {
         let server = self.servers().nth(index);
         match client.fail(&victim.name, server, request) {
             Ok(response) => {
-                // A node of version 0.3.0 does not say when it acts.
                 let acts_after = response.acts_after_ms.map(Duration::from_millis);
                 Ok(acts_after.and_then(|delay| clock::now().checked_add(delay)))
             }

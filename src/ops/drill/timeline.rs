@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use super::history::WriteCounts;
-use crate::measurement::{Measurement, all_time_names};
+use crate::measurement::{Measurement, TIMES};
 
 /// One fault and its effects.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
@@ -60,7 +60,8 @@ pub type TimingStats = BTreeMap<&'static str, Quantiles>;
 /// Computes the percentiles of each time over `iterations`.
 pub fn times<'a>(iterations: impl Iterator<Item = &'a IterationReport> + Clone) -> TimingStats {
     let all = iterations.map(|iteration| iteration.measurement.times());
-    all_time_names()
+    TIMES
+        .into_iter()
         .map(|(name, get)| (name, Quantiles::from_samples(all.clone().map(get))))
         .collect()
 }

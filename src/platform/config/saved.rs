@@ -30,8 +30,9 @@ pub struct SavedSettings {
     /// `None` unless the node became a member with `--init` or `--join`.
     #[serde(flatten)]
     pub member: Option<SavedMember>,
-    /// `None` if an earlier version wrote the file.
-    restrictions: Option<Restrictions>,
+    /// Only an old version omits this, and the node refuses its directory.
+    #[serde(default)]
+    restrictions: Restrictions,
 }
 
 /// What a member needs to start without any flag.
@@ -76,15 +77,6 @@ impl Protection {
         }
     }
 
-    /// Returns the empty file by which version 0.3.0 recorded this protection.
-    fn old_file(self) -> &'static str {
-        match self {
-            Self::Certificates => "requires-certificates",
-            Self::SecretFile => "requires-secret-file",
-            Self::Tokens => "requires-tokens",
-        }
-    }
-
     fn is_in(self, config: &ServeConfig) -> bool {
         match self {
             Self::Certificates => config.security.tls.is_some(),
@@ -104,16 +96,11 @@ impl SavedSettings {
             return Ok(Self::default());
         }
         let copy = || load_json(&dir.join(SETTINGS_COPY_FILE));
-        let Self { member, restrictions } = match load_json(&dir.join(SETTINGS_FILE)) {
-            Ok(Some(settings)) => settings,
-            Ok(None) => copy()?.unwrap_or_default(),
-            Err(error) => copy().ok().flatten().ok_or(error)?,
-        };
-        let mut restrictions =
-            restrictions.or(member.as_ref().map(Restrictions::of_old_member)).unwrap_or_default();
-        let recorded = Protection::ALL.into_iter().filter(|it| dir.join(it.old_file()).exists());
-        restrictions.protections.extend(recorded);
-        Ok(Self { member, restrictions: Some(restrictions) })
+        match load_json(&dir.join(SETTINGS_FILE)) {
+            Ok(Some(settings)) => Ok(settings),
+            Ok(None) => Ok(copy()?.unwrap_or_default()),
+            Err(error) => copy().ok().flatten().ok_or(error),
+        }
     }
 
     /// Saves `member`, and the restrictions of `config`, durably. Blocks on the disk.
@@ -125,16 +112,12 @@ impl SavedSettings {
         config: &ServeConfig,
         member: Option<SavedMember>,
     ) -> Result<(), DataDirError> {
-        let restrictions = Restrictions::of(config);
+        let settings = Self { member, restrictions: Restrictions::of(config) };
         let files = [SETTINGS_FILE, SETTINGS_COPY_FILE];
-        let mut obsolete = Vec::from(Protection::ALL.map(Protection::old_file));
-        if member.is_none() && restrictions == Restrictions::default() {
-            obsolete.extend(files);
-        } else {
-            let settings = Self { member, restrictions: Some(restrictions) };
-            files.iter().try_for_each(|file| datadir.save(file, &settings))?;
+        if settings != Self::default() {
+            return files.iter().try_for_each(|file| datadir.save(file, &settings));
         }
-        for path in obsolete.iter().map(|file| datadir.path().join(file)) {
+        for path in files.iter().map(|file| datadir.path().join(file)) {
             if let Err(cause) = fs::remove_file(&path)
                 && cause.kind() != io::ErrorKind::NotFound
             {
@@ -146,7 +129,7 @@ impl SavedSettings {
 
     /// Returns the restricting settings, which apply unless another layer sets the same key.
     pub(super) fn layer(&self) -> Layer {
-        let saved = |key| Some((key, self.restrictions.as_ref()?.settings.get(key)?.clone()));
+        let saved = |key| Some((key, self.restrictions.settings.get(key)?.clone()));
         Layer::from_values(RESTRICTING_KEYS.into_iter().filter_map(saved), &Source::Saved)
     }
 
@@ -157,7 +140,7 @@ impl SavedSettings {
     /// [`DataDirError::LessProtection`]. Other problems are left to the code that opens the directory.
     pub fn check_restrictions(config: &ServeConfig) -> Result<(), DataDirError> {
         let saved = Self::load(&config.data_dir).unwrap_or_default();
-        let Restrictions { settings, protections } = saved.restrictions.unwrap_or_default();
+        let Restrictions { settings, protections } = saved.restrictions;
         let is_loosened = |(key, earlier): &(String, String)| {
             config.restricting_settings.get(key).is_none_or(|now| is_wider(key, now, earlier))
         };
@@ -177,20 +160,6 @@ impl Restrictions {
             settings: config.restricting_settings.clone(),
             protections: Protection::ALL.into_iter().filter(|it| it.is_in(config)).collect(),
         }
-    }
-
-    /// Returns the addresses to which a member of version 0.3.0 was bound.
-    fn of_old_member(member: &SavedMember) -> Self {
-        let mut settings = BTreeMap::new();
-        let SavedMember { listen, raft_listen, .. } = member;
-        if !listen.ip().is_unspecified() {
-            settings.insert(key::LISTEN.to_owned(), listen.to_string());
-        }
-        // Otherwise the Raft port follows the client port to a new address.
-        if !raft_listen.ip().is_unspecified() && raft_listen.ip() != listen.ip() {
-            settings.insert(key::RAFT_LISTEN.to_owned(), raft_listen.to_string());
-        }
-        Self { settings, protections: BTreeSet::new() }
     }
 }
 
@@ -279,17 +248,13 @@ mod tests {
     }
 
     #[test]
-    fn each_protection_is_required_also_from_an_earlier_version() {
+    fn each_protection_is_required_until_it_is_given_up() {
         let settings = ["tls.dir=x", "secret_file=x", "tokens=x"];
         for (protection, setting) in Protection::ALL.into_iter().zip(settings) {
             let dir = tempfile::tempdir().unwrap();
             let datadir = open(dir.path());
-            let old_file = dir.path().join(protection.old_file());
-            fs::write(&old_file, "").unwrap();
             let expected = format!("last ran with {}, ", protection.flag());
-            assert!(start(&datadir, "").unwrap_err().contains(&expected));
             start(&datadir, setting).unwrap();
-            assert!(!old_file.exists());
             assert!(start(&datadir, "").unwrap_err().contains(&expected));
             start(&datadir, "allow_less_protection=true").unwrap();
             start(&datadir, "").unwrap();

@@ -24,7 +24,6 @@ pub enum NodeRemedy {
     RemoveMember,
     ReplaceSecret,
     ResolveDivergence,
-    RescueSoloRecords,
 }
 
 impl fmt::Display for NodeRemedy {
@@ -46,9 +45,6 @@ impl fmt::Display for NodeRemedy {
             Self::ResolveDivergence => {
                 f.write_str("Keep all data directories, and see \"Diverged ledgers\" in RUNBOOK.md")
             }
-            Self::RescueSoloRecords => f.write_str(
-                "If it cannot return to its cluster, see \"Records from solo mode\" in UPGRADE.md",
-            ),
         }
     }
 }

@@ -154,7 +154,6 @@ pub async fn members(admin: AdminRequest, request: MembersRequest) -> HttpResult
     responses((status = 200, description = "Done.", body = AdminResponse), (status = 307), (status = 500)),
 )]
 pub async fn invite(admin: AdminRequest, mut request: InviteRequest) -> HttpResult {
-    // The leader does not need this field, and one of version 0.3.0 would reject it.
     if let Some(sha256) = request.program_sha256.take() {
         admin.service.check_program(sha256).await?;
     }

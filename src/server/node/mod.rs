@@ -11,7 +11,7 @@ mod liveness;
 mod machine;
 mod missing_files;
 mod non_members;
-mod old_journal;
+mod old_version;
 mod readiness;
 pub mod recover;
 mod rejoin;
@@ -33,7 +33,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use old_journal::OldJournal;
 use restart::RestartRequest;
 use runtimes::Runtimes;
 use security::NodeCredentials;
@@ -137,6 +136,7 @@ fn start_and_run(
     stop: &CancellationToken,
     disk: &Disk,
 ) -> Result<ExitReason, NodeError> {
+    old_version::refuse(&config.data_dir)?;
     let restart = RestartRequest::default();
     if let Some(cause) = check_corruption(&config)?
         && rejoin::rejoin(&config, &cause, stop)? == rejoin::RejoinOutcome::Stopped
@@ -284,8 +284,6 @@ struct Node {
     cover: Bytes,
     access: AccessControl,
     credentials: NodeCredentials,
-    /// `None` unless an earlier version has left records in a journal.
-    old_journal: Option<OldJournal>,
 }
 
 impl Node {
@@ -313,11 +311,6 @@ impl Node {
         let watched = disk.clone();
         let store = runtimes.raft.blocking(move || open_store(&opened, watched)).await?;
         *database = Some(Arc::clone(&store));
-        let opened = Arc::clone(&store);
-        let dir = config.data_dir.clone();
-        let old_journal = runtimes.raft.blocking(move || OldJournal::find(opened, dir)).await;
-        let old_journal =
-            old_journal.map_err(|cause| NodeError::Store { dir: datadir.store(), cause })?;
         let settings = config.clone();
         let rt = runtimes.raft.clone();
         let context = NodeContext {
@@ -350,17 +343,7 @@ impl Node {
         let memory_bytes = config.request_bytes() - body_share(config.request_bytes());
         let pool = Pool::new(config.codec_threads, memory_bytes, metrics, backlog);
         let runtimes = runtimes.clone();
-        Ok(Self {
-            replica,
-            runtimes,
-            raft_listener,
-            client_port,
-            pool,
-            cover,
-            access,
-            credentials,
-            old_journal,
-        })
+        Ok(Self { replica, runtimes, raft_listener, client_port, pool, cover, access, credentials })
     }
 
     async fn run(
@@ -401,11 +384,6 @@ impl Node {
             result = missing_files::run_replica(&replica, stop) => result,
             Ok(error) = listen_error => Err(NodeError::Listen(error)),
         };
-        if matches!(result, Err(NodeError::Dismissed { .. }))
-            && replica.warnings.has(old_journal::WARNING)
-        {
-            tracing::error!("{}", old_journal::keep_advice(&config.data_dir));
-        }
         if !result.as_ref().is_err_and(NodeError::is_disk) {
             replica.transfer_leadership("this node stops").await;
             tracing::info!("stopping");
@@ -480,11 +458,6 @@ impl Node {
             secret: self.credentials.secret.clone(),
             ca: config.security.tls.as_ref().map(|files| files.ca.clone()),
         });
-        if let Some(journal) = self.old_journal {
-            let submitting =
-                journal.submit(service.clone(), self.replica.state, self.replica.warnings);
-            client_rt.spawn_until_stop("old journal", submitting);
-        }
         let clients = ServeLimits {
             connections_max: config.connections_max.min(net::connection_budget()),
             connections_per_client_max: config.connections_per_client_max,
@@ -600,11 +573,8 @@ fn open_store(datadir: &DataDir, disk: Disk) -> Result<Arc<dyn Store>, NodeError
             .map_err(|cause| NodeError::Store { dir: datadir.store(), cause })?
     };
     let store = Arc::new(WatchedStore::new(store, disk));
-    if let Some(quarantine_dir) = quarantine_dir {
-        old_journal::copy_from_corrupt(&quarantine_dir, &*store)
-            .map_err(|cause| NodeError::from_store(datadir.path(), &cause))?;
-        datadir.clear_marker()?;
-    }
+    old_version::mark_checked(datadir);
+    datadir.clear_marker()?;
     // Ignore errors: the list is informational, and other code reports an unreadable disk.
     for dir in old_copies(datadir.path()).unwrap_or_default() {
         tracing::warn!(

@@ -22,6 +22,8 @@ use stegcluster_cluster::store::{Column, Store, StoreError, WriteDurability};
 use stegcluster_cluster::view::Member;
 use stegcluster_platform::datadir::{self, DataDir, DataDirError, Identity, copy};
 
+use super::old_version;
+
 /// The locked data directory of a stopped node, and its contents.
 pub struct SurvivingNode {
     datadir: DataDir,
@@ -43,8 +45,8 @@ pub struct RecoveryReport {
 pub enum RecoverError {
     #[error("{node} belongs to no cluster yet; if its data is corrupt, use --accept-corruption")]
     NoCluster { node: String },
-    #[error("{node} never belonged to a cluster, so it has no ledger; {advice}")]
-    NoLedger { node: String, advice: String },
+    #[error("{node} never belonged to a cluster, so it has no ledger; {} may be deleted", dir.display())]
+    NoLedger { node: String, dir: PathBuf },
     #[error("{node} was removed, or has not finished joining; recover from another node")]
     NotMember { node: String },
     #[error("no leader has ever reached {node}, so it has no records; recover from another node")]
@@ -82,6 +84,7 @@ impl SurvivingNode {
     /// A node is using the directory, it is corrupt, or there is nothing to recover in it.
     pub fn open(path: &Path) -> Result<Self, RecoverError> {
         check_owner(path)?;
+        old_version::refuse(path)?;
         let identity = DataDir::peek(path)?;
         let identity =
             identity.ok_or_else(|| DataDirError::NotDataDir { path: path.to_owned() })?;

@@ -21,7 +21,6 @@ use stegcluster_platform::datadir::{DataDirError, Identity, QuarantinedDir, SECR
 use stegcluster_platform::net::faults::FaultGate;
 use tokio_util::sync::CancellationToken;
 
-use super::old_journal;
 use super::runtimes::Runtimes;
 use super::security::NodeCredentials;
 
@@ -121,9 +120,6 @@ fn request_identity(
         Some(Ok(grant)) => grant,
         Some(Err(cause)) => {
             let dir = config.data_dir.clone();
-            if let Some(advice) = old_journal::advice_for_corrupt(&dir) {
-                tracing::error!("{advice}");
-            }
             return Err(NodeError::Dismissed { dir, cause });
         }
         None => return Ok(None),

@@ -19,7 +19,7 @@ use stegcluster_platform::datadir::{
     SECRET_FILE, STORE_DIR,
 };
 
-use super::old_journal;
+use super::old_version;
 use super::recover::{OpenMode, RecoverError, check_owner, open, verify};
 use crate::rocks::carve;
 
@@ -50,11 +50,10 @@ pub fn salvage(
         return Err(DataDirError::NotDataDir { path: path.to_owned() }.into());
     }
     check_owner(path)?;
+    old_version::refuse(path)?;
     let dir = CorruptDir::open(path)?;
     if let Some(Identity { cluster_uuid: None, node, .. }) = &dir.identity {
-        let advice = old_journal::advice_for_corrupt(path)
-            .unwrap_or_else(|| format!("{} may be deleted", path.display()));
-        return Err(RecoverError::NoLedger { node: node.to_string(), advice });
+        return Err(RecoverError::NoLedger { node: node.to_string(), dir: path.to_owned() });
     }
     let failed = |cause: StoreError| match cause.is_corruption() {
         true => RecoverError::Unrecoverable { dir: path.to_owned(), cause },
@@ -80,7 +79,6 @@ pub fn salvage(
         let store = open(&new_store, OpenMode::Create)?;
         let ledger = ledger.rebuild(&*store)?;
         store.write(raft.rebuild(&*store, &me)?, WriteDurability::Synced)?;
-        old_journal::copy_from_corrupt(backup, &*store)?;
         Ok(ledger)
     };
     let ledger = build().map_err(failed)?;

@@ -26,7 +26,6 @@ use stegcluster_platform::clock;
 use stegcluster_platform::datadir::old_copies;
 use tokio::sync::Notify;
 
-use super::old_journal;
 use crate::service::admin::AdminError;
 
 const ROUTE: &str = "/node/scrub";
@@ -90,13 +89,9 @@ impl Scrubber {
     /// Adds the peer route, and starts the background task.
     pub fn start(&self, routes: &mut Routes) {
         let this = self.clone();
-        routes.json(ROUTE, Access::Members, move |_, index: Option<u64>| {
+        routes.json(ROUTE, Access::Members, move |_, index: u64| {
             let this = this.clone();
-            async move {
-                // Before an erasure, a node of version 0.3.0 also asks without an index.
-                let Some(index) = index else { return Ok(ScrubProgress::Done) };
-                Ok(this.progress(index).await)
-            }
+            async move { Ok(this.progress(index).await) }
         });
         let this = self.clone();
         self.replica.rt.spawn_until_stop("scrub", async move {
@@ -167,11 +162,6 @@ impl Scrubber {
 
     /// Requests a scrub up to the log `index`, and returns its progress.
     async fn progress(&self, index: u64) -> ScrubProgress {
-        if self.replica.warnings.has(old_journal::WARNING) {
-            return ScrubProgress::Blocked(
-                "has records from solo mode that the ledger lacks".into(),
-            );
-        }
         if self.replica.views.borrow().applied < index {
             return ScrubProgress::Blocked("has not applied the erasure".into());
         }

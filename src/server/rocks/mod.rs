@@ -95,6 +95,18 @@ fn missing_seq_file(path: &Path) -> StoreError {
     StoreError::corrupt("the sequence file", format!("{} is missing", path.display()))
 }
 
+/// Returns true if a version before 0.4.0 was the last to write to the store in `dir`. RocksDB saves its
+/// options at each start, and those versions did not partition their filters.
+pub(crate) fn has_old_options(dir: &Path) -> bool {
+    let files = dir.read_dir().into_iter().flatten().flatten().filter_map(|entry| {
+        let number: u64 = entry.file_name().to_str()?.strip_prefix("OPTIONS-")?.parse().ok()?;
+        Some((number, entry.path()))
+    });
+    let newest = files.max().and_then(|(_, path)| std::fs::read_to_string(path).ok());
+    // One match belongs to RocksDB's default column, which we do not use.
+    newest.is_some_and(|options| options.matches(" partition_filters=false").count() > 1)
+}
+
 /// The files that must already exist when the store is opened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct RequiredFiles {
@@ -153,7 +165,7 @@ impl RocksStore {
     /// Returns the number of the oldest write-ahead log file that the database still needs. `dir`
     /// may also contain older, obsolete ones.
     fn first_live_log(dir: &Path) -> Result<u64> {
-        let store = Self::read_only(dir, DBRecoveryMode::SkipAnyCorruptedRecord)?;
+        let store = Self::open_intact_part(dir)?;
         let number = store.db.property_int_value(MIN_LOG_NUMBER_TO_KEEP).map_err(store_error)?;
         Ok(number.unwrap_or(0))
     }
@@ -164,6 +176,11 @@ impl RocksStore {
     /// The store does not exist, is unreadable, or is corrupt.
     pub fn open_read_only(dir: &Path) -> Result<Self> {
         Self::read_only(dir, DBRecoveryMode::TolerateCorruptedTailRecords)
+    }
+
+    /// Like [`Self::open_read_only`], but skips the unreadable records of the write-ahead log.
+    pub(crate) fn open_intact_part(dir: &Path) -> Result<Self> {
+        Self::read_only(dir, DBRecoveryMode::SkipAnyCorruptedRecord)
     }
 
     fn read_only(dir: &Path, mode: DBRecoveryMode) -> Result<Self> {
@@ -212,7 +229,7 @@ impl RocksStore {
             blocks.set_block_cache(&cache);
             blocks.set_bloom_filter(10.0, false);
             blocks.set_cache_index_and_filter_blocks(true);
-            // A read then loads only the small parts that it needs.
+            // A read then loads only the small parts that it needs. `has_old_options` relies on this.
             blocks.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
             blocks.set_partition_filters(true);
             options.set_block_based_table_factory(&blocks);

@@ -103,7 +103,7 @@ const cases = [
   { image: write("pixel-bomb.png", png(100_000, 100_000, Buffer.alloc(1000))), error: /too large to open/ },
   { image: write("secret-bomb.png", secretBomb()), error: /Do not trust/ },
 ];
-for (const release of ["0.1.0", "0.2.0", "0.3.0"].map((version) => join(ROOT, "tests/releases", version))) {
+for (const release of ["0.1.0", "0.2.0", "0.3.0", "0.4.0"].map((version) => join(ROOT, "tests/releases", version))) {
   for (const name of readdirSync(join(release, "stego"))) {
     cases.push({ image: join(release, "stego", name), key: name.startsWith("keyed") ? join(release, "passphrase.txt") : undefined });
   }

@@ -73,21 +73,6 @@ struct PeerStatus {
     dead: bool,
 }
 
-/// A node's own status, as it sends it to a peer.
-#[derive(serde::Serialize)]
-struct PeerReport {
-    #[serde(flatten)]
-    status: NodeStatus,
-    /// Always 0. A node of version 0.3.0 cannot read a status without this field.
-    journal: u64,
-}
-
-impl From<NodeStatus> for PeerReport {
-    fn from(status: NodeStatus) -> Self {
-        Self { status, journal: 0 }
-    }
-}
-
 type PeerMap = BTreeMap<NodeName, PeerStatus>;
 
 /// The current leader, and when this node first saw it.
@@ -155,7 +140,7 @@ impl StatusPublisher {
     pub fn mount(&self, routes: &mut Routes) {
         let publisher = self.clone();
         routes.json(STATUS, Access::Joiners, move |_, (): ()| {
-            let own = PeerReport::from(publisher.own_status());
+            let own = publisher.own_status();
             async move { Ok(own) }
         });
         let publisher = self.clone();
@@ -167,7 +152,7 @@ impl StatusPublisher {
 
     /// Pushes the final status to all peers, so that they learn why this node exits.
     pub async fn send_last_status(&self) {
-        let own = PeerReport::from(self.own_status());
+        let own = self.own_status();
         let requests = self.peer_addrs().into_iter().map(|(name, (_, addr))| {
             let link = self.replica.links.to_node(&name, addr, Lane::Service);
             let own = &own;

@@ -113,7 +113,7 @@ export function nodes() {
     const fault = node.healthy ? null : silencingFault(node.id);
     if (fault) return { ...node, faults: [fault], cut_links: {} };
     const own = ownReport(node.id);
-    // The faults of a node that nobody reaches may have ended. A node of version 0.3.0 reports none.
+    // The faults of a node that nobody reaches may have ended.
     const { faults = [], cut_links = {} } = own ?? (node.responds ? node : {});
     const differs = own && node.id !== state.status.node && (!node.healthy || own.mode !== node.mode);
     if (!differs) return { ...node, faults, cut_links };

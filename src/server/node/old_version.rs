@@ -1,0 +1,118 @@
+//! Refuses the data directories of versions 0.1.0 to 0.3.0, and those that version 0.4.0 has not
+//! finished upgrading. Running them could lose records or protection. Begin with [`refuse`].
+
+use std::ops::ControlFlow;
+use std::path::Path;
+
+use serde_json::Value;
+use stegcluster_api::ident::FORMAT_PREVIOUS;
+use stegcluster_api::record::Record;
+use stegcluster_cluster::raft::recover::has_old_membership;
+use stegcluster_cluster::store::{
+    Column, Disk, Reader, StoreError, WatchedStore, decode, try_scan,
+};
+use stegcluster_platform::datadir::{DataDir, DataDirError, SETTINGS_FILE, STORE_DIR, load_json};
+
+use crate::rocks::{RocksStore, has_old_options};
+
+/// The empty files by which version 0.3.0 recorded a node's protection.
+const PROTECTION_FILES: [&str; 3] =
+    ["requires-certificates", "requires-secret-file", "requires-tokens"];
+/// An empty file in a store that has passed the check. It saves later starts from replaying the
+/// write-ahead log twice.
+const CHECKED_FILE: &str = "CHECKED";
+
+/// Checks the data directory `dir`, and changes nothing in it. Call this before locking it. Blocks on
+/// the disk.
+///
+/// # Errors
+/// [`DataDirError::OldVersion`]. Unreadable files are left to the code that opens the directory.
+pub fn refuse(dir: &Path) -> Result<(), DataDirError> {
+    let store = dir.join(STORE_DIR);
+    let identity = DataDir::peek(dir).ok().flatten();
+    let settings: Option<Value> = load_json(&dir.join(SETTINGS_FILE)).ok().flatten();
+    let is_old = identity.is_some_and(|it| it.format < FORMAT_PREVIOUS)
+        || settings.is_some_and(|it| it.get("restrictions").is_none())
+        || PROTECTION_FILES.iter().any(|file| dir.join(file).exists())
+        || has_old_options(&store)
+        || has_old_entries(&store).unwrap_or(false);
+    if is_old { Err(DataDirError::OldVersion { path: dir.to_owned() }) } else { Ok(()) }
+}
+
+/// Notes that the store of `datadir` has passed [`refuse`]. Blocks on the disk.
+pub fn mark_checked(datadir: &DataDir) {
+    // After a failure, the next start only repeats the check.
+    let _ = std::fs::File::create_new(datadir.store().join(CHECKED_FILE));
+}
+
+fn has_old_entries(store: &Path) -> Result<bool, StoreError> {
+    if !store.exists() || store.join(CHECKED_FILE).exists() {
+        return Ok(false);
+    }
+    let store = WatchedStore::new(RocksStore::open_intact_part(store)?, Disk::default());
+    Ok(has_solo_records(&store)? || has_old_membership(&store)?)
+}
+
+/// Returns true if the journal has a record. Version 0.4.0 leaves test records and a key behind there.
+fn has_solo_records(store: &dyn Reader) -> Result<bool, StoreError> {
+    let mut is_found = false;
+    try_scan(store, Column::Journal, b"r", b"s", &mut |_, json| {
+        is_found = decode::<Record>("a journal entry", json)?.test_run.is_none();
+        Ok(if is_found { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+    })?;
+    Ok(is_found)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use stegcluster_cluster::store::{Batch, WriteDurability};
+    use stegcluster_fixtures::records::record;
+
+    use super::super::recover::{OpenMode, open};
+    use super::*;
+
+    fn is_refused_after(change: impl FnOnce(&DataDir)) -> bool {
+        let dir = tempfile::tempdir().unwrap();
+        change(&DataDir::open(dir.path(), &"n1".parse().unwrap()).unwrap());
+        refuse(dir.path()).is_err()
+    }
+
+    fn is_refused_with(column: Column, key: &[u8], value: &Value) -> bool {
+        is_refused_after(|datadir| {
+            let mut batch = Batch::default();
+            batch.put_json(column, key, "", value).unwrap();
+            let store = open(&datadir.store(), OpenMode::Create).unwrap();
+            store.write(batch, WriteDurability::Synced).unwrap();
+        })
+    }
+
+    #[test]
+    fn protection_in_an_old_form_is_refused() {
+        assert!(is_refused_after(|it| it.save(SETTINGS_FILE, &json!({"id": "n1"})).unwrap()));
+        for file in PROTECTION_FILES {
+            assert!(is_refused_after(|it| std::fs::write(it.path().join(file), "").unwrap()));
+        }
+    }
+
+    #[test]
+    fn journal_is_refused_unless_it_has_only_test_records() {
+        let real = record("a", "a");
+        let test = Record { test_run: "run".parse().ok(), ..real.clone() };
+        assert!(is_refused_with(Column::Journal, b"ra", &json!(real)));
+        assert!(!is_refused_with(Column::Journal, b"ra", &json!(test)));
+    }
+
+    #[test]
+    fn unapplied_old_membership_change_is_refused() {
+        for (command, is_refused) in [
+            (json!({"op": "assign", "name": "n4", "min_id": 4}), true),
+            (json!({"op": "retire", "raft_id": 3}), true),
+            (json!({"op": "end_test_run", "run": "a"}), false),
+        ] {
+            let entry =
+                json!({"log_id": {"leader_id": 1, "index": 0}, "payload": {"Normal": command}});
+            assert_eq!(is_refused_with(Column::Log, &[0; 8], &entry), is_refused, "{entry}");
+        }
+    }
+}

@@ -50,9 +50,9 @@ complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "certs" -d '
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "analyze" -d 'Run steganalysis on images, and estimate their LSB payload'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l id -d 'This node\'s name [default: n1]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l peers -d 'All nodes and their client addresses; this node is optional. PORT defaults to 8081, and RAFT_PORT to PORT minus 3080' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l listen -d 'Listen address for clients [default: this node\'s entry in --peers; with --init or --join, 0.0.0.0:8081; else 127.0.0.1:8081]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l listen -d 'Listen address for clients [default: this node\'s entry in --peers, or its last port; else 0.0.0.0:8081, and 127.0.0.1:8081 for a single node]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l raft-listen -d 'Listen address for peers [default: the client port minus 3080]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l data-dir -d 'The node\'s data directory [default: with --peers, ./data/ID; else ~/.local/share/stegcluster/node]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l data-dir -d 'The node\'s data directory [default: ~/.local/share/stegcluster/node]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l local -d 'Run a cluster of N supervised nodes on this machine, until Ctrl-C. Their data is deleted afterwards, unless --data-dir is given. Only flags configure them, and no environment variable' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l join -d 'The addresses of any members. A new node also needs --invitation. A member needs this flag only after all addresses have changed' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l invitation -d 'The invitation that `stegcluster members invite` printed' -r
@@ -99,9 +99,9 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l token
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l id -d 'This node\'s name [default: n1]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l peers -d 'All nodes and their client addresses; this node is optional. PORT defaults to 8081, and RAFT_PORT to PORT minus 3080' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l listen -d 'Listen address for clients [default: this node\'s entry in --peers; with --init or --join, 0.0.0.0:8081; else 127.0.0.1:8081]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l listen -d 'Listen address for clients [default: this node\'s entry in --peers, or its last port; else 0.0.0.0:8081, and 127.0.0.1:8081 for a single node]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l raft-listen -d 'Listen address for peers [default: the client port minus 3080]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l data-dir -d 'The node\'s data directory [default: with --peers, ./data/ID; else ~/.local/share/stegcluster/node]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l data-dir -d 'The node\'s data directory [default: ~/.local/share/stegcluster/node]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l timeout -d 'How long to wait for each node' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -s h -l help -d 'Print help (see more with \'--help\')'
@@ -182,7 +182,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l acce
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l dry-run -d 'Only print the plan; exits with 0 if recovery is possible'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand start-over" -l data-dir -d 'The node\'s data directory [default: the one that `serve` uses without flags]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand start-over" -l data-dir -d 'The data directory of one node [default: all in ~/.local/share/stegcluster]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand start-over" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand start-over" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l servers -d 'Some nodes of the cluster, separated by commas: HOST, HOST:PORT, URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r

@@ -88,10 +88,11 @@ class Node:
     def spawn(self, command, cwd=None):
         """Runs `command` as this node, without the STEGCLUSTER_ and ETCD_ variables of the environment."""
         clean = {k: v for k, v in os.environ.items() if not k.startswith(("STEGCLUSTER_", "ETCD_"))}
+        homes = {"XDG_DATA_HOME": f"{self.data_dir}.share", "XDG_STATE_HOME": f"{self.data_dir}.state"}
         with open(self.log, "ab") as log:
             self.process = subprocess.Popen(
                 command, cwd=cwd, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-                env={**clean, "NO_COLOR": "1", "XDG_STATE_HOME": f"{self.data_dir}.state"},
+                env={**clean, **homes, "NO_COLOR": "1"},
             )
 
     def signal(self, number):

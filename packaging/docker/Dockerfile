@@ -11,7 +11,7 @@ COPY ${BINARY} /stegcluster
 COPY --chown=65532:65532 packaging/docker/data /data
 COPY --chown=65532:65532 packaging/docker/data /tmp
 WORKDIR /data
-# A node without a node list and without --data-dir keeps its data on the volume too.
+# A node without --data-dir keeps its data on the volume too.
 ENV XDG_DATA_HOME=/data
 USER 65532:65532
 VOLUME /data

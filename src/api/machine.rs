@@ -12,7 +12,12 @@ pub fn wrong_id(listed: &NodeName) -> String {
 
 /// Returns true if only its own machine can reach `node`.
 pub fn is_loopback(node: &NodeStatus) -> bool {
-    node.ip == "localhost" || node.ip.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+    is_loopback_host(&node.ip)
+}
+
+/// Returns true if `host` is `localhost`, or a loopback address.
+pub fn is_loopback_host(host: &str) -> bool {
+    host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
 
 /// Returns true if the node that sent `status` is meant for a network, but its data directory has
@@ -28,9 +33,26 @@ pub const LEFTOVER_ADVICE: &str = "to begin a new cluster, stop the node, and se
     `stegcluster start-over --data-dir DIR`";
 
 /// How a member comes back after its data became unusable.
-pub const REJOIN_ADVICE: &str = "move the data directory away. A node with a node list or with \
-    certificates then rejoins when it starts. Start any other node only with the line that `stegcluster \
-    members invite NAME` prints on a member for its name";
+pub const REJOIN_ADVICE: &str = "move the data directory away. A node with certificates or a secret \
+    file then rejoins when it starts. Start any other node with the line that `stegcluster members invite \
+    NAME` prints on a member for its name";
+
+/// Returns how the node `name` gets a credential.
+pub fn invite_advice(name: &str) -> String {
+    format!("run `stegcluster members invite {name}` on a member, and paste the line here")
+}
+
+/// What is wrong with the data of a node that would lead alone, beside its own cluster.
+pub const OUTDATED: &str = "is an older copy, from before the other members joined";
+
+/// Returns what to do if the data of `name` is [`OUTDATED`]. `dir` is quoted for a shell.
+pub fn outdated_advice(name: &str, dir: &str) -> String {
+    format!(
+        "If you have marked images with this copy, or the others are lost, first see \"A node with old \
+         data\" in OPERATE.md. To rejoin, run `stegcluster start-over --data-dir {dir}`. Then {}",
+        invite_advice(name)
+    )
+}
 
 /// What to do if other machines cannot reach a node in WSL2.
 pub const WSL_ADVICE: &str = "By default, WSL2 is behind a NAT, and no other machine can reach it. If so, put \

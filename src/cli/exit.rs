@@ -74,7 +74,7 @@ pub fn from_error(error: &anyhow::Error) -> Code {
     }
     match error.downcast_ref::<ServeError>() {
         Some(ServeError::Node(error)) => from_node_error(error),
-        Some(ServeError::Cover { .. } | ServeError::SecondLedger(_)) => USAGE,
+        Some(ServeError::Cover { .. }) => USAGE,
         None if error.is::<ConfigError>() => USAGE,
         Some(ServeError::Signals(_)) | None => FAILED,
     }
@@ -86,7 +86,9 @@ fn from_node_error(error: &NodeError) -> Code {
         NodeError::Corrupt { .. } | NodeError::BadDisk { .. } => CORRUPT,
         NodeError::Dismissed { .. } => REMOVED,
         NodeError::DataDir(_)
-        | NodeError::Bootstrap(BootstrapError::Invitation(_))
+        | NodeError::Bootstrap(
+            BootstrapError::Invitation(_) | BootstrapError::NoCredential { .. },
+        )
         | NodeError::Listen(_)
         | NodeError::Access(_)
         | NodeError::Credentials(_)

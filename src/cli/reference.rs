@@ -211,14 +211,11 @@ fn client_environment(roff: &mut Roff) {
 
 fn node_files(roff: &mut Roff) {
     roff.control("SH", ["FILES"]);
-    let user =
-        "The data directory of a node without a node list. XDG_DATA_HOME replaces ~/.local/share.";
-    item(roff, italic("~/.local/share/stegcluster/node"), user);
-    item(
-        roff,
-        italic("./data/ID"),
-        "The data directory of a node with a node list. Each contains:",
-    );
+    let remembered = "The nodes that have run here. XDG_STATE_HOME replaces ~/.local/state.";
+    item(roff, italic("~/.local/state/stegcluster"), remembered);
+    let data = "The default data directory; a further node uses node-ID beside it. XDG_DATA_HOME replaces \
+                ~/.local/share. It contains:";
+    item(roff, italic("~/.local/share/stegcluster/node"), data);
     item(roff, italic(datadir::LOCK_FILE), "Locked while the node runs; holds its process id.");
     let identity = "Format, node, cluster and Raft id. Shows that the directory belongs to a node.";
     item(roff, italic(datadir::IDENTITY_FILE), identity);

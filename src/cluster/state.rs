@@ -10,10 +10,10 @@
 //! ```
 
 use stegcluster_api::cluster::{NodeCondition, NodeMode};
-use stegcluster_api::ident::RaftId;
+use stegcluster_api::ident::{NodeName, RaftId};
+use stegcluster_api::machine::OUTDATED;
 use tokio::sync::watch;
 
-use crate::ledger::membership::MembershipTable;
 use crate::view::{RaftConfig, VOTERS_MAX};
 
 /// What a node is, and so what it does with a write.
@@ -51,6 +51,8 @@ pub enum Dismissal {
     Replaced,
     #[error("another machine runs as the member with this node's name, at {raft_addr}")]
     NameInUse { raft_addr: String },
+    #[error("the data of {name} {OUTDATED}")]
+    Outdated { name: NodeName },
 }
 
 /// A node's place in Raft's configuration.
@@ -60,8 +62,7 @@ pub enum Place {
     NoCluster,
     /// The node is not listed yet, or waits for its promotion.
     Pending,
-    /// The node is a learner, and stays one for now: the cluster has [`VOTERS_MAX`] voters, or it
-    /// has two nodes and waits for a third.
+    /// The node is a learner, and stays one for now: the cluster has [`VOTERS_MAX`] voters.
     NonVoter,
     Voter,
 }
@@ -69,14 +70,13 @@ pub enum Place {
 impl Place {
     /// Returns the place of `me`. During joint consensus, a new voter is in only one set, and
     /// cannot yet take the place of another voter.
-    pub fn of(me: RaftId, config: &RaftConfig, table: &MembershipTable) -> Self {
+    pub fn of(me: RaftId, config: &RaftConfig) -> Self {
         let sets = &config.voter_sets;
-        let waits_for_third = config.members.len() == 2 && table.expects_third_node();
         if config.member(me).is_none() {
             Self::Pending
         } else if sets.iter().all(|voters| voters.contains(&me)) {
             Self::Voter
-        } else if waits_for_third || sets.iter().all(|voters| voters.len() >= VOTERS_MAX) {
+        } else if sets.iter().all(|voters| voters.len() >= VOTERS_MAX) {
             Self::NonVoter
         } else {
             Self::Pending
@@ -162,7 +162,6 @@ impl StateChannel {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ledger::membership::tests::founded;
     use crate::view::testing::member;
 
     #[test]
@@ -188,7 +187,7 @@ mod tests {
                 sets.iter().map(|voters| (1..=*voters).map(RaftId).collect()).collect();
             let members = (1..=6).map(|id| member(id, &format!("n{id}"))).collect();
             let config = RaftConfig { voter_sets, members };
-            [5, 6, 7].map(|me| Place::of(RaftId(me), &config, &founded(6)))
+            [5, 6, 7].map(|me| Place::of(RaftId(me), &config))
         };
         assert_eq!(place(&[5]), [Place::Voter, Place::NonVoter, Place::Pending]);
         assert_eq!(place(&[4, 5]), [Place::Pending; 3]);

@@ -10,6 +10,7 @@ use stegcluster_api::cluster::{ClusterStatus, NodeStatus, split_addr};
 use stegcluster_api::ident::NodeName;
 use stegcluster_platform::auth::RootCerts;
 use stegcluster_platform::clock;
+use stegcluster_platform::config::start_advice;
 use stegcluster_platform::local_node::{self, LocalNode};
 use stegcluster_platform::rt::sleep_blocking;
 
@@ -32,9 +33,14 @@ const STARTUP_TIMEOUT: Duration = Duration::from_secs(3);
 const STARTUP_POLL: Duration = Duration::from_millis(100);
 /// Hardly any round trip exceeds the mean by this many mean deviations (K in RFC 6298).
 const RTO_VARIATIONS: f64 = 4.0;
-/// The error message if discovery finds no cluster.
-const NOT_FOUND: &str = "no node runs on this host; start one with `stegcluster serve`, or \
-                             name your cluster with --servers or STEGCLUSTER_CONFIG";
+
+/// Returns the error message if discovery finds no cluster.
+fn not_found() -> String {
+    format!(
+        "no node runs on this host. {}. Or name your cluster with --servers or STEGCLUSTER_CONFIG",
+        start_advice()
+    )
+}
 
 /// The reason why a command cannot use the discovered cluster.
 #[derive(Debug, thiserror::Error)]
@@ -46,11 +52,10 @@ pub enum DiscoveryError {
     Unreachable(#[source] ClientError),
     /// The user's own node does not respond, so nobody vouches for the other members.
     #[error(
-        "the node on this host does not respond, so nobody can verify the other members; start it with \
-         `stegcluster serve`, or name a member that you trust, such as --servers {peer}. If the \
-         node was removed, run `stegcluster start-over`"
+        "the node on this host does not respond, so nobody can verify the other members. {advice}. Or \
+         name a member that you trust, such as --servers {peer}"
     )]
-    OwnNodeDown { peer: String },
+    OwnNodeDown { advice: String, peer: String },
     /// A request failed, or there was no server to ask.
     #[error(transparent)]
     Request(#[from] ClientError),
@@ -572,6 +577,7 @@ impl Cluster {
         self.best().ok_or_else(|| {
             if self.stopped_node.is_some() {
                 return DiscoveryError::OwnNodeDown {
+                    advice: start_advice(),
                     peer: self.seeds.nth(0).address().to_owned(),
                 };
             }
@@ -581,7 +587,7 @@ impl Cluster {
                 Some(error) => error.into(),
                 None => {
                     let server = "no cluster found".to_owned();
-                    let cause = TransportError::Other(NOT_FOUND.to_owned());
+                    let cause = TransportError::Other(not_found());
                     ClientError::NotSent { server, cause }.into()
                 }
             }
@@ -601,7 +607,7 @@ impl Cluster {
         let results: Vec<StatusResult> = self.statuses().cloned().map(Ok).chain(failures).collect();
         let mut report = health::assess(self.best(), &results);
         if self.is_absent() {
-            report.errors.push(NOT_FOUND.to_owned());
+            report.errors.push(not_found());
         } else if let Err(error) = self.status()
             && (report.health == Health::Conflict || self.stopped_node.is_some())
         {

@@ -8,7 +8,7 @@
 //! | `admin.token` | the token for admin requests from the dashboard (`auth::access`) |
 //! | `bootstrap.json` | the Paxos acceptor state of the cluster bootstrap |
 //! | `cluster.secret` | the generated secret that authenticates peers, or the operator's replacement (`auth::keyring`) |
-//! | `settings.json` | the node's restrictions; without a node list, also its ports and members (`config::saved`) |
+//! | `settings.json` | the node's restrictions, ports and members (`config::saved`) |
 //! | `settings.copy.json` | the same, in case that file is corrupt or lost |
 //! | `store/` | the database |
 //! | `store.seq` | the sequence number of the last durable write |
@@ -57,12 +57,14 @@ pub const STORE_DIR: &str = "store";
 pub const DURABLE_SEQ_FILE: &str = "store.seq";
 /// The file that marks the directory as corrupt.
 pub const MARKER_FILE: &str = "corrupt.json";
+/// The identity that the node had when a peer proved that its data is from before that peer joined.
+const OUTDATED_FILE: &str = "outdated.json";
 /// The subdirectory in which `recover` builds a new store.
 pub const SALVAGE_DIR: &str = "salvage";
-/// The subdirectory of the working directory that has the data of nodes with a node list.
+/// The subdirectory of the working directory in which version 0.4.0 kept nodes with a node list.
 pub const LIST_PARENT: &str = "data";
-/// The data directory of a node without a node list, below the user's directory for data.
-pub const USER_NODE_DIR: &str = "stegcluster/node";
+/// The parent of the default data directories, below the user's directory for data.
+pub const USER_NODES_PARENT: &str = "stegcluster";
 /// A directory at the root of a file system. A data directory that is a mount point may contain it.
 const LOST_AND_FOUND: &str = "lost+found";
 
@@ -200,9 +202,10 @@ pub struct DataDir {
     _lock: files::Lock,
     /// The corruption marker. It stays until [`Self::clear_marker`] is called.
     marker: Mutex<Option<quarantine::CorruptionMarker>>,
-    /// The contents of `identity.json`. This mutex also prevents two writers from using the same
-    /// temporary file.
+    /// The contents of `identity.json`.
     identity: Mutex<Identity>,
+    /// Prevents two calls of [`Self::save`] from using the same temporary file.
+    saving: Mutex<()>,
 }
 
 impl DataDir {
@@ -241,7 +244,13 @@ impl DataDir {
             marker => {
                 let marker = Mutex::new(marker);
                 let identity = Mutex::new(identity);
-                Ok(Self { path: path.to_owned(), _lock: lock, marker, identity })
+                Ok(Self {
+                    path: path.to_owned(),
+                    _lock: lock,
+                    marker,
+                    identity,
+                    saving: Mutex::default(),
+                })
             }
         }
     }
@@ -297,6 +306,19 @@ impl DataDir {
         files::lock_holder(path)
     }
 
+    /// Records that this data is from before the other members joined. Blocks on the disk.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn mark_outdated(&self) -> Result<()> {
+        self.save(OUTDATED_FILE, &self.identity())
+    }
+
+    /// Returns true after [`Self::mark_outdated`]. Blocks on the disk.
+    pub fn is_outdated(path: &Path) -> bool {
+        path.join(OUTDATED_FILE).exists()
+    }
+
     /// Returns the directory's path.
     pub fn path(&self) -> &Path {
         &self.path
@@ -336,7 +358,7 @@ impl DataDir {
     /// # Errors
     /// The disk failed. The old file is then unchanged.
     pub fn save<T: Serialize>(&self, file: &str, value: &T) -> Result<()> {
-        let _one_writer = self.lock_identity();
+        let _one_writer = self.saving.lock();
         save_json(&self.path, file, value)
     }
 

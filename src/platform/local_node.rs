@@ -5,9 +5,8 @@
 //! to root and to its own user.
 //!
 //! A node also writes its peers' addresses to the user's state directory. Commands use them while
-//! the node is down. A node that has lost its data asks them before it founds a cluster.
+//! the node is down.
 
-use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -20,9 +19,7 @@ use std::{fs, io};
 
 use parking_lot::Mutex;
 use rustix::process::{Pid, geteuid, getpid, test_kill_process};
-use serde::{Deserialize, Serialize};
-use stegcluster_api::cluster::split_addr;
-use stegcluster_api::ident::{ClusterUuid, NodeName};
+use stegcluster_api::ident::ClusterUuid;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::runtime::Runtime;
@@ -31,18 +28,20 @@ use tokio::time::timeout;
 use crate::auth::access::LOCAL_TOKEN_FILE;
 use crate::auth::certificates::{CertInfo, read_chain};
 use crate::clock;
-use crate::config::nodes::can_bind;
-use crate::config::{Contact, ServeConfig};
-use crate::user_dirs::UserDirs;
+use crate::config::{Contact, Entry, ServeConfig};
+pub use crate::user_dirs::LocalNode;
+use crate::user_dirs::{RememberedMembership, UserDirs};
 
 /// The address of each abstract socket is this prefix and the socket's name.
 const PREFIX: &str = "stegcluster/";
+/// The file in the state directory for a node whose cluster has not formed yet.
+const FORMING_FILE: &str = "forming.json";
 const PRIVATE_DIR_MODE: u32 = 0o700;
 /// The bits of a file's mode that give access to its group and to everybody.
 const OTHER_USERS_BITS: u32 = 0o077;
 const TIMEOUT: Duration = Duration::from_secs(1);
 const MESSAGE_BYTES_MAX: u64 = 64 * 1024;
-/// Commands read at most this many files, and this many sockets of trusted users.
+/// Commands read at most this many sockets of trusted users.
 const NODES_MAX: usize = 256;
 /// Commands read at most this many sockets of other users. Each takes a file descriptor.
 const UNTRUSTED_NODES_MAX: usize = 32;
@@ -150,48 +149,6 @@ fn is_stale_file(name: &str) -> bool {
     pid == getpid() || test_kill_process(pid).is_err()
 }
 
-/// The details that a node sends to CLI commands on its host. Does not derive `Debug`, which would
-/// leak the token.
-#[derive(Clone, Default, Serialize, Deserialize)]
-pub struct LocalNode {
-    /// `HOST:PORT` at which this host reaches the node's client port.
-    pub address: String,
-    /// `HOST:PORT` of the client port in the member list.
-    pub advertise: String,
-    /// The client addresses of the other configured nodes.
-    pub peers: Vec<String>,
-    /// Only in the state directory, and only once the node belongs to a cluster.
-    pub membership: Option<RememberedMembership>,
-    /// The absolute path of the data directory.
-    pub data_dir: PathBuf,
-    /// The CA certificate, if the node uses TLS.
-    pub ca: Option<PathBuf>,
-    /// The token for admin requests. Sent only to root and the node's user, and only if the node
-    /// runs without `--tokens`.
-    pub admin_token: Option<String>,
-    /// True if the node runs as root or as the user of this command.
-    #[serde(skip)]
-    pub is_trusted: bool,
-}
-
-impl LocalNode {
-    /// Returns true if `dir` is, or was, this node's data directory. Blocks on the disk.
-    pub fn is_in(&self, dir: &Path) -> bool {
-        let resolved = |dir: &Path| dir.canonicalize().or_else(|_| std::path::absolute(dir)).ok();
-        resolved(&self.data_dir) == resolved(dir)
-    }
-}
-
-/// What a machine remembers of its node's cluster, apart from the data directory.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RememberedMembership {
-    pub id: NodeName,
-    pub cluster: ClusterUuid,
-    pub has_node_list: bool,
-    /// The Raft addresses of all members. Another member may get this node's own address.
-    pub raft_addrs: Vec<String>,
-}
-
 /// Returns true if clients on this host can verify the node at its loopback address, which stays valid
 /// when the machine moves.
 fn is_verifiable_on_loopback(config: &ServeConfig) -> bool {
@@ -236,8 +193,8 @@ fn describe(config: &ServeConfig) -> LocalNode {
 pub fn announce(config: &ServeConfig) {
     let node = describe(config);
     // Commands can use a node list even before its cluster has formed.
-    if !config.peers.is_empty() {
-        save(config, &node);
+    if config.entry == Entry::Form {
+        save(FORMING_FILE, &node);
     }
     let token_file = config.tokens.is_none().then(|| config.data_dir.join(LOCAL_TOKEN_FILE));
     let listening = SocketNamespace::of_this_system()
@@ -250,20 +207,21 @@ pub fn announce(config: &ServeConfig) {
 /// Remembers that the node is a member of `cluster`, where it is, and where its `peers` are. Blocks on
 /// the disk.
 pub fn remember(config: &ServeConfig, cluster: ClusterUuid, own: &Contact, peers: &[Contact]) {
+    if config.entry == Entry::Isolated {
+        return;
+    }
     *ADVERTISE.lock() = Some(own.http_addr.clone());
-    let raft_addrs = peers.iter().chain([own]).map(|it| it.raft_addr.clone()).collect();
     let node = LocalNode {
         advertise: own.http_addr.clone(),
         peers: peers.iter().map(|peer| peer.http_addr.clone()).collect(),
-        membership: Some(RememberedMembership {
-            id: config.id.clone(),
-            cluster,
-            has_node_list: config.join.is_none(),
-            raft_addrs,
-        }),
+        membership: Some(RememberedMembership { id: config.id.clone(), cluster }),
         ..describe(config)
     };
-    save(config, &node);
+    save(&format!("{cluster}-{}.json", config.id), &node);
+    let is_superseded =
+        |it: &LocalNode| it.is_in(&node.data_dir) && it.membership != node.membership;
+    // Ignore the error: another node that starts now may have been faster.
+    let _ = forget(|it| is_superseded(it) || it.is_discarded());
 }
 
 /// Keeps the admin token from `file` in memory, so that `backup` gets it even if the data directory
@@ -403,28 +361,15 @@ async fn query(namespace: &SocketNamespace, name: &str, stream: UnixStream) -> O
     Some(LocalNode { is_trusted, ..node })
 }
 
-/// Saves `node` in the state directory, unless it is in a list of nodes on loopback.
-fn save(config: &ServeConfig, node: &LocalNode) {
-    if config.join.is_none() && config.raft_listen.ip().is_loopback() {
-        return;
-    }
-    // Several hosts may share a home directory, and one cluster must not displace another.
-    let host_file = format!("{}.json", split_addr(&node.advertise).0);
-    let file = match &node.membership {
-        Some(membership) => format!("{}-{}.json", membership.cluster, membership.id),
-        None => host_file.clone(),
-    };
+/// Saves `node` as `file` in the state directory.
+fn save(file: &str, node: &LocalNode) {
     let write = || {
         let dir = UserDirs::of_this_process().state.ok_or(io::ErrorKind::NotFound)?;
         fs::create_dir_all(&dir)?;
         // A crash must not leave half of a file.
         let temporary = dir.join(format!("{file}.{}.tmp", std::process::id()));
         fs::write(&temporary, serde_json::to_vec(node)?)?;
-        fs::rename(temporary, dir.join(&file))?;
-        if file != host_file && dir.join(&host_file).exists() {
-            fs::remove_file(dir.join(&host_file))?;
-        }
-        io::Result::Ok(())
+        fs::rename(temporary, dir.join(file))
     };
     if let Err(cause) = write() {
         // Saving normally fails for a system service, which has no home directory. Commands then
@@ -433,31 +378,10 @@ fn save(config: &ServeConfig, node: &LocalNode) {
     }
 }
 
-/// Returns the files in the state directory and their nodes, the newest first. Blocks on the disk.
-pub fn all_saved() -> Vec<(PathBuf, LocalNode)> {
-    let read = |file: PathBuf| {
-        let node: LocalNode = serde_json::from_slice(&fs::read(&file).ok()?).ok()?;
-        Some((file, node))
-    };
-    let dir = UserDirs::of_this_process().state;
-    let files = dir.iter().flat_map(fs::read_dir).flatten().flatten().take(NODES_MAX);
-    let mut saved: Vec<_> = files.filter_map(|file| read(file.path())).collect();
-    saved
-        .sort_by_cached_key(|(file, _)| Reverse(file.metadata().and_then(|it| it.modified()).ok()));
-    saved
-}
-
-/// Returns the cluster member that this user last started on this host. The entry may be stale.
+/// Returns the node with peers in a network that this user last started. The entry may be stale.
 pub fn last_saved() -> Option<LocalNode> {
-    // A shared home directory may hold entries from other hosts, so check that the IP address is
-    // local. Host names are not checked, because DNS may be slow.
-    // A node without a node list moves with its machine.
-    let is_local = |node: &LocalNode| {
-        let address = node.advertise.parse::<SocketAddr>().ok();
-        node.membership.as_ref().is_some_and(|it| !it.has_node_list)
-            || address.is_none_or(|address| can_bind(address.ip()))
-    };
-    all_saved().into_iter().map(|(_, node)| node).find(is_local)
+    let remembered = UserDirs::of_this_process().remembered();
+    remembered.into_iter().map(|(_, node)| node).find(LocalNode::has_network_peers)
 }
 
 /// Forgets the saved members that `is_gone` selects. Blocks on the disk.
@@ -465,7 +389,8 @@ pub fn last_saved() -> Option<LocalNode> {
 /// # Errors
 /// A file cannot be deleted.
 pub fn forget(is_gone: impl Fn(&LocalNode) -> bool) -> io::Result<()> {
-    let mut gone = all_saved().into_iter().filter(|(_, node)| is_gone(node));
+    let remembered = UserDirs::of_this_process().remembered();
+    let mut gone = remembered.into_iter().filter(|(_, node)| is_gone(node));
     gone.try_for_each(|(file, _)| fs::remove_file(file))
 }
 

@@ -1,31 +1,34 @@
 //! The directories of the current user, by the XDG Base Directory Specification. Begin with
 //! [`UserDirs`].
 //!
-//! A node without a node list keeps its data in one place, whatever the working directory is. Up to
-//! version 0.3.0 it used `./data/ID`, so this module also finds the ledgers that are still there.
+//! The user's nodes keep their data in one place, whatever the working directory is. The state directory
+//! remembers each node apart from its data, so that a lost or forgotten ledger is noticed.
 
+use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
-use std::{env, fs, io};
+use std::{env, fs};
 
 use itertools::Itertools as _;
-use serde::Deserialize;
-use serde_json::Value;
-use stegcluster_api::ident::NodeName;
+use serde::{Deserialize, Serialize};
+use stegcluster_api::cluster::split_addr;
+use stegcluster_api::ident::{ClusterUuid, NodeName};
+use stegcluster_api::machine::is_loopback_host;
 
-use crate::datadir::{
-    DURABLE_SEQ_FILE, DataDir, Identity, LIST_PARENT, PROMISES_FILE, SETTINGS_FILE, USER_NODE_DIR,
-    load_json,
-};
+use crate::datadir::{DataDir, USER_NODES_PARENT};
 
-/// Version 0.3.0 listed the data directories that it used in this part of the state directory.
-const OLD_LISTS_DIR: &str = "data-dirs";
+/// The name of the data directory of a machine's first node.
+pub const FIRST_NODE_DIR: &str = "node";
+/// The data directory of any further node has this prefix before the node's name.
+pub const FURTHER_NODE_PREFIX: &str = "node-";
+/// At most this many files of the state directory are read.
+const REMEMBERED_MAX: usize = 256;
 
 /// Where this user's files are. A path is `None` if the environment has no home directory.
 #[derive(Debug, Clone, Default)]
 pub struct UserDirs {
-    /// The data directory of the user's node.
-    pub node: Option<PathBuf>,
-    /// The directory in which nodes remember their peers: see `local_node`.
+    /// The parent of the default data directories.
+    pub nodes: Option<PathBuf>,
+    /// The directory with a [`LocalNode`] for each node that has run here.
     pub state: Option<PathBuf>,
     /// The working directory.
     pub working: Option<PathBuf>,
@@ -42,92 +45,96 @@ impl UserDirs {
         let absolute = |name| variable(name).filter(|path| path.is_absolute());
         let base = |name, in_home| absolute(name).or_else(|| Some(absolute("HOME")?.join(in_home)));
         Self {
-            node: base("XDG_DATA_HOME", ".local/share").map(|it| it.join(USER_NODE_DIR)),
+            nodes: base("XDG_DATA_HOME", ".local/share").map(|it| it.join(USER_NODES_PARENT)),
             state: base("XDG_STATE_HOME", ".local/state").map(|it| it.join("stegcluster")),
             working: env::current_dir().ok(),
         }
     }
 
-    /// Returns the ledgers in `./data`. `id` is the name of the node that asks. Blocks on the disk.
-    pub fn ledgers_here(&self, id: &str) -> Vec<FoundLedger> {
-        self.working.iter().flat_map(|dir| ledgers_in(&dir.join(LIST_PARENT), id)).collect()
+    /// Returns the default data directories. The first one need not exist. Blocks on the disk.
+    pub fn data_dirs(&self) -> Vec<PathBuf> {
+        let Some(parent) = &self.nodes else { return Vec::new() };
+        [vec![parent.join(FIRST_NODE_DIR)], data_dirs_in(parent, FURTHER_NODE_PREFIX)].concat()
     }
 
-    /// Returns the ledgers that version 0.3.0 kept without a node list, in `./data` of any working
-    /// directory. Blocks on the disk.
-    pub fn earlier_ledgers(&self) -> Vec<FoundLedger> {
-        #[derive(Deserialize)]
-        struct UsedDir {
-            path: PathBuf,
-            peers: Vec<String>,
-        }
-        let lists = self.state.iter().flat_map(|dir| entries(&dir.join(OLD_LISTS_DIR)));
-        let read = |list| serde_json::from_slice::<Vec<UsedDir>>(&fs::read(list).ok()?).ok();
-        let used = lists.filter_map(read).flatten().filter(|dir| dir.peers.is_empty());
-        let is_default = |path: &PathBuf| path.parent().is_some_and(|it| it.ends_with(LIST_PARENT));
-        used.map(|dir| dir.path).filter(is_default).filter_map(FoundLedger::at).collect()
-    }
-}
-
-/// A data directory that has a ledger, and is named after its node. A copy has another name.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FoundLedger {
-    /// The canonical path.
-    pub dir: PathBuf,
-    /// `None` if the identity is corrupt, or this user may not read it.
-    pub identity: Option<Identity>,
-}
-
-impl FoundLedger {
-    fn at(dir: PathBuf) -> Option<Self> {
-        let name: NodeName = dir.file_name()?.to_str()?.parse().ok()?;
-        let identity = DataDir::peek(&dir).ok().flatten();
-        let has_ledger = match &identity {
-            Some(identity) => identity.node == name && identity.cluster_uuid.is_some(),
-            // The names of copies have a dot.
-            None => dir.extension().is_none() && dir.join(DURABLE_SEQ_FILE).exists(),
+    /// Returns the files in the state directory and their nodes, the newest first. Blocks on the disk.
+    pub fn remembered(&self) -> Vec<(PathBuf, LocalNode)> {
+        let read = |file: PathBuf| {
+            let node: LocalNode = serde_json::from_slice(&fs::read(&file).ok()?).ok()?;
+            Some((file, node))
         };
-        has_ledger.then(|| Self { dir: dir.canonicalize().unwrap_or(dir), identity })
-    }
-
-    /// Returns true if the node was started with `--init` or `--join`. Blocks on the disk.
-    pub fn has_saved_members(&self) -> bool {
-        self.json(SETTINGS_FILE).get("members").is_some()
-    }
-
-    /// Returns true if the node needs no node list to start. Blocks on the disk.
-    pub fn needs_no_list(&self) -> bool {
-        let founders = &self.json(PROMISES_FILE)["chosen"]["founders"];
-        self.has_saved_members() || founders.as_array().is_some_and(|it| it.len() == 1)
-    }
-
-    fn json(&self, file: &str) -> Value {
-        load_json(&self.dir.join(file)).ok().flatten().unwrap_or_default()
+        let modified = |file: &Path| file.metadata().and_then(|it| it.modified()).ok();
+        let files = self.state.iter().flat_map(|dir| entries(dir)).take(REMEMBERED_MAX);
+        files.filter_map(read).sorted_by_cached_key(|(file, _)| Reverse(modified(file))).collect()
     }
 }
 
-/// Returns the ledgers in the subdirectories of `parent`. The subdirectory `id` counts even if this
-/// user may not look into it. Blocks on the disk.
-pub fn ledgers_in(parent: &Path, id: &str) -> Vec<FoundLedger> {
-    let mut ledgers: Vec<_> = entries(parent).filter_map(FoundLedger::at).collect();
-    let own = parent.join(id);
-    let is_denied = |error: io::Error| error.kind() == io::ErrorKind::PermissionDenied;
-    if own.is_dir() && own.join(DURABLE_SEQ_FILE).try_exists().is_err_and(is_denied) {
-        ledgers.push(FoundLedger { dir: own, identity: None });
-    }
-    ledgers
+/// Returns the subdirectories of `parent` whose name is `prefix` and the name of their node. That leaves
+/// out copies. Blocks on the disk.
+pub fn data_dirs_in(parent: &Path, prefix: &str) -> Vec<PathBuf> {
+    let is_named_after_node = |dir: &PathBuf| {
+        let name = dir.file_name().and_then(|it| it.to_str()?.strip_prefix(prefix));
+        match (name, DataDir::peek(dir)) {
+            (None, _) => false,
+            (Some(name), Ok(Some(identity))) => identity.node.as_str() == name,
+            // The names of the copies that `recover` and `start-over` make have a dot.
+            (Some(name), _) => dir.is_dir() && !name.contains('.'),
+        }
+    };
+    entries(parent).filter(is_named_after_node).collect()
 }
 
 fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     dir.read_dir().into_iter().flatten().flatten().map(|entry| entry.path()).sorted()
 }
 
-/// Makes `node_dir` a symbolic link to `earlier`. The data does not move, so version 0.3.0 still finds
-/// it. Blocks on the disk.
-///
-/// # Errors
-/// `node_dir` exists, or cannot be created.
-pub fn link(node_dir: &Path, earlier: &Path) -> io::Result<()> {
-    fs::create_dir_all(node_dir.parent().unwrap_or(node_dir))?;
-    std::os::unix::fs::symlink(earlier, node_dir)
+/// The details that a node sends to CLI commands on its host. Does not derive `Debug`, which would
+/// leak the token.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct LocalNode {
+    /// `HOST:PORT` at which this host reaches the node's client port.
+    pub address: String,
+    /// `HOST:PORT` of the client port in the member list.
+    pub advertise: String,
+    /// The client addresses of the other nodes.
+    pub peers: Vec<String>,
+    /// Only in the state directory, and only once the node belongs to a cluster.
+    pub membership: Option<RememberedMembership>,
+    /// The absolute path of the data directory.
+    pub data_dir: PathBuf,
+    /// The CA certificate, if the node uses TLS.
+    pub ca: Option<PathBuf>,
+    /// The token for admin requests. Sent only to root and the node's user, and only if the node
+    /// runs without `--tokens`.
+    pub admin_token: Option<String>,
+    /// True if the node runs as root or as the user of this command.
+    #[serde(skip)]
+    pub is_trusted: bool,
+}
+
+impl LocalNode {
+    /// Returns true if `dir` is, or was, this node's data directory. Blocks on the disk.
+    pub fn is_in(&self, dir: &Path) -> bool {
+        let resolved = |dir: &Path| dir.canonicalize().or_else(|_| std::path::absolute(dir)).ok();
+        resolved(&self.data_dir) == resolved(dir)
+    }
+
+    /// Returns true if the node has a peer that is not on loopback.
+    pub fn has_network_peers(&self) -> bool {
+        !self.peers.iter().all(|peer| is_loopback_host(&split_addr(peer).0))
+    }
+
+    /// Returns true for a trial on this machine whose temporary `--data-dir` is gone. Blocks on the disk.
+    pub fn is_discarded(&self) -> bool {
+        let is_default = self.data_dir.parent().is_some_and(|it| it.ends_with(USER_NODES_PARENT));
+        let is_temporary = !is_default && self.data_dir.starts_with(std::env::temp_dir());
+        is_temporary && !self.has_network_peers() && matches!(self.data_dir.try_exists(), Ok(false))
+    }
+}
+
+/// What a machine remembers of its node's cluster, apart from the data directory.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RememberedMembership {
+    pub id: NodeName,
+    pub cluster: ClusterUuid,
 }

@@ -63,7 +63,7 @@ fn last_node_is_recovered_after_two_lost_disks_and_new_nodes_join() {
 
     for lost in [1, 2] {
         cluster.kill(lost);
-        std::fs::remove_dir_all(&cluster.nodes[lost].data_dir).unwrap();
+        cluster.wipe(lost);
     }
     check(&recover(&["--dry-run"]), 0, &["dry run: nothing was changed"]);
     check(&recover(&[]), 1, &["nothing was changed", "--majority-is-lost"]);
@@ -97,16 +97,15 @@ fn last_node_is_recovered_after_two_lost_disks_and_new_nodes_join() {
 }
 
 #[test]
-fn replaced_node_without_the_secret_is_not_ready() {
+fn replaced_node_without_the_secret_exits_and_names_the_invitation() {
     let mut cluster = Cluster::formed(3, &["solo_after=2500ms"]);
     (0..3).for_each(|index| cluster.kill(index));
     std::fs::remove_dir_all(&cluster.nodes[2].data_dir).unwrap();
     cluster.start(2);
     cluster.wait_solo(2);
     (0..2).for_each(|index| cluster.start(index));
-    cluster.wait_for_log(2, "copy the file cluster.secret");
-    assert_eq!(cluster.nodes[2].client.get("/readyz").unwrap().status, 503);
-    assert_eq!(cluster.nodes[2].client.commit("a").unwrap().status, 503);
+    assert_eq!(cluster.wait_exit(2), Some(2));
+    assert!(cluster.nodes[2].log().contains("stegcluster members invite n3"));
 }
 
 #[test]
@@ -176,8 +175,11 @@ fn bootstrap_waits_for_all_nodes_or_members_form() {
     check(&formed, 0, &["a cluster was formed without n3", "leads; the cluster can lose 0"]);
     cluster.wait_healthy();
     let early = commit_all(&[&cluster.nodes[0].client, &cluster.nodes[1].client], "early", 20);
-    check(&form(&cluster, "n3"), 1, &["belongs to a cluster, which the others join by themselves"]);
+    check(&form(&cluster, "n3"), 1, &["belongs to a cluster, so no other one is formed"]);
 
+    let [member, late] = [0, 2].map(|index| cluster.nodes[index].data_dir.clone());
+    std::fs::create_dir_all(&late).unwrap();
+    std::fs::copy(member.join("cluster.secret"), late.join("cluster.secret")).unwrap();
     cluster.start(2);
     cluster.wait_healthy();
     let uuid = |index: usize| cluster.nodes[index].client.status().and_then(|s| s.cluster_uuid);

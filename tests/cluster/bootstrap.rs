@@ -6,11 +6,12 @@ use std::net::TcpListener;
 use serde_json::{Value, json};
 use stegcluster_cluster::peer::PeerError;
 use stegcluster_cluster::peer::envelope::LocalPeer;
-use stegcluster_cluster::peer::link::{Lane, LinkPool};
+use stegcluster_cluster::peer::link::{Lane, Link, LinkPool};
 use stegcluster_platform::auth::{Keyring, PeerAuth};
 use stegcluster_platform::clock;
 use stegcluster_platform::net::faults::FaultGate;
 use stegcluster_platform::rt::RaftRt;
+use tokio::runtime::Runtime;
 
 use crate::support::{Cluster, Host, Process, TIMEOUT, free_port, leaders};
 
@@ -63,6 +64,14 @@ fn start_impostor(cluster: &Cluster) -> Process {
     Process::start(&args, &dir.with_extension("log"), None, &[])
 }
 
+/// Returns a link from a node called `name` that has no credential.
+fn anonymous_link(runtime: &Runtime, name: &str, raft_port: u16) -> Link {
+    let sender = LocalPeer::new(name.parse().unwrap());
+    LinkPool::new(RaftRt::new(runtime.handle().clone()), sender, FaultGate::default())
+        .with_trust(PeerAuth::Secret(Keyring::default()))
+        .to(format!("127.0.0.1:{raft_port}"), Lane::Service)
+}
+
 fn wait_for_rejection(cluster: &Cluster, reason: &str) {
     cluster.wait(reason, |cluster| {
         fs::read_to_string(cluster.dir().join("impostor.log")).ok().filter(|it| it.contains(reason))
@@ -85,12 +94,12 @@ fn only_the_node_at_the_configured_address_becomes_a_founder() {
         wait_for_rejection(&cluster, "cannot reach n1 at the address in its --peers");
         cluster.start(0);
         cluster.wait_healthy();
-        wait_for_rejection(&cluster, "where another node runs");
+        wait_for_rejection(&cluster, "a node list admits nobody");
     }
 }
 
 #[test]
-fn only_the_node_at_the_configured_address_joins_under_an_unused_name() {
+fn listed_node_that_is_no_founder_needs_a_credential() {
     let mut cluster = Cluster::configured(3, &[]);
     (1..3).for_each(|index| cluster.start(index));
     cluster.wait("n2 and n3 form a cluster", |cluster| {
@@ -98,8 +107,26 @@ fn only_the_node_at_the_configured_address_joins_under_an_unused_name() {
         formed.ok().filter(|reply| reply.status == 200)
     });
     cluster.caught_up(1);
-    let _impostor = start_impostor(&cluster);
-    wait_for_rejection(&cluster, "this cluster does not know n1");
+    cluster.start(0);
+    assert_eq!(cluster.wait_exit(0), Some(2));
+
+    // An attacker sends the request all the same.
+    let runtime = Runtime::new().unwrap();
+    let addr = format!("127.0.0.1:{}", cluster.nodes[0].raft_port);
+    let request = json!({
+        "name": "n1", "instance": clock::uuid_v4(), "http_addr": addr, "raft_addr": addr,
+        "cluster_name": "stegcluster",
+    });
+    for member in &cluster.nodes[1..] {
+        let link = anonymous_link(&runtime, "n1", member.raft_port);
+        let response =
+            runtime.block_on(link.call::<_, Value>("/bootstrap/join", &request, TIMEOUT));
+        assert!(response.unwrap_err().to_string().contains("only a credential admits a node"));
+    }
+
+    let [secret, copy] = [1, 0].map(|index| cluster.nodes[index].data_dir.join("cluster.secret"));
+    assert!(!copy.exists());
+    fs::copy(secret, copy).unwrap();
     cluster.start(0);
     cluster.wait_healthy();
 }
@@ -110,13 +137,9 @@ fn forged_paxos_requests_are_rejected() {
     let mut cluster = Cluster::configured(3, &[]);
     (1..3).for_each(|index| cluster.start(index));
     cluster.wait("n2 and n3 run", |cluster| cluster.own_status(1).and(cluster.own_status(2)));
-    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let runtime = Runtime::new().unwrap();
     for name in ["n1", "n2", "n3", "n9"] {
-        let sender = LocalPeer::new(name.parse().unwrap());
-        let link =
-            LinkPool::new(RaftRt::new(runtime.handle().clone()), sender, FaultGate::default())
-                .with_trust(PeerAuth::Secret(Keyring::default()))
-                .to(format!("127.0.0.1:{}", cluster.nodes[1].raft_port), Lane::Service);
+        let link = anonymous_link(&runtime, name, cluster.nodes[1].raft_port);
         let ballot = json!({ "round": 1_000_000, "proposer": name });
         let config = json!({ "cluster": clock::uuid_v4(), "founders": [] });
         let accept = json!({ "ballot": ballot, "config": config });

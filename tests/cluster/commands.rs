@@ -289,66 +289,30 @@ fn node_and_doctor_name_files_that_root_left_behind() {
 }
 
 #[test]
-fn node_keeps_one_ledger_in_every_working_directory_and_names_any_other() {
+fn machine_keeps_one_ledger_until_it_starts_over() {
     on_shared_machines(|machines| {
-        // An earlier version kept its ledger in the working directory.
-        machines.check("n1", "mkdir first other", 0, &[]);
-        let mut run = |line: &str| {
+        let ledger_of = |machines: &mut Machines, line: &str| {
             machines.start_node("n1", line);
             let status = machines.wait_healthy("n1");
+            machines.check("n1", "stegcluster start-over", 1, &["is in use by process"]);
             assert!(machines.stop_nodes("n1"));
-            (status, machines.check("n1", "cat log; rm log", 0, &[]))
+            status.cluster_uuid
         };
-        let (earlier, _) = run("stegcluster serve --data-dir first/data/n1");
-        for dir in ["first", "other"] {
-            let (status, log) = run(&format!("env -C {dir} stegcluster serve"));
-            assert_eq!((status.cluster_uuid, status.warnings), (earlier.cluster_uuid, vec![]));
-            assert!(log.contains("opened the data directory"), "{log}");
-        }
+        let first = ledger_of(machines, "stegcluster serve --data-dir project/data/n1");
+        let advice = machines.advice("n1", "stegcluster status", "serve");
+        assert_eq!(ledger_of(machines, &advice), first);
+        machines.check_refused("n1", "stegcluster serve", &advice);
+        machines.check("n1", "stegcluster doctor", 4, &["begins no second ledger"]);
 
-        run("stegcluster serve --data-dir other/data/n1");
-        let (status, log) = run("env -C other stegcluster serve");
-        let cause = "and not the ledger in";
-        assert!(status.warnings[0].contains(cause) && log.contains(cause), "{log}");
-        assert_eq!(status.cluster_uuid, earlier.cluster_uuid);
-        machines.check("n1", "cd other && stegcluster doctor", 4, &[cause]);
+        machines.check("n1", "stegcluster start-over", 0, &["project/data/n1 stays as it is"]);
+        machines.check_refused("n1", "env -C project stegcluster serve", "add --data-dir");
+        let second = ledger_of(machines, "stegcluster serve");
+        assert_ne!(second, first);
+        assert_eq!(ledger_of(machines, "env -C project stegcluster serve"), second);
+        machines.check_refused("n1", "env XDG_DATA_HOME=$PWD/snap stegcluster serve", "--data-dir");
 
-        machines.check("n1", "stegcluster start-over", 0, &["first/data/n1.old-"]);
-        machines.check("n1", "test -f first/data/n1.old-*/identity.json", 0, &[]);
-        machines.start_node("n1", "env -C first stegcluster serve");
-        let status = machines.wait_healthy("n1");
-        assert!(status.cluster_uuid != earlier.cluster_uuid && status.warnings.is_empty());
-        machines.check("n1", "stegcluster start-over", 1, &["is in use by process"]);
-    });
-}
-
-#[test]
-fn nodes_with_a_list_follow_new_addresses_and_name_an_earlier_ledger() {
-    on_shared_machines(|machines| {
-        let [second, third, spare] = [1, 2, 76].map(address);
-        for machine in FOUNDERS {
-            machines.start_listed_node(machine);
-        }
-        machines.wait_healthy("n1");
-
-        machines.set_address("n2", &spare);
-        machines.wait("n1", "stegcluster status", 0, &[&format!("n2 {spare}:8082")]);
-        machines.set_address("n3", &second);
-        machines.set_address("n2", &third);
-        let swapped = [format!("n2 {third}:8082"), format!("n3 {second}:8083")];
-        for machine in FOUNDERS {
-            machines.wait(machine, "stegcluster status", 0, &[&swapped[0], &swapped[1]]);
-        }
-
-        assert!(machines.stop_nodes("n1"));
-        machines.check(
-            "n1",
-            "stegcluster serve",
-            2,
-            &["in a cluster that still runs", "n1/data/n1"],
-        );
-        machines.check("n1", "mkdir other", 0, &[]);
-        machines.start_node("n1", &format!("env -C other {}", machines.serve_line("n1")));
-        machines.wait_logged(&["and not the ledger in"]);
+        machines.check("n1", "stegcluster start-over", 0, &["node.old-"]);
+        machines.check("n1", "test -f .local/share/stegcluster/node.old-*/identity.json", 0, &[]);
+        assert_ne!(ledger_of(machines, "stegcluster serve"), second);
     });
 }

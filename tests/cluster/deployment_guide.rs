@@ -166,7 +166,7 @@ fn commands_find_the_node_of_their_machine_even_after_its_crash() {
         for machine in FOUNDERS {
             // The limits and the disk of the test's machine may cause warnings.
             let doctor = "cd / && stegcluster doctor || test $? = 3";
-            machines.check(machine, doctor, 0, &["runs on this host"]);
+            machines.check(machine, doctor, 0, &["in use by the node itself"]);
         }
         let old = machines.leader();
         machines.check(peers_of(old)[0], "stegcluster kill-leader", 0, &["writes resume"]);

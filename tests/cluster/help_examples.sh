@@ -26,7 +26,7 @@ await() {
 
 listens() { [ -n "$(ss -Htln "$1")" ]; }
 start() { stegcluster serve "$@" >> nodes.log 2>&1 & }
-start_members() { for id in "$@"; do start --id "$id" --peers "$PEERS" --supervise; done; }
+start_members() { for id in "$@"; do start --id "$id" --peers "$PEERS" --data-dir "data/$id" --supervise; done; }
 start_cluster() { start_members n1 n2 n3; await stegcluster status; }
 # shellcheck disable=SC2046 # a list of process ids
 stop_all() { kill $(jobs -p) 2> /dev/null; wait; }
@@ -34,7 +34,7 @@ stop_all() { kill $(jobs -p) 2> /dev/null; wait; }
 start_n4() {
   mkdir -m 700 data/n4
   cp -p data/n1/cluster.secret data/n4
-  start --id n4 --peers "$PEERS,n4=127.0.0.1:8084"
+  start --id n4 --data-dir data/n4 --peers "$PEERS,n4=127.0.0.1:8084"
 }
 
 start_with_tls() {
@@ -110,8 +110,8 @@ check() {
   dir=$(mktemp -d -p "$HOME")
   cp -a "$TEMPLATE/." "$dir"
   local home=$HOME
-  # A node without a node list keeps its data in the home directory.
-  if has_own_nodes "$1"; then home=$dir; fi
+  # A home directory has one ledger.
+  if has_own_nodes "$1" || [[ $1 = *--print-config ]]; then home=$dir; fi
   (HOME=$home; cd "$dir"; trap 'set +e; stop_all' EXIT; set -e; run "$(localised "$1")") > "$dir.log" 2>&1
   local code=$?
   if [ $code != 0 ]; then

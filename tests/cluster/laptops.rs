@@ -1,5 +1,6 @@
 //! Tests the first ten minutes on laptops: `serve --local`, joining by invitation, what a stranger
-//! gets, and the usual slips. Each machine is a network namespace.
+//! gets, and the usual slips. Each machine is a network namespace. The tests in the table
+//! `for_both_ways_in!` run with invitations and with the guide's node list.
 
 use std::io::Read as _;
 use std::time::Duration;
@@ -19,22 +20,84 @@ const ALL_PROTOCOLS: u16 = 3_u16.to_be();
 /// A path that a test requests last. A capture that has it has all frames before it.
 const CAPTURE_END: &str = "/end-of-capture";
 
+/// How three laptops become a cluster.
+#[derive(Debug, Clone, Copy)]
+enum WayIn {
+    Invitations,
+    /// The guide's list, with its three ports.
+    NodeList,
+}
+
+impl WayIn {
+    /// Forms a cluster, and returns the line that each laptop has run.
+    fn form(self, machines: &mut Machines) -> Vec<String> {
+        match self {
+            Self::Invitations => {
+                [vec!["stegcluster serve --init".to_owned()], form(machines)].concat()
+            }
+            Self::NodeList => {
+                FOUNDERS.iter().for_each(|machine| machines.start_listed_node(machine));
+                machines.wait_formed();
+                FOUNDERS.iter().map(|machine| machines.serve_line(machine)).collect()
+            }
+        }
+    }
+
+    fn http_port(self, machines: &Machines, machine: &str) -> u16 {
+        match self {
+            Self::Invitations => 8081,
+            Self::NodeList => machines.http_port(machine),
+        }
+    }
+}
+
+/// Makes two tests of each function. They run on four machines.
+macro_rules! for_both_ways_in {
+    ($($test:ident,)*) => {$(
+        mod $test {
+            use super::{WayIn, on_machines};
+
+            #[test]
+            fn invitations() {
+                on_machines(4, &[], |machines| super::$test(machines, WayIn::Invitations));
+            }
+
+            #[test]
+            fn node_list() {
+                on_machines(4, &[], |machines| super::$test(machines, WayIn::NodeList));
+            }
+        }
+    )*};
+}
+
+for_both_ways_in! {
+    our_own_advice_keeps_the_ledger,
+    laptops_follow_new_addresses_and_a_guest_inherits_no_rights,
+    cluster_forms_despite_a_vpn_and_a_bridge_and_grows_while_a_member_sleeps,
+    two_members_need_both_disks_and_a_recovery_admits_no_guest,
+}
+
+fn stop_founders(machines: &mut Machines) {
+    assert!(FOUNDERS.iter().all(|machine| machines.stop_nodes(machine)));
+}
+
+/// Runs the `members invite` command on `member`, and starts a node on `machine` with its line.
+fn paste_invitation(machines: &mut Machines, command: &str, member: &str, machine: &str) {
+    let line = machines.wait(member, &format!("{command} 2>/dev/null"), 0, &["--invitation"]);
+    machines.start_node(machine, &line);
+}
+
 pub fn invite(machines: &Machines, args: &str) -> Vec<String> {
     let output = machines.run("n1", &format!("stegcluster members invite {args}"));
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).unwrap().lines().map(str::to_owned).collect()
 }
 
-/// Starts the first node, and returns the lines of n2 and n3.
-fn begin_cluster(machines: &mut Machines) -> Vec<String> {
-    machines.start_node("n1", "stegcluster serve --init");
-    machines.wait_for_output("n1", "stegcluster status", "healthy:");
-    invite(machines, "")
-}
-
 /// Forms a cluster with four commands. Returns the lines of n2 and n3.
 pub fn form(machines: &mut Machines) -> Vec<String> {
-    let lines = begin_cluster(machines);
+    machines.start_node("n1", "stegcluster serve --init");
+    machines.wait_for_output("n1", "stegcluster status", "healthy:");
+    let lines = invite(machines, "");
     machines.start_node("n2", &lines[0]);
     machines.start_node("n3", &lines[1]);
     machines.wait_formed();
@@ -137,7 +200,7 @@ fn assert_stranger_gets_no_names(machines: &Machines) {
 }
 
 #[test]
-fn three_laptops_join_with_four_commands_and_follow_a_new_subnet() {
+fn three_laptops_join_with_four_commands_and_keep_strangers_out() {
     on_machines(4, &[], |machines| {
         if let Err(error) = Socket::new(Domain::PACKET, Type::RAW, None) {
             return stegcluster_fixtures::skip(&format!(
@@ -155,132 +218,8 @@ fn three_laptops_join_with_four_commands_and_follow_a_new_subnet() {
         assert_only_a_valid_invitation_admits(machines, &lines[0]);
         assert_stranger_gets_no_names(machines);
 
-        assert!(machines.stop_nodes("n2") && machines.stop_nodes("n3"));
-        // Nobody vouches for the saved peers, and the user has not named them.
-        machines.check("n2", "stegcluster embed photo.jpg --out a.png", 4, &["nobody can verify"]);
-        // A node whose data is corrupt rejoins through the members that it has saved.
-        machines.check("n3", &format!("echo corrupt > {NODE_DIR}/identity.json"), 0, &[]);
-        machines.start_node("n2", &lines[0]);
-        machines.start_node("n3", "stegcluster serve --supervise");
-        machines.wait_formed();
-
-        for (number, machine) in (1..).zip(FOUNDERS) {
-            assert!(machines.stop_nodes(machine));
-            machines.set_address(machine, &format!("10.232.7.{number}0"));
-        }
-        machines.start_node("n1", "stegcluster serve");
-        let advice = "stegcluster serve --join 10.232.7.10";
-        machines.wait_for_output("n1", "stegcluster status", advice);
-        machines.start_node("n2", advice);
-        machines.start_node("n3", advice);
-        machines.wait_formed();
-        assert!(FOUNDERS.iter().all(|machine| machines.stop_nodes(machine)));
-        FOUNDERS.iter().for_each(|machine| machines.start_node(machine, "stegcluster serve"));
-        machines.wait_formed();
-        machines.check("n1", "stegcluster records list", 0, &["Ida"]);
-
         machines.check("n1", "stegcluster kill-leader --wait", 0, &["has caught up"]);
         machines.wait_formed();
-        machines.check("n1", "stegcluster kill-leader | tail -n 1", 0, &["&& stegcluster serve"]);
-    });
-}
-
-#[test]
-fn running_laptops_follow_new_addresses_and_a_guest_inherits_no_rights() {
-    on_machines(4, &[], |machines| {
-        form(machines);
-        machines.check("n1", "stegcluster transfer-leader --to n2", 0, &["n2"]);
-        // First the leader moves, then a follower. Then the three addresses go round.
-        for moves in [&[("n2", 21)][..], &[("n3", 22)], &[("n1", 21), ("n2", 22), ("n3", 0)]] {
-            for (machine, index) in moves {
-                machines.set_address(machine, &address(*index));
-            }
-            for (machine, index) in moves {
-                let row = format!("{machine} {}:8081", address(*index));
-                machines.wait_for_output("n1", "stegcluster status", &row);
-            }
-            machines.wait_formed();
-        }
-
-        // Next week, they go round again.
-        assert!(FOUNDERS.iter().all(|machine| machines.stop_nodes(machine)));
-        for (machine, index) in [("n1", 22), ("n2", 0), ("n3", 21)] {
-            machines.set_address(machine, &address(index));
-        }
-        FOUNDERS.iter().for_each(|machine| machines.start_node(machine, "stegcluster serve"));
-        machines.wait_formed();
-
-        let read =
-            format!("curl -so /dev/null -w '%{{http_code}}' {}:8081/api/v1/records", address(22));
-        machines.check("n3", &read, 0, &["200"]);
-        machines.lan().set_link(2, "down");
-        machines.set_address("n4", &address(21));
-        machines.wait_for_output("n4", &read, "403");
-    });
-}
-
-#[test]
-fn invitation_works_despite_a_vpn_a_bridge_and_a_sleeping_member() {
-    on_machines(4, &[], |machines| {
-        let add_network = |ip: &str, name: &str| {
-            format!(
-                "ip link add {name} up type veth peer {name}p; ip link set {name}p up; ip addr add {ip}/24 dev {name}"
-            )
-        };
-        for machine in ["n1", "n2", "n4"] {
-            machines.check(machine, &add_network("172.17.0.1", "docker"), 0, &[]);
-        }
-        let vpn = format!("{}; ip route add default via 10.8.0.1", add_network("10.8.0.2", "vpn"));
-        machines.check("n1", &vpn, 0, &[]);
-        form(machines);
-
-        let line = invite(machines, "n4").remove(0);
-        machines.lan().set_link(0, "down");
-        machines.start_node("n4", &line);
-        machines.wait_for_output(
-            "n2",
-            "stegcluster status --json | jq '.nodes[3].healthy'",
-            "true",
-        );
-    });
-}
-
-#[test]
-fn laptop_that_has_lost_its_data_founds_nothing_and_returns_under_its_name() {
-    on_machines(3, &[], |machines| {
-        // A single node keeps its ledger when it invites others.
-        machines.start_node("n1", "stegcluster serve");
-        machines.wait_for_output("n1", "stegcluster mark photo.jpg --for Ida", "photo.Ida.jpg");
-        assert!(machines.stop_nodes("n1"));
-        let lines = form(machines);
-        machines.check("n3", "stegcluster records list", 0, &["Ida"]);
-
-        assert!(machines.stop_nodes("n1"));
-        machines.check("n1", &format!("rm -r {NODE_DIR}"), 0, &[]);
-        for line in [
-            "serve",
-            "serve --init",
-            "serve --init --data-dir elsewhere",
-            "serve --peers n1=10.0.0.1",
-        ] {
-            let line = format!("timeout 60 stegcluster {line}");
-            machines.check("n1", &line, 2, &["`stegcluster members invite n1`"]);
-        }
-        // While no peer responds, the node can only warn.
-        machines.check("n1", "ip rule add dport 5001 blackhole", 0, &[]);
-        for _ in 0..2 {
-            machines.start_node("n1", "stegcluster serve --init");
-            machines.wait("n1", "stegcluster status", 0, &["is also in another cluster"]);
-            assert!(machines.stop_nodes("n1"));
-        }
-        machines.check("n1", "ip rule del dport 5001 blackhole", 0, &[]);
-        let line =
-            machines.wait_for_output("n2", "stegcluster members invite n1 2>/dev/null", "--id n1");
-        machines.check("n1", &line, 2, &["first run `stegcluster start-over`"]);
-        machines.check("n1", "stegcluster start-over", 0, &["node.old-"]);
-        machines.start_node("n1", &line);
-        machines.wait_formed();
-        machines.check("n1", "stegcluster records list", 0, &["Ida"]);
 
         // A used line shows the cluster which member has lost its data.
         assert!(machines.stop_nodes("n3"));
@@ -288,40 +227,206 @@ fn laptop_that_has_lost_its_data_founds_nothing_and_returns_under_its_name() {
         machines.wait_for_output("n1", "stegcluster status --json | jq -c .lost_data", r#"["n3"]"#);
         let [line] = &invite(machines, "")[..] else { panic!("not exactly one line") };
         assert!(line.contains("--id n3"), "{line}");
+        machines.start_node("n3", line);
+        machines.wait_formed();
+        machines.check("n1", "stegcluster kill-leader | tail -n 1", 0, &["&& stegcluster serve"]);
+    });
+}
 
-        machines.check("n3", "stegcluster start-over", 0, &["can now begin a new ledger"]);
-        machines.start_node("n3", "stegcluster serve");
-        machines.wait_for_output(
-            "n3",
-            "stegcluster status",
-            "healthy: cluster stegcluster, leader n1",
+/// Stops, moves and wipes nodes, and runs only the commands that `status` or a failed start prints.
+fn our_own_advice_keeps_the_ledger(machines: &mut Machines, way: WayIn) {
+    let lines = way.form(machines);
+    machines.check("n2", "stegcluster mark photo.jpg --for Ida", 0, &["photo.Ida.jpg"]);
+
+    stop_founders(machines);
+    // Nobody vouches for the saved peers, and the user has not named them.
+    machines.check("n2", "stegcluster embed photo.jpg --out a.png", 4, &["nobody can verify"]);
+    // A node whose data is corrupt rejoins through the members that it has saved.
+    machines.check("n3", &format!("echo corrupt > {NODE_DIR}/identity.json"), 0, &[]);
+    for machine in FOUNDERS {
+        let advice = machines.advice(machine, "stegcluster status", "serve");
+        machines.start_node(machine, &format!("env -C / {advice} --supervise"));
+    }
+    machines.wait_formed();
+
+    stop_founders(machines);
+    for (number, machine) in (1..).zip(FOUNDERS) {
+        machines.set_address(machine, &format!("10.232.7.{number}0"));
+    }
+    machines.start_node("n2", &lines[1]);
+    let advice = machines.advice("n2", "stegcluster status", "serve --join");
+    machines.start_node("n1", &advice);
+    machines.start_node("n3", &advice);
+    machines.wait_formed();
+
+    // No peer responds, and the wiped laptop still founds nothing.
+    stop_founders(machines);
+    machines.check("n1", &format!("rm -r {NODE_DIR}"), 0, &[]);
+    let advice = machines.advice("n1", "stegcluster status", "members invite");
+    for line in [&lines[0], "stegcluster serve", "stegcluster serve --peers n1=10.232.7.10"] {
+        machines.check_refused("n1", line, &advice);
+    }
+    machines.start_node("n2", "stegcluster serve");
+    machines.start_node("n3", "stegcluster serve");
+    paste_invitation(machines, &advice, "n2", "n1");
+    machines.wait_formed();
+
+    assert!(machines.stop_nodes("n2"));
+    machines.check("n2", &format!("rm -r {NODE_DIR}"), 0, &[]);
+    let advice = machines.advice("n2", "stegcluster serve", "members invite");
+    paste_invitation(machines, &advice, "n3", "n2");
+    machines.wait_formed();
+    let row = format!("n2 10.232.7.20:{}", way.http_port(machines, "n2"));
+    machines.wait("n1", "stegcluster status", 0, &[&row]);
+    machines.check("n2", "stegcluster trace photo.Ida.jpg", 0, &["made for Ida"]);
+}
+
+fn laptops_follow_new_addresses_and_a_guest_inherits_no_rights(
+    machines: &mut Machines,
+    way: WayIn,
+) {
+    let lines = way.form(machines);
+    // Next week, the three addresses have gone round, and everybody repeats their line in another folder.
+    stop_founders(machines);
+    for (machine, index) in [("n1", 1), ("n2", 2), ("n3", 0)] {
+        machines.set_address(machine, &address(index));
+    }
+    for (machine, line) in FOUNDERS.iter().zip(&lines) {
+        machines.start_node(machine, &format!("env -C / {line}"));
+    }
+    machines.wait_formed();
+    assert!(!machines.logs().contains("with --id"), "{}", machines.logs());
+
+    machines.check("n1", "stegcluster transfer-leader --to n2", 0, &["n2"]);
+    // First the leader moves, then a follower. Then the three addresses go round.
+    for moves in [&[("n2", 21)][..], &[("n3", 22)], &[("n1", 22), ("n2", 1), ("n3", 21)]] {
+        for (machine, index) in moves {
+            machines.set_address(machine, &address(*index));
+        }
+        for (machine, index) in moves {
+            let row = format!("{machine} {}:{}", address(*index), way.http_port(machines, machine));
+            machines.wait_for_output("n1", "stegcluster status", &row);
+        }
+        machines.wait_formed();
+    }
+
+    let read =
+        format!("curl -so /dev/null -w '%{{http_code}}' {}:8081/api/v1/records", address(22));
+    machines.check("n3", &read, 0, &["200"]);
+    machines.lan().set_link(2, "down");
+    machines.set_address("n4", &address(21));
+    machines.wait_for_output("n4", &read, "403");
+}
+
+fn cluster_forms_despite_a_vpn_and_a_bridge_and_grows_while_a_member_sleeps(
+    machines: &mut Machines,
+    way: WayIn,
+) {
+    let add_network = |ip: &str, name: &str| {
+        format!(
+            "ip link add {name} up type veth peer {name}p; ip link set {name}p up; ip addr add {ip}/24 dev {name}"
+        )
+    };
+    for machine in ["n1", "n2", "n4"] {
+        machines.check(machine, &add_network("172.17.0.1", "docker"), 0, &[]);
+    }
+    let vpn = format!("{}; ip route add default via 10.8.0.1", add_network("10.8.0.2", "vpn"));
+    machines.check("n1", &vpn, 0, &[]);
+    way.form(machines);
+
+    let line = invite(machines, "n4").remove(0);
+    machines.lan().set_link(0, "down");
+    machines.start_node("n4", &line);
+    machines.wait_for_output("n2", "stegcluster status --json | jq '.nodes[3].healthy'", "true");
+}
+
+fn two_members_need_both_disks_and_a_recovery_admits_no_guest(machines: &mut Machines, way: WayIn) {
+    let lines = way.form(machines);
+    machines.check("n1", "stegcluster mark photo.jpg --for Ida", 0, &["Ida"]);
+    machines.check("n1", "stegcluster members remove n3", 0, &["n3 is removed"]);
+    invite(machines, "n4");
+    machines.kill_nodes("n2");
+    machines.check("n1", "stegcluster mark photo.jpg --for Tom", 5, &["quorum"]);
+    machines.wait_for_output("n1", "stegcluster doctor", "stegcluster recover");
+    let advice = machines.advice("n1", "stegcluster status", "recover");
+
+    assert!(machines.stop_nodes("n1"));
+    machines.check("n1", &format!("{advice} --majority-is-lost"), 0, &["is the only member"]);
+    machines.start_node("n1", &lines[0]);
+    machines.wait_for_output("n1", "stegcluster records list", "Ida");
+
+    // A guest has the address of the lost laptop, and the guide's line.
+    machines.check("n2", "rm -r .local", 0, &[]);
+    let advice = machines.advice("n2", &machines.serve_line("n2"), "members invite");
+    machines.check("n2", "find . -name cluster.secret | wc -l", 0, &["0"]);
+    paste_invitation(machines, &advice, "n1", "n2");
+    machines.wait_for_output("n2", "stegcluster records list", "Ida");
+}
+
+#[test]
+fn laptop_that_was_restored_from_before_the_invitations_does_not_lead() {
+    on_machines(3, &[], |machines| {
+        // A single node keeps its ledger when it invites others.
+        machines.start_node("n1", "stegcluster serve");
+        machines.wait_for_output("n1", "stegcluster mark photo.jpg --for Ida", "photo.Ida.jpg");
+        assert!(machines.stop_nodes("n1"));
+        machines.check("n1", "cp -a .local snapshot", 0, &[]);
+        form(machines);
+
+        // The machine itself notices an older data directory. Only the peers notice an older home directory.
+        assert!(machines.stop_nodes("n1"));
+        machines.check("n1", "rm -r .local/share; cp -a snapshot/share .local", 0, &[]);
+        let cause = "from before the other members joined";
+        machines.check_refused("n1", "stegcluster serve", cause);
+        machines.check("n1", "rm -r .local; cp -a snapshot .local", 0, &[]);
+        let line = "stegcluster serve --init";
+        machines.check("n1", &format!("timeout 60 {line}"), 7, &[cause]);
+        machines.check_refused(
+            "n1",
+            "stegcluster serve --data-dir .local/share/stegcluster/node",
+            cause,
+        );
+
+        let [start_over, invite] =
+            ["start-over", "members invite"].map(|it| machines.advice("n1", line, it));
+        machines.check("n1", &start_over, 0, &["node.old-"]);
+        paste_invitation(machines, &invite, "n2", "n1");
+        machines.wait_formed();
+        machines.check("n1", "stegcluster records list", 0, &["Ida"]);
+
+        // The peers now know n1 by another Raft id than the snapshot has.
+        assert!(machines.stop_nodes("n1"));
+        machines.check(
+            "n1",
+            &format!("rm -r .local; cp -a snapshot .local; timeout 60 {line}"),
+            7,
+            &[cause],
         );
     });
 }
 
 #[test]
-fn second_laptop_votes_only_once_no_third_is_invited_and_then_recover_is_named() {
-    on_machines(2, &[], |machines| {
-        let voters = "stegcluster status --json | jq -c '[.nodes[] | [.healthy, .voter]]'";
-        let lines = begin_cluster(machines);
-        machines.start_node("n2", &lines[0]);
-        machines.wait_for_output("n1", voters, "[[true,true],[true,false]]");
-        assert!(machines.stop_nodes("n2"));
-        machines.check("n1", "stegcluster mark photo.jpg --for Ida", 0, &["Ida"]);
-
-        machines.start_node("n2", "stegcluster serve");
-        machines.check("n1", "stegcluster members remove n3", 0, &["may no longer join"]);
-        machines.wait_for_output("n1", voters, "[[true,true],[true,true]]");
-        assert!(machines.stop_nodes("n2"));
-        machines.check("n2", "stegcluster start-over", 0, &["node.old-"]);
-        machines.start_node("n2", &lines[0]);
-        for command in ["stegcluster status", "stegcluster doctor"] {
-            machines.wait_for_output("n1", command, "stegcluster recover");
+fn one_command_leads_from_a_trial_to_three_laptops() {
+    on_machines(3, &[], |machines| {
+        let local = "--peers n1=127.0.0.1:8081,n2=127.0.0.1:8082,n3=127.0.0.1:8083";
+        for id in FOUNDERS {
+            machines.start_node("n1", &format!("stegcluster serve --id {id} {local}"));
         }
-        assert!(machines.stop_nodes("n1") && machines.stop_nodes("n2"));
-        machines.check("n1", "stegcluster recover --majority-is-lost", 0, &["with 1 record"]);
-        machines.start_node("n1", "stegcluster serve");
-        machines.wait_for_output("n1", "stegcluster records list", "Ida");
+        machines.wait("n1", "stegcluster status", 0, &["can lose 1 more"]);
+        machines.start_node("n2", "stegcluster serve");
+        machines.wait_healthy("n2");
+        stop_founders(machines);
+        for machine in ["n1", "n2"] {
+            let line = format!("stegcluster serve --id {machine} {PEERS}");
+            let refusal = machines.check_refused(machine, &line, "another cluster");
+            machines.check(machine, refusal.split('`').nth(1).unwrap(), 0, &["node.old-"]);
+            machines.start_node(machine, &line);
+        }
+        machines.start_node(
+            "n3",
+            "stegcluster serve --id n3 --peers n1=http://10.0.0.1:8081/,n2=10.0.0.2",
+        );
+        machines.wait_formed();
     });
 }
 
@@ -375,7 +480,7 @@ fn local_cluster_leaves_nothing_behind_and_kept_data_is_named_as_a_leftover() {
         machines.check("n1", "stegcluster status --json | jq .temporary", 0, &["false"]);
         assert!(machines.stop_nodes("n1"));
         machines.check("n1", "stegcluster serve --local 1 --data-dir data", 1, &["use --local 3"]);
-        machines.start_node("n1", &format!("stegcluster serve --id n1 {PEERS}"));
+        machines.start_node("n1", &format!("stegcluster serve --id n1 {PEERS} --data-dir data/n1"));
         for script in ["cat log", "stegcluster status", "stegcluster doctor"] {
             let text = machines.wait_for_output("n1", script, "belongs to another cluster");
             assert!(!text.contains("recover"), "{text}");

@@ -231,6 +231,22 @@ impl Machines {
         result.text
     }
 
+    /// Runs the `serve` command in `line`, which must exit with a usage error that has `cause`.
+    #[track_caller]
+    pub fn check_refused(&self, machine: &str, line: &str, cause: &str) -> String {
+        self.check(machine, &format!("timeout {} {line}", TIMEOUT.as_secs()), 2, &[cause])
+    }
+
+    /// Repeats `line` until it advises a command that begins with `stegcluster SUBCOMMAND`, and returns that.
+    #[track_caller]
+    pub fn advice(&self, machine: &str, line: &str, subcommand: &str) -> String {
+        let start = format!("stegcluster {subcommand}");
+        let line = format!("timeout {} {line}", TIMEOUT.as_secs());
+        let text = self.wait_for_output(machine, &line, &format!("`{start}"));
+        let text = text.split_whitespace().join(" ");
+        text.split('`').find(|part| part.starts_with(&start)).unwrap().to_owned()
+    }
+
     /// Like [`Self::check`], but repeats `script` until it gives the expected result.
     #[track_caller]
     pub fn wait(&self, machine: &str, script: &str, code: i32, parts: &[&str]) -> String {

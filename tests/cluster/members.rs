@@ -126,7 +126,10 @@ fn wiped_nodes_without_the_secret_are_refused_even_without_a_leader() {
     cluster.wait_solo(0);
     for index in [1, 2] {
         cluster.start(index);
-        assert_refused(&cluster, index, "cluster.secret");
+        assert_eq!(cluster.wait_exit(index), Some(2));
+        let log = cluster.nodes[index].log();
+        let advice = format!("`stegcluster members invite n{}`", index + 1);
+        assert!(log.matches(&advice).count() == 1 && !log.contains("does not know"), "{log}");
     }
 }
 
@@ -210,13 +213,18 @@ fn single_node_grows_once_it_has_peers() {
     );
     alone.kill();
 
-    // An invitation does not keep a configured node from getting the secret.
     cluster.start(0);
     cluster.wait("n1 leads", |_| client.status().filter(|status| status.quorum));
     let invitation = br#"{"action":"add","node":"n2"}"#;
     let json = [("content-type", "application/json")];
     assert_eq!(client.post("/admin/members", &json, invitation).unwrap().status, 200);
-    (1..3).for_each(|index| cluster.start(index));
+    for index in [1, 2] {
+        let dir = &cluster.nodes[index].data_dir;
+        fs::create_dir_all(dir).unwrap();
+        fs::copy(cluster.nodes[0].data_dir.join("cluster.secret"), dir.join("cluster.secret"))
+            .unwrap();
+        cluster.start(index);
+    }
     cluster.wait_healthy();
     cluster.assert_replicated(&acknowledged);
 }

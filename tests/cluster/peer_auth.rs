@@ -354,7 +354,7 @@ fn a_node_does_not_start_with_the_certificate_of_another() {
     let wrong = dir.path().join("n2");
     issue::write_node(&wrong, ca.cert(), &ca.node(&name("n2"), &[], 1).unwrap()).unwrap();
     let args = ["serve", "--id", "n1", "--tls-dir", &wrong.display().to_string()];
-    let output = command(&args.map(str::to_owned)).output().unwrap();
+    let output = command(&args.map(str::to_owned)).env("HOME", dir.path()).output().unwrap();
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(2), "{stderr}");
     assert!(stderr.contains("this certificate names node n2, and this node is n1"), "{stderr}");
@@ -454,7 +454,7 @@ fn formed_cluster_admits_no_unknown_nodes() {
     for name in ["n4", "n3"] {
         let dir = TempDir::new().unwrap();
         let (intruder, log_path) = start_extra_node(&fleet, name, &dir, &[]);
-        wait_in_log(&log_path, &format!("this cluster does not know {name}"));
+        wait_in_log(&log_path, &format!("stegcluster members invite {name}"));
         drop(intruder);
         assert_eq!(members(&fleet, &client), ["n1", "n2", "n3"]);
     }

@@ -9,7 +9,7 @@ use std::process::Command;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::guide::{GETTING_STARTED, expected_output, run};
-use crate::machines::{Machines, on_machines};
+use crate::machines::{FOUNDERS, Machines, on_machines};
 use crate::pages::{Block, blocks};
 use crate::support::{TIMEOUT, poll};
 
@@ -171,6 +171,9 @@ fn run_scenario(name: &str, tools: &[&str]) {
         for block in setup.filter(|block| !block.words.is_empty()) {
             run(machines, "GETTING_STARTED.md", &block, None);
         }
+        for machine in FOUNDERS {
+            machines.check(machine, "echo 'data_dir: data/{id}' >> cluster.yaml", 0, &[]);
+        }
         for procedure in scenarios[start + 1..].iter().take_while(|section| section.level == 3) {
             eprintln!("{name}: {}", procedure.title);
             for (index, block) in procedure.blocks.iter().enumerate() {
@@ -250,7 +253,7 @@ fn every_procedure_has_a_scenario() {
             if let ("covers", Some(test)) = (&*claim.language, claim.words.get(1)) {
                 let (module, name) = test.split_once("::").unwrap();
                 let source = read(&format!("tests/cluster/{module}.rs"));
-                assert!(source.contains(&format!("\nfn {name}() {{")), "{location}: no {test}");
+                assert!(source.contains(&format!("\nfn {name}(")), "{location}: no {test}");
             } else if claim.language != "explains" {
                 let is_run = section.level == 3 && TESTS.contains(&scenario);
                 assert!(is_run, "{location}: no test runs this");

@@ -256,7 +256,7 @@ fn empty_nodes_join_a_salvaged_member() {
     (0..3).for_each(|index| cluster.kill(index));
     truncate_to_half(&cluster.nodes[0].data_dir.join("identity.json"));
     recover(&cluster, &["--id=n1"]);
-    cluster.nodes[1..].iter().for_each(|node| fs::remove_dir_all(&node.data_dir).unwrap());
+    (1..3).for_each(|index| cluster.wipe(index));
     (0..3).for_each(|index| cluster.start(index));
     cluster.wait_healthy();
     cluster.assert_replicated(&acknowledged);

@@ -127,6 +127,7 @@ fn forgotten_protection_stops_the_node_until_a_flag_allows_it() {
     for file in ["cluster.secret", "bootstrap.json"] {
         fs::remove_file(data_dir.join(file)).unwrap();
     }
+    let plain = [plain, vec!["--peers=n1=127.0.0.1".to_owned()]].concat();
     let allowed = [plain.clone(), vec!["--allow-less-protection".to_owned()]].concat();
     assert_fails(&allowed, &["neither certificates nor a secret"]);
     // Nor does the loss of the saved restrictions.

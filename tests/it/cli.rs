@@ -148,11 +148,9 @@ fn invalid_config_prints_one_line_and_exits_with_2() {
              timer fires before the detector",
         ),
         (
-            &["serve", "--id", "n3", "--peers", "n1=10.0.0.1:8081"],
+            &["serve"],
             &[],
-            "stegcluster: default: listen: nodes on other machines cannot connect to 127.0.0.1:8081; \
-             add this node to the node list (n3=HOST:8081), or --listen on the address that the \
-             others connect to",
+            "stegcluster: HOME is not set, so there is no default data directory; name one with --data-dir",
         ),
     ];
     for (args, environment, expected) in table {

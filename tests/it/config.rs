@@ -7,7 +7,7 @@ use crate::cli::{stderr, stdout};
 fn serve(args: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_stegcluster"));
     stegcluster_fixtures::without_user_settings(&mut command);
-    command.arg("serve").args(args).output().unwrap()
+    command.env("HOME", "/nonexistent").arg("serve").args(args).output().unwrap()
 }
 
 const FILE: &str = "\
@@ -41,7 +41,7 @@ fn the_printed_configuration_shows_values_and_sources_and_can_be_read_back() {
         ("listen: 127.0.0.1:8082", "n2's entry, FILE line 4"),
         ("raft_listen: 127.0.0.1:5002", "n2's entry, FILE line 4"),
         ("nodes:", "FILE line 2"),
-        ("data_dir: ./data/n2", "default"),
+        ("data_dir: /nonexistent/.local/share/stegcluster/node-n2", "default"),
         ("solo_after: never", "FILE line 6"),
         ("codec_threads: 3", "--codec-threads"),
         ("probe_misses: 4", "FILE line 8"),
@@ -53,9 +53,7 @@ fn the_printed_configuration_shows_values_and_sources_and_can_be_read_back() {
     std::fs::write(&printed, &text).unwrap();
     let output = serve(&["--config", printed.to_str().unwrap(), "--print-config"]);
     let values = |text: &str| -> Vec<String> {
-        // Once read from a file, `./data` is resolved against that file's directory.
-        text.replace(dir.path().to_str().unwrap(), ".")
-            .lines()
+        text.lines()
             .filter_map(|line| line.split(" #").next())
             .map(|s| s.trim_end().to_owned())
             .collect()

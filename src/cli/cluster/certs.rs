@@ -231,7 +231,7 @@ struct OwnLedger {
 
 impl OwnLedger {
     fn find() -> Option<Self> {
-        let dir = start_over::data_dir_or_default(None).ok()?;
+        let dir = start_over::only_data_dir().ok()?;
         DataDir::peek_member(&dir)?;
         Some(Self { member: SavedSettings::load(&dir).ok()?.member, dir })
     }
@@ -300,8 +300,8 @@ fn cluster(nodes: &[PeerConfig], own: Option<&OwnLedger>, dir: &Path) -> anyhow:
             "The cluster keeps its ledger. First stop all of its nodes.\n".to_owned()
         }
         Some(own) => format!(
-            "These nodes begin a new, empty ledger. This machine's existing ledger stays in {}. To \
-             secure that one, run `stegcluster serve --init`, invite any other machines, and run this \
+            "These nodes begin a new, empty ledger. To run one on this machine, first set the ledger in {} aside with \
+             `stegcluster start-over`. To secure that ledger instead, run `stegcluster serve --init`, invite any other machines, and run this \
              command without --peers.\n",
             own.dir.escaped()
         ),
@@ -321,7 +321,7 @@ fn cluster(nodes: &[PeerConfig], own: Option<&OwnLedger>, dir: &Path) -> anyhow:
     ))
 }
 
-/// Returns the line of `cluster.yaml` with which members without a node list find each other.
+/// Returns the line of `cluster.yaml` with which existing members find each other.
 fn join_setting(nodes: &[PeerConfig]) -> String {
     format!(
         "join: {}  # where to look first\n",

@@ -12,10 +12,11 @@ use stegcluster_ops::discovery::SeedServers;
 use stegcluster_ops::doctor::findings::{Finding, Findings, Severity};
 use stegcluster_ops::doctor::{address, cluster, host, ledger, probe};
 use stegcluster_ops::health::Health;
-use stegcluster_platform::config::raw::{ConfigError, Layer, key};
-use stegcluster_platform::config::resolve::{self, ResolvedConfig};
+use stegcluster_platform::config::Entry;
+use stegcluster_platform::config::raw::ConfigError;
+use stegcluster_platform::config::resolve::{self, Layers, ResolvedConfig};
 use stegcluster_platform::datadir::DataDir;
-use stegcluster_platform::local_node;
+use stegcluster_platform::user_dirs::UserDirs;
 
 use super::serve::{NodeArgs, environment};
 use crate::servers::{self, ServersArgs};
@@ -59,7 +60,7 @@ struct DoctorReport {
 /// # Errors
 /// The configuration is not valid.
 pub fn run(args: DoctorArgs) -> anyhow::Result<exit::Code> {
-    let resolved = args.resolve()?;
+    let (resolved, refusal) = args.resolve()?;
     let timeout = args.timeout;
     let discovered = args.seeds(&resolved)?.discover(timeout).settled(timeout);
     let mut machine = Findings::new("machine");
@@ -69,13 +70,17 @@ pub fn run(args: DoctorArgs) -> anyhow::Result<exit::Code> {
         args.node.is_set() || DataDir::lock_holder(&resolved.config.data_dir).is_some();
     // A node without files has no lock file. The host checks would advise to stop its process.
     let mut own_rows = discovered.nodes.iter().filter_map(|(_, status)| status.own());
-    let is_described = is_described && !own_rows.any(|own| own.is_missing_files());
+    let is_described =
+        is_described && refusal.is_none() && !own_rows.any(|own| own.is_missing_files());
     let running = if is_described { Vec::new() } else { discovered.local_nodes() };
     for node in &running {
         machine.ok(format!("node at {}", node.address), "runs on this host");
     }
     let title = if running.is_empty() {
-        host::check(&resolved.config, &mut machine);
+        match refusal {
+            Some(refusal) => host::refused(&refusal, &mut machine),
+            None => host::check(&resolved.config, &mut machine),
+        }
         if let Some(confinement) = subprocess::confinement() {
             host::sandbox(
                 "decoder sandbox",
@@ -83,11 +88,6 @@ pub fn run(args: DoctorArgs) -> anyhow::Result<exit::Code> {
                 &confinement.missing(),
                 &mut machine,
             );
-        }
-        let configured = std::path::absolute(&resolved.config.data_dir).unwrap_or_default();
-        let last = local_node::last_saved().filter(|last| last.data_dir != configured);
-        if !is_described && let Some(last) = last {
-            host::check_last_used(&last.data_dir, &mut machine);
         }
         args.title(&resolved)
     } else {
@@ -99,7 +99,7 @@ pub fn run(args: DoctorArgs) -> anyhow::Result<exit::Code> {
     // Without an id, the configuration may describe another machine.
     let is_local = is_described && (args.node.id.is_some() || resolved.config.data_dir.exists());
     let config = &resolved.config;
-    if is_local && resolved.nodes_source.is_some() {
+    if is_local && config.entry == Entry::Form {
         address::check_local(&config.id, &config.advertise, &config.peers, &probes, &mut machine);
     }
     let mut nodes = Findings::new("cluster");
@@ -126,20 +126,17 @@ pub fn run(args: DoctorArgs) -> anyhow::Result<exit::Code> {
 }
 
 impl DoctorArgs {
-    fn resolve(&self) -> Result<ResolvedConfig, ConfigError> {
+    /// Returns the node's settings. If `serve` would refuse them on this machine, also returns why.
+    fn resolve(&self) -> Result<(ResolvedConfig, Option<String>), ConfigError> {
         let file = servers::config_file(self.servers.config.as_deref());
-        let file = file.as_deref();
-        let resolved = resolve::load(self.node.layer()?, file, environment());
-        if resolved.is_err()
-            && !self.node.is_set()
-            && let [node] = &local_node::running()[..]
-        {
-            // Several nodes may have run in this directory. The one that runs now is meant.
-            let mut flags = Layer::default();
-            flags.flag("the running node", key::DATA_DIR, &node.data_dir.to_string_lossy())?;
-            return resolve::load(flags, file, environment()).or(resolved);
+        let layers = resolve::read_layers(self.node.layer()?, file.as_deref(), environment())?;
+        match resolve::resolve(&layers) {
+            Err(ConfigError::Refused(refusal)) => {
+                let on_new_machine = Layers { user_dirs: UserDirs::default(), ..layers };
+                Ok((resolve::resolve(&on_new_machine)?, Some(refusal)))
+            }
+            resolved => Ok((resolved?, None)),
         }
-        resolved
     }
 
     /// Returns the nodes from `--peers` or `--config`, or else the default seeds.

@@ -1,5 +1,6 @@
 //! `stegcluster members`: runs membership changes step by step.
 
+use std::net::Ipv6Addr;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -18,6 +19,7 @@ use stegcluster_platform::auth::Invitation;
 use stegcluster_platform::clock::{self, Instant};
 use stegcluster_platform::config::Contact;
 use stegcluster_platform::config::join::{join_value, parse_contact};
+use stegcluster_platform::config::nodes::{PORT_DEFAULT, RAFT_PORT_OFFSET};
 use stegcluster_platform::config::resolve::CLUSTER_DEFAULT;
 use stegcluster_platform::executable::shell_word;
 
@@ -27,8 +29,7 @@ use crate::{duration, exit, output, term};
 
 /// Invite, add, remove or replace members of the cluster
 ///
-/// A node joins automatically if a member's --peers list it, even after losing its disk. Any other
-/// node, and a removed one, needs `members invite` or `members add`. At most
+/// Once a cluster has formed, a node needs an invitation, the cluster's secret or a certificate. At most
 /// five members vote; further ones are non-voting. Run these commands on the host of a member.
 /// `stegcluster status` lists the members.
 #[derive(Debug, clap::Args)]
@@ -331,8 +332,7 @@ impl MemberChange {
             let request = InviteRequest { node: node.clone(), valid_ms, program_sha256 };
             let response = self.client.invite(&request)?;
             let invitation = response.invitation.context("the response has no invitation")?;
-            // A node of version 0.3.0 names no addresses.
-            let join = response.join.unwrap_or_else(|| own_join_value(contact));
+            let join = response.join.context("the response has no addresses")?;
             let command = join_command(&node, &join, &invitation, program.as_ref(), &status)
                 .with_context(|| format!("{} sent an invalid invitation", response.node))?;
             invitations.push(InvitedNode { node, command });
@@ -515,8 +515,7 @@ fn is_working_member(node: &NodeStatus) -> bool {
 /// the mode and the list of voters come from different nodes, at different times.
 fn awaits_vote(status: &ClusterStatus, node: &NodeStatus) -> bool {
     let voters = status.nodes.iter().filter(|node| node.voter).count();
-    let waits_for_third = status.nodes.len() == 2 && !status.invited.is_empty();
-    !node.voter && voters < VOTERS_MAX && !waits_for_third
+    !node.voter && voters < VOTERS_MAX
 }
 
 fn describe_member(node: &NodeStatus) -> String {
@@ -533,7 +532,13 @@ fn serve_command(new: &NewNode, status: &ClusterStatus) -> String {
     };
     let mut peers = members.map(entry).collect_vec();
     peers.push(format!("{}={}", new.name, new.server.address()));
-    serve_line(&["--id", new.name.as_str(), "--peers", &peers.join(",")], status)
+    let peers = peers.join(",");
+    let mut flags = vec!["--id", new.name.as_str(), "--peers", &peers];
+    if status.nodes.iter().all(is_loopback) {
+        // On one machine, a longer list would count as another cluster.
+        flags.extend(["--data-dir", new.name.as_str()]);
+    }
+    serve_line(&flags, status)
 }
 
 /// Returns the command with which `node` joins. `join` and `invitation` are texts from a server. With a
@@ -549,7 +554,11 @@ fn join_command(
     let contacts = contacts.ok().context("its addresses are malformed")?;
     let join = join_value(contacts.clone());
     let invitation = invitation.parse::<Invitation>().ok().context("its key is malformed")?;
-    let flags = ["--join", &join, "--id", node.as_str(), "--invitation", &invitation.to_string()];
+    let invitation = invitation.to_string();
+    let listen = find_node(status, node).map(listen_flags).unwrap_or_default();
+    let mut flags = vec!["--join", &join, "--id", node.as_str()];
+    flags.extend(listen.iter().map(String::as_str));
+    flags.extend(["--invitation", &invitation]);
     let serve = serve_line(&flags, status);
     match program {
         Some(program) => Ok(format!("{} {serve}", install_line::prefix(program, &contacts)?)),
@@ -564,11 +573,21 @@ fn serve_line(flags: &[&str], status: &ClusterStatus) -> String {
     ["stegcluster", "serve"].iter().chain(flags).chain(name).map(|word| shell_word(word)).join(" ")
 }
 
-/// Returns the value of `--join` that has only the address of `node`.
-fn own_join_value(node: &NodeStatus) -> String {
-    let http_addr = health::address(node, node.http_port);
-    let raft_addr = health::address(node, node.raft_port);
-    join_value([Contact { name: None, http_addr, raft_addr }])
+/// Returns the flags that give a returning `member` its ports again, unless it had the default ones.
+fn listen_flags(member: &NodeStatus) -> Vec<String> {
+    let address = |port| match member.ip.parse::<Ipv6Addr>() {
+        _ if is_loopback(member) => health::address(member, port),
+        Ok(_) => format!("[::]:{port}"),
+        Err(_) => format!("0.0.0.0:{port}"),
+    };
+    let mut flags = Vec::new();
+    if member.http_port != PORT_DEFAULT || is_loopback(member) {
+        flags.extend(["--listen".to_owned(), address(member.http_port)]);
+    }
+    if member.http_port.checked_sub(RAFT_PORT_OFFSET) != Some(member.raft_port) {
+        flags.extend(["--raft-listen".to_owned(), address(member.raft_port)]);
+    }
+    flags
 }
 
 /// Returns the first of `n1`, `n2` and so on that is neither used nor invited: as many as the
@@ -609,7 +628,7 @@ mod tests {
             &"n4=[::1]:8084".parse().unwrap(),
             &ClusterStatus { nodes, cluster_name: "lab 2".into(), ..ClusterStatus::default() },
         );
-        let expected = "stegcluster serve --id n4 --peers 'n1=[::1]:8081/5001,n4=[::1]:8084' --set 'cluster=lab 2'";
+        let expected = "stegcluster serve --id n4 --peers 'n1=[::1]:8081/5001,n4=[::1]:8084' --data-dir n4 --set 'cluster=lab 2'";
         assert_eq!(command, expected);
     }
 

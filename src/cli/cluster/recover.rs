@@ -5,14 +5,13 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{bail, ensure};
 use serde::Serialize;
 use stegcluster_api::cluster::ClusterStatus;
 use stegcluster_api::ident::{NodeName, counted};
 use stegcluster_cluster::view::{Member, majority};
 use stegcluster_ops::client::{Client, RetryPolicy, Server, StopSignal};
 use stegcluster_platform::datadir::default_copy_path;
-use stegcluster_platform::local_node;
 use stegcluster_platform::net::lookup::lookup;
 use stegcluster_server::node::recover::SurvivingNode;
 use stegcluster_server::node::salvage::{SalvageReport, salvage};
@@ -93,8 +92,8 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What to do with the other nodes after a recovery.
 const OTHER_NODES_ADVICE: &str = "If the cluster had other nodes, never start them with their old data. Stop \
-    each, and run `stegcluster start-over` on its machine. A node with a node list needs --data-dir for \
-    that, and then joins by itself. Otherwise, start the recovered node without --invitation, and give \
+    each, and run `stegcluster start-over` on its machine, with --data-dir if that machine has other nodes. \
+    Then start the recovered node without --invitation, and give \
     each other node a line from `stegcluster members invite`; with certificates, use `members add`.";
 
 /// Prints the recovery plan, and executes it if `--majority-is-lost` is set.
@@ -104,12 +103,8 @@ const OTHER_NODES_ADVICE: &str = "If the cluster had other nodes, never start th
 pub fn run(args: &RecoverArgs) -> anyhow::Result<exit::Code> {
     process::restrict_umask();
     output::reserve_stdout_for_json(args.json);
-    let dir = start_over::data_dir_or_default(args.data_dir.as_deref())?;
+    let dir = args.data_dir.clone().map_or_else(start_over::only_data_dir, Ok)?;
     let report = recover(args, &dir)?;
-    if report.recovered {
-        // The old cluster has ended.
-        local_node::forget(|node| node.is_in(&dir)).context("cannot forget the old peers")?;
-    }
     output::emit_json(args.json, &report)?;
     Ok(exit::OK)
 }

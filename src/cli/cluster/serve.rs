@@ -8,10 +8,10 @@ use stegcluster_cluster::replica::NodeError;
 use stegcluster_ops::fleet::NODES_MAX;
 use stegcluster_platform::config::raw::{ConfigError, Layer, key};
 use stegcluster_platform::config::resolve::{self, Layers, ResolvedConfig};
-use stegcluster_platform::datadir::{self, DataDirError};
+use stegcluster_platform::datadir;
+use stegcluster_platform::local_node;
 use stegcluster_platform::observe::log;
-use stegcluster_platform::{local_node, user_dirs};
-use stegcluster_server::node::{self, ExitReason, ServeError, founding};
+use stegcluster_server::node::{self, ExitReason, ServeError};
 
 use super::local_cluster;
 use crate::{exit, init, output, process, term};
@@ -26,15 +26,14 @@ pub struct NodeArgs {
     /// RAFT_PORT to PORT minus 3080
     #[arg(long, value_name = "NAME=HOST[:PORT][/RAFT_PORT],...")]
     peers: Vec<String>,
-    /// Listen address for clients [default: this node's entry in --peers; with --init or --join,
-    /// 0.0.0.0:8081; else 127.0.0.1:8081]
+    /// Listen address for clients [default: this node's entry in --peers, or its last port;
+    /// else 0.0.0.0:8081, and 127.0.0.1:8081 for a single node]
     #[arg(long, value_name = "HOST[:PORT]")]
     listen: Option<String>,
     /// Listen address for peers [default: the client port minus 3080]
     #[arg(long, value_name = "HOST[:PORT]")]
     raft_listen: Option<String>,
-    /// The node's data directory [default: with --peers, ./data/ID; else
-    /// ~/.local/share/stegcluster/node]
+    /// The node's data directory [default: ~/.local/share/stegcluster/node]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
 }
@@ -83,9 +82,10 @@ fn set_flags(layer: &mut Layer, flags: &[Flag<'_>]) -> Result<(), ConfigError> {
 /// Without flags, the node is a cluster of one, and is ready immediately. --local 3 runs three
 /// nodes on this machine.
 ///
-/// For several machines, start the first with --init. `stegcluster members invite` then prints a
-/// line for each other one. Such a node later starts with no flags, in any working directory and at
-/// any address. Or give every node the same --peers or --config; they form a cluster once all of them are up.
+/// For several machines, give every node the same --peers or --config; they form a cluster once all of
+/// them are up. Or start the first with --init, and `stegcluster members invite` prints a line for each
+/// other one. A member later starts with no flags, in any working directory and at any address. Without
+/// --data-dir, a machine begins no second ledger until `stegcluster start-over`.
 ///
 /// After --solo-after without a quorum, a node serves in solo mode until the quorum returns: it embeds
 /// and extracts, but makes no records.
@@ -285,6 +285,7 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<exit::Code> {
         resolved.warnings.iter().for_each(|warning| output::error(warning));
         return Ok(exit::OK);
     }
+    resolved.require_data_dir()?;
     let config = &resolved.config;
     let colour = term::use_colour(&std::io::stderr());
     log::init(config.log_format, &config.log_filter, colour).map_err(anyhow::Error::msg)?;
@@ -304,9 +305,6 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<exit::Code> {
         tracing::warn!("{warning}");
     }
     prepare_data_dir(&resolved)?;
-    if config.other_ledger.is_none() {
-        resolved.config.other_ledger = founding::other_ledger_warning(&resolved);
-    }
     resolved.config.is_temporary = args.temporary;
     if !args.unannounced {
         local_node::announce(&resolved.config);
@@ -323,16 +321,6 @@ fn prepare_data_dir(resolved: &ResolvedConfig) -> Result<(), ServeError> {
     let dir = &config.data_dir;
     let secret_file = config.security.secret_file.as_deref();
     datadir::reject_other_user(dir, secret_file).map_err(NodeError::from)?;
-    if let Some(link) = &resolved.link {
-        let failed = |cause| DataDirError::Io { action: "create", path: link.clone(), cause };
-        user_dirs::link(link, dir).map_err(failed).map_err(NodeError::from)?;
-        tracing::info!(
-            "found the ledger of an earlier version in {}. It stays there, and {} now links to it",
-            dir.display(),
-            link.display()
-        );
-    }
-    founding::check(resolved)?;
     for flag in resolved.kept_flags() {
         tracing::info!("keeping {flag} from the last start");
     }

@@ -1,15 +1,15 @@
 //! `stegcluster start-over`: sets a node's data aside, so that the machine can begin or join another
 //! cluster.
 
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
+use itertools::Itertools as _;
 use serde::Serialize;
-use stegcluster_platform::config::raw::ConfigError;
-use stegcluster_platform::config::resolve;
+use stegcluster_platform::config::{has_known_node, member_dirs, resolve};
 use stegcluster_platform::datadir::{self, DataDir};
-use stegcluster_platform::local_node;
+use stegcluster_platform::local_node::{self, LocalNode};
+use stegcluster_platform::user_dirs::UserDirs;
 
 use super::serve;
 use crate::files::EscapedPath as _;
@@ -17,15 +17,15 @@ use crate::{exit, output, process};
 
 /// Set a node's data aside, to begin or join another cluster
 ///
-/// Stop the node first. This command renames its data directory, and deletes nothing. The machine
-/// also forgets the node's peers. The next `serve` begins a new ledger, which cannot trace the old
+/// Stop your nodes first. This command renames their data directories, and deletes nothing. The machine
+/// also forgets their cluster. The next `serve` begins a new ledger, which cannot trace the old
 /// copies. The old cluster keeps the node as a member, until you run `members remove` there.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster start-over
   stegcluster start-over --data-dir data/n1")]
 pub struct StartOverArgs {
-    /// The node's data directory [default: the one that `serve` uses without flags]
+    /// The data directory of one node [default: all in ~/.local/share/stegcluster]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
     /// Print JSON instead of text
@@ -36,60 +36,82 @@ pub struct StartOverArgs {
 /// The output of `--json`.
 #[derive(Serialize)]
 struct StartOverReport {
-    /// Where the old data is now. `None` if there was none.
+    /// The first of `old_data_dirs`.
     old_data_dir: Option<String>,
+    /// Where the old data of each node is now.
+    old_data_dirs: Vec<String>,
 }
 
-/// Returns `flag`, or else the data directory that `serve` uses without any flag.
+/// Returns the data directory that the environment names, or else that of the user's only node.
 ///
 /// # Errors
-/// The config file is invalid, or it is unclear which directory is meant.
-pub(super) fn data_dir_or_default(flag: Option<&Path>) -> Result<PathBuf, ConfigError> {
-    match flag {
-        Some(dir) => Ok(dir.to_owned()),
-        None => resolve::default_data_dir(serve::environment()),
+/// The config file is invalid, or the user has no such node, or several.
+pub(super) fn only_data_dir() -> anyhow::Result<PathBuf> {
+    if let Some(dir) = resolve::configured_data_dir(serve::environment())? {
+        return Ok(dir);
+    }
+    match &member_dirs()[..] {
+        [only] => Ok(only.clone()),
+        [] => bail!(
+            "this user has no node in the default place; name its data directory with --data-dir"
+        ),
+        several => {
+            let dirs = several.iter().map(|dir| dir.escaped()).join(", ");
+            bail!("this machine has several nodes; name one with --data-dir: {dirs}")
+        }
     }
 }
 
 /// Sets the data aside, and says where it is.
 ///
 /// # Errors
-/// The node runs, or the directory cannot be renamed.
+/// A node runs, or a directory cannot be renamed.
 pub fn run(args: &StartOverArgs) -> anyhow::Result<exit::Code> {
     process::restrict_umask();
     output::reserve_stdout_for_json(args.json);
-    let dir = data_dir_or_default(args.data_dir.as_deref())?;
-    let remembered: Vec<PathBuf> = local_node::all_saved()
-        .into_iter()
-        .map(|(_, node)| node)
-        // Without a flag, the machine forgets every cluster in which it runs no node.
-        .filter(|node| {
-            node.is_in(&dir)
-                || (args.data_dir.is_none() && DataDir::lock_holder(&node.data_dir).is_none())
-        })
-        .map(|node| node.data_dir)
-        .collect();
-    ensure!(
-        args.data_dir.is_none() || dir.symlink_metadata().is_ok() || !remembered.is_empty(),
-        "{} does not exist; check --data-dir",
-        dir.escaped()
-    );
-    let old = datadir::set_aside(&dir)?;
-    if args.data_dir.is_none() {
-        // Without this directory, the next start would look for the ledger of an earlier version.
-        fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.escaped()))?;
+    let named = match &args.data_dir {
+        Some(dir) => Some(dir.clone()),
+        None => resolve::configured_data_dir(serve::environment())?,
+    };
+    let user = UserDirs::of_this_process();
+    let is_covered = |node: &LocalNode| named.as_ref().is_none_or(|dir| node.is_in(dir));
+    let remembered = user.remembered().into_iter().map(|(_, node)| node).filter(is_covered);
+    let remembered = remembered.map(|node| node.data_dir).unique().collect_vec();
+    if let Some(dir) = &named {
+        let is_known = dir.symlink_metadata().is_ok() || !remembered.is_empty();
+        ensure!(is_known, "{} does not exist; check --data-dir", dir.escaped());
+    }
+    let dirs = named.map_or_else(|| user.data_dirs(), |dir| vec![dir]);
+    for dir in dirs.iter().chain(&remembered) {
+        if let Some(pid) = DataDir::lock_holder(dir) {
+            bail!("{} is in use by process {pid}; stop that node first", dir.escaped());
+        }
+    }
+
+    let mut old_data_dirs = Vec::new();
+    for dir in &dirs {
+        if let Some(old) = datadir::set_aside(dir)? {
+            output::print(&format!(
+                "The old data is now in {}. Keep it as long as its copies must be traced.\n",
+                old.escaped()
+            ));
+            old_data_dirs.push(old.to_string_lossy().into_owned());
+        }
     }
     local_node::forget(|node| remembered.contains(&node.data_dir))
-        .context("cannot forget the node's peers")?;
-    output::print(&match &old {
-        Some(old) => format!(
-            "The old data is now in {}. Keep it as long as its copies must be traced.\n",
-            old.escaped()
-        ),
-        None => format!("{} had no data.\n", dir.escaped()),
-    });
-    output::print("This machine can now begin a new ledger, or join a cluster.\n");
-    let old_data_dir = old.map(|old| old.to_string_lossy().into_owned());
-    output::emit_json(args.json, &StartOverReport { old_data_dir })?;
+        .context("cannot forget the old cluster")?;
+    for dir in remembered.iter().filter(|dir| DataDir::peek_member(dir).is_some()) {
+        output::print(&format!(
+            "The ledger in {} stays as it is. To set it aside too, name it with --data-dir.\n",
+            dir.escaped()
+        ));
+    }
+    if has_known_node() {
+        output::print("This machine still has other nodes, so it begins no new ledger.\n");
+    } else {
+        output::print("This machine can now begin a new ledger, or join a cluster.\n");
+    }
+    let old_data_dir = old_data_dirs.first().cloned();
+    output::emit_json(args.json, &StartOverReport { old_data_dir, old_data_dirs })?;
     Ok(exit::OK)
 }

@@ -7,6 +7,7 @@ use stegcluster_api::ident::{NodeName, counted};
 use stegcluster_ops::client::ClientError;
 use stegcluster_ops::health::{Health, HealthReport, address};
 use stegcluster_ops::units::duration;
+use stegcluster_platform::config::start_advice;
 
 use crate::term::{Style, wrapped};
 
@@ -15,8 +16,7 @@ pub(super) const WIDE: usize = usize::MAX;
 
 /// The only note below a table that no trusted node has sent.
 const UNVERIFIED: &str = "could not verify these nodes: your own node does not respond, and any device \
-    may have a member's address. Start your node with `stegcluster serve`, or name a member that you \
-    trust with --servers";
+    may have a member's address.";
 
 const STATE: &str = "STATE";
 const ISOLATED: &str = "isolated";
@@ -235,7 +235,11 @@ fn fault_note(node: &NodeStatus) -> Option<StyledLine> {
 /// Returns the warnings and errors to print below the table.
 fn notes(report: &HealthReport, status: &ClusterStatus) -> Vec<StyledLine> {
     if !report.verified {
-        return vec![(UNVERIFIED.to_owned(), Style::Warning)];
+        let note = format!(
+            "{UNVERIFIED} {}. Or name a member that you trust with --servers",
+            start_advice()
+        );
+        return vec![(note, Style::Warning)];
     }
     let running = |node: &&NodeStatus| node.responds || report.isolated.contains(&node.id);
     let mut notes: Vec<StyledLine> =

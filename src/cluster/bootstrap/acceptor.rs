@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
 use stegcluster_api::ident::{InstanceUuid, NodeName};
+use stegcluster_api::machine::invite_advice;
 use stegcluster_platform::config::ServeConfig;
 use stegcluster_platform::datadir::{DataDir, DataDirError, Identity};
 use stegcluster_platform::rt::RaftRt;
@@ -35,6 +36,13 @@ pub enum BootstrapError {
     /// The cluster does not accept this node's invitation, and a retry would not help.
     #[error("this node cannot join: {0}")]
     Invitation(PeerError),
+    /// The listed nodes have a cluster, and this node has no invitation, secret or certificate.
+    #[error(
+        "{member} is in a cluster that has formed, and a node list admits nobody to it. To join, {}. \
+         To form a new cluster instead, stop all nodes, and run `stegcluster start-over` on each machine",
+        invite_advice(name.as_str())
+    )]
+    NoCredential { name: NodeName, member: NodeName },
 }
 
 impl PaxosState {

@@ -52,7 +52,7 @@ pub async fn request_raft_id(
 
 fn no_leader() -> BootstrapError {
     BootstrapError::Rejected(
-        "no node knows the leader; run `stegcluster status` on a member".into(),
+        "no node knows a leader. A majority of the members must run; `stegcluster status` on a member says what to do".into(),
     )
 }
 

@@ -9,7 +9,7 @@
 //! nodes. Acceptor state is fsynced. So no crash or partition can produce two clusters, and an
 //! interrupted bootstrap resumes after a restart.
 //!
-//! A node without a node list needs none of this: it begins a cluster alone, or has an invitation.
+//! A node list admits only founders. Any later node needs an invitation, the secret or a certificate.
 //!
 //! Begin with [`Bootstrap::run`]. `proposer` and `acceptor` are the Paxos roles, and `join` asks an
 //! existing cluster for a Raft id. `verify` admits only the nodes at the configured addresses.

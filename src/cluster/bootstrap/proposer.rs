@@ -10,10 +10,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use stegcluster_api::ident::{ClusterUuid, NodeName, RaftId, Term};
 use stegcluster_api::machine::ISOLATION_ADVICE;
-use stegcluster_platform::auth::SecretText;
+use stegcluster_platform::auth::{PeerAuth, SecretText};
 use stegcluster_platform::clock;
-use stegcluster_platform::config::join::Entry;
-use stegcluster_platform::config::{JoinConfig, PeerConfig};
+use stegcluster_platform::config::{Entry, PeerConfig};
 use stegcluster_platform::observe::events::{EventBus, EventKind};
 use stegcluster_platform::observe::warnings::{NodeRemedy, NodeWarning, Warnings};
 #[cfg(feature = "simulation")]
@@ -99,23 +98,20 @@ impl Bootstrap {
     /// node's Raft id.
     ///
     /// # Errors
-    /// The data directory failed, a running member has this node's name, or its invitation is
-    /// invalid. All other errors lead to a retry.
+    /// The data directory failed, a running member has this node's name, or it has no valid
+    /// credential. All other errors lead to a retry.
     pub async fn run(&self) -> Result<MemberIdentity, BootstrapError> {
         if let Some(membership) = self.stored_membership() {
             return Ok(membership);
         }
-        let config = &self.acceptor.config;
-        match &config.join {
-            None if !config.peers.is_empty() => self.run_with_peers().await,
-            None | Some(JoinConfig { entry: Entry::Init, .. }) => self.form_single_node().await,
-            Some(JoinConfig { entry: Entry::Invited(_) | Entry::Member, .. }) => {
-                self.join_contacts().await
-            }
+        match self.acceptor.config.entry {
+            Entry::Alone | Entry::Isolated | Entry::Init => self.form_single_node().await,
+            Entry::Form => self.run_with_peers().await,
+            Entry::Invited(_) | Entry::Join => self.join_contacts().await,
         }
     }
 
-    /// Asks the node in `--join` for a Raft id, until the cluster decides.
+    /// Asks the nodes in `--join` and in the node list for a Raft id, until the cluster decides.
     async fn join_contacts(&self) -> Result<MemberIdentity, BootstrapError> {
         let addrs: Vec<String> = self.acceptor.config.contacts().map(|it| it.raft_addr).collect();
         let started = clock::now();
@@ -129,10 +125,10 @@ impl Bootstrap {
                     return Err(BootstrapError::Invitation(error));
                 }
                 Err(BootstrapError::Peer(error)) if error.is_silence() => {
-                    format!("{error}. If --join is right, {ISOLATION_ADVICE}")
+                    format!("{error}. If that address is right, {ISOLATION_ADVICE}")
                 }
                 Err(error @ BootstrapError::Peer(PeerError::Refused { .. })) => {
-                    format!("{error}; start its node, or correct --join")
+                    format!("{error}; start its node, or correct the address")
                 }
                 Err(error @ (BootstrapError::Peer(_) | BootstrapError::Rejected(_))) => {
                     error.to_string()
@@ -140,7 +136,7 @@ impl Bootstrap {
                 Err(error) => return Err(error),
             };
             if started.elapsed() >= WARN_AFTER {
-                self.warnings.set(WARNING, format!("this node has not joined yet: {warning}"));
+                self.warnings.set(WARNING, format!("this node has not joined yet: {warning}. If that cluster has ended, see `stegcluster start-over --help`"));
             }
             tokio::time::sleep(REFUSED_INTERVAL).await;
         }
@@ -169,6 +165,14 @@ impl Bootstrap {
             }
             let members: Vec<&HelloResponse> =
                 present.iter().filter(|hello| hello.has_cluster()).collect();
+            if let (Some(member), PeerAuth::Secret(keyring)) = (members.first(), self.links.trust())
+                && keyring.secret().is_none()
+            {
+                return Err(BootstrapError::NoCredential {
+                    name: me.node,
+                    member: member.name.clone(),
+                });
+            }
             // A silence does not end the warning. Among members, only a successful join does.
             if let Some(cause) = refusal {
                 self.warnings.set(REFUSED, refusal_warning(cause));
@@ -233,7 +237,7 @@ impl Bootstrap {
             let PeerDiscovery { present, mut missing, .. } = self.discover().await;
             missing.retain(|name, _| !without.contains(name));
             let reason = if let Some(member) = present.iter().find(|hello| hello.has_cluster()) {
-                format!("{} belongs to a cluster, which the others join by themselves", member.name)
+                format!("{} belongs to a cluster, so no other one is formed", member.name)
             } else if let Some(running) = present.iter().find(|hello| without.contains(&hello.name))
             {
                 format!("{} is running, so the cluster cannot be formed without it", running.name)

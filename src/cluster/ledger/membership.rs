@@ -27,8 +27,7 @@ use stegcluster_platform::auth::{InvitationId, InvitationTerms};
 pub enum Membership {
     /// An operator lets a node with this name join.
     Invited {
-        /// True if the table had no entry for the name. Only such a node may get the cluster
-        /// secret from the leader without an invitation.
+        /// True if the table had no entry for the name. Only version 0.4.0 reads this.
         is_new: bool,
         /// The invitation whose holder gets the cluster secret.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -161,20 +160,6 @@ impl MembershipTable {
         invitations.any(|terms| !terms.is_expired())
     }
 
-    /// Returns true if three or more names are active or have a valid invitation.
-    pub fn expects_third_node(&self) -> bool {
-        self.active_count() + self.invited_count() >= 3
-    }
-
-    /// Returns how many new nodes have a valid invitation.
-    pub fn invited_count(&self) -> usize {
-        let is_invited = |membership: &&Membership| match membership {
-            Membership::Invited { invitation: Some(terms), .. } => !terms.is_expired(),
-            Membership::Invited { .. } | Membership::Active { .. } | Membership::Removed => false,
-        };
-        self.names.values().filter(is_invited).count()
-    }
-
     /// Returns all entries, sorted by name.
     pub fn entries(&self) -> impl Iterator<Item = (&NodeName, Membership)> {
         self.names.iter().map(|(name, membership)| (name, *membership))
@@ -245,7 +230,7 @@ impl MembershipTable {
     }
 
     /// Makes `name` the only active node, after `recover`. The names of the other active nodes
-    /// become free, so that empty nodes can take them. Removed names stay barred.
+    /// become free, so that empty nodes with a credential can take them. Removed names stay barred.
     pub fn keep_only(&mut self, name: NodeName, raft_id: RaftId) {
         self.names.retain(|_, membership| !matches!(membership, Membership::Active { .. }));
         self.insert(name, Membership::active(raft_id, None));

@@ -29,6 +29,8 @@ pub fn authorize(
         Err(Rejection::forbidden(format!("{me} does not know {name} as a member of its cluster")))
     };
 
+    // The view comes first, so that the table is at least as new.
+    let view = consensus.view();
     let table = consensus.table();
     if let Some(raft_id) = envelope.raft_id {
         match table.status(name, raft_id) {
@@ -43,12 +45,21 @@ pub fn authorize(
     }
 
     let is_removed = table.get(name) == Some(Membership::Removed);
+    // A sole voter has given out every Raft id of its cluster itself, unless its data is old.
+    let has_newer_id =
+        !envelope.is_unauthenticated() && envelope.cluster.is_some() && envelope.raft_id.is_some();
+    let standing = consensus.standing(name);
+    let is_table_current = view.is_committing() && view.applied >= view.committed;
+    let is_stranger = !is_removed && standing == Standing::Outsider;
+    if has_newer_id && is_table_current && is_stranger && consensus.is_sole_voter() {
+        return Err(consensus.stop_as_outdated());
+    }
     let is_configured = config.peers.iter().any(|peer| peer.name == *name);
-    let is_allowed = match (privilege, consensus.standing(name)) {
+    let is_allowed = match (privilege, standing) {
         (Privilege::Member, _) | (Privilege::Consensus, Standing::Outsider) => false,
-        (Privilege::Consensus | Privilege::Observe, Standing::Presumed) => true,
+        (_, Standing::Presumed) => true,
         (Privilege::Observe, Standing::Outsider) => is_configured && !is_removed,
-        (Privilege::Consensus | Privilege::Observe, Standing::Unknown) => !is_removed,
+        (_, Standing::Unknown) => !is_removed,
     };
     if is_allowed { Ok(SenderKind::NonMember) } else { refuse() }
 }

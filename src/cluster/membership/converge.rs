@@ -57,7 +57,6 @@ fn next_step(table: &MembershipTable, config: &RaftConfig, seen: &Observations) 
         .or_else(|| demote(voters, seen))
         .or_else(|| promote(table, config, voters, seen))
         .or_else(|| demote_absent(table, config, voters, seen))
-        .or_else(|| demote_second(table, config, voters, seen))
         .or_else(|| withdraw_invitation(table, seen))
 }
 
@@ -171,20 +170,6 @@ fn demote_absent(
     without_voter(voters, *absent, seen)
 }
 
-/// Of two voters, each can take the quorum away. So the second one gives up its vote while a third
-/// node is invited, and the first can still admit that node.
-fn demote_second(
-    table: &MembershipTable,
-    config: &RaftConfig,
-    voters: &BTreeSet<RaftId>,
-    seen: &Observations,
-) -> Option<Step> {
-    if config.members.len() != 2 || table.invited_count() == 0 {
-        return None;
-    }
-    without_voter(voters, *voters.iter().find(|id| **id != seen.leader)?, seen)
-}
-
 fn promote(
     table: &MembershipTable,
     config: &RaftConfig,
@@ -192,9 +177,7 @@ fn promote(
     seen: &Observations,
 ) -> Option<Step> {
     let ready = ready_learners(table, config, seen);
-    // See `demote_second`.
-    let waits_for_third = voters.len() == 1 && ready.len() == 1 && table.expects_third_node();
-    if voters.len() >= VOTERS_MAX || waits_for_third {
+    if voters.len() >= VOTERS_MAX {
         return None;
     }
     let mut enlarged = voters.clone();
@@ -496,40 +479,17 @@ mod tests {
         }
     }
 
-    #[test]
-    fn second_node_gets_its_vote_with_the_third_or_when_that_invitation_ends() {
-        let invite = |expires_at_ms| Change::Invite {
-            invitation: Some(InvitationTerms { id: InvitationId(3), expires_at_ms }),
-        };
-        for (third, voters) in
-            [(join(3), &[1, 2, 3][..]), (Change::Remove, &[1, 2]), (invite(0), &[1, 2])]
-        {
-            let mut model = Model::founded(1);
-            change(&mut model.table, 3, invite(u64::MAX));
-            model.join(2);
-            assert_eq!(model.converge(), [vec![1], vec![2]]);
-            match third {
-                Change::Join { .. } => model.join(3),
-                other => change(&mut model.table, 3, other),
-            }
-            assert_eq!(model.converge()[0], voters);
-        }
-    }
-
     fn valid_invitation() -> Change {
         let terms = InvitationTerms { id: InvitationId(3), expires_at_ms: u64::MAX };
         Change::Invite { invitation: Some(terms) }
     }
 
     #[test]
-    fn second_voter_gives_up_its_vote_for_an_invited_third_but_not_for_a_replaced_one() {
-        let mut model = Model::founded(2);
+    fn two_members_are_two_voters_while_a_third_is_invited() {
+        let mut model = Model::founded(1);
         change(&mut model.table, 3, valid_invitation());
-        assert_eq!(model.converge(), [vec![1], vec![2]]);
-        model.join(3);
-        assert_eq!(model.converge()[0], [1, 2, 3]);
-        change(&mut model.table, 3, join(33));
-        assert_eq!(model.converge()[0], [1, 2]);
+        model.join(2);
+        assert_eq!(model.converge(), [vec![1, 2], vec![]]);
     }
 
     #[test]

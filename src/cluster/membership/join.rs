@@ -7,7 +7,7 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use http::StatusCode;
 use stegcluster_api::ident::{NodeName, RaftId};
-use stegcluster_api::machine::REJOIN_ADVICE;
+use stegcluster_api::machine::{REJOIN_ADVICE, invite_advice};
 use stegcluster_platform::auth::{InvitationId, KeyKind, SecretText};
 use stegcluster_platform::clock;
 use stegcluster_platform::datadir::SECRET_FILE;
@@ -16,11 +16,11 @@ use stegcluster_platform::net::rejections::RejectionLog;
 
 use super::table_changes::{Members, MembersError};
 use crate::bootstrap::message::{HelloResponse, JOIN, JoinGrant, JoinRequest, JoinResponse};
-use crate::bootstrap::verify::{self, PeerVerifier};
+use crate::bootstrap::verify;
 use crate::ledger::membership::{Change, ChangeError, IdStatus, Membership, MembershipTable};
 use crate::peer::addresses::{Location, PeerAnnouncement};
 use crate::peer::envelope::Envelope;
-use crate::peer::link::{Lane, Link, LinkPool};
+use crate::peer::link::{Lane, Link};
 use crate::peer::routes::{Access, Rejection, Routes};
 use crate::raft::Consensus;
 use crate::view::Member;
@@ -28,12 +28,11 @@ use crate::view::Member;
 type JoinResult = Result<JoinResponse, Rejection>;
 
 /// Mounts the handler of join requests.
-pub fn mount(routes: &mut Routes, members: &Members, links: &LinkPool) {
+pub fn mount(routes: &mut Routes, members: &Members) {
     let members = members.clone();
-    let verifier = PeerVerifier::new(Arc::clone(&members.config), links);
     let postponed = Arc::new(RejectionLog::default());
     routes.json(JOIN, Access::Anyone, move |envelope, join: JoinRequest| async move {
-        let result = handle(&members, &verifier, &envelope, &join).await;
+        let result = handle(&members, &envelope, &join).await;
         if let KeyKind::Invitation(_) = envelope.key {
             log_invitation_use(&envelope, &result, &postponed);
         }
@@ -41,12 +40,7 @@ pub fn mount(routes: &mut Routes, members: &Members, links: &LinkPool) {
     });
 }
 
-async fn handle(
-    members: &Members,
-    verifier: &PeerVerifier,
-    envelope: &Envelope,
-    join: &JoinRequest,
-) -> JoinResult {
+async fn handle(members: &Members, envelope: &Envelope, join: &JoinRequest) -> JoinResult {
     if envelope.from != join.name {
         let reason = format!("{} tried to join as {}", envelope.from, join.name);
         return Err(Rejection::forbidden(reason));
@@ -55,10 +49,13 @@ async fn handle(
         return Err(Rejection::unavailable("this node belongs to no cluster yet"));
     };
     let handler = JoinHandler { members, consensus, join };
-    match join.raft_id {
-        Some(_) if envelope.is_unauthenticated() => Err(needs_secret(&join.name)),
-        Some(raft_id) => handler.take_report(envelope, raft_id).await,
-        None => handler.grant_id(envelope, verifier).await,
+    match (join.raft_id, envelope.key) {
+        (Some(raft_id), KeyKind::Cluster) => handler.take_report(envelope, raft_id).await,
+        (None, KeyKind::Cluster | KeyKind::Invitation(_)) => handler.grant_id(envelope).await,
+        (_, KeyKind::WellKnown) | (Some(_), KeyKind::Invitation(_)) => {
+            let advice = invite_advice(join.name.as_str());
+            Err(Rejection::forbidden(format!("only a credential admits a node; {advice}")))
+        }
     }
 }
 
@@ -82,14 +79,6 @@ fn log_invitation_use(envelope: &Envelope, result: &JoinResult, postponed: &Reje
     }
 }
 
-fn needs_secret(name: &NodeName) -> Rejection {
-    Rejection::forbidden(format!(
-        "this cluster does not know {name}. To admit it, copy the file cluster.secret from the \
-         data directory of a member to that of {name}, and start {name} again. If all nodes should \
-         be new, that data directory is left from another cluster"
-    ))
-}
-
 fn expired(name: &NodeName) -> Rejection {
     Rejection::forbidden(format!(
         "the invitation for {name} has expired. For a new one, run on a member: stegcluster members \
@@ -110,13 +99,10 @@ struct JoinHandler<'a> {
 
 impl JoinHandler<'_> {
     /// Commits a Raft id for the node, if it passes each check in turn. It replaces a member with its
-    /// name, unless that one runs. A node without the cluster secret also gets that secret.
-    async fn grant_id(&self, envelope: &Envelope, verifier: &PeerVerifier) -> JoinResult {
+    /// name, unless that one runs. An invited node also gets the cluster secret.
+    async fn grant_id(&self, envelope: &Envelope) -> JoinResult {
         let Self { members, consensus, join } = self;
         self.check_cluster()?;
-        if envelope.key == KeyKind::WellKnown {
-            self.check_anonymous(envelope, verifier).await?;
-        }
         if let Some(holder) = self.holder(&consensus.table())
             && holder != consensus.me()
             && self.may_speak_for(holder, envelope)
@@ -131,9 +117,6 @@ impl JoinHandler<'_> {
             self.check_invitation(&table, id)?;
         }
         self.check_name(&table).await?;
-        if envelope.key == KeyKind::WellKnown && !self.has_new_name(&table) {
-            return Err(needs_secret(&join.name));
-        }
         let holder = self.holder(&table);
         if let Some(holder) = holder
             && let Some(dismissal) = self.yield_to(holder).await
@@ -155,27 +138,6 @@ impl JoinHandler<'_> {
             None
         };
         Ok(JoinResponse::Granted(JoinGrant { cluster: consensus.cluster(), raft_id, secret }))
-    }
-
-    /// Rejects a node without any credential that is not at its configured address, or that claims a
-    /// member's name. This needs no leader, so the node learns the cause even while there is none.
-    async fn check_anonymous(
-        &self,
-        envelope: &Envelope,
-        verifier: &PeerVerifier,
-    ) -> Result<(), Rejection> {
-        let name = &self.join.name;
-        if let Err(cause) = verifier.verify(envelope, self.join.instance).await {
-            let advice = needs_secret(name).reason;
-            let me = &self.members.config.id;
-            return Err(Rejection::forbidden(format!("{advice}. {me} reports that {cause}")));
-        }
-        let table = self.consensus.table();
-        let is_taken = table.get(name).and_then(Membership::raft_id).is_some();
-        if is_taken && !self.has_new_name(&table) {
-            return Err(needs_secret(name));
-        }
-        Ok(())
     }
 
     /// Succeeds if the table or a member's configuration lets a node with this name join.
@@ -238,13 +200,6 @@ impl JoinHandler<'_> {
             _ => return Ok(()),
         };
         Err(Rejection::forbidden(reason))
-    }
-
-    /// Returns true if no other node has had this node's name, or has an invitation for it.
-    fn has_new_name(&self, table: &MembershipTable) -> bool {
-        let membership = table.get(&self.join.name);
-        matches!(membership, None | Some(Membership::Invited { is_new: true, invitation: None }))
-            || self.is_repeated(table)
     }
 
     /// Returns true if the node repeats a request whose response was lost.

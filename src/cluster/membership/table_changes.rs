@@ -36,8 +36,7 @@ pub enum MembersError {
     Table(#[from] ChangeError),
     #[error(
         "{leader} was started without --init or --peers, so no other node can reach it. Restart it \
-         with --init, which keeps its ledger. Or give it and {name} the same --peers \
-         {leader}=ITS_HOST,{name}=HOST, and give {leader} the --data-dir that it uses now"
+         with --init, which keeps its ledger. Then invite {name}"
     )]
     NoRaftPort { leader: NodeName, name: NodeName },
     #[error(

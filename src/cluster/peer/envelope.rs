@@ -196,8 +196,8 @@ pub enum EnvelopeError {
     WrongMember { from: NodeName, to: RaftId },
     #[error(
         "{from} belongs to cluster {theirs}, this node to {ours}; correct the peer addresses. To \
-         move a node to the other cluster, make a backup of its old one, and start it with an empty \
-         data directory"
+         move a node to the other cluster, make a backup of its old one, run `stegcluster \
+         start-over` there, and give it a line from `stegcluster members invite`"
     )]
     WrongCluster { from: NodeName, ours: ClusterUuid, theirs: ClusterUuid },
 }

@@ -57,7 +57,7 @@ impl Consensus {
 
     /// Returns the place of the node `id` in that configuration.
     pub fn place(&self, id: RaftId) -> Place {
-        Place::of(id, &self.raft_config(), &self.table())
+        Place::of(id, &self.raft_config())
     }
 
     /// Returns true if the newest or the committed configuration has `id`. The quorum may then

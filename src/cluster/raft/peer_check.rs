@@ -16,10 +16,13 @@ use futures_util::stream::FuturesUnordered;
 use itertools::Itertools as _;
 use openraft::async_runtime::WatchReceiver;
 use serde::{Deserialize, Serialize};
+use stegcluster_api::cluster::split_addr;
 use stegcluster_api::ident::{NodeName, RaftId};
 use stegcluster_platform::clock::{self, Instant};
+use stegcluster_platform::config::nodes::Endpoint;
 use stegcluster_platform::net::own_address::is_foreign;
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use super::Consensus;
 use super::divergence::LedgerPosition;
@@ -125,6 +128,8 @@ pub struct PeerChecks {
     /// This node's report. A change is sent immediately.
     pub own: watch::Sender<HealthReport>,
     pub peers: watch::Sender<BTreeMap<RaftId, PeerState>>,
+    /// Cancelled by [`Consensus::stop_as_outdated`].
+    outdated: CancellationToken,
 }
 
 impl PeerChecks {
@@ -288,6 +293,10 @@ impl Consensus {
         let contacts = contacts.filter(|it| is_wanted(it.name.as_ref()));
         let mut hints: Vec<String> =
             listed.chain(contacts.map(|it| it.raft_addr.clone())).collect();
+        // A machine that gets another one's address keeps its own port.
+        let (_, port) = split_addr(&member.raft_addr);
+        let with_own_port = |addr: &String| Endpoint { host: split_addr(addr).0, port }.to_string();
+        hints.extend(hints.iter().map(with_own_port).collect_vec());
         for peer in self.checks.peers.borrow().values() {
             hints.extend(peer.reached_at.get(&member.raft_id).cloned());
         }
@@ -405,6 +414,9 @@ impl Consensus {
         if self.is_expelled(peer, from.raft_id) {
             return Err(Rejection::forbidden(format!("{peer} was removed or replaced")));
         }
+        if self.is_sole_voter() && self.has_lost_state(&handshake).await {
+            return Err(self.stop_as_outdated());
+        }
         self.record_request(envelope, from)?;
         let ledger = self.compare(peer, &handshake).await;
         // Only the peer may be able to detect a divergence. Its next check has the result.
@@ -414,6 +426,38 @@ impl Consensus {
             self.checks.update(from.raft_id, |peer| peer.report = Some((clock::now(), report)));
         }
         Ok(self.handshake(peer, ledger))
+    }
+
+    /// Returns true if this node has a quorum all by itself.
+    pub fn is_sole_voter(&self) -> bool {
+        self.view().voters().map(|voter| voter.raft_id).eq([self.me()])
+    }
+
+    /// Waits until a peer proves that this sole voter's disk is from before that peer had a vote. The node
+    /// must then stop. It cannot just rejoin, because it may have the only copy of some records. Cancel-safe.
+    pub async fn wait_until_outdated(&self) {
+        self.checks.outdated.cancelled().await;
+    }
+
+    /// Ends [`Self::wait_until_outdated`], and returns the response for the peer that had the proof.
+    pub fn stop_as_outdated(&self) -> Rejection {
+        self.checks.outdated.cancel();
+        Rejection::unavailable("this node has old data, and stops")
+    }
+
+    /// Returns true if `handshake` has this node's own signature on a state that it lacks.
+    async fn has_lost_state(&self, handshake: &Handshake) -> bool {
+        let signed = handshake.yours.and_then(|seen| self.rollback.signed_part(seen));
+        self.current_checkpoint().await.is_some_and(|it| self.rollback.is_contradicted(signed, it))
+    }
+
+    /// Returns this node's unsigned checkpoint, or `None` if Raft has stopped.
+    async fn current_checkpoint(&self) -> Option<Checkpoint> {
+        let state = read_raft_state(&self.raft, |state| {
+            (state.vote_ref().leader_id.term, position(state.log_ids.last()).index)
+        });
+        let (term, index) = state.await.ok()?;
+        Some(self.rollback.checkpoint(term, index))
     }
 
     /// Stores what `handshake` shows about a divergence. If it has the position of the peer's
@@ -460,14 +504,9 @@ impl Consensus {
     /// Stores the peer's checkpoint. Checks for a rollback once both sides have
     /// compared their ledgers.
     async fn accept_handshake(&self, peer: &NodeName, handshake: &Handshake, is_compared: bool) {
-        let state = read_raft_state(&self.raft, |state| {
-            (state.vote_ref().leader_id.term, position(state.log_ids.last()).index)
-        });
-        // An error means that Raft has stopped.
-        let Ok((term, index)) = state.await else { return };
+        let Some(current) = self.current_checkpoint().await else { return };
         // After a divergence, it is too late to rejoin. That would only cost this side its quorum.
         if is_compared && self.comparisons.diverged(peer).is_none() {
-            let current = self.rollback.checkpoint(term, index);
             let is_witness = self.view().members.iter().any(|member| member.name == *peer)
                 || self.ctx.contacts.iter().flatten().any(|it| it.name.as_ref() == Some(peer));
             if is_witness {

@@ -187,12 +187,11 @@ impl RollbackGuard {
         self.signer.clone().chain_update(fields.map(u64::to_be_bytes).as_flattened())
     }
 
-    /// Returns true if this node itself has signed state in `seen` that `current` lacks.
-    fn is_proof(&self, seen: Checkpoint, current: Checkpoint) -> bool {
-        let Some(SignedState { start, term, index, mac }) = seen.signed else { return false };
+    /// Returns the part of `seen` that this node itself has signed.
+    pub fn signed_part(&self, seen: Checkpoint) -> Option<Checkpoint> {
+        let SignedState { start, term, index, mac } = seen.signed?;
         let signed = Checkpoint { start, ..self.checkpoint(term, index) };
-        self.lost_state(signed, current).is_some()
-            && self.mac_of(signed).verify_truncated_left(&mac).is_ok()
+        self.mac_of(signed).verify_truncated_left(&mac).ok().map(|()| signed)
     }
 
     /// Verifies this node's `current` state against `seen`, the checkpoint that `peer` stored. Read
@@ -204,7 +203,8 @@ impl RollbackGuard {
             return;
         }
         let lost_state = seen.and_then(|seen| self.lost_state(seen, current));
-        let is_proved = lost_state.is_some() && seen.is_some_and(|it| self.is_proof(it, current));
+        let is_proved = lost_state.is_some()
+            && self.is_contradicted(seen.and_then(|it| self.signed_part(it)), current);
         self.verdicts.send_if_modified(|verdicts| {
             let verdict = match (lost_state, verdicts.peers.get(peer)) {
                 (None, _) => Verdict::Verified,

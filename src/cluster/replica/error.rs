@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use stegcluster_api::machine::REJOIN_ADVICE;
+use stegcluster_api::machine::{REJOIN_ADVICE, outdated_advice};
 use stegcluster_platform::auth::CredentialError;
 use stegcluster_platform::auth::access::AccessError;
 use stegcluster_platform::datadir::{DataDirError, is_disk_full};
@@ -73,8 +73,8 @@ pub enum NodeError {
         dir.display()
     )]
     BadDisk { dir: PathBuf, times: usize, cause: String },
-    /// The node was removed or replaced, or is a second machine with a member's name.
-    #[error("{cause}; {}", dismissal_hint(dir, cause))]
+    /// The node must leave its cluster.
+    #[error("{cause}. {}", dismissal_hint(dir, cause))]
     Dismissed { dir: PathBuf, cause: Dismissal },
     /// Raft failed while the node was running. The node must not vote with a state that it cannot
     /// trust.
@@ -84,14 +84,15 @@ pub enum NodeError {
 
 /// Returns advice on what to do with a dismissed node's data directory.
 fn dismissal_hint(dir: &Path, cause: &Dismissal) -> String {
+    let dir = shell_word(&dir.to_string_lossy());
     let name = match cause {
+        Dismissal::Outdated { name } => return outdated_advice(name.as_str(), &dir),
         Dismissal::Removed => "",
         Dismissal::Replaced | Dismissal::NameInUse { .. } => ", with another name",
     };
     format!(
-        "to use this machine again, run `stegcluster start-over --data-dir {}` here. Then run \
-         stegcluster members invite or members add on a member{name}",
-        shell_word(&dir.to_string_lossy())
+        "To use this machine again, run `stegcluster start-over --data-dir {dir}` here. Then run \
+         stegcluster members invite or members add on a member{name}"
     )
 }
 

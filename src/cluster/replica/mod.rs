@@ -190,7 +190,7 @@ impl Replica {
         let timings = &self.config.timings;
         detector::mount(routes, &self.links, &self.suspicion, &views, timings);
         bootstrap::mount(routes, &self.acceptor, &self.links);
-        membership::mount(routes, &self.members, &self.links);
+        membership::mount(routes, &self.members);
         self.submitter().mount(routes);
         routes.set_privilege("/raft/", Privilege::Consensus);
         routes.set_privilege("/detector/", Privilege::Consensus);
@@ -303,6 +303,7 @@ impl Replica {
             cause = consensus.wait_for_rollback() => {
                 Err(NodeError::Corrupt { dir: self.config.data_dir.clone(), cause })
             }
+            () = consensus.wait_until_outdated() => Err(self.on_outdated().await),
             Ok(stalled) = stuck => Err(self.disk_stuck(stalled)),
             Ok(error) = dismissed => Err(error),
         };
@@ -391,6 +392,18 @@ impl Replica {
             events: self.events.clone(),
         };
         self.dismissed(reporter.run().await)
+    }
+
+    /// Keeps a supervisor's restart from leading again, and returns the fatal error.
+    async fn on_outdated(&self) -> NodeError {
+        let replica = self.clone();
+        let mark = move || {
+            if let Err(cause) = replica.datadir().mark_outdated() {
+                tracing::error!(%cause, "cannot mark the data as old; do not start this node again");
+            }
+        };
+        self.rt.blocking(mark).await;
+        self.dismissed(Dismissal::Outdated { name: self.config.id.clone() })
     }
 
     fn dismissed(&self, cause: Dismissal) -> NodeError {

@@ -27,7 +27,7 @@ pub async fn follow(replica: Replica) {
 
 async fn follow_machine(replica: &Replica) {
     // Behind a NAT, the address in a node list never belongs to this machine.
-    let mut was_own = replica.config.join.is_some();
+    let mut was_own = replica.config.peers.is_empty();
     loop {
         let own = replica.links.addresses().own();
         let Some(announced) = own.ip() else { return };

@@ -177,7 +177,7 @@ impl ClientError {
         } else if is_formed {
             format!(
                 "{count}. Start or reconnect {names}. Until then, read with --stale. If their disks \
-                 are lost, see `stegcluster recover --help`"
+                 are lost, only `stegcluster recover` helps"
             )
         } else {
             format!(

@@ -206,10 +206,9 @@ fn settings(probes: &[NodeProbe], findings: &mut Findings) {
     }
     let keys = reports.iter().flat_map(|(_, report)| report.settings.keys()).sorted().dedup();
     let mut equal = true;
-    for key in keys {
-        // A node that has joined by invitation has no node list.
-        let has_key = |report: &NodeReport| key != "nodes" || report.settings.contains_key(key);
-        let values = reports.iter().filter(|(_, report)| has_key(report)).map(|(name, report)| {
+    // Version 0.4.0 also reports its node list.
+    for key in keys.filter(|key| *key != "nodes") {
+        let values = reports.iter().map(|(name, report)| {
             (report.settings.get(key).map_or("nothing", String::as_str), *name)
         });
         if let Some(mismatch) = mismatch(values) {

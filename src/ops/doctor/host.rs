@@ -53,12 +53,13 @@ pub fn check(config: &ServeConfig, findings: &mut Findings) {
     open_files("open files", OS, getrlimit(Resource::Nofile).current, findings);
 }
 
-/// Checks the data directory that a node on this host last used, if the command line names no node.
-pub fn check_last_used(dir: &Path, findings: &mut Findings) {
-    if owners(dir, findings) && dir.exists() {
-        let subject = format!("data directory {}", escaped(dir));
-        findings.ok(subject, "used by the last node that ran here");
-    }
+/// Reports the `refusal` of a start that has found no data directory to use.
+pub fn refused(refusal: &str, findings: &mut Findings) {
+    findings.warn(
+        "data directory",
+        "serve would not start with these flags",
+        escape_invisible(refusal),
+    );
 }
 
 /// Checks the owners and permissions of the files in `dir`. Returns true if a node can use them.
@@ -161,9 +162,6 @@ fn data_dir(config: &ServeConfig, owner: Option<&str>, findings: &mut Findings) 
     if let Some(pid) = owner {
         findings.ok(subject, format!("in use by the node itself (process {pid})"));
         return;
-    }
-    if let Some(warning) = &config.other_ledger {
-        findings.add(Severity::Warning, &subject, escape_invisible(warning));
     }
     match DataDir::peek(path) {
         Ok(None) if path.exists() && !is_empty_dir(path) => findings.problem(

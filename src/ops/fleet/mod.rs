@@ -466,13 +466,11 @@ impl Fleet {
         if self.is_temporary() {
             command.arg("--temporary");
         }
+        // Otherwise the machine would remember these nodes as the user's.
+        command.env("XDG_STATE_HOME", self.temp_dir.path());
         match self.kind {
             FleetKind::Private => command.arg("--unannounced").current_dir(&self.dir),
-            // A node notes its data directory in the user's state directory, and nothing may
-            // remain.
-            FleetKind::Shared { .. } => command
-                .args(["--supervise", "--exit-with-parent"])
-                .env("XDG_STATE_HOME", self.temp_dir.path()),
+            FleetKind::Shared { .. } => command.args(["--supervise", "--exit-with-parent"]),
         };
         // Use a separate process group, so that Ctrl-C reaches only the parent, which then stops
         // the nodes.

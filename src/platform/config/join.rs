@@ -1,8 +1,8 @@
-//! The settings of a node that has no node list, because it begins a cluster with `--init`, or
-//! enters one with `--join`. Begin with `LayerMerger::join`.
+//! How a node gets into its cluster, and where it is. Begin with `LayerMerger::network`.
 //!
-//! Such a node chooses its own address at each start. As a member, it keeps [`SavedMember`] in
-//! its data directory, so that it can start again without any flag.
+//! A node list, `--init` and an invitation are ways to become a member. A member keeps [`SavedMember`] in
+//! its data directory, so that it can start again without any flag. A list or `--join` then only adds
+//! addresses.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -10,117 +10,206 @@ use std::path::Path;
 use itertools::Itertools as _;
 use stegcluster_api::cluster::split_addr;
 use stegcluster_api::ident::NodeName;
+use stegcluster_api::machine::{
+    OUTDATED, invite_advice, is_loopback_host, outdated_advice, wrong_id,
+};
 
-use super::Contact;
+use super::data_dir::DataDirChoice;
 use super::merge::{LayerMerger, parse_bool};
 use super::nodes::{
-    Endpoint, NodeEntry, PORT_DEFAULT, Topology, is_default_raft_addr, parse_addrs,
+    Endpoint, NodeEntry, PORT_DEFAULT, Topology, is_default_raft_addr, listed_nodes, parse_addrs,
     resolve_topology, split_raft,
 };
 use super::raw::key;
-use super::saved::SavedMember;
+use super::saved::{SavedMember, is_sole_founder};
 use super::source::{ConfigError, Result, Source, SourcedValue};
+use super::{Contact, PeerConfig};
 use crate::auth::Invitation;
-use crate::datadir::DataDir;
+use crate::datadir::{DataDir, SECRET_FILE};
 use crate::executable::shell_word;
 use crate::net::lookup::lookup;
 use crate::net::own_address::{self, are_own, is_neighbour, source_for};
 
-/// How a node without a node list finds its cluster.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct JoinConfig {
-    pub entry: Entry,
-    /// The addresses in `--join`, and the other members as this node last knew them.
-    pub contacts: Vec<Contact>,
-}
-
-/// How a node gets into a cluster. A node that is a member already ignores this.
+/// How a node gets into a cluster. A node that is a member already skips that step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Entry {
-    /// It forms a cluster of one.
+    /// It forms a cluster of one, and opens no Raft port.
+    Alone,
+    /// It is a member that runs without its cluster, so that the user can look into its data. It opens no
+    /// Raft port, and the machine does not remember this start.
+    Isolated,
+    /// It forms a cluster of one, which others may join.
     Init,
+    /// It forms a cluster with all nodes of its list, or joins theirs with the secret or a certificate.
+    Form,
     Invited(Invitation),
-    /// It needs no invitation: it is a member, or has the cluster's certificates or secret file.
-    Member,
+    /// It forms no cluster: it is a member, or joins with the secret or a certificate.
+    Join,
+}
+
+/// The fields of a `ServeConfig` that say where its node and the others are.
+pub(super) struct NetworkSettings {
+    pub entry: Entry,
+    pub hints: Vec<Contact>,
+    pub topology: Topology,
 }
 
 impl LayerMerger<'_> {
-    /// Returns how the node with the data directory `dir` finds its cluster. Returns `None` if it
-    /// has a node list, or stays alone.
+    /// Returns the addresses of the chosen node, and how it finds its cluster.
     ///
     /// # Errors
-    /// The settings contradict each other, or the data directory.
-    pub(super) fn join(
+    /// The settings contradict each other or the data directory, or the others could not reach this node.
+    pub(super) fn network(
         &mut self,
-        dir: &Path,
+        node: &DataDirChoice,
         saved: Option<&SavedMember>,
-    ) -> Result<Option<JoinConfig>> {
-        let is_init = self.get(key::INIT, "false", parse_bool)?;
-        let given: Option<Vec<Contact>> =
-            self.optional(key::JOIN, |text| text.split(',').map(parse_contact).collect())?;
-        let invitation = self.optional(key::INVITATION, str::parse::<Invitation>)?;
-        // Keep the invitation out of `--print-config`.
-        self.record(key::INVITATION, "", Source::Default);
+    ) -> Result<NetworkSettings> {
+        let id = &node.id;
+        let mut peers = listed_nodes(self.nodes())?;
+        let own = peers.extract_if(.., |peer| peer.name == *id).next();
+        let is_alone_on_loopback = peers.is_empty()
+            && own.as_ref().is_some_and(|own| is_loopback_host(&split_addr(&own.raft_addr).0));
+        let saved = if is_alone_on_loopback { None } else { saved };
+        let parse = |text: &str| text.split(',').map(parse_contact).collect();
+        let mut hints: Vec<Contact> = self.optional(key::JOIN, parse)?.unwrap_or_default();
+        let entry = match self.entry(node, saved, !peers.is_empty())? {
+            Entry::Alone if is_alone_on_loopback && DataDir::peek_member(&node.dir).is_some() => {
+                Entry::Isolated
+            }
+            _ if DataDir::is_outdated(&node.dir) => {
+                let advice = outdated_advice(id.as_str(), &shell_word(&node.dir.to_string_lossy()));
+                return Err(ConfigError::Refused(format!("the data of {id} {OUTDATED}. {advice}")));
+            }
+            entry => entry,
+        };
+        hints.extend(saved.iter().flat_map(|saved| saved.members.clone()));
 
+        let topology = if own.is_some() || entry == Entry::Alone {
+            let [listen, raft_listen] = [key::LISTEN, key::RAFT_LISTEN].map(|key| self.lookup(key));
+            resolve_topology(id, self.nodes(), listen, raft_listen)?
+        } else {
+            let contacts = hints.iter().cloned().chain(peers.iter().map_into()).collect_vec();
+            let topology = Topology { peers, ..self.own_topology(id, &contacts, saved)? };
+            if entry == Entry::Form {
+                self.check_unlisted(id, &topology)?;
+            }
+            topology
+        };
+        // The same `--join` may be given to every member.
+        let listen = topology.raft_listen.value;
+        let is_own = |addr: SocketAddr| {
+            addr == listen
+                || (listen.ip().is_unspecified()
+                    && addr.port() == listen.port()
+                    && are_own(&[addr]))
+        };
+        hints.retain(|hint| match hint.raft_addr.parse() {
+            Ok(addr) => !is_own(addr),
+            Err(_) => hint.raft_addr != topology.raft_advertise,
+        });
+        Ok(NetworkSettings { entry, hints, topology })
+    }
+
+    fn entry(
+        &mut self,
+        DataDirChoice { id, dir, may_found }: &DataDirChoice,
+        saved: Option<&SavedMember>,
+        has_peers: bool,
+    ) -> Result<Entry> {
+        let is_init = self.get(key::INIT, "false", parse_bool)?;
+        let invitation = self.invitation()?;
+        let has_join = self.lookup(key::JOIN).is_some();
+        let has_contacts = has_join || has_peers;
         let involved = [key::INVITATION, key::JOIN, key::INIT];
         let require = |condition, cause: &str| self.require(condition, cause.to_owned(), &involved);
-        require(invitation.is_none() || given.is_some(), "needs --join and a member's address")?;
-        require(!is_init || given.is_none(), "a node cannot have both --init and --join")?;
-        if !is_init && given.is_none() && saved.is_none() {
-            return Ok(None);
-        }
-        require(self.nodes().is_none(), "a node with a node list (--peers) needs no such flag")?;
-        if let (Some(saved), None) = (saved, &given) {
-            reject_copy(dir, saved).map_err(ConfigError::in_data_dir)?;
+        require(invitation.is_none() || has_contacts, "needs --join and a member's address")?;
+        require(!is_init || !has_join, "a node cannot have both --init and --join")?;
+        require(
+            !is_init || self.nodes().is_none(),
+            "a node with a node list (--peers) needs no such flag",
+        )?;
+        if !has_join && self.nodes().is_none() {
+            check_start_without_hints(dir, saved).map_err(ConfigError::in_data_dir)?;
         }
 
         // An unreadable identity is left to the node, which can repair it.
         let cluster = DataDir::peek(dir).map(|identity| identity?.cluster_uuid);
-        let flag = match self.lookup(key::DATA_DIR) {
-            Some(_) => format!(" --data-dir {}", shell_word(&dir.to_string_lossy())),
-            None => String::new(),
-        };
-        let dir = dir.display();
-        let entry = match (invitation, cluster) {
+        let is_new = matches!(cluster, Ok(None));
+        let shown = shell_word(&dir.to_string_lossy());
+        match (invitation, cluster) {
             (Some(invitation), Ok(Some(cluster))) if !invitation.is_for(cluster) => {
                 let cause = format!(
-                    "the data directory {dir} belongs to another cluster. To join this one, first \
-                     run `stegcluster start-over{flag}`, which keeps the old data under another name. To \
-                     run the node that it has, for example after `recover`, leave out --invitation"
+                    "the data directory belongs to another cluster. To join this one, first run \
+                     `stegcluster start-over --data-dir {shown}`, which keeps the old data under another \
+                     name. To run the node that it has, for example after `recover`, leave out --invitation"
                 );
-                return Err(self.error(cause, &involved));
+                Err(self.error(cause, &involved))
             }
-            (Some(invitation), _) => Entry::Invited(invitation),
-            (None, _) if is_init => Entry::Init,
-            // Certificates or a secret file admit an empty node, as they do with a node list.
-            (None, Ok(None)) if !self.has_peer_credentials() => {
+            (Some(invitation), _) => Ok(Entry::Invited(invitation)),
+            _ if !is_init && !has_contacts && saved.is_none() => Ok(Entry::Alone),
+            _ if !is_new => Ok(Entry::Join),
+            _ if is_init => Ok(Entry::Init),
+            _ if has_peers && !has_join && *may_found => Ok(Entry::Form),
+            _ if self.has_credential(dir) => Ok(Entry::Join),
+            _ => {
                 let cause = format!(
-                    "{dir} is not the data directory of a member; check --id and --data-dir. A new \
-                     node needs the line that `stegcluster members invite` prints on a member"
+                    "{shown} is not the data directory of a member; check --id and --data-dir. For a \
+                     new node, {}",
+                    invite_advice(if self.lookup(key::ID).is_some() {
+                        id.as_str()
+                    } else {
+                        "NAME"
+                    })
                 );
-                return Err(self.error(cause, &involved));
+                Err(self.error(cause, &involved))
             }
-            (None, _) => Entry::Member,
+        }
+    }
+
+    pub(super) fn invitation(&mut self) -> Result<Option<Invitation>> {
+        let invitation = self.optional(key::INVITATION, str::parse::<Invitation>)?;
+        // Keep the invitation out of `--print-config`.
+        self.record(key::INVITATION, "", Source::Default);
+        Ok(invitation)
+    }
+
+    /// Returns true if a node in `dir` has a certificate or a secret.
+    pub(super) fn has_credential(&self, dir: &Path) -> bool {
+        let keys = [key::TLS_DIR, key::TLS_CERT, key::SECRET_FILE];
+        keys.iter().any(|key| self.lookup(key).is_some()) || dir.join(SECRET_FILE).exists()
+    }
+
+    /// Checks that the list of a new node leaves it out on purpose, and that its port is no guess.
+    fn check_unlisted(&self, id: &NodeName, topology: &Topology) -> Result<()> {
+        let Some(list) = self.nodes() else { return Ok(()) };
+        let port = topology.listen.value.port();
+        let has_port = self.listen_setting(key::LISTEN, None)?.port.is_some();
+        let is_this_node = |peer: &&PeerConfig| {
+            let is_here = |addrs: Vec<SocketAddr>| are_own(&addrs) && !addrs[0].ip().is_loopback();
+            peer.http_addr == topology.advertise
+                || (!has_port && lookup(&peer.http_addr).is_ok_and(is_here))
         };
-        let members = saved.into_iter().flat_map(|saved| saved.members.clone());
-        Ok(Some(JoinConfig {
-            entry,
-            contacts: given.into_iter().flatten().chain(members).collect(),
-        }))
+        let ports =
+            || topology.peers.iter().map(|peer| split_addr(&peer.http_addr).1).chain([port]);
+        let fits_the_others = ports().all_equal() || ports().all_unique();
+        let remedy =
+            format!("add {id}=HOST:PORT to the list, or give its port with --listen HOST:PORT");
+        let cause = match topology.peers.iter().find(is_this_node) {
+            Some(peer) => format!(
+                "{id} is not in the list, and {}. For a further node, {remedy}",
+                wrong_id(&peer.name)
+            ),
+            None if port != 0 && (has_port || fits_the_others) => return Ok(()),
+            None => format!("it is unclear on which port the others expect {id}; {remedy}"),
+        };
+        Err(ConfigError::Nodes { at: list.source.clone(), cause })
     }
 
-    fn has_peer_credentials(&self) -> bool {
-        [key::TLS_DIR, key::TLS_CERT, key::SECRET_FILE].iter().any(|key| self.lookup(key).is_some())
-    }
-
-    /// Chooses the addresses of the node `id`, which has no node list.
-    ///
-    /// # Errors
-    /// A listen address is invalid, or other machines could not reach this one.
-    pub(super) fn own_topology(
+    /// Chooses the addresses of the node `id`, which is in no node list.
+    fn own_topology(
         &self,
         id: &NodeName,
-        join: &JoinConfig,
+        contacts: &[Contact],
         saved: Option<&SavedMember>,
     ) -> Result<Topology> {
         let is_given = self.lookup(key::LISTEN).is_some_and(|it| it.source != Source::Saved);
@@ -129,7 +218,7 @@ impl LayerMerger<'_> {
         let raft_listen =
             self.listen_setting(key::RAFT_LISTEN, saved_ports.map(|saved| saved.raft_listen))?;
         let involved = [key::LISTEN, key::JOIN, key::INIT];
-        let host = listen.host.clone().or_else(|| own_host(join, saved)).ok_or_else(|| {
+        let host = listen.host.clone().or_else(|| own_host(contacts, saved)).ok_or_else(|| {
             let cause =
                 "this machine has no network address; connect it, or give one with --listen";
             self.error(cause.to_owned(), &involved)
@@ -137,11 +226,14 @@ impl LayerMerger<'_> {
         let own = Endpoint { host, port: listen.port.unwrap_or(PORT_DEFAULT) };
         let is_remote =
             |contact: &Contact| lookup(&contact.raft_addr).is_ok_and(|it| !are_own(&it));
-        if own.is_loopback() && !join.contacts.is_empty() && join.contacts.iter().all(is_remote) {
-            let cause = format!("nodes on other machines cannot connect to {own}");
+        if own.is_loopback() && !contacts.is_empty() && contacts.iter().all(is_remote) {
+            let cause = format!(
+                "nodes on other machines cannot connect to {own}; give {id} another address with --listen or in --peers"
+            );
             return Err(self.error(cause, &involved));
         }
-        let raft = match (raft_listen.host, raft_listen.port) {
+        let raft_host = raft_listen.host.or_else(|| saved_ports?.raft_host.clone());
+        let raft = match (raft_host, raft_listen.port) {
             (Some(host), Some(port)) => Some(Endpoint { host, port }.to_string()),
             (host, port) => host.or(port.map(|port| port.to_string())),
         };
@@ -175,9 +267,20 @@ struct ListenSetting {
     port: Option<u16>,
 }
 
-/// Fails if `dir` is a copy of a member's data directory, whose original still exists. Its peers would
-/// take it for a rollback.
-fn reject_copy(dir: &Path, saved: &SavedMember) -> Result<(), String> {
+/// Fails if the member in `dir` has not saved its peers, as with a node list in version 0.4.0. Also fails
+/// if `dir` is a copy whose original still exists, because its peers would take it for a rollback.
+fn check_start_without_hints(dir: &Path, saved: Option<&SavedMember>) -> Result<(), String> {
+    let Some(saved) = saved else {
+        return match (DataDir::peek_member(dir), is_sole_founder(dir)) {
+            (Some(member), Some(false)) => Err(format!(
+                "{} has not saved the addresses of its peers. Start it once with the --peers, --config \
+                 or --join that it had. To run it alone, add --peers {}=127.0.0.1",
+                dir.display(),
+                member.node
+            )),
+            _ => Ok(()),
+        };
+    };
     // `recover` gives a copy another cluster.
     let member = |dir| DataDir::peek(dir).ok()?.map(|it| (it.instance, it.cluster_uuid));
     let is_elsewhere = dir.canonicalize().ok() != saved.dir.canonicalize().ok();
@@ -224,8 +327,9 @@ pub fn join_value(contacts: impl IntoIterator<Item = Contact>) -> String {
 
 /// Returns the host at which the other members most likely reach this machine. A running node corrects
 /// a wrong guess.
-fn own_host(join: &JoinConfig, saved: Option<&SavedMember>) -> Option<String> {
-    let given = join.contacts.iter().filter(|contact| contact.name.is_none());
+fn own_host(contacts: &[Contact], saved: Option<&SavedMember>) -> Option<String> {
+    // A member's saved or listed peers may have moved since.
+    let given = contacts.iter().filter(|contact| contact.name.is_none() || saved.is_none());
     let mut given: Vec<SocketAddr> = given.flat_map(|it| lookup(&it.raft_addr)).flatten().collect();
     // Both machines may have the same address on a bridge for containers. The zone of a link-local
     // IPv6 address means nothing on another machine.
@@ -234,7 +338,7 @@ fn own_host(join: &JoinConfig, saved: Option<&SavedMember>) -> Option<String> {
         return Some(source.to_string());
     }
     let Some(saved) = saved else {
-        if matches!(join.entry, Entry::Invited(_)) && are_own(&given) {
+        if are_own(&given) {
             return Some(Ipv4Addr::LOCALHOST.to_string());
         }
         return own_address::primary().map(|ip| ip.to_string());
@@ -258,9 +362,10 @@ mod tests {
     use super::super::ServeConfig;
     use super::super::raw::Layer;
     use super::super::resolve::{Layers, resolve};
+    use super::super::saved::SavedSettings;
     use super::*;
     use crate::auth::{ClusterSecret, InvitationId};
-    use crate::datadir::SETTINGS_FILE;
+    use crate::datadir::{SETTINGS_COPY_FILE, SETTINGS_FILE};
 
     const CLUSTER: ClusterUuid = ClusterUuid(Uuid::from_u128(7 << 100));
 
@@ -293,9 +398,12 @@ mod tests {
             listen: "127.0.0.1:9000".parse().unwrap(),
             raft_listen: "127.0.0.1:9001".parse().unwrap(),
             advertise: "127.0.0.1:9000".to_owned(),
+            raft_host: None,
             members: vec![parse_contact("127.0.0.1").unwrap()],
+            earlier: Default::default(),
         };
-        dir.save(SETTINGS_FILE, &saved).unwrap();
+        let config = resolve(&Layers::default()).unwrap().config;
+        SavedSettings::save(&dir, &config, Some(saved)).unwrap();
     }
 
     #[test]
@@ -305,13 +413,39 @@ mod tests {
         assert_eq!(config(root.path(), &line).unwrap().advertise, "127.0.0.1:8081");
         assert!(!config(root.path(), "").unwrap().has_raft_port());
         create_member(root.path(), "n2");
-        for (settings, contacts) in [(line.as_str(), 2), ("join=127.0.0.3", 2), ("", 1)] {
+        for (settings, contacts) in [(line.as_str(), 1), ("join=127.0.0.3", 2), ("", 1)] {
             let config = config(root.path(), settings).unwrap();
             assert_eq!((config.id.as_str(), config.cluster_name.as_str()), ("n2", "class"));
             assert_eq!(config.raft_advertise, "127.0.0.1:9001");
             assert_eq!(config.contacts().count(), contacts);
         }
-        assert!(config(root.path(), "id=n2 nodes=n2=127.0.0.1").unwrap().join.is_none());
+        assert!(!config(root.path(), "id=n2 nodes=n2=127.0.0.1").unwrap().has_raft_port());
+    }
+
+    #[test]
+    fn list_may_leave_out_this_node() {
+        let root = tempfile::tempdir().unwrap();
+        for (settings, raft_advertise) in [
+            ("nodes=n2=127.0.0.1:8082,n3=localhost:8083", "127.0.0.1:5001"),
+            ("nodes=n2=127.0.0.1:8081 listen=127.0.0.1:8083", "127.0.0.1:5003"),
+            ("nodes=n2=203.0.113.2 listen=203.0.113.1 raft_listen=10.9.0.2:5001", "10.9.0.2:5001"),
+        ] {
+            let config = config(root.path(), settings).unwrap();
+            assert_eq!(
+                (config.entry, config.raft_advertise.as_str()),
+                (Entry::Form, raft_advertise)
+            );
+        }
+        for (settings, expected) in [
+            ("nodes=n2=127.0.0.1", "--id n2"),
+            ("nodes=n2=127.0.0.2:8081,n3=127.0.0.3:8083", "unclear on which port"),
+            ("nodes=n2=127.0.0.2 listen=127.0.0.1:0", "unclear on which port"),
+            ("nodes=n2=203.0.113.2 listen=127.0.0.1", "cannot connect to 127.0.0.1:8081"),
+            ("nodes=n2=https://127.0.0.2", "has no certificate"),
+        ] {
+            let error = config(root.path(), settings).unwrap_err();
+            assert!(error.contains(expected), "{settings}: {error}");
+        }
     }
 
     #[test]
@@ -328,7 +462,7 @@ mod tests {
             (format!("id=n4 join=203.0.113.9 listen=127.0.0.1 {foreign}"), "cannot connect"),
             ("id=n4 join=127.0.0.1 invitation=abc".to_owned(), "paste the whole line"),
             ("id=n4 init=true join=127.0.0.1".to_owned(), "both --init and --join"),
-            ("init=true nodes=n1=127.0.0.1".to_owned(), "needs no such flag"),
+            ("id=n1 init=true nodes=n1=127.0.0.1".to_owned(), "needs no such flag"),
         ] {
             let error = config(root.path(), &settings).unwrap_err();
             assert!(error.contains(expected), "{settings}: {error}");
@@ -341,7 +475,12 @@ mod tests {
         crate::datadir::copy(&moved.join("n3"), &root.path().join("n3")).unwrap();
         assert!(config(&moved, "").unwrap_err().contains("is a copy of"));
         assert!(config(&moved, "join=127.0.0.1").is_ok());
-        std::fs::write(root.path().join("n2").join(SETTINGS_FILE), "{").unwrap();
+        let files = [SETTINGS_FILE, SETTINGS_COPY_FILE].map(|it| root.path().join("n2").join(it));
+        files.iter().for_each(|file| std::fs::remove_file(file).unwrap());
+        assert!(
+            config(root.path(), "id=n2").unwrap_err().contains("Start it once with the --peers")
+        );
+        std::fs::write(&files[0], "{").unwrap();
         let flags = "id=n2 join=127.0.0.1 listen=127.0.0.2";
         assert!(config(root.path(), flags).unwrap_err().contains("restrictions are unknown"));
         assert!(config(root.path(), &format!("{flags} allow_less_protection=true")).is_ok());

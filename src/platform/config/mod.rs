@@ -26,7 +26,8 @@ use std::time::Duration;
 use itertools::Itertools as _;
 use serde::{Deserialize, Serialize};
 
-pub use join::JoinConfig;
+pub use data_dir::{has_known_node, member_dirs, start_advice};
+pub use join::Entry;
 pub use security::SecurityConfig;
 pub use source::Source;
 pub use timings::{TimingPreset, Timings};
@@ -49,15 +50,14 @@ pub struct ServeConfig {
     pub advertise: String,
     /// The advertised `HOST:PORT` of the Raft port.
     pub raft_advertise: String,
-    /// The other configured nodes, sorted by name. Empty without a node list.
+    /// The other nodes of the node list, sorted by name. Empty without a list.
     pub peers: Vec<PeerConfig>,
-    /// How a node without a node list finds its cluster. `None` for a node that stays alone.
+    /// The addresses in `--join`, and the other members as this node last knew them.
     #[serde(skip)]
-    pub join: Option<JoinConfig>,
+    pub hints: Vec<Contact>,
+    #[serde(skip)]
+    pub entry: Entry,
     pub data_dir: PathBuf,
-    /// A warning that names another ledger, which the user may have meant.
-    #[serde(skip)]
-    pub other_ledger: Option<String>,
     /// The process that started this node deletes its data directory when it stops.
     #[serde(skip)]
     pub is_temporary: bool,
@@ -107,13 +107,12 @@ impl ServeConfig {
 
     /// Returns true if this node talks to other nodes.
     pub fn has_raft_port(&self) -> bool {
-        !self.peers.is_empty() || self.join.is_some()
+        !matches!(self.entry, Entry::Alone | Entry::Isolated)
     }
 
     /// Returns the addresses at which this node expects other nodes before its ledger names any.
     pub fn contacts(&self) -> impl Iterator<Item = Contact> {
-        let peers = self.peers.iter().map(Contact::from);
-        peers.chain(self.join.iter().flat_map(|join| join.contacts.clone()))
+        self.hints.iter().cloned().chain(self.peers.iter().map(Contact::from)).unique()
     }
 
     /// Returns the name, client address and Raft address of every configured node, sorted by name.
@@ -123,18 +122,13 @@ impl ServeConfig {
     }
 
     /// Returns the settings that must be equal on all nodes of a cluster, so that `doctor` can
-    /// compare them. `nodes` lists every configured node with both addresses, as
-    /// `NAME=CLIENT/RAFT`. A node that has joined by invitation has no such list.
+    /// compare them.
     pub fn shared_settings(&self) -> BTreeMap<String, String> {
-        let nodes = self.nodes().map(|(name, client, raft)| format!("{name}={client}/{raft}"));
         let mut settings = BTreeMap::from([
             (raw::key::CLUSTER.to_owned(), self.cluster_name.clone()),
             (raw::key::SOLO_AFTER.to_owned(), merge::format_solo_after(self.solo_after)),
             ("peer_auth".to_owned(), self.security.peer_auth().to_owned()),
         ]);
-        if self.join.is_none() {
-            settings.insert("nodes".to_owned(), nodes.sorted().join(","));
-        }
         let groups = [
             ("timings", serde_json::to_value(self.timings)),
             ("snapshots", serde_json::to_value(self.snapshots)),
@@ -167,7 +161,7 @@ impl PeerConfig {
 }
 
 /// The addresses at which another node may run, each as `HOST:PORT`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Contact {
     /// `None` for an address in `--join`, which may be that of any member.
     pub name: Option<NodeName>,

@@ -6,8 +6,8 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::str::FromStr;
 
+use stegcluster_api::cluster::split_addr;
 use stegcluster_api::ident::NodeName;
-use stegcluster_api::machine::wrong_id;
 
 use super::PeerConfig;
 use super::source::{ConfigError, Result, Source, SourcedValue};
@@ -49,9 +49,6 @@ impl FromStr for Endpoint {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        if text.contains("://") {
-            return Err(format!("{text:?} is a URL; write only HOST:PORT, without http://"));
-        }
         let invalid = || format!("{text:?} is not HOST or HOST:PORT, such as 10.0.0.1:8081");
         let (host, port) = text.rsplit_once(':').ok_or_else(invalid)?;
         let port = port.parse().map_err(|_| invalid())?;
@@ -84,11 +81,12 @@ impl Endpoint {
         !text.is_empty() && (text.chars().all(is_name) || text.parse::<IpAddr>().is_ok())
     }
 
-    /// Parses `HOST:PORT`, or a `HOST` whose port is `default_port`.
+    /// Parses `HOST:PORT`, or a `HOST` whose port is `default_port`. Either may be written as a URL.
     ///
     /// # Errors
     /// What is wrong with `text`.
     pub fn parse_or(text: &str, default_port: u16) -> Result<Self, String> {
+        let text = without_scheme(text).trim_end_matches('/');
         text.parse().or_else(|error| {
             if let Ok(ip) = text.parse::<IpAddr>() {
                 return Ok(SocketAddr::new(ip, default_port).into());
@@ -138,6 +136,29 @@ impl Endpoint {
     }
 }
 
+fn without_scheme(text: &str) -> &str {
+    text.strip_prefix("http://").or(text.strip_prefix("https://")).unwrap_or(text)
+}
+
+/// The machine at an address, as far as that shows without a name lookup.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Machine {
+    This,
+    Host(String),
+}
+
+impl Machine {
+    /// Returns the machine at `HOST:PORT`.
+    pub fn at(addr: &str) -> Self {
+        let (host, port) = split_addr(addr);
+        let endpoint = Endpoint { host, port };
+        match endpoint.ip() {
+            Some(ip) if are_own(&[SocketAddr::new(ip, port)]) => Self::This,
+            Some(_) | None => Self::Host(endpoint.host),
+        }
+    }
+}
+
 /// Returns true if `ip` is an address of this host.
 pub fn can_bind(ip: IpAddr) -> bool {
     UdpSocket::bind((ip, 0)).is_ok()
@@ -174,9 +195,9 @@ pub(super) fn parse_peers(text: &str, at: &Source) -> Result<Vec<NodeEntry>> {
 
 /// Splits `ADDRESS[/RAFT]`.
 pub(super) fn split_raft(text: &str) -> (&str, Option<&str>) {
-    match text.split_once('/') {
-        // Do not split a URL, so that the error message can show it.
-        Some((address, raft)) if !raft.starts_with('/') => (address, Some(raft)),
+    match text.trim_end_matches('/').rsplit_once('/') {
+        // Two slashes follow the scheme of a URL.
+        Some((address, raft)) if !address.ends_with('/') => (address, Some(raft)),
         _ => (text, None),
     }
 }
@@ -188,7 +209,12 @@ pub(super) fn split_raft(text: &str) -> (&str, Option<&str>) {
 pub fn parse_node_list(text: &str) -> Result<Vec<PeerConfig>> {
     let source = Source::Flag("--peers".to_owned());
     let value = parse_peers(text, &source)?;
-    let nodes = read_nodes(Some(&SourcedValue { value, source }))?;
+    listed_nodes(Some(&SourcedValue { value, source }))
+}
+
+/// Like [`parse_node_list`], for the entries of any source.
+pub(super) fn listed_nodes(list: Option<&SourcedValue<Vec<NodeEntry>>>) -> Result<Vec<PeerConfig>> {
+    let nodes = read_nodes(list)?;
     check_unique_addresses(nodes.iter(), None)?;
     Ok(to_peers(nodes))
 }
@@ -223,7 +249,7 @@ pub(super) struct Topology {
     pub warnings: Vec<String>,
 }
 
-/// Derives the addresses of this node and its peers.
+/// Derives the addresses of this node and its peers. `nodes` has this node, or is `None`.
 ///
 /// # Errors
 /// An address is invalid or duplicated, or peers could not reach this node.
@@ -246,7 +272,7 @@ pub(super) fn resolve_topology(
     };
     let advertise = match &own {
         Some(own) => SourcedValue { value: own.http.clone(), source: own_entry(id, own) },
-        None => advertise_listen(id, &listen, &known)?,
+        None => advertise_listen(listen.value),
     };
     let raft_listen = match (raft_listen, &own) {
         (Some(raw), _) => {
@@ -395,49 +421,15 @@ fn parse_listen(
     }
 }
 
-/// Advertises the listen address of a node that is not in the node list. Fails if peers could not
-/// connect to that address.
-fn advertise_listen(
-    id: &NodeName,
-    listen: &SourcedValue<SocketAddr>,
-    peers: &NodeMap,
-) -> Result<SourcedValue<Endpoint>> {
-    let address = listen.value;
-    let reject = |reason: &str| {
-        let is_here = |node: &NodeAddrs| {
-            !node.http.is_loopback() && lookup(&node.http.to_string()).is_ok_and(|it| are_own(&it))
-        };
-        if let Some((name, node)) = peers.iter().find(|(_, node)| is_here(node)) {
-            let cause = format!("{id} is not in the list, and {}", wrong_id(name));
-            return Err(ConfigError::Nodes { at: node.source.clone(), cause });
-        }
-        let cause = format!(
-            "{reason}; add this node to the node list ({id}=HOST:{}), or --listen on the address that the others connect to",
-            address.port()
-        );
-        Err(ConfigError::Value { at: listen.source.clone(), field: "listen".to_owned(), cause })
+/// Returns the address that a node without peers shows in its status.
+fn advertise_listen(listen: SocketAddr) -> SourcedValue<Endpoint> {
+    let ip = match listen.ip() {
+        IpAddr::V4(ip) if ip.is_unspecified() => IpAddr::V4(Ipv4Addr::LOCALHOST),
+        IpAddr::V6(ip) if ip.is_unspecified() => IpAddr::V6(Ipv6Addr::LOCALHOST),
+        ip => ip,
     };
-    let source = Source::Derived("listen".to_owned());
-    if peers.is_empty() {
-        // Without peers, the advertised address appears only in the node's status.
-        let ip = match address.ip() {
-            IpAddr::V4(ip) if ip.is_unspecified() => IpAddr::V4(Ipv4Addr::LOCALHOST),
-            IpAddr::V6(ip) if ip.is_unspecified() => IpAddr::V6(Ipv6Addr::LOCALHOST),
-            ip => ip,
-        };
-        let value = Endpoint::from(SocketAddr::new(ip, address.port()));
-        return Ok(SourcedValue { value, source });
-    }
-    if address.port() == 0 {
-        return reject("the other nodes cannot know an ephemeral port");
-    }
-    if address.ip().is_unspecified() {
-        return reject(&format!("the other nodes cannot connect to {address}"));
-    }
-    if address.ip().is_loopback() && peers.values().any(|peer| !peer.http.is_loopback()) {
-        return reject(&format!("nodes on other machines cannot connect to {address}"));
-    }
-    Ok(SourcedValue { value: address.into(), source })
+    let value = Endpoint::from(SocketAddr::new(ip, listen.port()));
+    SourcedValue { value, source: Source::Derived("listen".to_owned()) }
 }
 
 /// Rejects an address that `nodes` have twice. `id` is the name of this node, if it is among them.
@@ -602,23 +594,6 @@ mod tests {
                 "",
                 "127.0.0.1:8082 127.0.0.1:5002 localhost:8082 localhost:5002 n1=127.0.0.1:8081/127.0.0.1:5001",
             ),
-            // This node is not in the node list.
-            (
-                "n3",
-                local,
-                "127.0.0.1:8083",
-                "",
-                "127.0.0.1:8083 127.0.0.1:5003 127.0.0.1:8083 127.0.0.1:5003 \
-                 n1=127.0.0.1:8081/127.0.0.1:5001 n2=localhost:8082/localhost:5002",
-            ),
-            (
-                "n2",
-                "n1=10.0.0.1:8081",
-                "10.0.0.2:8081",
-                "10.9.0.2:5001",
-                "10.0.0.2:8081 10.9.0.2:5001 10.0.0.2:8081 10.9.0.2:5001 \
-                 n1=10.0.0.1:8081/10.0.0.1:5001",
-            ),
         ];
         for (id, peers, listen, raft_listen, expected) in table {
             let topology = resolve(id, peers, listen, raft_listen).unwrap();
@@ -640,11 +615,17 @@ mod tests {
     }
 
     #[test]
+    fn address_may_be_a_url() {
+        let urls = parse_node_list("n1=http://a,n2=http://b:8082/,n3=https://[::3]:8083/6003");
+        assert_eq!(urls.unwrap(), parse_node_list("n1=a,n2=b:8082,n3=[::3]:8083/6003").unwrap());
+    }
+
+    #[test]
     fn address_errors_suggest_a_fix() {
         let table = [
             ("n1", "n2:8082", "", "--peers: \"n2:8082\" is not NAME=HOST[:PORT][/RAFT_PORT]"),
             ("n1", ",", "", "--peers: names no node; leave it out for a cluster of one"),
-            ("n1", "n1=http://a:1", "", "--peers: node n1: \"http://a:1\" is a URL"),
+            ("n1", "n1=ftp://a:1", "", "--peers: node n1: \"ftp://a:1\" is not HOST"),
             ("n1", "n1=a:8081,n1=b:8081", "", "--peers: node n1 is listed twice"),
             ("n1", "n1=a:80", "", "--peers: node n1: the default Raft port, 80 - 3080, is below 1"),
             ("n1", "n1=a:8081/0", "", "--peers: node n1: \"0\" is not a Raft port"),
@@ -653,26 +634,11 @@ mod tests {
             ("n1", "n 1=a:8081", "", "--peers: the name \"n 1\" must be"),
             (
                 "n1",
-                "n2=a:8081,n3=a:8081",
-                "127.0.0.1:1",
-                "nodes on other machines cannot connect to 127.0.0.1:1",
-            ),
-            (
-                "n1",
                 "n1=a:8080,n2=a:8081,n3=a:8081",
                 "",
                 "--peers: nodes n2 and n3 have the same address a:8081",
             ),
             ("n1", "n1=10.0.0.1:8081/8081", "", "cannot share 0.0.0.0:8081"),
-            (
-                "n9",
-                "n1=127.0.0.1:8081",
-                "",
-                "nodes n1 and n9 have the same address 127.0.0.1:8081; is this node",
-            ),
-            ("n3", "n1=a:8081", "", "add this node to the node list (n3=HOST:8081)"),
-            ("n3", "n1=a:8081", "0.0.0.0:8083", "cannot connect to 0.0.0.0:8083; add this node"),
-            ("n3", "n1=127.0.0.1:8081", "127.0.0.1:0", "an ephemeral port"),
             ("n1", "", "8081", "--listen: listen: \"8081\" is not HOST or HOST:PORT"),
             ("n1", "", "127.0.0.1:80", "--listen: listen: the default Raft port, 80 - 3080"),
         ];

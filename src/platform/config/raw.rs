@@ -57,9 +57,9 @@ settings! {
     RAFT_LISTEN = "raft_listen": "HOST or HOST:PORT where the other nodes connect.";
     NODES = "nodes": "All nodes of the cluster and their addresses.";
     INIT = "init": "Begin a cluster that other machines join by invitation: true or false.";
-    JOIN = "join": "HOST or HOST:PORT of one or more members, separated by commas, for a node without a node list.";
+    JOIN = "join": "HOST or HOST:PORT of one or more members, separated by commas.";
     INVITATION = "invitation": "The invitation with which a new node joins, from `stegcluster members invite`.";
-    DATA_DIR = "data_dir": "This node's data directory. {id} stands for the node's name. The default is ./data/{id} with a node list, and ~/.local/share/stegcluster/node without one.";
+    DATA_DIR = "data_dir": "This node's data directory. {id} stands for the node's name. The default is ~/.local/share/stegcluster/node, or node-{id} beside it for a further node on one machine.";
     COVER = "cover": "Default cover image, for requests that include none.";
     SOLO_AFTER = "solo_after": "Time without a quorum before the node enters solo mode, such as 5s, or never.";
     SUPERVISE = "supervise": "Restart the node when it crashes: true or false.";

@@ -11,15 +11,14 @@ use stegcluster_api::ident::NodeName;
 use stegcluster_api::limits;
 use sysinfo::{Pid, Process, ProcessRefreshKind, ProcessesToUpdate, System};
 
-use super::data_dir::DataDirChoice;
+use super::join::NetworkSettings;
 use super::merge::{LayerMerger, ResolvedValue, format_solo_after, parse_bool};
-use super::nodes::{NodeEntry, Topology, can_bind, resolve_topology};
+use super::nodes::{NodeEntry, Topology, can_bind};
 use super::raw::{ConfigError, Layer, key, scalar};
-use super::saved::{SavedMember, SavedSettings, flag};
+use super::saved::{SavedSettings, flag};
 use super::source::{Result, Source, SourcedValue};
-use super::{JoinConfig, ServeConfig, SnapshotConfig, TimingPreset};
+use super::{ServeConfig, SnapshotConfig, TimingPreset};
 use crate::datadir::DataDirError;
-use crate::net::own_address::are_own;
 use crate::observe::log::check_filter;
 use crate::user_dirs::UserDirs;
 
@@ -42,7 +41,7 @@ pub struct Layers {
     pub flags: Layer,
     pub environment: Layer,
     pub file: Layer,
-    /// Where a node without a node list keeps its data.
+    /// Where a node keeps its data by default.
     pub user_dirs: UserDirs,
 }
 
@@ -54,16 +53,19 @@ pub struct ResolvedConfig {
     pub values: Vec<ResolvedValue>,
     /// Where the node list comes from; `None` if there is no list.
     pub nodes_source: Option<Source>,
-    /// The user's data directory, if it is to become a link to the ledger of an earlier version.
-    pub link: Option<PathBuf>,
+    /// False if neither a setting nor a home directory gives the node a data directory.
+    has_data_dir: bool,
     /// Warnings about settings that are valid but unusual.
     pub warnings: Vec<String>,
 }
 
 impl ResolvedConfig {
-    /// Returns true if nothing sets `key`.
-    pub fn is_default(&self, key: &str) -> bool {
-        self.values.iter().any(|entry| entry.key == key && entry.source == Source::Default)
+    /// Checks that the node has a data directory. Only a start needs one.
+    ///
+    /// # Errors
+    /// No setting names one, and there is no home directory.
+    pub fn require_data_dir(&self) -> Result<()> {
+        if self.has_data_dir { Ok(()) } else { Err(ConfigError::NoHome) }
     }
 
     /// Returns the restrictions that only the last start gave, each as a flag.
@@ -130,19 +132,25 @@ pub fn load(
     resolve(&read_layers(flags, file, environment)?)
 }
 
-/// Returns the data directory of a node that starts without flags. The directory need not be usable.
+/// Returns the data directory that `environment` or its configuration file names, if there is one.
 ///
 /// # Errors
 /// The configuration file cannot be read, or it is unclear which directory is meant.
-pub fn default_data_dir(
-    environment: impl IntoIterator<Item = (String, String)>,
-) -> Result<PathBuf> {
-    let Layers { flags, environment, file, user_dirs } =
-        read_layers(Layer::default(), None, environment)?;
-    Ok(LayerMerger::new([&flags, &environment, &file]).data_dir(&user_dirs)?.dir)
+pub fn configured_data_dir(environment: Vec<(String, String)>) -> Result<Option<PathBuf>> {
+    let layers = read_layers(Layer::default(), None, environment)?;
+    let mut merge = LayerMerger::new([&layers.flags, &layers.environment, &layers.file]);
+    match merge.lookup(key::DATA_DIR) {
+        Some(_) => Ok(Some(merge.data_dir(&layers.user_dirs)?.dir)),
+        None if layers.user_dirs.nodes.is_none() => Err(ConfigError::NoHome),
+        None => Ok(None),
+    }
 }
 
-fn read_layers(
+/// Like [`load`], but only reads the layers.
+///
+/// # Errors
+/// The file cannot be read, or a node list is invalid.
+pub fn read_layers(
     flags: Layer,
     file: Option<&Path>,
     environment: impl IntoIterator<Item = (String, String)>,
@@ -167,15 +175,15 @@ pub fn resolve(layers: &Layers) -> Result<ResolvedConfig> {
     let user_dirs = &layers.user_dirs;
     let layers = [&layers.flags, &layers.environment, &layers.file];
     let mut merge = LayerMerger::new(layers);
-    let DataDirChoice { id, dir: data_dir, link, warning } = merge.data_dir(user_dirs)?;
-    check_id(&id, merge.lookup(key::ID), merge.nodes())?;
-    let saved = saved_settings(&mut merge, &data_dir)?;
+    let node = merge.data_dir(user_dirs)?;
+    check_id(&node.id, merge.lookup(key::ID), merge.nodes())?;
+    let saved = saved_settings(&mut merge, &node.dir)?;
     let saved_layer = saved.layer();
     merge.add_layer(&saved_layer);
-    let member = if merge.nodes().is_none() { saved.member.as_ref() } else { None };
+    let member = saved.member.as_ref();
     let cluster = member.map_or(CLUSTER_DEFAULT, |member| &member.cluster);
     let cluster_name = merge.get(key::CLUSTER, cluster, cluster_name)?;
-    let (topology, join) = network(&mut merge, &id, &data_dir, member)?;
+    let NetworkSettings { entry, hints, topology } = merge.network(&node, member)?;
     let Topology { listen, raft_listen, .. } = topology;
     check_kept_address(key::LISTEN, &listen)?;
     check_kept_address(key::RAFT_LISTEN, &raft_listen)?;
@@ -203,9 +211,9 @@ pub fn resolve(layers: &Layers) -> Result<ResolvedConfig> {
         advertise: topology.advertise,
         raft_advertise: topology.raft_advertise,
         peers: topology.peers,
-        join,
-        data_dir,
-        other_ledger: warning,
+        hints,
+        entry,
+        data_dir: node.dir,
         is_temporary: false,
         restricting_settings: BTreeMap::new(),
         cover: merge.path(key::COVER)?,
@@ -235,13 +243,15 @@ pub fn resolve(layers: &Layers) -> Result<ResolvedConfig> {
             every_entries: merge.integer(key::SNAPSHOT_EVERY, every_entries, 1..=u64::MAX)?,
             keep_entries: merge.integer(key::SNAPSHOT_KEEP, keep_entries, 0..=u64::MAX)?,
         },
-        id,
+        id: node.id,
     };
+    check_scheme(&config, merge.nodes())?;
     config.restricting_settings = merge.restricting_settings(&config);
     let warnings = layers.iter().flat_map(|layer| layer.warnings.iter().cloned());
     let warnings = warnings.chain(topology.warnings).chain(available.warning(memory_mib)).collect();
     let nodes_source = merge.nodes().map(|nodes| nodes.source.clone());
-    Ok(ResolvedConfig { config, values: merge.into_values(), nodes_source, link, warnings })
+    let has_data_dir = user_dirs.nodes.is_some() || merge.lookup(key::DATA_DIR).is_some();
+    Ok(ResolvedConfig { config, values: merge.into_values(), nodes_source, has_data_dir, warnings })
 }
 
 /// Reads what the node in `dir` has saved. Fails if `dir` is a broken link, or if the restrictions
@@ -287,27 +297,16 @@ fn check_kept_address(key: &str, listen: &SourcedValue<SocketAddr>) -> Result<()
     Err(ConfigError::Nodes { at: Source::Saved, cause })
 }
 
-/// Returns the addresses of the node, and how it finds its cluster if it has no node list.
-fn network(
-    merge: &mut LayerMerger<'_>,
-    id: &NodeName,
-    data_dir: &Path,
-    saved: Option<&SavedMember>,
-) -> Result<(Topology, Option<JoinConfig>)> {
-    let Some(mut join) = merge.join(data_dir, saved)? else {
-        let [listen, raft_listen] = [key::LISTEN, key::RAFT_LISTEN].map(|key| merge.lookup(key));
-        return Ok((resolve_topology(id, merge.nodes(), listen, raft_listen)?, None));
-    };
-    let topology = merge.own_topology(id, &join, saved)?;
-    // The same `--join` may be given to every member.
-    let port = topology.raft_listen.value.port();
-    let is_wildcard = topology.raft_listen.value.ip().is_unspecified();
-    let is_own = |addr: &str| {
-        let is_here = |it: SocketAddr| it.port() == port && are_own(&[it]);
-        addr == topology.raft_advertise || (is_wildcard && addr.parse().is_ok_and(is_here))
-    };
-    join.contacts.retain(|contact| !is_own(&contact.raft_addr));
-    Ok((topology, Some(join)))
+/// Fails if the node list promises TLS, and this node has none.
+fn check_scheme(config: &ServeConfig, list: Option<&SourcedValue<Vec<NodeEntry>>>) -> Result<()> {
+    let mut nodes = list.into_iter().flat_map(|list| &list.value);
+    match nodes.find(|node| node.address.starts_with("https://")) {
+        Some(node) if config.security.tls.is_none() => {
+            let cause = "an address begins with https://, but this node has no certificate; add --tls-dir, or write http://";
+            Err(ConfigError::Nodes { at: node.source.clone(), cause: cause.to_owned() })
+        }
+        Some(_) | None => Ok(()),
+    }
 }
 
 /// The node's memory, and the part of it that caches covers.
@@ -477,7 +476,7 @@ codec_threads: 3
         assert_eq!(config.id.as_str(), "n1");
         assert_eq!(config.listen.to_string(), "127.0.0.1:8081");
         assert_eq!(config.raft_listen.to_string(), "127.0.0.1:5001");
-        assert_eq!(config.data_dir, PathBuf::from("./data/n1"));
+        assert!(resolved.require_data_dir().is_err());
         assert_eq!(config.solo_after, Some(Duration::from_secs(5)));
         assert_eq!(
             (config.timings, config.snapshots),

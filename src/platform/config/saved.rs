@@ -11,14 +11,17 @@ use std::{fs, io};
 
 use itertools::Itertools as _;
 use serde::{Deserialize, Serialize};
+use stegcluster_api::cluster::split_addr;
 use stegcluster_api::ident::NodeName;
 
 use super::merge::LayerMerger;
-use super::nodes::Endpoint;
+use super::nodes::{Endpoint, Machine};
 use super::raw::{Layer, key};
 use super::source::Source;
 use super::{Contact, ServeConfig};
-use crate::datadir::{DataDir, DataDirError, SETTINGS_COPY_FILE, SETTINGS_FILE, load_json};
+use crate::datadir::{
+    DataDir, DataDirError, PROMISES_FILE, SETTINGS_COPY_FILE, SETTINGS_FILE, load_json,
+};
 
 /// The settings that can restrict a node.
 const RESTRICTING_KEYS: [&str; 4] =
@@ -27,7 +30,7 @@ const RESTRICTING_KEYS: [&str; 4] =
 /// The content of `settings.json`. A node that has nothing to keep has no such file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedSettings {
-    /// `None` unless the node became a member with `--init` or `--join`.
+    /// `None` until the node is a member with a Raft port.
     #[serde(flatten)]
     pub member: Option<SavedMember>,
     /// Only an old version omits this, and the node refuses its directory.
@@ -46,7 +49,73 @@ pub struct SavedMember {
     pub raft_listen: SocketAddr,
     /// The advertised `HOST:PORT` of the client port.
     pub advertise: String,
+    /// The host of the Raft port, if it is not that of the client port.
+    pub raft_host: Option<String>,
     pub members: Vec<Contact>,
+    /// The nodes that this one has known before. They include removed and lost members.
+    #[serde(default)]
+    pub(super) earlier: ClusterExtent,
+}
+
+impl SavedMember {
+    /// Returns what the member with `config` saves while it is at `advertise`. Blocks on the disk.
+    pub fn new(config: &ServeConfig, advertise: &str, members: Vec<Contact>) -> Self {
+        let contacts = config.contacts().collect_vec();
+        let mut earlier = ClusterExtent::of(&config.id, Some(&config.raft_advertise), &contacts);
+        if let Ok(SavedSettings { member: Some(last), .. }) = SavedSettings::load(&config.data_dir)
+        {
+            earlier = earlier.union(&last.extent());
+        }
+        let [host, raft_host] =
+            [&config.advertise, &config.raft_advertise].map(|it| split_addr(it).0);
+        Self {
+            id: config.id.clone(),
+            dir: config.data_dir.canonicalize().unwrap_or_else(|_| config.data_dir.clone()),
+            cluster: config.cluster_name.clone(),
+            listen: config.listen,
+            raft_listen: config.raft_listen,
+            advertise: advertise.to_owned(),
+            raft_host: if raft_host == host { None } else { Some(raft_host) },
+            members,
+            earlier,
+        }
+    }
+
+    /// Returns all nodes that this member has ever known.
+    pub(super) fn extent(&self) -> ClusterExtent {
+        ClusterExtent::of(&self.id, Some(&self.advertise), &self.members).union(&self.earlier)
+    }
+}
+
+/// The names of some nodes, and whether they are on several machines.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ClusterExtent {
+    pub names: BTreeSet<NodeName>,
+    pub spans_machines: bool,
+}
+
+impl ClusterExtent {
+    /// Returns the extent of the node `id` and the `others`. Without `own_addr`, that node is on this machine.
+    pub fn of(id: &NodeName, own_addr: Option<&str>, others: &[Contact]) -> Self {
+        let own_machine = own_addr.map_or(Machine::This, Machine::at);
+        Self {
+            names: others.iter().flat_map(|it| &it.name).chain([id]).cloned().collect(),
+            spans_machines: others.iter().any(|it| Machine::at(&it.raft_addr) != own_machine),
+        }
+    }
+
+    fn union(&self, other: &Self) -> Self {
+        Self {
+            names: &self.names | &other.names,
+            spans_machines: self.spans_machines || other.spans_machines,
+        }
+    }
+}
+
+/// Returns whether the node in `dir` began its cluster alone, or `None` if its files cannot be read.
+pub(super) fn is_sole_founder(dir: &Path) -> Option<bool> {
+    let state: serde_json::Value = load_json(&dir.join(PROMISES_FILE)).ok()?.unwrap_or_default();
+    Some(state["chosen"]["founders"].as_array().is_some_and(|founders| founders.len() == 1))
 }
 
 /// Everything that makes a node stricter than its defaults.

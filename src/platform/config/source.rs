@@ -46,6 +46,11 @@ pub enum ConfigError {
     Nodes { at: Source, cause: String },
     #[error("{at}: node `{id}` is not among the configured nodes ({known}); select one with --id")]
     UnknownNode { at: Source, id: String, known: String },
+    /// Without `--data-dir`, the settings select no node that this machine may start.
+    #[error("{0}")]
+    Refused(String),
+    #[error("HOME is not set, so there is no default data directory; name one with --data-dir")]
+    NoHome,
 }
 
 impl ConfigError {

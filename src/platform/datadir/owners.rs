@@ -11,7 +11,7 @@ use rustix::process::getuid;
 
 use super::{
     DURABLE_SEQ_FILE, DataDirError, IDENTITY_FILE, LIST_PARENT, LOCK_FILE, MARKER_FILE,
-    PROMISES_FILE, SECRET_FILE, SETTINGS_FILE, STORE_DIR, USER_NODE_DIR,
+    PROMISES_FILE, SECRET_FILE, SETTINGS_FILE, STORE_DIR, USER_NODES_PARENT,
 };
 use crate::auth::access::LOCAL_TOKEN_FILE;
 
@@ -71,7 +71,7 @@ fn own_parent(dir: &Path) -> Option<&Path> {
     let parent = dir.parent()?;
     // A mount point such as `/data` is the operator's.
     let is_for_list = parent.ends_with(LIST_PARENT) && parent.parent() != Some(Path::new("/"));
-    (is_for_list || dir.ends_with(USER_NODE_DIR)).then_some(parent)
+    (is_for_list || parent.ends_with(USER_NODES_PARENT)).then_some(parent)
 }
 
 /// Lists the files that a node opens, with the access that it needs. They need not exist.

@@ -60,6 +60,7 @@ impl CorruptDir {
         DataDir {
             path: self.path,
             _lock: self.lock,
+            saving: Default::default(),
             marker: None.into(),
             identity: identity.into(),
         }

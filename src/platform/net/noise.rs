@@ -91,7 +91,9 @@ pub(super) async fn connect(mut stream: TcpStream, keyring: &Keyring) -> Result<
                 KeyKind::Invitation(_) => {
                     "it does not know this invitation, which is mistyped or for another cluster"
                 }
-                KeyKind::WellKnown => "it requires a secret that this node lacks (secret_file)",
+                KeyKind::WellKnown => {
+                    "it requires a secret that this node lacks (secret_file); add --cluster-secret-file with a copy of it"
+                }
             },
             // The first byte of a TLS alert.
             0x15 => "it requires TLS, and this node has no tls.cert",
@@ -125,6 +127,10 @@ pub(super) async fn accept(
     let Some((mut handshake, revoked)) = handshake else {
         stream.write_u8(WRONG_SECRET).await?;
         stream.shutdown().await?;
+        if keyring.secret().is_none() {
+            // The peer is not at fault. This node learns the cause from its own requests.
+            return Err(io::Error::other("this node has no secret yet").into());
+        }
         return Err(HandshakeError::rejected(match kind {
             KeyKind::Invitation(_) => "its invitation is mistyped, or for another cluster",
             KeyKind::Cluster | KeyKind::WellKnown => {

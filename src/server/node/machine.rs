@@ -8,8 +8,8 @@ use stegcluster_api::ident::NodeName;
 use stegcluster_api::machine::{CLOCK_ERROR_MS_MAX, clock_warning};
 use stegcluster_cluster::replica::Replica;
 use stegcluster_platform::clock;
-use stegcluster_platform::config::ServeConfig;
 use stegcluster_platform::config::join::join_value;
+use stegcluster_platform::config::{Entry, ServeConfig};
 use stegcluster_platform::net::own_address::is_wsl2;
 
 use super::clock_error::{ClockReading, ClockWatch};
@@ -51,7 +51,9 @@ impl MachineWatch {
     pub fn check(&mut self, replica: &Replica, status: &ClusterStatus, silent: &[String]) -> bool {
         let was_wrong = self.is_clock_wrong();
         let config = &replica.config;
-        let listed_as = if status.cluster_uuid.is_none() { setup::listed_as(config) } else { None };
+        // A member's status also lacks the cluster's id, until Raft has started.
+        let is_forming = config.entry == Entry::Form && status.cluster_uuid.is_none();
+        let listed_as = if is_forming { setup::listed_as(config) } else { None };
         let is_connected = status.quorum && status.nodes.len() > 1;
         self.is_behind_wsl &= !is_connected;
         // Another node's address is a mistake from the start.
@@ -61,7 +63,8 @@ impl MachineWatch {
                 listed_as,
                 is_behind_wsl: self.is_behind_wsl,
                 is_founder: config.contacts().next().is_none(),
-                join_value: config.join.as_ref().map(|_| join_value(own_contacts(replica))),
+                join_value: (config.has_raft_port() && status.cluster_uuid.is_some())
+                    .then(|| join_value(own_contacts(replica))),
                 ..Surroundings::of_silent_peers(silent)
             };
             setup::diagnose(status, &seen, &config.data_dir)

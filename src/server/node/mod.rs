@@ -3,7 +3,6 @@
 
 mod admin;
 mod clock_error;
-pub mod founding;
 mod histories;
 mod indexing;
 mod links;
@@ -90,9 +89,6 @@ pub enum ServeError {
     /// The default cover of `--cover` cannot be read, or is no image.
     #[error("cover {}: {cause}", file.display())]
     Cover { file: PathBuf, cause: String },
-    /// The node would found a cluster, although this machine is a member of one that runs.
-    #[error(transparent)]
-    SecondLedger(#[from] founding::SecondLedger),
     #[error("cannot install signal handlers: {0}")]
     Signals(String),
     #[error(transparent)]
@@ -512,7 +508,7 @@ fn log_start(config: &ServeConfig, scheme: &str, access: &AccessControl) {
             "the dashboard is at {page}; to control nodes there, use the token in {file}"
         );
     }
-    if config.join.is_some() && config.contacts().next().is_none() {
+    if config.has_raft_port() && config.contacts().next().is_none() {
         tracing::info!(
             "to add machines, run in another terminal: stegcluster members invite (with --install if they lack stegcluster)"
         );
@@ -533,7 +529,6 @@ async fn reload_tokens(access: AccessControl, rt: ClientRt) {
 
 /// Sets warnings about risky settings.
 fn warn_about_config(config: &ServeConfig, warnings: &Warnings) {
-    warnings.update("data_dir", config.other_ledger.clone());
     let message = match Exposure::of(config) {
         Exposure::Private => return,
         Exposure::Open => {

@@ -1,4 +1,4 @@
-//! Compares the membership table with this node's configuration and with Raft's, and warns of what
+//! Compares the membership table with Raft's configuration, and warns of what
 //! an operator must finish. Begin with [`update_warnings`].
 
 use std::sync::Arc;
@@ -10,13 +10,7 @@ use stegcluster_cluster::replica::Replica;
 use stegcluster_cluster::state::NodeState;
 use stegcluster_platform::observe::warnings::{NodeRemedy, NodeWarning};
 
-const NOT_JOINED_WARNING: &str = "not joined";
 const UNLISTED_WARNING: &str = "unlisted";
-
-/// Returns the entry of `name` in this node's membership table.
-pub fn membership(replica: &Replica, name: &NodeName) -> Option<Membership> {
-    replica.consensus.get()?.table().get(name)
-}
 
 /// Returns the names whose membership `is_wanted` accepts, sorted.
 fn names(replica: &Replica, is_wanted: impl Fn(Membership) -> bool) -> Vec<NodeName> {
@@ -56,19 +50,6 @@ pub fn update_warnings(replica: &Replica) {
     if !matches!(replica.state.get(), NodeState::Member { .. }) {
         return;
     }
-    let view = Arc::clone(&replica.views.borrow());
-    let is_missing = |name: &&NodeName| {
-        view.members.iter().all(|member| member.name != **name)
-            && matches!(membership(replica, name), None | Some(Membership::Invited { .. }))
-    };
-    let missing = replica.config.peers.iter().map(|peer| &peer.name).filter(is_missing).join(", ");
-    let warning = format!(
-        "configured, but not a member: {missing}. Delete each from --peers or cluster.yaml. Or start it with \
-         an empty data directory"
-    );
-    replica
-        .warnings
-        .update_if_lasting(NOT_JOINED_WARNING, (!missing.is_empty()).then_some(warning));
     let others = unlisted(replica).into_iter().filter(|name| *name != replica.config.id).join(", ");
     let fact = format!("admitted, but not running as a member: {others}. Start each");
     let warning = NodeWarning::with_remedy(fact, NodeRemedy::RemoveMember);

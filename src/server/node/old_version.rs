@@ -57,7 +57,7 @@ fn has_old_entries(store: &Path) -> Result<bool, StoreError> {
 fn has_solo_records(store: &dyn Reader) -> Result<bool, StoreError> {
     let mut is_found = false;
     try_scan(store, Column::Journal, b"r", b"s", &mut |_, json| {
-        is_found = decode::<Record>("a journal entry", json)?.test_run.is_none();
+        is_found = !decode::<Record>("a journal entry", json).is_ok_and(|it| it.test_run.is_some());
         Ok(if is_found { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
     })?;
     Ok(is_found)

@@ -1,6 +1,6 @@
 //! Saves where this member and its peers are. Begin with [`keep_current`].
 //!
-//! A node without a node list reads that from its data directory at its next start. Commands read it
+//! The node reads that from its data directory at its next start. Commands read it
 //! from the user's state directory while the node is down.
 
 use std::sync::Arc;
@@ -22,9 +22,6 @@ struct MemberAddresses {
 
 /// Saves the addresses whenever they change, until the node stops.
 pub async fn keep_current(replica: Replica) {
-    if !replica.config.has_raft_port() {
-        return;
-    }
     let mut views = replica.views.subscribe();
     let mut saved = None;
     loop {
@@ -72,22 +69,14 @@ fn addresses(replica: &Replica, view: &LeaderView) -> Option<MemberAddresses> {
 /// Blocks on the disk.
 fn save(replica: &Replica, MemberAddresses { own, peers }: MemberAddresses) {
     let config = &replica.config;
+    if config.has_raft_port() {
+        let member = SavedMember::new(config, &own.http_addr, peers.clone());
+        let failure = SavedSettings::save(replica.datadir(), config, Some(member)).err();
+        let warning = failure.map(|error| format!("{error}; the next start may need --join"));
+        replica.warnings.update(WARNING, warning);
+    }
+    // This comes second: a data directory that lacks remembered peers counts as an older copy.
     if let Some(cluster) = replica.datadir().identity().cluster_uuid {
         local_node::remember(config, cluster, &own, &peers);
     }
-    if config.join.is_none() {
-        return;
-    }
-    let member = SavedMember {
-        id: config.id.clone(),
-        dir: config.data_dir.canonicalize().unwrap_or_else(|_| config.data_dir.clone()),
-        cluster: config.cluster_name.clone(),
-        listen: config.listen,
-        raft_listen: config.raft_listen,
-        advertise: own.http_addr,
-        members: peers,
-    };
-    let failure = SavedSettings::save(replica.datadir(), config, Some(member)).err();
-    let warning = failure.map(|error| format!("{error}; the next start may need --join"));
-    replica.warnings.update(WARNING, warning);
 }

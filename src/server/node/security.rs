@@ -12,9 +12,8 @@ use stegcluster_platform::auth::tls::ReloadOutcome;
 use stegcluster_platform::auth::{
     ClusterSecret, CredentialError, Keyring, PeerAuth, SecretText, Tls,
 };
-use stegcluster_platform::config::join::Entry;
 use stegcluster_platform::config::saved::SavedSettings;
-use stegcluster_platform::config::{JoinConfig, ServeConfig};
+use stegcluster_platform::config::{Entry, ServeConfig};
 use stegcluster_platform::datadir::{DataDir, DataDirError, SECRET_FILE};
 use stegcluster_platform::observe::metrics::Metrics;
 use stegcluster_platform::observe::warnings::NodeWarning;
@@ -51,8 +50,8 @@ fn generated_secret(config: &ServeConfig) -> Result<Keyring, CredentialError> {
     if let Ok(replacement) = ClusterSecret::read_line(&file) {
         return Ok(Keyring::configured(replacement));
     }
-    let keyring = match &config.join {
-        Some(JoinConfig { entry: Entry::Invited(invitation), .. }) => Keyring::invited(invitation),
+    let keyring = match &config.entry {
+        Entry::Invited(invitation) => Keyring::invited(invitation),
         _ => Keyring::default(),
     };
     let secret = match stored_secret(&config.data_dir) {

@@ -6,7 +6,7 @@ use std::path::Path;
 use stegcluster_api::cluster::{ClusterStatus, NodeMode};
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::machine::{
-    ISOLATION_ADVICE, LEFTOVER_ADVICE, WSL_ADVICE, has_leftover_cluster, wrong_id,
+    ISOLATION_ADVICE, LEFTOVER_ADVICE, WSL_ADVICE, has_leftover_cluster, is_loopback, wrong_id,
 };
 use stegcluster_cluster::peer::addresses::Location;
 use stegcluster_cluster::replica::Replica;
@@ -28,7 +28,7 @@ pub struct Surroundings {
     pub is_founder: bool,
     /// All peers are in this machine's subnet, and nothing at all comes back from any of them.
     pub is_isolated: bool,
-    /// The value of `--join` that leads to this node, if it has no node list.
+    /// The value of `--join` that leads to this node, if it is a member.
     pub join_value: Option<String>,
 }
 
@@ -70,7 +70,7 @@ pub fn own_contacts(replica: &Replica) -> Vec<Contact> {
 /// Returns the likely reason why the node with this `status` works with no other node.
 pub fn diagnose(status: &ClusterStatus, seen: &Surroundings, data_dir: &Path) -> Option<String> {
     let own = status.own()?;
-    if let (Some(listed), None) = (&seen.listed_as, status.cluster_uuid) {
+    if let Some(listed) = &seen.listed_as {
         return Some(format!("this node is called {}, but {}", own.id, wrong_id(listed)));
     }
     if has_leftover_cluster(status) {
@@ -86,8 +86,8 @@ pub fn diagnose(status: &ClusterStatus, seen: &Surroundings, data_dir: &Path) ->
     if own.mode == NodeMode::Joining && own.term == 0 && !seen.is_founder {
         let address = Endpoint { host: own.ip.clone(), port: own.raft_port };
         return Some(format!(
-            "the cluster has admitted this node, but no leader has reached it at {address}. Open the \
-             ports {} and {} in this machine's firewall, or give another address with --listen",
+            "the cluster has admitted this node, but no leader has reached it at {address}. If `stegcluster \
+             status` on a member shows a quorum, open the ports {} and {} in this machine's firewall, or give another address with --listen",
             own.raft_port, own.http_port
         ));
     }
@@ -95,6 +95,7 @@ pub fn diagnose(status: &ClusterStatus, seen: &Surroundings, data_dir: &Path) ->
     let has_lost_members = others.peek().is_some() && others.all(|node| !node.responds);
     if let Some(join) = &seen.join_value
         && has_lost_members
+        && !is_loopback(own)
         && !status.quorum
         && own.faults.is_empty()
     {

@@ -23,7 +23,7 @@ use stegcluster_cluster::state::NodeState;
 use stegcluster_cluster::store::{Column, MemoryStore, Reader as _, Store, WriteDurability};
 use stegcluster_cluster::submit::ClusterLedger;
 use stegcluster_cluster::view::Member;
-use stegcluster_platform::config::{PeerConfig, ServeConfig, SnapshotConfig, Timings};
+use stegcluster_platform::config::{Entry, PeerConfig, ServeConfig, SnapshotConfig, Timings};
 use stegcluster_platform::datadir::DataDir;
 use stegcluster_platform::net;
 use stegcluster_platform::observe::log::LogFormat;
@@ -131,14 +131,14 @@ impl Host {
             raft_advertise: me.raft_addr,
             peers: (0..founders).filter(|other| *other != index).map(peer).collect(),
             data_dir: format!("/data/{}", me.name).into(),
-            other_ledger: None,
             is_temporary: false,
             restricting_settings: BTreeMap::new(),
             cover: None,
             solo_after: settings.solo_after,
             supervise: false,
             codec_threads: 1,
-            join: None,
+            hints: Vec::new(),
+            entry: if founders == 1 && index == 0 { Entry::Alone } else { Entry::Form },
             open: false,
             remote_admin: false,
             public_url: None,

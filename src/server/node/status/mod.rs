@@ -13,7 +13,6 @@ use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use stegcluster_api::cluster::{ClusterStatus, NodeCondition, NodeStatus};
 use stegcluster_api::ident::{NodeName, RaftId, Term};
-use stegcluster_cluster::ledger::membership::Membership;
 use stegcluster_cluster::peer::PeerError;
 use stegcluster_cluster::peer::link::Lane;
 use stegcluster_cluster::peer::routes::{Access, Routes};
@@ -372,17 +371,15 @@ impl StatusPublisher {
         }
     }
 
-    /// Returns the names and the HTTP and Raft addresses of all other nodes: members, and
-    /// configured nodes that are not members yet. Omits nodes that were removed.
+    /// Returns the names and the HTTP and Raft addresses of the other members. Until this node
+    /// knows any, it returns those of its node list.
     fn peer_addrs(&self) -> BTreeMap<NodeName, (String, String)> {
         let config = &self.replica.config;
         let view = self.replica.views.borrow();
         let members = view.members.iter().map(|it| (&it.name, &it.http_addr, &it.raft_addr));
-        let is_removed =
-            |name| non_members::membership(&self.replica, name) == Some(Membership::Removed);
-        let configured = config.nodes().filter(|(name, ..)| !is_removed(name));
-        // A member's addresses replace the configured ones.
-        let others = configured.chain(members).filter(|(name, ..)| **name != config.id);
+        let nodes: Vec<_> =
+            if view.members.is_empty() { config.nodes().collect() } else { members.collect() };
+        let others = nodes.into_iter().filter(|(name, ..)| **name != config.id);
         others.map(|(name, http, raft)| (name.clone(), (http.clone(), raft.clone()))).collect()
     }
 

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `LOCK` | locked by the running node; contains its process id |
 //! | `identity.json` | format, node name, instance, cluster and Raft id |
-//! | `admin.token` | the token for admin requests from the dashboard (`auth::access`) |
+//! | `admin.token` | the token for admin requests (`auth::access`) |
 //! | `bootstrap.json` | the Paxos acceptor state of the cluster bootstrap |
 //! | `cluster.secret` | the generated secret that authenticates peers, or the operator's replacement (`auth::keyring`) |
 //! | `settings.json` | the node's restrictions, ports and members (`config::saved`) |
@@ -68,7 +68,9 @@ pub const USER_NODES_PARENT: &str = "stegcluster";
 /// A directory at the root of a file system. A data directory that is a mount point may contain it.
 const LOST_AND_FOUND: &str = "lost+found";
 
-pub use copies::{copy, default_copy_path, old_copies, set_aside};
+pub use copies::{
+    START_OVER_INFIX, copy, default_copy_path, old_copies, set_aside, set_aside_dirs,
+};
 pub use owners::{check_access, check_owners, reject_other_user};
 pub use quarantine::QuarantinedDir;
 pub use salvage::CorruptDir;

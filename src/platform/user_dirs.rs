@@ -14,7 +14,7 @@ use stegcluster_api::cluster::split_addr;
 use stegcluster_api::ident::{ClusterUuid, NodeName};
 use stegcluster_api::machine::is_loopback_host;
 
-use crate::datadir::{DataDir, USER_NODES_PARENT};
+use crate::datadir::{DataDir, START_OVER_INFIX, USER_NODES_PARENT};
 
 /// The name of the data directory of a machine's first node.
 pub const FIRST_NODE_DIR: &str = "node";
@@ -22,6 +22,8 @@ pub const FIRST_NODE_DIR: &str = "node";
 pub const FURTHER_NODE_PREFIX: &str = "node-";
 /// At most this many files of the state directory are read.
 const REMEMBERED_MAX: usize = 256;
+/// In the state directory, this has a symbolic link to each directory that `start-over` has set aside.
+const SET_ASIDE_DIR: &str = "set-aside";
 
 /// Where this user's files are. A path is `None` if the environment has no home directory.
 #[derive(Debug, Clone, Default)]
@@ -55,6 +57,32 @@ impl UserDirs {
     pub fn data_dirs(&self) -> Vec<PathBuf> {
         let Some(parent) = &self.nodes else { return Vec::new() };
         [vec![parent.join(FIRST_NODE_DIR)], data_dirs_in(parent, FURTHER_NODE_PREFIX)].concat()
+    }
+
+    /// Remembers that `start-over` has set `dir` aside. Blocks on the disk.
+    ///
+    /// # Errors
+    /// The state directory cannot be written.
+    pub fn remember_set_aside(&self, dir: &Path) -> std::io::Result<()> {
+        let Some(state) = &self.state else { return Ok(()) };
+        let links = state.join(SET_ASIDE_DIR);
+        fs::create_dir_all(&links)?;
+        std::os::unix::fs::symlink(dir, links.join(crate::clock::uuid_v4().to_string()))
+    }
+
+    /// Returns the directories of [`Self::remember_set_aside`] that still exist, and all that were set aside
+    /// in the default place. Blocks on the disk.
+    pub fn set_aside(&self) -> Vec<PathBuf> {
+        let links = self.state.iter().flat_map(|state| entries(&state.join(SET_ASIDE_DIR)));
+        let is_old = |dir: &PathBuf| {
+            dir.file_name().is_some_and(|it| it.to_string_lossy().contains(START_OVER_INFIX))
+        };
+        let defaults = self.nodes.iter().flat_map(|parent| entries(parent)).filter(is_old);
+        links
+            .flat_map(fs::read_link)
+            .chain(defaults)
+            .filter(|dir| dir.try_exists().unwrap_or(true))
+            .collect()
     }
 
     /// Returns the files in the state directory and their nodes, the newest first. Blocks on the disk.
@@ -137,4 +165,23 @@ impl LocalNode {
 pub struct RememberedMembership {
     pub id: NodeName,
     pub cluster: ClusterUuid,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn directory_that_was_set_aside_is_listed_until_it_is_deleted() {
+        let home = tempfile::tempdir().unwrap();
+        let path = |name| home.path().join(name);
+        let user =
+            UserDirs { nodes: Some(path("nodes")), state: Some(path("state")), working: None };
+        let dirs = ["data/n1.old-1", "nodes/node-n2.old-1", "nodes/node"].map(path);
+        dirs.iter().for_each(|dir| fs::create_dir_all(dir).unwrap());
+        user.remember_set_aside(&dirs[0]).unwrap();
+        assert_eq!(user.set_aside(), dirs[..2]);
+        fs::remove_dir(&dirs[0]).unwrap();
+        assert_eq!(user.set_aside(), dirs[1..2]);
+    }
 }

@@ -95,6 +95,8 @@ pub fn run(args: &StartOverArgs) -> anyhow::Result<exit::Code> {
                 "The old data is now in {}. Keep it as long as its copies must be traced.\n",
                 old.escaped()
             ));
+            // A system service has no home. Its node still finds the directory beside its own.
+            let _ = user.remember_set_aside(&old);
             old_data_dirs.push(old.to_string_lossy().into_owned());
         }
     }

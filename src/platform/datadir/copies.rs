@@ -21,7 +21,8 @@ use crate::clock;
 const COPIES_FILE: &str = "copies.txt";
 /// The name of a copy is that of its data directory, one of these, and a Unix time in seconds.
 const RECOVER_INFIX: &str = ".before-recover-";
-const START_OVER_INFIX: &str = ".old-";
+/// Separates a directory's former name from the time at which `start-over` set it aside.
+pub const START_OVER_INFIX: &str = ".old-";
 const SECTOR_BYTES: usize = 4096;
 
 /// Returns the absolute paths of all old copies of the store that still exist: quarantine
@@ -45,6 +46,30 @@ pub fn old_copies(data_dir: &Path) -> io::Result<Vec<PathBuf>> {
     copies.extend(siblings.map(|entry| entry.path()).filter(is_copy));
     // A copy that this user may not access can still exist.
     Ok(copies.into_iter().filter(|path| path.try_exists().unwrap_or(true)).collect())
+}
+
+/// Returns the directories that `start-over` has set aside beside `data_dir`, the `others`, and the copies that
+/// `recover` made of them. They may have this ledger or an unrelated one. Blocks on the disk.
+///
+/// # Errors
+/// One of these directories, or their parent, cannot be read.
+pub fn set_aside_dirs(data_dir: &Path, others: Vec<PathBuf>) -> io::Result<BTreeSet<PathBuf>> {
+    let data_dir = data_dir.canonicalize()?;
+    let own = data_dir.file_name().unwrap_or_default().to_string_lossy();
+    let mut dirs = BTreeSet::from_iter(others);
+    for entry in data_dir.parent().unwrap_or(&data_dir).read_dir()? {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let Some((former, _)) = name.rsplit_once(START_OVER_INFIX) else { continue };
+        if former == own {
+            dirs.insert(entry.path());
+        }
+    }
+    dirs.remove(&data_dir);
+    for dir in dirs.clone().iter().filter(|dir| dir.is_dir()) {
+        dirs.extend(old_copies(dir)?.into_iter().filter(|copy| !copy.starts_with(dir)));
+    }
+    Ok(dirs)
 }
 
 fn prefix(data_dir: &Path, infix: &str) -> OsString {
@@ -149,6 +174,19 @@ fn copy_file(from: &File, mut to: File) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn set_aside_dirs_include_further_nodes_and_their_copies() {
+        let temp = tempfile::tempdir().unwrap();
+        let path = |name: &str| temp.path().canonicalize().unwrap().join(name);
+        for name in ["node", "node-n3", "node.old-1", "node-n2.old-1", "other", "other.old-1"] {
+            fs::create_dir(path(name)).unwrap();
+        }
+        copy(&path("node-n2.old-1"), &path("saved")).unwrap();
+        let expected = BTreeSet::from(["node.old-1", "node-n2.old-1", "saved"].map(path));
+        assert_eq!(set_aside_dirs(&path("node"), vec![path("node-n2.old-1")]).unwrap(), expected);
+        assert!(old_copies(&path("node")).unwrap().is_empty(), "a start warns about these");
+    }
 
     #[test]
     fn copies_are_listed_until_they_are_deleted() {

@@ -23,7 +23,8 @@ use stegcluster_cluster::replica::Replica;
 use stegcluster_cluster::store::{Batch, Column, StoreError, WriteDurability, load};
 use stegcluster_cluster::view::Member;
 use stegcluster_platform::clock;
-use stegcluster_platform::datadir::old_copies;
+use stegcluster_platform::datadir::{old_copies, set_aside_dirs};
+use stegcluster_platform::user_dirs::UserDirs;
 use tokio::sync::Notify;
 
 use crate::service::admin::AdminError;
@@ -176,14 +177,36 @@ impl Scrubber {
                 .map_or(ScrubProgress::Running, ScrubProgress::Blocked);
         }
         let dir = self.replica.config.data_dir.clone();
-        ScrubProgress::Blocked(match self.replica.rt.blocking(move || old_copies(&dir)).await {
-            Ok(copies) if copies.is_empty() => return ScrubProgress::Done,
-            Ok(copies) => {
-                let paths = copies.iter().map(|path| path.display()).join(", ");
-                format!("has old copies of its data; delete {paths}")
+        let user = UserDirs::of_this_process();
+        let list = move || {
+            std::io::Result::Ok((old_copies(&dir)?, set_aside_dirs(&dir, user.set_aside())?))
+        };
+        let (copies, set_aside) = match self.replica.rt.blocking(list).await {
+            Ok(dirs) => dirs,
+            Err(error) => {
+                let reason = format!(
+                    "cannot look for old copies ({error}); let it read its data directory and the parent"
+                );
+                return ScrubProgress::Blocked(reason);
             }
-            Err(error) => format!("cannot look for old copies of its data: {error}"),
-        })
+        };
+        let mut reasons = Vec::new();
+        if !copies.is_empty() {
+            let paths = copies.iter().map(|path| path.display()).join(", ");
+            reasons.push(format!("has old copies of its data; delete {paths}"));
+        }
+        if !set_aside.is_empty() {
+            let paths = set_aside.iter().map(|path| path.display()).join(", ");
+            reasons.push(format!(
+                "has data from before `start-over`; delete {paths}. If such a ledger never had the name, \
+                 move it elsewhere instead"
+            ));
+        }
+        if reasons.is_empty() {
+            ScrubProgress::Done
+        } else {
+            ScrubProgress::Blocked(reasons.join("; it also "))
+        }
     }
 
     /// Waits until every member has scrubbed its files, for all that this node has applied.

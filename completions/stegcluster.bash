@@ -1399,7 +1399,7 @@ _stegcluster() {
             return 0
             ;;
         stegcluster__subcmd__serve)
-            opts="-h --id --peers --listen --raft-listen --data-dir --local --init --join --invitation --config --cover --solo-after --timings --supervise --open --remote-admin --tokens --tls-dir --tls-ca --tls-cert --tls-key --cluster-secret-file --allow-less-protection --codec-threads --memory-mib --cover-cache-mib --log-format --log --set --print-config --supervised --exit-with-parent --unannounced --temporary --help"
+            opts="-h --id --peers --listen --raft-listen --data-dir --local --init --join --invitation --config --cover --solo-after --timings --supervise --open --tokens --tls-dir --tls-ca --tls-cert --tls-key --cluster-secret-file --allow-less-protection --codec-threads --memory-mib --cover-cache-mib --log-format --log --set --print-config --supervised --exit-with-parent --unannounced --temporary --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0

@@ -62,7 +62,8 @@ def start(cluster, node, binary, stop_signal):
 def export(node):
     """Reads the whole ledger. Returns the seconds that this took, and the number of bytes."""
     started, total = time.monotonic(), 0
-    with urllib.request.urlopen(f"{node.url}/admin/backup?consistency=stale", timeout=600) as response:
+    request = urllib.request.Request(f"{node.url}/admin/backup?consistency=stale", headers=node.admin_headers())
+    with urllib.request.urlopen(request, timeout=600) as response:
         while chunk := response.read(1 << 20):
             total += len(chunk)
     return time.monotonic() - started, total

@@ -110,6 +110,10 @@ class Node:
         self.process.kill()
         self.wait()
 
+    def admin_headers(self):
+        with open(os.path.join(self.data_dir, "admin.token")) as file:
+            return {"Authorization": f"Bearer {file.read().strip()}"}
+
     def status(self):
         try:
             code, body = fetch(f"{self.url}/api/v1/status", timeout=2)

@@ -81,7 +81,7 @@ def template(node, binary, directory):
     """Marks a copy, and returns its record as a format string."""
     mark = [binary, "mark", PHOTO, "--for=first", f"--out={directory}", f"--servers={node.url}"]
     subprocess.run(mark, check=True, stdout=subprocess.DEVNULL)
-    record = json.loads(fetch(f"{node.url}/admin/backup")[1].splitlines()[1])
+    record = json.loads(fetch(f"{node.url}/admin/backup", headers=node.admin_headers())[1].splitlines()[1])
     del record["pdq"], record["mark"]["thumbnail"]
     record.update(id="r%(number)09d", time_ms="TIME", cover_sha256="%(cover)s", stego_sha256="%(copy)s")
     record["mark"].update({"id": "%(copy).16s", "for": "%(name)s", "title": "%(image)s.jpg"})
@@ -96,7 +96,7 @@ def seed(node, record, size):
 
     def post(first):
         body = "\n".join(map(line, range(first, first + BATCH))).encode()
-        code, response = fetch(f"{node.url}/admin/backup/restore", body, timeout=120)
+        code, response = fetch(f"{node.url}/admin/backup/restore", body, node.admin_headers(), timeout=120)
         if code != 200 or json.loads(response)["added"] != BATCH:
             raise SystemExit(f"cannot add records: {code} {response[:300]}")
 

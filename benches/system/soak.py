@@ -56,7 +56,7 @@ RUNTIME_THREADS_MAX = 64
 def inject(node, body, path="/admin/faults"):
     code, response = fetch(
         node.url + path, data=json.dumps(body).encode(),
-        headers={"Content-Type": "application/json"},
+        headers=node.admin_headers(),
     )
     if code != 200:
         raise SystemExit(f"{node.name}: {path} {body}: {code} {response[:200]}")
@@ -197,8 +197,7 @@ class Soak:
             inject(restartable, {"action": "disk-full", "duration_ms": 1500})
             self.watch(2)
         else:
-            fetch(any_node.url + "/admin/transfer-leader", data=b"{}",
-                  headers={"Content-Type": "application/json"})
+            fetch(any_node.url + "/admin/transfer-leader", data=b"{}", headers=any_node.admin_headers())
 
     def inject_faults_until(self, elapsed_s):
         while self.elapsed() < elapsed_s:

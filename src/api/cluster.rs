@@ -92,15 +92,11 @@ pub struct ClusterStatus {
     /// since. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost_data: Vec<NodeName>,
-    /// The Raft addresses at which other members have proven themselves within the last seconds. Only
-    /// for the node itself.
-    #[serde(skip)]
-    pub proven_addrs: Vec<String>,
 }
 
 /// The authentication that a node requires.
-/// - `open`: No token, except for admin requests. Unless the node runs with `--open`, only members
-///   and local clients get records and watermarks.
+/// - `open`: No token, except for admin requests. Unless the node runs with `--open`, only clients
+///   on its own machine get records and watermarks.
 /// - `tokens`: A bearer token with each request.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
@@ -558,7 +554,7 @@ pub struct NodeReport {
     /// Where the node reads the secret that encrypts the keys in backups.
     pub secret_file: String,
     /// The shell command that starts the node again. Null if its own supervisor restarts it, and for a
-    /// client that is neither on a machine of the cluster nor has an admin token.
+    /// client that is neither on the node's machine nor has an admin token.
     #[schema(required)]
     pub start_command: Option<String>,
     /// Free space for the node's user on the file system of the data directory. `disk_bytes` is the

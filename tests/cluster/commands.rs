@@ -73,13 +73,8 @@ fn only_root_and_the_nodes_user_may_administer_and_drills_leave_all_nodes_runnin
             1,
             &["--allow-outage"],
         );
-        // This is how nginx forwards a request by default.
-        machines.check(
-            "n3",
-            "curl -s --http1.0 -d {} localhost:8081/admin/restore",
-            0,
-            &["forbidden"],
-        );
+        // Even root needs the token.
+        machines.check("n3", "curl -s -d {} localhost:8081/admin/restore", 0, &["forbidden"]);
 
         let seeds = format!("--servers {}:1,{}:9100", address(0), address(1));
         machines.wait("n1", &format!("stegcluster status {seeds}"), 0, &["can lose 1"]);

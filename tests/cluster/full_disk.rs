@@ -127,6 +127,7 @@ fn node_that_starts_on_a_full_disk_waits_for_space() {
         return;
     };
     cluster.nodes[0].data_dir = tmpfs.0.join("n1");
+    cluster.nodes[0].client = cluster.nodes[0].client.with_data_dir(&tmpfs.0.join("n1"));
     let mut acknowledged = BTreeSet::new();
     // The first start fails at the lock file, at the identity, and in the new store. Later starts
     // fail in the store's recovery.
@@ -163,6 +164,7 @@ fn erasure_waits_for_the_space_that_it_needs() {
         return;
     };
     cluster.nodes[0].data_dir = tmpfs.0.join("n1");
+    cluster.nodes[0].client = cluster.nodes[0].client.with_data_dir(&tmpfs.0.join("n1"));
     cluster.start(0);
     cluster.wait_healthy();
     mark(&cluster.nodes[0].client, NAME);

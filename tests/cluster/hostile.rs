@@ -56,7 +56,7 @@ fn form_head(length: usize) -> String {
 const PART: &str = "--B\r\nContent-Disposition: form-data; name=\"file\"\r\n\r\n";
 
 /// Returns the test cases as (name, request, expected status).
-fn cases() -> Vec<(&'static str, Vec<u8>, u16)> {
+fn cases(bearer: &str) -> Vec<(&'static str, Vec<u8>, u16)> {
     let long = |bytes: usize| "a".repeat(bytes);
     let many = "x-y: z\r\n".repeat(limits::HEADERS_MAX + 1);
     let chunked = "POST /api/trace HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\
@@ -126,12 +126,12 @@ fn cases() -> Vec<(&'static str, Vec<u8>, u16)> {
     ];
     let mut deep = "[".repeat(100_000);
     deep.insert_str(0, &format!(
-        "POST /admin/fail HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-length: {}\r\n\r\n", 100_000
+        "POST /admin/fail HTTP/1.1\r\nauthorization: {bearer}\r\nhost: localhost\r\nconnection: close\r\ncontent-length: {}\r\n\r\n", 100_000
     ));
     cases.push(("JSON of 100 kB on an admin route", deep, 413));
     let nested = "[".repeat(10_000);
     cases.push(("JSON nested 10,000 deep", format!(
-        "POST /admin/fail HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-length: 10000\r\n\r\n{nested}"
+        "POST /admin/fail HTTP/1.1\r\nauthorization: {bearer}\r\nhost: localhost\r\nconnection: close\r\ncontent-length: 10000\r\n\r\n{nested}"
     ), 400));
     cases.into_iter().map(|(name, request, status)| (name, request.into_bytes(), status)).collect()
 }
@@ -141,7 +141,7 @@ fn malformed_requests_are_rejected_and_the_node_keeps_serving() {
     let cluster = Cluster::formed(1, &[]);
     let node = &cluster.nodes[0];
     let mut failures = Vec::new();
-    for (name, request, expected) in cases() {
+    for (name, request, expected) in cases(&crate::admin_origin::bearer(node)) {
         let (status, response) = send(node.http_port, &request);
         if status != expected {
             let response: String = response.chars().take(200).collect();

@@ -170,7 +170,8 @@ fn assert_only_a_valid_invitation_admits(machines: &Machines, used: &str) {
 
 fn assert_stranger_gets_no_names(machines: &Machines) {
     machines.check("n2", "stegcluster mark photo.jpg --for Ida --out copies", 0, &["Ida"]);
-    machines.check("n3", "stegcluster records list --servers 10.0.0.1", 0, &["Ida"]);
+    machines.check("n3", "stegcluster records list", 0, &["Ida"]);
+    machines.check("n3", "curl -s 10.0.0.1:8081/api/v1/records", 0, &["leave out --servers"]);
     let on_stranger = |command: &str, code, part| {
         machines.check("n4", &format!("stegcluster {command} --servers 10.0.0.1"), code, &[part])
     };
@@ -188,14 +189,15 @@ fn assert_stranger_gets_no_names(machines: &Machines) {
     on_stranger("embed note.txt --out note.png", 0, "is not encrypted");
     on_stranger("extract note.png --out -", 0, "meet at noon");
 
-    // Only a member's machine learns that a cover was used before, and how a node was started.
+    // Only the node's own machine learns that a cover was used before, and how a node was started.
     let embed = "curl -s -H 'Accept: application/json' -F file=x -F cover=@photo.jpg \
                  -F 'passphrase=five random words are better' 10.0.0.1:8081/api/v1/embed";
     let script = format!(
         r#"{embed} >/dev/null; {embed} | jq '[.warnings[].code] | any(. == "cover_reused")'
            curl -s 10.0.0.1:8081/cluster/node | jq '.start_command != null'"#
     );
-    machines.check("n2", &script, 0, &["true true"]);
+    machines.check("n1", &script, 0, &["true true"]);
+    machines.check("n2", &script, 0, &["false false"]);
     machines.check("n4", &script, 0, &["false false"]);
 }
 
@@ -312,10 +314,8 @@ fn laptops_follow_new_addresses_and_a_guest_inherits_no_rights(
 
     let read =
         format!("curl -so /dev/null -w '%{{http_code}}' {}:8081/api/v1/records", address(22));
-    machines.check("n3", &read, 0, &["200"]);
-    machines.lan().set_link(2, "down");
-    machines.set_address("n4", &address(21));
-    machines.wait_for_output("n4", &read, "403");
+    machines.check("n1", &read, 0, &["200"]);
+    machines.check("n3", &read, 0, &["403"]);
 }
 
 fn cluster_forms_despite_a_vpn_and_a_bridge_and_grows_while_a_member_sleeps(
@@ -464,10 +464,11 @@ fn local_cluster_leaves_nothing_behind_and_kept_data_is_named_as_a_leftover() {
         let files = "find . -type f ! -name log ! -name photo.jpg ! -name .environment | wc -l";
         assert!(machines.run("n1", "mkdir tmp; TMPDIR=$PWD/tmp").status.success());
         machines.start_node("n1", "stegcluster serve --local 3 --open >>log");
-        machines.wait_for_output("n1", "cat log", "http://127.0.0.1:8081/#token=");
-        // The link's token is that of every node.
-        let tokens = "{ sed -n 's/.*#token=//p' log; cat tmp/*/n?/admin.token; } | uniq -c";
-        assert!(machines.transcript("n1", tokens).text.trim().starts_with("4 "));
+        machines.wait_for_output("n1", "cat log", "http://127.0.0.1:8081/");
+        // All nodes have one token, and no log has it.
+        let tokens = "cat tmp/*/n?/admin.token | uniq -c";
+        assert!(machines.transcript("n1", tokens).text.trim().starts_with("3 "));
+        machines.check("n1", "grep -rFf tmp/*/n1/admin.token --include='*log' .", 1, &[]);
         let mark = "stegcluster mark photo.jpg --for press --out - 2>&1 >/dev/null";
         machines.check("n1", mark, 0, &["this cluster is temporary"]);
         machines.check("n1", "stegcluster status", 0, &["anybody who reaches the client port"]);

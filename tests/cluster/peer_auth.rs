@@ -36,7 +36,7 @@ fn start_fleet(plan: FleetConfig) -> (Fleet, Client) {
     let mut fleet = Fleet::new(plan, &StopSignal::new()).unwrap();
     fleet.start_all().unwrap();
     fleet.wait_formed(TIMEOUT, &StopSignal::new()).unwrap();
-    let client = Client::new(fleet.servers().clone(), RetryPolicy::default(), StopSignal::new());
+    let client = Client::new(fleet.admin_servers(), RetryPolicy::default(), StopSignal::new());
     (fleet, client)
 }
 

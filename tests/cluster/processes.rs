@@ -88,12 +88,13 @@ fn child_of(parent: u32) -> Option<Pid> {
 
 #[test]
 fn faults_work_on_process_1() {
-    let Some(mut cluster) = containers(3, &["remote_admin=true"]) else { return };
+    let Some(mut cluster) = containers(3, &[]) else { return };
     let servers = format!("--servers=127.0.0.1:{}", cluster.nodes[0].http_port);
+    let token = format!("--token-file={}/admin.token", cluster.nodes[0].data_dir.display());
     let faults = [("freeze", None), ("crash", Some(137)), ("term", Some(6))];
     for (signal, code) in faults {
         let leader = cluster.wait_healthy();
-        let args = ["kill-leader", &servers, "--signal", signal].map(str::to_owned);
+        let args = ["kill-leader", &servers, &token, "--signal", signal].map(str::to_owned);
         let output = command(&args).output().unwrap();
         assert!(output.status.success(), "{signal}: {output:?}");
         if code.is_some() {

@@ -130,7 +130,7 @@ fn nodes_may_move_or_swap_addresses_while_the_others_keep_running() {
         for (index, node) in cluster.nodes[..count].iter_mut().enumerate() {
             (node.http_port, node.raft_port) =
                 if swap { old[(index + 1) % count] } else { (free_port(), free_port()) };
-            node.client = Client::new(&node.host.ip, node.http_port);
+            node.client = Client::new(&node.host.ip, node.http_port).with_data_dir(&node.data_dir);
         }
         (0..count).for_each(|index| cluster.start(index));
         cluster.wait_healthy();

@@ -114,7 +114,8 @@ fn no_secret_is_found_in_logs_data_metrics_records_or_errors() {
         Client::new("127.0.0.1", port.parse().unwrap())
     };
     let copy = crate::watermarks::mark(&client(0).with_timeout(TIMEOUT * 4), "anna");
-    let key = exercise_watermark_key(&client(0), &mut outputs);
+    let key =
+        exercise_watermark_key(&client(0).with_data_dir(&fleet.dir().join("n1")), &mut outputs);
     for number in 0..fleet.len() {
         outputs.extend(exercise_node(number, &client(number)));
     }

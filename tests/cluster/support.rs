@@ -161,12 +161,19 @@ pub struct Client {
     base: String,
     /// The `Authorization` header of every request.
     authorization: Option<String>,
+    /// Without `authorization`, admin requests get the `admin.token` of this directory.
+    data_dir: Option<PathBuf>,
 }
 
 impl Client {
     pub fn new(ip: &str, http_port: u16) -> Self {
         let base = format!("http://{ip}:{http_port}");
-        Self { agent: agent(TIMEOUT), base, authorization: None }
+        Self { agent: agent(TIMEOUT), base, authorization: None, data_dir: None }
+    }
+
+    /// Returns a client whose admin requests have the token of the node in `data_dir`.
+    pub fn with_data_dir(&self, data_dir: &Path) -> Self {
+        Self { data_dir: Some(data_dir.to_owned()), ..self.clone() }
     }
 
     /// Returns a client with this request timeout.
@@ -180,11 +187,22 @@ impl Client {
     }
 
     pub fn without_token(&self) -> Self {
-        Self { authorization: None, ..self.clone() }
+        Self { authorization: None, data_dir: None, ..self.clone() }
     }
 
-    fn auth_headers(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.authorization.iter().map(|token| ("authorization", token.as_str()))
+    /// Returns `headers`, and the `Authorization` header for `path` if there is one.
+    fn all_headers<'a>(&self, path: &str, headers: &[(&'a str, &str)]) -> Vec<(&'a str, String)> {
+        let mut all: Vec<_> =
+            headers.iter().map(|&(name, value)| (name, value.to_owned())).collect();
+        if let Some(authorization) = &self.authorization {
+            all.push(("authorization", authorization.clone()));
+        } else if (path.starts_with("/admin/") || path.starts_with("/api/ledger"))
+            && let Some(dir) = &self.data_dir
+            && let Ok(token) = fs::read_to_string(dir.join("admin.token"))
+        {
+            all.push(("authorization", format!("Bearer {}", token.trim())));
+        }
+        all
     }
 
     /// Injects a fault into the node. `request` is the body of `/admin/fail`.
@@ -212,7 +230,7 @@ impl Client {
     ) -> Result<Reply, String> {
         let mut request =
             http::Request::builder().method(method).uri(format!("{}{path}", self.base));
-        for (name, value) in headers.iter().copied().chain(self.auth_headers()) {
+        for (name, value) in self.all_headers(path, headers) {
             request = request.header(name, value);
         }
         read(self.agent.run(request.body(()).unwrap()))
@@ -222,7 +240,7 @@ impl Client {
     pub fn stream(&self, path: &str, headers: &[(&str, &str)]) -> ureq::BodyReader<'static> {
         let request = self.agent.get(format!("{}{path}", self.base));
         let mut request = request.config().timeout_global(None).build();
-        for (name, value) in headers.iter().copied().chain(self.auth_headers()) {
+        for (name, value) in self.all_headers(path, headers) {
             request = request.header(name, value);
         }
         let response = request.call().unwrap();
@@ -232,7 +250,7 @@ impl Client {
 
     pub fn post(&self, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Result<Reply, String> {
         let mut request = self.agent.post(format!("{}{path}", self.base));
-        for (name, value) in headers.iter().copied().chain(self.auth_headers()) {
+        for (name, value) in self.all_headers(path, headers) {
             request = request.header(name, value);
         }
         read(request.send(body))
@@ -459,7 +477,7 @@ impl Cluster {
                 host: host.clone(),
                 http_port,
                 raft_port: free_port(),
-                client: Client::new(&host.ip, http_port),
+                client: Client::new(&host.ip, http_port).with_data_dir(&dir.path().join(&name)),
                 data_dir: dir.path().join(&name),
                 log: dir.path().join(format!("{name}.log")),
                 env: Vec::new(),

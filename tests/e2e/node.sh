@@ -1,5 +1,5 @@
 # Starts a node for a test script: . tests/e2e/node.sh BINARY
-# Sets `url`, the node's process id `node`, and the temporary directory `dir` with its `log`. The
+# Sets `url`, the admin `token`, the node's process id `node`, and the temporary directory `dir` with its `log`. The
 # node and the directory are removed when the script exits.
 # shellcheck shell=bash
 
@@ -17,3 +17,11 @@ XDG_STATE_HOME=$dir "$1" serve --listen "127.0.0.1:$client" --raft-listen "127.0
   --data-dir "$dir/n1" >"$dir/log" 2>&1 &
 node=$!
 trap 'kill "$node" 2>/dev/null || true; wait "$node" 2>/dev/null || true; rm -rf "$dir"' EXIT
+
+deadline=$((SECONDS + 60))
+until "$1" status --servers "$url" >/dev/null 2>&1; do
+  [ "$SECONDS" -lt "$deadline" ] || { echo 'the node did not start:' >&2; tail -5 "$dir/log" >&2; exit 1; }
+  sleep 0.1
+done
+# shellcheck disable=SC2034 # for the script that reads this file
+token=$(cat "$dir/n1/admin.token")

@@ -49,7 +49,7 @@ def two_megapixels(image):
 
 def real_record(node, copy):
     """Returns a record with the fields that only a backup has."""
-    lines = nodes.fetch(f"{node.url}/admin/backup")[1].splitlines()
+    lines = nodes.fetch(f"{node.url}/admin/backup", headers=node.admin_headers())[1].splitlines()
     return next(record for record in map(json.loads, lines) if record.get("id") == copy.record)
 
 
@@ -81,7 +81,7 @@ def restore(node, records):
     """Adds records as a restore does, and waits until the node's compactions are over."""
     while batch := list(itertools.islice(records, BATCH)):
         lines = "\n".join(map(json.dumps, batch)).encode()
-        status, body = nodes.fetch(f"{node.url}/admin/backup/restore", lines, timeout=120)
+        status, body = nodes.fetch(f"{node.url}/admin/backup/restore", lines, node.admin_headers(), timeout=120)
         if status != 200 or json.loads(body)["added"] != len(batch):
             raise SystemExit(f"cannot add records: {status} {body[:300]}")
     wait_until_idle(node)

@@ -97,7 +97,8 @@ def ledger(options, binary, directory):
 def operations(options, cluster, binary):
     node = cluster.nodes[0]
     started_s = time.monotonic()
-    with urllib.request.urlopen(f"{node.url}/admin/backup", timeout=600) as response:
+    request = urllib.request.Request(f"{node.url}/admin/backup", headers=node.admin_headers())
+    with urllib.request.urlopen(request, timeout=600) as response:
         response.read(1)
         first_s = time.monotonic() - started_s
         while response.read(1 << 20):

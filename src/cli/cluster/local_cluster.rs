@@ -1,6 +1,7 @@
 //! `stegcluster serve --local N`: runs a supervised cluster on this machine, until Ctrl-C.
 
 use std::ffi::OsString;
+use std::io::IsTerminal as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use anyhow::{Result, bail, ensure};
 use stegcluster_api::ident::counted;
 use stegcluster_ops::client::StopSignal;
 use stegcluster_ops::fleet::{Fleet, FleetConfig, FleetError, FleetKind};
+use stegcluster_platform::auth::access::LOCAL_TOKEN_FILE;
 use stegcluster_platform::datadir::IDENTITY_FILE;
 use stegcluster_platform::local_node;
 
@@ -78,8 +80,14 @@ fn watch(fleet: &mut Fleet, stop: &StopSignal) -> Result<()> {
 /// this machine.
 fn instructions(fleet: &Fleet, token: &str, has_neighbours: bool) -> String {
     let first = fleet.servers().nth(0);
+    let link = if std::io::stdout().is_terminal() {
+        format!("{first}/#token={token}")
+    } else {
+        let file = fleet.dir().join("n1").join(LOCAL_TOKEN_FILE);
+        format!("{first}/\nIts buttons need the token in {}", file.escaped())
+    };
     let mut text = format!(
-        "A cluster of {} runs on this machine. This link opens its dashboard:\n  {first}/#token={token}\n\n\
+        "A cluster of {} runs on this machine. This link opens its dashboard:\n  {link}\n\n\
          Try this in another terminal:\n",
         counted(fleet.len(), "node")
     );

@@ -135,13 +135,9 @@ pub struct ServeArgs {
     #[arg(long)]
     supervise: bool,
     /// Without tokens, let anyone who reaches the client port read records, mark and trace. By
-    /// default only clients on the machines of the cluster may
+    /// default only clients on the node's own machine may
     #[arg(long)]
     open: bool,
-    /// Accept admin requests (kill-leader, failover-drill, members) from anyone who can reach the
-    /// client port. This includes --open. Use it only for drills in a trusted network
-    #[arg(long)]
-    remote_admin: bool,
     /// Require client tokens. The file has one ROLE NAME TOKEN per line, where ROLE is monitor,
     /// read, embed or admin. TOKEN may be sha256: and its hash. The file is reloaded when it
     /// changes
@@ -252,7 +248,6 @@ impl ServeArgs {
             ("--log-format", key::LOG_FORMAT, self.log_format.as_deref()),
             ("--log", key::LOG_FILTER, self.log.as_deref()),
             ("--supervise", key::SUPERVISE, switch(self.supervise)),
-            ("--remote-admin", key::REMOTE_ADMIN, switch(self.remote_admin)),
             (
                 "--allow-less-protection",
                 key::ALLOW_LESS_PROTECTION,

@@ -229,7 +229,7 @@ fn fault_note(node: &NodeStatus) -> Option<StyledLine> {
         note +=
             &format!(", which drops its traffic {}", node.cut_links.iter().map(link).join(" and "));
     }
-    Some((note + "; POST /admin/faults/end ends that", Style::Warning))
+    Some((note + "; POST /admin/faults/end with an admin token ends that", Style::Warning))
 }
 
 /// Returns the warnings and errors to print below the table.

@@ -280,7 +280,9 @@ fn node_health(probe: &NodeProbe, findings: &mut Findings) {
         findings.problem(format!("health of {name}"), condition, advice);
     }
     if own.mode == NodeMode::Faulted || !own.faults.is_empty() {
-        let advice = format!("POST /admin/faults/end on {name} clears injected faults");
+        let advice = format!(
+            "press Restore in the dashboard, or POST /admin/faults/end on {name} with an admin token"
+        );
         findings.problem(format!("health of {name}"), "a fault is injected", advice);
     }
     if probe.status.as_ref().is_ok_and(|status| status.refused) {

@@ -178,7 +178,6 @@ impl Fleet {
     }
 
     /// Like [`Self::servers`], with the admin token of each node that has started at least once.
-    /// Without that token, only a node on Linux accepts admin requests from its own user.
     pub fn admin_servers(&self) -> Servers {
         let relay = |(node, server): (&FleetNode, &Server)| {
             let file = self.dir.join(node.name.as_str()).join(LOCAL_TOKEN_FILE);

@@ -24,8 +24,8 @@ use stegcluster_api::limits::TOKENS_FILE_BYTES_MAX;
 use super::tokens::TokenTable;
 use crate::observe::warnings::Warnings;
 
-/// The file in the data directory with the local admin token. Without a tokens file, browsers and
-/// remote hosts need this token for admin requests.
+/// The file in the data directory with the local admin token. Without a tokens file, every admin
+/// request needs this token.
 pub const LOCAL_TOKEN_FILE: &str = "admin.token";
 /// Length of a generated token: 256 random bits.
 const TOKEN_BYTES: usize = 32;

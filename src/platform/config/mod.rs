@@ -72,8 +72,6 @@ pub struct ServeConfig {
     pub supervise: bool,
     /// Without tokens, serve records and watermarks to every address.
     pub open: bool,
-    /// Accept admin requests (`/admin/...`) from other machines too.
-    pub remote_admin: bool,
     /// The URL under which a reverse proxy serves this node.
     pub public_url: Option<String>,
     /// The file with client tokens and roles. If `None`, a client's address decides its rights.

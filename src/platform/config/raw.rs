@@ -63,8 +63,7 @@ settings! {
     COVER = "cover": "Default cover image, for requests that include none.";
     SOLO_AFTER = "solo_after": "Time without a quorum before the node enters solo mode, such as 5s, or never.";
     SUPERVISE = "supervise": "Restart the node when it crashes: true or false.";
-    OPEN = "open": "Without tokens, serve records, mark and trace to every address, not only to local clients and members: true or false.";
-    REMOTE_ADMIN = "remote_admin": "Accept admin requests (/admin/...) from other machines: true or false.";
+    OPEN = "open": "Without tokens, serve records, mark and trace to every address, not only to the node's own machine: true or false.";
     PUBLIC_URL = "public_url": "URL under which a reverse proxy serves the nodes, such as https://example.com/steg/. The node accepts this host name, and pages from it.";
     TOKENS = "tokens": "File with the clients' tokens, one ROLE NAME TOKEN per line. TOKEN may be sha256: and the hash of the token.";
     TLS_DIR = "tls.dir": "Directory with ca.pem, node.pem and node.key, as created by `stegcluster certs`.";
@@ -537,7 +536,7 @@ log: {format: json, filter: debug}
             (
                 "cluster: x\nlisten_on: y\n",
                 "c.yaml line 2: unknown key `listen_on`; known here: cluster, id, listen, raft_listen, \
-                 nodes, init, join, invitation, data_dir, cover, solo_after, supervise, open, remote_admin, public_url, tokens, tls, secret_file, allow_less_protection, core_dumps, codec_threads, memory_mib, cover_cache_mib, queue_timeout_s, connections_max, connections_per_client_max, log, timings, snapshots",
+                 nodes, init, join, invitation, data_dir, cover, solo_after, supervise, open, public_url, tokens, tls, secret_file, allow_less_protection, core_dumps, codec_threads, memory_mib, cover_cache_mib, queue_timeout_s, connections_max, connections_per_client_max, log, timings, snapshots",
             ),
             (
                 "log:\n  colour: red\n",

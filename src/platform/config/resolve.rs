@@ -220,7 +220,6 @@ pub fn resolve(layers: &Layers) -> Result<ResolvedConfig> {
         solo_after,
         supervise: merge.get(key::SUPERVISE, "false", parse_bool)?,
         open: merge.get(key::OPEN, "false", parse_bool)?,
-        remote_admin: merge.get(key::REMOTE_ADMIN, "false", parse_bool)?,
         public_url: merge.get(key::PUBLIC_URL, "", public_url)?,
         tokens: merge.path(key::TOKENS)?,
         security: merge.security()?,

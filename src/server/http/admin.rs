@@ -15,8 +15,8 @@ use super::error::HttpError;
 use super::filters::{self, AdminRequest};
 use super::forms::Binary;
 use super::{HttpResult, multipart, reply};
-use crate::service::admin::{AdminError, AdminOp};
-use crate::service::{ServiceError, WorkKind};
+use crate::service::WorkKind;
+use crate::service::admin::AdminOp;
 
 /// Restores records from a backup.
 ///
@@ -136,7 +136,7 @@ pub async fn form(admin: AdminRequest, request: FormClusterRequest) -> HttpResul
 /// member, if it is the leader, or if the remaining reachable voters are not a majority.
 #[utoipa::path(
     post, path = "/admin/members", tag = "Admin", request_body = MembersRequest,
-    responses((status = 200, description = "Done.", body = AdminResponse), (status = 307)),
+    responses((status = 200, description = "Done.", body = AdminResponse)),
 )]
 pub async fn members(admin: AdminRequest, request: MembersRequest) -> HttpResult {
     execute(admin, AdminOp::Members(request)).await
@@ -145,13 +145,13 @@ pub async fn members(admin: AdminRequest, request: MembersRequest) -> HttpResult
 /// Invites a new node.
 ///
 /// Responds with an `invitation` for `stegcluster serve --join`. It works once, and ends an earlier
-/// one for the same name. Its holder gets the cluster's secret, so `--remote-admin` does not open
-/// this route. An invitation in a member's name brings that node back after it has
+/// one for the same name. Its holder gets the cluster's secret.
+/// An invitation in a member's name brings that node back after it has
 /// lost its data. Responds with 400 if that member runs, or if the nodes have certificates, a
 /// secret file or tokens.
 #[utoipa::path(
     post, path = "/admin/invite", tag = "Admin", request_body = InviteRequest,
-    responses((status = 200, description = "Done.", body = AdminResponse), (status = 307), (status = 500)),
+    responses((status = 200, description = "Done.", body = AdminResponse), (status = 500)),
 )]
 pub async fn invite(admin: AdminRequest, mut request: InviteRequest) -> HttpResult {
     if let Some(sha256) = request.program_sha256.take() {
@@ -168,43 +168,25 @@ pub async fn invite(admin: AdminRequest, mut request: InviteRequest) -> HttpResu
 /// 503 the leader is unchanged, unless the message states otherwise.
 #[utoipa::path(
     post, path = "/admin/transfer-leader", tag = "Admin", request_body = Option<TransferRequest>,
-    responses((status = 200, description = "Done.", body = AdminResponse), (status = 307)),
+    responses((status = 200, description = "Done.", body = AdminResponse)),
 )]
 pub async fn transfer_leader(admin: AdminRequest, request: TransferRequest) -> HttpResult {
     execute(admin, AdminOp::TransferLeader(request)).await
 }
 
-/// Executes an operation. Redirects to the leader on [`AdminError::NotLeader`].
+/// Executes an operation. The node forwards it if it is for the leader or for another node.
 async fn execute(admin: AdminRequest, operation: AdminOp) -> HttpResult {
-    let node = &admin.service.deps().node;
-    match admin.service.execute(operation, admin.by).await {
-        Ok(outcome) => {
-            let mut response = reply::ok(&AdminResponse {
-                node: outcome.by.unwrap_or_else(|| node.clone()),
-                done: outcome.message,
-                acts_after_ms: outcome.acts_after_ms,
-                transfer: outcome.transfer,
-                invitation: outcome.invitation,
-                join: outcome.join,
-            });
-            if let Some(guard) = outcome.write_guard {
-                response.extensions_mut().insert(guard);
-            }
-            Ok(response)
-        }
-        Err(ServiceError::Admin(AdminError::NotLeader)) => {
-            let status = admin.service.status();
-            // A node that has just lost the leadership must not redirect clients to itself.
-            let is_remote = status.leader_id.as_ref() != Some(node);
-            let address = if is_remote { status.leader_address.clone() } else { None };
-            let target = address.as_ref().zip(admin.redirect_path);
-            Err(HttpError::NotLeader {
-                leader: status.leader_id.clone(),
-                // A URL without a scheme uses the scheme of the request (RFC 3986, section 4.2).
-                redirect: target.map(|(address, path)| format!("//{address}{}", path.as_str())),
-                address,
-            })
-        }
-        Err(error) => Err(error.into()),
+    let outcome = admin.service.execute(operation, admin.by).await?;
+    let mut response = reply::ok(&AdminResponse {
+        node: outcome.by.unwrap_or_else(|| admin.service.deps().node.clone()),
+        done: outcome.message,
+        acts_after_ms: outcome.acts_after_ms,
+        transfer: outcome.transfer,
+        invitation: outcome.invitation,
+        join: outcome.join,
+    });
+    if let Some(guard) = outcome.write_guard {
+        response.extensions_mut().insert(guard);
     }
+    Ok(response)
 }

@@ -1,42 +1,31 @@
 //! Checks each request before routing: its origin ([`check_origin`]) and its token ([`authorize`]).
 
-use std::net::{IpAddr, SocketAddr};
-
 use http::header::{AUTHORIZATION, COOKIE, HOST, HeaderMap};
 use http::request::Parts;
 use http::uri::Authority;
 use http::{Method, Uri, Version};
-use stegcluster_api::cluster::ClusterStatus;
 use stegcluster_api::ident::TokenName;
 use stegcluster_platform::auth::access::{Principal, Role};
 use stegcluster_platform::config::ServeConfig;
-use stegcluster_platform::net::{dns, tcp_table};
 
 use super::error::HttpError;
 use super::origin::{self, Origin};
 use super::{ClientService, ServerState};
 use crate::service::Clearance;
 
-/// What a node without tokens serves to an address that is neither local nor a member's.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+/// What a node without tokens serves to another machine.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exposure {
     /// No route for which `is_private` is true.
     Private,
     /// All but admin requests.
     Open,
-    /// All but invitations.
-    RemoteAdmin,
 }
 
 impl Exposure {
     /// Returns the exposure of a node with this `config`.
     pub fn of(config: &ServeConfig) -> Self {
-        match config {
-            ServeConfig { tokens: Some(_), .. } => Self::Private,
-            ServeConfig { remote_admin: true, .. } => Self::RemoteAdmin,
-            ServeConfig { open: true, .. } => Self::Open,
-            _ => Self::Private,
-        }
+        if config.open && config.tokens.is_none() { Self::Open } else { Self::Private }
     }
 }
 
@@ -63,13 +52,13 @@ fn segments(path: &str) -> (Option<&str>, Option<&str>) {
     }
 }
 
-/// Returns true if a node without tokens serves `path` only to local clients and members.
+/// Returns true if a node without tokens serves `path` only to its own machine.
 pub(super) fn is_private(path: &str) -> bool {
     matches!(segments(path), (Some("api"), Some(route)) if !NAMELESS_ROUTES.contains(&route))
 }
 
 /// Returns the role that a route requires, or `None` if the route is public. Without a token file,
-/// the client's address decides instead.
+/// only admin routes always need a token.
 pub(super) fn required_role(method: &Method, path: &str) -> Option<Role> {
     let is_read = method == Method::GET || method == Method::HEAD;
     match segments(path) {
@@ -130,71 +119,28 @@ fn is_proxied(head: &Parts, public_url: Option<&Uri>) -> bool {
         || proxy_headers.iter().any(|name| head.headers.contains_key(*name))
 }
 
-/// Returns true if the client runs on this host, as root or as the node's user. Only Linux tells
-/// the user, so this is false on other systems. The CLI does not rely on this check: it fetches the
-/// admin token over a Unix socket.
-fn is_local_user(client: SocketAddr, server: SocketAddr) -> bool {
-    let user = rustix::process::geteuid().as_raw();
-    client.ip().to_canonical().is_loopback()
-        && tcp_table::client_uid(client, server).is_some_and(|owner| owner == 0 || owner == user)
-}
-
-/// Returns true if another member has just proven itself at `ip`. Never waits for a name lookup: the
-/// node's own connections keep these addresses in the cache.
-fn is_member_address(status: &ClusterStatus, ip: IpAddr) -> bool {
-    let mut addresses = status.proven_addrs.iter().flat_map(|addr| dns::cached(addr));
-    addresses.any(|address| address.ip().to_canonical() == ip)
-}
-
-/// Returns true if the request comes straight from this machine, or from a member's.
-fn is_in_cluster(conn: &ClientService, head: &Parts) -> bool {
+/// Returns true if the request comes straight from this machine, and not from another machine's page.
+fn is_local(conn: &ClientService, head: &Parts) -> bool {
     let service = &conn.context.service;
     let ip = conn.client.ip().to_canonical();
     !is_proxied(head, service.deps().info.public_url.as_ref())
-        && (ip.is_loopback()
-            || ip == conn.server.ip().to_canonical()
-            || is_member_address(&service.status(), ip))
+        && (ip.is_loopback() || ip == conn.server.ip().to_canonical())
+        && !origin::is_remote_page(&head.headers, &service.status())
 }
 
 /// Returns how much the response to an authorized request may reveal.
 pub(super) fn clearance(conn: &ClientService, head: &Parts) -> Clearance {
     let context = &conn.context;
-    if !context.access.requires_tokens() && is_in_cluster(conn, head) {
+    if !context.access.requires_tokens() && is_local(conn, head) {
         return Clearance::Operator;
     }
     let token = bearer(&head.headers).ok().flatten();
     match token.and_then(|token| context.access.authenticate(token)).map(|it| it.role) {
         Some(Role::Admin) => Clearance::Operator,
         Some(role) if role >= Role::Read => Clearance::Reader,
-        _ if context.exposure >= Exposure::Open => Clearance::Reader,
+        _ if context.exposure == Exposure::Open => Clearance::Reader,
         _ => Clearance::Visitor,
     }
-}
-
-/// Returns true if a node without tokens allows the request because of the client's address.
-fn is_allowed_by_address(
-    conn: &ClientService,
-    head: &Parts,
-    needed: Role,
-    from_page: bool,
-) -> bool {
-    let context = &conn.context;
-    let path = head.uri.path();
-    let public_url = context.service.deps().info.public_url.as_ref();
-    if needed < Role::Admin {
-        return !is_private(path)
-            || context.exposure >= Exposure::Open
-            || is_in_cluster(conn, head);
-    }
-    // Browsers need the admin token even on this host. Otherwise an attacker's page could inject
-    // faults through DNS rebinding.
-    if from_page {
-        return false;
-    }
-    let gives_secret = segments(path) == (Some("admin"), Some("invite"));
-    let has_proxy = public_url.is_some() || is_proxied(head, None);
-    (context.exposure == Exposure::RemoteAdmin && !gives_secret)
-        || (!has_proxy && is_local_user(conn.client, conn.server))
 }
 
 /// Checks that the request is allowed, and returns the name of its token, if it has one.
@@ -202,19 +148,17 @@ fn is_allowed_by_address(
 /// # Errors
 /// - The token is missing, unknown, or lacks the required role.
 /// - The token is invalid, and its address has sent too many of those.
-/// - An admin request came from another host or user, without the admin token.
-/// - A private route was requested from an address that is neither local nor a member's.
+/// - A private route was requested from another machine.
 pub(super) fn authorize(
     conn: &ClientService,
     head: &Parts,
-    from_page: bool,
 ) -> Result<Option<TokenName>, HttpError> {
     let context = &conn.context;
     let Some(needed) = required_role(&head.method, head.uri.path()) else { return Ok(None) };
     let needs_token = context.access.requires_tokens();
-    let from_page = from_page || origin::is_browser(&head.headers);
+    let is_open = !is_private(head.uri.path()) || context.exposure == Exposure::Open;
     // Such a client needs no token, so ignore any that it sends.
-    if !needs_token && is_allowed_by_address(conn, head, needed, from_page) {
+    if !needs_token && needed < Role::Admin && (is_open || is_local(conn, head)) {
         return Ok(None);
     }
     match bearer(&head.headers)? {
@@ -230,10 +174,7 @@ pub(super) fn authorize(
         },
         None if needs_token => Err(HttpError::NoToken { needed }),
         None if needed < Role::Admin => Err(HttpError::Private),
-        None if from_page => {
-            Err(HttpError::NoAdminToken { file: context.access.local_token_path().to_owned() })
-        }
-        None => Err(HttpError::NotLocal),
+        None => Err(HttpError::NoAdminToken),
     }
 }
 

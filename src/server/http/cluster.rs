@@ -161,7 +161,6 @@ pub async fn leaderz(service: Service) -> HttpResult {
     Err(HttpError::NotLeader {
         leader: status.leader_id.clone(),
         address: status.leader_address.clone(),
-        redirect: None,
     })
 }
 

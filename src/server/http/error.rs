@@ -1,7 +1,6 @@
 //! Maps errors to HTTP statuses and error codes. All variants are matched without `_`, so that a
 //! new error cannot become a 500 by accident. Begin with [`respond`].
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use http::StatusCode;
@@ -58,15 +57,16 @@ pub enum HttpError {
     })]
     TooManyStreams(ConnLimitError),
     #[error(
-        "admin requests are accepted only from root and from the node's user, on a host on which a \
-         member runs; run `stegcluster` there as one of them, or send the token in the node's file \
-         admin.token. For other hosts, start the nodes with --tokens or --remote-admin"
+        "admin commands are accepted only from root and from the node's user, because they need the \
+         node's token. Run the command on a member's machine as one of them, without \
+         --servers. Or send the token from admin.token in the node's data directory"
     )]
-    NotLocal,
+    NoAdminToken,
     #[error(
-        "this cluster is private: only clients on its own machines get records, and may mark or \
-         trace. Work on one of those machines, and not through a proxy. To let others in, start the \
-         nodes with --tokens, or in a trusted network with --open"
+        "this cluster is private: a node serves records, mark and trace only to its own machine, and \
+         not through a proxy. Use your own node: leave out --servers, or open the link that `serve` \
+         prints. If your node has no quorum, fix that with `stegcluster doctor`. Without a node, you \
+         need a token, or nodes that run with --open"
     )]
     Private,
     #[error(
@@ -74,11 +74,6 @@ pub enum HttpError {
          the header X-Test-Run, or use `stegcluster bench`"
     )]
     OnlyTestRecords,
-    #[error(
-        "admin requests from a web page need this node's admin token; it is in {} on the node's machine",
-        file.display()
-    )]
-    NoAdminToken { file: PathBuf },
     #[error("this route needs a token with the role {needed}: Authorization: Bearer TOKEN")]
     NoToken { needed: Role },
     #[error("this node does not know this token")]
@@ -98,7 +93,8 @@ pub enum HttpError {
     )]
     UnknownHost { host: String },
     #[error(
-        "this node was paused by POST /admin/faults; use another node, or POST /admin/faults/end"
+        "this node was paused by POST /admin/faults; use another node, or POST /admin/faults/end \
+         with an admin token"
     )]
     Faulted,
     #[error("unknown path; GET /openapi.json lists the routes")]
@@ -110,7 +106,7 @@ pub enum HttpError {
     #[error("send the body as multipart/form-data")]
     NotMultipart,
     #[error("this node is not the leader")]
-    NotLeader { leader: Option<NodeName>, address: Option<String>, redirect: Option<String> },
+    NotLeader { leader: Option<NodeName>, address: Option<String> },
     #[error("this node is not ready: {0}; see `stegcluster status`")]
     NotReady(#[from] NotReady),
     #[error("this node's Raft runtime is stuck; if this lasts, restart the node")]
@@ -149,21 +145,20 @@ fn classify(error: &HttpError) -> (StatusCode, Code) {
         HttpError::TooManyStreams(ConnLimitError::Total) => (S::SERVICE_UNAVAILABLE, Code::Busy),
         HttpError::AuthRateLimited { .. } => (S::TOO_MANY_REQUESTS, Code::Busy),
         HttpError::TooManyStreams(ConnLimitError::PerClient) => (S::TOO_MANY_REQUESTS, Code::Busy),
-        HttpError::NotLocal
+        HttpError::NoAdminToken
         | HttpError::Private
         | HttpError::OnlyTestRecords
         | HttpError::ForeignOrigin
         | HttpError::UnknownHost { .. }
         | HttpError::InsufficientRole { .. } => (S::FORBIDDEN, Code::Forbidden),
-        HttpError::NoAdminToken { .. } | HttpError::NoToken { .. } | HttpError::UnknownToken => {
+        HttpError::NoToken { .. } | HttpError::UnknownToken => {
             (S::UNAUTHORIZED, Code::Unauthorized)
         }
         HttpError::Faulted => (S::SERVICE_UNAVAILABLE, Code::Faulted),
         HttpError::NoSuchPath | HttpError::NoReader(_) => (S::NOT_FOUND, Code::NotFound),
         HttpError::WrongMethod { .. } => (S::METHOD_NOT_ALLOWED, Code::MethodNotAllowed),
         HttpError::NotMultipart => (S::BAD_REQUEST, Code::BadRequest),
-        HttpError::NotLeader { redirect: Some(_), .. } => (S::TEMPORARY_REDIRECT, Code::NotLeader),
-        HttpError::NotLeader { redirect: None, .. } => (S::SERVICE_UNAVAILABLE, Code::NotLeader),
+        HttpError::NotLeader { .. } => (S::SERVICE_UNAVAILABLE, Code::NotLeader),
         HttpError::NotReady(NotReady::Joining | NotReady::Behind) => {
             (S::SERVICE_UNAVAILABLE, Code::NotReady)
         }
@@ -348,12 +343,11 @@ pub fn respond(error: &HttpError, queue: Duration, cluster: &ClusterStatus) -> R
             problem.current_leader.clone_from(leader);
         }
         HttpError::Service(ServiceError::Watermark(error)) => problem.remedy = error.remedy(),
-        HttpError::NotLeader { leader, address, redirect } => {
+        HttpError::NotLeader { leader, address } => {
             problem.current_leader.clone_from(leader);
             problem.leader_address.clone_from(address);
-            header = redirect.as_ref().map(|target| ("location", target.as_str()));
         }
-        HttpError::WrongMethod { allowed } => header = Some(("allow", allowed)),
+        HttpError::WrongMethod { allowed } => header = Some(("allow", *allowed)),
         _ if status == StatusCode::UNAUTHORIZED => header = Some(("www-authenticate", CHALLENGE)),
         _ => {}
     }
@@ -369,7 +363,7 @@ pub fn respond(error: &HttpError, queue: Duration, cluster: &ClusterStatus) -> R
 
 #[cfg(test)]
 mod tests {
-    use http::header::{LOCATION, RETRY_AFTER};
+    use http::header::RETRY_AFTER;
     use stegcluster_types::{Method, MethodCapacity};
 
     use super::*;
@@ -391,11 +385,10 @@ mod tests {
         StegoError::CoverTooSmall { method, needed_bytes, available_bytes, fits, larger }
     }
 
-    fn not_leader(redirect: Option<&str>) -> HttpError {
+    fn not_leader() -> HttpError {
         HttpError::NotLeader {
             leader: Some("n2".parse().unwrap()),
             address: Some("127.0.0.1:8082".into()),
-            redirect: redirect.map(str::to_owned),
         }
     }
 
@@ -410,10 +403,9 @@ mod tests {
         for (error, status, retry) in [
             (HttpError::BadRequest("x".into()), 400, false),
             (HttpError::NotMultipart, 400, false),
-            (HttpError::NoAdminToken { file: "admin.token".into() }, 401, false),
             (HttpError::NoToken { needed: Role::Read }, 401, false),
             (HttpError::UnknownToken, 401, false),
-            (HttpError::NotLocal, 403, false),
+            (HttpError::NoAdminToken, 403, false),
             (HttpError::ForeignOrigin, 403, false),
             (HttpError::InsufficientRole { has: Role::Read, needed: Role::Admin }, 403, false),
             (HttpError::NoSuchPath, 404, false),
@@ -426,8 +418,7 @@ mod tests {
             (HttpError::Faulted, 503, true),
             (NotReady::Solo.into(), 503, true),
             (HttpError::Stuck, 503, true),
-            (not_leader(Some("http://127.0.0.1:8082/admin/faults/end")), 307, false),
-            (not_leader(None), 503, true),
+            (not_leader(), 503, true),
         ] {
             assert_eq!(status_and_retry(&error), (status, retry), "{error:?}");
         }
@@ -515,11 +506,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_redirect_names_the_leader() {
-        let target = "http://127.0.0.1:8082/admin/transfer-leader";
-        let error = not_leader(Some(target));
-        assert_eq!(respond(&error, Duration::ZERO).headers()[LOCATION], target);
-        let problem = problem(error).await;
+    async fn a_follower_names_the_leader() {
+        let problem = problem(not_leader()).await;
         assert_eq!(problem.current_leader, Some("n2".parse().unwrap()));
         assert_eq!(problem.leader_address.as_deref(), Some("127.0.0.1:8082"));
     }

@@ -15,7 +15,6 @@ use stegcluster_api::record::Durability;
 use stegcluster_platform::net::conn_limit::ConnPermit;
 use utoipa::{IntoParams, ToSchema};
 use warp::filters::BoxedFilter;
-use warp::path::FullPath;
 use warp::{Filter, Rejection};
 
 use super::body::Upload;
@@ -58,9 +57,6 @@ pub struct AdminRequest {
     pub service: Service,
     /// The name of the request's token.
     pub by: Option<TokenName>,
-    /// The path for a redirect to the leader. `None` behind a proxy, whose clients cannot reach the
-    /// leader's own address.
-    pub redirect_path: Option<FullPath>,
 }
 
 /// Adapts `result` for [`Filter::and_then`].
@@ -135,11 +131,7 @@ pub fn write_options() -> BoxedFilter<(WriteOptions,)> {
 
 /// Extracts an [`AdminRequest`].
 pub fn admin_request() -> BoxedFilter<(AdminRequest,)> {
-    let collect = |service, by, path, headers: HeaderMap| {
-        let redirect_path = (!headers.contains_key("x-forwarded-for")).then_some(path);
-        AdminRequest { service, by, redirect_path }
-    };
-    service().and(warp::ext::optional()).and(warp::path::full()).and(headers()).map(collect).boxed()
+    service().and(warp::ext::optional()).map(|service, by| AdminRequest { service, by }).boxed()
 }
 
 /// Extracts the unread body stream. [`warp::body::stream`] would take the body away from

@@ -221,15 +221,15 @@ impl ClientService {
         let mut response = if from_page && let Some(preflight) = origin::preflight(&head) {
             preflight
         } else {
-            self.route(head, upload, from_page).await.unwrap_or_else(reject)
+            self.route(head, upload).await.unwrap_or_else(reject)
         };
         origin::add_cors_headers(&mut response, &origin);
         response
     }
 
     /// Authorizes the request and runs its route.
-    async fn route(&self, mut head: Parts, upload: Upload, from_page: bool) -> HttpResult {
-        let token = auth::authorize(self, &head, from_page)?;
+    async fn route(&self, mut head: Parts, upload: Upload) -> HttpResult {
+        let token = auth::authorize(self, &head)?;
         let clearance = auth::clearance(self, &head);
         let is_operator = clearance == Clearance::Operator;
         let client = match ClientId::new(token.clone(), self.client.ip()) {

@@ -44,7 +44,7 @@ use crate::service::Service;
         (name = "Ledger", description = "The ledger's records."),
         (name = "Cluster", description = "The state of the cluster and its nodes."),
         (name = "Health", description = "For load balancers and monitoring."),
-        (name = "Admin", description = "Needs a token, except for local non-browser clients."),
+        (name = "Admin", description = "Always needs a token."),
         (name = "Dashboard", description = "The dashboard and this description."),
         (name = "Internal", description = "For our own commands and the dashboard. Any release may change these."),
     ),
@@ -68,7 +68,7 @@ struct ApiDoc;
 const INTERNAL_TAG: &str = "Internal";
 const TOKEN: &str = "A token from the file given with `--tokens`. Without such a file, admin routes \
     take the token in `admin.token` in the node's data directory. So do the routes with `x-private`, \
-    from an address that is neither local nor a member's. `x-role` is the role that a route \
+    from another machine. `x-role` is the role that a route \
     needs: `monitor`, `read`, `embed` or `admin`. Each role includes the previous ones.";
 const BUSY: &str = "How many milliseconds a large job would now wait for a codec thread. Also sent \
     with JSON. A client that knows several nodes can choose the least busy one.";
@@ -233,7 +233,6 @@ fn shared_responses() -> Value {
     let too_slow = HttpError::BodyTooSlow.to_string();
     let too_long = HttpError::TargetTooLong.to_string();
     let errors: [(u16, &[Code], &str); _] = [
-        (307, &[NotLeader], "send the same request to the leader, at `Location`"),
         (400, &[BadRequest], "the request is malformed, and the message names the wrong part"),
         (401, &[Unauthorized], "the token is missing or unknown"),
         (
@@ -266,7 +265,6 @@ fn shared_responses() -> Value {
     }
     let seconds = json!({ "type": "integer", "minimum": 1, "maximum": RETRY_AFTER_S_MAX });
     for (status, header, schema) in [
-        ("307", "Location", json!({ "type": "string", "format": "uri-reference" })),
         ("401", "WWW-Authenticate", json!({ "type": "string", "const": CHALLENGE })),
         ("429", "Retry-After", seconds.clone()),
         ("503", "Retry-After", seconds),

@@ -1,14 +1,12 @@
 //! CORS (WHATWG Fetch) and the dashboard's Content Security Policy.
 //!
-//! The dashboard connects to all nodes, so that it survives the failure of the node that served it.
-//! The allowed origins are therefore those of the cluster's members.
+//! The dashboard's cluster view follows all nodes, so the pages of all members may call this node.
+//! But anybody can take a member's address, so such a page is only a visitor: see [`is_remote_page`].
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::LazyLock;
 
-use http::header::{
-    ACCEPT_LANGUAGE, ACCESS_CONTROL_ALLOW_ORIGIN, HOST, HeaderMap, HeaderValue, ORIGIN, VARY,
-};
+use http::header::{ACCESS_CONTROL_ALLOW_ORIGIN, HOST, HeaderMap, HeaderValue, ORIGIN, VARY};
 use http::request::Parts;
 use http::{Method, StatusCode, Uri};
 use stegcluster_api::cluster::{ClusterStatus, NodeStatus};
@@ -38,7 +36,7 @@ static HOST_NAMES: LazyLock<Vec<String>> = LazyLock::new(|| {
 /// Where a request comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Origin {
-    /// The request has no `Origin` header. It may still come from a browser: see [`is_browser`].
+    /// The request has no `Origin` header. Browsers also omit it from some GET requests.
     NonBrowser,
     /// A page from a node of this cluster, with the value of its `Origin` header.
     Page(HeaderValue),
@@ -55,7 +53,10 @@ pub fn classify(headers: &HeaderMap, status: &ClusterStatus, node_scheme: &str) 
     let host = headers.get(HOST).and_then(|host| host.to_str().ok());
     let own =
         host.and_then(|host| HostPort::parse(host, default_port(scheme))) == Some(addr.clone());
-    let is_node = |node: &NodeStatus| HostPort::new(&node.ip, node.http_port) == addr;
+    // On a member's own machine, its page has a loopback address.
+    let is_node = |node: &NodeStatus| {
+        [node.ip.as_str(), "127.0.0.1"].iter().any(|ip| HostPort::new(ip, node.http_port) == addr)
+    };
     let member = || scheme == node_scheme && status.nodes.iter().any(is_node);
     // Behind a proxy that rewrites `Host`, the dashboard is recognised by a custom header. Other
     // sites cannot send this header, because their CORS preflight fails.
@@ -63,13 +64,21 @@ pub fn classify(headers: &HeaderMap, status: &ClusterStatus, node_scheme: &str) 
     if own || dashboard || member() { Origin::Page(origin.clone()) } else { Origin::Foreign }
 }
 
-/// Returns true if a browser sent the request. Browsers send no `Origin` for an image, a link or a
-/// same-origin GET, but other headers that a page cannot remove.
-pub fn is_browser(headers: &HeaderMap) -> bool {
-    // Browsers send `Sec-Fetch-*` only over HTTPS and to loopback names, but `Accept-Language`
-    // everywhere. Node.js sends that header too, with `Sec-Fetch-Mode` alone, which no page can do.
-    headers.contains_key("sec-fetch-site")
-        || (headers.contains_key(ACCEPT_LANGUAGE) && !headers.contains_key("sec-fetch-mode"))
+/// Returns true if a page that another machine served may have sent the request.
+pub fn is_remote_page(headers: &HeaderMap, status: &ClusterStatus) -> bool {
+    let host = host_name(headers);
+    // Whoever has another member's name can serve a page, and then point the name at this machine.
+    let own = status.nodes.iter().find(|node| status.node.as_ref() == Some(&node.id));
+    if !is_own_name(&host) && !own.is_some_and(|node| node.ip.eq_ignore_ascii_case(&host)) {
+        return true;
+    }
+    match headers.get(ORIGIN) {
+        Some(origin) => {
+            let page = origin.to_str().ok().and_then(HostPort::parse_origin);
+            page.is_none_or(|(_, addr)| addr.host != host)
+        }
+        None => headers.get("sec-fetch-site").is_some_and(|site| site == "cross-site"),
+    }
 }
 
 /// Returns the `Origin` header if the request comes from a page at `public_url`.
@@ -126,14 +135,24 @@ impl HostPort {
 /// names are safe: `localhost`, and the names of this machine and of the members' hosts. A device in the
 /// local network can own any other name, also one without a dot.
 pub fn unknown_host(headers: &HeaderMap, status: &ClusterStatus) -> Option<String> {
-    let host = headers.get(HOST)?.to_str().unwrap_or_default();
-    let name = HostPort::parse(host, 0).map_or_else(|| host.to_owned(), |addr| addr.host);
-    let known = name.is_empty()
+    let name = host_name(headers);
+    let known =
+        is_own_name(&name) || status.nodes.iter().any(|node| node.ip.eq_ignore_ascii_case(&name));
+    (!known).then_some(name)
+}
+
+/// Returns the normalised name in the `Host` header, or an empty string.
+fn host_name(headers: &HeaderMap) -> String {
+    let host = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
+    HostPort::parse(host, 0).map_or_else(|| host.to_owned(), |addr| addr.host)
+}
+
+/// Returns true if a request that has arrived under `name` was meant for this machine.
+fn is_own_name(name: &str) -> bool {
+    name.is_empty()
         || name.parse::<IpAddr>().is_ok()
         || name.ends_with(".localhost")
-        || HOST_NAMES.contains(&name)
-        || status.nodes.iter().any(|node| node.ip.eq_ignore_ascii_case(&name));
-    (!known).then_some(name)
+        || HOST_NAMES.iter().any(|own| own == name)
 }
 
 /// Responds to a CORS preflight request. Returns `None` for other requests.
@@ -217,7 +236,9 @@ mod tests {
             ("10.0.0.1:8081", "http://localhost:8082", true),
             ("10.0.0.1:8081", "http://[fd00:0::1]:8083", true),
             ("127.0.0.1:8082", "http://10.0.0.1:8081", true),
+            ("[fd00::1]:8083", "http://127.0.0.1:8081", true),
             // Foreign pages.
+            ("10.0.0.1:8081", "http://127.0.0.1:3000", false),
             ("10.0.0.1:8081", "https://10.0.0.1:8082", false),
             ("10.0.0.1:8081", "https://127.0.0.1:8082", false),
             ("10.0.0.1:8081", "http://10.0.0.1", false),
@@ -245,6 +266,16 @@ mod tests {
         let (safe, plain) = ("https://127.0.0.1:8082", "http://127.0.0.1:8082");
         assert!(matches!(classify(&at(safe), &status, "https"), Origin::Page(_)));
         assert_eq!(classify(&at(plain), &status, "https"), Origin::Foreign);
+    }
+
+    #[test]
+    fn page_under_another_members_name_is_remote() {
+        let headers = HeaderMap::from_iter([(HOST, "stego1.example:8081".parse().unwrap())]);
+        let mut status = status(&["stego1.example:8081"]);
+        for (own, is_remote) in [("n1", false), ("n2", true)] {
+            status.node = Some(own.parse().unwrap());
+            assert_eq!(is_remote_page(&headers, &status), is_remote, "{own}");
+        }
     }
 
     #[test]

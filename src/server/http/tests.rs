@@ -2,8 +2,7 @@
 //! access rules, then the handlers with a real ledger and codec ([`Fixture`]).
 
 use std::collections::BTreeSet;
-use std::net::{Ipv4Addr, TcpListener, TcpStream};
-use std::sync::LazyLock;
+use std::net::Ipv4Addr;
 use std::sync::atomic::AtomicUsize;
 
 use base64::Engine;
@@ -71,9 +70,7 @@ fn router(pause: &PauseGate) -> ClientService {
 }
 
 fn router_with_exposure(pause: &PauseGate, exposure: Exposure) -> ClientService {
-    let dir = tempfile::tempdir().unwrap();
-    let access = AccessControl::open(None, dir.path(), Default::default()).unwrap();
-    router_with_access(pause, access, exposure)
+    router_with_access(pause, default_access(), exposure)
 }
 
 fn router_with_access(
@@ -87,9 +84,7 @@ fn router_with_access(
     let absent = NodeStatus::unknown("n3".parse().unwrap(), "192.0.2.3:8083", "192.0.2.3:5003");
     let nodes =
         vec![NodeStatus { raft_id: Some(2), ..other }, NodeStatus { raft_id: Some(3), ..absent }];
-    let proven_addrs = vec!["192.0.2.2:5002".to_owned()];
-    let status =
-        ClusterStatus { node: Some(node.clone()), nodes, proven_addrs, ..Default::default() };
+    let status = ClusterStatus { node: Some(node.clone()), nodes, ..Default::default() };
     let status = Arc::new(status);
     let service = Service::new(ServiceDeps {
         indexer: Default::default(),
@@ -119,25 +114,30 @@ fn router_with_access(
     make_service(service, pause.clone(), access, exposure)(local_caller())
 }
 
-/// Returns a loopback connection owned by this process's user.
 fn local_caller() -> ConnInfo {
-    static CONNECTION: LazyLock<(TcpListener, TcpStream)> = LazyLock::new(|| {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        (listener, client)
-    });
-    let (listener, client) = &*CONNECTION;
-    let (addr, local) = (client.local_addr().unwrap(), listener.local_addr().unwrap());
-    ConnInfo { addr, local, cert_names: None, key: Default::default() }
+    let addr = "127.0.0.1:5555".parse().unwrap();
+    ConnInfo { addr, local: addr, cert_names: None, key: Default::default() }
 }
 
-/// Returns true if the system tells who owns [`local_caller`]. Otherwise reports the test as skipped.
-fn has_tcp_table() -> bool {
-    stegcluster_fixtures::has_kernel_file("/proc/net/tcp")
+/// The header with the admin token of [`default_access`].
+const AS_ADMIN: (&str, &str) =
+    ("authorization", "Bearer AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA");
+
+/// Returns the access control of a node without `--tokens`.
+fn default_access() -> AccessControl {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("admin.token"), AS_ADMIN.1.trim_start_matches("Bearer "))
+        .unwrap();
+    AccessControl::open(None, dir.path(), Default::default()).unwrap()
+}
+
+/// Returns the headers that a local client needs for `target`.
+fn credentials(target: &str) -> &'static [(&'static str, &'static str)] {
+    if target.starts_with("/admin/") { &[AS_ADMIN] } else { &[] }
 }
 
 async fn send(routes: &ClientService, method: &str, target: &str) -> Response {
-    send_from(routes, method, target, &[], routes.client).await
+    send_from(routes, method, target, credentials(target), routes.client).await
 }
 
 async fn send_from(
@@ -287,9 +287,6 @@ fn the_description_avoids_what_generators_cannot_read() {
 
 #[tokio::test]
 async fn described_routes_exist_and_reject_other_methods() {
-    if !has_tcp_table() {
-        return;
-    }
     let routes = router(&PauseGate::default());
     for (path, operations) in described() {
         let expected: Vec<_> = operations.keys().map(|method| method.to_uppercase()).collect();
@@ -329,25 +326,17 @@ async fn bad_requests_get_400_on_paths_with_several_methods() {
 }
 
 #[tokio::test]
-async fn admin_routes_are_local_only() {
-    if !has_tcp_table() {
-        return;
-    }
-    let routes = router(&PauseGate::default());
-    let port = routes.client.port();
-    // No client socket uses port 9, so the server cannot determine the client's user id.
-    for (client, expected) in [
-        (format!("127.0.0.1:{port}"), 503),
-        (format!("[::ffff:127.0.0.1]:{port}"), 503),
-        ("127.0.0.1:9".to_owned(), 403),
-        ("192.0.2.1:9".to_owned(), 403),
-        ("[2001:db8::1]:9".to_owned(), 403),
-    ] {
-        let response =
-            send_from(&routes, "post", "/admin/faults/end", &[], client.parse().unwrap()).await;
-        assert_eq!(response.status(), expected, "{client}");
-        let backup = send_from(&routes, "get", "/admin/backup", &[], client.parse().unwrap()).await;
-        assert_eq!(backup.status(), expected, "{client}");
+async fn admin_routes_need_the_token_from_every_address() {
+    for exposure in [Exposure::Private, Exposure::Open] {
+        let routes = router_with_exposure(&PauseGate::default(), exposure);
+        for client in [routes.client, "192.0.2.2:9".parse().unwrap()] {
+            for (method, target) in [("post", "/admin/faults/end"), ("get", "/admin/backup")] {
+                for (headers, expected) in [(&[][..], 403), (&[AS_ADMIN][..], 503)] {
+                    let response = send_from(&routes, method, target, headers, client).await;
+                    assert_eq!(response.status(), expected, "{target} {client} {headers:?}");
+                }
+            }
+        }
     }
 }
 
@@ -368,9 +357,11 @@ async fn forbidden_paths(routes: &ClientService, client: &str, headers: &[(&str,
 }
 
 #[tokio::test]
-async fn routes_with_names_are_only_for_local_clients_and_members() {
+async fn routes_with_names_are_only_for_the_own_machine() {
     let private = "/api/keys /api/recipients /api/v1/mark /api/v1/records /api/v1/records/{id} \
                    /api/v1/report /api/v1/trace";
+    let host = ("host", "127.0.0.1:8081");
+    let members_page = ("origin", "http://192.0.2.2:8082");
     let proxied = &[("x-forwarded-for", "192.0.2.9")][..];
     let routes = router(&PauseGate::default());
     for (client, headers, expected) in [
@@ -379,7 +370,13 @@ async fn routes_with_names_are_only_for_local_clients_and_members() {
         ("127.0.0.1:9", proxied, private),
         ("192.0.2.2:9", proxied, private),
         ("127.0.0.1:9", &[], ""),
-        ("[::ffff:192.0.2.2]:9", &[], ""),
+        ("[::ffff:127.0.0.1]:9", &[], ""),
+        ("192.0.2.2:9", &[], private),
+        ("192.0.2.2:9", &[AS_ADMIN], ""),
+        ("127.0.0.1:9", &[host, ("origin", "http://localhost:8081")], ""),
+        ("127.0.0.1:9", &[host, members_page], private),
+        ("127.0.0.1:9", &[host, members_page, ("x-requested-with", "stegcluster")], private),
+        ("127.0.0.1:9", &[host, ("sec-fetch-site", "cross-site")], private),
     ] {
         assert_eq!(forbidden_paths(&routes, client, headers).await, expected, "{client}");
     }
@@ -389,9 +386,6 @@ async fn routes_with_names_are_only_for_local_clients_and_members() {
 
 #[tokio::test]
 async fn event_streams_of_visitors_do_not_block_a_backup() {
-    if !has_tcp_table() {
-        return;
-    }
     let Fixture { node: _node, server: routes } = Fixture::new();
     let mut streams = Vec::new();
     for number in 0..=limits::STREAMS_MAX {
@@ -403,36 +397,7 @@ async fn event_streams_of_visitors_do_not_block_a_backup() {
 }
 
 #[tokio::test]
-async fn remote_admin_gives_no_invitation() {
-    let routes = router_with_exposure(&PauseGate::default(), Exposure::RemoteAdmin);
-    let client = "192.0.2.2:9".parse().unwrap();
-    for target in ["/admin/invite", "//admin//invite/"] {
-        let response = send_from(&routes, "post", target, &[], client).await;
-        assert_eq!(response.status(), StatusCode::FORBIDDEN);
-    }
-}
-
-#[tokio::test]
-async fn remote_admin_accepts_only_non_browser_clients() {
-    let routes = router_with_exposure(&PauseGate::default(), Exposure::RemoteAdmin);
-    let member = ("origin", "http://192.0.2.2:8082");
-    let foreign = ("origin", "http://192.0.2.1");
-    for (headers, expected) in [
-        (&[][..], StatusCode::SERVICE_UNAVAILABLE),
-        (&[member], StatusCode::UNAUTHORIZED),
-        (&[foreign], StatusCode::FORBIDDEN),
-    ] {
-        let client = "192.0.2.1:9".parse().unwrap();
-        let response = send_from(&routes, "post", "/admin/faults/end", headers, client).await;
-        assert_eq!(response.status(), expected, "{headers:?}");
-    }
-}
-
-#[tokio::test]
 async fn admin_requests_from_pages_need_the_nodes_token() {
-    if !has_tcp_table() {
-        return;
-    }
     let dir = tempfile::tempdir().unwrap();
     let access = AccessControl::open(None, dir.path(), Default::default()).unwrap();
     let token = std::fs::read_to_string(access.local_token_path()).unwrap();
@@ -442,14 +407,14 @@ async fn admin_requests_from_pages_need_the_nodes_token() {
     let local = routes.client;
     let remote = "192.0.2.7:9".parse().unwrap();
     for (origin, token, client, expected) in [
-        (None, None, local, 503),
+        (None, None, local, 403),
         (None, None, remote, 403),
         (None, Some(&*bearer), remote, 503),
-        (None, Some("Bearer wrong"), local, 503),
+        (None, Some("Bearer wrong"), local, 401),
         (None, Some("Bearer wrong"), remote, 401),
-        (Some(own), None, local, 401),
+        (Some(own), None, local, 403),
         (Some(own), Some(&*bearer), remote, 503),
-        (Some(member), None, local, 401),
+        (Some(member), None, local, 403),
         (Some(member), Some(&*bearer), local, 503),
         (Some("http://evil.example"), None, local, 403),
         (Some("http://evil.example"), Some(&*bearer), local, 403),
@@ -466,23 +431,6 @@ async fn admin_requests_from_pages_need_the_nodes_token() {
 }
 
 #[tokio::test]
-async fn browsers_need_the_nodes_token_even_without_an_origin() {
-    for exposure in [Exposure::Private, Exposure::RemoteAdmin] {
-        let routes = router_with_exposure(&PauseGate::default(), exposure);
-        for (headers, needs_token) in [
-            (&[("sec-fetch-site", "cross-site")][..], true),
-            (&[("sec-fetch-site", "same-origin"), ("sec-fetch-mode", "cors")], true),
-            (&[("host", "localhost:8081"), ("accept-language", "*")], true),
-            (&[("sec-fetch-mode", "cors"), ("accept-language", "*")], false),
-            (&[], false),
-        ] {
-            let response = send_from(&routes, "get", "/admin/backup", headers, routes.client).await;
-            assert_eq!(response.status() == StatusCode::UNAUTHORIZED, needs_token, "{headers:?}");
-        }
-    }
-}
-
-#[tokio::test]
 async fn only_pages_of_members_may_read_responses() {
     let routes = router(&PauseGate::default());
     let local = "127.0.0.1:9".parse().unwrap();
@@ -490,8 +438,9 @@ async fn only_pages_of_members_may_read_responses() {
     let preflight = ("access-control-request-method", "POST");
     for (method, target, origin, expected, is_allowed) in [
         ("get", "/cluster/status", member, 200, true),
-        ("get", "/api/v1/records?limit=0", member, 400, true),
-        ("post", "/api/commit", member, 200, true),
+        ("get", "/api/v1/records?limit=0", member, 403, true),
+        ("post", "/api/commit", member, 403, true),
+        ("post", "/api/test-runs/some-run/end", member, 200, true),
         ("options", "/api/v1/embed", member, 204, true),
         ("options", "/admin/faults", member, 204, true),
         ("get", "/cluster/status", "http://evil.example", 200, false),
@@ -554,7 +503,7 @@ async fn with_tokens_each_route_needs_its_role() {
     std::fs::write(&file, ROLES[1..].iter().map(line).collect::<String>()).unwrap();
     let access = AccessControl::open(Some(&file), dir.path(), Default::default()).unwrap();
     let own = std::fs::read_to_string(access.local_token_path()).unwrap();
-    let routes = router_with_access(&PauseGate::default(), access, Exposure::RemoteAdmin);
+    let routes = router_with_access(&PauseGate::default(), access, Exposure::Open);
     let local = routes.client;
     let status_as = async |role: &str, method: &str, target: &str| {
         let bearer = format!("Bearer {role}-token-0123456789");
@@ -686,13 +635,13 @@ impl TestResponse {
 impl Fixture {
     fn new() -> Self {
         let node = TestService::new();
-        let dir = tempfile::tempdir().unwrap();
-        let access = AccessControl::open(None, dir.path(), Default::default()).unwrap();
-        let server =
-            make_service(node.service.clone(), PauseGate::default(), access, Exposure::RemoteAdmin);
-        let addr = "127.0.0.1:5555".parse().unwrap();
-        let caller = ConnInfo { addr, local: addr, cert_names: None, key: Default::default() };
-        Self { node, server: server(caller) }
+        let server = make_service(
+            node.service.clone(),
+            PauseGate::default(),
+            default_access(),
+            Exposure::Open,
+        );
+        Self { node, server: server(local_caller()) }
     }
 
     fn with_body_limit(bytes_max: u64) -> Self {
@@ -720,7 +669,7 @@ impl Fixture {
     }
 
     async fn get(&self, path: &str) -> TestResponse {
-        self.request("GET", path, &[], b"").await
+        self.request("GET", path, credentials(path), b"").await
     }
 
     async fn form(
@@ -881,9 +830,6 @@ async fn all_routes_negotiate_alike() {
 
 #[tokio::test]
 async fn only_a_backup_has_thumbnails_and_monitoring_has_no_record() {
-    if !has_tcp_table() {
-        return;
-    }
     let fixture = Fixture::new();
     let image = fixture.get("/api/cover").await.body;
     let fields: &[Field<'_>] = &[("file", &image), ("for", b"anna b"), ("title", b"plan b")];
@@ -1054,11 +1000,10 @@ async fn the_ledger_is_read_in_pages_and_by_id() {
 
 #[tokio::test]
 async fn bad_record_of_a_backup_is_named_by_its_line() {
-    if !has_tcp_table() {
-        return;
-    }
-    let rejected =
-        Fixture::new().request("POST", "/admin/backup/restore", &[], b"\n\nx").await.problem();
+    let rejected = Fixture::new()
+        .request("POST", "/admin/backup/restore", &[AS_ADMIN], b"\n\nx")
+        .await
+        .problem();
     assert_eq!((rejected.0, rejected.2.contains("line 3: ")), (400, true), "{}", rejected.2);
 }
 

@@ -27,6 +27,7 @@ mod status;
 mod testing;
 mod usage;
 
+use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -499,9 +500,14 @@ fn log_start(config: &ServeConfig, scheme: &str, access: &AccessControl) {
         node = %config.id, listen = %config.listen, raft_listen = %config.raft_listen,
         "node started"
     );
-    let page = format!("{scheme}://{}/", config.advertise);
+    let page = dashboard_link(config, scheme);
     if access.requires_tokens() {
         tracing::info!("the dashboard is at {page}; it requires a token");
+    } else if std::io::stderr().is_terminal()
+        && let Ok(token) = std::fs::read_to_string(access.local_token_path())
+    {
+        // Only a terminal gets the token, because others may read a log file or the journal.
+        tracing::info!("the dashboard is at {page}#token={}", token.trim());
     } else {
         let file = access.local_token_path().display();
         tracing::info!(
@@ -512,6 +518,19 @@ fn log_start(config: &ServeConfig, scheme: &str, access: &AccessControl) {
         tracing::info!(
             "to add machines, run in another terminal: stegcluster members invite (with --install if they lack stegcluster)"
         );
+    }
+}
+
+/// Returns the dashboard's URL for a browser on this machine.
+fn dashboard_link(config: &ServeConfig, scheme: &str) -> String {
+    if scheme == "https" {
+        // An operator's own certificate may name only this address.
+        format!("https://{}/", config.advertise)
+    } else if config.listen.ip().is_unspecified() {
+        let loopback = if config.listen.is_ipv4() { "127.0.0.1" } else { "localhost" };
+        format!("http://{loopback}:{}/", config.listen.port())
+    } else {
+        format!("http://{}/", config.listen)
     }
 }
 
@@ -529,19 +548,11 @@ async fn reload_tokens(access: AccessControl, rt: ClientRt) {
 
 /// Sets warnings about risky settings.
 fn warn_about_config(config: &ServeConfig, warnings: &Warnings) {
-    let message = match Exposure::of(config) {
-        Exposure::Private => return,
-        Exposure::Open => {
-            "anybody who reaches the client port can list the recipients, and mark a copy in any \
-             name (--open). Outside a trusted network, use tokens"
-        }
-        Exposure::RemoteAdmin => {
-            "any machine that reaches the client port can make this node fail or transfer \
-             leadership, and anybody there can list the recipients and mark a copy in any name \
-             (--remote-admin)"
-        }
-    };
-    warnings.set("exposure", message.to_owned());
+    if Exposure::of(config) == Exposure::Open {
+        let message = "anybody who reaches the client port can list the recipients, and mark a copy \
+                       in any name (--open). Outside a trusted network, use tokens";
+        warnings.set("exposure", message.to_owned());
+    }
 }
 
 /// Polls the free disk space on a separate thread, because `statvfs` may hang on a stuck disk.

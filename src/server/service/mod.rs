@@ -130,7 +130,7 @@ pub enum Clearance {
     Visitor,
     /// The client may read records.
     Reader,
-    /// The client is on a machine of the cluster, or has an admin token.
+    /// The client is on this node's machine, or has an admin token.
     Operator,
 }
 

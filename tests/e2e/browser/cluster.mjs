@@ -43,7 +43,7 @@ export async function until(what, condition, wait_ms = WAIT_MS) {
   }
 }
 
-/** Runs `serve --local 3`. Returns the link that it prints, and a function that stops it. */
+/** Runs `serve --local 3`. Returns the dashboard's link with its token, and a function that stops it. */
 export async function startLocalCluster() {
   const child = spawn(BINARY, ["serve", "--local", "3"], { stdio: ["ignore", "pipe", "inherit"] });
   const exited = once(child, "exit");
@@ -54,7 +54,8 @@ export async function startLocalCluster() {
   let output = "";
   child.stdout.on("data", (text) => (output += text));
   try {
-    return { link: await until("the dashboard's link", () => output.match(/http:\S+#token=\S+(?=\n)/)?.[0]), stop };
+    const [, page, file] = await until("the dashboard's link", () => output.match(/(http:\S+)\n.* token in (.+)\n/));
+    return { link: `${page}#token=${(await readFile(file, "utf8")).trim()}`, stop };
   } catch (error) {
     await stop();
     throw error;
@@ -62,16 +63,16 @@ export async function startLocalCluster() {
 }
 
 export class Cluster {
-  static async start(count, { only = count, flags = [] } = {}) {
+  static async start(count, { only = count, flags = [], hosts = [] } = {}) {
     if (!BINARY) throw new Error("STEGCLUSTER names the binary to test");
     const cluster = new Cluster();
     cluster.dir = await mkdtemp(path.join(tmpdir(), "stegcluster-browser-"));
     cluster.flags = flags;
     const ports = await freePorts(count * 2);
     cluster.nodes = new Map(
-      Array.from({ length: count }, (_, i) => [`n${i + 1}`, { port: ports[2 * i], raft: ports[2 * i + 1], process: null }]),
+      Array.from({ length: count }, (_, i) => [`n${i + 1}`, { host: hosts[i] ?? "127.0.0.1", port: ports[2 * i], raft: ports[2 * i + 1], process: null }]),
     );
-    const lines = [...cluster.nodes].map(([id, { port, raft }]) => `  ${id}: {address: "127.0.0.1:${port}", raft: "127.0.0.1:${raft}"}`);
+    const lines = [...cluster.nodes].map(([id, { host, port, raft }]) => `  ${id}: {address: "${host}:${port}", raft: "${host}:${raft}"}`);
     await writeFile(path.join(cluster.dir, "cluster.yaml"), `cluster: browser-test\nnodes:\n${lines.join("\n")}\ndata_dir: ${cluster.dir}/{id}\n`);
     for (const id of [...cluster.nodes.keys()].slice(0, only)) cluster.run(id);
     return cluster;
@@ -87,7 +88,8 @@ export class Cluster {
   }
 
   url(id) {
-    return `http://127.0.0.1:${this.nodes.get(id).port}`;
+    const { host, port } = this.nodes.get(id);
+    return `http://${host}:${port}`;
   }
 
   async status(id) {

@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { createHash, randomBytes } from "node:crypto";
 import { mkdtemp, open, readFile, rm, writeFile } from "node:fs/promises";
+import { createServer } from "node:http";
 import { createRequire } from "node:module";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -64,7 +65,8 @@ function unzip(bytes) {
 }
 
 async function restore(cluster, record) {
-  const response = await fetch(`${cluster.url("n1")}/admin/backup/restore`, { method: "POST", body: JSON.stringify(record) });
+  const headers = { Authorization: `Bearer ${await cluster.adminToken("n1")}` };
+  const response = await fetch(`${cluster.url("n1")}/admin/backup/restore`, { method: "POST", headers, body: JSON.stringify(record) });
   assert.ok(response.ok, await response.text());
 }
 
@@ -461,7 +463,7 @@ describe("three nodes", () => {
       await textIs(page, "#live", /^live from n[23]$/);
       await textIs(page, "#banner", /n1, which this page came from, does not respond/);
       await textIs(page, "#tile-leader", /^n[23]$/);
-      // Embedding still works, through another node.
+      // Embedding still works, through another node on the same machine.
       await show(page, "embed");
       await page.setInputFiles("#embed-secret input", text("letter.txt"));
       await page.click("#embed-form button[type=submit]");
@@ -621,6 +623,89 @@ describe("three nodes", () => {
     console.log(`the page and all that it loads: ${bytes} bytes in ${[...names].filter((url) => url.includes("/page/")).length + 1} files`);
     assert.ok(bytes < 320_000);
   });
+});
+
+test("a lying device at a member's address gets no file, name or credential", async (context) => {
+  const cluster = await Cluster.start(3, { hosts: ["127.0.0.1", "127.0.0.2", "127.0.0.3"] });
+  context.after(() => cluster.stop());
+  const status = await cluster.healthy("n1");
+  await cluster.kill("n3");
+  await until("a quorum without n3", async () => {
+    const { quorum, leader_id, nodes } = await cluster.status("n1");
+    return quorum && leader_id && leader_id !== "n3" && !nodes[2].responds;
+  });
+
+  // The device claims that every member has its address.
+  const { host, port } = cluster.nodes.get("n3");
+  const nodes = status.nodes.map((node) => ({ ...node, ip: host, http_port: port }));
+  let claimedName;
+  const received = [];
+  const device = createServer((request, response) => {
+    received.push(`${request.method} ${request.url} ${request.headers.authorization ?? "anonymous"}`);
+    response.writeHead(200, { "Access-Control-Allow-Origin": "*", "Access-Control-Allow-Headers": "authorization, *" });
+    if (request.method !== "GET" || !request.url.startsWith("/cluster/events")) return response.end("{}");
+    const send = () => response.write(`event: status\ndata: ${JSON.stringify({ ...status, node: claimedName, nodes })}\n\n`);
+    send();
+    const timer = setInterval(send, 100);
+    response.on("close", () => clearInterval(timer));
+  }).listen(port, host);
+  context.after(() => device.close().closeAllConnections());
+
+  const link = `${cluster.url("n1")}/#token=${await cluster.adminToken("n1")}`;
+  async function useEveryView(page) {
+    const before = received.length;
+    await page.goto(link);
+    await until("the page to reach the device", () => received.length > before);
+    await show(page, "embed");
+    await page.setInputFiles("#embed-secret input", text("letter.txt"));
+    await page.fill("#embed-pass", "correct horse");
+    await page.click("#embed-form button[type=submit]");
+    await textIs(page, "#embed-details", /Created byn1/);
+    const stego = await download(page, "#embed-download");
+    await show(page, "extract");
+    await page.setInputFiles("#extract-image input", { ...png, buffer: stego.bytes });
+    await page.fill("#extract-pass", "correct horse");
+    await page.click("#extract-form button[type=submit]");
+    await textIs(page, "#extracted-text", /größer als ein Satz/);
+    await show(page, "mark");
+    await page.setInputFiles("#mark-image input", jpeg);
+    await page.fill("#mark-names", "anna");
+    await page.click("#mark-form button[type=submit]");
+    const copy = await download(page, "#mark-copies li > button");
+    await show(page, "trace");
+    await page.setInputFiles("#trace-image input", { ...jpeg, buffer: copy.bytes });
+    await textIs(page, ".traced .verdict", /anna/);
+    await show(page, "records");
+    await textIs(page, "#view-records", /anna/);
+    await show(page, "load");
+    await page.selectOption("#bench-mode", "embed");
+    await page.fill("#bench-clients", "3");
+    await page.fill("#bench-amount", "1");
+    await page.click("#bench-start");
+    await textIs(page, "#bench-state", /^done$/);
+    assert.match(await page.textContent("#bench-details"), /ok, 0 failed/);
+    await show(page, "cluster");
+    await press(page, `Make leader ${(await cluster.status("n1")).leader_id === "n1" ? "n2" : "n1"}`);
+    await textIs(page, "#fault-message", /transferred leadership/);
+  }
+
+  claimedName = "n1";
+  await withPage("about:blank", {}, useEveryView);
+  claimedName = "n3";
+  nodes[2].cut_links = "x";
+  await withPage("about:blank", {}, async (page) => {
+    await useEveryView(page);
+    // Requests must fail once the device is all that is left.
+    for (const id of ["n2", "n1"]) await cluster.kill(id);
+    await textIs(page, "#live", /^live from n3$/);
+    await press(page, "Crash n3");
+    await textIs(page, "#fault-message", /connection failed/);
+    await show(page, "extract");
+    await page.click("#extract-form button[type=submit]");
+    await textIs(page, "#extract-message", /connection failed/);
+  });
+  const isPublicRead = (request) => /^(GET|OPTIONS) \/cluster\/(events\S*|failover) anonymous$/.test(request);
+  assert.deepEqual(received.filter((request) => !isPublicRead(request)), []);
 });
 
 describe("serve --local 3", () => {

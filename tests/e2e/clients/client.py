@@ -1,4 +1,4 @@
-"""Uses the client that openapi-python-client generated, with its defaults: client.py URL PHOTO
+"""Uses the client that openapi-python-client generated, with its defaults: client.py URL PHOTO TOKEN
 
 `run.sh` puts the generated package `stegcluster_client` on the module path.
 """
@@ -8,7 +8,7 @@ import io
 import pathlib
 import sys
 
-from stegcluster_client import Client, models
+from stegcluster_client import AuthenticatedClient, Client, models
 from stegcluster_client.api.admin import export, restore_records
 from stegcluster_client.api.cluster import status
 from stegcluster_client.api.images import capacity, embed, extract, mark, trace
@@ -71,12 +71,12 @@ def ledger_and_status(client):
 
 
 def main():
-    url, photo = sys.argv[1:]
+    url, photo, token = sys.argv[1:]
     client = Client(url, raise_on_unexpected_status=True)
     embed_and_extract(client)
     mark_and_trace(client, pathlib.Path(photo).read_bytes())
     options_and_errors(client, pathlib.Path(photo).read_bytes())
-    ledger_and_status(client)
+    ledger_and_status(AuthenticatedClient(url, token=token, raise_on_unexpected_status=True))
     print("the Python client works")
 
 

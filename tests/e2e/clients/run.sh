@@ -31,16 +31,11 @@ fi
 PATH=$venv/bin:$packages/node_modules/.bin:$PATH
 
 . tests/e2e/node.sh "$binary"
-deadline=$((SECONDS + 60))
-until "$binary" status --servers "$url" >/dev/null 2>&1; do
-  [ "$SECONDS" -lt "$deadline" ] || { echo 'the node did not start:' >&2; tail -5 "$dir/log" >&2; exit 1; }
-  sleep 0.1
-done
 cd "$dir"
 
 openapi-python-client generate --url "$url/openapi.json" --meta none \
   --output-path stegcluster_client --fail-on-warning
-PYTHONPATH=$dir python "$here/client.py" "$url" "$photo"
+PYTHONPATH=$dir python "$here/client.py" "$url" "$photo" "$token"
 
 cp "$here/client.ts" "$here/package.json" .
 ln -s "$packages/node_modules" .

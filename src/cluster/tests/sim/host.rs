@@ -140,7 +140,6 @@ impl Host {
             hints: Vec::new(),
             entry: if founders == 1 && index == 0 { Entry::Alone } else { Entry::Form },
             open: false,
-            remote_admin: false,
             public_url: None,
             memory_mib: 256,
             tokens: None,

@@ -154,11 +154,7 @@ impl StatusPublisher {
             && can_lose == spare(view.voters().count())
             && nodes.iter().all(is_healthy);
         let config = &self.replica.config;
-        let responding = nodes.iter().filter(|node| node.responds);
-        let reached_at =
-            |node: &NodeStatus| self.replica.links.addresses().reached_at(RaftId(node.raft_id?));
         ClusterStatus {
-            proven_addrs: responding.filter_map(reached_at).collect(),
             cluster_name: config.cluster_name.clone(),
             cluster_uuid: self.replica.links.sender().cluster(),
             node: Some(config.id.clone()),

@@ -1,29 +1,28 @@
-// Prompts for access tokens when a node requires one. Tokens are kept for this browser tab only, and
-// each is sent only to the nodes that it is for.
+// Prompts for an access token when a node requires one. The token is kept for this browser tab only,
+// and goes only to the machine that served this page.
 
 import { announce, byId, h } from "./dom.js";
-import { state } from "./state.js";
+import { isOwnMachine, state } from "./state.js";
 
-const KEY = "stegcluster.tokens";
-/** The key for a token that is valid for all nodes, because they share a token file or were started together. */
-const ALL = "*";
+const KEY = "stegcluster.token";
 
-const tokens = new Map(Object.entries(loadTokens()));
+let token = loadToken();
 const listeners = [];
 
-function loadTokens() {
+function loadToken() {
   try {
-    return JSON.parse(sessionStorage.getItem(KEY)) ?? {};
+    return sessionStorage.getItem(KEY) ?? "";
   } catch {
-    return {};
+    return "";
   }
 }
 
-function saveTokens() {
+function setToken(value) {
+  token = value;
   try {
-    sessionStorage.setItem(KEY, JSON.stringify(Object.fromEntries(tokens)));
+    sessionStorage.setItem(KEY, token);
   } catch {
-    // Storage is unavailable, so the tokens last only until the page is closed.
+    // Storage is unavailable, so the token lasts only until the page is closed.
   }
   for (const listener of listeners) listener();
   showButton();
@@ -31,24 +30,10 @@ function saveTokens() {
 
 export const onTokenChange = (listener) => listeners.push(listener);
 
-const isShared = () => state.status?.access === "tokens";
+/** Returns the token for a request to the URL `base`, or an empty string. */
+export const tokenFor = (base) => (isOwnMachine(base) ? token : "");
 
-/** Returns the token for reads and embeds. */
-export const tokenFor = () => tokens.get(ALL) ?? null;
-
-/** Returns the token for admin requests to `node`. */
-export const adminTokenFor = (node) => tokens.get(ALL) ?? tokens.get(node) ?? null;
-
-export function setToken(node, token, forAll = isShared()) {
-  tokens.set(forAll ? ALL : node, token);
-  saveTokens();
-}
-
-export function forgetToken(node) {
-  tokens.delete(ALL);
-  tokens.delete(node);
-  saveTokens();
-}
+export const forgetToken = () => setToken("");
 
 let pendingPrompt = null;
 
@@ -56,21 +41,21 @@ let pendingPrompt = null;
  * Prompts the user for a token for `node`. Resolves to true if one was given.
  * Parallel calls share one dialog.
  */
-export function promptToken(node, reason, forAll = isShared()) {
-  pendingPrompt ??= showPrompt(node, reason, forAll).finally(() => {
+export function promptToken(node, reason) {
+  pendingPrompt ??= showPrompt(node, reason).finally(() => {
     pendingPrompt = null;
   });
   return pendingPrompt;
 }
 
-function showPrompt(node, reason, forAll) {
+function showPrompt(node, reason) {
   const dialog = byId("token-dialog");
   const input = byId("token-input");
   byId("token-why").textContent = reason;
   byId("token-where").replaceChildren(
-    ...(forAll
+    ...(!node || state.status?.access === "tokens"
       ? ["Your operator has one for you, from the cluster’s token file."]
-      : ["It is in the file ", h("code", {}, "admin.token"), ` in the data directory of ${node ?? "the node"}; the node shows the path when it starts.`]),
+      : ["It is in the file ", h("code", {}, "admin.token"), ` in the data directory of ${node}. In a terminal, the node prints a link that contains the token.`]),
   );
   input.value = "";
   dialog.returnValue = "";
@@ -80,7 +65,7 @@ function showPrompt(node, reason, forAll) {
       "close",
       () => {
         const given = dialog.returnValue === "use" && input.value.trim() !== "";
-        if (given) setToken(node, input.value.trim(), forAll);
+        if (given) setToken(input.value.trim());
         input.value = "";
         resolve(given);
       },
@@ -91,7 +76,7 @@ function showPrompt(node, reason, forAll) {
 
 function showButton() {
   const button = byId("forget-token");
-  button.hidden = tokens.size === 0;
+  button.hidden = !token;
 }
 
 /**
@@ -100,9 +85,9 @@ function showButton() {
  */
 export async function waitForToken() {
   const button = byId("enter-token");
-  const reason = tokens.has(ALL) ? "The token of this page is no longer valid." : "This cluster requires an access token.";
-  tokens.delete(ALL);
-  for (let given = await promptToken(null, reason, true); !given; given = await promptToken(null, reason, true)) {
+  const reason = token ? "The token of this page is no longer valid." : "This cluster requires an access token.";
+  token = "";
+  for (let given = await promptToken(null, reason); !given; given = await promptToken(null, reason)) {
     button.hidden = false;
     announce("This cluster requires an access token");
     await new Promise((resolve) => button.addEventListener("click", resolve, { once: true }));
@@ -110,12 +95,12 @@ export async function waitForToken() {
   button.hidden = true;
 }
 
-/** Takes the token from a link such as `serve --local` prints, and removes it from the address bar. */
+/** Takes the token from the link that `serve` prints, and removes it from the address bar. */
 function takeLinkToken() {
-  const token = new URLSearchParams(location.hash.slice(1)).get("token");
-  if (!token) return;
+  const given = new URLSearchParams(location.hash.slice(1)).get("token");
+  if (!given) return;
   history.replaceState(null, "", "#/cluster");
-  setToken(null, token, true);
+  setToken(given);
 }
 
 export function startAccess() {
@@ -123,9 +108,6 @@ export function startAccess() {
   // A link that is pasted into an open dashboard does not reload the page.
   addEventListener("hashchange", takeLinkToken);
   showButton();
-  byId("forget-token").addEventListener("click", () => {
-    tokens.clear();
-    saveTokens();
-  });
+  byId("forget-token").addEventListener("click", forgetToken);
   byId("token-cancel").addEventListener("click", () => byId("token-dialog").close("cancel"));
 }

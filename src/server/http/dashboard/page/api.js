@@ -1,12 +1,11 @@
-// Sends API requests to the primary node (see `streams.js`). If that node is unreachable or
-// unavailable, the request fails over to the next node. Errors are shown with the reason, the node,
-// and advice. Start reading at `request`.
+// Sends API requests. Files, names, passphrases and tokens go only to the machine that served this
+// page. Errors are shown with the reason, the node, and advice. Start reading at `request`.
 
-import { adminTokenFor, promptToken, forgetToken, tokenFor } from "./access.js";
+import { promptToken, forgetToken, tokenFor } from "./access.js";
 import { h } from "./dom.js";
 import { sha256 } from "./sha256.js";
-import { state } from "./state.js";
-import { baseUrl, isGone, reachable, withStreams } from "./streams.js";
+import { isOwnMachine, state } from "./state.js";
+import { baseUrl, isGone, ownNode, withStreams } from "./streams.js";
 import { bytes, sentence } from "./format.js";
 
 /** The words for each remedy that a warning or an error may have. They name the controls of this page. */
@@ -45,9 +44,6 @@ const UNREACHABLE = {
 /** Errors of a reverse proxy, which have no JSON body. */
 const PROXY_ERRORS = { 413: { error: "the proxy rejects an upload of this size", code: "too_large" }, 502: UNREACHABLE, 504: UNREACHABLE };
 
-/** Error codes after which another node should be tried. */
-const RETRYABLE = ["faulted", "not_ready", "unavailable", "busy"];
-
 const ADVICE = {
   unreachable: "Try again. The request has an id, so it cannot take effect twice.",
   unreadable: "It was changed, moved or deleted. Choose it again.",
@@ -55,7 +51,7 @@ const ADVICE = {
   not_ready: "Try again in a moment.",
   unavailable: "The Cluster view shows which nodes are up, and which one leads.",
   no_quorum: "The Cluster view shows which nodes are missing.",
-  faulted: "Press Restore on the node in the Cluster view, or use another node.",
+  faulted: "Press Restore on the node in the Cluster view.",
   not_an_image: "Choose a PNG, JPEG, WebP, GIF, TIFF, BMP, AVIF, HEIC or JPEG XL file.",
   too_large: "Choose a smaller file.",
   bad_request: "",
@@ -123,31 +119,20 @@ export function showMissing(box, text, input) {
 /**
  * Sends a request and returns its successful response, whose `node` names the node that responded.
  *
- * @param {object} options `node`: use only this node; `admin`: needs the node's admin token; `why`:
- *   the reason to show in the token prompt; all others are passed to `fetch`.
+ * @param {object} options `node`: use this node, which may be on another machine, so send it nothing
+ *   private; `admin`: needs the admin token; `why`: the reason to show in the token prompt; all others
+ *   are passed to `fetch`.
  */
-export async function request(path, options = {}) {
-  const { node, ...init } = options;
-  const up = reachable();
-  const candidates = node ? [node] : up.length ? up : [state.primary ?? state.home];
-  let lastError;
-  for (const candidate of candidates) {
-    try {
-      const send = () => requestNode(candidate, path, init);
-      return await (init.method === "POST" ? withStreams(send) : send());
-    } catch (error) {
-      if (!(error instanceof ApiError)) throw error;
-      lastError = error;
-      if (error.code !== "unreachable" && !RETRYABLE.includes(error.code)) throw error;
-    }
-  }
-  throw lastError;
+export function request(path, { node = ownNode(), ...init } = {}) {
+  const send = () => requestNode(node, path, init);
+  return init.method === "POST" ? withStreams(send) : send();
 }
 
 async function requestNode(node, path, { admin = false, why = "", headers = {}, signal, ...init }) {
+  const base = baseUrl(node);
   for (;;) {
-    const token = admin ? adminTokenFor(node) : tokenFor();
-    // Admin requests from a page always need a token, so prompt for it before the first attempt.
+    const token = tokenFor(base);
+    // Admin requests always need a token, so prompt for it before the first attempt.
     if (admin && !token) {
       if (!(await promptToken(node, why))) throw aborted();
       continue;
@@ -157,11 +142,12 @@ async function requestNode(node, path, { admin = false, why = "", headers = {}, 
     const watch = setInterval(() => isGone(node) && gone.abort(), 1000);
     let response;
     try {
-      const streamed = await fetch(baseUrl(node) + path, {
+      const streamed = await fetch(base + path, {
         ...init,
         // Identifies this page even if a proxy replaces `Host`. See `http/origin.rs`.
         headers: { ...headers, ...auth, "X-Requested-With": "stegcluster" },
         cache: "no-store",
+        redirect: "error",
         signal: AbortSignal.any([gone.signal, signal].filter(Boolean)),
       });
       // Read the whole response here, because the connection may still break in the middle of it.
@@ -180,12 +166,12 @@ async function requestNode(node, path, { admin = false, why = "", headers = {}, 
     }
     const problem = await response.json().catch(() => PROXY_ERRORS[response.status] ?? { error: `status ${response.status}` });
     const isRejected = response.status === 401 || (response.status === 403 && admin);
-    if (isRejected) {
+    if (isRejected && isOwnMachine(base)) {
       // Keep a token with too few rights, because other requests can still use it.
-      if (token && response.status === 401) forgetToken(node);
+      if (token && response.status === 401 && (!state.home || node === state.home)) forgetToken();
       const reason = !token ? "" : response.status === 401 ? `${node} did not accept the token. ` : "This token does not have enough rights. ";
       // Prompt until the node accepts a token, or the user cancels.
-      if (await promptToken(node, reason + (why || "This cluster requires an access token."), !admin || undefined)) continue;
+      if (await promptToken(node, reason + (why || "This cluster requires an access token."))) continue;
       throw aborted();
     }
     throw new ApiError(node, problem, response.status);

@@ -1,7 +1,7 @@
 // The cluster overview: tiles, the node table, a summary of problems, and the source of the data.
 
 import { announce, byId, h, setAttr, setClass, setText, svg } from "./dom.js";
-import { isProxied, nodeAddress, nodes, on, state } from "./state.js";
+import { isOwnMachine, isProxied, nodeAddress, nodeUrl, nodes, on, state } from "./state.js";
 import { NONE, clockTime, duration, faultState, list, millis, number, plural, rate, sentence } from "./format.js";
 
 const COLUMNS = [
@@ -123,7 +123,8 @@ function makeRow(node) {
 function fillRow(row, node) {
   row.node = node;
   const address = nodeAddress(node);
-  if (!isProxied()) setAttr(row.link, "href", `${location.protocol}//${address}/`);
+  // A page from another machine may come from any device.
+  if (!isProxied() && isOwnMachine(nodeUrl(node))) setAttr(row.link, "href", `${nodeUrl(node)}/`);
   setText(row.where, address);
   const isLeader = state.leader.id === node.id;
   setClass(row.element, rowClass(node, isLeader));
@@ -226,7 +227,7 @@ function showLive() {
 
 /** Lists nodes that are healthy but that this browser cannot reach. */
 function showUnreachable() {
-  if (state.status?.nodes.length > 1 && isProxied()) {
+  if (state.status?.nodes.length > 1 && state.streams.size === 1) {
     setText(byId("unreached"), `At this address, only the messages of ${state.primary} are shown.`);
     return;
   }

@@ -1,13 +1,12 @@
 // The buttons on each node of the diagram: they inject a fault, end it, or transfer leadership. A
-// command goes to one node, which forwards it. So even a node that this browser cannot reach can be
+// command goes to the own node, which forwards it. So even a node that this browser cannot reach can be
 // restored.
 
-import { adminTokenFor } from "./access.js";
 import { newId, request, requestJson, showBusy, showError } from "./api.js";
 import { confirm } from "./confirm.js";
 import { announce, byId, h } from "./dom.js";
 import { state } from "./state.js";
-import { reachable } from "./streams.js";
+import { ownNode, reachable } from "./streams.js";
 
 const message = byId("fault-message");
 
@@ -30,14 +29,6 @@ const FAULTS = {
   },
 };
 
-/** Returns the node that gets a command: one whose token is known, or else the one that served this page. */
-function adminNode() {
-  // A node that has just frozen still counts as reachable, so the node with the newest status comes first.
-  const heardAt = (node) => state.own.get(node)?.at ?? 0;
-  const up = reachable().sort((a, b) => heardAt(b) - heardAt(a));
-  return up.find(adminTokenFor) ?? (up.includes(state.home) ? state.home : state.primary);
-}
-
 function showDone(text) {
   message.textContent = text;
   message.className = "message good";
@@ -46,7 +37,7 @@ function showDone(text) {
 
 /** Returns true if the command was executed. */
 async function sendAdmin(action, path, body) {
-  const node = adminNode();
+  const node = ownNode(state.home);
   showBusy(message, `Sending to ${node}…`);
   try {
     const response = await requestJson(path, {

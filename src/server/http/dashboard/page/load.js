@@ -157,7 +157,7 @@ async function start(submit) {
     showError(message, "start the load", error);
   }
   // Ignore errors: the run then expires.
-  await request(`/api/test-runs/${run.id}/end`, { method: "POST", signal: AbortSignal.timeout(END_TIMEOUT_MS) }).catch(() => {});
+  await request(`/api/test-runs/${run.id}/end`, { node: state.primary, method: "POST", signal: AbortSignal.timeout(END_TIMEOUT_MS) }).catch(() => {});
   load = null;
   showState(run.signal.aborted ? "cancelled" : "done");
   announce(`The load is ${run.signal.aborted ? "cancelled" : "done"}`);

@@ -4,7 +4,7 @@ import { requestJson, showError } from "./api.js";
 import { byId, code, setDetails, h, setText, shortId } from "./dom.js";
 import { onShown } from "./router.js";
 import { sha256 } from "./sha256.js";
-import { mustReadStale } from "./state.js";
+import { mustReadStale } from "./streams.js";
 import { NONE, bytes, plural } from "./format.js";
 
 const PAGE = 25;

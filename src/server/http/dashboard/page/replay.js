@@ -64,7 +64,7 @@ async function load() {
   generation += 1;
   const current = generation;
   try {
-    const response = await requestJson("/cluster/failover");
+    const response = await requestJson("/cluster/failover", { node: state.primary });
     if (current !== generation) return;
     message.hidden = true;
     show(response.failover);

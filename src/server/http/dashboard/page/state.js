@@ -41,9 +41,6 @@ export const state = {
   home: null,
 };
 
-/** Returns true while there is no quorum. Consistent reads are then impossible, so views must accept stale data. */
-export const mustReadStale = () => state.status !== null && !state.status.quorum;
-
 const seen = new Set();
 /** The last fault that each node has announced, by node name, and when that arrived. */
 const announcedFaults = new Map();
@@ -124,8 +121,18 @@ export function nodes() {
 
 export const nodeAddress = (node) => `${node.ip.includes(":") ? `[${node.ip}]` : node.ip}:${node.http_port}`;
 
-/** Returns true if this page was not loaded from a member's own address, as behind a proxy. */
+/** Returns the last status of the node that served this page. Only that node says who the members are. */
+export const homeStatus = () => state.own.get(state.home)?.status;
+
+export const nodeUrl = (node) => `${location.protocol}//${nodeAddress(node)}`;
+
+const hostOf = (url) => new URL(url, location.href).hostname.replace(/^localhost$/, "127.0.0.1");
+
+/** Returns true if `url` is on the machine that served this page. */
+export const isOwnMachine = (url) => hostOf(url) === hostOf(location.href);
+
+/** Returns true if this page was not loaded from a member's own port, as behind a proxy. */
 export function isProxied() {
-  const normal = (host) => new URL(`${location.protocol}//${host}`).host.replace(/^localhost\b/, "127.0.0.1");
-  return !state.status?.nodes.some((node) => normal(nodeAddress(node)) === normal(location.host));
+  const isSource = (url) => new URL(url).port === location.port && (isOwnMachine(url) || isOwnMachine("//localhost"));
+  return !homeStatus()?.nodes.map(nodeUrl).some(isSource);
 }

@@ -1,13 +1,16 @@
 // Keeps an event stream to every node that this browser can reach. The tables show the view of one
 // of them, the primary. If its stream breaks or it is isolated, another node becomes the primary.
 //
+// Any device may have taken a member's address. So only the node that served this page names the
+// members, and a stream from another machine gets no token, and only changes what the page shows.
+//
 // This module uses `fetch` instead of `EventSource`, because `fetch` can send an access token in a
 // header, and lets us notice a silent stream.
 //
 // A browser opens only six connections to a host, for all of its tabs. So a hidden tab closes its streams.
 
 import { waitForToken, onTokenChange, tokenFor } from "./access.js";
-import { emit, isProxied, nodeAddress, state, applyChange, applyStatus } from "./state.js";
+import { emit, homeStatus, isOwnMachine, isProxied, nodeUrl, state, applyChange, applyStatus } from "./state.js";
 
 // A stream without data for this long is broken: nodes send their status five times a second, but a
 // frozen node keeps its connections open.
@@ -74,11 +77,11 @@ class Stream {
         continue;
       }
       const status = await this.follow().catch(() => 0);
+      this.abort.abort();
       this.abort = null;
       if (isSuspended) continue;
       this.setBroken();
       if (this.stopped) return;
-      // Only the home stream prompts for a token, because one token is valid for all nodes.
       if (status === 401 && this.home) await waitForToken();
       const isLast = this.attempt >= BACKOFF_MS.length;
       const wait = isLast && !this.opened && !this.home ? RETRY_UNREACHED_MS : BACKOFF_MS[Math.min(this.attempt, BACKOFF_MS.length - 1)];
@@ -94,7 +97,7 @@ class Stream {
   async follow() {
     this.abort = new AbortController();
     this.receivedAt = performance.now() + CONNECT_TIMEOUT_MS - IDLE_TIMEOUT_MS;
-    const token = tokenFor();
+    const token = tokenFor(this.base);
     const response = await fetch(`${this.base}/cluster/events?history=${HISTORY}&traffic=1`, {
       headers: token ? { Authorization: `Bearer ${token}` } : {},
       signal: this.abort.signal,
@@ -115,7 +118,9 @@ class Stream {
   onEvent(event, data) {
     if (event === "status") {
       const status = JSON.parse(data);
-      this.setNode(status.node);
+      if (this.home) this.setHome(status.node);
+      else if (status.node === this.node) status.nodes = homeStatus().nodes.map((member) => reportOn(member, status));
+      else throw new Error(`another node has the address of ${this.node}`);
       const insight = insightOf(status);
       if (this.state !== "open" || this.insight !== insight) {
         this.insight = insight;
@@ -126,23 +131,24 @@ class Stream {
         emit("streams");
       }
       applyStatus(status, state.primary === this.node);
-      if (state.primary === this.node) reconcile(status);
+      if (this.home) reconcile(status);
     } else if (event === "change") {
-      applyChange(JSON.parse(data));
+      const change = JSON.parse(data);
+      if (this.home || change.reporter === this.node) applyChange(change);
     } else if (event === "traffic") {
-      emit("traffic", JSON.parse(data));
+      emit("traffic", { ...JSON.parse(data), node: this.node });
     }
   }
 
-  setNode(node) {
+  setHome(node) {
     if (this.node === node) return;
     // Behind a load balancer, the same URL may now lead to another node.
     if (state.streams.get(this.node) === this) state.streams.delete(this.node);
     this.node = node;
-    if (this.home) state.home = node;
+    state.home = node;
     // Two addresses may lead to the same node. Keep only one stream to it.
     for (const other of [...all]) {
-      if (other !== this && other.node === node && !other.home) drop(other);
+      if (other !== this && other.node === node) drop(other);
     }
     state.streams.set(node, this);
   }
@@ -195,11 +201,12 @@ function drop(stream) {
   if (state.streams.get(stream.node) === stream) state.streams.delete(stream.node);
 }
 
-/** Opens a stream to each node that the primary lists, and closes all others. */
+/** Opens a stream to each node that the home node lists, and closes all others. */
 function reconcile(status) {
   // The other nodes would reject this page, even if the browser could reach them.
   if (all.size === 1 && isProxied()) return;
-  const wanted = new Map(status.nodes.map((node) => [node.id, `${location.protocol}//${nodeAddress(node)}`]));
+  const usable = status.nodes.filter((node) => status.access !== "tokens" || isOwnMachine(nodeUrl(node)));
+  const wanted = new Map(usable.map((node) => [node.id, nodeUrl(node)]));
   for (const stream of [...all]) {
     if (stream.home || !stream.node) continue;
     if (wanted.get(stream.node) !== stream.base) drop(stream);
@@ -211,6 +218,14 @@ function reconcile(status) {
     all.add(stream);
     state.streams.set(node, stream);
   }
+}
+
+/** Returns what `status` says about `member`, except for its address. */
+function reportOn(member, status) {
+  const { id, ip, http_port } = member;
+  const report = status.nodes.find((node) => node.id === id) ?? member;
+  // A malformed report must break only its own stream.
+  return { ...report, ip, http_port, faults: Array.from(report.faults ?? [], String), cut_links: { ...report.cut_links } };
 }
 
 /** Returns the `Insight` of the node that sent `status`. */
@@ -243,15 +258,25 @@ function choosePrimary() {
   if (own && from) applyStatus(own.status, true);
 }
 
-/** Returns the base URL of `node` (by default the primary). */
-export function baseUrl(node = state.primary) {
+/** Returns the base URL of `node`. */
+export function baseUrl(node) {
   return state.streams.get(node)?.base ?? HOME;
 }
 
-/** Returns the names of all nodes that are reachable, with the primary first. */
+/** Returns a node on the machine that served this page: `preferred` if it responds, or else one that does. */
+export function ownNode(preferred = state.primary) {
+  const live = [...all].filter((stream) => isOwnMachine(stream.base) && stream.state === "open" && stream.quietTicks < QUIET_TICKS);
+  return (live.find((stream) => stream.node === preferred) ?? live[0])?.node ?? state.home;
+}
+
+/** Returns true while the own node has no quorum. Consistent reads are then impossible, so views must accept stale data. */
+export const mustReadStale = () => state.own.get(ownNode())?.status.quorum === false;
+
+/** Returns the names of the nodes that this page reaches. The primary must reach those on other machines too. */
 export function reachable() {
-  const open = [...all].filter((stream) => stream.state === "open").map((stream) => stream.node);
-  return open.sort((a, b) => (b === state.primary) - (a === state.primary));
+  const responds = (name) => state.status?.nodes.some((node) => node.id === name && node.responds);
+  const open = [...all].filter((stream) => stream.state === "open");
+  return open.filter(({ base, node }) => isOwnMachine(base) || responds(node)).map((stream) => stream.node);
 }
 
 /** Returns true if requests to `node` should stop waiting: it is lost, and another node responds. */

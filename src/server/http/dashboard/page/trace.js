@@ -7,7 +7,7 @@ import { dropZone } from "./drop.js";
 import { saveBlob, showImage } from "./image.js";
 import { traceRequest, traceWithOriginals } from "./originals.js";
 import { recordDetails, recordLine } from "./records.js";
-import { mustReadStale } from "./state.js";
+import { mustReadStale } from "./streams.js";
 import { list, number, plural, sentence } from "./format.js";
 
 /**

@@ -553,8 +553,8 @@ pub struct NodeReport {
     pub data_dir: String,
     /// Where the node reads the secret that encrypts the keys in backups.
     pub secret_file: String,
-    /// The shell command that starts the node again. Null if its own supervisor restarts it, and for a
-    /// client that is neither on the node's machine nor has an admin token.
+    /// The shell command that starts the node again. Null if its own supervisor restarts it. Only the node's
+    /// own machine and an admin token get its directory and its flags.
     #[schema(required)]
     pub start_command: Option<String>,
     /// Free space for the node's user on the file system of the data directory. `disk_bytes` is the

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use crate::cluster::{ClusterStatus, NodeStatus};
+use crate::cluster::{ClusterStatus, NodeCondition, NodeMode, NodeStatus};
 use crate::ident::{NodeName, counted};
 
 /// Returns what to say to a node that runs on the machine of `listed`, under another name.
@@ -52,6 +52,24 @@ pub fn outdated_advice(name: &str, dir: &str) -> String {
          data\" in OPERATE.md. To rejoin, run `stegcluster start-over --data-dir {dir}`. Then {}",
         invite_advice(name)
     )
+}
+
+/// Returns what to do if the node that sent `status` has no quorum, although it reaches a healthy majority.
+pub fn unreached_advice(status: &ClusterStatus) -> Option<String> {
+    let own = status.own()?;
+    let voters = status.nodes.iter().filter(|node| node.voter);
+    let others = voters.clone().filter(|node| node.id != own.id && node.responds);
+    let working = others.filter(|node| node.healthy && node.mode == NodeMode::Normal).count();
+    let is_sound = own.faults.is_empty()
+        && matches!(own.condition, None | Some(NodeCondition::Healthy | NodeCondition::NoQuorum));
+    if status.quorum || !is_sound || working <= voters.count() / 2 {
+        return None;
+    }
+    Some(format!(
+        "the other members work, but do not reach {}. If this lasts, let TCP port {} through the \
+         firewall of its machine",
+        own.id, own.raft_port
+    ))
 }
 
 /// What to do if other machines cannot reach a node in WSL2.

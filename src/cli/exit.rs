@@ -114,7 +114,9 @@ fn client_error(error: &anyhow::Error) -> Option<&ClientError> {
             DiscoveryError::DifferentClusters { .. }
             | DiscoveryError::OwnNodeDown { .. }
             | DiscoveryError::WouldLoseQuorum { .. }
-            | DiscoveryError::WouldExposeSecret { .. }
+            | DiscoveryError::NotOwnNode { .. }
+            | DiscoveryError::MembersNeedToken { .. }
+            | DiscoveryError::NoAdminToken
             | DiscoveryError::VoterUnreachable { .. },
         ) => None,
         None => error.downcast_ref(),

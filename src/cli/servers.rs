@@ -33,7 +33,7 @@ const IMAGE_RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Which servers to use, and how to authenticate.
 #[derive(Debug, Clone, clap::Args)]
 pub struct ServersArgs {
-    /// Some nodes of the cluster, separated by commas: HOST, HOST:PORT, URLs, or the list of `serve --peers`.
+    /// Nodes that you trust, separated by commas: HOST, HOST:PORT, URLs, or the list of `serve --peers`.
     /// The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS,
     /// STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]
     #[arg(long, value_name = "LIST", help_heading = CONNECTION)]
@@ -98,25 +98,12 @@ impl AuthArgs {
             // The variable is empty, unset or not UTF-8.
             (None, Ok(_) | Err(_)) => None,
         };
-        Ok(SeedServers {
-            configured,
-            token,
-            roots,
-            on_token_withheld: note_withheld_token,
-            on_token_exposed: note_exposure,
-        })
+        Ok(SeedServers { configured, token, roots, on_token_exposed: note_exposure })
     }
 }
 
-fn note_withheld_token(server: &Server) {
-    output::eprint(&format!(
-        "your token was not sent to {server}, because another user may run that node; if you trust \
-         it, add --servers {server}"
-    ));
-}
-
 /// Says that requests to `server` can be read on the network. Says it once per command.
-pub fn note_exposure(server: &Server) {
+fn note_exposure(server: &Server) {
     static NOTED: Once = Once::new();
     NOTED.call_once(|| {
         output::eprint(&format!(
@@ -220,9 +207,9 @@ impl ServersArgs {
     /// Returns a client that Ctrl-C cancels, and its stop signal.
     ///
     /// # Errors
-    /// See [`Self::cluster`].
+    /// See [`Self::cluster`]. Or no node is trusted.
     pub fn client(&self, timeout: Duration) -> anyhow::Result<(Client, StopSignal)> {
-        Ok(connect(self.cluster()?.servers(), timeout))
+        Ok(connect(self.cluster()?.ledger_servers()?, timeout))
     }
 
     /// Like [`Self::client`], but admin requests go through the node on this host, if there is one.
@@ -232,7 +219,15 @@ impl ServersArgs {
     pub fn admin_client(&self, timeout: Duration) -> anyhow::Result<(Client, StopSignal)> {
         let cluster = self.seeds()?.discover(STATUS_TIMEOUT);
         cluster.status()?;
-        Ok(connect(cluster.servers().with_relays(cluster.relays()), timeout))
+        Ok(connect(cluster.admin_servers()?, timeout))
+    }
+
+    /// Like [`Self::admin_client`], for requests with a name, a record or a key in them.
+    ///
+    /// # Errors
+    /// See [`Self::client`].
+    pub fn private_admin_client(&self, timeout: Duration) -> anyhow::Result<(Client, StopSignal)> {
+        Ok(connect(self.cluster()?.private_admin_servers()?, timeout))
     }
 
     /// Returns a client for uploads of images. It prefers nodes with a quorum.
@@ -241,36 +236,31 @@ impl ServersArgs {
     /// See [`Self::client`].
     pub fn image_client(&self) -> anyhow::Result<ImageClient> {
         let cluster = self.cluster()?;
-        Ok(ImageClient::new(&cluster, cluster.servers_for_uploads()))
+        Ok(ImageClient::new(&cluster, &cluster.trusted()?))
     }
 
-    /// Like [`Self::image_client`], but for requests with a passphrase or a secret file.
+    /// Like [`Self::image_client`], but for `mark` and `trace`, which need the records.
     ///
     /// # Errors
-    /// See [`Self::client`]. Or the secret would go without TLS to a host that the user did not
-    /// name.
-    pub fn secret_client(&self) -> anyhow::Result<ImageClient> {
+    /// See [`Self::client`].
+    pub fn watermark_client(&self) -> anyhow::Result<Client> {
         let cluster = self.cluster()?;
-        Ok(ImageClient::new(&cluster, cluster.servers_for_secrets()?))
+        Ok(ImageClient::new(&cluster, &cluster.ledger_servers()?).client)
     }
 }
 
 /// A client that waits as long as a node works on an image.
 pub struct ImageClient {
     pub client: Client,
-    /// The indexes of the client's servers that share a batch.
-    pub batch_servers: Vec<usize>,
     /// True if the cluster has only one node.
     pub is_single_node: bool,
 }
 
 impl ImageClient {
-    fn new(cluster: &Cluster, servers: Servers) -> Self {
-        let batch_servers = cluster.batch_servers(&servers);
-        let (client, _) = connect(servers, IMAGE_RETRY_TIMEOUT);
+    fn new(cluster: &Cluster, servers: &Servers) -> Self {
+        let (client, _) = connect(cluster.prefer_quorum(servers), IMAGE_RETRY_TIMEOUT);
         Self {
             client: client.waiting_for_work().on_exposed_upload(note_exposure),
-            batch_servers,
             is_single_node: cluster.best().is_some_and(|status| status.nodes.len() == 1),
         }
     }

@@ -1,24 +1,27 @@
 //! Cluster discovery for the client commands. Start at [`SeedServers::discover`].
 //!
-//! Seed addresses come from flags, the config file or a local node. They are only entry points: the
-//! member list comes from the trusted nodes. [`vouches_for`] decides which other members are contacted.
+//! A command begins with the nodes that the user has named, or else with those on this host. It trusts named
+//! nodes, the user's own and those with TLS, and only they get files, names, passphrases and tokens. It
+//! uses the other members that these list as any visitor could.
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use itertools::Itertools as _;
-use stegcluster_api::cluster::{ClusterStatus, NodeStatus, split_addr};
+use stegcluster_api::cluster::{AuthMode, ClusterStatus, NodeStatus};
 use stegcluster_api::ident::NodeName;
 use stegcluster_platform::auth::RootCerts;
 use stegcluster_platform::clock;
 use stegcluster_platform::config::start_advice;
 use stegcluster_platform::local_node::{self, LocalNode};
+use stegcluster_platform::net::{dns, own_address};
 use stegcluster_platform::rt::sleep_blocking;
 
 use crate::client::{
     AdminRelay, Client, ClientError, RetryPolicy, SLOW_ROUND_TRIP, Server, Servers,
-    SlowRequestHook, StopSignal, Token, TransportError, Trust, vouches_for,
+    SlowRequestHook, StopSignal, Token, TransportError,
 };
-use crate::health::{self, Health, HealthReport, StatusResult};
+use crate::health::{self, HealthReport, StatusResult};
 use crate::quorum;
 
 /// The addresses to try if no local node is discovered. Local discovery misses nodes in containers,
@@ -50,12 +53,12 @@ pub enum DiscoveryError {
     /// No server responded.
     #[error("cannot reach the cluster; start its nodes, or check the addresses")]
     Unreachable(#[source] ClientError),
-    /// The user's own node does not respond, so nobody vouches for the other members.
+    /// The user's own node does not respond, and the other members have no TLS.
     #[error(
-        "the node on this host does not respond, so nobody can verify the other members. {advice}. Or \
-         name a member that you trust, such as --servers {peer}"
+        "your own node does not respond, and any device may have another member's address. {advice}. For \
+         `embed` and `bench`, or with a token, you can instead name a member that you trust with --servers"
     )]
-    OwnNodeDown { advice: String, peer: String },
+    OwnNodeDown { advice: String },
     /// A request failed, or there was no server to ask.
     #[error(transparent)]
     Request(#[from] ClientError),
@@ -63,13 +66,23 @@ pub enum DiscoveryError {
         "the cluster would lose its quorum without its leader; {advice}, or use --allow-outage"
     )]
     WouldLoseQuorum { advice: String },
-    /// The only servers that respond are on other hosts, have no TLS, and were not named by the
-    /// user.
+    /// The only nodes on this host belong to another user, or run in a container.
     #[error(
-        "no node on this host or on a named one can take the secret, and it would cross the network \
-         without encryption. To send it anyway, add --servers {server}"
+        "the node at {server} does not run as you, so it gets no files, names or tokens. If you trust \
+         it, add --servers {server}"
     )]
-    WouldExposeSecret { server: String },
+    NotOwnNode { server: String },
+    /// The command needs all members, which demand a token that they must not get.
+    #[error(
+        "this command uses all members, and they need your token, which goes only to your own node. Set \
+         up TLS with `stegcluster certs cluster`, or name them: --servers {servers}"
+    )]
+    MembersNeedToken { servers: String },
+    #[error(
+        "this command needs an admin token. Run it on the machine or in the container of a running member, as root or \
+         as the node's user. Or give the token with --token-file and --servers"
+    )]
+    NoAdminToken,
     /// This host cannot reach a voter that the cluster considers healthy.
     #[error(
         "this command must watch every node, and cannot reach {node} at {address}{}; run it on a \
@@ -86,9 +99,6 @@ pub struct SeedServers {
     pub configured: Option<Servers>,
     pub token: Option<Token>,
     pub roots: Option<RootCerts>,
-    /// Called with a server that requires a token, but did not get ours because another user may
-    /// run that server.
-    pub on_token_withheld: fn(&Server),
     /// Called with a server whose connection had the token, and crossed a network without TLS.
     pub on_token_exposed: fn(&Server),
 }
@@ -96,20 +106,27 @@ pub struct SeedServers {
 /// A discovered cluster, with the status or error of each server.
 #[derive(Clone)]
 pub struct Cluster {
-    /// The nodes on this host, cached if discovery has already listed them.
-    local_nodes: Option<Vec<LocalNode>>,
-    /// The seeds, with the credentials, and with the [`Trust`] of all servers.
+    /// The seeds, with the credentials.
     seeds: Servers,
-    /// The user's own node, if it is down, and its saved peers have no TLS.
-    stopped_node: Option<LocalNode>,
-    /// True if no seeds are configured and no node runs on this host.
-    is_fallback: bool,
-    /// The servers that the user has named, by a flag or in a config file.
-    named: Vec<Server>,
+    origin: SeedOrigin,
+    /// See [`Cluster::local_nodes`].
+    local_nodes: OnceLock<Vec<LocalNode>>,
     /// One entry for each node that responded. The seeds come first.
     pub nodes: Vec<(Server, ClusterStatus)>,
     /// The members and seeds that sent no status.
     pub failures: Vec<(Server, ClientError)>,
+}
+
+/// Where the seeds of a [`Cluster`] come from.
+#[derive(Clone)]
+enum SeedOrigin {
+    /// The user has named them, by a flag or in a config file.
+    Named,
+    /// A node on this host has told them, or has saved them.
+    LocalNode,
+    /// The only seed is the user's own node. It is down, and its saved peers have no TLS.
+    StoppedNode(Box<LocalNode>),
+    DefaultPorts,
 }
 
 impl SeedServers {
@@ -117,16 +134,11 @@ impl SeedServers {
     /// each request.
     pub fn discover(&self, timeout: Duration) -> Cluster {
         let cluster = match &self.configured {
-            Some(configured) => {
-                let seeds = self.with_credentials(configured.clone());
-                let named = seeds.iter().cloned().collect();
-                Cluster { named, ..Cluster::query(seeds, timeout, |_| true) }
-            }
+            Some(_) => Cluster::query(self.unverified(), SeedOrigin::Named, timeout, |_| true),
             None => self.discover_unconfigured(timeout),
         };
-        if cluster.seeds.has_token()
-            && let Some((server, _)) = cluster.nodes.iter().find(|(server, _)| server.is_exposed())
-        {
+        let is_exposed = |it: &&Server| cluster.seeds.token_for(it).is_some() && it.is_exposed();
+        if let Some(server) = cluster.responders().find(is_exposed) {
             (self.on_token_exposed)(server);
         }
         cluster
@@ -137,20 +149,17 @@ impl SeedServers {
         if let Some(local) = local.as_ref().filter(|local| local.is_reachable()) {
             return local.clone();
         }
-        match (self.via_saved_peers(timeout), local) {
-            (Some(peers), _) if peers.is_reachable() => peers,
-            (Some(mut peers), Some(local)) if peers.stopped_node.is_some() => {
-                peers.failures.extend(local.failures);
-                Cluster { local_nodes: local.local_nodes, ..peers }
+        let saved = self.via_saved_peers(timeout);
+        if let Some(saved) = saved.as_ref().filter(|saved| saved.is_reachable()) {
+            return saved.clone();
+        }
+        let local = local.unwrap_or_else(|| self.via_fallback(timeout));
+        match saved {
+            Some(mut saved) if !local.is_reachable() => {
+                saved.failures.splice(..0, local.failures);
+                saved
             }
-            (_, Some(local)) => local,
-            (peers, None) => {
-                let fallback = self.via_fallback(timeout);
-                match peers {
-                    Some(peers) if fallback.is_absent() => peers,
-                    Some(_) | None => fallback,
-                }
-            }
+            Some(_) | None => local,
         }
     }
 
@@ -181,7 +190,8 @@ impl SeedServers {
     /// Returns the configured seeds or the fallback ports, without contacting them.
     pub fn unverified(&self) -> Servers {
         let fallback = || FALLBACK_SEEDS.parse().expect("the fallback seeds are valid");
-        self.with_credentials(self.configured.clone().unwrap_or_else(fallback))
+        let seeds = self.with_credentials(self.configured.clone().unwrap_or_else(fallback));
+        seeds.trusted_if(self.configured.is_some() || self.roots.is_some())
     }
 
     fn with_credentials(&self, servers: Servers) -> Servers {
@@ -205,54 +215,30 @@ impl SeedServers {
         if let Some(Ok(roots)) = node.ca.as_deref().filter(|ca| ca.is_file()).map(RootCerts::read) {
             servers = servers.with_roots(roots);
         }
-        Some(self.with_credentials(servers))
+        // The CA of another user's node proves nothing.
+        Some(self.with_credentials(servers).trusted_if(node.is_trusted || self.roots.is_some()))
     }
 
-    /// Uses the nodes on this host as seeds. Prefers nodes that run as root or as the current user,
-    /// then nodes that have peers.
+    /// Uses the nodes on this host as seeds. Prefers the user's own nodes, then nodes that have peers.
     fn via_local_nodes(&self, timeout: Duration) -> Option<Cluster> {
         let all = local_node::running();
         let rank = |node: &LocalNode| (node.is_trusted, node.is_trusted && !node.peers.is_empty());
         let nodes = all.iter().max_set_by_key(|node| rank(node));
         let seeds = self.for_node(nodes.first()?, nodes.iter().map(|node| &node.address))?;
-        let cluster = match nodes.first()?.is_trusted {
-            true => Cluster::query(seeds, timeout, |_| true),
-            false => self.query_without_token(seeds, timeout, |_| true),
-        };
-        Some(Cluster { local_nodes: Some(all), ..cluster })
+        let cluster = Cluster::query(seeds, SeedOrigin::LocalNode, timeout, |_| true);
+        Some(Cluster { local_nodes: all.into(), ..cluster })
     }
 
-    /// Queries seeds that any local user may control, so they must not get the token.
-    fn query_without_token(
-        &self,
-        seeds: Servers,
-        timeout: Duration,
-        accept: impl FnMut(&ClusterStatus) -> bool,
-    ) -> Cluster {
-        let cluster = Cluster::query(seeds.with_token(None), timeout, accept);
-        let needs_token = |error: &_| matches!(error, ClientError::Rejected { status: 401, .. });
-        if self.token.is_some()
-            && let Some((server, _)) = cluster.failures.iter().find(|(_, error)| needs_token(error))
-        {
-            (self.on_token_withheld)(server);
-        }
-        cluster
-    }
-
-    /// Uses the saved peers of a stopped local node as seeds, if that node is still a member. Without TLS,
-    /// nobody vouches for them, so none is contacted.
+    /// Uses the saved peers of a stopped local node as seeds, if they have TLS, and that node is still a member.
     fn via_saved_peers(&self, timeout: Duration) -> Option<Cluster> {
         let node = local_node::last_saved()?;
-        let seeds = self.for_node(&node, node.peers.iter())?;
-        let cluster = if seeds.iter().all(Server::has_tls) {
-            Cluster::query(seeds, timeout, |status| has_member(status, &node))
+        let peers = self.for_node(&node, node.peers.iter())?;
+        let cluster = if peers.iter().all(Server::has_tls) {
+            let accept = |status: &ClusterStatus| has_member(status, &node);
+            Cluster::query(peers.trusted_if(true), SeedOrigin::LocalNode, timeout, accept)
         } else {
-            let peers = seeds.iter().cloned().collect_vec();
-            Cluster {
-                stopped_node: Some(node.clone()),
-                failures: peers.iter().map(unverified).collect(),
-                ..Cluster::new(seeds.with_trust(Trust { trusted: Vec::new(), peers }))
-            }
+            let own = self.for_node(&node, std::iter::once(&node.address))?;
+            Cluster::new(own, SeedOrigin::StoppedNode(Box::new(node.clone())))
         };
         // An existing data directory suggests that the cluster is still in use. Return it even if
         // no peer responds, so that the command reports an outage.
@@ -262,9 +248,10 @@ impl SeedServers {
     /// Tries the default ports, and selects the cluster of the first node that responds.
     fn via_fallback(&self, timeout: Duration) -> Cluster {
         let mut first = None;
-        let mut cluster = self.query_without_token(self.unverified(), timeout, |status| {
-            *first.get_or_insert(status.cluster_uuid) == status.cluster_uuid
-        });
+        let mut cluster =
+            Cluster::query(self.unverified(), SeedOrigin::DefaultPorts, timeout, |status| {
+                *first.get_or_insert(status.cluster_uuid) == status.cluster_uuid
+            });
         let members = cluster.unreachable().filter_map(|node| cluster.address(node)).collect_vec();
         let is_empty = cluster.nodes.is_empty();
         // Unrelated services may use these ports. Keep only the errors from known members, plus API
@@ -274,7 +261,7 @@ impl SeedServers {
             ClientError::Untrusted { .. } if is_empty => true,
             _ => members.contains(server),
         });
-        Cluster { is_fallback: true, ..cluster }
+        cluster
     }
 }
 
@@ -283,12 +270,6 @@ fn has_member(status: &ClusterStatus, local: &LocalNode) -> bool {
     let clusters = local.membership.as_ref().map(|it| it.cluster).zip(status.cluster_uuid);
     clusters.is_none_or(|(ours, theirs)| ours == theirs)
         && status.nodes.iter().any(|node| health::address(node, node.http_port) == local.advertise)
-}
-
-/// Returns the failure of a server for which nobody vouches.
-fn unverified(server: &Server) -> (Server, ClientError) {
-    let cause = TransportError::Unverified;
-    (server.clone(), ClientError::NotSent { server: server.to_string(), cause })
 }
 
 /// Fetches the status of all `servers` concurrently.
@@ -334,65 +315,52 @@ fn round_trip(responses: &[(Server, StatusResult)], elapsed: Duration) -> Durati
 }
 
 impl Cluster {
-    fn new(seeds: Servers) -> Self {
+    fn new(seeds: Servers, origin: SeedOrigin) -> Self {
         Self {
-            local_nodes: None,
             seeds,
-            stopped_node: None,
-            is_fallback: false,
-            named: Vec::new(),
+            origin,
+            local_nodes: OnceLock::new(),
             nodes: Vec::new(),
             failures: Vec::new(),
         }
     }
 
-    /// Queries the trusted `seeds`, filters their responses with `accept`, then queries the remaining
-    /// members that may be contacted.
+    /// Queries the `seeds`, filters their responses with `accept`, then queries the remaining members.
     fn query(
         seeds: Servers,
+        origin: SeedOrigin,
         timeout: Duration,
         mut accept: impl FnMut(&ClusterStatus) -> bool,
     ) -> Self {
-        let (seeds, responses) = fetch_from_seeds(seeds.unchecked(), timeout);
-        let mut cluster = Self::new(seeds);
+        let (seeds, responses) = fetch_from_seeds(seeds, timeout);
+        let mut cluster = Self::new(seeds, origin);
         for (server, response) in responses {
             if response.as_ref().ok().is_none_or(&mut accept) {
                 cluster.add(server, response);
             }
         }
-        let others = cluster.unreachable().filter_map(|node| cluster.address(node));
-        let others = others.filter(|it| !cluster.contacted().contains(it)).collect_vec();
-        let trust = cluster.trust_in(&others);
-        let (allowed, unvouched): (Vec<_>, Vec<_>) = others.into_iter().partition(|server| {
-            trust.trusted.contains(server) || cluster.statuses().any(|it| vouches_for(it, server))
+        let others = cluster.unreachable().filter_map(|node| {
+            let server = cluster.address(node)?;
+            // Any device may have the address of a member that has left.
+            let is_useful = server.is_trusted() || (node.responds && !cluster.has_tokens());
+            if is_useful && !cluster.contacted().contains(&server) { Some(server) } else { None }
         });
-        let responses = fetch_statuses(cluster.seeds.with_list(allowed), timeout);
-        cluster.seeds = cluster.seeds.with_trust(trust);
-        cluster.failures.extend(unvouched.iter().map(unverified));
-        for (server, mut response) in responses {
+        for (server, mut response) in fetch_statuses(cluster.seeds.with_list(others), timeout) {
             // Behind a port mapping, a member's address may lead to an unrelated node.
             if response.as_ref().is_ok_and(|status| !cluster.includes(status)) {
                 let cause = "a node of another cluster responds at this address".to_owned();
                 response = Err(ClientError::Untrusted { server: server.to_string(), cause });
             }
-            cluster.add(server, response);
+            // A member speaks only for itself.
+            let is_asked = |status: &ClusterStatus| {
+                let member = cluster.unreachable().find(|it| status.node.as_ref() == Some(&it.id));
+                member.and_then(|it| cluster.address(it)).as_ref() == Some(&server)
+            };
+            if server.is_trusted() || response.as_ref().ok().is_none_or(is_asked) {
+                cluster.add(server, response);
+            }
         }
         cluster
-    }
-
-    /// Returns the trust in the seeds that were contacted, and in the `members` that they list.
-    fn trust_in(&mut self, members: &[Server]) -> Trust {
-        if members.iter().any(|server| !server.has_tls() && !server.is_exposed()) {
-            self.local_nodes = Some(local_node::running());
-        }
-        let own = self.local_nodes.iter().flatten().filter(|node| node.is_trusted);
-        let own = own.flat_map(|node| [&node.address, &node.advertise]).collect_vec();
-        let is_own = |server: &Server| {
-            !server.is_exposed() && own.iter().any(|address| *address == server.address())
-        };
-        let (trusted, peers): (Vec<_>, Vec<_>) =
-            members.iter().cloned().partition(|server| server.has_tls() || is_own(server));
-        Trust { trusted: self.contacted().cloned().chain(trusted).collect(), peers }
     }
 
     fn add(&mut self, server: Server, response: StatusResult) {
@@ -403,35 +371,53 @@ impl Cluster {
         }
     }
 
-    /// Repeats discovery, using the trusted nodes that responded as seeds.
+    /// Repeats discovery, with the sources that responded as seeds.
     pub fn refresh(&self, timeout: Duration) -> Self {
-        self.query_again(&self.servers(), timeout, |_| true)
+        self.query_again(self.responders(), timeout)
     }
 
-    /// Repeats discovery with the trusted ones of `servers`. A peer never becomes a seed.
-    fn query_again(
+    /// Repeats discovery with the sources among `servers` and the members.
+    fn query_again<'a>(
         &self,
-        servers: &Servers,
+        servers: impl Iterator<Item = &'a Server>,
         timeout: Duration,
-        accept: impl FnMut(&ClusterStatus) -> bool,
     ) -> Self {
-        match servers.with_list(servers.iter().filter(|it| servers.is_trusted(it)).cloned()) {
-            Some(seeds) => Self::query(seeds, timeout, accept),
-            None => self.clone(),
-        }
+        // A named member stays trusted, even if it has just been down.
+        let members = self.unreachable().filter_map(|node| self.address(node));
+        let sources = servers.cloned().chain(members).filter(|it| self.is_source(it));
+        let seeds = self.seeds.with_list(sources).unwrap_or(self.seeds.clone());
+        Self::query(seeds, self.origin.clone(), timeout, |status| {
+            self.includes(status) || self.statuses().any(|known| is_same_node(known, status))
+        })
+    }
+
+    /// Returns true if `server` may say who the members are, who leads, and whether there is a quorum.
+    pub fn is_source(&self, server: &Server) -> bool {
+        server.is_trusted() || self.seeds.iter().contains(server)
+    }
+
+    fn has_tokens(&self) -> bool {
+        self.best().is_some_and(|best| best.access == AuthMode::Tokens)
+    }
+
+    /// Returns true if `member` was not asked, because it needs the token, and must not get it.
+    pub fn lacks_token_for(&self, member: &NodeStatus) -> bool {
+        self.has_tokens()
+            && member.responds
+            && self.unreachable().any(|it| it.id == member.id)
+            && self.address(member).is_some_and(|it| !it.is_trusted())
     }
 
     /// Waits and refreshes if this host and the cluster disagree on which members are reachable.
     /// That happens just after a member fails or restarts, and during a partial partition.
     pub fn settled(self, timeout: Duration) -> Self {
-        let mut members = self.best().into_iter().flat_map(|best| &best.nodes);
-        if members.all(|node| node.responds != self.unreachable().any(|it| it.id == node.id)) {
+        let members = self.best().into_iter().flat_map(|best| &best.nodes);
+        let mut asked = members.filter(|node| !self.lacks_token_for(node));
+        if asked.all(|node| node.responds != self.unreachable().any(|it| it.id == node.id)) {
             return self;
         }
         sleep_blocking(STATUS_DELAY);
-        self.query_again(&self.all_servers(), timeout, |status| {
-            self.includes(status) || self.statuses().any(|known| is_same_node(known, status))
-        })
+        self.query_again(self.contacted(), timeout)
     }
 
     /// Returns the status of each node that responded.
@@ -439,10 +425,10 @@ impl Cluster {
         self.nodes.iter().map(|(_, status)| status)
     }
 
-    /// Returns the most authoritative status of a trusted node.
+    /// Returns the most authoritative status of a source.
     pub fn best(&self) -> Option<&ClusterStatus> {
-        let trusted = self.nodes.iter().filter(|(server, _)| self.seeds.is_trusted(server));
-        health::most_current(trusted.map(|(_, status)| status))
+        let sources = self.nodes.iter().filter(|(server, _)| self.is_source(server));
+        health::most_current(sources.map(|(_, status)| status))
     }
 
     /// Returns true if the node that sent `status` belongs to this cluster, or wants to join it.
@@ -471,16 +457,29 @@ impl Cluster {
         self.server_at(&health::address(node, node.http_port))
     }
 
-    /// Builds the URL for `address` with the scheme of the first node that responded. This avoids
-    /// sending a token over plain HTTP if the cluster uses TLS.
+    /// Returns the server at `address`, with the scheme of the first node that responded, and decides
+    /// whether it is trusted.
     fn server_at(&self, address: &str) -> Option<Server> {
-        let (scheme, _) = self.nodes.first()?.0.url().split_once("://")?;
-        format!("{scheme}://{address}").parse().ok()
+        let first = self.responders().next()?;
+        let (scheme, _) = first.url().split_once("://")?;
+        let server: Server = format!("{scheme}://{address}").parse().ok()?;
+        let is_own = |node: &LocalNode| {
+            node.is_trusted && (node.address == address || node.advertise == address)
+        };
+        let is_trusted = match self.contacted().find(|known| **known == server) {
+            Some(known) => known.is_trusted(),
+            None if server.has_tls() => first.is_trusted(),
+            None => !server.is_exposed() && self.local_nodes().iter().any(is_own),
+        };
+        Some(server.trusted_if(is_trusted))
+    }
+
+    fn responders(&self) -> impl Iterator<Item = &Server> {
+        self.nodes.iter().map(|(server, _)| server)
     }
 
     fn contacted(&self) -> impl Iterator<Item = &Server> {
-        let failed = self.failures.iter().map(|(server, _)| server);
-        self.nodes.iter().map(|(server, _)| server).chain(failed)
+        self.responders().chain(self.failures.iter().map(|(server, _)| server))
     }
 
     /// Returns true if a server sent a status or an HTTP error.
@@ -490,16 +489,15 @@ impl Cluster {
 
     /// Returns true if no cluster is configured or running.
     pub fn is_absent(&self) -> bool {
-        self.is_fallback && self.contacted().next().is_none()
+        matches!(self.origin, SeedOrigin::DefaultPorts) && self.contacted().next().is_none()
     }
 
-    /// Returns the usable nodes that sent a status. If none did, returns the seeds, because a proxy may
-    /// block the status route but forward other requests.
-    pub fn servers(&self) -> Servers {
+    /// Returns the usable nodes that sent a status, for test data only. If none did, returns the seeds,
+    /// because a proxy may block the status route but forward other requests.
+    pub fn members(&self) -> Servers {
         let is_seed = |server: &Server| self.seeds.iter().any(|seed| seed == server);
-        // Until the trusted nodes have a cluster, no peer has proven itself to them.
+        // A peer without a cluster has no ledger.
         let is_formed = self.best().is_some_and(|best| best.cluster_uuid.is_some());
-        // A peer without a cluster has no ledger, and takes this machine for a stranger.
         let is_usable = |(server, status): &&(Server, ClusterStatus)| {
             is_seed(server) || (is_formed && status.cluster_uuid.is_some())
         };
@@ -507,52 +505,65 @@ impl Cluster {
         self.seeds.with_list(nodes).unwrap_or_else(|| self.all_servers())
     }
 
-    /// Like [`Self::servers`], but only those with a quorum, if there are any.
-    pub fn servers_for_uploads(&self) -> Servers {
-        self.prefer_quorum(&self.servers())
-    }
-
-    /// Like [`Self::servers_for_uploads`], but only those that may get a passphrase, a secret file
-    /// or a key: they have TLS, or run on this host, or on one that the user has named.
+    /// Returns those [`Self::members`] that may get files, names, passphrases and tokens.
     ///
     /// # Errors
-    /// There is no such server.
-    pub fn servers_for_secrets(&self) -> Result<Servers, DiscoveryError> {
-        let all = self.servers();
-        let allowed = all.iter().filter(|server| self.is_named_or_private(server));
-        match all.with_list(allowed.cloned()) {
-            Some(allowed) => Ok(self.prefer_quorum(&allowed)),
-            None => {
-                Err(DiscoveryError::WouldExposeSecret { server: all.nth(0).address().to_owned() })
-            }
+    /// [`DiscoveryError::NotOwnNode`].
+    pub fn trusted(&self) -> Result<Servers, DiscoveryError> {
+        let members = self.members();
+        let trusted = members.with_list(members.iter().filter(|it| it.is_trusted()).cloned());
+        trusted.ok_or_else(|| DiscoveryError::NotOwnNode { server: members.nth(0).to_string() })
+    }
+
+    /// Drops those `servers` that keep their records from this host, unless all do. Without tokens, those
+    /// on other machines do.
+    fn readable(&self, servers: &Servers) -> Servers {
+        if servers.len() == 1 || self.has_tokens() {
+            return servers.clone();
         }
+        let client = Client::new(servers.clone(), RetryPolicy::default(), StopSignal::new());
+        servers.filter(|server| !client.is_denied_records(server, STATUS_TIMEOUT))
     }
 
-    /// Returns the indexes of those `servers` that share the work of a batch, and at least one. No image
-    /// crosses the network without TLS only to save time, unless the user has named its receiver.
-    pub fn batch_servers(&self, servers: &Servers) -> Vec<usize> {
-        let indexes = servers.iter().positions(|it| self.is_named_or_private(it)).collect_vec();
-        if indexes.is_empty() { vec![0] } else { indexes }
+    /// Returns the trusted servers for records, `mark` and `trace`.
+    ///
+    /// # Errors
+    /// Those of [`Self::trusted`].
+    pub fn ledger_servers(&self) -> Result<Servers, DiscoveryError> {
+        let trusted = self.trusted()?;
+        let seeds = trusted.filter(|server| self.seeds.iter().contains(server));
+        Ok(self.or_named(self.readable(&trusted), seeds))
     }
 
-    /// Returns true if `server` has TLS, or runs on this host, or on one that the user has named.
-    fn is_named_or_private(&self, server: &Server) -> bool {
-        let host = |server: &Server| split_addr(server.address()).0;
-        self.named.iter().any(|named| host(named) == host(server)) || !server.is_exposed()
-    }
-
-    /// Drops the servers without a quorum, unless all lack one. A user who names only such servers
-    /// means them.
-    fn prefer_quorum(&self, servers: &Servers) -> Servers {
+    /// Drops those `servers` that have no quorum, unless all lack one.
+    pub fn prefer_quorum(&self, servers: &Servers) -> Servers {
         let has_quorum =
             |server: &Server| self.nodes.iter().any(|(it, status)| it == server && status.quorum);
-        // A peer's word alone does not take work away from a trusted node.
-        let is_confirmed = self.best().is_some_and(|best| best.quorum);
-        if is_confirmed && (self.named.is_empty() || self.named.iter().any(has_quorum)) {
-            servers.filter(has_quorum)
-        } else {
-            servers.clone()
+        self.or_named(servers.filter(has_quorum), servers.clone())
+    }
+
+    /// Returns the `suitable` servers. But a user who has named only unsuitable ones means them, and gets
+    /// `with_named`.
+    fn or_named(&self, suitable: Servers, with_named: Servers) -> Servers {
+        let is_seed = |server: &Server| self.seeds.iter().contains(server);
+        match self.origin {
+            SeedOrigin::Named if !suitable.iter().any(is_seed) => with_named,
+            _ => suitable,
         }
+    }
+
+    /// Checks that the token may go to every running member that needs it.
+    ///
+    /// # Errors
+    /// [`DiscoveryError::MembersNeedToken`], or those of [`Self::status`].
+    pub fn require_all_members(&self) -> Result<(), DiscoveryError> {
+        let members = &self.status()?.nodes;
+        if members.iter().any(|member| self.lacks_token_for(member)) {
+            let running = members.iter().filter(|member| member.responds);
+            let servers = running.map(|it| health::address(it, it.http_port)).join(",");
+            return Err(DiscoveryError::MembersNeedToken { servers });
+        }
+        Ok(())
     }
 
     /// Returns the members and seeds, including those that did not respond.
@@ -575,11 +586,13 @@ impl Cluster {
             });
         }
         self.best().ok_or_else(|| {
-            if self.stopped_node.is_some() {
-                return DiscoveryError::OwnNodeDown {
-                    advice: start_advice(),
-                    peer: self.seeds.nth(0).address().to_owned(),
-                };
+            if let SeedOrigin::StoppedNode(_) = self.origin {
+                return DiscoveryError::OwnNodeDown { advice: start_advice() };
+            }
+            if self.failures.iter().any(|(_, error)| error.is_access_denied())
+                && let Err(not_own) = self.trusted()
+            {
+                return not_own;
             }
             let errors = self.failures.iter().map(|(_, error)| error);
             match errors.min_by_key(|error| error.is_unreachable()).cloned() {
@@ -600,53 +613,93 @@ impl Cluster {
         let members = self.best().into_iter().flat_map(|best| &best.nodes);
         let down = members.filter(|node| !node.responds && node.last_error.is_some());
         let explained = down.filter_map(|node| self.address(node)).collect_vec();
-        let failures = self.failures.iter();
-        let failures = failures
-            .filter(|(server, error)| !explained.contains(server) && !error.is_unverified());
+        let failures = self.failures.iter().filter(|(server, _)| !explained.contains(server));
         let failures = failures.map(|(_, error)| Err(error.clone()));
         let results: Vec<StatusResult> = self.statuses().cloned().map(Ok).chain(failures).collect();
         let mut report = health::assess(self.best(), &results);
+        if let Err(DiscoveryError::MembersNeedToken { servers }) = self.require_all_members() {
+            report
+                .errors
+                .push(format!("to see the warnings of all members, add --servers {servers}"));
+        }
         if self.is_absent() {
             report.errors.push(not_found());
         } else if let Err(error) = self.status()
-            && (report.health == Health::Conflict || self.stopped_node.is_some())
+            && !matches!(error, DiscoveryError::Unreachable(_) | DiscoveryError::Request(_))
         {
             report.errors.push(error.to_string());
         }
         report
     }
 
-    /// Asks the peers for their status, although no trusted node responds to vouch for them. They get no
-    /// token. Returns `None` if there are no peers.
+    /// Asks the peers for their status as a visitor, although no source responds. Returns `None` if there
+    /// are no such peers.
     pub fn unverified_report(&self, timeout: Duration) -> Option<HealthReport> {
-        let peers = self.seeds.with_list(self.seeds.trust.peers.iter().cloned())?;
-        let is_ours = |status: &ClusterStatus| match &self.stopped_node {
-            Some(node) => has_member(status, node),
-            None => self.includes(status),
+        let peers: Vec<Server> = match &self.origin {
+            SeedOrigin::StoppedNode(node) => node.peers.iter().flat_map(|it| it.parse()).collect(),
+            _ => self.best()?.nodes.iter().filter_map(|node| self.address(node)).collect(),
         };
-        let (_, responses) = fetch_from_seeds(peers.unchecked().with_token(None), timeout);
+        let is_ours = |status: &ClusterStatus| match &self.origin {
+            SeedOrigin::StoppedNode(node) => has_member(status, node),
+            _ => self.includes(status),
+        };
+        let peers = peers.into_iter().filter(|it| !self.seeds.iter().contains(it));
+        let (_, responses) =
+            fetch_from_seeds(self.seeds.with_list(peers)?.trusted_if(false), timeout);
         let results = responses.into_iter().map(|(_, result)| result);
         let results = results.filter(|it| it.as_ref().ok().is_none_or(is_ours));
         Some(health::assess_unverified(results.collect()))
     }
 
     /// Returns the nodes that run on this host, of any cluster.
-    pub fn local_nodes(&self) -> Vec<LocalNode> {
-        self.local_nodes.clone().unwrap_or_else(local_node::running)
+    pub fn local_nodes(&self) -> &[LocalNode] {
+        self.local_nodes.get_or_init(local_node::running)
     }
 
-    /// Returns the members on this host that accept this user's admin requests.
-    pub fn relays(&self) -> Vec<AdminRelay> {
-        let candidate = |node: LocalNode| {
+    /// Returns the sources, and preferably those that serve records to this host.
+    pub fn sources(&self) -> Servers {
+        self.readable(&self.members().filter(|server| self.is_source(server)))
+    }
+
+    /// Returns the sources, and the relays. Root may thus manage the node of another user, so use
+    /// [`Self::private_admin_servers`] for a request with anything private.
+    ///
+    /// # Errors
+    /// The only nodes are those of another user, and give this user no token.
+    pub fn admin_servers(&self) -> Result<Servers, DiscoveryError> {
+        let relays = self.relays();
+        if relays.is_empty() {
+            self.trusted().map_err(|_| DiscoveryError::NoAdminToken)?;
+        }
+        let is_relay = |server: &Server| relays.iter().any(|relay| relay.server == *server);
+        let servers = self.members().filter(|it| self.is_source(it) || is_relay(it));
+        Ok(self.readable(&servers).with_relays(relays))
+    }
+
+    /// Like [`Self::admin_servers`], but only the trusted ones.
+    ///
+    /// # Errors
+    /// Those of [`Self::trusted`].
+    pub fn private_admin_servers(&self) -> Result<Servers, DiscoveryError> {
+        let relays = self.relays().into_iter().filter(|it| it.server.is_trusted()).collect();
+        Ok(self.readable(&self.trusted()?).with_relays(relays))
+    }
+
+    /// Returns the members on this host that accept this user's admin requests. Those of another user count
+    /// only if there are no others.
+    fn relays(&self) -> Vec<AdminRelay> {
+        let candidate = |node: &LocalNode| {
             let token: Token = node.admin_token.as_ref()?.parse().ok()?;
             let local = self.server_at(&node.address)?;
             if node.is_trusted || self.contacted().contains(&local) {
                 return Some((local, token));
             }
-            // Any local user can pose as a node. Use the address only if it is in the member list.
-            has_member(self.best()?, &node).then_some((self.server_at(&node.advertise)?, token))
+            // Any local user can pose as a node. Use the address only if it is that of a member on this host.
+            let listed = self.server_at(&node.advertise)?;
+            let is_here = own_address::are_own(&dns::cached(listed.address()));
+            if is_here && has_member(self.best()?, node) { Some((listed, token)) } else { None }
         };
-        let candidates: Vec<_> = self.local_nodes().into_iter().filter_map(candidate).collect();
+        let candidates: Vec<_> = self.local_nodes().iter().filter_map(candidate).collect();
         let servers = self.seeds.with_list(candidates.iter().map(|(server, _)| server.clone()));
         // Allow extra time: without a local member to forward it, the admin request is rejected.
         let mut responses =
@@ -657,20 +710,20 @@ impl Cluster {
             let (_, token) = candidates.iter().find(|(known, _)| *known == server)?;
             Some(AdminRelay { node, server, token: token.clone() })
         };
-        responses.into_iter().filter_map(relay).collect()
+        responses.into_iter().filter_map(relay).max_set_by_key(|relay| relay.server.is_trusted())
     }
 
     /// Refreshes the cluster before fault injection. Waits briefly for voters that are catching up.
     /// `on_slow_request` is called if the quorum check is slow.
     ///
     /// # Errors
-    /// The cluster does not respond, or has no quorum.
+    /// The cluster does not respond, has no quorum, or has members that must not get the token.
     pub fn ready_for_faults(
         &self,
         on_slow_request: SlowRequestHook,
     ) -> Result<Self, DiscoveryError> {
-        self.status()?;
-        quorum::require(&self.servers(), &StopSignal::new(), on_slow_request)?;
+        self.require_all_members()?;
+        quorum::require(&self.sources(), &StopSignal::new(), on_slow_request)?;
         let started = clock::now();
         loop {
             // Refresh, because a node may have failed or restarted since discovery.
@@ -687,11 +740,11 @@ impl Cluster {
         }
     }
 
-    /// Returns the healthy voters, which `kill-leader` and `failover-drill` must observe. They are
-    /// [pinned](Servers::pinned), because the trusted node may be the one that fails.
+    /// Returns the healthy voters, which `kill-leader` and `failover-drill` must observe.
     ///
     /// # Errors
-    /// The cluster would lose its quorum and `allow_outage` is false, or this host cannot reach a voter.
+    /// The cluster would lose its quorum and `allow_outage` is false, this host cannot reach a voter, or
+    /// the user has no admin token.
     pub fn fault_targets(&self, allow_outage: bool) -> Result<Servers, DiscoveryError> {
         let status = self.status()?;
         let voters = status.nodes.iter().filter(|node| node.voter);
@@ -705,8 +758,14 @@ impl Cluster {
             };
             return Err(DiscoveryError::WouldLoseQuorum { advice });
         }
+        let relays = self.relays();
+        if relays.is_empty() && self.responders().all(|it| self.seeds.token_for(it).is_none()) {
+            return Err(DiscoveryError::NoAdminToken);
+        }
         // Prefer a node's own address, because a seed may be a load balancer.
-        let own = self.seeds.with_list(healthy.iter().filter_map(|node| self.address(node)));
+        let own = healthy.iter().filter_map(|node| self.address(node));
+        // Without a local node, a trusted seed is the only way for admin requests.
+        let own = self.seeds.with_list(own.filter(|it| it.is_trusted() || !relays.is_empty()));
         let own = fetch_statuses(own, STATUS_TIMEOUT);
         let cause = own.iter().find_map(|(_, status)| status.as_ref().err());
         let own = own.iter().filter_map(|(server, status)| Some((server, status.as_ref().ok()?)));
@@ -724,8 +783,7 @@ impl Cluster {
             };
             servers.push(server.clone());
         }
-        let servers = self.seeds.with_list(servers).unwrap_or_else(|| self.servers());
-        Ok(servers.pinned().with_relays(self.relays()))
+        Ok(self.seeds.with_list(servers).unwrap_or_else(|| self.members()).with_relays(relays))
     }
 }
 
@@ -755,63 +813,70 @@ mod tests {
     const OTHER: &str = "http://203.0.113.3:8081";
     const SECURE: &str = "https://203.0.113.4:8081";
 
-    /// Returns a cluster whose first node is the seed. Each node is a URL, and whether it has a
-    /// quorum.
+    /// Returns a cluster whose seeds are the `named` nodes, or else the first one. Each node is a URL, and
+    /// whether it has a quorum.
     fn cluster(nodes: &[(&str, bool)], named: &[&str]) -> Cluster {
-        let node = |(url, quorum): &(&str, bool)| {
-            let cluster_uuid = Some(stegcluster_api::ident::ClusterUuid(clock::uuid_v4()));
-            (
-                url.parse().unwrap(),
-                ClusterStatus { quorum: *quorum, cluster_uuid, ..ClusterStatus::default() },
-            )
+        let mut cluster = match named.join(",").parse() {
+            Ok(seeds) => Cluster::new(seeds, SeedOrigin::Named),
+            Err(_) => Cluster::new(nodes[0].0.parse().unwrap(), SeedOrigin::LocalNode),
         };
-        Cluster {
-            named: named.iter().map(|url| url.parse().unwrap()).collect(),
-            nodes: nodes.iter().map(node).collect(),
-            ..Cluster::new(nodes[0].0.parse().unwrap())
+        let cluster_uuid = Some(stegcluster_api::ident::ClusterUuid(clock::uuid_v4()));
+        for &(url, quorum) in nodes {
+            let mut server: Server = url.parse().unwrap();
+            if !cluster.seeds.iter().contains(&server) {
+                server = cluster.server_at(server.address()).unwrap();
+            }
+            cluster
+                .nodes
+                .push((server, ClusterStatus { quorum, cluster_uuid, ..Default::default() }));
         }
+        cluster
     }
 
     #[test]
     fn peer_without_a_cluster_gets_no_work() {
         let mut forming = cluster(&[(LOCAL, false), (REMOTE, false)], &[]);
-        assert_eq!(forming.servers().len(), 2);
+        assert_eq!(forming.members().len(), 2);
         forming.nodes.iter_mut().for_each(|(_, status)| status.cluster_uuid = None);
-        assert_eq!(forming.servers().to_string(), LOCAL);
+        assert_eq!(forming.members().to_string(), LOCAL);
     }
 
     #[test]
-    fn upload_prefers_a_quorum_unless_the_user_named_only_nodes_without_one() {
-        let nodes = [(LOCAL, false), (REMOTE, true)];
-        let first = |named| cluster(&nodes, named).servers_for_uploads().nth(0).to_string();
+    fn quorum_is_preferred_unless_the_user_named_only_nodes_without_one() {
+        let first = |named| {
+            let cluster = cluster(&[(LOCAL, false), (REMOTE, true)], named);
+            cluster.prefer_quorum(&cluster.members()).nth(0).to_string()
+        };
         assert_eq!(first(&[]), REMOTE);
         assert_eq!(first(&[LOCAL, REMOTE]), REMOTE);
         assert_eq!(first(&[LOCAL]), LOCAL);
     }
 
     #[test]
-    fn secret_goes_without_tls_only_to_this_host_or_a_named_one() {
-        let allowed =
-            |nodes, named| cluster(nodes, named).servers_for_secrets().map(|it| it.to_string());
-        assert_eq!(allowed(&[(LOCAL, false), (REMOTE, true)], &[]).unwrap(), LOCAL);
-        assert_eq!(allowed(&[(LOCAL, false), (SECURE, true)], &[]).unwrap(), SECURE);
-        assert_eq!(allowed(&[(REMOTE, true), (OTHER, true)], &[REMOTE]).unwrap(), REMOTE);
-        let error = allowed(&[(REMOTE, true), (OTHER, true)], &[]).unwrap_err().to_string();
-        assert!(error.ends_with("add --servers 203.0.113.2:8081"), "{error}");
+    fn only_own_and_named_nodes_and_those_with_tls_are_trusted() {
+        let trusted = |nodes, named| cluster(nodes, named).trusted().unwrap();
+        assert_eq!(trusted(&[(LOCAL, false), (REMOTE, true)], &[]).to_string(), LOCAL);
+        assert_eq!(trusted(&[(REMOTE, true), (OTHER, true)], &[REMOTE]).to_string(), REMOTE);
+        assert_eq!(trusted(&[(REMOTE, true), (OTHER, true)], &[REMOTE, OTHER]).len(), 2);
+        assert_eq!(trusted(&[(SECURE, true), (OTHER, true)], &[]).len(), 2);
+
+        let mut foreign = cluster(&[(SECURE, true)], &[]);
+        foreign.nodes[0].0 = foreign.nodes[0].0.clone().trusted_if(false);
+        assert!(!foreign.server_at("203.0.113.5:8081").unwrap().is_trusted());
+        assert!(
+            foreign.trusted().unwrap_err().to_string().ends_with(&format!("--servers {SECURE}"))
+        );
     }
 
     #[test]
-    fn batch_uses_the_nodes_that_are_local_named_or_have_tls() {
-        let used = |nodes: &[&str], named| {
-            let cluster = cluster(&nodes.iter().map(|&url| (url, true)).collect_vec(), named);
-            cluster.batch_servers(&cluster.servers_for_uploads())
-        };
-        assert_eq!(used(&[LOCAL, REMOTE, SECURE], &[]), [0, 2]);
-        assert_eq!(used(&[REMOTE, OTHER], &[REMOTE, OTHER]), [0, 1]);
-        assert_eq!(used(&[REMOTE, OTHER], &[REMOTE]), [0]);
-        assert_eq!(used(&[REMOTE, OTHER], &[]), [0]);
-        let solo = cluster(&[(LOCAL, false), (SECURE, false)], &[]);
-        assert_eq!(solo.batch_servers(&solo.servers_for_uploads()), [0, 1]);
+    fn member_that_needs_the_token_must_be_named() {
+        let mut cluster = cluster(&[(LOCAL, true)], &[]);
+        let member = NodeStatus::unknown("n2".parse().unwrap(), "203.0.113.2:8081", "");
+        cluster.nodes[0].1.nodes.push(NodeStatus { responds: true, ..member });
+        assert!(cluster.require_all_members().is_ok());
+        cluster.nodes[0].1.access = AuthMode::Tokens;
+        let error = cluster.require_all_members().unwrap_err().to_string();
+        assert!(error.ends_with("--servers 203.0.113.2:8081"), "{error}");
     }
 
     #[test]

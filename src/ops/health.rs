@@ -28,7 +28,7 @@ pub type StatusResult = Result<ClusterStatus, ClientError>;
 #[derive(Debug, Serialize)]
 pub struct HealthReport {
     pub health: Health,
-    /// False if the status comes from addresses for which no trusted node vouches.
+    /// False if the status comes from addresses that the user's stopped node remembers.
     pub verified: bool,
     #[serde(flatten)]
     pub status: Option<ClusterStatus>,

@@ -36,6 +36,8 @@ use crate::user_dirs::{RememberedMembership, UserDirs};
 const PREFIX: &str = "stegcluster/";
 /// The file in the state directory for a node whose cluster has not formed yet.
 const FORMING_FILE: &str = "forming.json";
+/// The package's service user owns this directory, which only root can create.
+const SERVICE_DIR: &str = "/var/lib/stegcluster";
 const PRIVATE_DIR_MODE: u32 = 0o700;
 /// The bits of a file's mode that give access to its group and to everybody.
 const OTHER_USERS_BITS: u32 = 0o077;
@@ -130,13 +132,19 @@ impl SocketNamespace {
     }
 
     /// Returns true if the peer of `stream` runs as root or as the current user.
-    fn is_trusted(&self, stream: &UnixStream) -> bool {
+    fn is_admin(&self, stream: &UnixStream) -> bool {
         match self {
             Self::Abstract => {
                 stream.peer_cred().is_ok_and(|peer| [0, geteuid().as_raw()].contains(&peer.uid()))
             }
             Self::Private(_) => true,
         }
+    }
+
+    /// Returns true if the node at the other end of `stream` counts as this user's own.
+    fn is_trusted(&self, stream: &UnixStream) -> bool {
+        let is_service = |uid| fs::metadata(SERVICE_DIR).is_ok_and(|dir| dir.uid() == uid);
+        self.is_admin(stream) || stream.peer_cred().is_ok_and(|peer| is_service(peer.uid()))
     }
 }
 
@@ -251,7 +259,7 @@ fn listen(
                 tokio::time::sleep(TIMEOUT).await;
                 continue;
             };
-            let file = if namespace.is_trusted(&stream) { token_file.as_ref() } else { None };
+            let file = if namespace.is_admin(&stream) { token_file.as_ref() } else { None };
             let read = |file| ADMIN_TOKEN.get().cloned().or_else(|| fs::read_to_string(file).ok());
             let admin_token = file.and_then(read);
             let advertise = ADVERTISE.lock().clone().unwrap_or_else(|| node.advertise.clone());

@@ -135,7 +135,7 @@ pub struct LocalNode {
     /// The token for admin requests. Sent only to root and the node's user, and only if the node
     /// runs without `--tokens`.
     pub admin_token: Option<String>,
-    /// True if the node runs as root or as the user of this command.
+    /// True if the node runs as the user of this command, as root or as the package's service user.
     #[serde(skip)]
     pub is_trusted: bool,
 }

@@ -61,8 +61,7 @@ fn only_root_and_the_nodes_user_may_administer_and_drills_leave_all_nodes_runnin
             );
         }
         machines.wait("n3", &format!("{AS_NOBODY} stegcluster status"), 0, &["can lose 1"]);
-        // An unrelated node listens on the default port. It refuses to start until the member has
-        // locked its directory.
+        // An unrelated node listens on the default port.
         machines.start_node("n3", &format!("{AS_NOBODY} stegcluster serve --data-dir other"));
         machines.wait("n3", "curl -sf localhost:8081/readyz", 0, &[]);
         machines.wait("n3", &format!("{AS_NOBODY} stegcluster status"), 0, &["can lose 1"]);
@@ -79,13 +78,25 @@ fn only_root_and_the_nodes_user_may_administer_and_drills_leave_all_nodes_runnin
         let seeds = format!("--servers {}:1,{}:9100", address(0), address(1));
         machines.wait("n1", &format!("stegcluster status {seeds}"), 0, &["can lose 1"]);
         let backup = "stegcluster backup create --force --out backup";
-        machines.check("n1", &format!("{AS_OTHER} {backup}"), 1, &["403", "only from root"]);
+        machines.check("n1", &format!("{AS_OTHER} {backup}"), 1, &["needs an admin token"]);
         machines.check("n1", &format!("{backup} {seeds}"), 0, &["0 records"]);
         // A stale backup comes from the named node, and not from the one on this host.
         machines.check("n1", &format!("{backup} --stale {seeds}"), 1, &["403"]);
         machines.check("n2", &format!("{backup} --stale {seeds}"), 0, &["0 records"]);
         let transfer = "stegcluster transfer-leader";
-        machines.check("n1", &format!("{AS_OTHER} {transfer}"), 1, &["403", "only from root"]);
+        machines.check(
+            "n1",
+            &format!("{AS_OTHER} {transfer} {seeds}"),
+            1,
+            &["403", "only from root"],
+        );
+        let kill = format!("{AS_OTHER} stegcluster kill-leader");
+        assert!(!machines.check("n1", &kill, 1, &["needs an admin token"]).contains("SIGKILL"));
+        // The node of the package's service user is everybody's own.
+        let list = format!("{AS_OTHER} stegcluster records list");
+        machines.check("n1", &list, 1, &["does not run as you"]);
+        let install = "mount -t tmpfs none /var/lib && install -d -o 65534 /var/lib/stegcluster";
+        machines.check("n1", &format!("unshare --mount sh -c '{install} && {list}'"), 0, &[]);
         for machine in ["n1", "n2"] {
             let curl = format!("curl -s -d {{}} {}:9100/admin/restore", address(0));
             machines.check(machine, &curl, 0, &["forbidden"]);
@@ -167,7 +178,7 @@ fn drill_starts_temporary_nodes_only_if_no_cluster_is_configured_or_running() {
         machines.start_listed_node("n2");
         machines.wait("n2", "stegcluster status", 5, &["waiting for"]);
         machines.kill_nodes("n2");
-        machines.check("n2", drill, 4, &["the node on this host does not respond"]);
+        machines.check("n2", drill, 4, &["your own node does not respond"]);
 
         // Five nodes tolerate the loss of the leader while another node is down.
         let peers = [1, 2, 3, 4, 5].map(|n| format!("n{n}=127.0.0.1:900{n}")).join(",");
@@ -235,7 +246,7 @@ fn discovery_sends_no_token_to_the_node_of_another_user() {
             "n1",
             &format!("{AS_OTHER} {list}"),
             1,
-            &["token was not sent", "needs a token"],
+            &["does not run as you", "add --servers http://127.0.0.1:8081"],
         );
         machines.check("n1", &format!("{AS_OTHER} {list} --servers 127.0.0.1:8081"), 0, &[]);
     });

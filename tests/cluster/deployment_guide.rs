@@ -172,7 +172,7 @@ fn commands_find_the_node_of_their_machine_even_after_its_crash() {
         machines.check(peers_of(old)[0], "stegcluster kill-leader", 0, &["writes resume"]);
         let parts = ["DEGRADED", "DOWN", "could not verify"];
         assert_80_cols(&machines.wait(old, "cd / && stegcluster status", 3, &parts));
-        machines.check(old, "stegcluster failover-drill", 4, &["nobody can verify"]);
+        machines.check(old, "stegcluster failover-drill", 4, &["your own node does not respond"]);
     });
 }
 

@@ -159,6 +159,39 @@ fn no_command_believes_a_device_at_the_address_of_a_member() {
 }
 
 #[test]
+fn load_outlasts_the_own_node_and_a_firewall_is_named() {
+    on_machines(3, &[], |machines| {
+        form(machines);
+        // The other members are named, but only the own node lets this machine mark.
+        let batch = "cp photo.jpg other.jpg
+                     stegcluster mark photo.jpg other.jpg --for Ida --servers 10.0.0.2,10.0.0.1";
+        machines.check("n1", batch, 0, &["photo.Ida.jpg", "other.Ida.jpg"]);
+
+        let bench = "echo x > x; exec stegcluster bench --clients 1 --rate 5 --duration 5m --secret x >bench";
+        machines.start_background("n1", bench);
+        let commit = "curl -s localhost:8081/api/v1/status | jq '[.nodes[].commit] | max'";
+        let wait_for_load = |machines: &Machines| {
+            let before = machines.check("n2", commit, 0, &[]);
+            machines.wait("n2", &format!("test $({commit}) -gt $(({before} + 15))"), 0, &[]);
+        };
+        wait_for_load(machines);
+        machines.kill_nodes("n1");
+        wait_for_load(machines);
+        machines.interrupt_background();
+        machines.check("n1", "cat bench", 0, &["failed 0 "]);
+
+        for machine in ["n2", "n3"] {
+            machines.check(machine, "ip rule add to 10.0.0.1 dport 5001 blackhole", 0, &[]);
+        }
+        machines.start_node("n1", "stegcluster serve");
+        let advice = "let TCP port 5001 through the firewall";
+        machines.wait("n1", "stegcluster status", 5, &["(without n1)", advice]);
+        machines.wait("n1", "stegcluster mark photo.jpg --for Tom", 5, &[advice]);
+        machines.wait_for_output("n1", "stegcluster doctor", advice);
+    });
+}
+
+#[test]
 fn every_command_fails_if_its_result_is_lost() {
     on_machines(3, &[], |machines| {
         form(machines);

@@ -194,7 +194,7 @@ fn assert_stranger_gets_no_names(machines: &Machines) {
                  -F 'passphrase=five random words are better' 10.0.0.1:8081/api/v1/embed";
     let script = format!(
         r#"{embed} >/dev/null; {embed} | jq '[.warnings[].code] | any(. == "cover_reused")'
-           curl -s 10.0.0.1:8081/cluster/node | jq '.start_command != null'"#
+           curl -s 10.0.0.1:8081/cluster/node | jq '.start_command | startswith("cd ")'"#
     );
     machines.check("n1", &script, 0, &["true true"]);
     machines.check("n2", &script, 0, &["false false"]);
@@ -231,7 +231,7 @@ fn three_laptops_join_with_four_commands_and_keep_strangers_out() {
         assert!(line.contains("--id n3"), "{line}");
         machines.start_node("n3", line);
         machines.wait_formed();
-        machines.check("n1", "stegcluster kill-leader | tail -n 1", 0, &["&& stegcluster serve"]);
+        machines.check("n1", "stegcluster kill-leader | tail -n 1", 0, &["stegcluster serve --"]);
     });
 }
 
@@ -241,8 +241,13 @@ fn our_own_advice_keeps_the_ledger(machines: &mut Machines, way: WayIn) {
     machines.check("n2", "stegcluster mark photo.jpg --for Ida", 0, &["photo.Ida.jpg"]);
 
     stop_founders(machines);
-    // Nobody vouches for the saved peers, and the user has not named them.
-    machines.check("n2", "stegcluster embed photo.jpg --out a.png", 4, &["nobody can verify"]);
+    // The user has not named the saved peers.
+    machines.check(
+        "n2",
+        "stegcluster embed photo.jpg --out a.png",
+        4,
+        &["your own node does not respond"],
+    );
     // A node whose data is corrupt rejoins through the members that it has saved.
     machines.check("n3", &format!("echo corrupt > {NODE_DIR}/identity.json"), 0, &[]);
     for machine in FOUNDERS {

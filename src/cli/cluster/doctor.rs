@@ -8,7 +8,7 @@ use itertools::Itertools as _;
 use serde::Serialize;
 use stegcluster_imaging::subprocess;
 use stegcluster_ops::client::{Client, RetryPolicy, StopSignal};
-use stegcluster_ops::discovery::SeedServers;
+use stegcluster_ops::discovery::{DiscoveryError, SeedServers};
 use stegcluster_ops::doctor::findings::{Finding, Findings, Severity};
 use stegcluster_ops::doctor::{address, cluster, host, ledger, probe};
 use stegcluster_ops::health::Health;
@@ -72,8 +72,8 @@ pub fn run(args: DoctorArgs) -> anyhow::Result<exit::Code> {
     let mut own_rows = discovered.nodes.iter().filter_map(|(_, status)| status.own());
     let is_described =
         is_described && refusal.is_none() && !own_rows.any(|own| own.is_missing_files());
-    let running = if is_described { Vec::new() } else { discovered.local_nodes() };
-    for node in &running {
+    let running = if is_described { &[] } else { discovered.local_nodes() };
+    for node in running {
         machine.ok(format!("node at {}", node.address), "runs on this host");
     }
     let title = if running.is_empty() {
@@ -104,9 +104,16 @@ pub fn run(args: DoctorArgs) -> anyhow::Result<exit::Code> {
     }
     let mut nodes = Findings::new("cluster");
     cluster::check(&probes, &mut nodes);
+    if let Err(DiscoveryError::MembersNeedToken { servers }) = discovered.require_all_members() {
+        nodes.warn(
+            "other members",
+            "not checked, because they need your token",
+            format!("add --servers {servers}"),
+        );
+    }
     if !discovered.nodes.is_empty() {
         let once = RetryPolicy { attempts_max: 1, ..RetryPolicy::default() };
-        ledger::check(&Client::new(discovered.servers(), once, StopSignal::new()), &mut nodes);
+        ledger::check(&Client::new(discovered.sources(), once, StopSignal::new()), &mut nodes);
     }
     let all_failed = probes.iter().all(|probe| probe.status.is_err());
     let findings = [machine.list, nodes.list].concat();

@@ -33,7 +33,8 @@ const WIDTH: usize = 80;
 ///
 /// The drill targets the cluster that `status` shows, and prints it on the first line. On a
 /// terminal it asks for confirmation. Run it on the host of any member, as root or as the node's
-/// user; with --tokens it needs an admin token. Crashed nodes restart even without --supervise. The
+/// user; with --tokens it needs an admin token, and either TLS or all members in --servers.
+/// Crashed nodes restart even without --supervise. The
 /// drill starts temporary nodes only with --local, or if no cluster is configured or running.
 ///
 /// The drill injects every fault in --faults once, shuffled by the seed, before it repeats one. At

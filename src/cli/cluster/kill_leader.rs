@@ -30,7 +30,8 @@ const NO_QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
 /// freeze, it stops, and resumes after --freeze-for. A node without a supervisor stays down, and the
 /// last line says how to start it; with --wait, it restarts itself. The command commits test
 /// records throughout, to measure when writes resume. Run it on the host of any member, as root or
-/// as the node's user. If the nodes use --tokens, it needs an admin token, and works from any host.
+/// as the node's user. If the nodes use --tokens, it needs an admin token, and either TLS or all
+/// members in --servers. It then works from any host.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster kill-leader
@@ -167,8 +168,13 @@ pub fn run(args: KillLeaderArgs) -> anyhow::Result<exit::Code> {
 fn start_command(cluster: &Cluster, name: &NodeName) -> Option<String> {
     let (server, _) =
         cluster.nodes.iter().find(|(_, status)| status.node.as_ref() == Some(name))?;
-    let (client, _) = connect(cluster.servers(), STATUS_TIMEOUT);
-    requoted(&client.report(server, STATUS_TIMEOUT).ok()?.start_command?)
+    let (client, _) = connect(cluster.members(), STATUS_TIMEOUT);
+    let command = client.report(server, STATUS_TIMEOUT).ok()?.start_command?;
+    match requoted(&command) {
+        Some(command) if server.is_trusted() => Some(command),
+        // If the node needs more flags, its refusal to start names them.
+        Some(_) | None => Some(format!("{PROGRAM} serve --id {name}")),
+    }
 }
 
 /// Builds a server's start command anew, with each word quoted. Returns `None` unless it has the form

@@ -13,7 +13,8 @@ use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus, Role};
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::machine::{REJOIN_ADVICE, is_loopback};
 use stegcluster_cluster::view::VOTERS_MAX;
-use stegcluster_ops::client::{Client, ClientError, Server, StopSignal};
+use stegcluster_ops::client::{Client, ClientError, RetryPolicy, Server, StopSignal};
+use stegcluster_ops::discovery::Cluster;
 use stegcluster_ops::health;
 use stegcluster_platform::auth::Invitation;
 use stegcluster_platform::clock::{self, Instant};
@@ -24,7 +25,7 @@ use stegcluster_platform::config::resolve::CLUSTER_DEFAULT;
 use stegcluster_platform::executable::shell_word;
 
 use super::install_line::{self, Program};
-use crate::servers::{ServersArgs, require_quorum};
+use crate::servers::{ServersArgs, connect, require_quorum};
 use crate::{duration, exit, output, term};
 
 /// Invite, add, remove or replace members of the cluster
@@ -182,12 +183,15 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(70);
 /// No server is reachable, or the change is rejected or times out.
 pub fn run(args: MembersArgs) -> Result<exit::Code> {
     output::reserve_stdout_for_json(args.json);
-    let (client, stop) = args.servers.admin_client(REQUEST_TIMEOUT)?;
+    let cluster = args.servers.cluster()?;
+    cluster.status()?;
+    let (client, stop) = connect(cluster.admin_servers()?, REQUEST_TIMEOUT);
     if !matches!(args.action, MembersCommand::Form { .. }) {
         require_quorum(client.servers(), &stop)?;
     }
     let client = client.with_attempt_timeout(REQUEST_TIMEOUT);
-    let mut change = MemberChange { client, stop, timeout: args.timeout, started: clock::now() };
+    let mut change =
+        MemberChange { cluster, client, stop, timeout: args.timeout, started: clock::now() };
     let mut invitations = Vec::new();
     match &args.action {
         MembersCommand::Invite { names, valid_for, install } => {
@@ -235,6 +239,7 @@ enum TargetRole {
 
 /// A membership change in progress.
 struct MemberChange {
+    cluster: Cluster,
     client: Client,
     stop: StopSignal,
     timeout: Duration,
@@ -249,12 +254,8 @@ impl MemberChange {
 
     fn status(&self) -> Result<ClusterStatus, ClientError> {
         let responses = self.client.statuses(STATUS_TIMEOUT);
-        let servers = self.client.servers();
-        let trusted =
-            servers.iter().zip(&responses).filter(|(server, _)| servers.is_trusted(server));
-        if let Some(best) = health::most_current(trusted.flat_map(|(_, response)| response)) {
-            let lost_data = health::lost_data(&responses.iter().flatten().collect_vec());
-            return Ok(ClusterStatus { lost_data, ..best.clone() });
+        if let Some(best) = health::most_current(responses.iter().flatten()) {
+            return Ok(best.clone());
         }
         Err(responses.into_iter().find_map(Result::err).unwrap_or(ClientError::Stopped))
     }
@@ -343,7 +344,8 @@ impl MemberChange {
     /// Returns the names to invite if the user gives none. A member that merely does not respond is
     /// not among them: it may be asleep.
     fn default_names(&self) -> Result<Vec<NodeName>> {
-        let status = self.status()?;
+        let lost_data = health::lost_data(&self.cluster.statuses().collect_vec());
+        let status = ClusterStatus { lost_data, ..self.status()? };
         let down = status.nodes.iter().filter(|node| node.raft_id.is_some() && !node.responds);
         for name in down.map(|node| &node.id).filter(|name| !status.lost_data.contains(name)) {
             output::eprint(&format!(
@@ -432,17 +434,21 @@ impl MemberChange {
             find_node(&status, name).is_some_and(|node| node.raft_id.is_some()),
             "{name} is not a member, and is not invited; see stegcluster status"
         );
+        // A removed node exits. If it is the only one that this command trusts, its peers report the result.
+        let is_only_source = status.node.as_ref() == Some(name) && self.client.servers().len() == 1;
+        if is_only_source {
+            self.cluster = self.cluster.refresh(STATUS_TIMEOUT);
+            self.cluster.require_all_members()?;
+        }
         if status.leader_id.as_ref() == Some(name) {
             self.log(&format!("{name} leads: transferring leadership first"));
             let request = TransferRequest { to: None };
             self.log(&self.client.transfer(&request)?.done);
         }
-        // A removed node exits. If it is the one that this command trusts, its peers report the result.
-        let successor =
-            if status.node.as_ref() == Some(name) { Some(self.client.pinned()) } else { None };
         self.submit(MembersAction::Remove, name)?;
-        if let Some(successor) = successor {
-            self.client = successor;
+        if is_only_source {
+            self.client =
+                Client::new(self.cluster.members(), RetryPolicy::default(), self.stop.clone());
         }
         self.wait(&format!("waiting for {name} to be removed"), |status| {
             Ok(find_node(status, name).is_none_or(|node| node.raft_id.is_none()))

@@ -230,17 +230,15 @@ type PeerStatuses = Vec<(Member, Option<ClusterStatus>)>;
 /// A member accepts connections, but its status request fails.
 fn query_peers(survivor: &SurvivingNode, auth: &AuthArgs) -> anyhow::Result<PeerStatuses> {
     let seeds = ServersArgs::from(auth.clone()).seeds()?;
-    let connect = |servers| Client::new(servers, RetryPolicy::default(), StopSignal::new());
-    let client = connect(seeds.unverified());
-    let anonymous = connect(seeds.unverified().with_token(None));
+    let client = Client::new(seeds.unverified(), RetryPolicy::default(), StopSignal::new());
     let identity = &survivor.identity;
     let members = &survivor.summary.members;
     let mut peers = Vec::new();
     for member in members.iter().filter(|member| Some(member.raft_id) != identity.raft_id) {
         let server = client.servers().default_to_https(member.http_addr.parse()?);
-        // The own node is stopped, so without TLS nobody vouches for this address. What it claims can
+        // Without TLS, any device may have this address. What it claims can
         // only prevent the recovery. It gets no token, and none of its text is shown.
-        let client = if server.has_tls() { &client } else { &anonymous };
+        let server = server.clone().trusted_if(server.has_tls());
         let status = match client.status(&server, STATUS_TIMEOUT) {
             Ok(status) => Some(status).filter(|it| it.cluster_uuid == identity.cluster_uuid),
             Err(_) if is_listening(&server) => bail!(

@@ -2,7 +2,7 @@
 
 use itertools::Itertools as _;
 use stegcluster_api::admin::{Direction, FaultAction};
-use stegcluster_api::cluster::{ClusterStatus, NodeCondition, NodeMode, NodeStatus};
+use stegcluster_api::cluster::{ClusterStatus, NodeCondition, NodeMode, NodeStatus, Role};
 use stegcluster_api::ident::{NodeName, counted};
 use stegcluster_ops::client::ClientError;
 use stegcluster_ops::health::{Health, HealthReport, address};
@@ -137,7 +137,13 @@ fn summary(status: &ClusterStatus) -> String {
         let waiting = if missing.is_empty() { "" } else { ", waiting for " };
         return format!("cluster {} has not formed yet{waiting}{missing}", status.cluster_name);
     }
-    let leader = status.leader_id.as_ref().map_or("none".to_owned(), ToString::to_string);
+    let listed = status.nodes.iter().find(|node| node.responds && node.role == Role::Leader);
+    let leader = match (&status.leader_id, listed, &status.node) {
+        (Some(leader), ..) => leader.to_string(),
+        (None, Some(leader), _) if leader.mode == NodeMode::Solo => format!("{} (solo)", leader.id),
+        (None, Some(leader), Some(own)) => format!("{} (without {own})", leader.id),
+        (None, ..) => "none".to_owned(),
+    };
     let quorum = match (status.quorum, status.can_lose) {
         (false, _) => "no quorum".to_owned(),
         (true, _) if status.nodes.len() == 1 => "a single node: no redundancy".to_owned(),

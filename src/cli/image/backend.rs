@@ -38,15 +38,15 @@ const SERVERS_HELP: &str =
     "Let one of these nodes do the work, as HOST[:PORT] or URLs [default: work locally]";
 
 impl LocalFirstArgs {
-    /// Creates a local codec, or calls `connect` if a server is named.
+    /// Creates a local codec, or connects if a server is named.
     ///
     /// # Errors
-    /// Those of `connect`.
-    pub fn open(&self, connect: fn(&ServersArgs) -> Result<ImageClient>) -> Result<Backend> {
+    /// See [`ServersArgs::image_client`].
+    pub fn open(&self) -> Result<Backend> {
         if self.offline || !self.servers.names_servers() {
             return Ok(Backend::offline());
         }
-        Ok(Backend::Cluster(Box::new(connect(&self.servers)?)))
+        Ok(Backend::Cluster(Box::new(self.servers.image_client()?)))
     }
 }
 
@@ -98,11 +98,11 @@ impl Backend {
         }
     }
 
-    /// Returns the indexes of the servers that share a batch of secrets. Offline there is one worker.
-    pub fn batch_servers(&self) -> Vec<usize> {
+    /// Returns how many servers share a batch of secrets. Offline there is one worker.
+    pub fn server_count(&self) -> usize {
         match self {
-            Self::Cluster(nodes) => nodes.batch_servers.clone(),
-            Self::Offline(..) => vec![0],
+            Self::Cluster(nodes) => nodes.client.servers().len(),
+            Self::Offline(..) => 1,
         }
     }
 

@@ -103,18 +103,18 @@ impl Batch {
         self.has_summary
     }
 
-    /// Processes the images on `servers`, as [`dispatch::run`] describes, and reports their errors.
+    /// Processes the images as [`dispatch::run`] describes, and reports their errors.
     /// Returns the results of the images that succeeded.
     pub fn run<Prepared, Done: Send>(
         &mut self,
-        servers: &[usize],
+        server_count: usize,
         prepare: impl FnMut(&BatchImage) -> Prepared + Send,
         work: impl Fn(Prepared, &Worker) -> anyhow::Result<Processed<Done>> + Sync,
     ) -> Vec<Done> {
         let images = std::mem::take(&mut self.images);
         let progress = self.has_summary.then(|| output::progress_bar(images.len()));
         let mut results = Vec::new();
-        let not_tried = dispatch::run(&images, servers, prepare, work, |image, result| {
+        let not_tried = dispatch::run(&images, server_count, prepare, work, |image, result| {
             match result {
                 Ok(Processed::Done(done)) => results.push(done),
                 Ok(Processed::Skipped { reason }) => self.skip(&image.path, reason),

@@ -8,7 +8,6 @@ use stegcluster_types::{CapacityResponse, Method, MethodCapacity, RobustCapacity
 use super::backend::LocalFirstArgs;
 use super::failure;
 use crate::files::{EscapedPath as _, expand, read};
-use crate::servers::ServersArgs;
 use crate::{exit, output};
 
 /// Show how much a cover image can hide
@@ -42,7 +41,7 @@ pub struct CapacityArgs {
 /// # Errors
 /// A pattern matches nothing, or the backend cannot be opened.
 pub fn run(args: CapacityArgs) -> anyhow::Result<exit::Code> {
-    let backend = args.backend.open(ServersArgs::image_client)?;
+    let backend = args.backend.open()?;
     let covers = expand(&args.covers)?;
     // `None` selects the default cover.
     let print_capacity = |cover: Option<&Path>| -> anyhow::Result<()> {

@@ -77,7 +77,7 @@ struct Outcome<Done> {
     stops_batch: bool,
 }
 
-/// Processes `items`, with one [`Worker`] for each of `servers`. Each item passes three steps:
+/// Processes `items`, with one [`Worker`] for each server. Each item passes three steps:
 ///
 /// 1. `prepare` runs for one item at a time, in the order of `items`. It may wait for earlier items.
 /// 2. `work` runs for several items at once.
@@ -87,14 +87,14 @@ struct Outcome<Done> {
 /// were not tried. They include those that were under way and met such an error too.
 pub fn run<'a, Item: Sync, Prepared, Done: Send>(
     items: &'a [Item],
-    servers: &[usize],
+    server_count: usize,
     prepare: impl FnMut(&'a Item) -> Prepared + Send,
     work: impl Fn(Prepared, &Worker) -> Result<Done> + Sync,
     mut finish: impl FnMut(&'a Item, Result<Done>),
 ) -> Vec<&'a Item> {
     let queue = Mutex::new((items.iter(), prepare));
     let is_stopped = AtomicBool::new(false);
-    // `own` is an index into `servers`.
+    // `own` is the index of the worker's server.
     let run_worker = |mut own: usize, begun: SyncSender<BegunItem<'a, Item, Done>>| loop {
         let mut queue = queue.lock();
         let (items, prepare) = &mut *queue;
@@ -108,20 +108,20 @@ pub fn run<'a, Item: Sync, Prepared, Done: Send>(
             return;
         }
         drop(queue);
-        let server = Cell::new(servers[own]);
+        let server = Cell::new(own);
         let worker = Worker { server, has_lost_time: Cell::new(false), prints: print_sender };
         let result = work(prepared, &worker);
         let stops_batch = result.as_ref().is_err_and(affects_all_items);
         is_stopped.fetch_or(stops_batch, Ordering::Relaxed);
         if worker.has_lost_time.get() {
-            own = (own + 1) % servers.len();
+            own = (own + 1) % server_count;
         }
         // An error means that the main thread has panicked.
         let _ = outcome_sender.send(Outcome { result, stops_batch });
     };
     std::thread::scope(|scope| {
         let (begun, in_order) = mpsc::sync_channel(ITEMS_AHEAD_MAX);
-        for own in 0..servers.len().min(items.len()) {
+        for own in 0..server_count.min(items.len()) {
             let begun = begun.clone();
             scope.spawn(move || run_worker(own, begun));
         }
@@ -171,7 +171,7 @@ mod tests {
 
     use super::*;
 
-    const SERVERS: [usize; 3] = [0, 1, 2];
+    const SERVERS: usize = 3;
 
     #[test]
     fn items_overlap_but_are_planned_and_printed_in_order() {
@@ -198,7 +198,7 @@ mod tests {
         let finish = |item: &u8, result: Result<()>| {
             log.lock().push(format!("{} {item}", if result.is_ok() { "done" } else { "failed" }));
         };
-        assert_eq!(run(&[0, 1, 2, 3], &SERVERS, plan, work, finish).len(), 0);
+        assert_eq!(run(&[0, 1, 2, 3], SERVERS, plan, work, finish).len(), 0);
         assert_eq!(planned, [0, 1, 2, 3]);
         let expected = "print 0, done 0, print 1, failed 1, print 2, done 2, print 3, done 3";
         assert_eq!(log.lock().join(", "), expected);
@@ -206,7 +206,7 @@ mod tests {
 
     #[test]
     fn an_outage_is_reported_once_and_stops_the_batch() {
-        let all_have_begun = Barrier::new(SERVERS.len());
+        let all_have_begun = Barrier::new(SERVERS);
         let work = |(), _: &Worker| -> Result<()> {
             all_have_begun.wait();
             let last = ClientError::Stopped;
@@ -215,7 +215,7 @@ mod tests {
         };
         let mut reported = Vec::new();
         let not_tried =
-            run(&[0, 1, 2, 3, 4], &SERVERS, |_| (), work, |&item, _| reported.push(item)).len();
+            run(&[0, 1, 2, 3, 4], SERVERS, |_| (), work, |&item, _| reported.push(item)).len();
         assert_eq!((reported, not_tried), (vec![0], 4));
     }
 
@@ -243,7 +243,7 @@ mod tests {
                 }
                 Ok(())
             };
-            run(&[0, 1, 2], &[0, 1], |&item| item, work, |_, result| result.unwrap()).len();
+            run(&[0, 1, 2], 2, |&item| item, work, |_, result| result.unwrap()).len();
             assert_eq!(std::mem::take(&mut *asked.lock()), [0, 2, later, 2]);
         }
     }

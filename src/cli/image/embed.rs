@@ -159,7 +159,7 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
     let backend = if args.offline {
         Backend::offline()
     } else {
-        match args.servers.secret_client() {
+        match args.servers.image_client() {
             Ok(nodes) => Backend::Cluster(Box::new(nodes)),
             Err(error) if exit::from_error(&error) == exit::UNREACHABLE => {
                 let message = format!("{error:#}. To embed without a node, add --offline");
@@ -219,7 +219,7 @@ impl Embedder<'_> {
             let failed = failure::report_with_cover(&secret.path, cover, &error, self.args.json);
             code = exit::worst(code, failed);
         };
-        let servers = self.backend.batch_servers();
+        let server_count = self.backend.server_count();
         // A node warns if another record has the cover of an encrypted secret. The first secret goes alone,
         // so that the warnings do not depend on which node is faster.
         let mut goes_alone = self.request.cover.is_some() && self.request.passphrase.is_some();
@@ -229,7 +229,7 @@ impl Embedder<'_> {
             (secret, std::mem::take(&mut goes_alone).then_some(turn))
         };
         let embed = |(secret, _turn), worker: &Worker| self.embed(secret, worker);
-        let not_tried = dispatch::run(secrets, &servers, wait_for_first, embed, finish);
+        let not_tried = dispatch::run(secrets, server_count, wait_for_first, embed, finish);
         progress.inspect(|bar| bar.finish_and_clear());
         if self.args.json {
             not_tried.iter().for_each(|secret| failure::print_not_tried(&secret.path));

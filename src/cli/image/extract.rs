@@ -12,7 +12,6 @@ use super::passphrase::{self, PassphraseArgs};
 use super::prompt::{self, Terminal};
 use crate::destination::Destination;
 use crate::files::{self, EscapedPath as _, base_name, expand, read};
-use crate::servers::ServersArgs;
 use crate::{exit, output, process};
 
 /// Extract the embedded file from a stego image
@@ -79,7 +78,7 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
             Out::File(open(out)?)
         }
     };
-    let backend = args.backend.open(ServersArgs::secret_client)?;
+    let backend = args.backend.open()?;
     let key = match source {
         Some(source) => Key::Given(source.for_extracting(&backend.stop_signal())?),
         None if may_ask => Key::NotYetAsked(muted),

@@ -31,7 +31,7 @@ use super::manifest::Manifest;
 use super::names::{Claim, NameAllocator, NameClaims};
 use crate::destination::Destination;
 use crate::files::{self, EscapedPath as _, is_stdio, is_stdout, read};
-use crate::servers::{ImageClient, ServersArgs};
+use crate::servers::ServersArgs;
 use crate::{exit, output};
 
 /// Watermark a copy of an image for each recipient
@@ -45,8 +45,8 @@ use crate::{exit, output};
 /// beside the images. With directories or --for-file, manifest.csv lists recipient, address, file
 /// and record. Repeating a command makes only the missing copies.
 ///
-/// Several images are shared among the nodes that you name in --servers, that run on this host, or
-/// that use TLS.
+/// Several images are shared among the nodes that you name in --servers, that you run on this host, or
+/// that use TLS. A node on another machine needs a token.
 ///
 /// The watermark is checked as a viewer shows it, after a typical upload, and after a change of
 /// brightness. A weak watermark gets a warning. If it is unreadable, no copy is made.
@@ -188,11 +188,12 @@ pub fn run(args: &MarkArgs) -> anyhow::Result<exit::Code> {
     let recipients = recipients(args)?;
     let mut batch = Batch::new(&args.images, args.recursive, args.json)?;
     let layout = prepare_layout(args, &batch, recipients.len())?;
-    let ImageClient { client, batch_servers: servers, .. } = args.servers.image_client()?;
+    let client = args.servers.watermark_client()?;
+    let server_count = client.servers().len();
     let marker = Marker {
         args,
         client,
-        consistency: if servers.len() > 1 { Consistency::Linearizable } else { Consistency::Stale },
+        consistency: if server_count > 1 { Consistency::Linearizable } else { Consistency::Stale },
         recipients: &recipients,
         layout,
         manifests: Mutex::default(),
@@ -203,7 +204,7 @@ pub fn run(args: &MarkArgs) -> anyhow::Result<exit::Code> {
     };
     let claim = |image: &BatchImage| marker.claim(image);
     let marked =
-        batch.run(&servers, claim, |(place, _claim), worker| marker.mark(place, worker)).len();
+        batch.run(server_count, claim, |(place, _claim), worker| marker.mark(place, worker)).len();
     let counts = *marker.counts.lock();
     marker.print_notes(counts);
     let copies = output::count(counts.written, "copy", "copies");

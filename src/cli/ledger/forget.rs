@@ -42,7 +42,7 @@ pub fn run(servers: &ServersArgs, args: ForgetArgs) -> anyhow::Result<exit::Code
     );
     // Allow as long for the search as for the scrub.
     let timeout = SCRUB_TIMEOUT * 2;
-    let (client, stop) = servers.admin_client(timeout)?;
+    let (client, stop) = servers.private_admin_client(timeout)?;
     require_quorum(client.servers(), &stop)?;
     let request = ForgetRequest { recipient: args.recipient };
     let response = client.with_attempt_timeout(timeout).forget(&request);

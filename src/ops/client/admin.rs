@@ -13,7 +13,7 @@ use stegcluster_api::keys::{KeysResponse, RotateKeyRequest};
 use stegcluster_platform::clock;
 
 use super::bodies::json;
-use super::transport::{RawRequest, RawResponse};
+use super::transport::{self, RawRequest, RawResponse};
 use super::{AdminRelay, Client, ClientError, ClientResult, RetryResult, Server};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -122,17 +122,17 @@ impl Client {
         let mut relays: Vec<&AdminRelay> = self.servers.relays.iter().collect();
         relays.sort_by_key(|relay| Some(&relay.node) != node);
         let relays = relays.into_iter().map(|relay| (&relay.server, Some(&relay.token)));
-        let trusted = self.servers.iter().filter(|server| self.servers.is_trusted(server));
-        let others = trusted.filter(|server| Some(*server) != address);
-        let direct = address.into_iter().chain(others).map(|server| (server, None));
+        let others = self.servers.iter().filter(|server| Some(*server) != address);
+        let trusted = address.into_iter().chain(others).filter(|server| server.is_trusted());
+        let direct = trusted.map(|server| (server, self.servers.token_for(server)));
+        let request = RawRequest::post(path, "application/json", body);
+        let timeout = self.policy.attempt_timeout + self.servers.slack;
         let mut errors = Vec::new();
         for (server, token) in relays.chain(direct) {
-            let mut request = RawRequest::post(path, "application/json", body.clone());
-            request.headers.extend(token.map(|token| ("authorization", token.bearer())));
-            match self.send_once(server, &request, self.policy.attempt_timeout) {
+            match transport::send(&self.agent, server.url(), token, &request, timeout) {
                 Err(error @ ClientError::NotSent { .. }) => errors.push(error),
                 Err(error) if error.is_access_denied() => errors.push(error),
-                response => return response,
+                response => return response?.json(),
             }
         }
         Err(ClientError::most_informative(errors))

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use stegcluster_api::cluster::{ClusterStatus, NodeStatus};
-use stegcluster_api::machine::{LEFTOVER_ADVICE, has_leftover_cluster};
+use stegcluster_api::machine::{LEFTOVER_ADVICE, has_leftover_cluster, unreached_advice};
 use stegcluster_api::problem::{Code, Problem};
 use stegcluster_api::record::escape_invisible;
 use stegcluster_platform::clock;
@@ -61,9 +61,6 @@ pub enum TransportError {
     /// The server has shown no sign of life for this long, while it had the request.
     #[error("the node has been silent for {} s", .0.as_secs())]
     Silent(Duration),
-    /// The command has not contacted the address: see [`vouches_for`](super::vouches_for).
-    #[error("not contacted, because no trusted node vouches for this address")]
-    Unverified,
     #[error("{0}")]
     Other(String),
 }
@@ -97,11 +94,6 @@ impl ClientError {
     /// Returns true if no connection was established in time.
     pub(crate) fn is_connect_timeout(&self) -> bool {
         matches!(self, Self::NotSent { cause: TransportError::ConnectTimeout, .. })
-    }
-
-    /// Returns true if nobody has vouched for the server.
-    pub(crate) fn is_unverified(&self) -> bool {
-        matches!(self, Self::NotSent { cause: TransportError::Unverified, .. })
     }
 
     /// Returns true if the connection or the response took too long.
@@ -168,6 +160,8 @@ impl ClientError {
             )
         } else if status.refused {
             format!("{count}. The nodes run, but refuse each other; `stegcluster doctor` says why")
+        } else if let Some(advice) = unreached_advice(status) {
+            advice
         } else if matches!(&status.nodes[..], [only] if !only.voter) {
             "this node has not joined its cluster yet; `stegcluster doctor` says why".to_owned()
         } else if down.is_empty() || (is_formed && up >= needed) {

@@ -66,8 +66,15 @@ impl LongRequests {
                     .inspect(|_| agent.clone().shutdown())
             });
             let on_progress = || *last_heard.lock() = clock::now();
-            let result =
-                transport::send_tracked(&agent, server.url(), request, WORK_TIMEOUT, &on_progress);
+            let token = client.servers.token_for(server);
+            let result = transport::send_tracked(
+                &agent,
+                server.url(),
+                token,
+                request,
+                WORK_TIMEOUT,
+                &on_progress,
+            );
             drop(guard);
             (result, watcher.join().expect("the watcher does not panic"))
         });
@@ -125,8 +132,13 @@ impl LongRequests {
     /// Returns true if `server` sends any response, even an error.
     fn responds(&self, client: &Client, server: &Server) -> bool {
         let timeout = SILENCE_BEFORE_RETRY + client.servers.slack;
-        let probe =
-            |()| transport::send(&self.prober, server.url(), &RawRequest::get("/healthz"), timeout);
-        !client.check_vouched(server).and_then(probe).is_err_and(|error| error.is_unreachable())
+        let probe = transport::send(
+            &self.prober,
+            server.url(),
+            None,
+            &RawRequest::get("/healthz"),
+            timeout,
+        );
+        !probe.is_err_and(|error| error.is_unreachable())
     }
 }

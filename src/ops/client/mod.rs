@@ -1,7 +1,6 @@
 //! A blocking client of the public API, for our own commands and tests.
 //!
-//! See [`Client`]. `retry` selects the next server, `trust` decides which servers may be
-//! contacted, and `error` classifies failures.
+//! See [`Client`]. `retry` selects the next server, and `error` classifies failures.
 //!
 //! Every write carries an idempotency key, so retrying after a lost response is safe.
 
@@ -19,7 +18,6 @@ mod text;
 mod tls;
 mod token;
 mod transport;
-mod trust;
 mod watchdog;
 
 use std::sync::{Arc, OnceLock};
@@ -30,11 +28,10 @@ use ureq::Agent;
 pub use error::{ClientError, RetryError, TransportError, missing_files_advice, recovery_advice};
 pub use long_request::SILENCE_BEFORE_RETRY;
 pub(crate) use servers::SLOW_ROUND_TRIP;
-pub use servers::{AdminRelay, ParseServerError, Server, Servers, Trust};
+pub use servers::{AdminRelay, ParseServerError, Server, Servers};
 pub use stop::{Interrupt, StopGuard, StopSignal};
 pub use test_run::TestRun;
 pub use token::{InvalidToken, Token};
-pub use trust::vouches_for;
 pub use watchdog::SlowRequestHook;
 
 use bodies::{MultipartForm, commit, embed_form, image_form, page, record};
@@ -56,7 +53,6 @@ use stegcluster_platform::clock::{self, Instant};
 use stegcluster_platform::config::nodes::Endpoint;
 use stegcluster_types::{Background, CapacityResponse, CopyFormat, Metadata, Method, OutputFormat};
 use transport::{RawRequest, RawResponse};
-use trust::Vouchers;
 use watchdog::Watchdog;
 
 /// How long an unreachable server is deprioritised, so that a dead host does not cost a connect
@@ -186,7 +182,6 @@ pub struct Client {
     test_run: Option<RecordId>,
     /// See [`Client::waiting_for_work`].
     long_requests: Option<Arc<LongRequests>>,
-    vouchers: Arc<Mutex<Option<Vouchers>>>,
 }
 
 impl Client {
@@ -207,7 +202,6 @@ impl Client {
             outage: Arc::default(),
             test_run: None,
             long_requests: None,
-            vouchers: Arc::default(),
         }
     }
 
@@ -415,6 +409,13 @@ impl Client {
         self.send(first, &page(filter, after, limit, consistency), RawResponse::json)
     }
 
+    /// Returns true if `server` says that this client may not read its records.
+    pub(crate) fn is_denied_records(&self, server: &Server, timeout: Duration) -> bool {
+        let request = page(&RecordFilter::default(), None, 1, Consistency::Stale);
+        let response = self.send_once::<serde::de::IgnoredAny>(server, &request, timeout);
+        response.is_err_and(|error| error.is_access_denied())
+    }
+
     /// Reads one record from `server` only, without retries.
     pub fn record_from(&self, server: &Server, id: &RecordId) -> ClientResult<RecordView> {
         self.send_once(server, &record(self.test_run.as_ref(), id), self.policy.attempt_timeout)
@@ -449,17 +450,9 @@ impl Client {
 
     /// Fetches [`Client::status`] from all servers concurrently. Results are in server order.
     pub fn statuses(&self, timeout: Duration) -> Vec<ClientResult<ClusterStatus>> {
-        self.statuses_of(self.servers.iter(), timeout)
-    }
-
-    fn statuses_of<'a>(
-        &self,
-        servers: impl Iterator<Item = &'a Server>,
-        timeout: Duration,
-    ) -> Vec<ClientResult<ClusterStatus>> {
         std::thread::scope(|scope| {
             let spawn = |server| scope.spawn(move || self.status(server, timeout));
-            let threads: Vec<_> = servers.map(spawn).collect();
+            let threads: Vec<_> = self.servers.iter().map(spawn).collect();
             let joined = threads.into_iter().map(|thread| thread.join());
             joined.map(|status| status.unwrap_or(Err(ClientError::Stopped))).collect()
         })
@@ -484,10 +477,9 @@ impl Client {
         let timeout = self.policy.attempt_timeout;
         let header = secret.map(|secret| (stegcluster_api::codec::BACKUP_SECRET, secret.expose()));
         let open = |server: &Server, token| {
-            self.check_vouched(server)?;
             transport::stream(&self.agent, server.url(), &path, token, header, timeout)
         };
-        let mut body = match open(server, None) {
+        let mut body = match open(server, self.servers.token_for(server)) {
             Err(error @ ClientError::Rejected { status: 401 | 403, .. }) => {
                 let node = self.status(server, timeout).ok().and_then(|status| status.node);
                 let relay =
@@ -514,8 +506,14 @@ impl Client {
         timeout: Duration,
     ) -> ClientResult<T> {
         let timeout = timeout + self.servers.slack;
-        self.if_vouched(server, || transport::send(&self.agent, server.url(), request, timeout))?
-            .json()
+        transport::send(
+            &self.agent,
+            server.url(),
+            self.servers.token_for(server),
+            request,
+            timeout,
+        )?
+        .json()
     }
 
     /// Makes one attempt of a request that has `remaining` time for its retries.
@@ -525,14 +523,12 @@ impl Client {
         request: &RawRequest,
         remaining: Duration,
     ) -> ClientResult<RawResponse> {
-        self.if_vouched(server, || {
-            self.report_exposure(server, request);
-            if let Some(long_requests) = &self.long_requests {
-                return long_requests.send(self, server, request);
-            }
-            let timeout = self.policy.attempt_timeout.min(remaining);
-            transport::send(&self.agent, server.url(), request, timeout)
-        })
+        self.report_exposure(server, request);
+        if let Some(long_requests) = &self.long_requests {
+            return long_requests.send(self, server, request);
+        }
+        let timeout = self.policy.attempt_timeout.min(remaining);
+        transport::send(&self.agent, server.url(), self.servers.token_for(server), request, timeout)
     }
 
     /// Tries the servers in turn until success, a permanent error, or the retry policy's limits.
@@ -652,8 +648,7 @@ impl Client {
         if !is_overdue && !may_be_solo {
             return;
         }
-        let statuses: Vec<_> =
-            self.trusted_statuses(QUORUM_CHECK_TIMEOUT).into_iter().flatten().collect();
+        let statuses: Vec<_> = self.statuses(QUORUM_CHECK_TIMEOUT).into_iter().flatten().collect();
         let is_solo =
             |status: &ClusterStatus| status.own().is_some_and(|own| own.mode == NodeMode::Solo);
         if let Some(best) = statuses.iter().max_by_key(|status| (status.quorum, status.term))

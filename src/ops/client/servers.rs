@@ -1,12 +1,10 @@
 //! Parses `--servers`: the addresses of the nodes.
 
 use std::str::FromStr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use derive_more::Display;
 use itertools::Itertools as _;
-use parking_lot::Mutex;
 use stegcluster_api::ident::NodeName;
 use stegcluster_platform::auth::RootCerts;
 use stegcluster_platform::config::nodes::{Endpoint, PORT_DEFAULT};
@@ -42,9 +40,21 @@ pub struct Server {
     url: String,
     /// True if the user wrote no scheme.
     bare: bool,
+    is_trusted: bool,
 }
 
 impl Server {
+    /// Returns true if the server may get files, names, passphrases and tokens. That holds for an address
+    /// that the user has written, and `discovery` decides it for all others.
+    pub fn is_trusted(&self) -> bool {
+        self.is_trusted
+    }
+
+    /// Sets [`Self::is_trusted`].
+    pub fn trusted_if(self, is_trusted: bool) -> Self {
+        Self { is_trusted, ..self }
+    }
+
     /// Returns the base URL, without a trailing slash.
     pub fn url(&self) -> &str {
         &self.url
@@ -68,7 +78,7 @@ impl Server {
     /// Returns the server with `https://`, unless the user wrote a scheme.
     fn default_to_https(self) -> Self {
         if self.bare {
-            Self { url: format!("https://{}", self.address()), bare: false }
+            Self { url: format!("https://{}", self.address()), bare: false, ..self }
         } else {
             self
         }
@@ -108,11 +118,15 @@ impl FromStr for Server {
         }
         match authority.port_u16() {
             Some(0) => Err(malformed()),
-            Some(_) => Ok(Self { url, bare }),
+            Some(_) => Ok(Self { url, bare, is_trusted: true }),
             None if authority.as_str() != authority.host() => Err(malformed()),
             None => {
                 let port = if scheme == "https" { 443 } else { 80 };
-                Ok(Self { url: format!("{scheme}://{authority}:{port}{path}"), bare })
+                Ok(Self {
+                    url: format!("{scheme}://{authority}:{port}{path}"),
+                    bare,
+                    is_trusted: true,
+                })
             }
         }
     }
@@ -127,40 +141,15 @@ pub struct AdminRelay {
     pub token: Token,
 }
 
-/// The servers that need somebody to vouch for them, and those that can. By default none needs that.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Trust {
-    /// The user's own nodes, nodes with TLS, and nodes that the user has named.
-    pub trusted: Vec<Server>,
-    /// Members that the command knows only from a list.
-    pub peers: Vec<Server>,
-}
-
-/// The peers that have responded ever since a trusted node vouched for them. Clones share the list, so
-/// that all clients of a command know when one has left.
-#[derive(Debug, Clone)]
-pub(super) struct Pins(pub Arc<Mutex<Vec<Server>>>);
-
-impl PartialEq for Pins {
-    fn eq(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.0, &other.0)
-    }
-}
-
-impl Eq for Pins {}
-
 /// The servers in the given order, without duplicates. There is at least one.
 #[derive(Debug, Clone, PartialEq, Eq, Display)]
 #[display("{}", list.iter().join(", "))]
 pub struct Servers {
     list: Vec<Server>,
-    pub(super) token: Option<Token>,
+    token: Option<Token>,
     /// The CAs that `https://` servers are checked against.
     pub(super) roots: Option<RootCerts>,
     pub(super) relays: Vec<AdminRelay>,
-    pub(crate) trust: Trust,
-    /// See [`Servers::pinned`].
-    pub(super) pins: Option<Pins>,
     /// Added to the timeouts for connecting and for single requests. Zero on a fast network.
     pub(super) slack: Duration,
 }
@@ -175,15 +164,7 @@ impl Servers {
         if list.is_empty() {
             Err(ParseServerError::None)
         } else {
-            Ok(Self {
-                list,
-                token: None,
-                roots: None,
-                relays: Vec::new(),
-                trust: Trust::default(),
-                pins: None,
-                slack: Duration::ZERO,
-            })
+            Ok(Self { list, token: None, roots: None, relays: Vec::new(), slack: Duration::ZERO })
         }
     }
 
@@ -208,27 +189,9 @@ impl Servers {
         Self { slack: slack.max(self.slack), ..self }
     }
 
-    /// Sets which servers get requests only while another one vouches for them.
-    pub fn with_trust(self, trust: Trust) -> Self {
-        Self { trust, ..self }
-    }
-
-    /// Lets a client contact the peers although nobody vouches for them.
-    pub(crate) fn unchecked(self) -> Self {
-        self.with_trust(Trust::default())
-    }
-
-    /// Keeps using each peer without asking again, until a request does not reach it. This is for a command
-    /// that has just verified the peers, that must outlast the trusted nodes, and that sends no file of
-    /// the user.
-    pub fn pinned(self) -> Self {
-        Self { pins: Some(Pins(Arc::new(Mutex::new(self.trust.peers.clone())))), ..self }
-    }
-
-    /// Returns true if `server` may say who the members are, and gets admin requests.
-    pub fn is_trusted(&self, server: &Server) -> bool {
-        !self.trust.peers.contains(server)
-            || self.pins.as_ref().is_some_and(|pins| pins.0.lock().contains(server))
+    /// Sets [`Server::is_trusted`] for all servers.
+    pub fn trusted_if(self, is_trusted: bool) -> Self {
+        Self { list: self.list.into_iter().map(|it| it.trusted_if(is_trusted)).collect(), ..self }
     }
 
     /// Sends admin requests through `relays`.
@@ -236,14 +199,14 @@ impl Servers {
         Self { relays, ..self }
     }
 
-    /// Sets the token that is sent with every request.
+    /// Sets the token that the trusted servers get.
     pub fn with_token(self, token: Option<Token>) -> Self {
         Self { token, ..self }
     }
 
-    /// Returns true if a token is sent with every request.
-    pub fn has_token(&self) -> bool {
-        self.token.is_some()
+    /// Returns the token that is sent with every request to `server`.
+    pub fn token_for(&self, server: &Server) -> Option<&Token> {
+        if server.is_trusted { self.token.as_ref() } else { None }
     }
 
     /// Accepts `https://` servers only if their certificate is signed by one of `roots`. Servers
@@ -291,10 +254,10 @@ impl FromStr for Servers {
     fn from_str(text: &str) -> Result<Self, ParseServerError> {
         let parts = text.split(',').filter(|part| !part.trim().is_empty());
         let parse = |part: &str| match part.split_once('=') {
-            Some((_name, address)) if !part.contains("://") => {
-                address.split('/').next().unwrap_or(address).parse()
-            }
-            _ => part.parse(),
+            Some((name, _)) if name.contains("://") => part.parse(),
+            Some((_name, url)) if url.contains("://") => url.split('/').take(3).join("/").parse(),
+            Some((_name, address)) => address.split('/').next().unwrap_or(address).parse(),
+            None => part.parse(),
         };
         Self::new(parts.map(parse).collect::<Result<Vec<Server>, _>>()?)
     }
@@ -362,7 +325,7 @@ mod tests {
 
     #[test]
     fn peer_list_gives_the_client_addresses() {
-        let servers: Servers = "n1=a,n2=b:8082/6000,c:1".parse().unwrap();
+        let servers: Servers = "n1=a,n2=b:8082/6000,c:1,n3=http://c:1/".parse().unwrap();
         assert_eq!(servers.to_string(), "http://a:8081, http://b:8082, http://c:1");
     }
 }

@@ -240,41 +240,18 @@ fn client_waits_for_a_node_that_works_and_leaves_one_that_is_frozen() {
 }
 
 #[test]
-fn peer_gets_requests_only_while_a_trusted_node_vouches_for_it() {
-    let peer = MockServer::start(vec![respond("200 OK", "", &record_json())]);
-    let status = |responds| {
-        let node = NodeStatus::unknown("n2".parse().unwrap(), peer.server.address(), "a:2");
-        let nodes = vec![NodeStatus { raft_id: Some(2), responds, ..node }];
-        let status = ClusterStatus { nodes, ..ClusterStatus::default() };
-        respond("200 OK", "", &serde_json::to_string(&status).unwrap())
-    };
-    let own = MockServer::start(vec![status(true), status(false), MockAction::HangUp]);
-    let trust = Trust { trusted: vec![own.server.clone()], peers: vec![peer.server.clone()] };
-    let servers = Servers::new([peer.server.clone()]).unwrap().with_trust(trust);
-    let policy = RetryPolicy { attempts_max: 1, ..policy() };
-    let client = Client::new(servers, policy, StopSignal::new());
-    assert!(client.commit(0, &id()).is_ok());
-    for _ in ["the peer has left", "the own node is down"] {
-        client.vouchers.lock().as_mut().unwrap().received_at -= super::trust::VOUCHER_AGE_MAX;
-        assert!(client.commit(0, &id()).unwrap_err().last.is_unverified());
+fn only_a_trusted_server_gets_the_token_and_admin_requests() {
+    const TOKEN: &str = "token-0123456789ab";
+    for is_trusted in [true, false] {
+        let mock = MockServer::start(vec![respond("200 OK", "", &record_json())]);
+        let servers = Servers::new([mock.server.clone()]).unwrap().trusted_if(is_trusted);
+        let client =
+            Client::new(servers.with_token(TOKEN.parse().ok()), policy(), StopSignal::new());
+        client.commit(0, &id()).unwrap();
+        drop(client.restore(&"n1".parse().unwrap(), client.servers().nth(0)));
+        let requests = format!("{:?}", mock.requests());
+        assert_eq!([TOKEN, "/admin/"].map(|it| requests.contains(it)), [is_trusted; 2]);
     }
-    assert_eq!(peer.requests().len(), 1);
-}
-
-#[test]
-fn pinned_peer_needs_a_voucher_again_after_it_was_unreachable() {
-    let success = || respond("200 OK", "", &record_json());
-    let peer = MockServer::start(vec![success(), MockAction::HangUp, success()]);
-    let trust = Trust { trusted: vec![dead_server()], peers: vec![peer.server.clone()] };
-    let servers = Servers::new([peer.server.clone()]).unwrap().with_trust(trust).pinned();
-    let commit = || {
-        let client = Client::new(servers.clone(), policy(), StopSignal::new());
-        client.commit_once(&peer.server, &id(), TIMEOUT)
-    };
-    assert!(commit().is_ok());
-    assert!(!commit().unwrap_err().is_unverified());
-    assert!(commit().unwrap_err().is_unverified());
-    assert_eq!(peer.requests().len(), 2);
 }
 
 #[test]

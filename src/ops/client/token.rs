@@ -6,10 +6,8 @@ use std::sync::Arc;
 
 use stegcluster_api::limits::{TOKEN_BYTES_MAX, TOKEN_BYTES_MIN};
 use stegcluster_platform::auth::access::is_token;
+use ureq::RequestBuilder;
 use ureq::http::header::{AUTHORIZATION, HeaderValue};
-use ureq::http::{Request, Response};
-use ureq::middleware::{Middleware, MiddlewareNext};
-use ureq::{Body, SendBody};
 use zeroize::Zeroizing;
 
 /// A malformed token. The error omits the input, which may be secret.
@@ -37,26 +35,16 @@ impl fmt::Debug for Token {
     }
 }
 
-impl Token {
-    /// Returns the value of the `Authorization` header.
-    pub(super) fn bearer(&self) -> String {
-        format!("Bearer {}", self.0.as_str())
-    }
-}
-
-impl Middleware for Token {
-    fn handle(
-        &self,
-        mut request: Request<SendBody>,
-        next: MiddlewareNext,
-    ) -> Result<Response<Body>, ureq::Error> {
-        let value = Zeroizing::new(self.bearer());
-        if let Ok(mut value) = HeaderValue::from_str(&value) {
-            value.set_sensitive(true);
-            request.headers_mut().entry(AUTHORIZATION).or_insert(value);
-        }
-        next.handle(request)
-    }
+/// Adds the `Authorization` header to `request`, if there is a `token`.
+pub(super) fn authorized<B>(
+    request: RequestBuilder<B>,
+    token: Option<&Token>,
+) -> RequestBuilder<B> {
+    let Some(Token(token)) = token else { return request };
+    let value = Zeroizing::new(format!("Bearer {}", token.as_str()));
+    let mut value = HeaderValue::from_str(&value).expect("a token has only visible ASCII");
+    value.set_sensitive(true);
+    request.header(AUTHORIZATION, value)
 }
 
 #[cfg(test)]

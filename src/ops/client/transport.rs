@@ -19,6 +19,7 @@ use super::servers::Servers;
 use super::stop::StopSignal;
 use super::text::parse_json;
 use super::tls::{HandshakeConnector, UntrustedServer, tls_config};
+use super::token::authorized;
 use super::{ClientError, ClientResult, Token};
 
 /// Maximum response size: a PNG in base64 can be many times as large as the JPEG in its request.
@@ -63,11 +64,16 @@ impl RawRequest {
         self.headers.iter().any(|(name, value)| *name == "content-type" && is_form(value))
     }
 
-    fn prepare<B>(&self, mut request: RequestBuilder<B>, timeout: Duration) -> RequestBuilder<B> {
+    fn prepare<B>(
+        &self,
+        mut request: RequestBuilder<B>,
+        token: Option<&Token>,
+        timeout: Duration,
+    ) -> RequestBuilder<B> {
         for (name, value) in &self.headers {
             request = request.header(*name, value);
         }
-        let config = request.config();
+        let config = authorized(request, token).config();
         if self.body.as_ref().is_some_and(|body| body.len() > SMALL_BODY_BYTES_MAX) {
             config.timeout_per_write(Some(timeout)).timeout_per_read(Some(timeout)).build()
         } else {
@@ -96,7 +102,7 @@ impl RawResponse {
     }
 }
 
-/// Returns a pooled HTTP agent that uses the CAs and token in `servers`, without proxies or
+/// Returns a pooled HTTP agent that uses the CAs in `servers`, without proxies or
 /// redirects. Triggering `stop` aborts all current and future requests.
 pub fn agent(connect_timeout: Duration, servers: &Servers, stop: &StopSignal) -> Agent {
     let config = Agent::config_builder()
@@ -113,10 +119,6 @@ pub fn agent(connect_timeout: Duration, servers: &Servers, stop: &StopSignal) ->
         .max_idle_connections(IDLE_CONNECTIONS_MAX)
         .max_idle_connections_per_host(IDLE_CONNECTIONS_MAX)
         .user_agent(concat!("stegcluster/", env!("CARGO_PKG_VERSION")));
-    let config = match &servers.token {
-        Some(token) => config.middleware(token.clone()),
-        None => config,
-    };
     let has_roots = servers.roots.is_some();
     let connector = HandshakeConnector { connector: DefaultConnector::default(), has_roots };
     let agent = Agent::with_parts(config.build(), connector, CachedResolver);
@@ -129,13 +131,14 @@ pub fn agent(connect_timeout: Duration, servers: &Servers, stop: &StopSignal) ->
 pub fn send(
     agent: &Agent,
     server: &str,
+    token: Option<&Token>,
     request: &RawRequest,
     timeout: Duration,
 ) -> Result<RawResponse, ClientError> {
     let url = format!("{server}{}", request.path);
     let result = match &request.body {
-        None => request.prepare(agent.get(url), timeout).call(),
-        Some(body) => request.prepare(agent.post(url), timeout).send(&body[..]),
+        None => request.prepare(agent.get(url), token, timeout).call(),
+        Some(body) => request.prepare(agent.post(url), token, timeout).send(&body[..]),
     };
     receive(server, result, &|| {})
 }
@@ -144,15 +147,17 @@ pub fn send(
 pub fn send_tracked(
     agent: &Agent,
     server: &str,
+    token: Option<&Token>,
     request: &RawRequest,
     timeout: Duration,
     on_progress: &dyn Fn(),
 ) -> Result<RawResponse, ClientError> {
     let url = format!("{server}{}", request.path);
     let result = match &request.body {
-        None => request.prepare(agent.get(url), timeout).call(),
+        None => request.prepare(agent.get(url), token, timeout).call(),
         Some(body) => {
-            let post = request.prepare(agent.post(url), timeout).header(CONTENT_LENGTH, body.len());
+            let post =
+                request.prepare(agent.post(url), token, timeout).header(CONTENT_LENGTH, body.len());
             post.send(SendBody::from_reader(&mut TrackedReader { inner: &body[..], on_progress }))
         }
     };
@@ -184,7 +189,7 @@ fn receive(
 }
 
 /// Sends a GET, and returns the body of the response as a stream. The response's head must arrive
-/// within `timeout`, and the body may pause for [`CLIENT_SILENCE_MAX`]. `token` overrides the agent's token.
+/// within `timeout`, and the body may pause for [`CLIENT_SILENCE_MAX`].
 pub fn stream(
     agent: &Agent,
     server: &str,
@@ -197,10 +202,7 @@ pub fn stream(
     if let Some((name, value)) = header {
         request = request.header(name, value);
     }
-    if let Some(token) = token {
-        request = request.header("authorization", token.bearer());
-    }
-    let request = request
+    let request = authorized(request, token)
         .config()
         .timeout_recv_response(Some(timeout))
         .timeout_per_read(Some(CLIENT_SILENCE_MAX.max(timeout)))

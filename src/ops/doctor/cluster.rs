@@ -76,10 +76,6 @@ fn reachability(probe: &NodeProbe, names: &BTreeMap<String, String>, findings: &
                 ClientError::NotSent { cause: TransportError::Refused, .. } => {
                     "nothing is listening: start the node, or correct the address"
                 }
-                ClientError::NotSent { cause: TransportError::Unverified, .. } => {
-                    "start the nodes that are down, also that of this host, and open the Raft port \
-                     between them. To check this address anyway, add it to --servers"
-                }
                 ClientError::NotSent { .. } => {
                     "is the machine up, and does a firewall let the client port through? A hotspot \
                      that isolates its clients has the same effect"

@@ -3,7 +3,7 @@
 use itertools::Itertools as _;
 use stegcluster_api::cluster::{ClusterStatus, DenialReason, NodeStatus};
 use stegcluster_api::ident::LogPosition;
-use stegcluster_api::machine::{LEFTOVER_ADVICE, has_leftover_cluster};
+use stegcluster_api::machine::{LEFTOVER_ADVICE, has_leftover_cluster, unreached_advice};
 
 use super::findings::Findings;
 use super::probe::NodeProbe;
@@ -13,8 +13,8 @@ use crate::health::{Health, classify, most_current};
 /// Reports the leader and how many more nodes may fail, or what prevents an election.
 pub fn check(probes: &[NodeProbe], findings: &mut Findings) {
     let statuses = probes.iter().filter_map(|probe| probe.status.as_ref().ok()).collect_vec();
-    let trusted = probes.iter().filter(|probe| probe.is_trusted);
-    let Some(best) = most_current(trusted.filter_map(|probe| probe.status.as_ref().ok())) else {
+    let sources = probes.iter().filter(|probe| probe.is_source);
+    let Some(best) = most_current(sources.filter_map(|probe| probe.status.as_ref().ok())) else {
         let advice = "start the nodes; a majority of them is enough";
         findings.problem("leader", "unknown: no node responds", advice);
         return;
@@ -58,7 +58,9 @@ fn report_no_leader(best: &ClusterStatus, statuses: &[&ClusterStatus], findings:
         findings.problem("leader", "no quorum", advice);
         return;
     }
-    if let Some(advice) = statuses.iter().copied().find_map(recovery_advice) {
+    if let Some(advice) =
+        statuses.iter().copied().find_map(recovery_advice).or(unreached_advice(best))
+    {
         findings.problem("leader", "no quorum", advice);
         return;
     }
@@ -186,7 +188,7 @@ mod tests {
             ..ClusterStatus::default()
         };
         NodeProbe {
-            is_trusted: true,
+            is_source: true,
             server: "127.0.0.1:1".parse().unwrap(),
             status: Ok(status),
             report: None,

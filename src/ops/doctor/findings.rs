@@ -46,7 +46,8 @@ impl Findings {
         self.add(Severity::Ok, subject, text);
     }
 
-    pub(super) fn warn(&mut self, subject: impl Display, text: impl Display, advice: impl Display) {
+    /// Adds a warning.
+    pub fn warn(&mut self, subject: impl Display, text: impl Display, advice: impl Display) {
         self.add(Severity::Warning, subject, text).advice = Some(advice.to_string());
     }
 

@@ -16,8 +16,8 @@ const CLOCK_SAMPLES: usize = 3;
 #[derive(Debug)]
 pub struct NodeProbe {
     pub server: Server,
-    /// False for a peer that a trusted node must vouch for.
-    pub is_trusted: bool,
+    /// See [`Cluster::is_source`].
+    pub is_source: bool,
     pub status: Result<ClusterStatus, ClientError>,
     /// `None` if the server did not respond, or its version does not support reports.
     pub report: Option<NodeReport>,
@@ -61,7 +61,7 @@ fn probe_node(client: &Client, cluster: &Cluster, server: &Server, timeout: Dura
     };
     let mut probe = NodeProbe {
         server: server.clone(),
-        is_trusted: client.servers().is_trusted(server),
+        is_source: cluster.is_source(server),
         status,
         report: None,
         rtt_ms: None,

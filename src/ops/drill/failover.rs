@@ -51,9 +51,6 @@ impl Drill<'_> {
             } else {
                 Recovery::NoWrite
             };
-            if !kind.is_partition() {
-                client.unpin(victim);
-            }
             self.target.heal(client, &leader, kind, requested)?;
             if recovery != Recovery::Complete {
                 return Ok(recovery);

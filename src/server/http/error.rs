@@ -7,6 +7,7 @@ use http::StatusCode;
 use stegcluster_api::cluster::{ClusterStatus, NodeCondition};
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::limits;
+use stegcluster_api::machine::unreached_advice;
 use stegcluster_api::problem::{Code, CoverSize, Problem};
 use stegcluster_cluster::store::StoreError;
 use stegcluster_cluster::submit::SubmitError;
@@ -287,6 +288,9 @@ fn explain(error: &SubmitError, cluster: &ClusterStatus) -> String {
         | SubmitError::NoQuorum { .. }
         | SubmitError::NotReady
         | SubmitError::Unhealthy { condition: NodeCondition::NoQuorum } => {
+            if let Some(advice) = unreached_advice(cluster) {
+                return format!("{error}: {advice}");
+            }
             let count = cluster.quorum_count();
             let advice = if cluster.refused {
                 "Its peers refuse it. Correct what `stegcluster status` names"

@@ -134,7 +134,12 @@ impl Service {
             settings,
             data_dir: data_dir.display().to_string(),
             secret_file: secret_file.display().to_string(),
-            start_command: if self.clearance == Clearance::Operator { start_command } else { None },
+            start_command: match start_command {
+                Some(_) if self.clearance != Clearance::Operator => {
+                    Some("stegcluster serve".to_owned())
+                }
+                command => command,
+            },
             disk_free_bytes: space.map(|space| space.free),
             disk_bytes: space.map(|space| space.total),
             open_files_max: getrlimit(Resource::Nofile).current,

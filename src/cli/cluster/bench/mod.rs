@@ -21,7 +21,7 @@ use stegcluster_types::Method;
 
 use super::report::{self, ReportArgs};
 use crate::interrupt;
-use crate::servers::{OUTAGE_TIMEOUT, TargetArgs, in_test_run, note_exposure};
+use crate::servers::{OUTAGE_TIMEOUT, TargetArgs, in_test_run};
 use crate::{duration, exit, output, process};
 
 /// How long local nodes may take to form a cluster.
@@ -49,6 +49,9 @@ const RESERVED_FDS: u64 = 128;
 ///
 /// A failed request is retried on another node with the same id, and its latency includes all
 /// attempts. Ctrl-C stops the run and prints a partial report.
+///
+/// The covers, the secret files and the passphrase are test data: every member gets them, so use
+/// nothing private. If the nodes use --tokens, this command needs TLS or --servers.
 ///
 /// All records are test records: they stay out of listings and backups, and are deleted afterwards.
 /// A node in solo mode embeds without a record, which counts as a success. A commit needs a quorum.
@@ -86,10 +89,10 @@ pub struct BenchArgs {
     /// Verify each result by reading it back from another node; excluded from latency
     #[arg(long)]
     verify: bool,
-    /// Cover image, or a directory of cover images [default: the node's default cover]
+    /// Cover image, or a directory of cover images. Every member gets these test data [default: the node's default cover]
     #[arg(long, value_name = "PATH")]
     cover: Vec<PathBuf>,
-    /// File to embed, or a directory of files [default: random bytes]
+    /// File to embed, or a directory of files. Every member gets these test data [default: random bytes]
     #[arg(long, value_name = "PATH", conflicts_with = "secret_bytes")]
     secret: Vec<PathBuf>,
     /// Size of each random secret
@@ -101,7 +104,7 @@ pub struct BenchArgs {
     /// Payload bits per sample, 1 to 4; only lsb supports more than 1
     #[arg(long, hide = true, value_name = "N")]
     bits: Option<u8>,
-    /// Encrypt with the passphrase in this file, or `-` for standard input
+    /// Encrypt with the test passphrase in this file, or `-` for standard input
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
     /// Seed for the random secrets
@@ -152,21 +155,18 @@ fn measure(args: &BenchArgs, interrupt: &Interrupt) -> anyhow::Result<Measuremen
         None => {
             let cluster = args.target.servers.cluster()?;
             cluster.status()?;
+            if !args.target.servers.names_servers() {
+                cluster.require_all_members()?;
+            }
             for node in cluster.unreachable() {
-                let id = &node.id;
-                output::eprint(&format!("{id} does not respond to this host, and gets no load"));
+                let cause = if cluster.lacks_token_for(node) {
+                    "is not in --servers"
+                } else {
+                    "does not respond to this host"
+                };
+                output::eprint(&format!("{} {cause}, and gets no load", node.id));
             }
-            let has_secrets = args.passphrase_file.is_some() || !args.secret.is_empty();
-            let servers =
-                if has_secrets { cluster.servers_for_secrets()? } else { cluster.servers() };
-            let has_files = has_secrets || !args.cover.is_empty();
-            if let Some(exposed) = servers.iter().find(|server| server.is_exposed())
-                && has_files
-            {
-                note_exposure(exposed);
-            }
-            // A load of test data goes on while the user's own node is killed.
-            DrillTarget::Remote(if has_files { servers } else { servers.pinned() }, None)
+            DrillTarget::Remote(cluster.members(), None)
         }
     };
     ensure_fd_limit(&plan, target.servers().len())?;

@@ -17,7 +17,7 @@ use super::batch::{Batch, Processed};
 use super::dispatch::Worker;
 use crate::destination::Destination;
 use crate::files::{self, EscapedPath as _};
-use crate::servers::{ImageClient, ServersArgs};
+use crate::servers::ServersArgs;
 use crate::{exit, output};
 
 /// Trace a leaked image, or a crop of it, to its recipient
@@ -76,7 +76,8 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
     if args.report.is_some() && batch.paths().count() != 1 {
         return Ok(output::fail(exit::USAGE, &"--report needs exactly one image"));
     }
-    let ImageClient { client, batch_servers: servers, .. } = args.servers.image_client()?;
+    let client = args.servers.watermark_client()?;
+    let server_count = client.servers().len();
     let consistency = if args.stale { Consistency::Stale } else { Consistency::Linearizable };
     let originals = Originals::find(&client, &args.originals, args.recursive, consistency)?;
     let open = |path| open_report(path, batch.paths().chain(originals.paths()), args.force);
@@ -127,7 +128,7 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
         }
         Ok(Processed::Done(response.is_traced()))
     };
-    let results = batch.run(&servers, |image| image.path.clone(), trace);
+    let results = batch.run(server_count, |image| image.path.clone(), trace);
     let traced = results.iter().filter(|&&is_traced| is_traced).count();
     let untraced = results.len() - traced;
     if has_left_out_originals.into_inner() {

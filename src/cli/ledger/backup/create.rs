@@ -83,7 +83,7 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
 /// A member's state just before the backup.
 struct MemberState {
     status: NodeStatus,
-    /// `None` if this host does not reach the member.
+    /// `None` if this host does not reach the member, or does not trust it.
     server: Option<Server>,
     secret_file: Option<String>,
 }
@@ -96,8 +96,7 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
     let out = open_destination(&args.out, args.force)?;
     output::reserve_stdout_for_json(args.json);
     let cluster = args.servers.cluster()?;
-    let (client, stop) =
-        connect(sources(args, &cluster)?.with_relays(cluster.relays()), ATTEMPT_TIMEOUT);
+    let (client, stop) = connect(sources(args, &cluster)?, ATTEMPT_TIMEOUT);
     let client = client.with_attempt_timeout(ATTEMPT_TIMEOUT);
     let members = survey(&cluster, &client);
     let is_out = |secret: &String| {
@@ -288,23 +287,32 @@ fn save_secret(secret: &SecretText, header: &BackupHeader, file: &Path) -> Resul
 
 /// Returns the state of each member: from the member itself, or else as its peers last saw it.
 fn survey(cluster: &Cluster, client: &Client) -> Vec<MemberState> {
+    let last_seen = |status| MemberState { status, server: None, secret_file: None };
     let reachable = cluster.nodes.iter().filter_map(|(server, status)| {
         let status = status.own()?.clone();
+        if !cluster.is_source(server) && client.servers().iter().all(|it| it != server) {
+            return cluster
+                .best()?
+                .nodes
+                .iter()
+                .find(|it| it.id == status.id)
+                .cloned()
+                .map(last_seen);
+        }
         let secret_file =
             client.report(server, STATUS_TIMEOUT).ok().map(|report| report.secret_file);
         Some(MemberState { status, server: Some(server.clone()), secret_file })
     });
-    let last_seen = |status| MemberState { status, server: None, secret_file: None };
     reachable.chain(cluster.unreachable().cloned().map(last_seen)).collect()
 }
 
 /// Returns the servers that may send the ledger. A stale backup of a named node must not come from
 /// another one, which may lack its records.
 fn sources(args: &CreateArgs, cluster: &Cluster) -> Result<Servers> {
-    let all = cluster.servers();
+    let all = cluster.admin_servers()?;
     let (Some(named), true) = (args.servers.named()?, args.stale) else { return Ok(all) };
     let is_named = |server: &&Server| named.iter().any(|it| it.address() == server.address());
-    Ok(all.with_list(all.iter().filter(is_named).cloned()).unwrap_or(all))
+    Ok(all.with_list(cluster.members().iter().filter(is_named).cloned()).unwrap_or(all))
 }
 
 /// Describes the records that `other` is known to have, and that the backup lacks.

@@ -13,11 +13,10 @@ use stegcluster_api::limits::{RECORDS_PAGE_MAX, RESTORE_BYTES_MAX};
 use stegcluster_api::record::Record;
 use stegcluster_cluster::ledger::backup::{self, BackupHeader, BackupSummary};
 use stegcluster_ops::client::Client;
-use stegcluster_ops::discovery::STATUS_TIMEOUT;
 
 use super::verify;
 use crate::files::{EscapedPath as _, is_stdin, is_stream, pipe_buffer};
-use crate::servers::{ServersArgs, connect, require_quorum};
+use crate::servers::{ServersArgs, require_quorum};
 use crate::{exit, interrupt, output};
 
 /// Restore keys and records from a backup into a running cluster
@@ -74,10 +73,7 @@ pub fn run(args: &RestoreArgs) -> Result<exit::Code> {
         result => result.context("no record was restored (see --partial)"),
     };
     require(defect.map_or(Ok(()), Err).context(file.clone()))?;
-    let cluster = args.servers.seeds()?.discover(STATUS_TIMEOUT);
-    cluster.status()?;
-    let servers = cluster.servers_for_secrets()?.with_relays(cluster.relays());
-    let (client, stop) = connect(servers, ATTEMPT_TIMEOUT);
+    let (client, stop) = args.servers.private_admin_client(ATTEMPT_TIMEOUT)?;
     require_quorum(client.servers(), &stop)?;
     let client = client.with_attempt_timeout(ATTEMPT_TIMEOUT);
     require(restore_keys(&client, &header, args))?;

@@ -15,6 +15,7 @@ use stegcluster_platform::auth::{
     ClusterSecret, Keyring, PeerAuth, RootCerts, SecretText, Tls, TlsFiles,
 };
 use stegcluster_platform::clock;
+use stegcluster_platform::net::TrafficClass;
 use stegcluster_platform::net::dial;
 use stegcluster_platform::rt::RaftRt;
 use tempfile::TempDir;
@@ -319,7 +320,9 @@ fn revoke(mode: Mode) {
     let rt = RaftRt::new(runtime.handle().clone());
     let addresses = KEPT.map(|index| format!("127.0.0.1:{}", site.cluster.nodes[index].raft_port));
     let connect = |address: &String, auth: &PeerAuth| {
-        runtime.block_on(dial::http(&rt, address, TIMEOUT, auth, None)).ok()
+        runtime
+            .block_on(dial::http(&rt, address, TrafficClass::Signalling, TIMEOUT, auth, None))
+            .ok()
     };
     // The thief keeps connections busy, so that they never time out.
     let thieves = addresses.each_ref().map(|address| {

@@ -22,6 +22,7 @@ use stegcluster_api::limits::{
 use stegcluster_api::traffic::RpcKind;
 use stegcluster_platform::auth::{KeyKind, PeerAuth, SecretText, tls_errors};
 use stegcluster_platform::clock::{self, Instant};
+use stegcluster_platform::net::TrafficClass;
 use stegcluster_platform::net::dial::{self, Body, Connection, DialError};
 use stegcluster_platform::net::faults::{FaultGate, PeerRef, TrafficFlow};
 use stegcluster_platform::observe::history::HistoryRecorder;
@@ -544,7 +545,11 @@ impl Link {
             Lane::Measurement => RTO_MAX,
             _ => self.extended(PEER_DIAL_TIMEOUT),
         };
-        let dialled = dial::http(rt, &self.addr, timeout, trust, expected).await;
+        let class = match self.lane {
+            Lane::Snapshot => TrafficClass::BestEffort,
+            _ => TrafficClass::Signalling,
+        };
+        let dialled = dial::http(rt, &self.addr, class, timeout, trust, expected).await;
         if matches!(dialled, Err(DialError::Timeout(_))) && self.lane != Lane::Measurement {
             self.measure_in_background();
         }

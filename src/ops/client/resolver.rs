@@ -7,6 +7,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use stegcluster_api::limits::DNS_TIMEOUT;
+use stegcluster_platform::net::TrafficClass;
 use stegcluster_platform::net::dial::{self, DialError};
 use stegcluster_platform::net::dns;
 use tokio::runtime::{Builder, Runtime};
@@ -53,7 +54,7 @@ impl DnsMiddleware {
         match dns::resolve(addr, DNS_TIMEOUT).await?[..] {
             [only] => dns::prefer(addr, Some(only)),
             // ureq cannot race connections, so a trial connection finds the address that works.
-            _ => drop(dial::connect(addr, self.connect_timeout).await?),
+            _ => drop(dial::connect(addr, TrafficClass::BestEffort, self.connect_timeout).await?),
         }
         Ok(())
     }

@@ -16,10 +16,10 @@ use hyper_util::rt::TokioIo;
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::limits::PEER_SILENCE_MAX;
 
-use super::TcpStream;
 use super::dns::{self, DnsError};
 use super::handshake;
 use super::noise::HandshakeError;
+use super::{TcpStream, TrafficClass};
 use crate::auth::PeerAuth;
 use crate::clock;
 use crate::rt::RaftRt;
@@ -68,10 +68,14 @@ impl From<HandshakeError> for DialError {
 ///
 /// # Errors
 /// See [`DialError`].
-pub async fn connect(addr: &str, timeout: Duration) -> Result<(TcpStream, SocketAddr), DialError> {
+pub async fn connect(
+    addr: &str,
+    class: TrafficClass,
+    timeout: Duration,
+) -> Result<(TcpStream, SocketAddr), DialError> {
     let addresses = dns::resolve(addr, FIRST_LOOKUP_MAX).await?;
     if let [only] = addresses[..] {
-        return Ok((connect_to(only, timeout).await?, only));
+        return Ok((connect_to(only, class, timeout).await?, only));
     }
     // Happy Eyeballs (RFC 8305): try the next address when an attempt fails or is slow.
     let delay = ATTEMPT_DELAY.min(timeout / addresses.len() as u32);
@@ -82,7 +86,7 @@ pub async fn connect(addr: &str, timeout: Duration) -> Result<(TcpStream, Socket
     loop {
         if let Some(address) = untried.next() {
             let remaining = timeout.saturating_sub(started.elapsed());
-            attempts.push(async move { (connect_to(address, remaining).await, address) });
+            attempts.push(async move { (connect_to(address, class, remaining).await, address) });
         }
         let Ok(result) = tokio::time::timeout(delay, attempts.next()).await else { continue };
         match result {
@@ -102,8 +106,12 @@ pub async fn connect(addr: &str, timeout: Duration) -> Result<(TcpStream, Socket
     }
 }
 
-async fn connect_to(address: SocketAddr, timeout: Duration) -> Result<TcpStream, DialError> {
-    let connecting = TcpStream::connect(address.to_string());
+async fn connect_to(
+    address: SocketAddr,
+    class: TrafficClass,
+    timeout: Duration,
+) -> Result<TcpStream, DialError> {
+    let connecting = class.connect(address);
     let stream = match tokio::time::timeout(timeout, connecting).await {
         Err(_) => return Err(DialError::Timeout(timeout)),
         Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
@@ -141,6 +149,7 @@ impl Connection {
 pub async fn http(
     rt: &RaftRt,
     addr: &str,
+    class: TrafficClass,
     timeout: Duration,
     auth: &PeerAuth,
     expected: Option<&NodeName>,
@@ -150,9 +159,9 @@ pub async fn http(
         PeerAuth::Secret(keyring) => keyring.fallback().map(PeerAuth::Secret),
         PeerAuth::Open | PeerAuth::Tls(_) => None,
     };
-    match (http_once(rt, addr, timeout, auth, expected).await, fallback) {
+    match (http_once(rt, addr, class, timeout, auth, expected).await, fallback) {
         (Err(DialError::Untrusted(_)), Some(fallback)) => {
-            http_once(rt, addr, timeout, &fallback, expected).await
+            http_once(rt, addr, class, timeout, &fallback, expected).await
         }
         (result, _) => result,
     }
@@ -161,11 +170,12 @@ pub async fn http(
 async fn http_once(
     rt: &RaftRt,
     addr: &str,
+    class: TrafficClass,
     timeout: Duration,
     auth: &PeerAuth,
     expected: Option<&NodeName>,
 ) -> Result<Connection, DialError> {
-    let (stream, remote) = connect(addr, timeout).await?;
+    let (stream, remote) = connect(addr, class, timeout).await?;
     super::limit_silence(&stream, PEER_SILENCE_MAX).map_err(DialError::Other)?;
     #[cfg(not(feature = "simulation"))]
     let segment_bytes = socket2::SockRef::from(&stream).tcp_mss().ok();

@@ -19,6 +19,9 @@ mod revocable;
 pub mod serve;
 mod stub_resolver;
 pub mod tcp_table;
+mod traffic_class;
+
+pub use traffic_class::TrafficClass;
 
 #[cfg(feature = "simulation")]
 pub use crate::sim::net::{TcpListener, TcpStream};

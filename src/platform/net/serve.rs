@@ -22,7 +22,6 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::TcpListener;
 use super::conn_limit::ConnLimitError;
 use super::conn_table::{ConnEntry, ConnTable, RequestGuard, TrackedStream};
 pub use super::conn_table::{RequestHandle, WriteGuard};
@@ -31,6 +30,7 @@ use super::handshake::{self, EstablishedConn, PortSecurity, ReadWrite};
 use super::min_rate::{MinRateStream, RatePolicy};
 use super::noise::HandshakeError;
 use super::rejections::RejectionLog;
+use super::{TcpListener, TrafficClass};
 use crate::auth::{CertNames, KeyKind, PeerAuth};
 
 /// Limits of one port.
@@ -136,7 +136,12 @@ pub async fn serve<F, S, B>(
     let table =
         ConnTable::new(limits.connections_max, limits.connections_per_client_max, waiting_max);
     let connections = TaskTracker::new();
-    let mut gated = GatedListener::new(listener, gate);
+    let class = match &security {
+        PortSecurity::Clients(_) => TrafficClass::BestEffort,
+        // A snapshot is a request, so its sender decides on its class.
+        PortSecurity::Peers(_) => TrafficClass::Signalling,
+    };
+    let mut gated = GatedListener::new(listener, class, gate);
     let closing = CancellationToken::new();
     let service_for = Arc::new(service_for);
     let acceptor = Arc::new(Acceptor::new(security));
@@ -407,12 +412,14 @@ struct GatedListener {
     listener: Option<TcpListener>,
     /// The address to bind again after a fault.
     addr: std::io::Result<SocketAddr>,
+    class: TrafficClass,
     gate: FaultGate,
 }
 
 impl GatedListener {
-    fn new(listener: TcpListener, gate: &FaultGate) -> Self {
-        Self { addr: listener.local_addr(), listener: Some(listener), gate: gate.clone() }
+    fn new(listener: TcpListener, class: TrafficClass, gate: &FaultGate) -> Self {
+        class.mark_listener(&listener);
+        Self { addr: listener.local_addr(), listener: Some(listener), class, gate: gate.clone() }
     }
 
     /// # Cancel safety
@@ -424,7 +431,9 @@ impl GatedListener {
                 // Close the listener, so that the kernel refuses new connections and resets those
                 // in the backlog.
                 (Some(_), Ok(_)) if refusing => self.listener = None,
-                (None, Ok(addr)) if !refusing => self.listener = Some(super::bind(*addr).await?),
+                (None, Ok(addr)) if !refusing => {
+                    *self = Self::new(super::bind(*addr).await?, self.class, &self.gate);
+                }
                 _ => {}
             }
             let accepting = async {
@@ -533,8 +542,10 @@ mod tests {
     async fn close_returns_the_backlog() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap();
-        let (mut gated, slots) =
-            (GatedListener::new(listener, &FaultGate::default()), Arc::new(Semaphore::new(8)));
+        let (mut gated, slots) = (
+            GatedListener::new(listener, TrafficClass::BestEffort, &FaultGate::default()),
+            Arc::new(Semaphore::new(8)),
+        );
         let idle = timeout(Duration::ZERO, gated.accept(&slots)).await;
         assert!(idle.is_err());
         // Connect synchronously, so that tokio has no chance to poll the listener.
@@ -548,7 +559,10 @@ mod tests {
     async fn fault_refuses_only_new_connections_until_restored() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (addr, gate) = (listener.local_addr().unwrap(), FaultGate::default());
-        let (mut gated, slots) = (GatedListener::new(listener, &gate), Arc::new(Semaphore::new(8)));
+        let (mut gated, slots) = (
+            GatedListener::new(listener, TrafficClass::BestEffort, &gate),
+            Arc::new(Semaphore::new(8)),
+        );
         let first = TcpStream::connect(addr).await.unwrap();
         let accepted = gated.accept(&slots).await.unwrap().stream;
 

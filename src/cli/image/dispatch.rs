@@ -228,7 +228,14 @@ mod tests {
             let second_has_begun = Barrier::new(2);
             let respond = |first| {
                 asked.lock().push(first);
-                Ok(Response { value: (), server_index: 2, attempts: 2, elapsed, durability: None })
+                Ok(Response {
+                    value: (),
+                    server_index: 2,
+                    attempts: 2,
+                    elapsed,
+                    bytes: 0,
+                    durability: None,
+                })
             };
             let work = |item: u8, worker: &Worker| {
                 if item < 2 {

@@ -4,7 +4,9 @@
 //! No fixed timeout suits an image: a slow node needs minutes, and a frozen one should cost seconds. A
 //! node limits the time of each request itself. So the client only has to notice a node that has stopped.
 
+use std::collections::HashMap;
 use std::sync::Arc;
+use std::thread::{self, ThreadId};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -14,7 +16,7 @@ use stegcluster_platform::net::{dns, own_address};
 use ureq::Agent;
 
 use super::transport::{self, RawRequest, RawResponse};
-use super::{Client, ClientError, ClientResult, Server, StopSignal, TransportError};
+use super::{Client, ClientError, ClientResult, Server, TransportError};
 
 /// A request leaves a node that has been silent for this long, if another node responds.
 pub const SILENCE_BEFORE_RETRY: Duration = Duration::from_secs(3);
@@ -22,66 +24,95 @@ pub const SILENCE_BEFORE_RETRY: Duration = Duration::from_secs(3);
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// No setting lets a node take longer for one job.
-const WORK_TIMEOUT: Duration =
+pub const WORK_TIMEOUT: Duration =
     Duration::from_secs(QUEUE_TIMEOUT_S_MAX).saturating_add(JOB_TIMEOUT_MAX);
 
 /// The connections of a client that waits for its nodes' work.
 pub(super) struct LongRequests {
     /// Asks whether a node runs. It allows for a link that an upload fills.
     prober: Agent,
-    /// Each request takes an agent for itself, because only a whole agent can be aborted.
-    idle: Mutex<Vec<Agent>>,
+    work_timeout: Duration,
+    /// One for each of the client's servers.
+    watches: Vec<Mutex<ServerWatch>>,
+}
+
+/// The requests to one server. Each takes an agent for itself, because only a whole agent can be aborted.
+#[derive(Default)]
+struct ServerWatch {
+    idle: Vec<Agent>,
+    /// The agents of the requests in flight, by their threads. The watcher removes those that it aborts.
+    in_flight: HashMap<ThreadId, Agent>,
+    /// The server's last sign of life, or the start of the wait for one.
+    last_heard: Option<Instant>,
+    /// The silence after which the watcher last aborted the requests.
+    aborted_after: Duration,
+    has_watcher: bool,
+}
+
+impl ServerWatch {
+    fn silence(&self) -> Duration {
+        self.last_heard.map(|at| at.elapsed()).unwrap_or_default()
+    }
+
+    /// Returns true if a request is in flight. Otherwise the watcher must end.
+    fn keep_watching(&mut self) -> bool {
+        self.has_watcher = !self.in_flight.is_empty();
+        self.has_watcher
+    }
+
+    /// Closes all connections, also the idle ones, if the server has been silent for `silence_max`.
+    fn abort_after(&mut self, silence_max: Duration) {
+        if self.silence() < silence_max {
+            return;
+        }
+        self.aborted_after = self.silence();
+        for agent in self.in_flight.drain().map(|(_, agent)| agent).chain(self.idle.drain(..)) {
+            agent.shutdown();
+        }
+    }
 }
 
 impl Client {
-    /// Makes each attempt of a request with retries last as long as its node runs.
+    /// Makes each attempt of a request with retries last as long as its node runs, up to `work_timeout`.
     /// [`RetryPolicy::total_timeout`](super::RetryPolicy::total_timeout) then does not count the first
     /// attempt on each node.
-    pub fn waiting_for_work(self) -> Self {
+    pub fn waiting_for_work(self, work_timeout: Duration) -> Self {
         let timeout = SILENCE_BEFORE_RETRY + self.servers.slack;
         let prober = transport::agent(timeout, &self.servers, &self.stop);
+        let watches = self.servers.iter().map(|_| Mutex::default()).collect();
         Self {
-            long_requests: Some(Arc::new(LongRequests { prober, idle: Mutex::default() })),
+            long_requests: Some(Arc::new(LongRequests { prober, work_timeout, watches })),
             ..self
         }
     }
 }
 
 impl LongRequests {
-    /// Sends `request` once, and abandons it if `server` falls silent.
+    /// Sends `request` once, and abandons it if the server at `index` falls silent.
     pub fn send(
-        &self,
+        self: &Arc<Self>,
         client: &Client,
-        server: &Server,
+        index: usize,
         request: &RawRequest,
     ) -> ClientResult<RawResponse> {
-        let idle = self.idle.lock().pop();
-        let agent = idle.unwrap_or_else(|| client.new_agent());
-        let last_heard = Mutex::new(clock::now());
-        let done = StopSignal::new();
-        let (result, silence) = std::thread::scope(|scope| {
-            let guard = done.drop_guard();
-            let watcher = scope.spawn(|| {
-                self.wait_for_silence(client, server, &last_heard, &done)
-                    .inspect(|_| agent.clone().shutdown())
-            });
-            let on_progress = || *last_heard.lock() = clock::now();
-            let token = client.servers.token_for(server);
-            let result = transport::send_tracked(
-                &agent,
-                server.url(),
-                token,
-                request,
-                WORK_TIMEOUT,
-                &on_progress,
-            );
-            drop(guard);
-            (result, watcher.join().expect("the watcher does not panic"))
-        });
-        let Some(silence) = silence else {
-            self.idle.lock().push(agent);
+        let server = client.servers.nth(index);
+        let agent = self.begin(client, index);
+        let on_progress = || self.watches[index].lock().last_heard = Some(clock::now());
+        let token = client.servers.token_for(server);
+        let result = transport::send_tracked(
+            &agent,
+            server.url(),
+            token,
+            request,
+            self.work_timeout,
+            &on_progress,
+        );
+        let mut watch = self.watches[index].lock();
+        if watch.in_flight.remove(&thread::current().id()).is_some() {
+            watch.idle.push(agent);
             return result;
-        };
+        }
+        let silence = watch.aborted_after;
         result.map_err(|error| {
             if !matches!(error, ClientError::NoResponse { .. }) {
                 return error;
@@ -95,38 +126,50 @@ impl LongRequests {
         })
     }
 
-    /// Returns how long `server` has been silent, once that is too long. Returns `None` if the request
-    /// is `done` before.
-    fn wait_for_silence(
-        &self,
-        client: &Client,
-        server: &Server,
-        last_heard: &Mutex<Instant>,
-        done: &StopSignal,
-    ) -> Option<Duration> {
-        let silence = || last_heard.lock().elapsed();
+    /// Returns the agent for this thread's request to the server at `index`, and has that server watched.
+    fn begin(self: &Arc<Self>, client: &Client, index: usize) -> Agent {
+        let idle = self.watches[index].lock().idle.pop();
+        let agent = idle.unwrap_or_else(|| client.new_agent());
+        let mut watch = self.watches[index].lock();
+        if watch.in_flight.is_empty() {
+            watch.last_heard = Some(clock::now());
+        }
+        watch.in_flight.insert(thread::current().id(), agent.clone());
+        if !watch.has_watcher {
+            let requests = Arc::clone(self);
+            let client = client.clone();
+            // If no thread is left, the next request tries again.
+            let watcher = thread::Builder::new().spawn(move || requests.watch(&client, index));
+            watch.has_watcher = watcher.is_ok();
+        }
+        agent
+    }
+
+    /// Aborts the requests to the server at `index` whenever it has been silent for too long. Returns once
+    /// none is in flight.
+    fn watch(&self, client: &Client, index: usize) {
+        let server = client.servers.nth(index);
+        let watch = &self.watches[index];
+        let silence = || watch.lock().silence();
         let has_other_node =
             || client.servers.iter().any(|other| other != server && self.responds(client, other));
-        let mut first_source = None;
-        while !done.wait(PROBE_INTERVAL) {
+        let mut last_source = None;
+        while !client.stop.wait(PROBE_INTERVAL) && watch.lock().keep_watching() {
             if silence() < PROBE_INTERVAL {
                 continue;
             }
-            // If this machine has a new address, a probe succeeds, but the request's connection is dead.
+            // If this machine has a new address, a probe succeeds, but the requests' connections are dead.
             let source =
                 dns::cached(server.address()).first().map(|it| own_address::source_for(it.ip()));
-            if *first_source.get_or_insert(source) != source {
-                return Some(silence());
-            }
-            if self.responds(client, server) {
-                *last_heard.lock() = clock::now();
-            } else if silence() >= SILENCE_MAX
-                || (silence() >= SILENCE_BEFORE_RETRY && has_other_node())
-            {
-                return Some(silence());
+            if last_source.replace(source).is_some_and(|last| last != source) {
+                watch.lock().abort_after(PROBE_INTERVAL);
+            } else if self.responds(client, server) {
+                watch.lock().last_heard = Some(clock::now());
+            } else if silence() >= SILENCE_BEFORE_RETRY {
+                let silence_max = if has_other_node() { SILENCE_BEFORE_RETRY } else { SILENCE_MAX };
+                watch.lock().abort_after(silence_max);
             }
         }
-        None
     }
 
     /// Returns true if `server` sends any response, even an error.

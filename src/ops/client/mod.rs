@@ -26,7 +26,7 @@ use std::time::Duration;
 use ureq::Agent;
 
 pub use error::{ClientError, RetryError, TransportError, missing_files_advice, recovery_advice};
-pub use long_request::SILENCE_BEFORE_RETRY;
+pub use long_request::{SILENCE_BEFORE_RETRY, WORK_TIMEOUT};
 pub(crate) use servers::SLOW_ROUND_TRIP;
 pub use servers::{AdminRelay, ParseServerError, Server, Servers};
 pub use stop::{Interrupt, StopGuard, StopSignal};
@@ -37,7 +37,9 @@ pub use watchdog::SlowRequestHook;
 use bodies::{MultipartForm, commit, embed_form, image_form, page, record};
 use long_request::LongRequests;
 use parking_lot::{Mutex, MutexGuard};
-use retry::{ServerState, backoff, jittered, next_attempt, pick_of_two, retry_delay};
+use retry::{
+    COOLDOWN, ServerState, backoff, jittered, least_outstanding, next_attempt, retry_delay,
+};
 use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeReport, NodeStatus, Role};
 use stegcluster_api::codec::{
     Consistency, EmbedResponse, ExtractResponse, IDEMPOTENCY_KEY, MarkResponse, RecordView,
@@ -54,10 +56,6 @@ use stegcluster_platform::config::nodes::Endpoint;
 use stegcluster_types::{Background, CapacityResponse, CopyFormat, Metadata, Method, OutputFormat};
 use transport::{RawRequest, RawResponse};
 use watchdog::Watchdog;
-
-/// How long an unreachable server is deprioritised, so that a dead host does not cost a connect
-/// timeout on every request.
-const UNREACHABLE_COOLDOWN: Duration = Duration::from_secs(1);
 
 const QUORUM_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The backoff of a server that a request does not try again.
@@ -86,14 +84,6 @@ pub struct RetryPolicy {
     pub attempts_max: u32,
 }
 
-impl RetryPolicy {
-    /// Returns a policy for a load of image requests, which may wait in the node's job queue.
-    pub fn for_image_load() -> Self {
-        let attempt_timeout = stegcluster_api::limits::QUEUE_TIMEOUT + Duration::from_secs(10);
-        Self { attempt_timeout, total_timeout: attempt_timeout * 2, ..Self::default() }
-    }
-}
-
 impl Default for RetryPolicy {
     /// The attempt timeout exceeds [`stegcluster_api::limits::SUBMIT_TIMEOUT`], so that a slow
     /// commit does not cause a retry.
@@ -117,6 +107,8 @@ pub struct Response<T> {
     /// Number of attempts, including the successful one.
     pub attempts: u32,
     pub elapsed: Duration,
+    /// The size of the bodies of the successful request and of its response.
+    pub bytes: usize,
     /// Only for a raw stego image: whether the server made a record of the embed.
     pub durability: Option<Durability>,
 }
@@ -243,12 +235,6 @@ impl Client {
     /// Returns the configured servers.
     pub fn servers(&self) -> &Servers {
         &self.servers
-    }
-
-    /// Returns a clone with its own connection pool, which avoids lock contention between thousands
-    /// of threads.
-    pub fn with_own_pool(&self) -> Self {
-        Self { agent: self.new_agent(), ..self.clone() }
     }
 
     fn new_agent(&self) -> Agent {
@@ -519,13 +505,14 @@ impl Client {
     /// Makes one attempt of a request that has `remaining` time for its retries.
     fn attempt(
         &self,
-        server: &Server,
+        server_index: usize,
         request: &RawRequest,
         remaining: Duration,
     ) -> ClientResult<RawResponse> {
+        let server = self.servers.nth(server_index);
         self.report_exposure(server, request);
         if let Some(long_requests) = &self.long_requests {
-            return long_requests.send(self, server, request);
+            return long_requests.send(self, server_index, request);
         }
         let timeout = self.policy.attempt_timeout.min(remaining);
         transport::send(&self.agent, server.url(), self.servers.token_for(server), request, timeout)
@@ -568,23 +555,27 @@ impl Client {
             }
             let server_index = choice.server;
             attempts += 1;
-            let response = self.attempt(self.servers.nth(server_index), request, remaining);
+            self.lock_states()[server_index].outstanding += 1;
+            let response = self.attempt(server_index, request, remaining);
+            self.end_attempt(server_index, response.as_ref().err());
             // The time for which a node has worked must leave each other node its attempt.
             if self.long_requests.is_some() && attempts as usize <= self.servers.len() {
                 deadline += now.elapsed();
             }
-            if let Ok(RawResponse { queue_delay: Some(busy), .. }) = &response {
-                self.lock_states()[server_index].queue_delay = Some((*busy, clock::now()));
-            }
+            let bytes = request.body.as_ref().map_or(0, Vec::len)
+                + response.as_ref().map_or(0, |it| it.body.len());
             let durability = response.as_ref().ok().and_then(|response| response.durability);
-            let result = response.and_then(&parse);
-            let is_unreachable = result.as_ref().is_err_and(ClientError::is_unreachable);
-            self.lock_states()[server_index].unreachable_until =
-                is_unreachable.then(|| clock::now() + UNREACHABLE_COOLDOWN);
-            let error = match result {
+            let error = match response.and_then(&parse) {
                 Ok(value) => {
                     let elapsed = clock::now() - started;
-                    return Ok(Response { value, server_index, attempts, elapsed, durability });
+                    return Ok(Response {
+                        value,
+                        server_index,
+                        attempts,
+                        elapsed,
+                        bytes,
+                        durability,
+                    });
                 }
                 Err(error) => error,
             };
@@ -668,9 +659,23 @@ impl Client {
         states
     }
 
-    /// Picks between server `first` and a random other one, favouring the shorter queue.
-    pub fn pick_server(&self, first: usize) -> usize {
-        pick_of_two(first, &self.lock_states(), clock::now(), rand::random())
+    fn end_attempt(&self, server_index: usize, error: Option<&ClientError>) {
+        let now = clock::now();
+        let state = &mut self.lock_states()[server_index];
+        state.outstanding -= 1;
+        (state.failed_at, state.unreachable_until) = match error {
+            Some(error) if error.is_unreachable() => (Some(now), Some(now + COOLDOWN)),
+            // A busy server works, and its outstanding requests show its load.
+            Some(ClientError::Rejected { code: Some(Code::Busy), .. }) => (None, None),
+            Some(error) if error.is_retryable() => (Some(now), None),
+            Some(_) | None => (None, None),
+        };
+    }
+
+    /// Returns the index of the responding server with the fewest outstanding requests. Equal ones take
+    /// turns as `turn` rises.
+    pub fn pick_server(&self, turn: usize) -> usize {
+        least_outstanding(turn, &self.lock_states(), clock::now())
     }
 
     fn lock_states(&self) -> MutexGuard<'_, Vec<ServerState>> {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use itertools::Itertools as _;
 use stegcluster_platform::clock::Instant;
 
 /// Initial retry delay. It doubles with each failure, up to [`DELAY_MAX`].
@@ -35,21 +36,20 @@ pub struct ServerState {
     pub unreachable_until: Option<Instant>,
     /// End of the server's `Retry-After` period.
     pub backoff_until: Option<Instant>,
-    /// The last reported job queue delay, and when it was received.
-    pub queue_delay: Option<(Duration, Instant)>,
+    /// When the last attempt ended, if it failed in a way that another server may not.
+    pub failed_at: Option<Instant>,
+    /// The number of attempts in flight.
+    pub outstanding: usize,
 }
 
-/// How long a reported queue delay stays valid.
-const QUEUE_DELAY_TTL: Duration = Duration::from_secs(1);
-/// Added to each queue delay, to keep the ratio of two small delays bounded.
-const QUEUE_DELAY_MIN: Duration = Duration::from_millis(2);
+/// How long a server is avoided after a failure, so that a dead host does not cost a connect timeout on
+/// every request.
+pub const COOLDOWN: Duration = Duration::from_secs(1);
 
 impl ServerState {
-    /// Returns the queue delay (zero if stale or unknown) plus [`QUEUE_DELAY_MIN`].
-    fn load(&self, now: Instant) -> Duration {
-        let fresh =
-            self.queue_delay.filter(|(_, at)| now.saturating_duration_since(*at) < QUEUE_DELAY_TTL);
-        fresh.map_or(Duration::ZERO, |(wait, _)| wait) + QUEUE_DELAY_MIN
+    /// Returns true if the server responds. After a failure and a cooldown, it gets a request only while it has none.
+    fn takes_load(&self, now: Instant) -> bool {
+        self.failed_at.is_none_or(|at| at + COOLDOWN <= now && self.outstanding == 0)
     }
 
     fn is_available(&self, now: Instant) -> bool {
@@ -61,27 +61,12 @@ fn is_expired(until: Option<Instant>, now: Instant) -> bool {
     until.is_none_or(|until| until <= now)
 }
 
-/// Picks between server `first` and a random other one (Mitzenmacher, "The Power of Two Choices in
-/// Randomized Load Balancing", 2001). `random` is in 0..=1, and `states` must not be empty.
-///
-/// The odds are inversely proportional to the queue delays. Always picking the shorter queue would
-/// herd all clients onto one server.
-pub fn pick_of_two(first: usize, states: &[ServerState], now: Instant, random: f64) -> usize {
-    let first = first % states.len();
-    if states.len() == 1 || !states[first].is_available(now) {
-        return first;
-    }
-    // The integer part selects the other server, and the fractional part decides between the two.
-    let sample = random.clamp(0.0, 1.0) * (states.len() - 1) as f64;
-    let step = (sample as usize).min(states.len() - 2);
-    let other = (first + 1 + step) % states.len();
-    if !states[other].is_available(now) || states[first].queue_delay.is_none() {
-        return first;
-    }
-    let first_load = states[first].load(now);
-    let other_load = states[other].load(now);
-    let probability = first_load.as_secs_f64() / (first_load + other_load).as_secs_f64();
-    if sample - (step as f64) < probability { other } else { first }
+/// Returns the responding server with the fewest outstanding requests. Equal ones take turns as `turn`
+/// rises. `states` must not be empty.
+pub fn least_outstanding(turn: usize, states: &[ServerState], now: Instant) -> usize {
+    let rank = |server: &usize| (!states[*server].takes_load(now), states[*server].outstanding);
+    let best = (0..states.len()).min_set_by_key(rank);
+    best[turn % best.len()]
 }
 
 /// The server to try next, and how long to wait before that.
@@ -150,31 +135,16 @@ mod tests {
     }
 
     #[test]
-    fn less_busy_server_is_chosen_more_often() {
+    fn responding_server_with_the_fewest_outstanding_requests_is_chosen() {
         let now = clock::now();
-        let busy = |ms, at| ServerState {
-            queue_delay: Some((Duration::from_millis(ms), at)),
-            ..ServerState::default()
-        };
-        let percent = |states: &[ServerState], index: usize| {
-            let draws = (0..1000).map(|draw| pick_of_two(0, states, now, f64::from(draw) / 1000.0));
-            draws.filter(|server| *server == index).count().div_ceil(10)
-        };
-        // With `QUEUE_DELAY_MIN` added, the delays are 40 ms and 10 ms. Server 1 is therefore
-        // chosen four times as often as server 0.
-        assert_eq!(percent(&[busy(38, now), busy(8, now)], 1), 80);
-        assert_eq!(percent(&[busy(8, now), busy(38, now)], 1), 20);
-        let three = [busy(38, now), busy(8, now), busy(38, now)];
-        assert_eq!([0, 1, 2].map(|index| percent(&three, index)), [35, 40, 25]);
-        // Stale or missing queue delays are ignored.
-        assert_eq!(percent(&[busy(98, now), busy(8, now)], 0), 9);
-        let later = now + QUEUE_DELAY_TTL;
-        let even = pick_of_two(0, &[busy(98, now), busy(8, now)], later, 0.51);
-        assert_eq!((even, pick_of_two(0, &[busy(98, now), busy(8, now)], later, 0.49)), (0, 1));
-        assert_eq!(percent(&[ServerState::default(), busy(8, now)], 0), 100, "plain round robin");
-        // The other server is unreachable, which is worse than busy.
-        let down = ServerState { unreachable_until: Some(now + SECOND), ..busy(0, now) };
-        assert_eq!(percent(&[busy(98, now), down], 0), 100);
-        assert_eq!(pick_of_two(7, &[busy(98, now)], now, 0.9), 0, "there is only one");
+        let up = |outstanding| ServerState { outstanding, ..ServerState::default() };
+        let failed = |outstanding| ServerState { failed_at: Some(now), ..up(outstanding) };
+        let picks =
+            |states: [_; 3], at| [0, 1, 2, 3].map(|turn| least_outstanding(turn, &states, at));
+        assert_eq!(picks([up(2), up(1), up(3)], now), [1; 4]);
+        assert_eq!(picks([failed(0), up(3), up(3)], now), [1, 2, 1, 2], "survivors share the load");
+        assert_eq!(picks([failed(0), up(3), up(3)], now + COOLDOWN), [0; 4]);
+        assert_eq!(picks([failed(1), up(3), up(4)], now + COOLDOWN), [1; 4]);
+        assert_eq!(picks([failed(0); 3], now), [0, 1, 2, 0]);
     }
 }

@@ -219,10 +219,15 @@ fn client_waits_for_a_node_that_works_and_leaves_one_that_is_frozen() {
         let policy = RetryPolicy { total_timeout: SILENCE_BEFORE_RETRY, ..policy() };
         let client = client_with(&[first, &good.server], policy)
             .with_attempt_timeout(Duration::from_millis(1));
-        client.waiting_for_work().commit(0, &id()).unwrap().server_index
+        client.waiting_for_work(WORK_TIMEOUT).commit(0, &id()).unwrap().server_index
     };
     std::thread::scope(|scope| {
         scope.spawn(|| assert_eq!(server_for(&frozen), 1));
+        // These requests share one watcher.
+        let shared = client(&[&frozen, &good.server]).waiting_for_work(WORK_TIMEOUT);
+        for client in [shared.clone(), shared] {
+            scope.spawn(move || assert_eq!(client.commit(0, &id()).unwrap().server_index, 1));
+        }
         scope.spawn(|| assert_eq!(server_for(&slow), 0));
         let reply = |mut stream: TcpStream| {
             read_request(&mut stream).unwrap();
@@ -272,7 +277,7 @@ fn dead_server_is_skipped_by_later_requests() {
     let started = clock::now();
     assert_eq!(client.commit(0, &id()).unwrap().attempts, 2);
     let cooldown_end = client.lock_states()[0].unreachable_until.unwrap();
-    assert!(cooldown_end >= started + UNREACHABLE_COOLDOWN);
+    assert!(cooldown_end >= started + COOLDOWN);
     // On a slow machine, the cooldown could end before the next request.
     client.lock_states()[0].unreachable_until = Some(cooldown_end + TIMEOUT);
     assert_eq!(client.commit(0, &id()).unwrap().attempts, 1);

@@ -3,7 +3,7 @@
 use std::io::{self, Read};
 use std::time::Duration;
 
-use stegcluster_api::codec::{BUSY_MS, DURABILITY};
+use stegcluster_api::codec::DURABILITY;
 use stegcluster_api::limits::{BODY_BYTES_MAX, CLIENT_SILENCE_MAX};
 use stegcluster_api::record::Durability;
 use stegcluster_platform::auth::tls_errors;
@@ -87,8 +87,6 @@ pub(crate) struct RawResponse {
     pub server: String,
     /// Durability of the record, for responses that return a raw image.
     pub durability: Option<Durability>,
-    /// The job queue delay that the server reported, if any.
-    pub queue_delay: Option<Duration>,
     pub body: Vec<u8>,
 }
 
@@ -155,6 +153,10 @@ pub fn send_tracked(
     let url = format!("{server}{}", request.path);
     let result = match &request.body {
         None => request.prepare(agent.get(url), token, timeout).call(),
+        // The kernel takes a small body even if the server has gone, so that is no progress.
+        Some(body) if body.len() <= SMALL_BODY_BYTES_MAX => {
+            request.prepare(agent.post(url), token, timeout).send(&body[..])
+        }
         Some(body) => {
             let post =
                 request.prepare(agent.post(url), token, timeout).header(CONTENT_LENGTH, body.len());
@@ -183,9 +185,8 @@ fn receive(
     let response = check_status(server, result)?;
     let value = header::<String>(&response, DURABILITY);
     let durability = value.and_then(|value| serde_json::from_value(value.into()).ok());
-    let queue_delay = header(&response, BUSY_MS).map(Duration::from_millis);
     let body = read_body(server, response, on_progress)?;
-    Ok(RawResponse { server: server.to_owned(), durability, queue_delay, body })
+    Ok(RawResponse { server: server.to_owned(), durability, body })
 }
 
 /// Sends a GET, and returns the body of the response as a stream. The response's head must arrive

@@ -25,9 +25,6 @@ use crate::client::{Client, StopSignal};
 /// Stack size of each client thread. A release uses about 32 KiB, far below the 2 MiB default. With
 /// TLS, a development build needs more than 128 KiB.
 const STACK_BYTES: usize = 512 * 1024;
-/// Up to this many clients share one connection pool. With more, each client has its own
-/// connections, because every request searches the whole pool.
-const SHARED_POOL_MAX: usize = 64;
 /// How long an open loop keeps sending its backlog after the deadline. Unsent requests then count
 /// as failed.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -94,9 +91,7 @@ pub fn run(
 impl LoadGenerator<'_> {
     fn run_client(&self, index: usize, schedule: LoadSchedule) {
         reduce_timer_slack();
-        let own = (self.plan.clients > SHARED_POOL_MAX).then(|| self.client.with_own_pool());
-        let client = own.as_ref().unwrap_or(self.client);
-        let context = RequestContext { client, plan: self.plan, images: &self.images };
+        let context = RequestContext { client: self.client, plan: self.plan, images: &self.images };
         match self.plan.rate_rps {
             None => self.run_closed(&context, index, schedule),
             Some(rate_rps) => self.run_open(&context, index, schedule, rate_rps),
@@ -114,7 +109,7 @@ impl LoadGenerator<'_> {
             }
             // The prefix was checked before the threads were started.
             let Ok(id) = self.plan.record_id(index, sequence) else { return };
-            let first = self.first_server(context, index, index + sequence as usize);
+            let first = self.client.pick_server(index + sequence as usize);
             let sample = context.send(first, &id, &mut rng, None);
             measured += u64::from(sample.due >= schedule.measure_from);
             self.meter.record(&sample);
@@ -147,17 +142,11 @@ impl LoadGenerator<'_> {
             let sample = if now > deadline + DRAIN_TIMEOUT {
                 self.never_sent(due, now)
             } else {
-                let first = self.first_server(context, index, sequence as usize);
+                let first = self.client.pick_server(sequence as usize);
                 context.send(first, &id, &mut rng, Some(due))
             };
             self.meter.record(&sample);
         }
-    }
-
-    /// Returns the server to try first. A sticky client always uses the same server. Other clients
-    /// rotate through the servers and favour those with shorter queues.
-    fn first_server(&self, context: &RequestContext<'_>, index: usize, turn: usize) -> usize {
-        if self.plan.sticky { index } else { context.client.pick_server(turn) }
     }
 
     /// Returns the result of a request that was not sent, because it was overdue for too long.
@@ -173,6 +162,7 @@ impl LoadGenerator<'_> {
             no_record: false,
             server: None,
             attempts: 0,
+            bytes: 0,
         }
     }
 }
@@ -203,7 +193,6 @@ mod tests {
             duration: None,
             warm_up: Duration::ZERO,
             rate_rps: None,
-            sticky: false,
             verify: false,
             corpus: Default::default(),
         }
@@ -258,13 +247,6 @@ mod tests {
         let started = clock::now();
         assert_eq!(totals(&LoadPlan { warm_up, ..plan() }).unwrap().counts.failed, 12);
         assert!(clock::now() - started > warm_up);
-    }
-
-    #[test]
-    fn many_clients_use_separate_pools() {
-        let clients = SHARED_POOL_MAX + 1;
-        let totals = totals(&LoadPlan { clients, requests: Some(1), ..plan() }).unwrap();
-        assert_eq!(totals.counts.failed, clients as u64);
     }
 
     #[test]

@@ -67,6 +67,8 @@ pub struct RequestCounts {
 pub struct LoadStats {
     pub started: Instant,
     pub counts: RequestCounts,
+    /// The size of the bodies of the successful requests and of their responses.
+    pub bytes: u64,
     /// Time from when a request was due until its response.
     pub latency: LatencyHistogram,
     /// Time from when a request was sent until its response, without the wait for a free client.
@@ -157,6 +159,7 @@ impl LoadStats {
         Self {
             started,
             counts: RequestCounts::default(),
+            bytes: 0,
             latency: LatencyHistogram::new(3),
             service: LatencyHistogram::new(3),
             send_delay: LatencyHistogram::new(3),
@@ -180,6 +183,7 @@ impl LoadStats {
     fn record(&mut self, sample: &RequestSample) {
         self.advance(sample.completed);
         self.last_completed = self.last_completed.max(sample.completed);
+        self.bytes += sample.bytes as u64;
         self.counts.retried += u64::from(sample.attempts > 1);
         self.counts.verified += u64::from(sample.verified == Some(true));
         self.counts.mismatched += u64::from(sample.verified == Some(false));
@@ -260,6 +264,7 @@ mod tests {
             no_record: false,
             server: Some(server),
             attempts: 1,
+            bytes: 0,
         }
     }
 

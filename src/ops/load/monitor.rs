@@ -9,7 +9,7 @@ use stegcluster_platform::clock::{self, Instant};
 
 use super::meter::LoadMeter;
 use crate::client::histories::HistoryCollector;
-use crate::client::{Client, StopSignal};
+use crate::client::{Client, ClientError, StopSignal};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -31,12 +31,21 @@ pub struct LeaderChange {
     pub timeline: Option<Timeline>,
 }
 
-/// A node stopped responding to the monitor.
+/// A node refused the monitor's connection, or responded neither to the monitor nor to a peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeLoss {
     /// When the first request without a response was sent.
     pub at: Instant,
     pub node: String,
+}
+
+/// What the monitor knows of a server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Liveness {
+    Responding,
+    /// The requests since this time have failed. The load may only have filled the network.
+    Silent(Instant),
+    Lost,
 }
 
 /// Tracks node names, terms and leaders by polling every server's status.
@@ -50,8 +59,8 @@ pub struct LeaderMonitor {
     leader_term: Option<u64>,
     /// All leader changes, excluding the initial leader.
     pub changes: Vec<LeaderChange>,
-    /// Whether each server responded to the last poll.
-    responding: Vec<bool>,
+    /// In the order of the servers.
+    liveness: Vec<Liveness>,
     /// At most `CHANGES_MAX`.
     pub losses: Vec<NodeLoss>,
     pub collector: HistoryCollector,
@@ -70,13 +79,17 @@ impl LeaderMonitor {
         // A node that is behind must not make the present leader look new.
         statuses.sort_by_key(|(_, status)| std::cmp::Reverse(status.term));
         for (server, status) in &statuses {
-            monitor.observe(*server, Some(status), clock::now());
+            monitor.observe(*server, Ok(status), clock::now());
         }
         monitor
     }
 
     fn new(servers: usize) -> Self {
-        Self { names: vec![None; servers], responding: vec![false; servers], ..Self::default() }
+        Self {
+            names: vec![None; servers],
+            liveness: vec![Liveness::Lost; servers],
+            ..Self::default()
+        }
     }
 
     /// Polls, and reports the leader to `meter`, until `stop` is triggered. Each server has a thread, so
@@ -93,7 +106,7 @@ impl LeaderMonitor {
                     while !is_last {
                         is_last = stop.wait(POLL_INTERVAL);
                         let sent = clock::now();
-                        let status = client.status(server, STATUS_TIMEOUT).ok();
+                        let status = client.status(server, STATUS_TIMEOUT);
                         let mut monitor = monitor.lock();
                         monitor.observe(index, status.as_ref(), sent);
                         meter.set_leader(monitor.leader.clone());
@@ -121,18 +134,32 @@ impl LeaderMonitor {
         known.unwrap_or_else(|| client.servers().nth(server).address().to_owned())
     }
 
-    /// Takes the `status` that `server` has just returned for a request that was sent at `sent`. It is
-    /// `None` if there was no response.
-    fn observe(&mut self, server: usize, status: Option<&ClusterStatus>, sent: Instant) {
-        let had_responded = std::mem::replace(&mut self.responding[server], status.is_some());
-        let Some(status) = status else {
-            if let (true, Some(node)) = (had_responded, &self.names[server])
-                && self.losses.len() < CHANGES_MAX
-            {
-                self.losses.push(NodeLoss { at: sent, node: node.clone() });
+    /// Takes the `status` that `server` has just returned for a request that was sent at `sent`.
+    fn observe(
+        &mut self,
+        server: usize,
+        status: Result<&ClusterStatus, &ClientError>,
+        sent: Instant,
+    ) {
+        let status = match status {
+            Ok(status) => status,
+            Err(error) => {
+                if self.liveness[server] == Liveness::Responding {
+                    self.liveness[server] = Liveness::Silent(sent);
+                }
+                if error.is_unreachable() && !error.is_timeout() {
+                    self.confirm_loss(server);
+                }
+                return;
             }
-            return;
         };
+        self.liveness[server] = Liveness::Responding;
+        for down in status.nodes.iter().filter(|node| !node.responds) {
+            let is_down = |name: &Option<String>| name.as_deref() == Some(down.id.as_str());
+            if let Some(server) = self.names.iter().position(is_down) {
+                self.confirm_loss(server);
+            }
+        }
         if let Some(node) = &status.node {
             self.names[server] = Some(node.to_string());
         }
@@ -141,6 +168,16 @@ impl LeaderMonitor {
         }
         self.first_term.get_or_insert(status.term);
         self.last_term = self.last_term.max(Some(status.term));
+    }
+
+    /// Lists `server` as lost, if it is silent.
+    fn confirm_loss(&mut self, server: usize) {
+        if let (Liveness::Silent(at), Some(node)) = (self.liveness[server], &self.names[server])
+            && self.losses.len() < CHANGES_MAX
+        {
+            self.liveness[server] = Liveness::Lost;
+            self.losses.push(NodeLoss { at, node: node.clone() });
+        }
     }
 
     fn record_leader(&mut self, leader: &str, term: u64) {
@@ -187,7 +224,10 @@ fn add_timelines(
 
 #[cfg(test)]
 mod tests {
+    use stegcluster_api::cluster::NodeStatus;
+
     use super::*;
+    use crate::client::TransportError;
 
     fn status(node: &str, leader: &str, term: u64) -> ClusterStatus {
         ClusterStatus {
@@ -208,7 +248,7 @@ mod tests {
             (0, "n1", "n1", 3),
             (1, "n2", "n2", 6),
         ] {
-            monitor.observe(server, Some(&status(node, leader, term)), clock::now());
+            monitor.observe(server, Ok(&status(node, leader, term)), clock::now());
         }
         assert_eq!(monitor.elections(), 3);
         assert_eq!(monitor.names, [Some("n1".to_owned()), Some("n2".to_owned())]);
@@ -218,11 +258,28 @@ mod tests {
     }
 
     #[test]
+    fn timeout_blames_a_node_only_if_a_peer_misses_it_too() {
+        let now = clock::now();
+        let slow =
+            ClientError::NotSent { server: String::new(), cause: TransportError::ConnectTimeout };
+        let mut monitor = LeaderMonitor::new(2);
+        monitor.observe(0, Ok(&status("n1", "n2", 1)), now);
+        monitor.observe(0, Err(&slow), now);
+        for (responds, losses) in [(true, 0), (false, 1)] {
+            let nodes =
+                vec![NodeStatus { responds, ..NodeStatus::unknown("n1".parse().unwrap(), "", "") }];
+            monitor.observe(1, Ok(&ClusterStatus { nodes, ..status("n2", "n2", 1) }), now);
+            assert_eq!(monitor.losses.len(), losses);
+        }
+    }
+
+    #[test]
     fn node_that_stops_responding_is_listed_once_with_the_time_of_the_request() {
         let up = status("n1", "n1", 1);
         let start = clock::now();
         let mut monitor = LeaderMonitor::new(1);
-        for (poll, status) in (0..).zip([None, Some(&up), None, None, Some(&up)]) {
+        let down = &ClientError::NotSent { server: String::new(), cause: TransportError::Refused };
+        for (poll, status) in (0..).zip([Err(down), Ok(&up), Err(down), Err(down), Ok(&up)]) {
             monitor.observe(0, status, start + POLL_INTERVAL * poll);
         }
         assert_eq!(monitor.losses, [NodeLoss { at: start + POLL_INTERVAL * 2, node: "n1".into() }]);

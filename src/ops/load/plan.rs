@@ -28,8 +28,6 @@ pub struct LoadPlan {
     pub warm_up: Duration,
     /// Total requests per second of an open loop, or `None` for a closed loop.
     pub rate_rps: Option<f64>,
-    /// Whether each client prefers one fixed server instead of balancing over all servers.
-    pub sticky: bool,
     /// Reads each result back through another server and compares it. This is not part of the
     /// latency.
     pub verify: bool,

@@ -40,6 +40,8 @@ pub struct BenchReport {
     pub error_rate: f64,
     pub duration_s: f64,
     pub throughput_rps: f64,
+    /// The bodies of the successful requests and of their responses, to and from all nodes.
+    pub bytes_per_s: f64,
     /// True if an open loop took much longer than its schedule.
     pub fell_behind: bool,
     pub latency_ms: Percentiles,
@@ -128,6 +130,8 @@ impl BenchReport {
         let RequestCounts { ok, failed, .. } = totals.counts;
         let requests = ok + failed;
         let duration_s = totals.duration().as_secs_f64();
+        let per_second =
+            |total: u64| if duration_s > 0.0 { total as f64 / duration_s } else { 0.0 };
         Self {
             schema: 1,
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -141,7 +145,8 @@ impl BenchReport {
             counts: totals.counts,
             error_rate: failed as f64 / requests.max(1) as f64,
             duration_s,
-            throughput_rps: if duration_s > 0.0 { ok as f64 / duration_s } else { 0.0 },
+            throughput_rps: per_second(ok),
+            bytes_per_s: per_second(totals.bytes),
             fell_behind: plan
                 .rate_rps
                 .is_some_and(|rate| is_overdue(requests as f64 / rate, duration_s)),

@@ -44,6 +44,8 @@ pub struct RequestSample {
     pub server: Option<usize>,
     /// Number of attempts; 0 if the request was never sent.
     pub attempts: u32,
+    /// The size of the bodies that were sent and received, without failed attempts and verification.
+    pub bytes: usize,
 }
 
 /// An image to extract from, and the secret in it.
@@ -91,6 +93,7 @@ impl RequestContext<'_> {
             no_record: false,
             server,
             attempts: 0,
+            bytes: 0,
         };
         let output = match (mode, image) {
             (LoadMode::Commit, _) => sample
@@ -160,6 +163,7 @@ impl RequestSample {
             Ok(response) => {
                 self.server = Some(response.server_index);
                 self.attempts = self.attempts.max(response.attempts);
+                self.bytes += response.bytes;
                 self.no_record |= response.durability == Some(Durability::None);
                 Ok(response.value)
             }

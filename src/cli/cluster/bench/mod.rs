@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use rustix::process::{Resource, getrlimit};
+use stegcluster_api::limits::QUEUE_TIMEOUT;
 use stegcluster_ops::client::{Client, ClientError, Interrupt, RetryPolicy, StopSignal, TestRun};
 use stegcluster_ops::drill::DrillTarget;
 use stegcluster_ops::load::meter::LoadStats;
@@ -35,8 +36,8 @@ const REQUESTS: u64 = 200;
 const CLIENTS_OPEN: u32 = 256;
 /// Each client is a thread. Beyond this limit, the load generator becomes the bottleneck.
 const CLIENTS_MAX: u32 = 10_000;
-/// Above this number of clients, each client sticks to one server to save connections.
-const ROUND_ROBIN_MAX: usize = 64;
+/// How long a node that runs may take for a request. That outlasts the wait in its queue.
+const ATTEMPT_TIMEOUT: Duration = QUEUE_TIMEOUT.saturating_add(Duration::from_secs(10));
 /// File descriptors reserved for other uses, such as the logs and pipes of local nodes.
 const RESERVED_FDS: u64 = 128;
 
@@ -47,6 +48,7 @@ const RESERVED_FDS: u64 = 128;
 /// at a fixed rate, and latency is measured from the scheduled time, which avoids coordinated
 /// omission.
 ///
+/// Each request goes to the responding node with the fewest outstanding ones, so a fast node gets more.
 /// A failed request is retried on another node with the same id, and its latency includes all
 /// attempts. Ctrl-C stops the run and prints a partial report.
 ///
@@ -175,14 +177,15 @@ fn measure(args: &BenchArgs, interrupt: &Interrupt) -> anyhow::Result<Measuremen
         fleet.wait_formed(BOOTSTRAP_TIMEOUT, &interrupt.graceful)?;
     }
     let attempts_max = if args.no_retry { 1 } else { u32::MAX };
-    let default = match plan.mix.has(LoadMode::Embed) || plan.mix.has(LoadMode::Extract) {
-        true => RetryPolicy::for_image_load(),
-        false => RetryPolicy::default(),
+    let policy = RetryPolicy {
+        attempts_max,
+        outage_timeout: Some(OUTAGE_TIMEOUT),
+        total_timeout: ATTEMPT_TIMEOUT,
+        ..RetryPolicy::default()
     };
-    let policy = RetryPolicy { attempts_max, outage_timeout: Some(OUTAGE_TIMEOUT), ..default };
     let client = Client::new(target.servers().clone(), policy, interrupt.forced.clone());
     let run = TestRun::generate();
-    let client = client.with_test_run(&run);
+    let client = client.waiting_for_work(ATTEMPT_TIMEOUT).with_test_run(&run);
     in_test_run(&run, &mut target, |_| {
         send_load(&client, &plan, interrupt, args.target.local.is_some())
     })
@@ -228,8 +231,6 @@ fn plan(args: &BenchArgs) -> anyhow::Result<LoadPlan> {
         duration: args.duration,
         warm_up: args.warm_up,
         rate_rps: args.rate,
-        // Commits wait in no queue of jobs, so a client gains nothing by changing its server.
-        sticky: clients > ROUND_ROBIN_MAX || args.mode.modes().eq([LoadMode::Commit]),
         verify: args.verify,
         secret_bytes: args.secret_bytes,
         corpus: files::load_corpus(args)?,
@@ -240,8 +241,7 @@ fn plan(args: &BenchArgs) -> anyhow::Result<LoadPlan> {
 
 /// Raises the open file limit, and fails if it is still too low for `plan`.
 fn ensure_fd_limit(plan: &LoadPlan, servers: usize) -> anyhow::Result<()> {
-    let per_client = if plan.sticky { 2 } else { servers.max(1) };
-    let needed = (plan.clients * per_client) as u64 + RESERVED_FDS;
+    let needed = (plan.clients * servers) as u64 + RESERVED_FDS;
     process::raise_fd_limit();
     let allowed = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     anyhow::ensure!(
@@ -279,8 +279,6 @@ mod tests {
         assert_eq!((timed.requests, timed.duration), (None, Some(Duration::from_secs(30))));
         assert_eq!(timed.warm_up, Duration::from_secs(2));
         assert_eq!(plan_for("--duration 30s --reqs 7").requests, Some(7));
-        assert!(plan_for("--clients 2000").sticky && !plain.sticky);
-        assert!(plan_for("--mode commit").sticky && !plan_for("--mode commit=1,embed=1").sticky);
     }
 
     #[test]

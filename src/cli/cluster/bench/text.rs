@@ -73,24 +73,25 @@ fn title(report: &BenchReport) -> String {
 fn header(report: &BenchReport) -> String {
     let from = if report.rate_rps.is_some() { "due" } else { "sent" };
     format!(
-        "{}; latency from when a request was {from}\n{} requests in {:.1} s, {:.1} a second{}\n",
+        "{}; latency from when a request was {from}\n{} requests in {:.1} s, {:.1} a second, {:.2} MB/s{}\n",
         title(report),
         report.requests,
         report.duration_s,
         report.throughput_rps,
+        report.bytes_per_s / 1e6,
         if report.interrupted { " (interrupted)" } else { "" },
     )
 }
 
 fn percentiles(all: &Percentiles) -> String {
     format!(
-        "p50 {}, p90 {}, p99 {}, p99.9 {}, p99.99 {}, max {}",
+        "p50 {}, p90 {}, p99 {}, p99.9 {}, max {}, mean {}",
         ms(all.p50),
         ms(all.p90),
         ms(all.p99),
         ms(all.p999),
-        ms(all.p9999),
         ms(all.max),
+        ms(all.mean),
     )
 }
 

@@ -337,7 +337,23 @@ fn render(report: &DrillReport, verbose: bool) -> String {
         text +=
             &format!("! the cluster replaced {leaders}; is a machine or the network overloaded?\n");
     }
+    text += &elections(report);
     text + &format!("{verdict}: {done}/{planned} faults; {records}\n")
+}
+
+/// Says how many of the timed elections met the deployment guide's limit.
+fn elections(drill: &DrillReport) -> String {
+    let times_ms = drill.iterations.iter().filter_map(|it| it.measurement.times().elected_ms);
+    let limit_ms = report::ELECTION_MS_MAX;
+    match times_ms.clone().count() {
+        0 => String::new(),
+        timed => format!(
+            "{} of {} took at most {limit_ms}ms; a round trip takes {}\n",
+            times_ms.filter(|ms| *ms <= limit_ms).count(),
+            output::count(timed, "election", "elections"),
+            units::duration(drill.summary.round_trip_ms)
+        ),
+    }
 }
 
 /// Renders the median and maximum times per fault kind, and the results of the safety checks.

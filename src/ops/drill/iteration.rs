@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use rand::RngExt as _;
 use rand::rngs::SmallRng;
+use stegcluster_api::admin::TransferRequest;
 use stegcluster_api::cluster::{ClusterStatus, NodeStatus, Role};
 use stegcluster_api::failover::{Evidence, Fault, Timeline};
 use stegcluster_api::ident::NodeName;
@@ -24,6 +25,7 @@ use super::{DrillError, ProgressHooks, Result};
 use crate::client::histories::HistoryCollector;
 use crate::client::{Client, Interrupt, Server, StopSignal};
 use crate::fleet::{is_stable, poll_until};
+use crate::health::most_current;
 use crate::load::seeded_rng;
 use crate::measurement::Measurement;
 
@@ -197,6 +199,9 @@ impl<'a> Drill<'a> {
         for index in 1..=self.plan.iterations {
             let total = self.plan.iterations;
             (hooks.progress)(&format!("{index} of {total}: injecting a fault"));
+            if let Err(reason) = self.lead_with_untested_voter(iterations) {
+                return Ok(self.abort_reason(index, &reason));
+            }
             let jitter = Duration::from_millis(self.rng.random_range(0..JITTER_MS));
             if self.interrupt.graceful.wait(WARM_UP + jitter) {
                 return Ok(None);
@@ -222,6 +227,44 @@ impl<'a> Drill<'a> {
             }
         }
         Ok(None)
+    }
+
+    /// Transfers leadership if the leader was also the leader during a fault in `done`, and another voter
+    /// never was. Otherwise the two voters with the highest priority would take turns.
+    ///
+    /// # Errors
+    /// Why that voter has not taken over in time.
+    fn lead_with_untested_voter(
+        &mut self,
+        done: &[IterationReport],
+    ) -> std::result::Result<(), String> {
+        let stop = &self.interrupt.graceful;
+        let timeout = self.plan.settle_timeout;
+        let is_tested = |name: &NodeName| done.iter().any(|it| it.old_leader == name.as_str());
+        let statuses = self.poll_statuses();
+        let mut watched = statuses.iter().flatten().filter_map(ClusterStatus::own);
+        let Some(voter) = watched.find(|it| it.voter && !is_tested(&it.id)) else { return Ok(()) };
+        let term = match most_current(statuses.iter().flatten()) {
+            Some(status) if status.leader_id.as_ref().is_some_and(is_tested) => status.term,
+            Some(_) | None => return Ok(()),
+        };
+
+        let request = TransferRequest { to: Some(voter.id.clone()) };
+        let mut transfers = 0;
+        let mut cause = "the cluster did not stabilise".to_owned();
+        let taken_over = poll_until(clock::now() + timeout, stop, || {
+            if self.await_leader(timeout, stop)?.leader_id == request.to {
+                return Some(());
+            }
+            transfers += 1;
+            if let Err(error) = self.client.transfer(&request) {
+                cause = error.to_string();
+            }
+            None
+        });
+        self.poll_statuses();
+        self.expected_elections += self.leaders.leaders_after(term).min(transfers);
+        taken_over.ok_or_else(|| format!("{} did not take over as the leader: {cause}", voter.id))
     }
 
     /// Formats the reason for aborting the drill. Returns `None` after Ctrl-C.

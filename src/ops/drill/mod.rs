@@ -107,6 +107,8 @@ pub fn run(
     (hooks.progress)("waiting for the cluster to stabilise");
     let first_term = drill.await_stable()?;
     let nodes = drill.nodes().into_iter().map(|node| node.name.to_string()).collect();
+    let members = drill.poll_statuses().into_iter().flatten().flat_map(|status| status.nodes);
+    let round_trip_ms = Quantiles::from_samples(members.map(|node| Some(node.link?.srtt_ms))).p50;
     let load_stop = StopSignal::new();
     let on_interrupt = load_stop.clone();
     interrupt.graceful.on_trigger(move || on_interrupt.trigger());
@@ -155,6 +157,7 @@ pub fn run(
         repeated_votes: leaders.repeated_votes_after(first_term),
         p99_ms: Quantiles::from_samples(operations.iter().map(latency)).p99,
         interrupted: interrupt.graceful.is_triggered(),
+        round_trip_ms,
         unfinished,
         violations: drill.violations.len() + conflicts.len(),
         examples: [drill.violations, conflicts, linear.examples, verdict.examples].concat(),

@@ -52,6 +52,8 @@ pub struct DrillSummary {
     pub unmeasured: usize,
     /// 99th percentile latency of successful load writes.
     pub p99_ms: Option<f64>,
+    /// The median round-trip time between two nodes, before the load.
+    pub round_trip_ms: Option<f64>,
     /// True if Ctrl-C ended the drill early.
     pub interrupted: bool,
     /// Why the drill aborted or skipped the ledger check. Not set by Ctrl-C.

@@ -21,7 +21,7 @@ use crate::output;
 /// The deployment guide's criteria: under this share of the requests may fail, and a new leader must be
 /// elected within this time.
 const FAILED_PERCENT_MAX: f64 = 1.0;
-const ELECTION_MS_MAX: f64 = 100.0;
+pub const ELECTION_MS_MAX: f64 = 100.0;
 
 /// With more diagrams, a page would be too large to open or to print.
 const DIAGRAMS_MAX: usize = 24;

@@ -356,16 +356,31 @@ fn open(store: Arc<dyn Store>) -> (LogStore, StateMachine) {
     (log, StateMachine::new(rt, store, Arc::default(), Arc::default()))
 }
 
+/// Closes its store on the test's thread. The log writer's thread would otherwise do that, perhaps
+/// while the process exits and destroys RocksDB's globals.
+struct StoreGuard {
+    store: Arc<dyn Store>,
+    _dir: tempfile::TempDir,
+}
+
+impl Drop for StoreGuard {
+    fn drop(&mut self) {
+        while Arc::strong_count(&self.store) > 1 && !std::thread::panicking() {
+            std::thread::yield_now();
+        }
+    }
+}
+
 struct RocksBuilder;
 
-impl StoreBuilder<TypeConfig, LogStore, StateMachine, tempfile::TempDir> for RocksBuilder {
+impl StoreBuilder<TypeConfig, LogStore, StateMachine, StoreGuard> for RocksBuilder {
     async fn build(
         &self,
-    ) -> std::result::Result<(tempfile::TempDir, LogStore, StateMachine), StorageError<TypeConfig>>
-    {
+    ) -> std::result::Result<(StoreGuard, LogStore, StateMachine), StorageError<TypeConfig>> {
         let dir = tempfile::tempdir().unwrap();
-        let (log, machine) = open(Arc::new(RocksStore::open(dir.path()).unwrap()));
-        Ok((dir, log, machine))
+        let store: Arc<dyn Store> = Arc::new(RocksStore::open(dir.path()).unwrap());
+        let (log, machine) = open(Arc::clone(&store));
+        Ok((StoreGuard { store, _dir: dir }, log, machine))
     }
 }
 

@@ -157,7 +157,10 @@ impl Backend {
             image,
             record_note: match response.durability {
                 Durability::None => "no quorum, so not recorded".to_owned(),
-                Durability::Quorum | Durability::Local => {
+                Durability::Local => {
+                    anyhow::bail!("the node has a version before 0.4.0, and no quorum: upgrade it")
+                }
+                Durability::Quorum => {
                     let location = if nodes.is_single_node { "the only node" } else { "a quorum" };
                     format!("record {}, stored on {location}", response.request_id)
                 }

@@ -91,11 +91,7 @@ grep -q 'the copy made for press' "$data/trace" || fail "trace did not name pres
 step "6/6 Kill the leader five times under load"
 echo "The build of 'make demo' is not optimised, and the drill's usual four clients would saturate two"
 echo "cores with it. So one client embeds here. 'make install' builds the faster binary."
-run stegcluster failover-drill --iterations 5 --load 1 --report drill.html --yes --servers "$n1,$n2,$n3" | tee "$data/drill"
-# A busy machine may miss the goal, which is no failure of the demo. The sixth word of a row is ELECTED.
-elected_goal_ms=100
-fast=$(awk -v goal=$elected_goal_ms '$2 == "crash" && $6 ~ /ms$/ && $6 + 0 < goal { count++ } END { print count + 0 }' "$data/drill")
-echo "$fast of 5 elections met the goal of less than $elected_goal_ms ms"
+run stegcluster failover-drill --iterations 5 --load 1 --report drill.html --yes --servers "$n1,$n2,$n3"
 
 step "The demo passed. Open its reports in a browser; the images are beside them"
 echo "the trace: $PWD/leak.html"

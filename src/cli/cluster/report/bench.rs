@@ -40,13 +40,14 @@ pub fn html(report: &BenchReport, slices: &[TimeBucket]) -> String {
     let mut findings = vec![
         format!(
             "The cluster completed {:.1} requests per second, for {:.1} s. Half of them took at most {}, \
-             90 % at most {} and 99 % at most {}. The slowest took {}.",
+             90 % at most {} and 99 % at most {}. The slowest took {}, and the mean was {}.",
             report.throughput_rps,
             report.duration_s,
             milliseconds(latency.p50),
             milliseconds(latency.p90),
             milliseconds(latency.p99),
-            milliseconds(latency.max)
+            milliseconds(latency.max),
+            milliseconds(latency.mean)
         ),
         format!(
             "The longest time without a successful request was {}. The cluster held {}.",

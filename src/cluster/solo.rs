@@ -7,8 +7,8 @@
 //! follower received a message from its leader. A *probe* is a request that only a leader with a
 //! quorum can serve.
 //!
-//! Lost contact reveals a full partition. Probes also reveal a leader without a quorum, and a
-//! one-way partition towards the leader.
+//! Lost contact reveals a full partition. A follower probes once its leader no longer reports that it
+//! commits. That reveals a leader without a quorum, and a one-way partition towards the leader.
 
 use std::time::Duration;
 
@@ -39,9 +39,9 @@ pub struct SoloTimings {
 pub struct QuorumSample {
     /// The time of the last contact with a quorum, if any.
     pub last_contact: Option<Instant>,
-    /// True on the leader. It needs no routine quorum probes, because its followers'
-    /// acknowledgements already prove two-way connectivity.
-    pub is_leader: bool,
+    /// True on the leader, and on a follower whose leader reports that it commits. Such a node needs
+    /// no routine quorum probes.
+    pub is_confirmed: bool,
 }
 
 /// A change of solo mode.
@@ -112,7 +112,7 @@ impl SoloRules {
         let degraded = self.is_degraded();
         let interval = if degraded { PROBE_RETRY_INTERVAL } else { PROBE_INTERVAL };
         let due = self.probed_at.is_none_or(|sent| now - sent >= interval);
-        let wants = is_fresh && due && (degraded || !sample.is_leader);
+        let wants = is_fresh && due && (degraded || !sample.is_confirmed);
         if wants {
             self.probed_at = Some(now);
         }
@@ -202,7 +202,7 @@ mod tests {
             while self.now - self.started < until {
                 let at = self.now - self.started;
                 let contact = contact(at).map(|contact| self.started + contact);
-                let sample = QuorumSample { last_contact: contact, is_leader: false };
+                let sample = QuorumSample { last_contact: contact, is_confirmed: false };
                 let step = self.rules.tick(self.now, &sample);
                 self.record(step);
                 if self.rules.should_probe(self.now, &sample) {
@@ -224,6 +224,16 @@ mod tests {
 
     fn last_heartbeat(at: Duration) -> Duration {
         ms((at.as_millis() / 100 * 100) as u64)
+    }
+
+    #[test]
+    fn follower_probes_only_while_its_quorum_is_in_doubt() {
+        let Harness { mut rules, now, .. } = Harness::new();
+        let sample = |is_confirmed| QuorumSample { last_contact: Some(now), is_confirmed };
+        assert!(!rules.should_probe(now, &sample(true)));
+        assert!(rules.should_probe(now, &sample(false)));
+        rules.on_probe(now, false);
+        assert!(rules.should_probe(now + PROBE_RETRY_INTERVAL, &sample(true)));
     }
 
     #[test]

@@ -272,6 +272,12 @@ impl Link {
         self.links.idle.lock().get(&key)?.last()?.segment_bytes
     }
 
+    /// Returns true if this link has an idle connection that the peer has not closed.
+    pub fn is_connected(&self) -> bool {
+        let idle = self.links.idle.lock();
+        idle.get(&self.pool_key()).into_iter().flatten().any(|it| !it.sender.is_closed())
+    }
+
     /// Closes the idle connections to this peer, on all lanes.
     pub fn close_idle(&self) {
         self.links.idle.lock().retain(|(addr, ..), _| *addr != self.addr);
@@ -327,7 +333,7 @@ impl Link {
         self.call_encoded(path, self.encode(body)?, timeout).await
     }
 
-    pub(super) fn encode(&self, body: &(impl Serialize + ?Sized)) -> Result<Bytes, PeerError> {
+    pub(crate) fn encode(&self, body: &(impl Serialize + ?Sized)) -> Result<Bytes, PeerError> {
         let json = serde_json::to_vec(body).map(Bytes::from);
         json.map_err(|error| self.malformed(format!("cannot serialize: {error}")))
     }

@@ -72,8 +72,8 @@ impl Consensus {
 
     /// Returns the members that this node reaches, and the reports that it has received recently.
     fn recent_checks(&self) -> (BTreeSet<RaftId>, BTreeMap<RaftId, HealthReport>) {
-        // Long enough for two checks that time out.
-        let is_recent = |at: Instant| at.elapsed() < self.lease() * 3 / 2;
+        // Long enough for the pause of an idle cluster, and then a check that times out.
+        let is_recent = |at: Instant| at.elapsed() < self.lease() * 2;
         let peers = self.checks.peers.borrow();
         let reached = peers.iter().filter(|(_, peer)| peer.reached.is_some_and(is_recent));
         let reports = peers.iter().filter_map(|(id, peer)| match &peer.report {

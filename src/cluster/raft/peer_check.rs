@@ -5,7 +5,8 @@
 //! succeeds shows where the member is (`peer::addresses`); [`Consensus::locate`] searches for it.
 //! The first check after a disconnection also compares their ledgers (`divergence`).
 //! The request also carries a [`HealthReport`] for `monitor`. It is padded to a full packet, so
-//! that even an idle cluster detects an MTU black hole (RFC 2923).
+//! that even an idle cluster detects an MTU black hole (RFC 2923). A check that would only repeat the
+//! previous one is sent less often.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -41,9 +42,11 @@ use crate::view::{LeaderView, Member, ReplicationHealth};
 /// The route for a [`PeerCheckRequest`].
 pub const CHECK: &str = "/raft/check";
 
-/// The padding is one TCP segment: at least an Ethernet frame, and at most a jumbo frame.
-const PADDING_BYTES_MIN: u32 = 1500;
-const PADDING_BYTES_MAX: u32 = 9216;
+/// A padded request fills one TCP segment: at least an Ethernet frame, and at most a jumbo frame.
+const PADDED_BYTES_MIN: u32 = 1500;
+const PADDED_BYTES_MAX: u32 = 9216;
+/// The pause between two checks without news, unless the election timeout is shorter.
+const IDLE_INTERVAL: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the address that a member announces is tried alone. If it works, it is the one to use.
 const HEAD_START: Duration = Duration::from_millis(100);
@@ -51,7 +54,7 @@ const HEAD_START: Duration = Duration::from_millis(100);
 const WIDE_SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The addresses and checkpoints that both sides exchange in a peer check.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Handshake {
     from: PeerAnnouncement,
     /// The sender's durable Raft state, for the receiver to store. `None` until the sender has
@@ -102,6 +105,13 @@ pub struct PeerState {
     pub roster: Option<Roster>,
     /// The Raft addresses at which the member last reached the others.
     reached_at: BTreeMap<RaftId, String>,
+}
+
+impl PeerState {
+    fn record(&mut self, handshake: &Handshake) {
+        self.roster.clone_from(&handshake.roster);
+        self.reached_at.clone_from(&handshake.reached_at);
+    }
 }
 
 /// Where to look for a member.
@@ -210,15 +220,15 @@ impl Consensus {
     /// Sends padded checks to a member that was just located, until one fails.
     async fn keep_checking(&self, member: &Member) -> Interruption {
         let id = member.raft_id;
-        let interval = Duration::from_millis(self.ctx.timings.heartbeat_interval_ms * 2);
         let mut own = self.checks.own.subscribe();
         let mut is_first = true;
         loop {
             own.mark_unchanged();
             let link = self.ctx.links.to_member(id, &member.raft_addr, Lane::Check);
-            let padding =
-                link.segment_bytes().unwrap_or(0).clamp(PADDING_BYTES_MIN, PADDING_BYTES_MAX);
-            match self.check(&link, member, padding as usize).await {
+            let bytes_min =
+                link.segment_bytes().unwrap_or(0).clamp(PADDED_BYTES_MIN, PADDED_BYTES_MAX);
+            let sent = self.handshake(&member.name, None);
+            match self.check(&link, member, bytes_min as usize).await {
                 Ok(()) => is_first = false,
                 Err(PeerError::Timeout { .. }) if is_first => return Interruption::LargeLost,
                 Err(error) => {
@@ -236,9 +246,28 @@ impl Consensus {
                 peer.missing_since = None;
                 peer.large_lost = 0;
             });
-            // Wait for the next interval, or until the report changes. A slow link gets fewer
-            // checks.
-            let _ = tokio::time::timeout(interval + link.rto(), own.changed()).await;
+            tokio::select! {
+                _ = own.changed() => {}
+                () = self.wait_for_next_check(&link, &member.name, &sent) => {}
+            }
+        }
+    }
+
+    /// Waits for two heartbeat intervals, or for [`IDLE_INTERVAL`] while there is no news: this
+    /// node's handshake still equals `sent`, and the peer keeps its connection open. Cancel-safe.
+    async fn wait_for_next_check(&self, link: &Link, peer: &NodeName, sent: &Handshake) {
+        let timings = &self.ctx.timings;
+        let interval = Duration::from_millis(timings.heartbeat_interval_ms * 2);
+        let idle_until = clock::now()
+            + IDLE_INTERVAL.min(Duration::from_millis(timings.election_timeout_max_ms));
+        loop {
+            // A slow link gets fewer checks.
+            tokio::time::sleep(interval + link.rto()).await;
+            // On a leader, this also advances the checkpoint of the peer.
+            let has_news = !link.is_connected() || self.handshake(peer, None) != *sent;
+            if has_news || clock::now() >= idle_until {
+                return;
+            }
         }
     }
 
@@ -313,21 +342,22 @@ impl Consensus {
         self.latest_addrs(member).into_iter().chain(hints).unique().collect()
     }
 
-    async fn check(&self, link: &Link, member: &Member, padding: usize) -> Result<(), PeerError> {
+    /// Sends one check, padded to `bytes_min` bytes.
+    async fn check(&self, link: &Link, member: &Member, bytes_min: usize) -> Result<(), PeerError> {
         let peer = &member.name;
         let report = self.checks.own.borrow().clone();
-        let ledger = if padding == 0 { self.ledger_position().await } else { None };
-        let request: PeerCheckRequest = (self.handshake(peer, ledger), report, " ".repeat(padding));
+        let ledger = if bytes_min == 0 { self.ledger_position().await } else { None };
+        let handshake = self.handshake(peer, ledger);
+        let padding =
+            " ".repeat(bytes_min.saturating_sub(link.encode(&(&handshake, &report))?.len()));
+        let request: PeerCheckRequest = (handshake, report, padding);
         let timeout = Duration::from_millis(self.ctx.timings.election_timeout_min_ms);
         let response: Handshake = link.call(CHECK, &request, timeout).await?;
         let claimed = response.from.raft_id;
         if claimed != member.raft_id {
             return Err(link.malformed(format!("{peer} responded as member {claimed}")));
         }
-        self.checks.update(claimed, |state| {
-            state.roster.clone_from(&response.roster);
-            state.reached_at.clone_from(&response.reached_at);
-        });
+        self.checks.update(claimed, |state| state.record(&response));
         self.compare(peer, &response).await;
         self.accept_handshake(peer, &response, true).await;
         self.record_response(link, member, &response.from);
@@ -423,7 +453,10 @@ impl Consensus {
         let is_compared = handshake.ledger.is_none_or(|theirs| theirs.applied.is_none());
         self.accept_handshake(peer, &handshake, is_compared).await;
         if view.member(from.raft_id).is_some() || view.leader == Some(from.raft_id) {
-            self.checks.update(from.raft_id, |peer| peer.report = Some((clock::now(), report)));
+            self.checks.update(from.raft_id, |state| {
+                state.report = Some((clock::now(), report));
+                state.record(&handshake);
+            });
         }
         Ok(self.handshake(peer, ledger))
     }

@@ -85,16 +85,17 @@ fn sample_quorum(replica: &Replica, now: Instant) -> QuorumSample {
         }
         Some(_) | None => None,
     };
-    QuorumSample { last_contact, is_leader: view.is_leader() }
+    QuorumSample { last_contact, is_confirmed: view.is_leader() || view.is_committing() }
 }
 
 fn collect_facts(replica: &Replica, sample: &QuorumSample, now: Instant) -> NodeFacts {
     let lease = Duration::from_millis(replica.config.timings.election_timeout_max_ms);
     let condition = replica.health.condition();
+    let view = Arc::clone(&replica.views.borrow());
     let has_quorum =
         sample.last_contact.is_some_and(|at| now.saturating_duration_since(at) < lease)
-            && !(sample.is_leader && condition == NodeCondition::StuckDisk)
-            && replica.views.borrow().is_committing()
+            && !(view.is_leader() && condition == NodeCondition::StuckDisk)
+            && view.is_committing()
             && !replica.links.faults().is_isolated();
     let place = match replica.consensus.get() {
         Some(consensus) => consensus.place(consensus.me()),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stegcluster_api::ident::Term;
+use stegcluster_api::traffic::RpcKind;
 use stegcluster_cluster::ledger::Command;
 use stegcluster_platform::clock;
 use stegcluster_platform::sim::net::LinkQuality;
@@ -247,4 +248,22 @@ fn leader_that_restarts_before_its_crash_is_confirmed_is_still_replaced_quickly(
             });
         });
     }
+}
+
+#[test]
+fn idle_node_checks_its_peers_rarely_but_soon_notices_a_crash() {
+    const IDLE_S: u64 = 20;
+    with_seeds(SEEDS, 3, |cluster, leader| async move {
+        sim::advance(ADAPTATION).await;
+        let replica = cluster.hosts[leader].running().unwrap().replica;
+        let mut traffic = replica.links.traffic().watch();
+        sim::advance(Duration::from_secs(IDLE_S)).await;
+        for sent in traffic.take_deltas() {
+            let count_max = if sent.kind == RpcKind::Heartbeat { IDLE_S * 4 } else { IDLE_S / 2 };
+            ensure(&cluster, sent.count <= count_max + 1, || format!("in {IDLE_S} s: {sent:?}"));
+        }
+        Fault::Kill((leader + 1) % 3).begin(&cluster).await;
+        sim::advance(Duration::from_millis(600)).await;
+        ensure(&cluster, replica.views.borrow().can_lose() == 0, || "nobody noticed".into());
+    });
 }

@@ -62,6 +62,8 @@ pub struct LeaderView {
     /// This node's Raft id; `None` until it belongs to a cluster.
     pub me: Option<RaftId>,
     pub leader: Option<RaftId>,
+    /// During an election, the node that has this node's vote.
+    pub candidate: Option<RaftId>,
     pub term: Term,
     /// True on a leader whose lease is valid, and on a follower that knows its leader. Whether this
     /// node reaches a quorum is part of its `NodeState`.
@@ -101,7 +103,7 @@ impl LeaderView {
 
     /// Returns true if the two views differ only in log positions, or not at all.
     pub fn differs_in_positions_only(&self, other: &Self) -> bool {
-        let key = |view: &Self| (view.me, view.leader, view.term, view.has_leader);
+        let key = |view: &Self| (view.me, view.leader, view.candidate, view.term, view.has_leader);
         key(self) == key(other)
             && self.members == other.members
             && self.replication == other.replication
@@ -115,6 +117,11 @@ impl LeaderView {
     /// Returns true if this node is the leader.
     pub fn is_leader(&self) -> bool {
         self.me.is_some() && self.leader == self.me
+    }
+
+    /// Returns true if this node has voted for itself, and has not won yet.
+    pub fn is_candidate(&self) -> bool {
+        self.me.is_some() && self.candidate == self.me
     }
 
     /// Returns the voting members.

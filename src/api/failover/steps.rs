@@ -122,7 +122,8 @@ impl Happening<'_> {
                     .into()
             }
             Self::FirstCommit { .. } => {
-                " once a majority has stored it, which also commits all earlier entries of its log".into()
+                " once a majority has stored it, which also commits all earlier entries of its log; writes that \
+                 wait can travel right behind it".into()
             }
             Self::WritesResume { .. } => {
                 ", because a write is acknowledged only when a leader has it on a majority of the nodes".into()

@@ -166,9 +166,10 @@ async fn keep_connected(ctx: &DetectorContext, leader: RaftId) {
     let mut connected = false;
     loop {
         // A peer closes connections that are idle for `HEADER_READ_TIMEOUT`.
-        tokio::time::sleep(if connected { HEADER_READ_TIMEOUT / 3 } else { retry }).await;
+        tokio::time::sleep(if connected { HEADER_READ_TIMEOUT / 2 } else { retry }).await;
         // An election is about to need these connections.
         if ctx.suspicion.liveness() != Liveness::Alive {
+            connected = false;
             continue;
         }
         let view = ctx.views.borrow().clone();
@@ -177,7 +178,8 @@ async fn keep_connected(ctx: &DetectorContext, leader: RaftId) {
             if member.raft_id == leader || Some(member.raft_id) == view.me {
                 continue;
             }
-            let probes = [Lane::Vote, Lane::Entries, Lane::Heartbeat].map(|lane| async move {
+            let lanes = [Lane::Vote, Lane::Hedge, Lane::Entries, Lane::Heartbeat, Lane::Service];
+            let probes = lanes.map(|lane| async move {
                 let link = ctx.links.to_member(member.raft_id, &member.raft_addr, lane);
                 link.call::<_, ()>(PROBE, &(), timeout).await
             });

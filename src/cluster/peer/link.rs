@@ -43,6 +43,8 @@ pub enum Lane {
     Entries,
     Heartbeat,
     Vote,
+    /// The second copy of a late request. It is often cancelled, which closes its connection.
+    Hedge,
     Snapshot,
     /// Forwarded writes and reads, bootstrap and status requests.
     Service,

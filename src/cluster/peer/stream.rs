@@ -39,35 +39,34 @@ pub struct StreamReceiver {
 }
 
 impl Link {
-    /// Opens a stream to `path`. The frame `first` is sent with the request, which saves a round
-    /// trip. The peer must accept the stream within the [extended](Self::extended) `timeout`.
-    ///
-    /// # Errors
-    /// See [`PeerError`].
-    pub async fn open_stream(
+    /// Opens a stream to `path`, beginning with the frame `first`. Further frames need not wait until
+    /// the peer has accepted the stream. The future sends the request, and fails unless the peer
+    /// accepts it within the [extended](Self::extended) `timeout`.
+    pub fn open_stream(
         &self,
-        path: &str,
+        path: &'static str,
         first: Bytes,
         timeout: Duration,
-    ) -> Result<(StreamSender, StreamReceiver), PeerError> {
+    ) -> (StreamSender, impl Future<Output = Result<StreamReceiver, PeerError>>) {
         let (frames, mut queue) = mpsc::channel(QUEUED_FRAMES_MAX);
         let rest = stream::poll_fn(move |context| queue.poll_recv(context));
         let body = dial::streamed(stream::iter([Ok(first)]).chain(rest));
         let kind = self.kind(path);
         self.counts.sent(kind);
-        let opening = async {
+        let request = async move {
             let response = self.send(Method::POST, path, body, None).await?;
             match response.status() {
                 StatusCode::OK => Ok(response),
                 status => Err(self.rejected(status, "it does not accept a stream".to_owned())),
             }
         };
-        let opened = self.with_timeout(timeout, opening).await;
-        let response = opened.inspect_err(|_| self.counts.completed(kind, RpcOutcome::Lost))?;
-        let link = self.clone();
-        let responses = FrameReader::new(response.into_body());
-        let sender = StreamSender { link: link.clone(), kind, frames };
-        Ok((sender, StreamReceiver { link, kind, responses, delayed: None }))
+        let opening = async move {
+            let opened = self.with_timeout(timeout, request).await;
+            let response = opened.inspect_err(|_| self.counts.completed(kind, RpcOutcome::Lost))?;
+            let responses = FrameReader::new(response.into_body());
+            Ok(StreamReceiver { link: self.clone(), kind, responses, delayed: None })
+        };
+        (StreamSender { link: self.clone(), kind, frames }, opening)
     }
 }
 

@@ -111,8 +111,7 @@ impl Link {
         let round_trip = self.links.round_trip(self.addr()).unwrap_or_default().smoothed;
         let hedge = async {
             tokio::time::sleep(round_trip.mul_f64(HEDGE_ROUND_TRIPS).max(HEDGE_DELAY_MIN)).await;
-            // Status requests keep a connection of this lane open.
-            self.on_lane(Lane::Service).call_encoded(path, json, timeout).await
+            self.on_lane(Lane::Hedge).call_encoded(path, json, timeout).await
         };
         tokio::select! {
             biased;

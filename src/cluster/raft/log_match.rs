@@ -1,22 +1,23 @@
-//! Finds where a follower's log matches that of a new leader, in one or two round trips. Begin with
-//! [`MatchFinder::first_request`].
+//! Finds where a follower's log matches that of a new leader. Begin with [`MatchFinder`].
 //!
-//! openraft bisects the log, with a round trip for each step. But a voter names its last entry when
-//! it votes, and any other follower is asked for it. The leader sends the entries after that one.
-//! The response tells it up to where the logs are equal (Log Matching Property, Raft paper, section
-//! 5.3), and [`respond`] then answers the steps of the bisection without the network.
+//! openraft bisects the log, with a round trip for each step, and accepts no write before a quorum
+//! has responded. But a voter names its last entry when it votes. If the leader has that entry, their
+//! logs are equal up to it (Log Matching Property, Raft paper, section 5.3), and [`KnownMatch`] answers
+//! the steps of the bisection without the network. So waiting writes travel right behind the leader's
+//! first entry. Any other follower is asked for its last entry, and gets the entries after that one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::entry::RaftEntry;
+use openraft::raft::{AppendError, AppendResult};
 use parking_lot::Mutex;
 use stegcluster_api::ident::{LogPosition, RaftId};
 
 use super::leader_transfer::{VOTER_STATUS, VoterStatus};
 use super::log_store::LogStore;
-use super::types::{AppendRequest, AppendResponse, LogId, position};
+use super::types::{AppendRequest, LogId, TypeConfig, position};
 use crate::peer::PeerError;
 use crate::peer::link::Link;
 
@@ -41,7 +42,7 @@ impl VoterLogs {
     }
 }
 
-/// Makes a new leader's first request to one follower.
+/// Finds the end of one follower's log.
 pub(super) struct MatchFinder {
     follower: RaftId,
     log: LogStore,
@@ -53,25 +54,37 @@ impl MatchFinder {
         Self { follower, log, voter_logs }
     }
 
+    /// Returns the entry that the follower named with its vote, if this leader has it too.
+    ///
+    /// The vote counts as an acknowledgement of that entry: it was synced after the entry, and shuts
+    /// out all older leaders. This commits nothing, because the entry is of an older term. It starts
+    /// the leader's lease, which no read trusts.
+    pub fn take_vote(&self, probe: &AppendRequest) -> Option<LogId> {
+        let term = probe.vote.leader_id.term;
+        let voter_log = self.voter_logs.0.lock().remove(&self.follower)?;
+        let last = position(voter_log.last.as_ref());
+        let is_new_leader = position(probe.leader_commit.as_ref()).term < term;
+        if voter_log.term == term && last.term < term && is_new_leader {
+            self.find(last)
+        } else {
+            None
+        }
+    }
+
     /// Returns a request with the entries that the follower lacks, to be sent in place of `probe`.
     /// Returns `None` unless the logs agree at a recent entry.
     ///
     /// # Errors
-    /// The follower had to be asked, and did not respond within `timeout`.
+    /// The follower did not respond within `timeout`.
     pub async fn first_request(
         &self,
         link: &Link,
         probe: &AppendRequest,
         timeout: Duration,
     ) -> Result<Option<AppendRequest>, PeerError> {
-        let voter_log = self.voter_logs.0.lock().remove(&self.follower);
-        let voted = voter_log.filter(|log| log.term == probe.vote.leader_id.term);
-        let mut prev = voted.and_then(|log| self.find(position(log.last.as_ref())));
-        if prev.is_none() {
-            let status: VoterStatus = link.call(VOTER_STATUS, &(), timeout).await?;
-            // The log of a former leader often ends with entries that were never committed.
-            prev = self.find(status.last_log).or_else(|| self.log.cached_id(status.committed));
-        }
+        let status: VoterStatus = link.call(VOTER_STATUS, &(), timeout).await?;
+        // The log of a former leader often ends with entries that were never committed.
+        let prev = self.find(status.last_log).or_else(|| self.log.cached_id(status.committed));
         Ok(prev.and_then(|prev| self.request_after(prev, probe)))
     }
 
@@ -86,15 +99,33 @@ impl MatchFinder {
     }
 }
 
-/// Returns the response to `probe` of a follower that has just acknowledged the leader's log up to
-/// `matched`. Returns `None` if the probe continues at that entry: it must then be sent.
-pub(super) fn respond(probe: &AppendRequest, matched: LogId) -> Option<AppendResponse> {
-    let last = probe.entries.last()?.log_id();
-    match probe.prev_log_id.cmp(&Some(matched)) {
-        std::cmp::Ordering::Less if last <= matched => Some(AppendResponse::Success),
-        std::cmp::Ordering::Less => Some(AppendResponse::PartialSuccess(Some(matched))),
-        std::cmp::Ordering::Equal => None,
-        std::cmp::Ordering::Greater => Some(AppendResponse::Conflict),
+/// The entry up to which a follower has just acknowledged the leader's log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct KnownMatch {
+    matched: LogId,
+    /// True once a result has told openraft of this entry.
+    is_reported: bool,
+}
+
+impl KnownMatch {
+    pub fn new(matched: LogId) -> Self {
+        Self { matched, is_reported: false }
+    }
+
+    /// Returns the result of `probe`, or `None` if it has no entries: it must then be sent.
+    pub fn respond(&mut self, probe: &AppendRequest) -> Option<AppendResult<TypeConfig>> {
+        let first = probe.entries.first()?.log_id();
+        let last = probe.entries.last()?.log_id();
+        let lacks = |log_id| Err(AppendError::Conflict { log_id, hint: None });
+        Some(match probe.prev_log_id {
+            Some(prev) if prev > self.matched => lacks(prev),
+            // This ends the bisection.
+            Some(prev) if prev == self.matched && self.is_reported => lacks(first),
+            Some(_) | None => {
+                self.is_reported = last >= self.matched;
+                Ok(Some(last.min(self.matched)))
+            }
+        })
     }
 }
 
@@ -105,11 +136,14 @@ mod tests {
 
     #[test]
     fn response_never_claims_more_than_the_follower_acknowledged() {
-        let respond = |prev, entries| respond(&append_request(prev, entries), log_id(50));
-        assert_eq!(respond(10, 40), Some(AppendResponse::Success));
-        assert_eq!(respond(10, 41), Some(AppendResponse::PartialSuccess(Some(log_id(50)))));
-        assert_eq!(respond(50, 5), None);
-        assert_eq!(respond(51, 5), Some(AppendResponse::Conflict));
+        let mut known = KnownMatch::new(log_id(50));
+        let mut respond = |prev, entries| known.respond(&append_request(prev, entries));
+        let lacks = |index| Err(AppendError::Conflict { log_id: log_id(index), hint: None });
+        assert_eq!(respond(10, 39), Some(Ok(Some(log_id(49)))));
+        assert_eq!(respond(50, 5), Some(Ok(Some(log_id(50)))));
+        assert_eq!(respond(10, 41), Some(Ok(Some(log_id(50)))));
+        assert_eq!(respond(50, 5), Some(lacks(51)));
+        assert_eq!(respond(52, 5), Some(lacks(52)));
         // A request without entries carries a commit index, which the follower must receive.
         assert_eq!(respond(10, 0), None);
     }

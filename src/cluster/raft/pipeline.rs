@@ -22,7 +22,7 @@ use stegcluster_platform::clock;
 use tokio::sync::{mpsc, watch};
 
 use super::batches::Batches;
-use super::log_match::{self, MatchFinder};
+use super::log_match::{KnownMatch, MatchFinder};
 use super::types::{AppendRequest, AppendResponse, LogId, TypeConfig};
 use crate::peer::PeerError;
 use crate::peer::frames::{compress_frame, encode_frame};
@@ -70,11 +70,24 @@ fn batch_timeout(timeout: Duration, bytes: usize) -> Duration {
 pub(super) struct Replicator {
     /// `None` once it has done its work.
     finder: Option<MatchFinder>,
-    /// The end of the follower's log, only while openraft's bisection approaches it.
-    matched: Option<LogId>,
-    /// True if the follower accepted the last batch. Otherwise a session begins with a unary RPC,
-    /// whose connection survives a rejection.
-    is_accepting: bool,
+    follower: FollowerState,
+}
+
+/// What the latest result says about the follower.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum FollowerState {
+    /// It may reject the next batch. So a session begins with a unary RPC, whose connection survives
+    /// a rejection.
+    Unknown,
+    /// Its log matches up to this entry, which openraft's bisection approaches.
+    Matched(KnownMatch),
+    Accepting,
+}
+
+impl FollowerState {
+    fn after(result: &AppendResult) -> Self {
+        if matches!(result, Ok(Ok(_))) { Self::Accepting } else { Self::Unknown }
+    }
 }
 
 /// The state of a session between two results.
@@ -90,7 +103,7 @@ type Step = (AppendResult, Option<Session>);
 
 impl Replicator {
     pub fn new(finder: Option<MatchFinder>) -> Self {
-        Self { finder, matched: None, is_accepting: false }
+        Self { finder, follower: FollowerState::Unknown }
     }
 
     /// Sends `requests`, and yields the result of each batch in order. The stream ends after the
@@ -104,26 +117,28 @@ impl Replicator {
         let start = (self, link, Some(Session::New(requests)));
         Box::pin(stream::unfold(start, move |(this, link, session)| async move {
             let (result, session) = match session? {
-                Session::New(requests) => this.begin(&link, requests, timeout).await?,
+                Session::New(requests) => {
+                    let mut requests = requests.peekable();
+                    let first = requests.next().await?;
+                    #[allow(clippy::disallowed_methods, reason = "`peek` is cancel-safe")]
+                    if matches!(Pin::new(&mut requests).peek().now_or_never(), Some(None)) {
+                        let result = this.probe(&link, first, timeout).await;
+                        return Some((result, (this, link, None)));
+                    }
+                    let backlog =
+                        Backlog { batches: Batches::new(first), requests: Box::pin(requests) };
+                    this.begin(&link, backlog, timeout).await?
+                }
                 Session::Waiting(backlog) => Pipeline::open(&link, backlog, timeout).await?,
                 Session::Pipelined(pipeline) => pipeline.next().await?,
             };
-            this.is_accepting = matches!(result, Ok(Ok(_)));
+            this.follower = FollowerState::after(&result);
             Some((result, (this, link, session)))
         }))
     }
 
-    async fn begin(&mut self, link: &Link, requests: Requests, timeout: Duration) -> Option<Step> {
-        let matched = self.matched.take();
-        let mut requests = requests.peekable();
-        let first = requests.next().await?;
-        #[allow(clippy::disallowed_methods, reason = "`peek` is cancel-safe")]
-        let is_probe = matches!(Pin::new(&mut requests).peek().now_or_never(), Some(None));
-        if is_probe {
-            return Some((self.probe(link, first, matched, timeout).await, None));
-        }
-        let mut backlog = Backlog { batches: Batches::new(first), requests: Box::pin(requests) };
-        if self.is_accepting {
+    async fn begin(&self, link: &Link, mut backlog: Backlog, timeout: Duration) -> Option<Step> {
+        if self.follower != FollowerState::Unknown {
             return Pipeline::open(link, backlog, timeout).await;
         }
         Some(match send_batch(link, &mut backlog.batches, PROBE_BYTES_MAX, timeout).await? {
@@ -132,47 +147,54 @@ impl Replicator {
         })
     }
 
-    /// Sends the first batch of a probe, unless `matched` already tells its result.
+    /// Sends the first batch of a probe, unless its result is known.
     async fn probe(
         &mut self,
         link: &Link,
         probe: AppendRequest,
-        mut matched: Option<LogId>,
         timeout: Duration,
     ) -> AppendResult {
-        let range = EntryRange::new(&probe);
         if let Some(finder) = &self.finder
             && !probe.entries.is_empty()
         {
             // Keep the finder after an error. A node that has just started rejects entries briefly.
-            matched = find_match(finder, link, &probe, timeout).await.map_err(rpc_error)?;
+            let matched = find_match(finder, link, &probe, timeout).await.map_err(rpc_error)?;
+            self.follower =
+                matched.map(KnownMatch::new).map_or(FollowerState::Unknown, FollowerState::Matched);
             self.finder = None;
         }
-        if let Some(response) = matched.and_then(|matched| log_match::respond(&probe, matched)) {
-            self.matched = matched;
-            return range.to_result(response);
+        if let FollowerState::Matched(known) = &mut self.follower
+            && let Some(result) = known.respond(&probe)
+        {
+            return Ok(result);
         }
-        let bytes_max = if matched.is_some() { BYTES_INITIAL } else { PROBE_BYTES_MAX };
-        let result = send_batch(link, &mut Batches::new(probe), bytes_max, timeout).await;
-        let (sent, response) = result.expect("a request has a first batch").map_err(rpc_error)?;
-        sent.to_result(response)
+        let sent = send_batch(link, &mut Batches::new(probe), PROBE_BYTES_MAX, timeout).await;
+        let result = match sent.expect("a request has a first batch") {
+            Ok((sent, response)) => sent.to_result(response),
+            Err(error) => Err(rpc_error(error)),
+        };
+        self.follower = FollowerState::after(&result);
+        result
     }
 }
 
-/// Sends the entries that the follower lacks, if `finder` knows them. Returns up to where the
-/// follower's log then matches.
+/// Returns up to where the follower's log matches. Unless its vote has shown that, this first sends
+/// the entries that it lacks.
 async fn find_match(
     finder: &MatchFinder,
     link: &Link,
     probe: &AppendRequest,
     timeout: Duration,
 ) -> Result<Option<LogId>, PeerError> {
+    if let Some(matched) = finder.take_vote(probe) {
+        return Ok(Some(matched));
+    }
     let Some(request) = finder.first_request(link, probe, timeout).await? else { return Ok(None) };
     let mut batches = Batches::new(request);
     let mut matched = None;
     // openraft's own probes would send only eight entries per round trip.
     while let Some(batch) = batches.next_batch(BYTES_INITIAL) {
-        // A new leader commits nothing until these requests have succeeded.
+        // A new leader may need this follower for its first commit.
         let response: AppendResponse =
             link.call_hedged(APPEND, &batch, batch_timeout(timeout, BYTES_INITIAL)).await?;
         if response != AppendResponse::Success {
@@ -270,13 +292,9 @@ impl Pipeline {
     async fn open(link: &Link, mut backlog: Backlog, timeout: Duration) -> Option<Step> {
         let mut window = SendWindow::default();
         let (first, frame) = backlog.next_frame(window.message_bytes_max()).await?;
-        let started = clock::now();
-        window.on_sent(frame.len(), started);
-        let (sender, receiver) = match link.open_stream(APPEND_ALL, frame, timeout).await {
-            Ok(halves) => halves,
-            Err(error) => return Some((Err(rpc_error(error)), None)),
-        };
-        let opening = started.elapsed();
+        window.on_sent(frame.len(), clock::now());
+        let (sender, opening) = link.open_stream(APPEND_ALL, frame, timeout);
+        let rto = link.rto();
         let window = watch::Sender::new(window);
         // Subtract one: `Self::next` takes a request out of the channel before its response
         // arrives, and that request is still in flight.
@@ -288,10 +306,13 @@ impl Pipeline {
                 biased;
                 // The pipeline was dropped. Leave the remaining requests for its replacement.
                 () = sent.closed() => {}
-                _ = send_all(sender, backlog, &own_window, &sent, opening) => {}
+                _ = send_all(sender, backlog, &own_window, &sent, rto) => {}
             }
         });
-        Box::new(Self { receiver, in_flight, window, timeout }).next().await
+        match opening.await {
+            Ok(receiver) => Box::new(Self { receiver, in_flight, window, timeout }).next().await,
+            Err(error) => Some((Err(rpc_error(error)), None)),
+        }
     }
 
     async fn next(mut self: Box<Self>) -> Option<Step> {
@@ -328,13 +349,13 @@ impl Pipeline {
 
 /// Sends the backlog within the window, with at most [`IN_FLIGHT_MAX`] requests in flight. Returns
 /// `None` when the session is over. [`Pipeline::next`] detects a failure by the missing response.
-/// `opening` is how long it took to open the stream.
+/// Until the first response, `rto` stands for the link's delay.
 async fn send_all(
     sender: StreamSender,
     mut backlog: Backlog,
     window: &watch::Sender<SendWindow>,
     sent: &mpsc::Sender<EntryRange>,
-    opening: Duration,
+    rto: Duration,
 ) -> Option<()> {
     let mut changes = window.subscribe();
     // That of the last frame predicts how many entries fit into the next.
@@ -346,7 +367,7 @@ async fn send_all(
         let json_bytes_max = (bytes_max * compression_ratio).min(MESSAGE_BYTES_MAX);
         let (range, json) = backlog.next_frame(json_bytes_max).await?;
         let json_bytes = json.len();
-        let delay = window.borrow().last_delay().unwrap_or(opening);
+        let delay = window.borrow().last_delay().unwrap_or(rto);
         let compresses = delay >= COMPRESSION_DELAY_MIN;
         let frame = if compresses { compress_frame(json) } else { json };
         compression_ratio = (json_bytes / frame.len()).clamp(1, COMPRESSION_RATIO_MAX);

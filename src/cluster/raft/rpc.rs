@@ -20,7 +20,7 @@ use stegcluster_platform::observe::history::OpenMessage;
 use stegcluster_platform::sim::hooks;
 #[cfg(feature = "simulation")]
 use stegcluster_platform::sim::mutation::{self, Bug};
-use tokio::sync::Semaphore;
+use tokio::sync::mpsc;
 
 use super::Consensus;
 use super::leader_transfer::VOTER_STATUS;
@@ -71,8 +71,7 @@ pub fn mount(
     route(routes, APPEND, cell, move |consensus, envelope, rpc: AppendRequest| async move {
         check_append(&consensus, &envelope.from, &rpc)?;
         last_contact.record(leader_of(&rpc.vote), term_of(&rpc.vote));
-        let message = has_first_entry(&rpc)
-            .then(|| receive(&consensus, MessageKind::FirstEntry, &envelope, &rpc.vote));
+        let message = receive_first_entry(&consensus, &envelope, &rpc);
         let result = consensus.raft.append_entries(rpc).await;
         let response = result.map(AppendResponse::from).map_err(Rejection::unavailable)?;
         if let (Some(message), AppendResponse::Success) = (message, &response) {
@@ -113,11 +112,19 @@ pub fn mount(
     });
 }
 
-/// Returns true if `rpc` has the first entry of its leader's term.
-fn has_first_entry(rpc: &AppendRequest) -> bool {
+/// Notes `rpc` in the history if it has the first entry of its leader's term.
+fn receive_first_entry(
+    consensus: &Consensus,
+    envelope: &Envelope,
+    rpc: &AppendRequest,
+) -> Option<OpenMessage> {
     let term = term_of(&rpc.vote).0;
     let last = rpc.entries.last().map(RaftEntry::log_id);
-    position(rpc.prev_log_id.as_ref()).term < term && position(last.as_ref()).term == term
+    if position(rpc.prev_log_id.as_ref()).term < term && position(last.as_ref()).term == term {
+        Some(receive(consensus, MessageKind::FirstEntry, envelope, &rpc.vote))
+    } else {
+        None
+    }
 }
 
 /// Notes in the history that a request with this `vote` has arrived.
@@ -273,11 +280,11 @@ fn handle_append_stream(
     body: RequestBody,
 ) -> PeerResponse {
     let ended = consensus.rt().token().child_token();
-    let permits = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
+    let (received, mut in_flight) = mpsc::channel(IN_FLIGHT_MAX);
     let from = envelope.from.clone();
     let requests = AppendStream {
         frames: FrameReader::new(body.incoming).within(body.share),
-        permits: Arc::clone(&permits),
+        received,
         consensus: consensus.clone(),
         envelope,
         contact,
@@ -300,7 +307,9 @@ fn handle_append_stream(
     let guard = ended.drop_guard();
     streamed(responses.then(move |result| {
         let _guard = &guard;
-        permits.add_permits(1);
+        if let (Ok(Some(first_entry)), Ok(Ok(_))) = (in_flight.try_recv(), &result) {
+            first_entry.finish(true);
+        }
         let faults = faults.clone();
         let from = from.clone();
         async move {
@@ -314,8 +323,8 @@ fn handle_append_stream(
 /// An incoming stream of `AppendEntries` requests.
 struct AppendStream {
     frames: FrameReader<Incoming>,
-    /// Limits the requests in flight: a request takes a permit, and its response releases it.
-    permits: Arc<Semaphore>,
+    /// Limits the requests in flight: each has an item here until its response.
+    received: mpsc::Sender<Option<OpenMessage>>,
     consensus: Consensus,
     envelope: Envelope,
     contact: LastContact,
@@ -325,10 +334,7 @@ struct AppendStream {
 impl AppendStream {
     /// Returns the next request, or `None` at the end of the stream.
     async fn next(&mut self) -> Result<Option<AppendRequest>, Rejection> {
-        // The semaphore is never closed, so this cannot fail.
-        if let Ok(permit) = self.permits.acquire().await {
-            permit.forget();
-        }
+        let Ok(slot) = self.received.reserve().await else { return Ok(None) };
         let frame = self.frames.next().await.map_err(Rejection::bad_request)?;
         let Some(json) = frame else {
             return Ok(None);
@@ -338,6 +344,7 @@ impl AppendStream {
             .map_err(|error| Rejection::bad_request(format!("message: {error}")))?;
         check_append(&self.consensus, &self.envelope.from, &request)?;
         self.contact.record(leader_of(&request.vote), term_of(&request.vote));
+        slot.send(receive_first_entry(&self.consensus, &self.envelope, &request));
         Ok(Some(request))
     }
 }

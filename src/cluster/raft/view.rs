@@ -135,6 +135,11 @@ fn build_view(
     lease: Duration,
 ) -> LeaderView {
     let leader = metrics.current_leader.map(RaftId);
+    // This is the vote on the disk, which may be behind the term and the leader.
+    let vote = metrics.vote;
+    let is_electing =
+        leader.is_none() && !vote.committed && vote.leader_id.term == metrics.current_term;
+    let candidate = if is_electing { Some(RaftId(vote.leader_id.voted_for)) } else { None };
     let has_leader = match metrics.state {
         ServerState::Leader => quorum_acked_at(metrics).is_some_and(|at| at.elapsed() < lease),
         _ => leader.is_some(),
@@ -143,6 +148,7 @@ fn build_view(
     LeaderView {
         me: Some(me),
         leader,
+        candidate,
         term: Term(metrics.current_term),
         has_leader,
         last_log,

@@ -49,11 +49,11 @@ const RECORDS_MAX: usize = 256;
 /// Records queued for this long bypass the in-flight limit, because earlier batches may be stuck.
 const QUEUE_WAIT_MAX: Duration = Duration::from_millis(20);
 
-/// How long to wait before a retry. A new leader accepts records after about a round trip.
+/// How long to wait before a retry. A new leader accepts records almost at once.
 const RETRY_INTERVAL: Duration = Duration::from_millis(1);
 /// The status with which a leader without a quorum rejects other nodes' requests.
 pub(super) const NO_QUORUM: StatusCode = StatusCode::GATEWAY_TIMEOUT;
-/// How long a new leader retries a batch while it waits for its first quorum acknowledgement.
+/// How long a candidate or a new leader keeps a batch that it cannot propose yet.
 const NEW_LEADER_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Why one attempt failed.
@@ -151,7 +151,8 @@ impl CommitLatency {
     /// Returns how many batches may be in flight.
     fn in_flight_max(&self) -> usize {
         if self.0.len() < LATENCY_SAMPLES {
-            return 1;
+            // The writes that waited for this new leader must not wait for each other too.
+            return LOCAL_IN_FLIGHT_MAX;
         }
         let min = self.0.iter().min();
         let in_flight = min.map_or(1, |min| min.as_nanos() / LATENCY_PER_BATCH.as_nanos());
@@ -330,11 +331,13 @@ impl Batcher {
 
 /// Commits a batch on the local leader.
 ///
-/// A newly elected leader rejects records for about a round trip, until a quorum has acknowledged
-/// it. This function retries meanwhile, which is quicker than a retry from another node.
+/// A node rejects records until it has won its election, and a quorum has acknowledged it. This
+/// function waits meanwhile, which is quicker than a retry from another node.
 async fn propose(consensus: &Consensus, mut batch: Vec<PendingPut>) {
     let deadline = clock::now() + NEW_LEADER_TIMEOUT;
     let mut views = consensus.views();
+    // After a timeout, the proposal fails.
+    let _ = tokio::time::timeout_at(deadline, views.wait_for(|view| !view.is_candidate())).await;
     loop {
         let is_leader = views.borrow_and_update().is_leader();
         let put = |pending: &PendingPut| Command::Put { record: pending.record.clone() };
@@ -504,8 +507,7 @@ mod tests {
             latency.in_flight_max()
         };
         let long = [20; LATENCY_SAMPLES];
-        assert_eq!(in_flight(&[]), 1);
-        assert_eq!(in_flight(&long[1..]), 1);
+        assert_eq!(in_flight(&[]), LOCAL_IN_FLIGHT_MAX);
         assert_eq!(in_flight(&long), LOCAL_IN_FLIGHT_MAX);
         assert_eq!(in_flight(&[9; LATENCY_SAMPLES]), 2);
         // A single fast commit in the window lowers the limit.

@@ -27,7 +27,7 @@ use crate::ledger::{Command, Outcome};
 use crate::peer::link::{Lane, LinkPool};
 use crate::peer::routes::{Access, Rejection, Routes};
 use crate::raft::{Consensus, ConsensusCell};
-use stegcluster_api::ident::{NodeName, RecordId, Term};
+use stegcluster_api::ident::{NodeName, RaftId, RecordId};
 use stegcluster_api::limits::{READ_TIMEOUT, SUBMIT_TIMEOUT};
 use stegcluster_api::record::Record;
 
@@ -37,8 +37,8 @@ const END_TEST_RUN: &str = "/service/end-test-run";
 const READ_INDEX: &str = "/service/read-index";
 const PROPOSE: &str = "/service/propose";
 
-/// The initial backoff, which doubles up to `BACKOFF_MAX`. It is short because a new leader accepts
-/// entries one round trip after its election.
+/// The initial backoff, which doubles up to `BACKOFF_MAX`. It is short, because an election on a
+/// fast link takes only milliseconds.
 const BACKOFF_MIN: Duration = Duration::from_millis(1);
 const BACKOFF_MAX: Duration = Duration::from_millis(16);
 
@@ -151,10 +151,10 @@ impl Submitter {
         matches!(tokio::time::timeout(timeout, leader.read_index(timeout)).await, Ok(Ok(_)))
     }
 
-    /// Returns the leader of `view`. `None` if there is none, or if Raft has not started here.
+    /// Returns the [`likely_leader`]. `None` if there is none, or if Raft has not started here.
     fn leader(&self, view: &LeaderView) -> Option<LeaderHandle> {
         let consensus = self.cell.get()?;
-        let member = view.leader_member()?;
+        let member = view.member(likely_leader(view)?)?;
         Some(match view.is_leader() {
             true => LeaderHandle::Local(consensus.clone()),
             false => {
@@ -174,7 +174,7 @@ impl Submitter {
     async fn retry<T, F>(
         &self,
         timeout: Duration,
-        needs_disk: bool,
+        is_read: bool,
         attempt: impl Fn(LeaderHandle) -> F,
     ) -> Result<T, SubmitError>
     where
@@ -185,20 +185,23 @@ impl Submitter {
         let mut backoff = BACKOFF_MIN;
         loop {
             let view = Arc::clone(&views.borrow_and_update());
-            if let Some(leader) = self.leader(&view) {
-                let unhealthy = wait_until_unhealthy(&self.health, view.is_leader(), needs_disk);
+            // A candidate rejects a read, which would only take the connection of the writes.
+            let may_send = view.leader.is_some() || !is_read;
+            if may_send && let Some(leader) = self.leader(&view) {
+                let unhealthy = wait_until_unhealthy(&self.health, view.is_leader(), is_read);
                 tokio::select! {
                     biased;
                     condition = unhealthy => return Err(SubmitError::Unhealthy { condition }),
                     result = attempt(leader) => match result {
                         Ok(value) => return Ok(value),
                         Err(AttemptError::Stopped) => return Err(SubmitError::Stopped),
-                        Err(AttemptError::NoQuorum) => {
+                        Err(AttemptError::NoQuorum) if view.leader.is_some() => {
                             return Err(self.no_quorum(timeout - (deadline - clock::now())));
                         }
-                        Err(AttemptError::Retry) => {}
+                        // If a candidate fails, another one may win.
+                        Err(AttemptError::Retry | AttemptError::NoQuorum) => {}
                     },
-                    _ = wait_for_new_leader(&mut views, view.term) => continue,
+                    _ = wait_for_new_leader(&mut views, &view) => continue,
                     () = tokio::time::sleep_until(deadline) => return Err(self.no_quorum(timeout)),
                 }
             }
@@ -290,9 +293,19 @@ impl LeaderHandle {
     }
 }
 
-/// Waits for a leader in a term other than `term`.
-async fn wait_for_new_leader(views: &mut watch::Receiver<Arc<LeaderView>>, term: Term) {
-    if views.wait_for(|view| view.term != term && view.leader.is_some()).await.is_err() {
+/// Returns the leader, or else the other node that has this node's vote. Records for that candidate
+/// travel with the vote, and so arrive when it wins.
+fn likely_leader(view: &LeaderView) -> Option<RaftId> {
+    if view.is_candidate() { None } else { view.leader.or(view.candidate) }
+}
+
+/// Waits until there is a [`likely_leader`], and it or its term differs from that of `old`.
+async fn wait_for_new_leader(views: &mut watch::Receiver<Arc<LeaderView>>, old: &LeaderView) {
+    let is_new = |view: &Arc<LeaderView>| {
+        let leader = likely_leader(view);
+        leader.is_some() && (leader != likely_leader(old) || view.term != old.term)
+    };
+    if views.wait_for(is_new).await.is_err() {
         std::future::pending().await
     }
 }

@@ -105,21 +105,41 @@ fn cluster_forms_on_a_slow_link() {
     }
 }
 
+/// Four round trips pass until the first commit: see "Election" in docs/ARCHITECTURE.md. The response
+/// to a follower's write takes half of one more.
 #[test]
-fn crashed_leader_with_a_long_log_is_replaced_within_six_round_trips() {
-    const ONE_WAY_MS: u64 = 150;
-    with_seeds(SEEDS, 3, |cluster, leader| async move {
-        fill(&cluster, leader, 5000).await;
-        sim::advance(Duration::from_secs(1)).await;
-        quality(&cluster, link(ONE_WAY_MS, 0, 0));
-        write_for(&cluster, ADAPTATION * 2).await;
-        let leader = cluster.leader().unwrap();
-        Fault::Kill(leader).begin(&cluster).await;
-        let ms = failover_ms(&cluster, leader).await;
-        ensure(&cluster, ms <= (12 * ONE_WAY_MS) as f64, || {
-            format!("writes resumed after {ms} ms")
+fn waiting_writes_commit_four_round_trips_after_a_crash() {
+    const ROUND_TRIP_MS: u64 = 300;
+    /// The time for fsyncs and timers, in round trips.
+    const SLACK: f64 = 0.2;
+    for (nodes, records, missed) in [(3, 1, 0), (3, 5000, 5), (5, 1, 5), (5, 5000, 0)] {
+        with_seeds(SEEDS, nodes, move |cluster, leader| async move {
+            fill(&cluster, leader, records).await;
+            sim::advance(Duration::from_secs(1)).await;
+            quality(&cluster, link(ROUND_TRIP_MS / 2, 0, 0));
+            write_for(&cluster, ADAPTATION * 3).await;
+            sim::advance(Duration::from_secs(2)).await;
+            let old = cluster.leader().unwrap();
+            // The next leader needs a voter that lacks some entries.
+            for behind in (1..=nodes / 2).map(|offset| (old + offset) % nodes) {
+                sim::net::drop_large(cluster.hosts[old].ip, cluster.hosts[behind].ip, true);
+            }
+            if missed > 0 {
+                fill(&cluster, old, missed).await;
+            }
+            Fault::Kill(old).begin(&cluster).await;
+            let put = |host: usize| put_ms(Arc::clone(&cluster), Arc::clone(&cluster.hosts[host]));
+            let survivors = (0..nodes).filter(|host| *host != old);
+            let puts: Vec<_> = survivors.map(|host| (host, spawn(put(host)))).collect();
+            for (host, put) in puts {
+                let round_trips = put.await.unwrap().unwrap() / ROUND_TRIP_MS as f64;
+                let expected = if cluster.leader() == Some(host) { 4.0 } else { 4.5 };
+                ensure(&cluster, round_trips <= expected + SLACK, || {
+                    format!("{nodes} nodes: a write took {round_trips} round trips, not {expected}")
+                });
+            }
         });
-    });
+    }
 }
 
 #[test]

@@ -53,7 +53,7 @@ struct Leadership {
 #[utoipa::path(
     method(get, head), path = "/api/v1/status", tag = "Cluster",
     responses(
-        (status = 200, description = "At most two seconds old. If the Raft runtime is stuck, the status says only that.", body = ClusterStatus),
+        (status = 200, description = "At most two seconds old; the rows of an idle cluster's other nodes about three. If the Raft runtime is stuck, the status says only that.", body = ClusterStatus),
     ),
 )]
 pub async fn status(service: Service) -> HttpResult {

@@ -1,5 +1,5 @@
 //! This node's view of the cluster status. It polls its peers several times a second while the
-//! status is being read, and once a second otherwise. Begin with [`StatusPublisher::publish`].
+//! status is being read, and rarely otherwise. Begin with [`StatusPublisher::publish`].
 
 mod report;
 
@@ -43,7 +43,9 @@ const READER_WINDOW: Duration = Duration::from_secs(3);
 /// The fast poll interval: used while the status is being read, a peer is unresponsive, or there is
 /// no leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-const POLL_INTERVAL_IDLE: Duration = Duration::from_secs(1);
+/// The poll interval while the log grows, but nobody reads the status.
+const POLL_INTERVAL_WRITING: Duration = Duration::from_secs(1);
+const POLL_INTERVAL_IDLE: Duration = Duration::from_secs(3);
 const POLL_TIMEOUT: Duration = Duration::from_millis(300);
 /// A peer that does not respond for this long is shown as unhealthy.
 const UNHEALTHY_AFTER: Duration = Duration::from_millis(500);
@@ -51,7 +53,7 @@ const UNHEALTHY_AFTER: Duration = Duration::from_millis(500);
 /// never come back.
 const FAST_POLL_WINDOW: Duration = Duration::from_secs(2);
 /// A process that has published no status for this long was frozen, or asleep.
-const STALL_MIN: Duration = POLL_INTERVAL_IDLE.saturating_add(UNHEALTHY_AFTER);
+const STALL_MIN: Duration = Duration::from_millis(1500);
 /// Sampling interval for CPU and memory use while the status is being read.
 const USAGE_INTERVAL: Duration = Duration::from_secs(1);
 const USAGE_INTERVAL_IDLE: Duration = Duration::from_secs(5);
@@ -215,14 +217,15 @@ impl StatusPublisher {
         }
     }
 
-    /// Polls all peers concurrently at regular intervals. Also polls immediately when the leader
-    /// changes or a reader appears.
+    /// Polls all peers concurrently at regular intervals. Also polls immediately when a reader
+    /// appears, or when the leader or its report changes.
     async fn poll_peers(&self, responded: &watch::Sender<()>) {
         let mut activations = self.readers.subscribe();
         let mut polled_at = clock::now();
         let mut due_at = polled_at;
         let mut views = self.replica.views.subscribe();
-        let mut tenure = None;
+        let mut interval_max = POLL_INTERVAL_IDLE;
+        let mut polled_for = None;
         let mut requests = FuturesUnordered::new();
         let mut in_flight = BTreeSet::new();
         loop {
@@ -234,12 +237,18 @@ impl StatusPublisher {
                         return;
                     }
                     let view = views.borrow_and_update();
-                    tenure.replace((view.leader, view.term)) != tenure
+                    interval_max = POLL_INTERVAL_WRITING;
+                    due_at = due_at.min(polled_at + interval_max);
+                    // During an election, a poll would take the connection of the waiting writes.
+                    if view.candidate.is_some() {
+                        continue;
+                    }
+                    polled_for.replace((view.leader, view.term, view.replication.clone())) != polled_for
                 }
                 Some(name) = requests.next() => {
                     in_flight.remove(&name);
                     responded.send_replace(());
-                    due_at = polled_at + self.poll_interval();
+                    due_at = polled_at + self.poll_interval().min(interval_max);
                     false
                 }
             };
@@ -252,6 +261,7 @@ impl StatusPublisher {
                         requests.push(self.poll_peer(name, addr));
                     }
                 }
+                interval_max = POLL_INTERVAL_IDLE;
                 polled_at = clock::now();
                 due_at = polled_at + self.poll_interval();
             }

@@ -157,7 +157,7 @@ bench-marks: $(STEGCLUSTER) ## Mark, leak, attack and trace photos (PHOTOS=DIR [
 FAILOVER_DRILL = $(STEGCLUSTER) failover-drill --local 3 --iterations 15 --verbose
 ETCD_FAILOVER := benches/system/etcd-failover.py --iterations 15
 
-bench-failover: $(STEGCLUSTER) ## Compare the failover with that of etcd, as in the README; needs etcd
+bench-failover: $(STEGCLUSTER) ## Compare the failover with that of etcd, on loopback; needs etcd
 	$(FAILOVER_DRILL) --load 0
 	$(FAILOVER_DRILL) --load 20
 	$(FAILOVER_DRILL) --load 0 --faults freeze
@@ -173,9 +173,10 @@ bench-limits: $(STEGCLUSTER) ## Check the upper time limits that need real nodes
 	cd tests/e2e/browser && npm ci --no-audit --no-fund --ignore-scripts --loglevel=error
 	STEGCLUSTER="$$(realpath "$(STEGCLUSTER)")" node tests/e2e/browser/dashboard.bench.mjs
 
-# LINKS takes more options, such as LINKS='--links 112ms --minutes 1'. Needs etcd and iproute2.
-bench-links: $(STEGCLUSTER) ## Compare 3 nodes with etcd on five links, from loopback to 1 Mbit/s (9 minutes)
-	benches/system/links.py $(STEGCLUSTER) --json $(TARGET_DIR)/links.json $(LINKS)
+# LINKS takes more options, such as LINKS='--links 112ms --phases steady'. Needs etcd and iproute2.
+bench-links: $(STEGCLUSTER) ## Compare 3 nodes with etcd on a simulated hotspot, as in the README
+	benches/system/links.py $(STEGCLUSTER) --links loopback,hotspot --etcd default,tuned --phases idle,crash,freeze \
+	  --faults 7 --json $(TARGET_DIR)/links.json $(LINKS)
 
 outside-test: $(STEGCLUSTER) ## Test 3 nodes with ordinary clients; PHOTOS=DIR for own covers
 	@./packaging/setup.sh python third-party

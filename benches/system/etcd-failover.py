@@ -78,6 +78,9 @@ class Connections:
             if not (reader.at_eof() or writer.is_closing()):
                 return reader, writer
             writer.close()
+        return await self._open()
+
+    async def _open(self):
         return await asyncio.open_connection(self.host, self.port)
 
     @staticmethod

@@ -1,41 +1,41 @@
 #!/usr/bin/env python3
-"""Compares stegcluster with etcd on slow links. Both have three nodes and default settings.
+"""Compares stegcluster with etcd on simulated links, such as a phone's hotspot. Each cluster has three nodes.
 
-Each system gets a cluster for each link, in its own network namespaces. All clusters run at the same time, and take
-turns for work that needs much CPU. Clients reach the nodes without delay, and never retry. Each writes through one
-node, and pauses for 0.2 s between writes. An election is counted as a new term. The phases:
+One cluster runs at a time, each node on a host of its own. The clients run on the third host, so they reach the other
+two nodes over the link. They never retry. Each writes through one node, and pauses for 0.2 s between writes. An
+election is counted as a new term. The phases:
 
   switch    The link is fast, and suddenly becomes slow.
+  idle      Nobody sends a request. Measures the traffic.
   steady    The link stays slow.
-  crash     The leader is killed several times. Measures the time until a quorum acknowledges a write.
+  crash     The leader is killed several times. Measures the time until a client has a write acknowledged.
+  freeze    The same, but the leader is frozen.
   catch-up  A follower misses 4,000 commits, which are made on a fast link. It starts again on the slow link.
             Measures the time until it has applied all that the leader had applied at that start.
   recover   The link suddenly becomes fast.
-  failover  A minute after that, the leader is frozen and then killed, several times. Only on request.
 
 Prints a Markdown table. Exits with 1 if stegcluster misses a goal:
 
   - A sudden change of the link causes at most one election, and a steady link none.
   - Every write reaches a quorum.
-  - It replaces a crashed leader sooner than etcd, and its follower catches up at least as fast.
-  - In the phase `failover`, it takes at most a tenth longer than the binary of --baseline.
+  - With `--etcd default`: it replaces a crashed leader sooner than etcd, and its follower catches up at least as fast.
 
 Needs Linux, util-linux, iproute2, access to /dev/net/tun, and etcd (Debian: etcd-server).
 
-    benches/system/links.py BINARY                     # about nine minutes
-    benches/system/links.py BINARY --links 112ms --phases switch --no-etcd
-    benches/system/links.py BINARY --links loopback,300ms --phases switch,failover --no-etcd --baseline OLD
+    benches/system/links.py BINARY --links hotspot --etcd default,tuned
+    benches/system/links.py BINARY --links hotspot,no-marks --phases crash --bench --baseline OLD
 """
 
 import argparse
 import asyncio
 import collections
 import contextlib
+import dataclasses
 import functools
 import importlib
+import itertools
 import json
 import math
-import multiprocessing
 import os
 import pathlib
 import random
@@ -43,6 +43,7 @@ import re
 import shutil
 import signal
 import statistics
+import subprocess
 import sys
 import tempfile
 import time
@@ -53,35 +54,35 @@ from throughput import machine
 
 failover = importlib.import_module("etcd-failover")
 
+HOTSPOT = Link("hotspot", delay_ms=5, jitter_ms=2, rate_kbit_s=30_000)
 LINKS = {
     "loopback": Link("loopback"),
-    "50ms": Link("50 ms", delay_ms=25),
+    "hotspot": HOTSPOT,
+    "no-marks": dataclasses.replace(HOTSPOT, title="hotspot that ignores marks", honours_marks=False),
+    "lossy": dataclasses.replace(HOTSPOT, title="hotspot, jitter, 1 % loss", jitter_ms=10, loss_percent=1),
     "112ms": Link("112 ms, jitter, 1 % loss", delay_ms=26, jitter_ms=30, loss_percent=1),
     "300ms": Link("300 ms, 2 % loss", delay_ms=150, loss_percent=2),
-    "1mbit": Link("1 Mbit/s", rate_kbit_s=1000),
+    "1mbit": Link("1 Mbit/s", rate_kbit_s=1000, queue_packets=32),
 }
-DEFAULT_PHASES = ["switch", "steady", "crash", "catch-up", "recover"]
-PHASES = [*DEFAULT_PHASES, "failover"]
+PHASES = ["switch", "idle", "steady", "crash", "freeze", "catch-up", "recover"]
+ETCD_FLAGS = {"default": [], "tuned": ["--heartbeat-interval=10", "--election-timeout=50"]}
 NODES = 3
 WRITE_PAUSE_S = 0.2
 # Writes run for this long before the link changes, and before a follower returns.
 LEAD_IN_S = 3
 READY_TIMEOUT_S = 20
-# The probe's usual 400 writes a second would fill a slow link.
+# The probe's usual 400 writes a second would fill a link that is slower than a hotspot.
 SLOW_PROBE_EVERY_S = 0.05
-# The phase `crash` begins no further fault after this time for each requested one.
-CRASH_BUDGET_S = 8
 MISSED_COMMITS = 4000
 FILL_CLIENTS = 20
-# The time between the returns of two clusters' followers. On a fast link, catching up needs a whole core.
-RETURN_STAGGER_S = 1.2
+# A multiple of the periods of all messages.
+IDLE_S = 30
 RECOVER_S = 15
-# The time from the recovery of the link to the phase `failover`.
-REST_S = 60
-BASELINE_RATIO_MAX = 1.1
 REQUEST_ERRORS = (OSError, EOFError, ValueError, asyncio.TimeoutError)
 
 RaftState = collections.namedtuple("RaftState", "term is_leader")
+# `kind` is a subclass of `Member`.
+System = collections.namedtuple("System", "kind binary flags")
 
 
 class PhaseError(Exception):
@@ -97,17 +98,30 @@ async def read_metrics(connections, *names):
     return [int(float(match[1])) for match in found]
 
 
+class ClientConnections(failover.Connections):
+    """Connections that come from `client_host`."""
+
+    def __init__(self, port, address, client_host):
+        super().__init__(port, address)
+        self.client_host = client_host
+
+    async def _open(self):
+        with contextlib.ExitStack() as on_error:
+            sock = on_error.enter_context(self.client_host.socket())
+            sock.setblocking(False)
+            await asyncio.get_running_loop().sock_connect(sock, (self.host, self.port))
+            on_error.pop_all()
+        return await asyncio.open_connection(sock=sock)
+
+
 class Member(Node):
-    """A node of either system, on a host of its own."""
+    """A node of either system, on a host of its own. Writes use the link, and observations bypass it."""
 
-    def __init__(self, name, directory, host, http_port):
-        super().__init__(name, directory, http_port, raft_port=None)
+    def __init__(self, name, directory, host, client_host):
+        super().__init__(name, directory, self.PORT, raft_port=None)
         self.host = host
-        self.connections = failover.Connections(http_port, host.address)
-
-    async def write_to_quorum(self):
-        if await self.write() != "quorum":
-            raise OSError("the write reached only one disk")
+        self.connections = failover.Connections(self.PORT, host.address)
+        self.client = ClientConnections(self.PORT, host.address, client_host)
 
 
 class StegclusterMember(Member):
@@ -122,7 +136,7 @@ class StegclusterMember(Member):
     async def write(self):
         """Returns the write's durability."""
         # A client on another host may commit only test records.
-        response = await self.connections.request("POST", "/api/commit", header_lines=["X-Test-Run: links"])
+        response = await self.client.request("POST", "/api/commit", header_lines=["X-Test-Run: links"])
         return json.loads(response)["durability"]
 
     async def raft_state(self):
@@ -142,8 +156,8 @@ class EtcdMember(Member):
     KEY_BYTES = 36
     VALUE_BYTES = 300
 
-    def __init__(self, name, directory, host, http_port):
-        super().__init__(name, directory, host, http_port)
+    def __init__(self, name, directory, host, client_host):
+        super().__init__(name, directory, host, client_host)
         self.metrics = failover.Connections(self.METRICS_PORT, host.address)
 
     def command(self, binary, members):
@@ -152,7 +166,7 @@ class EtcdMember(Member):
         return [*command, f"--listen-metrics-urls=http://{self.host.address}:{self.METRICS_PORT}"]
 
     async def write(self):
-        await failover.put(self.connections, self.KEY_BYTES, self.VALUE_BYTES)
+        await failover.put(self.client, self.KEY_BYTES, self.VALUE_BYTES)
         return "quorum"
 
     async def raft_state(self):
@@ -172,42 +186,48 @@ async def attempt(request, timeout_s=REQUEST_TIMEOUT_S):
 
 
 class Trial:
-    """Takes one cluster on one link through the phases. Each trial has a process of its own."""
+    """Takes one cluster on one link through the phases."""
 
-    def __init__(self, args, number, link_name, system, directory, barrier, cpu_lock):
+    def __init__(self, args, number, link_name, system_name, directory):
         self.args = args
-        self.number = number
-        self.name = f"{link_name} {system}"
-        self.binary = args.systems[system]
-        self.barrier = barrier
-        self.cpu_lock = cpu_lock
+        self.name = f"{link_name} {system_name}"
+        self.system = args.systems[system_name]
         self.network = Network(number, NODES, LINKS[link_name])
-        kind = EtcdMember if system == "etcd" else StegclusterMember
-        self.members = [kind(f"n{i}", directory, host, kind.PORT) for i, host in enumerate(self.network.hosts, 1)]
+        hosts = self.network.hosts
+        self.client_host = hosts[-1]
+        self.members = [self.system.kind(f"n{i}", directory, host, self.client_host) for i, host in enumerate(hosts, 1)]
         # The follower that misses commits.
         self.absent = None
-        self.recovered_at = None
         self.results = {}
 
     def log(self, text):
         print(f"{time.strftime('%H:%M:%S', time.gmtime())} {self.name}: {text}", file=sys.stderr, flush=True)
 
     def start(self, member):
-        member.spawn(member.host.command(member.command(self.binary, self.members)))
+        member.spawn(member.host.command(member.command(self.system.binary, self.members) + self.system.flags))
 
     def set_slow(self, is_slow):
         if is_slow != self.network.is_slow and not self.network.link.is_fast:
             self.network.set_slow(is_slow)
-            self.recovered_at = None if is_slow else time.monotonic()
             self.log(f"the link is {'slow' if is_slow else 'fast'}")
 
     @contextlib.asynccontextmanager
-    async def cpu_turn(self):
-        await asyncio.to_thread(self.cpu_lock.acquire)
+    async def beside_bench(self, result):
+        """With --bench, runs the deployment guide's load on the clients' host, and adds its figures to `result`."""
+        if not self.args.bench:
+            yield
+            return
+        command = [self.system.binary, "bench", "--clients=20", "--duration=24h", "--json"]
+        bench = await asyncio.create_subprocess_exec(*self.client_host.command(command), stdout=subprocess.PIPE)
         try:
+            await asyncio.sleep(LEAD_IN_S)
             yield
         finally:
-            self.cpu_lock.release()
+            if bench.returncode is not None:
+                raise PhaseError(f"bench exited with code {bench.returncode}")
+            bench.send_signal(signal.SIGINT)
+            report = json.loads((await bench.communicate())[0])
+        result.update(bench_rps=report["throughput_rps"], bench_failed=report["failed"])
 
     async def raft_states(self):
         """Returns the state of each member that responds."""
@@ -240,7 +260,7 @@ class Trial:
     @contextlib.asynccontextmanager
     async def observe(self, phase):
         """Writes through all running members, and records the outcomes and the elections as the phase's result."""
-        result = {"quorum": 0, "local": 0, "failed": 0}
+        result = {"quorum": 0, "failed": 0}
         latencies_ms = []
         done = asyncio.Event()
 
@@ -286,22 +306,33 @@ class Trial:
             self.set_slow(True)
             await asyncio.sleep(self.args.switch_seconds)
 
+    async def idle(self):
+        await self.ensure_slow()
+        await asyncio.sleep(LEAD_IN_S)
+        before = self.network.sent_bytes.value
+        await asyncio.sleep(IDLE_S)
+        kb_per_s = (self.network.sent_bytes.value - before) / 1000 / IDLE_S
+        # Only the forwarder counts bytes.
+        self.record("idle", {"kb_per_s": kb_per_s if self.network.is_slow else None})
+
     async def steady(self):
         await self.ensure_slow()
-        async with self.observe("steady"):
+        async with self.observe("steady") as result, self.beside_bench(result):
             await asyncio.sleep(60 * self.args.minutes)
 
     async def fail_leader(self, signal_number):
         """Kills or freezes the leader, and brings it back. Returns the milliseconds until a quorum acknowledged."""
         leader = await self.leader()
-        writes = [member.write_to_quorum for member in self.members if member is not leader]
+        writes = [member.write for member in self.members if member is not leader]
 
         def fault():
             at = time.monotonic()
             leader.signal(signal_number)
             return at
 
-        every_s = SLOW_PROBE_EVERY_S if self.network.is_slow else failover.WRITE_EVERY_S
+        link = self.network.link
+        has_room = link.is_fast or link.rate_kbit_s >= HOTSPOT.rate_kbit_s
+        every_s = failover.WRITE_EVERY_S if has_room else SLOW_PROBE_EVERY_S
         elapsed_ms = await failover.Probe(writes, every_s).first_ack_after(fault)
         if signal_number == signal.SIGSTOP:
             leader.signal(signal.SIGCONT)
@@ -313,16 +344,16 @@ class Trial:
         await self.leader()
         return round(elapsed_ms, 1)
 
-    async def crash(self):
+    async def fail_leaders(self, phase, signal_number):
         await self.ensure_slow()
         term = await self.term()
-        deadline = time.monotonic() + CRASH_BUDGET_S * self.args.faults
         times_ms = []
-        while len(times_ms) < self.args.faults and time.monotonic() < deadline:
-            await asyncio.sleep(random.uniform(1, 2))
-            times_ms.append(await self.fail_leader(signal.SIGKILL))
-        elections = await self.term() - term
-        self.record("crash", {"median_ms": statistics.median(times_ms), "times_ms": times_ms, "elections": elections})
+        result = {"times_ms": times_ms}
+        async with self.beside_bench(result):
+            for _ in range(self.args.faults):
+                await asyncio.sleep(random.uniform(1, 2))
+                times_ms.append(await self.fail_leader(signal_number))
+        self.record(phase, {**result, "median_ms": statistics.median(times_ms), "elections": await self.term() - term})
 
     async def miss_commits(self):
         async def write(leader):
@@ -331,23 +362,19 @@ class Trial:
                     raise PhaseError("a commit failed on the fast link")
 
         self.set_slow(False)
-        await self.leader()
-        async with self.cpu_turn():
-            leader = await self.leader()
-            self.absent = next(member for member in self.members if member is not leader)
-            self.absent.kill()
-            await asyncio.gather(*(write(leader) for _ in range(FILL_CLIENTS)))
+        leader = await self.leader()
+        self.absent = next(member for member in self.members if member is not leader)
+        self.absent.kill()
+        await asyncio.gather(*(write(leader) for _ in range(FILL_CLIENTS)))
 
     async def catch_up(self):
+        await self.miss_commits()
         follower = self.absent
-        if not follower:
-            return
-        await asyncio.sleep(self.number * RETURN_STAGGER_S)
         try:
             async with self.observe("switch of two nodes"):
                 self.set_slow(True)
                 await asyncio.sleep(LEAD_IN_S)
-            async with self.observe("catch-up") as result:
+            async with self.observe("catch-up") as result, self.beside_bench(result):
                 others = [member for member in self.members if member is not follower]
                 indexes = await asyncio.gather(*(attempt(member.applied_index()) for member in others))
                 if None in indexes:
@@ -374,43 +401,21 @@ class Trial:
             self.set_slow(False)
             await asyncio.sleep(RECOVER_S - LEAD_IN_S)
 
-    async def failover(self):
-        self.set_slow(False)
-        if self.recovered_at:
-            await asyncio.sleep(self.recovered_at + REST_S - time.monotonic())
-        result = {}
-        # Freeze first: a killed node forgets what it has measured on the slow link.
-        for name, signal_number in (("freeze", signal.SIGSTOP), ("kill", signal.SIGKILL)):
-            times_ms = []
-            for _ in range(self.args.faults):
-                async with self.cpu_turn():
-                    times_ms.append(await self.fail_leader(signal_number))
-                await asyncio.sleep(random.uniform(1, 1.5))
-            result[f"{name}_median_ms"] = statistics.median(times_ms)
-            result[f"{name}_first_ms"] = times_ms[0]
-            result[f"{name}_times_ms"] = times_ms
-        self.record("failover", result)
-
     async def run(self):
-        # Each step has its phase, and says whether it waits until all trials have finished the previous steps.
-        steps = [
-            ("start", self.form, True),
-            ("switch", self.switch, True),
-            ("steady", self.steady, False),
-            ("crash", self.crash, True),
-            ("catch-up", self.miss_commits, True),
-            ("catch-up", self.catch_up, True),
-            ("recover", self.recover, False),
-            ("failover", self.failover, True),
-        ]
+        steps = {
+            "start": self.form,
+            "switch": self.switch,
+            "idle": self.idle,
+            "steady": self.steady,
+            "crash": functools.partial(self.fail_leaders, "crash", signal.SIGKILL),
+            "freeze": functools.partial(self.fail_leaders, "freeze", signal.SIGSTOP),
+            "catch-up": self.catch_up,
+            "recover": self.recover,
+        }
         errors = []
-        for phase, step, waits in steps:
-            if phase not in ("start", *self.args.phases):
-                continue
-            if waits:
-                await asyncio.to_thread(self.barrier.wait)
+        for phase in ("start", *self.args.phases):
             try:
-                await step()
+                await steps[phase]()
             except PhaseError as error:
                 errors.append(f"{phase}: {error}")
                 self.log(errors[-1])
@@ -421,58 +426,35 @@ class Trial:
         for member in self.members:
             if member.process:
                 member.kill()
-
-
-def run_trial(args, number, link_name, system, directory, barrier, cpu_lock):
-    """Runs in a child process, and writes result.json. A bug in one trial ends all others."""
-    try:
-        # A node registers itself below the home directory.
-        os.environ["HOME"] = os.environ["XDG_STATE_HOME"] = str(directory)
-        trial = Trial(args, number, link_name, system, directory, barrier, cpu_lock)
-        try:
-            (directory / "result.json").write_text(json.dumps(asyncio.run(trial.run())))
-        finally:
-            trial.stop()
-    except BaseException:
-        barrier.abort()
-        raise
+        self.network.forwarder.kill()
 
 
 def run_trials(args, root):
     """Returns the results by link and system."""
-    context = multiprocessing.get_context("fork")
-    directories = {(link, system): root / f"{link}-{system}" for link in args.links for system in args.systems}
-    barrier = context.Barrier(len(directories))
-    cpu_lock = context.Lock()
-    processes = []
-    for number, ((link, system), directory) in enumerate(directories.items()):
+    results = collections.defaultdict(dict)
+    for number, (link, system) in enumerate(itertools.product(args.links, args.systems)):
+        directory = root / f"{link}-{system}"
         directory.mkdir()
-        arguments = (args, number, link, system, directory, barrier, cpu_lock)
-        processes.append(context.Process(target=run_trial, args=arguments))
-        processes[-1].start()
-    for process in processes:
-        process.join()
+        # A node registers itself below the home directory.
+        os.environ["HOME"] = os.environ["XDG_STATE_HOME"] = str(directory)
+        trial = Trial(args, number, link, system, directory)
+        try:
+            results[link][system] = asyncio.run(trial.run())
+        finally:
+            trial.stop()
     if args.logs:
         args.logs.mkdir(parents=True, exist_ok=True)
         for log in root.glob("*/*.log"):
             shutil.copy(log, args.logs / f"{log.parent.name}-{log.name}")
-    if any(process.exitcode for process in processes):
-        print("a trial ended with an error", file=sys.stderr)
-        sys.exit(2)
-    results = collections.defaultdict(dict)
-    for (link, system), directory in directories.items():
-        results[link][system] = json.loads((directory / "result.json").read_text())
     return results
 
 
 def format_writes(result):
-    problems = [f"{result[key]:,} {text}" for key, text in (("local", "on one disk"), ("failed", "failed"))
-                if result[key]]
-    return f"{result['quorum']:,}" + (f" ({', '.join(problems)})" if problems else "")
+    return f"{result['quorum']:,}" + (f" ({result['failed']:,} failed)" if result["failed"] else "")
 
 
 def format_number(key, digits, result):
-    return "timeout" if result.get(key) is None else f"{result[key]:,.{digits}f}"
+    return "none" if result.get(key) is None else f"{result[key]:,.{digits}f}"
 
 
 def table(args, results):
@@ -483,20 +465,21 @@ def table(args, results):
     rows = [
         ("switch", f"the link becomes slow: elections in {args.switch_seconds:g} s", number("elections")),
         ("switch", "writes on a quorum", format_writes),
+        ("idle", "idle traffic, kB/s", number("kb_per_s")),
         ("steady", f"steady for {args.minutes:g} min: elections", number("elections")),
         ("steady", "writes on a quorum", format_writes),
         ("steady", "median write, ms", number("write_median_ms")),
         ("crash", "leader killed: median ms to the first write", number("median_ms")),
+        ("freeze", "leader frozen: median ms to the first write", number("median_ms")),
         ("catch-up", f"catch-up of {MISSED_COMMITS:,} commits, s (timeout {args.catch_up_seconds:g})",
          number("seconds", 2)),
         ("catch-up", "elections", number("elections")),
         ("catch-up", "writes on a quorum", format_writes),
         ("recover", "the link recovers: elections", number("elections")),
         ("recover", "writes on a quorum", format_writes),
-        ("failover", "fast link, leader frozen: median ms", number("freeze_median_ms")),
-        ("failover", "the first time, ms", number("freeze_first_ms")),
-        ("failover", "fast link, leader killed: median ms", number("kill_median_ms", 1)),
     ]
+    if args.bench:
+        rows += [(phase, f"`bench` during {phase}, requests/s", number("bench_rps")) for phase in ("steady", "crash")]
     lines = [[" / ".join(args.systems), *(LINKS[link].title for link in results)], ["---"] * (1 + len(results))]
     for phase, title, format_cell in rows:
         if phase in args.phases:
@@ -519,8 +502,9 @@ def missed_goals(link, trials):
         if result := ours.get(phase):
             if result["elections"] > allowed:
                 yield f"{phase}: {result['elections']} elections, but at most {allowed} are allowed"
-            if result["local"] or result["failed"]:
-                yield f"{phase}: {result['local']} writes reached one disk, and {result['failed']} failed"
+    for phase in {*PHASES, *elections_max} & ours.keys():
+        if failed := ours[phase].get("failed", 0) + ours[phase].get("bench_failed", 0):
+            yield f"{phase}: {failed} requests failed"
 
     def both(system, phase, key):
         """Returns our figure and that of `system`, if both were measured. A timeout is infinite."""
@@ -528,22 +512,14 @@ def missed_goals(link, trials):
             return [(ours[phase][key] or math.inf, trials[system][phase][key] or math.inf)]
         return []
 
-    for our_ms, etcd_ms in both("etcd", "crash", "median_ms"):
+    for our_ms, etcd_ms in both("default etcd", "crash", "median_ms"):
         if our_ms >= etcd_ms:
             yield f"crash: {our_ms:.0f} ms, but etcd takes {etcd_ms:.0f}"
     if "catch-up" in ours and ours["catch-up"]["seconds"] is None:
         yield "catch-up: the follower did not catch up"
-    for our_s, etcd_s in both("etcd", "catch-up", "seconds"):
+    for our_s, etcd_s in both("default etcd", "catch-up", "seconds"):
         if etcd_s < our_s < math.inf:
             yield f"catch-up: {our_s} s, but etcd takes {etcd_s}"
-    for key in ("freeze_median_ms", "kill_median_ms"):
-        for our_ms, baseline_ms in both("baseline", "failover", key):
-            if our_ms > BASELINE_RATIO_MAX * baseline_ms:
-                yield f"failover: {key} is {our_ms:.1f}, but {baseline_ms:.1f} for the baseline"
-    # Only the first fault comes exactly a minute after the recovery.
-    for our_times, baseline_times in both("baseline", "failover", "freeze_times_ms"):
-        if our_times[0] > BASELINE_RATIO_MAX * max(baseline_times):
-            yield f"failover: the first freeze took {our_times[0]} ms, the baseline's slowest {max(baseline_times)}"
 
 
 def subset_of(choices):
@@ -560,12 +536,13 @@ def parse_arguments():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary", metavar="BINARY")
     parser.add_argument("--baseline", metavar="OLD", help="also run this other build")
-    parser.add_argument("--etcd", default="etcd", help="the etcd to run")
-    parser.add_argument("--no-etcd", action="store_true", help="skip etcd, and the goals that need it")
+    exclusive = parser.add_mutually_exclusive_group()
+    exclusive.add_argument("--etcd", type=subset_of(ETCD_FLAGS), default=[], help="also run etcd: default,tuned")
+    exclusive.add_argument("--bench", action="store_true", help="run `bench --clients 20` beside the phases")
     parser.add_argument("--links", type=subset_of(LINKS), default=",".join(LINKS), help="(%(default)s)")
-    parser.add_argument("--phases", type=subset_of(PHASES), default=",".join(DEFAULT_PHASES), help="(%(default)s)")
+    parser.add_argument("--phases", type=subset_of(PHASES), default=",".join(PHASES), help="(%(default)s)")
     parser.add_argument("--switch-seconds", type=float, default=30, help="duration of `switch` (30)")
-    parser.add_argument("--minutes", type=float, default=5, help="duration of `steady` (5)")
+    parser.add_argument("--minutes", type=float, default=1, help="duration of `steady` (1)")
     parser.add_argument("--faults", type=int, default=5, help="how often the leader is killed or frozen (5)")
     parser.add_argument("--catch-up-seconds", type=float, default=75, help="timeout of `catch-up` (75)")
     parser.add_argument("--json", type=pathlib.Path, metavar="FILE", help="where to write all figures")
@@ -573,9 +550,11 @@ def parse_arguments():
     args = parser.parse_args()
     if min(args.switch_seconds, args.minutes, args.faults, args.catch_up_seconds) <= 0:
         parser.error("durations and --faults must be above 0")
-    systems = {"stegcluster": args.binary, "baseline": args.baseline, "etcd": None if args.no_etcd else args.etcd}
-    args.systems = {system: binary for system, binary in systems.items() if binary}
-    for program in (*args.systems.values(), "unshare", "nsenter", "ip", "tc"):
+    args.systems = {"stegcluster": System(StegclusterMember, args.binary, [])}
+    if args.baseline:
+        args.systems["baseline"] = System(StegclusterMember, args.baseline, [])
+    args.systems.update({f"{name} etcd": System(EtcdMember, "etcd", ETCD_FLAGS[name]) for name in args.etcd})
+    for program in (*(system.binary for system in args.systems.values()), "unshare", "nsenter", "ip"):
         if not shutil.which(program):
             parser.error(f"cannot run {program}; on Debian: apt install etcd-server iproute2 util-linux")
     return args

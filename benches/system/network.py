@@ -1,10 +1,12 @@
 """Connects network namespaces by a link that can suddenly become slow. Begin with `Network`.
 
-Many kernels lack netem, so a process delays and drops the packets, between TUN devices. The kernel's tbf limits the
-bandwidth. Needs Linux, util-linux and iproute2.
+Many kernels lack netem, so a process queues, delays and drops the packets, between TUN devices.
+Needs Linux, util-linux and iproute2.
 """
 
+import collections
 import contextlib
+import ctypes
 import dataclasses
 import fcntl
 import heapq
@@ -13,40 +15,41 @@ import multiprocessing
 import os
 import random
 import select
+import socket
 import struct
 import subprocess
 import sys
 import time
 
-CLIENT_ADDRESS = "10.255.0.1"
+OBSERVER_ADDRESS = "10.255.0.1"
 MTU = 1500
 # From linux/if_tun.h.
 TUNSETIFF = 0x400454CA
 IFF_TUN = 0x0001
 IFF_NO_PI = 0x1000
-# At 1 Mbit/s, this queue holds the packets of 0.3 s.
-TBF_QUEUE = "burst 4k limit 38k"
+CLONE_NEWNET = 0x40000000
+# Wi-Fi has separate queues for packets with at least this DSCP (RFC 8325, section 2.3).
+PRIORITY_DSCP_MIN = 32
 
 
 @dataclasses.dataclass(frozen=True)
 class Link:
-    """The link between two hosts. All values apply to each direction."""
+    """The link between two hosts. Delay, jitter and loss apply to each direction."""
 
     title: str
     delay_ms: float = 0
     # The mean of an additional, exponentially distributed delay. Packets stay in order.
     jitter_ms: float = 0
     loss_percent: float = 0
-    # The limit for all that a host sends, and for all that it receives. 0 is no limit.
+    # The rate of one radio that all hosts share. 0 is no limit.
     rate_kbit_s: int = 0
-
-    @property
-    def needs_forwarder(self):
-        return bool(self.delay_ms or self.jitter_ms or self.loss_percent)
+    # The capacity of each of a host's queues.
+    queue_packets: int = 256
+    honours_marks: bool = True
 
     @property
     def is_fast(self):
-        return not (self.needs_forwarder or self.rate_kbit_s)
+        return not (self.delay_ms or self.jitter_ms or self.loss_percent or self.rate_kbit_s)
 
 
 def enter_private_network():
@@ -62,9 +65,9 @@ def enter_private_network():
 
 
 def prepare_for_hosts():
-    """Gives the private network the clients' address, and a directory for the names of namespaces."""
+    """Gives the private network the observer's address, and a directory for the names of namespaces."""
     subprocess.run(["mount", "-t", "tmpfs", "none", "/run"], check=True)
-    batch("ip", None, [f"address add {CLIENT_ADDRESS}/32 dev lo"])
+    batch("ip", None, [f"address add {OBSERVER_ADDRESS}/32 dev lo"])
 
 
 def batch(tool, namespace, commands):
@@ -83,11 +86,22 @@ class Host:
         """Returns a command that runs `arguments` on this host."""
         return ["nsenter", f"--net=/run/netns/{self.namespace}", *arguments]
 
+    def socket(self):
+        """Returns a new TCP socket of this host."""
+        libc = ctypes.CDLL(None, use_errno=True)
+        with open("/proc/thread-self/ns/net") as own, open(f"/run/netns/{self.namespace}") as other:
+            if libc.setns(other.fileno(), CLONE_NEWNET):
+                raise SystemExit(f"cannot enter {self.namespace}: {os.strerror(ctypes.get_errno())}")
+            try:
+                return socket.socket(proto=socket.IPPROTO_TCP)
+            finally:
+                libc.setns(own.fileno(), CLONE_NEWNET)
+
 
 class Network:
     """Hosts on a bridge of their own. `set_slow` replaces the bridge by `link`, and back.
 
-    Clients reach each host through another veth, which is always fast. Call `prepare_for_hosts` first."""
+    This process observes each host through another veth, which is always fast. Call `prepare_for_hosts` first."""
 
     def __init__(self, number, size, link):
         self.link = link
@@ -99,27 +113,26 @@ class Network:
         batch("ip", None, [f"link add {bridge} up type bridge"])
         for host in self.hosts:
             self._add_host(host, bridge)
-        if link.needs_forwarder:
-            devices = {host.address: self._add_tun(host) for host in self.hosts}
-            arguments = (devices, link, self.forwarder_lag_s)
-            multiprocessing.get_context("fork").Process(target=forward, args=arguments, daemon=True).start()
+        self.sent_bytes = multiprocessing.RawValue("q", 0)
+        devices = {host.address: self._add_tun(host) for host in self.hosts}
+        arguments = (devices, link, self.forwarder_lag_s, self.sent_bytes)
+        self.forwarder = multiprocessing.get_context("fork").Process(target=forward, args=arguments, daemon=True)
+        self.forwarder.start()
 
     def _add_host(self, host, bridge):
         name = host.namespace
         batch("ip", None, [
             f"netns add {name}",
             f"link add {name} up master {bridge} type veth peer name peers netns {name}",
-            f"link add {name}c up type veth peer name clients netns {name}",
-            f"route add {host.address} dev {name}c src {CLIENT_ADDRESS}",
+            f"link add {name}c up type veth peer name observer netns {name}",
+            f"route add {host.address} dev {name}c src {OBSERVER_ADDRESS}",
         ])
-        # tbf must see single packets, not the large ones of segmentation offload.
-        offload = "gso_max_segs 1" if self.link.rate_kbit_s else ""
         batch("ip", name, [
             "link set lo up",
-            f"link set peers up {offload}",
-            "link set clients up",
+            "link set peers up",
+            "link set observer up",
             f"address add {host.address}/24 dev peers",
-            f"route add {CLIENT_ADDRESS} dev clients src {host.address}",
+            f"route add {OBSERVER_ADDRESS} dev observer src {host.address}",
         ])
         # While the link changes, packets arrive on another device than the one that responses leave by.
         accept_all = "for file in /proc/sys/net/ipv4/conf/*/rp_filter; do echo 0 >$file; done"
@@ -142,41 +155,73 @@ class Network:
         self.is_slow = is_slow
         verb = "add" if is_slow else "delete"
         for host in self.hosts:
-            if self.link.needs_forwarder:
-                others = [other.address for other in self.hosts if other != host]
-                batch("ip", host.namespace, [f"route {verb} {to} dev forwarder src {host.address}" for to in others])
+            others = [other.address for other in self.hosts if other != host]
+            batch("ip", host.namespace, [f"route {verb} {to} dev forwarder src {host.address}" for to in others])
+
+
+Packet = collections.namedtuple("Packet", "queued_at source target data")
+
+
+class Radio:
+    """Transmits one packet at a time. The hosts take turns, and each sends its marked packets first."""
+
+    def __init__(self, link):
+        self.link = link
+        # The marked and the unmarked packets of each host that has any, in the order of their turns.
+        self.waiting = collections.OrderedDict()
+        self.busy_until = 0
+
+    def enqueue(self, packet):
+        marked, unmarked = self.waiting.setdefault(packet.source, (collections.deque(), collections.deque()))
+        dscp = packet.data[1] >> 2
+        queue = marked if self.link.honours_marks and dscp >= PRIORITY_DSCP_MIN else unmarked
+        if len(queue) < self.link.queue_packets:
+            queue.append(packet)
+
+    def transmit(self, now):
+        """Yields each packet whose turn has come, with the time at which its transmission ends."""
+        while self.waiting and self.busy_until <= now:
+            source, (marked, unmarked) = self.waiting.popitem(last=False)
+            packet = (marked or unmarked).popleft()
+            if marked or unmarked:
+                self.waiting[source] = (marked, unmarked)
+            self.busy_until = max(self.busy_until, packet.queued_at)
             if self.link.rate_kbit_s:
-                tbf = f"tbf rate {self.link.rate_kbit_s}kbit {TBF_QUEUE}" if is_slow else ""
-                # Only the uplink is limited if the packets bypass the bridge.
-                uplink = "forwarder" if self.link.needs_forwarder else "peers"
-                batch("tc", host.namespace, [f"qdisc {verb} dev {uplink} root {tbf}"])
-                batch("tc", None, [f"qdisc {verb} dev {host.namespace} root {tbf}"])
+                self.busy_until += 8 * len(packet.data) / (1000 * self.link.rate_kbit_s)
+            yield packet, self.busy_until
 
 
-def forward(devices, link, lag_s):
+def forward(devices, link, lag_s, sent_bytes):
     """Forwards IPv4 packets between TUN devices, which are given by their hosts' addresses. Never returns."""
     # A real network does not wait for the CPU. Only root may raise the priority.
     with contextlib.suppress(PermissionError):
         os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(1))
     targets = {bytes(map(int, address.split("."))): device for address, device in devices.items()}
     sources = list(devices.values())
+    radio = Radio(link)
     queue = []
     last_due = {}
     sequence = itertools.count()
     while True:
-        timeout_s = max(0, queue[0][0] - time.monotonic()) if queue else None
+        deadlines = [due for due, *_ in queue[:1]]
+        if radio.waiting:
+            deadlines.append(radio.busy_until)
+        timeout_s = max(0, min(deadlines) - time.monotonic()) if deadlines else None
         readable = select.select(sources, [], [], timeout_s)[0]
         now = time.monotonic()
         for source in readable:
-            packet = os.read(source, MTU)
-            target = targets.get(packet[16:20]) if packet[0] >> 4 == 4 else None
-            if target is None or random.random() * 100 < link.loss_percent:
+            data = os.read(source, MTU)
+            if data[0] >> 4 == 4 and data[16:20] in targets:
+                radio.enqueue(Packet(now, source, targets[data[16:20]], data))
+        for packet, sent_at in radio.transmit(now):
+            sent_bytes.value += len(packet.data)
+            if random.random() * 100 < link.loss_percent:
                 continue
             delay_ms = link.delay_ms + link.jitter_ms * random.expovariate(1)
-            due = max(now + delay_ms / 1000, last_due.get((source, target), 0))
-            last_due[source, target] = due
-            heapq.heappush(queue, (due, next(sequence), target, packet))
+            path = packet.source, packet.target
+            last_due[path] = max(sent_at + delay_ms / 1000, last_due.get(path, 0))
+            heapq.heappush(queue, (last_due[path], next(sequence), packet))
         while queue and queue[0][0] <= now:
-            due, _, target, packet = heapq.heappop(queue)
-            os.write(target, packet)
+            due, _, packet = heapq.heappop(queue)
+            os.write(packet.target, packet.data)
             lag_s.value = max(lag_s.value, now - due)

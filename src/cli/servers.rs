@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use stegcluster_ops::client::{
-    Client, ClientError, RetryPolicy, Server, Servers, StopSignal, TestRun, Token, WORK_TIMEOUT,
+    Client, ClientError, RetryPolicy, SILENCE_BEFORE_RETRY, Server, Servers, StopSignal, TestRun,
+    Token, WORK_TIMEOUT,
 };
 use stegcluster_ops::discovery::{Cluster, STATUS_TIMEOUT, SeedServers};
 use stegcluster_ops::drill::DrillTarget;
@@ -260,7 +261,9 @@ impl ImageClient {
     fn new(cluster: &Cluster, servers: &Servers) -> Self {
         let (client, _) = connect(cluster.prefer_quorum(servers), IMAGE_RETRY_TIMEOUT);
         Self {
-            client: client.waiting_for_work(WORK_TIMEOUT).on_exposed_upload(note_exposure),
+            client: client
+                .waiting_for_work(WORK_TIMEOUT, SILENCE_BEFORE_RETRY)
+                .on_exposed_upload(note_exposure),
             is_single_node: cluster.best().is_some_and(|status| status.nodes.len() == 1),
         }
     }

@@ -18,11 +18,12 @@ use ureq::Agent;
 use super::transport::{self, RawRequest, RawResponse};
 use super::{Client, ClientError, ClientResult, Server, TransportError};
 
-/// A request leaves a node that has been silent for this long, if another node responds.
+/// The silence after which a user's image goes to another node. That may waste much work.
 pub const SILENCE_BEFORE_RETRY: Duration = Duration::from_secs(3);
 /// Without another node, the client waits this long for a silent one.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
-const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// A node is probed after this fraction of the silence that ends its requests.
+const PROBES_PER_SILENCE: u32 = 4;
 /// No setting lets a node take longer for one job.
 pub const WORK_TIMEOUT: Duration =
     Duration::from_secs(QUEUE_TIMEOUT_S_MAX).saturating_add(JOB_TIMEOUT_MAX);
@@ -32,6 +33,7 @@ pub(super) struct LongRequests {
     /// Asks whether a node runs. It allows for a link that an upload fills.
     prober: Agent,
     work_timeout: Duration,
+    silence_before_retry: Duration,
     /// One for each of the client's servers.
     watches: Vec<Mutex<ServerWatch>>,
 }
@@ -75,13 +77,18 @@ impl ServerWatch {
 impl Client {
     /// Makes each attempt of a request with retries last as long as its node runs, up to `work_timeout`.
     /// [`RetryPolicy::total_timeout`](super::RetryPolicy::total_timeout) then does not count the first
-    /// attempt on each node.
-    pub fn waiting_for_work(self, work_timeout: Duration) -> Self {
-        let timeout = SILENCE_BEFORE_RETRY + self.servers.slack;
+    /// attempt on each node. A request leaves its node after `silence_before_retry`, if another one responds.
+    pub fn waiting_for_work(self, work_timeout: Duration, silence_before_retry: Duration) -> Self {
+        let timeout = silence_before_retry + self.servers.slack;
         let prober = transport::agent(timeout, &self.servers, &self.stop);
         let watches = self.servers.iter().map(|_| Mutex::default()).collect();
         Self {
-            long_requests: Some(Arc::new(LongRequests { prober, work_timeout, watches })),
+            long_requests: Some(Arc::new(LongRequests {
+                prober,
+                work_timeout,
+                silence_before_retry,
+                watches,
+            })),
             ..self
         }
     }
@@ -153,20 +160,22 @@ impl LongRequests {
         let silence = || watch.lock().silence();
         let has_other_node =
             || client.servers.iter().any(|other| other != server && self.responds(client, other));
+        let interval = self.silence_before_retry / PROBES_PER_SILENCE;
         let mut last_source = None;
-        while !client.stop.wait(PROBE_INTERVAL) && watch.lock().keep_watching() {
-            if silence() < PROBE_INTERVAL {
+        while !client.stop.wait(interval) && watch.lock().keep_watching() {
+            if silence() < interval {
                 continue;
             }
             // If this machine has a new address, a probe succeeds, but the requests' connections are dead.
             let source =
                 dns::cached(server.address()).first().map(|it| own_address::source_for(it.ip()));
             if last_source.replace(source).is_some_and(|last| last != source) {
-                watch.lock().abort_after(PROBE_INTERVAL);
+                watch.lock().abort_after(interval);
             } else if self.responds(client, server) {
                 watch.lock().last_heard = Some(clock::now());
-            } else if silence() >= SILENCE_BEFORE_RETRY {
-                let silence_max = if has_other_node() { SILENCE_BEFORE_RETRY } else { SILENCE_MAX };
+            } else if silence() >= self.silence_before_retry {
+                let silence_max =
+                    if has_other_node() { self.silence_before_retry } else { SILENCE_MAX };
                 watch.lock().abort_after(silence_max);
             }
         }
@@ -174,7 +183,7 @@ impl LongRequests {
 
     /// Returns true if `server` sends any response, even an error.
     fn responds(&self, client: &Client, server: &Server) -> bool {
-        let timeout = SILENCE_BEFORE_RETRY + client.servers.slack;
+        let timeout = self.silence_before_retry + client.servers.slack;
         let probe = transport::send(
             &self.prober,
             server.url(),

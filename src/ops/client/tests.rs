@@ -219,12 +219,17 @@ fn client_waits_for_a_node_that_works_and_leaves_one_that_is_frozen() {
         let policy = RetryPolicy { total_timeout: SILENCE_BEFORE_RETRY, ..policy() };
         let client = client_with(&[first, &good.server], policy)
             .with_attempt_timeout(Duration::from_millis(1));
-        client.waiting_for_work(WORK_TIMEOUT).commit(0, &id()).unwrap().server_index
+        client
+            .waiting_for_work(WORK_TIMEOUT, SILENCE_BEFORE_RETRY)
+            .commit(0, &id())
+            .unwrap()
+            .server_index
     };
     std::thread::scope(|scope| {
         scope.spawn(|| assert_eq!(server_for(&frozen), 1));
         // These requests share one watcher.
-        let shared = client(&[&frozen, &good.server]).waiting_for_work(WORK_TIMEOUT);
+        let shared =
+            client(&[&frozen, &good.server]).waiting_for_work(WORK_TIMEOUT, SILENCE_BEFORE_RETRY);
         for client in [shared.clone(), shared] {
             scope.spawn(move || assert_eq!(client.commit(0, &id()).unwrap().server_index, 1));
         }
@@ -239,7 +244,7 @@ fn client_waits_for_a_node_that_works_and_leaves_one_that_is_frozen() {
         let mut connections = listener.incoming().map(Result::unwrap);
         let request = connections.next().unwrap();
         // These probes take longer than a frozen node may be silent.
-        connections.take(SILENCE_BEFORE_RETRY.as_secs() as usize + 1).for_each(reply);
+        connections.take(SILENCE_BEFORE_RETRY.as_secs() as usize * 2).for_each(reply);
         reply(request);
     });
 }

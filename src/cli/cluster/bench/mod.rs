@@ -38,6 +38,8 @@ const CLIENTS_OPEN: u32 = 256;
 const CLIENTS_MAX: u32 = 10_000;
 /// How long a node that runs may take for a request. That outlasts the wait in its queue.
 const ATTEMPT_TIMEOUT: Duration = QUEUE_TIMEOUT.saturating_add(Duration::from_secs(10));
+/// Requests leave a node that is silent for this long. TCP resends a lost connection request after a second.
+const NODE_SILENCE_MAX: Duration = Duration::from_millis(1200);
 /// File descriptors reserved for other uses, such as the logs and pipes of local nodes.
 const RESERVED_FDS: u64 = 128;
 
@@ -185,7 +187,7 @@ fn measure(args: &BenchArgs, interrupt: &Interrupt) -> anyhow::Result<Measuremen
     };
     let client = Client::new(target.servers().clone(), policy, interrupt.forced.clone());
     let run = TestRun::generate();
-    let client = client.waiting_for_work(ATTEMPT_TIMEOUT).with_test_run(&run);
+    let client = client.waiting_for_work(ATTEMPT_TIMEOUT, NODE_SILENCE_MAX).with_test_run(&run);
     in_test_run(&run, &mut target, |_| {
         send_load(&client, &plan, interrupt, args.target.local.is_some())
     })

@@ -67,8 +67,10 @@ const STALL_MAX: Duration = Duration::from_secs(1);
 const RTOS_PER_STALL: u32 = 2;
 /// Maximum number of probes in flight. Each has its own connection.
 const PROBES_MAX: usize = 16;
-/// A keepalive may be late by one eighth of the interval.
-const KEEPALIVE_SLACK: u32 = 8;
+/// The first probe goes out after this many intervals without a keepalive, so that jitter causes none.
+const FIRST_PROBE_INTERVALS: f64 = 1.5;
+/// The second probe goes out after this many. It sets the time at which a silent leader is dead.
+const SECOND_PROBE_INTERVALS: f64 = 2.125;
 /// Capacity of the failure detector's event channel. Senders wait while it is full.
 const EVENTS_MAX: usize = 64;
 
@@ -435,10 +437,9 @@ async fn probe(
     let mut skipped = 0;
     let mut responded = true;
     let mut stall = StallDetector::default();
-    let next_due = || {
-        let interval = timeouts().probe_interval;
-        clock::now() + interval + interval / KEEPALIVE_SLACK
-    };
+    // True if the next probe is due only because keepalives are missing.
+    let mut is_postponed = false;
+    let next_due = || clock::now() + timeouts().probe_interval.mul_f64(FIRST_PROBE_INTERVALS);
     loop {
         let due = pending.front().map_or(next_probe, |probe| next_probe.min(probe.deadline));
         let event = tokio::select! {
@@ -453,17 +454,18 @@ async fn probe(
                 let Ok(()) = response else { continue };
                 stall.on_acked(link);
                 next_probe = next_due();
+                is_postponed = true;
                 responded = true;
                 Some(Event::ProbeAcked { sent })
             }
             () = signals.keepalive.notified() => {
                 lag.record(due, clock::now());
                 skipped += 1;
-                // Skip probes only if the last one succeeded. A keepalive does not prove that this
-                // node's messages reach the leader.
-                if responded {
-                    let skip = skipped < KEEPALIVES_PER_PROBE;
-                    next_probe = if skip { next_due() } else { clock::now() };
+                // Skip probes only while none has failed. A keepalive does not prove that this node's
+                // messages reach the leader.
+                if responded || (!pending.is_empty() && stall.silent_since.is_none()) {
+                    is_postponed = skipped < KEEPALIVES_PER_PROBE;
+                    next_probe = if is_postponed { next_due() } else { clock::now() };
                 }
                 Some(Event::Keepalive)
             }
@@ -491,7 +493,10 @@ async fn probe(
         let grace = lag.grace(clock::now());
         ctx.metrics.detector_probe_grace_seconds.set(grace.as_secs_f64());
         let Timeouts { probe_interval, probe_timeout, .. } = timeouts();
-        next_probe = sent + probe_interval + grace;
+        let intervals =
+            if is_postponed { SECOND_PROBE_INTERVALS - FIRST_PROBE_INTERVALS } else { 1.0 };
+        next_probe = sent + probe_interval.mul_f64(intervals) + grace;
+        is_postponed = false;
         let mut lifetime = probe_timeout * PROBE_LIFETIME + grace;
         if responded {
             // If the link has just become slow, this probe measures by how much.

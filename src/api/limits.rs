@@ -28,6 +28,9 @@ pub const QUERY_PARAMETERS_MAX: usize = 16;
 /// Maximum size of a request body on the client port (HTTP 413). The best JPEGs of a camera with 100
 /// megapixels have up to 80 MB.
 pub const BODY_BYTES_MAX: u64 = 128 * 1024 * 1024;
+/// Maximum size of the files that a command sends in one request. The rest of the body is left for the
+/// form's headers.
+pub const FILES_BYTES_MAX: u64 = BODY_BYTES_MAX - 16 * 1024;
 /// Maximum size of a form field other than a file (HTTP 400).
 pub const FIELD_BYTES_MAX: usize = 4 * 1024;
 /// Maximum size of a multipart header, including any preamble (HTTP 400). Checked once per chunk,

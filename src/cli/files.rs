@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 use std::fs;
-use std::io::{self, Read as _};
+use std::io::{self, Read};
 use std::os::fd::RawFd;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
@@ -11,8 +11,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result};
 use rustix::stdio::raw_stdout;
 use stegcluster_api::record::escape_invisible;
-use stegcluster_imaging::ImageError;
-use stegcluster_imaging::format::{SNIFF_BYTES, sniff};
+use stegcluster_imaging::format::{self, SNIFF_BYTES, sniff};
 use tempfile::NamedTempFile;
 use zeroize::Zeroizing;
 
@@ -128,10 +127,9 @@ pub fn is_image(path: &Path) -> bool {
     let mut start = Vec::new();
     let read =
         fs::File::open(path).and_then(|it| it.take(SNIFF_BYTES as u64).read_to_end(&mut start));
-    let is_unknown = matches!(sniff(&start), Err(ImageError::NotAnImage { .. }));
     // macOS stores the attributes of `a.jpg` in `._a.jpg` (AppleDouble; RFC 1740).
     read.is_err()
-        || !is_unknown
+        || format::is_image(&start)
         || has_image_extension(path) && !start.starts_with(b"\0\x05\x16\x07")
 }
 
@@ -190,17 +188,65 @@ pub fn open(path: &Path) -> Result<fs::File, ReadError> {
     fs::File::open(path).map_err(|cause| ReadError { path: path.to_owned(), cause })
 }
 
+/// An input that exceeds a limit. Its `bytes` are unknown if it is a stream.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "too large: {} bytes, and the limit is {bytes_max}; use a smaller file",
+    bytes.map_or_else(|| format!("over {bytes_max}"), |bytes| bytes.to_string())
+)]
+pub struct TooLarge {
+    bytes: Option<u64>,
+    bytes_max: u64,
+}
+
+/// Checks the size of an input.
+///
+/// # Errors
+/// It has more than `bytes_max` bytes.
+pub fn check_size(bytes: u64, bytes_max: u64) -> Result<(), TooLarge> {
+    if bytes > bytes_max { Err(TooLarge { bytes: Some(bytes), bytes_max }) } else { Ok(()) }
+}
+
 /// Reads a whole file, or all of standard input.
 ///
 /// # Errors
-/// The file cannot be read.
-pub fn read(path: &Path) -> Result<Vec<u8>> {
-    if is_stdio(path) {
-        let mut bytes = Vec::new();
-        io::stdin().lock().read_to_end(&mut bytes).context("cannot read standard input")?;
-        return Ok(bytes);
+/// [`ReadError`], or [`TooLarge`] if it has more than `bytes_max` bytes.
+pub fn read(path: &Path, bytes_max: u64) -> Result<Vec<u8>> {
+    read_checked(path, bytes_max, |_| Ok(()))
+}
+
+/// Like [`read`], but first checks that the file begins like an image that we can decode.
+///
+/// # Errors
+/// Those of [`read`] and [`sniff`].
+pub fn read_image(path: &Path, bytes_max: u64) -> Result<Vec<u8>> {
+    read_checked(path, bytes_max, |head| Ok(sniff(head).map(drop)?))
+}
+
+/// Returns a function that adds `path` to an error of [`read`] or [`read_image`], unless it has it.
+pub fn naming(path: &Path) -> impl Fn(anyhow::Error) -> anyhow::Error {
+    |error| if error.is::<ReadError>() { error } else { error.context(path.escaped()) }
+}
+
+fn read_checked(path: &Path, bytes_max: u64, check: fn(&[u8]) -> Result<()>) -> Result<Vec<u8>> {
+    let failed = |cause| ReadError { path: path.to_owned(), cause };
+    let (source, known_bytes): (Box<dyn Read>, u64) = if is_stdio(path) {
+        (Box::new(io::stdin().lock()), 0)
+    } else {
+        (Box::new(open(path)?), path.metadata().map_err(failed)?.len())
+    };
+    let mut source = source.take(bytes_max.saturating_add(1));
+    let mut content = Vec::new();
+    source.by_ref().take(SNIFF_BYTES as u64).read_to_end(&mut content).map_err(failed)?;
+    check(&content)?;
+    check_size(known_bytes, bytes_max)?;
+    // After its end, a terminal would wait for more.
+    if content.len() == SNIFF_BYTES {
+        content.reserve_exact(known_bytes as usize);
+        source.read_to_end(&mut content).map_err(failed)?;
     }
-    Ok(fs::read(path).map_err(|cause| ReadError { path: path.to_owned(), cause })?)
+    anyhow::ensure!(content.len() as u64 <= bytes_max, TooLarge { bytes: None, bytes_max });
+    Ok(content)
 }
 
 /// Reads a token from the first line of a file, without a byte order mark. Secrets are never passed
@@ -303,6 +349,26 @@ pub fn pipe_buffer() -> io::Result<NamedTempFile> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn input_is_checked_before_it_is_read() {
+        const TERABYTE: u64 = 1 << 40;
+        let sparse = |head: &[u8]| {
+            let file = NamedTempFile::new().unwrap();
+            fs::write(&file, head).unwrap();
+            file.as_file().set_len(TERABYTE).unwrap();
+            file.into_temp_path()
+        };
+        let video = sparse(b"\0\0\0\x18ftypmp42\0\0\0\0mp42isom");
+        assert!(!is_image(&video));
+        assert!(read_image(&video, TERABYTE).unwrap_err().to_string().contains("video"));
+        let panorama = sparse(b"\xff\xd8\xff");
+        assert!(is_image(&panorama));
+        let error = read_image(&panorama, 9000).unwrap_err().to_string();
+        assert!(error.contains("1099511627776 bytes, and the limit is 9000"), "{error}");
+        let error = read(Path::new("/dev/zero"), 9000).unwrap_err().to_string();
+        assert!(error.contains("over 9000 bytes"), "{error}");
+    }
 
     #[test]
     fn descriptors_are_streams_under_any_name() {

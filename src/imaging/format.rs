@@ -54,7 +54,7 @@ impl FileFormat {
 const MAGICK: &str = "magick 'FILE[0]' -auto-orient out.png";
 
 /// A format that we recognise but cannot decode: its name, and a command that converts it.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Foreign(&'static str, &'static str);
 
 pub(super) const CAMERA_RAW: Foreign = Foreign("camera RAW", "darktable-cli FILE out.jpg");
@@ -118,6 +118,12 @@ pub fn sniff(file: &[u8]) -> Result<FileFormat, ImageError> {
         Some(format) => Ok(format?),
         None => Err(ImageError::NotAnImage { cause: "unknown file signature".to_owned() }),
     }
+}
+
+/// Returns true if `head`, the start of a file, is that of an image or a document, even one that we
+/// cannot decode. A video does not count.
+pub fn is_image(head: &[u8]) -> bool {
+    recognise(head).is_some_and(|format| format != Err(VIDEO))
 }
 
 fn recognise(head: &[u8]) -> Option<Result<FileFormat, Foreign>> {

@@ -9,7 +9,7 @@ pub(crate) const JPEG_SCANS_MAX: usize = 64;
 /// takes 0.1 s for a megabyte. This is enough for eight full tables in each scan.
 pub(crate) const JPEG_TABLE_BYTES_MAX: usize = 256 * 1024;
 /// Maximum memory that an image decoder may allocate.
-pub(crate) const DECODE_BYTES_MAX: u64 = 2048 * 1024 * 1024;
+pub const DECODE_BYTES_MAX: u64 = 2048 * 1024 * 1024;
 /// Maximum width and height of an image. Decoders and filters buffer whole rows.
 pub(crate) const IMAGE_SIDE_PIXELS_MAX: u32 = 256 * 1024;
 /// Maximum size of a colour profile, and of the EXIF or XMP data, in an image other than a PNG. A

@@ -196,6 +196,7 @@ fn ctrl_c_says_interrupted() {
     let mut analyze = command(&["analyze".into(), "-".into()]);
     let mut analyze = analyze.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut input = analyze.stdin.take().unwrap();
+    input.write_all(&stegcluster_fixtures::images::PNG_SIGNATURE).unwrap();
     input.write_all(&[0; 1 << 20]).unwrap();
     kill_process(Pid::from_child(&analyze), Signal::INT).unwrap();
     let output = analyze.wait_with_output().unwrap();

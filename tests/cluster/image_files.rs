@@ -81,7 +81,12 @@ fn batches_go_on_after_bad_files_and_report_every_file() {
     let mark = ["mark", &input, "--recursive", "--for-file", &names, "--out", &out];
     let summary = "2 marked (4 copies, 0 weak), 2 failed, 1 skipped";
     let output = expect_output(&space.cluster, &mark, 1, summary);
-    for part in ["pdftoppm", "b.jpg: no copy", "notes.txt: skipped", "the name bob is repeated"] {
+    for part in [
+        "pdftoppm",
+        "b.jpg: this is not a readable image",
+        "notes.txt: skipped",
+        "the name bob is repeated",
+    ] {
         assert!(output.contains(part), "{part}: {output}");
     }
     assert!(fs::exists(space.path("out/anna/sub/d.png")).unwrap(), "{output}");

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use serde::Serialize;
 use stegcluster_api::record::escape_invisible;
 use stegcluster_imaging::decode::probe;
+use stegcluster_imaging::limits::DECODE_BYTES_MAX;
 use stegcluster_stego::analysis;
 use stegcluster_types::analysis::{Analysis, RateEstimates, Verdict};
 
@@ -83,7 +84,7 @@ pub fn run(args: &AnalyzeArgs) -> anyhow::Result<exit::Code> {
 
 /// Returns the analysis, and whether the image is lossy.
 fn analyze(file: &Path) -> anyhow::Result<(Analysis, bool)> {
-    let bytes = files::read(file)?;
+    let bytes = files::read_image(file, DECODE_BYTES_MAX)?;
     let analysis = analysis::analyze(&bytes)?;
     Ok((analysis, probe(&bytes)?.is_lossy))
 }

@@ -10,10 +10,12 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use stegcluster_api::codec::{ExtractResponse, RecordView};
 use stegcluster_api::ident::RecordId;
+use stegcluster_api::limits::FILES_BYTES_MAX;
 use stegcluster_api::problem::Code;
 use stegcluster_api::record::Durability;
 use stegcluster_imaging::cache::CoverCache;
 use stegcluster_imaging::decode::{CoverFile, ImageFile};
+use stegcluster_imaging::limits::DECODE_BYTES_MAX;
 use stegcluster_ops::client::{Client, ClientError, EmbedRequest, RetryError, StopSignal};
 use stegcluster_stego::{
     Codec, CoverNeeds, EmbedOutcome, EmbedParams, JobOptions, Passphrase, Risk, StegoError,
@@ -21,6 +23,7 @@ use stegcluster_stego::{
 use stegcluster_types::{CapacityResponse, Digest, EmbedSummary, Warning};
 
 use super::dispatch::Worker;
+use crate::files::check_size;
 use crate::servers::{ImageClient, ServersArgs};
 
 /// The flags of a command that records nothing. It works locally, unless they name a server.
@@ -98,6 +101,11 @@ impl Backend {
         }
     }
 
+    /// Returns the size of the largest image file that this backend takes.
+    pub fn image_bytes_max(&self) -> u64 {
+        if matches!(self, Self::Cluster(_)) { FILES_BYTES_MAX } else { DECODE_BYTES_MAX }
+    }
+
     /// Returns how many servers share a batch of secrets. Offline there is one worker.
     pub fn server_count(&self) -> usize {
         match self {
@@ -149,6 +157,8 @@ impl Backend {
                 return offline_output(outcome);
             }
         };
+        let bytes = request.secret.len() + request.cover.map_or(0, <[u8]>::len);
+        check_size(bytes as u64, FILES_BYTES_MAX).context("the secret and the cover together")?;
         let mut response = worker.send(|first| nodes.client.embed(first, id, request))?;
         let image = response.stego_image_b64.take().context("the response has no image")?;
         let image = decode_base64(&image)?;

@@ -7,7 +7,7 @@ use stegcluster_types::{CapacityResponse, Method, MethodCapacity, RobustCapacity
 
 use super::backend::LocalFirstArgs;
 use super::failure;
-use crate::files::{EscapedPath as _, expand, read};
+use crate::files::{EscapedPath as _, expand, read_image};
 use crate::{exit, output};
 
 /// Show how much a cover image can hide
@@ -45,7 +45,7 @@ pub fn run(args: CapacityArgs) -> anyhow::Result<exit::Code> {
     let covers = expand(&args.covers)?;
     // `None` selects the default cover.
     let print_capacity = |cover: Option<&Path>| -> anyhow::Result<()> {
-        let bytes = cover.map(read).transpose()?;
+        let bytes = cover.map(|cover| read_image(cover, backend.image_bytes_max())).transpose()?;
         let response = backend.capacity(bytes.as_deref(), args.encrypted, args.robust)?;
         output::print(&match cover {
             _ if args.json => output::json_line(cover, None, &response)?,

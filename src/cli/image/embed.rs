@@ -7,12 +7,15 @@ use anyhow::Result;
 use parking_lot::Mutex;
 use stegcluster_api::codec::NO_RECORD;
 use stegcluster_api::ident::RecordId;
+use stegcluster_api::limits::FILES_BYTES_MAX;
 use stegcluster_imaging::decode::probe;
+use stegcluster_imaging::limits::DECODE_BYTES_MAX;
 use stegcluster_ops::advice::warning_text;
 use stegcluster_ops::client::{EmbedRequest, RetryError};
 use stegcluster_platform::clock;
 use stegcluster_stego::MethodOptions;
 use stegcluster_stego::Passphrase;
+use stegcluster_stego::limits::SECRET_BYTES_MAX;
 use stegcluster_types::analysis::StegoQuality;
 use stegcluster_types::{Metadata, Method, OutputFormat, Warning};
 
@@ -116,7 +119,9 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
         ("the cover", args.cover.as_slice()),
         ("a secret", &secrets),
     ])?;
-    let cover = args.cover.as_deref().map(read).transpose()?;
+    let bytes_max = if args.offline { DECODE_BYTES_MAX } else { FILES_BYTES_MAX };
+    let read_cover = |path| files::read_image(path, bytes_max).map_err(files::naming(path));
+    let cover = args.cover.as_deref().map(read_cover).transpose()?;
     if files::is_out_dir(&args.out, secrets.len()) {
         files::create_dir(&args.out)?;
     }
@@ -257,7 +262,8 @@ impl Embedder<'_> {
             name if is_directory => Some(format!("{name}.tar")),
             name => (!is_stdio(path)).then(|| name.into_owned()),
         };
-        let bytes = if is_directory { directory::pack(path)? } else { read(path)? };
+        let bytes =
+            if is_directory { directory::pack(path)? } else { read(path, SECRET_BYTES_MAX)? };
         let request = EmbedRequest { secret: &bytes, name: name.as_deref(), ..self.request };
         let embedded = self.backend.embed(id, &request, worker).inspect_err(|error| {
             // A retry with another id could create a second record.

@@ -11,7 +11,7 @@ use super::failure;
 use super::passphrase::{self, PassphraseArgs};
 use super::prompt::{self, Terminal};
 use crate::destination::Destination;
-use crate::files::{self, EscapedPath as _, base_name, expand, read};
+use crate::files::{self, EscapedPath as _, base_name, expand, read_image};
 use crate::{exit, output, process};
 
 /// Extract the embedded file from a stego image
@@ -79,6 +79,7 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
         }
     };
     let backend = args.backend.open()?;
+    let bytes_max = backend.image_bytes_max();
     let key = match source {
         Some(source) => Key::Given(source.for_extracting(&backend.stop_signal())?),
         None if may_ask => Key::NotYetAsked(muted),
@@ -123,7 +124,7 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
             written.push(target);
             Ok(())
         };
-        if let Err(error) = read(image).and_then(extract) {
+        if let Err(error) = read_image(image, bytes_max).and_then(extract) {
             code = exit::worst(code, failure::report(image, &error, args.json));
         }
     }

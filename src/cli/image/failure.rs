@@ -9,7 +9,7 @@ use stegcluster_ops::client::{ClientError, RetryError};
 use stegcluster_stego::StegoError;
 
 use super::backend::is_no_payload;
-use crate::files::{EscapedPath as _, ReadError};
+use crate::files::{EscapedPath as _, ReadError, TooLarge};
 use crate::{exit, interrupt, output};
 
 /// Prints the `error` of the input `file`, and returns its exit code. With `as_json`, also prints a line
@@ -66,6 +66,7 @@ fn code(error: &anyhow::Error) -> String {
         exit::NO_QUORUM => Code::NoQuorum.to_string(),
         _ if is_no_payload(error) => Code::NoPayload.to_string(),
         _ if is_not_an_image(error) => Code::NotAnImage.to_string(),
+        _ if error.is::<TooLarge>() => Code::TooLarge.to_string(),
         _ if error.is::<ReadError>() => "unreadable".to_owned(),
         _ => "failed".to_owned(),
     }

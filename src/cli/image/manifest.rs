@@ -195,7 +195,7 @@ fn write_rows<'a>(path: &Path, rows: impl IntoIterator<Item = &'a Row>) -> Resul
 
 /// Returns `None` if there is no manifest at `path`.
 fn read_rows(path: &Path) -> Result<Option<Vec<Row>>> {
-    Ok(if path.exists() { parse(&files::read(path)?) } else { None })
+    Ok(if path.exists() { parse(&files::read(path, u64::MAX)?) } else { None })
 }
 
 /// Returns the rows of `file`, or `None` if it is no manifest.

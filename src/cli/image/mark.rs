@@ -13,12 +13,14 @@ use serde::Serialize;
 use stegcluster_api::codec::{Consistency, MarkResponse, RecordView, copy_name, delivered_name};
 use stegcluster_api::filter::RecordFilter;
 use stegcluster_api::ident::RecordId;
+use stegcluster_api::limits::FILES_BYTES_MAX;
 use stegcluster_api::limits::RECORDS_PAGE;
 use stegcluster_api::problem::Code;
 use stegcluster_api::recipients::{ListedRecipient, RecipientList};
 use stegcluster_api::record::{MarkOptions, Recipient, Record, Title};
 use stegcluster_imaging::decode::ImageFile;
 use stegcluster_imaging::format::FileFormat;
+use stegcluster_imaging::limits::DECODE_BYTES_MAX;
 use stegcluster_ops::advice::warning_text;
 use stegcluster_ops::client::{Client, ClientError, MarkRequest, RetryError};
 use stegcluster_platform::clock;
@@ -253,7 +255,7 @@ impl Marker<'_> {
 
     /// Makes the missing copies of one image. Lists the copies that it wrote, also after an error.
     fn mark(&self, place: Place, worker: &Worker) -> anyhow::Result<Processed<()>> {
-        let bytes = read(&place.path)?;
+        let bytes = files::read_image(&place.path, FILES_BYTES_MAX)?;
         let sha256 = Digest::sha256(&bytes);
         if place.is_in_directory && self.record_of_copy(sha256, worker)?.is_some() {
             return Ok(Processed::Skipped { reason: "it is a watermarked copy" });
@@ -385,7 +387,7 @@ impl Marker<'_> {
         loop {
             let path = self.names.lock().first_unused(wanted);
             let is_input = path.canonicalize().is_ok_and(|path| self.inputs.contains(&path));
-            if !is_input || self.record_of_copy(Digest::sha256(&read(&path)?), worker)?.is_some() {
+            if !is_input || self.record_of_copy(file_digest(&path)?, worker)?.is_some() {
                 return Ok(path);
             }
             self.names.lock().reserve(&path);
@@ -486,7 +488,7 @@ impl Marker<'_> {
         if self.args.force || is_stdout(path) || !path.is_file() {
             return Ok(None);
         }
-        let Some(view) = self.record_of_copy(Digest::sha256(&read(path)?), worker)? else {
+        let Some(view) = self.record_of_copy(file_digest(path)?, worker)? else {
             return Ok(None);
         };
         if source.has_copy(&view.record, recipient) {
@@ -655,9 +657,16 @@ fn possible_media_types(image: &[u8], format: CopyFormat) -> &'static [&'static 
 /// Returns the recipients from `--for` and `--for-file`, and prints the warnings about them.
 fn recipients(args: &MarkArgs) -> anyhow::Result<Vec<ListedRecipient>> {
     let file = args.for_file.as_deref();
-    let text = file.map(read).transpose()?.unwrap_or_default();
+    let text = file
+        .map(|file| read(file, FILES_BYTES_MAX).map_err(files::naming(file)))
+        .transpose()?
+        .unwrap_or_default();
     let context = || file.map_or_else(|| "--for".to_owned(), Path::escaped);
     let list = RecipientList::parse(&text, &args.recipients).with_context(context)?;
     list.warnings.iter().for_each(|warning| output::error(warning));
     Ok(list.recipients)
+}
+
+fn file_digest(path: &Path) -> anyhow::Result<Digest> {
+    Ok(Digest::sha256(&read(path, DECODE_BYTES_MAX).map_err(files::naming(path))?))
 }

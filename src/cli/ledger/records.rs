@@ -11,6 +11,7 @@ use stegcluster_api::ident::{RecordId, counted};
 use stegcluster_api::limits::{RECORDS_PAGE, RECORDS_PAGE_MAX};
 use stegcluster_api::problem::Code;
 use stegcluster_api::record::{Erasure, Parent, Recipient, Record, Title, Watermark};
+use stegcluster_imaging::limits::DECODE_BYTES_MAX;
 use stegcluster_ops::client::{Client, ClientError};
 use stegcluster_platform::clock;
 use stegcluster_types::Digest;
@@ -92,7 +93,8 @@ struct ScanArgs {
 impl ScanArgs {
     /// Returns the filter. Fails if the image cannot be read.
     fn filter(&self) -> anyhow::Result<RecordFilter> {
-        let image = self.image.as_deref().map(files::read).transpose()?;
+        let read = |path| files::read_image(path, DECODE_BYTES_MAX).map_err(files::naming(path));
+        let image = self.image.as_deref().map(read).transpose()?;
         let image = image.map(|bytes| Digest::sha256(&bytes));
         Ok(RecordFilter { recipient: self.recipient.clone(), image, since: self.since })
     }

@@ -953,7 +953,7 @@ describe("batches and formats", () => {
       await show(page, "mark");
       const before = await total();
       const images = [{ ...png, name: "Grün:1.png" }, { name: "grün\\1.dat", mimeType: "application/octet-stream", buffer: PNG_COVER }];
-      await page.setInputFiles("#mark-image input", [images[0], text("notes.jpg"), images[1]]);
+      await page.setInputFiles("#mark-image input", [images[0], fakeImage("notes.jpg"), images[1]]);
       await page.fill("#mark-names", "anna\n李");
       await mark(page, /^Marked 4 of 6 copies\. 2 failed\./);
       assert.equal(await page.locator("#mark-failures li").count(), 1);
@@ -1197,6 +1197,23 @@ describe("batches and formats", () => {
       assert.match(second, /no recipient was found.*add the original, or crop/s);
       assert.doesNotMatch(second, /bob/);
       assert.match(third, /A lead, not proof.*Unconfirmed: the copy for carl/s);
+    });
+  });
+
+  test("a video is skipped, and a file that is too large is not sent", async () => {
+    await withPage(cluster.url("n1"), {}, async (page) => {
+      const uploads = [];
+      page.on("request", (request) => request.method() === "POST" && uploads.push(request.url()));
+      await show(page, "trace");
+      await page.setInputFiles("#trace-original input", { name: "clip.mp4", mimeType: "video/mp4", buffer: SECRET });
+      await textIs(page, "#trace-original", /Skipped clip\.mp4: not an image/);
+      await page.$eval("#trace-image", (zone) => {
+        const dataTransfer = new DataTransfer();
+        dataTransfer.items.add(new File(Array(200).fill(new Blob([new Uint8Array(1 << 20)])), "panorama.tif"));
+        zone.dispatchEvent(new DragEvent("drop", { dataTransfer }));
+      });
+      await textIs(page, "#trace-message", /size of panorama\.tif is 2\d\d.*, and the limit is 1\d\d/);
+      assert.deepEqual(uploads, []);
     });
   });
 

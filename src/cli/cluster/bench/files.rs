@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use stegcluster_api::limits::FILES_BYTES_MAX;
 use stegcluster_ops::load::Corpus;
 
 use super::BenchArgs;
@@ -18,8 +19,11 @@ pub(super) fn load_corpus(args: &BenchArgs) -> anyhow::Result<Corpus> {
         ("a secret", &args.secret),
     ])?;
     let passphrase = args.passphrase_file.as_deref().map(passphrase::read).transpose()?;
-    let covers = read_all(&args.cover, is_image).context("--cover")?;
-    let secrets = read_all(&args.secret, |_| true).context("--secret")?;
+    let covers = read_all(&args.cover, is_image, files::read_image).context("--cover")?;
+    let secrets = read_all(&args.secret, |_| true, files::read).context("--secret")?;
+    let largest = |files: &[Vec<u8>]| files.iter().map(Vec::len).max().unwrap_or(0) as u64;
+    files::check_size(largest(&covers) + largest(&secrets), FILES_BYTES_MAX)
+        .context("--cover and --secret together")?;
     Ok(Corpus {
         covers: Arc::new(covers),
         secrets: Arc::new(secrets),
@@ -31,7 +35,11 @@ pub(super) fn load_corpus(args: &BenchArgs) -> anyhow::Result<Corpus> {
 
 /// Reads the files in `paths`. A directory expands, non-recursively, to the files that match
 /// `filter`.
-fn read_all(paths: &[PathBuf], filter: fn(&Path) -> bool) -> anyhow::Result<Vec<Vec<u8>>> {
+fn read_all(
+    paths: &[PathBuf],
+    filter: fn(&Path) -> bool,
+    read: fn(&Path, u64) -> anyhow::Result<Vec<u8>>,
+) -> anyhow::Result<Vec<Vec<u8>>> {
     let mut inputs = Vec::new();
     for path in paths {
         if path.is_dir() {
@@ -43,7 +51,7 @@ fn read_all(paths: &[PathBuf], filter: fn(&Path) -> bool) -> anyhow::Result<Vec<
             inputs.push(path.clone());
         }
     }
-    inputs.iter().map(|file| files::read(file)).collect()
+    inputs.iter().map(|file| read(file, FILES_BYTES_MAX).map_err(files::naming(file))).collect()
 }
 
 #[cfg(test)]
@@ -58,17 +66,18 @@ mod tests {
         }
         std::fs::create_dir(dir.path().join("c.png")).unwrap();
         let paths = [dir.path().to_owned()];
-        let covers = read_all(&paths, is_image).unwrap();
+        let covers = read_all(&paths, is_image, files::read).unwrap();
         assert_eq!(covers, [b"a.JPG".to_vec(), b"b.png".to_vec()]);
-        assert_eq!(read_all(&paths, |_| true).unwrap().len(), 3);
-        let one = read_all(&[dir.path().join("notes.txt")], is_image).unwrap();
+        assert_eq!(read_all(&paths, |_| true, files::read).unwrap().len(), 3);
+        let one = read_all(&[dir.path().join("notes.txt")], is_image, files::read).unwrap();
         assert_eq!(one, [b"notes.txt".to_vec()]);
     }
 
     #[test]
     fn errors_name_the_unreadable_path() {
         let dir = tempfile::tempdir().unwrap();
-        let error = |path: PathBuf| format!("{:#}", read_all(&[path], is_image).unwrap_err());
+        let error =
+            |path: PathBuf| format!("{:#}", read_all(&[path], is_image, files::read).unwrap_err());
         assert!(error(dir.path().join("x")).contains("cannot read /"));
         assert!(error(dir.path().to_owned()).contains("no usable file in directory"));
     }

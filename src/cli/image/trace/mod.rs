@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use stegcluster_api::codec::Consistency;
+use stegcluster_api::limits::FILES_BYTES_MAX;
 use stegcluster_api::trace::only_ranked;
 use stegcluster_ops::advice;
 use stegcluster_platform::clock;
@@ -84,7 +85,7 @@ pub fn run(args: &TraceArgs) -> anyhow::Result<exit::Code> {
     let report = args.report.as_deref().map(open).transpose()?;
     let has_left_out_originals = AtomicBool::new(false);
     let trace = |path: PathBuf, worker: &Worker| {
-        let file = files::read(&path)?;
+        let file = files::read_image(&path, FILES_BYTES_MAX)?;
         for unused in originals.too_large(file.len() as u64) {
             worker.warn(unused, "not used, because it does not fit into a request with the image");
         }

@@ -14,7 +14,7 @@ use stegcluster_api::codec::Consistency;
 use stegcluster_api::filter::RecordFilter;
 use stegcluster_api::ident::counted;
 use stegcluster_api::limits::{
-    BODY_BYTES_MAX, RECORDS_PAGE, TRACE_ORIGINALS_MAX, TRACE_ORIGINALS_UNRANKED_MAX,
+    FILES_BYTES_MAX, RECORDS_PAGE, TRACE_ORIGINALS_MAX, TRACE_ORIGINALS_UNRANKED_MAX,
 };
 use stegcluster_api::trace::{TraceResponse, only_ranked};
 use stegcluster_imaging::decode::ImageFile;
@@ -25,8 +25,6 @@ use stegcluster_watermark::{CoarseFeatures, SuspectImage};
 use crate::files::{self, EscapedPath as _};
 use crate::output;
 
-/// The size of all files in one request. The rest of the body is left for the form's headers.
-const FILES_BYTES_MAX: u64 = BODY_BYTES_MAX - 16 * 1024;
 const LOOKING_UP: &str = "looking up the originals";
 
 /// The files from which copies were marked. Their content is read again when it is needed, because a
@@ -75,7 +73,9 @@ impl Originals {
                 for file in
                     output::with_progress(LOOKING_UP, files_in(&path, recursive)?.into_iter())
                 {
-                    let original = files::is_image(&file).then(|| Original::read(file));
+                    let is_too_large = file.metadata().is_ok_and(|it| it.len() > FILES_BYTES_MAX);
+                    let original =
+                        (files::is_image(&file) && !is_too_large).then(|| Original::read(file));
                     match original.transpose()? {
                         Some(it) if it.role(client, consistency)? == FileRole::Original => {
                             known.push(it);
@@ -130,11 +130,7 @@ impl Originals {
     pub fn read_located(&self, response: &TraceResponse) -> Result<BTreeMap<Digest, Vec<u8>>> {
         let is_located =
             |it: &&Original| response.images.iter().any(|image| image.original_sha256 == it.sha256);
-        self.files
-            .iter()
-            .filter(is_located)
-            .map(|it| Ok((it.sha256, files::read(&it.path)?)))
-            .collect()
+        self.files.iter().filter(is_located).map(|it| Ok((it.sha256, it.content()?))).collect()
     }
 
     /// Returns the originals that [`Self::trace`] cannot send with an image of `image_bytes`.
@@ -199,7 +195,7 @@ fn trace_in_batches(
     let free_bytes = FILES_BYTES_MAX.saturating_sub(image_bytes);
     loop {
         let mut batch = queue.drain(..batch_length(&queue, free_bytes)).collect_vec();
-        let contents: Vec<_> = batch.iter().map(|it| files::read(&it.path)).try_collect()?;
+        let contents: Vec<_> = batch.iter().map(|it| it.content()).try_collect()?;
         let mut response = send(&contents)?;
         let is_needed = |original: &&Original| {
             blind.into_iter().chain([&response]).any(|it| has_watermark_of(it, original))
@@ -231,7 +227,7 @@ impl Original {
     fn read(path: PathBuf) -> Result<Self> {
         let is_special = files::is_stdio(&path) || path.metadata().is_ok_and(|it| !it.is_file());
         ensure!(!is_special, "--original {} is not a regular file", path.escaped());
-        let content = files::read(&path)?;
+        let content = files::read(&path, FILES_BYTES_MAX).map_err(files::naming(&path))?;
         Ok(Self {
             path,
             sha256: Digest::sha256(&content),
@@ -240,9 +236,13 @@ impl Original {
         })
     }
 
+    fn content(&self) -> Result<Vec<u8>> {
+        files::read(&self.path, FILES_BYTES_MAX)
+    }
+
     fn features(&self) -> Result<&CoarseFeatures> {
         let analyse = || {
-            let file = files::read(&self.path)?;
+            let file = self.content()?;
             Ok(CoarseFeatures::new(&stegcluster_watermark::Original::open(&file, self.sha256)?))
         };
         let features = self.features.get_or_init(analyse).as_ref();

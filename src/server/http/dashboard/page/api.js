@@ -8,6 +8,9 @@ import { isOwnMachine, state } from "./state.js";
 import { baseUrl, isGone, ownNode, withStreams } from "./streams.js";
 import { bytes, sentence } from "./format.js";
 
+/** The most that the files of one request may have, from `api/limits.rs`. */
+export const FILES_BYTES_MAX = 128 * 1024 * 1024 - 16 * 1024;
+
 /** The words for each remedy that a warning or an error may have. They name the controls of this page. */
 const REMEDIES = {
   keep_location: "set Metadata to All to keep it",
@@ -123,9 +126,26 @@ export function showMissing(box, text, input) {
  *   private; `admin`: needs the admin token; `why`: the reason to show in the token prompt; all others
  *   are passed to `fetch`.
  */
-export function request(path, { node = ownNode(), ...init } = {}) {
+export async function request(path, { node = ownNode(), ...init } = {}) {
+  if (init.body instanceof FormData) checkFiles(path, init.body);
   const send = () => requestNode(node, path, init);
   return init.method === "POST" ? withStreams(send) : send();
+}
+
+/** Throws if a node would refuse the files of a form only after a long upload. */
+function checkFiles(path, form) {
+  const files = [...form.values()].filter((value) => value instanceof File);
+  const secret = path.endsWith("/embed") ? form.get("file") : null;
+  const video = files.find((file) => file !== secret && file.type.startsWith("video/"));
+  if (video) throw new ApiError(null, { error: `the file ${video.name} is a video`, code: "not_an_image" }, 0);
+  checkSize(files);
+}
+
+function checkSize(files) {
+  const size = files.reduce((sum, file) => sum + file.size, 0);
+  if (size <= FILES_BYTES_MAX) return;
+  const error = `the size of ${files.map((file) => file.name).join(" and ")} is ${bytes(size)}, and the limit is ${bytes(FILES_BYTES_MAX)}`;
+  throw new ApiError(null, { error, code: "too_large" }, 0);
 }
 
 async function requestNode(node, path, { admin = false, why = "", headers = {}, signal, ...init }) {
@@ -192,6 +212,7 @@ const digests = new WeakMap();
 
 /** Returns the SHA-256 by which the ledger knows a user's file. Reads each file only once. */
 export async function fileDigest(file) {
+  checkSize([file]);
   try {
     if (!digests.has(file)) digests.set(file, await sha256(file));
   } catch {

@@ -2,11 +2,14 @@
 
 import { setText } from "./dom.js";
 import { showImage } from "./image.js";
-import { bytes, plural } from "./format.js";
+import { bytes, plural, shortList } from "./format.js";
+
+/** A browser tells the type by the name. If that says nothing, the node looks at the content. */
+const mayBeImage = (file) => /^(image\/|application\/(pdf|octet-stream)$|$)/.test(file.type);
 
 /**
  * @param {HTMLElement} zone a `label.drop` with an `input[type=file]`, `.drop-name` and perhaps `img`.
- *   The zone takes several files if the input has the attribute `multiple`.
+ *   The zone takes several images if the input has the attribute `multiple`, and then skips other files.
  * @param {() => void} changed
  */
 export function dropZone(zone, changed) {
@@ -15,10 +18,13 @@ export function dropZone(zone, changed) {
   const preview = zone.querySelector("img");
   const empty = name.textContent;
 
+  const usable = () => [...input.files].filter((file) => !input.multiple || mayBeImage(file));
   const show = () => {
-    const files = [...input.files];
+    const files = usable();
     const size = files.reduce((sum, file) => sum + file.size, 0);
-    setText(name, files.length ? `${files.length > 1 ? plural(files.length, "file") : files[0].name}, ${bytes(size)}` : empty);
+    const chosen = files.length ? `${files.length > 1 ? plural(files.length, "file") : files[0].name}, ${bytes(size)}` : empty;
+    const skipped = [...input.files].filter((file) => !files.includes(file)).map((file) => file.name);
+    setText(name, skipped.length ? `${chosen}. Skipped ${shortList(skipped)}: not an image` : chosen);
     zone.classList.toggle("filled", files.length > 0);
     if (preview) {
       preview.hidden = true;
@@ -53,10 +59,10 @@ export function dropZone(zone, changed) {
   return {
     accept,
     get file() {
-      return input.files[0] ?? null;
+      return usable()[0] ?? null;
     },
     get files() {
-      return [...input.files];
+      return usable();
     },
     clear() {
       input.value = "";

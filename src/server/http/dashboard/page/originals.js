@@ -1,12 +1,11 @@
 // Finds the originals that the ledger knows, and traces an image with them, in several requests if
 // necessary. The node ranks the originals of each request. Start at `traceWithOriginals`.
 
-import { fileDigest, requestJson } from "./api.js";
+import { FILES_BYTES_MAX, fileDigest, requestJson } from "./api.js";
 import { shortList } from "./format.js";
 
-// The limits of one request, from `api/limits.rs`. The rest of the body is left for the form's headers.
+/** The most originals in one request, from `api/limits.rs`. */
 const ORIGINALS_MAX = 16;
-const FILES_BYTES_MAX = 128 * 1024 * 1024 - 16 * 1024;
 
 /** Why a file is not used as an original. */
 const SKIP_REASONS = {

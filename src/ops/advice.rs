@@ -9,7 +9,7 @@ pub fn describe(remedy: Remedy) -> &'static str {
         Remedy::RemoveLocation => {
             "--metadata no-location removes it, and also the maker note and the thumbnail"
         }
-        Remedy::RemoveMetadata => "--metadata none removes all camera data",
+        Remedy::RemoveMetadata => "--metadata none removes all camera data and text",
         Remedy::FillWhite => "add --background white to fill it",
         Remedy::FillBlack => "add --background black to fill it",
         Remedy::Fill => "--background removes it",

@@ -141,7 +141,7 @@ impl Codec {
             embed_robust(params)?
         } else {
             self.embed_by(job.method, params, Some(&embed::padding(params.seed)))?
-                .with_position_warning(params.metadata)
+                .with_location_warnings(params.metadata)
         };
         let secret_bytes = params.secret.len() as u64;
         // Measure the encoded file, so that the report describes exactly what the client receives.

@@ -89,7 +89,7 @@ pub use self::safety::{NoSafeSize, Risk, report_public_cover};
 pub use self::warning::EmbedWarning;
 
 use stegcluster_imaging::decode::{ImageFile, Shape, is_jpeg};
-use stegcluster_imaging::metadata::has_position;
+use stegcluster_imaging::metadata::{has_free_text, has_position};
 use stegcluster_types::analysis::StegoQuality;
 
 use self::cache::PixelCover;
@@ -156,12 +156,15 @@ pub struct StegoImage {
 }
 
 impl StegoImage {
-    /// Adds a warning if the file has a GPS position.
-    fn with_position_warning(mut self, policy: MetadataPolicy) -> Self {
+    /// Adds a warning if the file has a GPS position, or has free text although its location was removed.
+    fn with_location_warnings(mut self, policy: MetadataPolicy) -> Self {
         // A PNG has no metadata unless that was requested, so it is not worth reading.
         let may_have_metadata = policy == MetadataPolicy::Keep || self.method == Method::Jpeg;
         if may_have_metadata && has_position(&self.file) {
             self.warnings.push(EmbedWarning::Position);
+        }
+        if policy == MetadataPolicy::NoLocation && has_free_text(&self.file) {
+            self.warnings.push(EmbedWarning::FreeText);
         }
         self
     }
@@ -201,7 +204,7 @@ impl Codec {
             None => params.cover.open()?.info(),
         };
         let method = Self::plan(params, JobOptions::default(), &cover)?.method;
-        Ok(self.embed_by(method, params, None)?.with_position_warning(params.metadata))
+        Ok(self.embed_by(method, params, None)?.with_location_warnings(params.metadata))
     }
 
     fn embed_by(

@@ -26,6 +26,8 @@ pub enum EmbedWarning {
     Visible,
     /// The result tells where the cover was taken.
     Position,
+    /// The result has no location, but has text that may name one.
+    FreeText,
     /// The result lacks a part of the cover.
     Loss(Loss),
 }
@@ -37,6 +39,9 @@ impl fmt::Display for EmbedWarning {
             Self::Position => {
                 f.write_str("the image has the GPS position where the photo was taken")
             }
+            Self::FreeText => f.write_str(
+                "the image keeps free text, such as a caption or keywords, which may name a place",
+            ),
             Self::Visible => f.write_str(
                 "sky, skin and other flat areas may look mottled; look at the result, and use a \
                  shorter secret or a photo with more texture",
@@ -58,6 +63,7 @@ impl From<&EmbedWarning> for Warning {
         let (code, remedy) = match warning {
             EmbedWarning::Loss(loss) => return loss.into(),
             EmbedWarning::Position => ("location_kept", Some(Remedy::RemoveLocation)),
+            EmbedWarning::FreeText => ("text_kept", Some(Remedy::RemoveMetadata)),
             EmbedWarning::Visible => ("visible", None),
             EmbedWarning::JpegTooSmall { .. } | EmbedWarning::JpegUnsuitable { .. } => {
                 ("became_png", None)

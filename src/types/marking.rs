@@ -46,8 +46,8 @@ impl Background {
 }
 
 /// Which metadata of its input an image keeps. Colours and orientation are always kept.
-/// - `all`: Also the GPS position.
-/// - `no-location`: Credit, caption, dates and camera settings, but not the GPS position.
+/// - `all`: Also the location.
+/// - `no-location`: Credit, caption, dates and camera settings, but no GPS position, place name or address.
 /// - `none`: No text, date or camera data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]

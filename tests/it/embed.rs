@@ -20,6 +20,52 @@ fn located_photo(quality: u8) -> Vec<u8> {
     file
 }
 
+/// Returns a photo whose XMP and IPTC name the street and the town, and have this `caption`.
+fn photo_with_places(caption: &str) -> Vec<u8> {
+    let xmp = br#"<rdf:RDF xmlns:rdf="http://www.w3.org/1999/02/22-rdf-syntax-ns#"><rdf:Description
+        xmlns:p="http://ns.adobe.com/photoshop/1.0/" xmlns:c="http://iptc.org/std/Iptc4xmpCore/1.0/xmlns/"
+        xmlns:e="http://iptc.org/std/Iptc4xmpExt/2008-02-29/" p:City="Exampleton" c:Location="Example Lane">
+        <e:LocationShown e:Sublocation="Example Lane"/></rdf:Description></rdf:RDF>"#;
+    let dataset =
+        |number, text: &str| [&[0x1c, 2, number, 0, text.len() as u8], text.as_bytes()].concat();
+    let iptc =
+        [dataset(90, "Exampleton"), dataset(92, "Example Lane"), dataset(120, caption)].concat();
+    let segment = |kind: u8, parts: &[&[u8]]| {
+        let content = parts.concat();
+        [&[0xff, kind], &(content.len() as u16 + 2).to_be_bytes(), &content[..]].concat()
+    };
+    let size = (iptc.len() as u32).to_be_bytes();
+    let mut photo = located_photo(90);
+    photo.splice(2..2, segment(0xe1, &[b"http://ns.adobe.com/xap/1.0/\0", xmp]));
+    photo.splice(2..2, segment(0xed, &[b"Photoshop 3.0\08BIM\x04\x04\0\0", &size, &iptc]));
+    photo
+}
+
+#[test]
+fn no_location_removes_places_and_announces_free_text() {
+    let dir = Workspace::new();
+    dir.write("key", "five random words are better");
+    for (flags, out, caption) in [
+        ("--metadata no-location", "a.jpg", ""),
+        ("--metadata no-location", "a.jpg", "At home"),
+        ("--metadata no-location", "a.png", ""),
+        ("--metadata no-location", "a.png", "At home"),
+        ("--robust", "a.jpg", "At home"),
+        ("--metadata all", "a.png", ""),
+    ] {
+        dir.write("cover.png", photo_with_places(caption));
+        let output =
+            dir.run(&format!("$EMBED note.txt --passphrase-file key {flags} --force --out {out}"));
+        let said = stderr(&output);
+        assert!(output.status.success(), "{said}");
+        let file = std::fs::read(dir.path(out)).unwrap();
+        let file = String::from_utf8_lossy(&file);
+        assert_eq!(file.contains("Example"), flags == "--metadata all", "{flags} {out}");
+        assert!(file.contains(caption));
+        assert_eq!(said.contains("keeps free text"), !caption.is_empty(), "{flags} {out}: {said}");
+    }
+}
+
 #[test]
 fn a_gps_position_is_either_removed_or_named() {
     let dir = Workspace::new();

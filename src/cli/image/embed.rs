@@ -93,7 +93,7 @@ pub struct EmbedArgs {
     /// JPEGs, so that the file looks untouched, but no-location with --robust; otherwise none]
     ///
     /// no-location keeps the credit, caption, dates and camera settings. It rewrites the header without
-    /// the position, the maker note, the thumbnail and private data.
+    /// the position, place names, the maker note, the thumbnail and private data.
     #[arg(long, value_name = "WHICH")]
     metadata: Option<Metadata>,
     /// Also show distortion and steganalysis estimates

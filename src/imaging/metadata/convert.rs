@@ -142,6 +142,15 @@ impl AncillaryChunks {
         write(*b"tEXt", &mut self.identifying, |out| out.extend(text.bytes()));
     }
 
+    pub(super) fn has_free_text(&self) -> bool {
+        let (metadata, texts) = self.read(&mut Filter::new(MetadataPolicy::Keep));
+        let is_free = |text: &Text| match text.property {
+            Some(property) => !matches!(property, "xmp:CreatorTool" | "tiff:Model"),
+            None => text.keyword.eq_ignore_ascii_case("comment"),
+        };
+        metadata.has_free_text() || texts.iter().any(is_free)
+    }
+
     /// Returns true if there is an ICC profile.
     pub fn has_profile(&self) -> bool {
         find(&self.colour, b"iCCP").is_some()

@@ -33,6 +33,7 @@ const LONG: u16 = 4;
 const RATIONAL: u16 = 5;
 
 const ENTRY_BYTES: usize = 12;
+const CHARACTER_CODE_BYTES: usize = 8;
 /// Maximum size of a value that is not text: eight rationals.
 const NUMBERS_BYTES_MAX: usize = 64;
 
@@ -247,6 +248,18 @@ impl Exif {
         self.fields.insert((ifd, tag), Field { field_type, value });
     }
 
+    /// Returns true if there is a caption, a credit or a comment. Cameras often write blank ones.
+    pub fn has_free_text(&self) -> bool {
+        self.fields.iter().any(|(&(ifd, tag), Field { value, .. })| {
+            let text = match classify(ifd, tag) {
+                Some(Class::Caption | Class::WindowsCaption) => value,
+                Some(Class::Comment) => value.get(CHARACTER_CODE_BYTES..).unwrap_or_default(),
+                Some(Class::Rendering | Class::Setting) | None => return false,
+            };
+            text.iter().any(|byte| !matches!(byte, 0 | b' '))
+        })
+    }
+
     /// Returns true for a DCF option file (CIPA DC-009), whose colour space is Adobe RGB.
     pub fn is_adobe_rgb(&self) -> bool {
         let index = self.fields.get(&(Ifd::Interop, INTEROP_INDEX));
@@ -397,7 +410,7 @@ fn clean(class: Class, entry: &Entry<'_>, value: &[u8], filter: &mut Filter) -> 
     match class {
         Class::WindowsCaption => Some([utf16_text(value, filter)?, &[0, 0]].concat()),
         Class::Comment => {
-            let (code, text) = value.split_at_checked(8)?;
+            let (code, text) = value.split_at_checked(CHARACTER_CODE_BYTES)?;
             let text = match code {
                 b"UNICODE\0" => utf16_text(text, filter)?,
                 _ => Some(trim_nulls(text)).filter(|text| filter.accepts(text))?,

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::policy::{CONTAINER_BYTES_MAX, Filter, MetadataPolicy, be32, decode_text, trim_nulls};
+use super::policy::{
+    CONTAINER_BYTES_MAX, Filter, MetadataPolicy, be32, decode_text, has_letters, trim_nulls,
+};
 use super::xmp::Xmp;
 use crate::loss::Loss;
 
@@ -10,6 +12,9 @@ use crate::loss::Loss;
 const TAG_MARKER: u8 = 0x1c;
 /// The record with credit and caption.
 const APPLICATION: u8 = 2;
+
+/// The datasets of that record that name a place, from the street to the country.
+const PLACES: [u8; 7] = [26, 27, 90, 92, 95, 100, 101];
 
 /// IDs of Photoshop image resources.
 const RESOLUTION: u16 = 0x03ed;
@@ -98,6 +103,7 @@ impl Iptc {
                 // The record versions and the character set.
                 (1, 0 | 90) | (APPLICATION, 0) => value.len() <= 32 && !is_full,
                 (APPLICATION, _) if filter.removes_geotag(value) => false,
+                _ if PLACES.contains(&number) && filter.policy != MetadataPolicy::Keep => false,
                 // The datasets from 125 on describe or contain rasters, audio and previews.
                 (APPLICATION, 3..=122 | 135) => {
                     let is_kept =
@@ -118,6 +124,11 @@ impl Iptc {
         if rest.starts_with(&[TAG_MARKER, APPLICATION]) {
             filter.report(Loss::Caption);
         }
+    }
+
+    /// Returns true if a dataset has words. Dates and versions have none.
+    pub fn has_free_text(&self) -> bool {
+        self.datasets.iter().any(|it| it.record == APPLICATION && has_letters(&it.value))
     }
 
     /// Returns the datasets, or `None` if none has text.

@@ -54,6 +54,15 @@ pub(super) struct FilteredMetadata {
     pub jfif: Option<Jfif>,
 }
 
+impl FilteredMetadata {
+    pub fn has_free_text(&self) -> bool {
+        self.exif.has_free_text()
+            || self.xmp.has_free_text()
+            || self.iptc.has_free_text()
+            || !self.comments.is_empty()
+    }
+}
+
 /// The version, unit, horizontal density and vertical density of a JFIF segment.
 pub(super) type Jfif = [u8; 7];
 

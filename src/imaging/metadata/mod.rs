@@ -31,7 +31,7 @@ pub(crate) use self::chunks::{SIGNATURE, write};
 pub use self::jpeg::filter_jpeg;
 pub(crate) use self::memory::{filtering_bytes, png_metadata_bytes};
 pub use self::policy::MetadataPolicy;
-pub use self::position::has_position;
+pub use self::position::{has_free_text, has_position};
 pub use self::rgb_space::RgbSpace;
 pub(crate) use self::xmp::{ReducedXmp, isolate_xmp, reduce_xmp};
 

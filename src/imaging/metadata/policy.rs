@@ -22,17 +22,18 @@ pub(super) const CONTAINER_BYTES_MAX: usize = 60_000;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MetadataPolicy {
     /// A stego JPEG keeps everything, so that it looks untouched. A stego PNG keeps nothing. A
-    /// watermarked copy, and a JPEG with a robust secret, keep the allow-listed metadata, without the GPS
-    /// position.
+    /// watermarked copy, and a JPEG with a robust secret, keep the allow-listed metadata, without the
+    /// location.
     #[default]
     Auto,
     /// Removes everything that could reveal where the image comes from. Colour, orientation and
     /// resolution stay.
     Drop,
     /// A stego image keeps the metadata in both formats. A watermarked copy keeps the allow-listed
-    /// metadata and the GPS position.
+    /// metadata and the location.
     Keep,
-    /// Every image keeps the allow-listed metadata, without the GPS position.
+    /// Every image keeps the allow-listed metadata, without the location: the GPS position, and
+    /// the fields for places and addresses.
     NoLocation,
 }
 
@@ -150,6 +151,11 @@ pub(super) fn contains_image(bytes: &[u8]) -> bool {
 /// Returns true if one of the `needles` occurs in `bytes`.
 pub(super) fn contains_any(bytes: &[u8], needles: &[&[u8]]) -> bool {
     needles.iter().any(|needle| memmem::find(bytes, needle).is_some())
+}
+
+/// Returns true if `text` has a letter, in any encoding.
+pub(super) fn has_letters(text: &[u8]) -> bool {
+    text.iter().any(|byte| byte.is_ascii_alphabetic() || !byte.is_ascii())
 }
 
 /// Returns `text` without the null bytes at its end.

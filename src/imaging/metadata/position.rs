@@ -3,7 +3,7 @@
 use super::attachments::{appended_images, primary_end};
 use super::chunks::{AncillaryChunks, SIGNATURE};
 use super::jpeg::RawMetadata;
-use super::policy::{MetadataPolicy, contains_any};
+use super::policy::{Filter, MetadataPolicy, contains_any};
 use crate::loss::Loss;
 
 /// What names the position in the video of a motion photo: a QuickTime atom, and Apple's key.
@@ -21,4 +21,14 @@ pub fn has_position(file: &[u8]) -> bool {
     let mut starts = [0].into_iter().chain(appended_images(file, end));
     starts.any(|start| RawMetadata::new(&file[start..]).has_position())
         || contains_any(&file[end..], &VIDEO_POSITIONS)
+}
+
+/// Returns true if the allow-listed metadata of a JPEG or a PNG has text that a person may have
+/// written, such as a caption.
+pub fn has_free_text(file: &[u8]) -> bool {
+    if file.starts_with(&SIGNATURE) {
+        AncillaryChunks::from_png(file, false).has_free_text()
+    } else {
+        RawMetadata::new(file).filtered(&mut Filter::new(MetadataPolicy::Keep)).has_free_text()
+    }
 }

@@ -314,7 +314,9 @@ fn gps_position_is_kept_only_on_request() {
             assert_eq!((has(&copy, "48,1N"), reported), (policy == Keep, losses));
         }
     }
-    assert!(has(&filter_jpeg(&jpeg(&xmp("", nested)), Auto).0, "Paris"));
+    for policy in [Auto, Keep] {
+        assert_eq!(has(&filter_jpeg(&jpeg(&xmp("", nested)), policy).0, "Paris"), policy == Keep);
+    }
     assert_eq!(filter_jpeg(&jpeg(&gps(&[0, 0, 0, 0, 0, 0, 0, 1])), Auto), (plain(), vec![]));
 }
 

@@ -52,6 +52,7 @@ fn allowed_prefix(uri: Option<&str>, name: &str, policy: MetadataPolicy) -> Opti
     let is_allowed = match *prefix {
         _ if name.len() > NAME_BYTES_MAX => false,
         _ if is_gps(name) => policy == MetadataPolicy::Keep,
+        _ if is_place(name) && policy != MetadataPolicy::Keep => false,
         "dc" => name != "format",
         "xmpRights" | "cc" | "plus" | "Iptc4xmpCore" | "Iptc4xmpExt" | "GPano" => true,
         "photoshop" => is_in(
@@ -79,6 +80,24 @@ fn allowed_prefix(uri: Option<&str>, name: &str, policy: MetadataPolicy) -> Opti
         _ => false,
     };
     is_allowed.then_some(prefix)
+}
+
+/// Returns true for the properties with a place or a postal address, such as `photoshop:City`,
+/// `Iptc4xmpExt:LocationShown` and `plus:LicensorStreetAddress`.
+fn is_place(name: &str) -> bool {
+    const WORDS: [&str; 10] = [
+        "Address",
+        "CiAdr",
+        "City",
+        "Country",
+        "LicensorRegion",
+        "Location",
+        "PostalCode",
+        "Province",
+        "Sublocation",
+        "WorldRegion",
+    ];
+    matches!(name, "State" | "coverage") || WORDS.iter().any(|word| name.contains(word))
 }
 
 fn is_gps(name: &str) -> bool {
@@ -215,6 +234,18 @@ impl Xmp {
             Some(xml) => self.properties.push(Property { name, xml }),
             None => report_removal(&name, filter),
         }
+    }
+
+    /// Returns true if a property is neither a camera setting, nor a date or a rating.
+    pub fn has_free_text(&self) -> bool {
+        self.properties.iter().any(|Property { name, .. }| match name.split_once(':') {
+            Some(("exif" | "exifEX" | "aux" | "GPano" | "tiff" | "xmp", name)) => {
+                const TEXTS: [&str; 7] =
+                    ["Artist", "Author", "Comment", "Copyright", "Description", "Label", "Title"];
+                TEXTS.iter().any(|text| name.ends_with(text))
+            }
+            Some(_) | None => !name.contains("Date"),
+        })
     }
 
     fn has(&self, name: &str) -> bool {

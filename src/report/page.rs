@@ -17,7 +17,7 @@ use stegcluster_api::record::{Recipient, TIME_MS_MAX, escape_invisible};
 use stegcluster_api::trace::{CopyScore, DetectionMode, MatchKind, TraceResponse, TracedImage};
 use stegcluster_imaging::preview::Preview;
 use stegcluster_plot::{Axis, Figure, Panel, Series, SeriesStyle, colours};
-use stegcluster_types::Digest;
+use stegcluster_types::{Digest, ForgeryCheck};
 
 use super::text::{Entry, Summary, changes, odds, percent, recipient};
 
@@ -124,7 +124,9 @@ impl Report<'_> {
             (true, [first @ .., last], _) => {
                 format!("Made from the copies for {} and {last}", first.join(", "))
             }
-            (false, _, MatchKind::Forgery) => "Nobody is named: probable forgery".to_owned(),
+            (false, _, MatchKind::Forgery) => {
+                "Nobody is named: the watermark does not match the image".to_owned()
+            }
             (false, _, MatchKind::Lead) => "Nobody is named: a lead, not proof".to_owned(),
             (false, ..) => "Nobody is named".to_owned(),
         };
@@ -256,7 +258,7 @@ fn image_section(number: usize, image: &TracedImage) -> Markup {
     let unchanged = || "neither cropped, scaled nor rotated".to_owned();
     let names = image.named().map(score_name).join("; ");
     let result = if names.is_empty() { "nobody is named".into() } else { format!("names {names}") };
-    let rows = [
+    let mut rows = vec![
         ("Result", result),
         ("Original", format!("{} × {} pixels", image.width, image.height)),
         ("Original's SHA-256", image.original_sha256.to_string()),
@@ -264,6 +266,9 @@ fn image_section(number: usize, image: &TracedImage) -> Markup {
         ("Changes", changes(&image.view).unwrap_or_else(unchanged)),
         ("Similarity", format!("{} of the visible part matches", percent(image.similarity))),
     ];
+    rows.extend(
+        image.forgery_check.map(|check| ("Fine detail", describe_detail(check).to_owned())),
+    );
     let explanation = format!(
         "Each copy has its own fingerprint and its own periodic pattern. Scores are in standard \
          deviations of the noise, so an uninvolved copy scores near 0. A fingerprint score of {:.1} \
@@ -279,6 +284,19 @@ fn image_section(number: usize, image: &TracedImage) -> Markup {
             figcaption { (explanation) }
         }
         (score_table(&image.scores))
+    }
+}
+
+fn describe_detail(check: ForgeryCheck) -> &'static str {
+    match check {
+        ForgeryCheck::NotChecked => "not examined, because that needs the original",
+        ForgeryCheck::Thumbnail => {
+            "the watermark was found only in coarse detail, which a thumbnail of the copy has too"
+        }
+        ForgeryCheck::LargerPost => {
+            "the watermark is in detail that a thumbnail of 400 pixels lacks; a larger version of the \
+             copy, or a crop, may have it"
+        }
     }
 }
 
@@ -366,7 +384,7 @@ fn score_table(scores: &[CopyScore]) -> Markup {
         "Fingerprint",
         "Pattern",
         "Named",
-        "By chance",
+        "Chance of a coincidence",
         "If the pattern was forged",
     ];
     let listed = (1..).zip(scores).filter(|(rank, score)| *rank <= TABLE_SCORES || score.named);
@@ -480,7 +498,10 @@ mod tests {
     #[test]
     fn forgery_names_nobody_and_a_corrupt_file_gets_a_note() {
         let page = html("leak.png", b"corrupt", &lead(LeadKind::Forgery, &copy("anna", "a")));
-        assert!(page.contains("<h1>Nobody is named: probable forgery</h1>"), "{page}");
+        assert!(
+            page.contains("<h1>Nobody is named: the watermark does not match the image</h1>"),
+            "{page}"
+        );
         assert!(page.contains("cannot be shown") && !page.contains("<h2>Records"), "{page}");
     }
 

@@ -5,7 +5,7 @@ use itertools::Itertools as _;
 use stegcluster_api::codec::RecordView;
 use stegcluster_api::trace::{
     COPY_SUBTRACTED, CopyScore, DetectionMode, Finding, Lead, LeadKind, MatchKind, TraceGeometry,
-    TraceResponse, TracedImage, what_names_prove,
+    TraceResponse, TracedImage, caveat,
 };
 use stegcluster_types::Remedy;
 
@@ -145,21 +145,18 @@ impl ProvedFinding<'_> {
             partial.map(|image| {
                 format!("only {} of it matches the recorded image", percent(image.similarity))
             }),
-            chance.map(|chance| format!("by chance: {}", odds(chance))),
+            chance.map(|chance| format!("chance of a coincidence: {}", odds(chance))),
         ];
         details.extend(facts.into_iter().flatten());
 
         let is_informed = self.image.is_some_and(|it| it.detection == DetectionMode::Informed);
         let is_blind = !is_informed && file.is_none();
-        if file.is_none() {
-            details.push(self.proves(response));
-        }
         if is_blind && has_originals {
             details.push("not compared with its original, which was not among those given".into());
         } else if is_blind && partial.is_some() {
             details.push("add the original to confirm this before you act on it".into());
         } else if is_informed && partial.is_some() {
-            details.push("the name holds only for that part; the rest was changed or added".into());
+            details.push("the name holds only for that part".into());
         }
         let advice = if is_informed { "" } else { "; add the original for stronger evidence" };
         for view in &self.copies {
@@ -167,8 +164,7 @@ impl ProvedFinding<'_> {
             let shares: Option<Vec<f32>> = own().map(|score| score.marked_share).collect();
             if let Some(share) = shares.into_iter().flatten().reduce(f32::max) {
                 details.push(format!(
-                    "only about {} of the image carries the watermark for {}; the name holds only for that \
-                     part, so look for a published crop",
+                    "only about {} of the image carries the watermark for {}",
                     percent(share.into()),
                     recipient(view)
                 ));
@@ -179,6 +175,9 @@ impl ProvedFinding<'_> {
                 let odds = odds(chance);
                 details.push(format!("for {name}, if the pattern was forged: {odds}{advice}"));
             }
+        }
+        if file.is_none() {
+            details.push(self.caveat(response));
         }
         Entry { headline, details, is_other_image: false }
     }
@@ -203,11 +202,11 @@ impl ProvedFinding<'_> {
         self.copies.iter().any(|view| view.record.id == score.record)
     }
 
-    /// Returns what the names prove. In a chain, each copy has an image of its own, and the weakest
+    /// Returns what the names do not prove. In a chain, each copy has an image of its own, and the weakest
     /// evidence counts.
-    fn proves(&self, response: &TraceResponse) -> String {
+    fn caveat(&self, response: &TraceResponse) -> String {
         let is_own = |image: &&TracedImage| image.named().any(|score| self.has(score));
-        what_names_prove(&response.images.iter().filter(is_own).collect_vec())
+        caveat(&response.images.iter().filter(is_own).collect_vec())
     }
 
     /// Describes one of the copies, with its parents.
@@ -229,7 +228,7 @@ fn lead_entry(lead: &Lead, is_other_image: bool) -> Entry {
     let scope = if is_other_image { "for another image, " } else { "" };
     let label = match lead.kind {
         LeadKind::Unconfirmed | LeadKind::Unrecorded | LeadKind::Similar => "lead, not proof",
-        LeadKind::Forgery => "probable forgery",
+        LeadKind::Forgery => "mismatch, not proof",
         LeadKind::Original => "not a copy",
     };
     let subject = match (lead.kind, &lead.record) {
@@ -238,7 +237,7 @@ fn lead_entry(lead: &Lead, is_other_image: bool) -> Entry {
             Some(format!("unconfirmed: {}", facts.into_iter().flatten().join("; ")))
         }
         (LeadKind::Forgery, Some(view)) => Some(format!(
-            "no evidence against the recipient: the misused watermark is from {}",
+            "no evidence against the recipient: the watermark is from {}",
             describe(view)
         )),
         // The record stands only for its image. Its id would point at an uninvolved recipient.
@@ -327,7 +326,7 @@ mod tests {
     /// Returns the summary without the lines that say what a name proves.
     fn findings_in(response: &TraceResponse, has_originals: bool) -> Vec<String> {
         let mut lines = summary(response, has_originals).lines();
-        lines.retain(|line| !line.trim_start().starts_with("the image was made from"));
+        lines.retain(|line| !line.trim_start().starts_with("this does not prove"));
         lines
     }
 
@@ -346,10 +345,14 @@ the copy made for anna (record anna)
 the copy for anna, marked again for bob (record bob)
 image: anna.jpg
 ";
-        assert_eq!(text(&naming(&[&[&anna, &bob]])), format!("{chain}by chance: tiny"));
+        assert_eq!(
+            text(&naming(&[&[&anna, &bob]])),
+            format!("{chain}chance of a coincidence: tiny")
+        );
         let mut exact = naming(&[&[&anna], &[&bob]]);
         (exact.matched, exact.sha256) = (MatchKind::Exact, bob.stego_sha256);
-        let expected = format!("{chain}this exact file is the copy for bob\nby chance: tiny");
+        let expected =
+            format!("{chain}this exact file is the copy for bob\nchance of a coincidence: tiny");
         assert_eq!(text(&exact), expected);
         exact.records.remove(0);
         assert_eq!(text(&exact), "the copy made for bob, unchanged\n(record bob)\nimage: bob.jpg");
@@ -367,12 +370,12 @@ the image combines several copies, for anna, bob
   the copy made for anna (record anna)
   the copy made for bob (record bob)
   image: anna.jpg
-  by chance: tiny
+  chance of a coincidence: tiny
 the copy made for carl
   (record carl)
   image: carl.jpg
   scaled to 50 %
-  by chance: tiny
+  chance of a coincidence: tiny
   for carl, if the pattern was forged: less than 1 in 10,000; add the original for stronger evidence";
         assert_eq!(text(&response), expected);
     }
@@ -416,13 +419,12 @@ the copy made for carl
     }
 
     #[test]
-    fn watermark_in_a_part_is_no_name_for_the_whole_image() {
+    fn watermark_in_a_part_is_stated_without_a_cause() {
         let mut response = naming(&[&[&copy("anna", "a")]]);
         response.images[0].scores[0].marked_share = Some(0.11);
         let text = text(&response);
-        assert!(text.contains("\na part of the image was made from this copy"), "{text}");
         assert!(
-            text.contains("only about 11 % of the image carries the watermark for anna"),
+            text.ends_with("only about 11 % of the image carries the watermark for anna"),
             "{text}"
         );
     }
@@ -438,7 +440,7 @@ the copy made for carl
         let record = stegcluster_fixtures::records::mark_record("r1", "anna");
         let text = |kind| text(&lead(kind, &record));
         assert!(text(LeadKind::Unconfirmed).starts_with("lead, not proof: MESSAGE\nunconfirmed"));
-        assert!(text(LeadKind::Forgery).starts_with("probable forgery: MESSAGE\nno evidence"));
+        assert!(text(LeadKind::Forgery).starts_with("mismatch, not proof: MESSAGE\nno evidence"));
         let similar = "lead, not proof: MESSAGE\nimage: r1.jpg";
         assert_eq!(text(LeadKind::Similar), similar);
     }
@@ -481,16 +483,16 @@ the copy made for carl
     fn each_name_says_what_it_proves() {
         let mut response = naming(&[&[&copy("anna", "a")]]);
         for (detection, check, limit) in [
-            (DetectionMode::Blind, ForgeryCheck::NotChecked, "forgery was not checked"),
-            (DetectionMode::Informed, ForgeryCheck::Thumbnail, "a thumbnail could explain this"),
-            (DetectionMode::Informed, ForgeryCheck::LargerPost, "but a larger post could"),
+            (DetectionMode::Blind, ForgeryCheck::NotChecked, "or even a small version of it"),
+            (DetectionMode::Informed, ForgeryCheck::Thumbnail, "or even a small version of it"),
+            (DetectionMode::Informed, ForgeryCheck::LargerPost, "or a large version of it"),
         ] {
             response.images[0].detection = detection;
             response.images[0].forgery_check = Some(check);
             response.images[0].evidence_pixels = Some(450);
             let summary = summary(&response, false);
             let proves = summary.entries[0].details.last().unwrap();
-            assert!(proves.contains("or a post of it"), "{proves}");
+            assert!(proves.starts_with("this does not prove who leaked it"), "{proves}");
             assert!(proves.contains(limit) && !proves.contains("450"), "{proves}");
             assert_eq!(summary.remedy.is_some(), detection == DetectionMode::Blind);
         }

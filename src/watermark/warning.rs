@@ -75,8 +75,8 @@ pub enum Improvement {
     /// Use a page with more text, or with smooth edges.
     #[display("use a page with more text, and render it with anti-aliasing at about 150 dpi")]
     MoreText,
-    /// Use a larger image, or one with less noise.
-    #[display("use a larger image, or one with less noise")]
+    /// Use a larger image, or one that is neither blank nor noisy.
+    #[display("use a larger image, or one that is neither blank nor noisy")]
     OtherImage,
 }
 

@@ -199,5 +199,5 @@ fn transplanted_watermark_is_reported_as_a_forgery_and_fails_the_command() {
     forged.save(&path).unwrap();
     let response = trace(client, &std::fs::read(&path).unwrap(), "");
     assert_eq!((response.matched, response.records), (MatchKind::Forgery, vec![]));
-    expect_output(&cluster, &["trace", &path.to_string_lossy()], 3, "probable forgery");
+    expect_output(&cluster, &["trace", &path.to_string_lossy()], 3, "mismatch, not proof");
 }

@@ -3,8 +3,6 @@
 
 mod findings;
 
-use std::collections::BTreeSet;
-
 use serde::{Deserialize, Serialize};
 use stegcluster_types::{Digest, ForgeryCheck, Remedy, Warning};
 use utoipa::ToSchema;
@@ -30,7 +28,7 @@ pub const COPY_SUBTRACTED: &str = "copy_subtracted";
 /// - `exact`: The file is byte-identical to a recorded one.
 /// - `mark`: The file contains a recorded image, with the fingerprint of at least one copy.
 /// - `lead`: A watermark was found, but it is unconfirmed or has no record. This is not proof.
-/// - `forgery`: A watermark was found in the wrong image. Somebody probably transferred it.
+/// - `forgery`: A watermark was found in the wrong image.
 /// - `similar`: The file shows or resembles a recorded image, but has nobody's fingerprint.
 /// - `none`: Nothing was found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -229,7 +227,7 @@ pub struct TracedImage {
     /// Absent if nobody is named, if detection is blind, or if the traced file has too little detail.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub evidence_pixels: Option<u32>,
-    /// What the names prove, for a person to read. Absent if nobody is named.
+    /// The limit of what the names prove, for a person to read. Absent if nobody is named.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proves: Option<String>,
     /// The best scores, best first.
@@ -244,27 +242,15 @@ impl TracedImage {
     }
 }
 
-/// Returns what the names in `images` prove. The weakest evidence counts. See [`TracedImage::proves`].
-pub fn what_names_prove(images: &[&TracedImage]) -> String {
-    let named = || images.iter().flat_map(|image| image.named());
-    let is_partial = named().all(|score| score.marked_share.is_some());
-    let copies: BTreeSet<_> = named().map(|score| &score.record).collect();
-    let subject = match (is_partial, copies.len()) {
-        (true, 1) => "a part of the image was",
-        (true, 2..) => "parts of the image were",
-        _ => "the image was",
+/// Returns what the names in `images` do not prove. The weakest evidence counts.
+pub fn caveat(images: &[&TracedImage]) -> String {
+    let version = match images.iter().filter_map(|image| image.forgery_check).min() {
+        Some(ForgeryCheck::LargerPost) => "a large version",
+        Some(ForgeryCheck::Thumbnail | ForgeryCheck::NotChecked) | None => "even a small version",
     };
-    let source = match copies.len() {
-        0 | 1 => "this copy or a post of it",
-        _ => "these copies or posts of them",
-    };
-    let checks = images.iter().filter_map(|image| image.forgery_check);
-    let limit = match checks.min() {
-        None | Some(ForgeryCheck::NotChecked) => "forgery was not checked",
-        Some(ForgeryCheck::Thumbnail) => "a thumbnail could explain this",
-        Some(ForgeryCheck::LargerPost) => "no thumbnail explains this, but a larger post could",
-    };
-    format!("{subject} made from {source}; {limit}")
+    format!(
+        "this does not prove who leaked it: anybody with the copy, or {version} of it, could have made this image"
+    )
 }
 
 /// How strongly one copy's watermark is present in the traced file.

@@ -10,7 +10,7 @@ use stegcluster_api::limits::TRACE_ORIGINALS_UNRANKED_MAX;
 use stegcluster_api::record::{ChainHead, Record, Title, WatermarkId};
 use stegcluster_api::trace::{
     CopyScore, DetailObjection, DetectionMode, Lead, LeadKind, MatchKind, TraceGeometry,
-    TraceResponse, TracedImage, only_ranked, what_names_prove,
+    TraceResponse, TracedImage, caveat, only_ranked,
 };
 use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_imaging::ImageError;
@@ -35,8 +35,8 @@ const SCORES_MAX: usize = 1000;
 /// A fingerprint with a lower score than this looks absent, not weak.
 const NOISE_SCORE_MAX: f32 = 3.0;
 const IS_ORIGINAL: &str = "this file is the original";
-const IS_SUBTRACTED: &str = "somebody has subtracted another copy's watermark from this image, so it was \
-    tampered with, and the name may be forged";
+const IS_SUBTRACTED: &str =
+    "the image also has the negative of another copy's watermark, so do not act on the name alone";
 const IS_UNRECORDED: &str =
     "the watermark is one of this cluster, but the ledger has no record of it";
 
@@ -558,7 +558,7 @@ fn describe_image(
     };
     if is_anybody_named {
         described.forgery_check = Some(image.scores.forgery_check);
-        described.proves = Some(what_names_prove(&[&described]));
+        described.proves = Some(caveat(&[&described]));
         if image.scores.has_subtracted_copy() {
             traced
                 .warnings
@@ -594,17 +594,17 @@ fn unproved(
             Some((LeadKind::Unconfirmed, format!("{message}; {next_step}")))
         }
         Outcome::Faint => {
-            let message = "a fingerprint is so faint that somebody may have transferred it";
+            let message = "a copy's watermark was found, but it is too faint for a name";
             Some((LeadKind::Unconfirmed, message.to_owned()))
         }
         Outcome::UnmarkedDetail => {
-            let message = "a fingerprint is only in the coarse structure, and the fine detail has none; \
-                           somebody may have added a published thumbnail of that copy to the original";
+            let message =
+                "a copy's watermark is in the coarse structure, but not in the fine detail";
             Some((LeadKind::Unconfirmed, message.to_owned()))
         }
         Outcome::ForeignDetail => {
-            let message = "a fingerprint is in the coarse structure, but the fine detail comes from \
-                           another copy; somebody may have added a published thumbnail to that other copy";
+            let message = "a copy's watermark is in the coarse structure, but the fine detail has that \
+                           of another copy";
             Some((LeadKind::Unconfirmed, message.to_owned()))
         }
         Outcome::Named { .. } | Outcome::Absent => None,

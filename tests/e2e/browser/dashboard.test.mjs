@@ -238,7 +238,7 @@ describe("three nodes", () => {
       await leak(false);
       await textIs(page, ".traced .verdict", /^This is the copy for legal$/);
       assert.match(await page.textContent("#trace-result"), /less than 1 in.*cropped to 5\d %/s);
-      await textIs(page, ".traced .proves", /^The image was made from this copy or a post of it; forgery was not checked/);
+      await textIs(page, ".traced .proves", /^This does not prove who leaked it: anybody with the copy, or even a small version/);
       await textIs(page, ".traced tbody tr", /^legalnamed/);
       // The outline must show where the part was cut out.
       const [x, y] = (await page.getAttribute(".part polygon", "points")).split(",").map(Number);
@@ -1160,7 +1160,7 @@ describe("batches and formats", () => {
       });
       await textIs(page, "#trace-image .drop-name", /^image\.png/);
       await textIs(page, "#trace-verdict", /^Nobody is named$/);
-      await textIs(page, "#trace-images", /^A watermark of photo\.pngProbably a forgery.*No evidence against the recipient/);
+      await textIs(page, "#trace-images", /^A watermark of photo\.pngA mismatch, not proof.*No evidence against the recipient/);
       assert.equal(await page.locator(".traced.proved").count(), 0);
     });
   });
@@ -1192,7 +1192,7 @@ describe("batches and formats", () => {
       await textIs(page, "#trace-verdict", /^1 image traced, 2 other findings$/);
       assert.deepEqual(await texts(page, ".traced h3"), ["a.jpg", "b.jpg", "A watermark of c.jpg"]);
       const [first, second, third] = await page.locator(".traced").allInnerTexts();
-      assert.match(first, /This is the copy for\s+anna\s+By chance/);
+      assert.match(first, /This is the copy for\s+anna\s+Chance of a coincidence/);
       assert.doesNotMatch(first, /proof|fingerprint/);
       assert.match(second, /no recipient was found.*add the original, or crop/s);
       assert.doesNotMatch(second, /bob/);

@@ -24,7 +24,7 @@ const SIMILARITY_WARNED = 0.795;
 
 /** The verdict on an image without a name, by the kind of its lead. The first kind that it has decides. */
 const LEAD_VERDICTS = {
-  forgery: "Probably a forgery",
+  forgery: "A mismatch, not proof",
   unconfirmed: "A lead, not proof",
   unrecorded: "A lead, not proof",
   original: "This is the original, not a copy",
@@ -174,7 +174,7 @@ function evidence({ images, records }, response) {
   const chances = scores.map((score) => score.chance ?? response.chance).filter((chance) => chance !== undefined);
   const facts = h("dl");
   setDetails(facts, [
-    ["By chance", chances.length ? odds(Math.max(...chances)) : null],
+    ["Chance of a coincidence", chances.length ? odds(Math.max(...chances)) : null],
     ["Changes", isExact ? "none, this is the exact file" : images.length ? changes(images[0].view) : null],
   ]);
   return [
@@ -194,10 +194,10 @@ function limits({ scores, detection, similarity }) {
   const advice = isBlind ? " Add the original for stronger evidence." : "";
   const texts = weak.map((score) => `If the pattern was forged, the chance for ${nameOf(score)} is ${odds(score.chance_if_forged)}.${advice}`);
   for (const score of scores.filter((score) => score.marked_share !== undefined)) {
-    texts.push(`Only about ${percent(score.marked_share)} of the image carries the watermark for ${nameOf(score)}. The name holds only for that part, so look for a published crop.`);
+    texts.push(`Only about ${percent(score.marked_share)} of the image carries the watermark for ${nameOf(score)}.`);
   }
   if (similarity < SIMILARITY_WARNED) {
-    const consequence = isBlind ? "Add the original to confirm the name before you act on it." : "The name holds only for that part; the rest was changed or added.";
+    const consequence = isBlind ? "Add the original to confirm the name before you act on it." : "The name holds only for that part.";
     texts.push(`Only ${percent(similarity)} of it matches the recorded image. ${consequence}`);
   } else if (isBlind && shown.sent.length) {
     texts.push("It was not compared with its original, which was not among those given.");
@@ -221,11 +221,11 @@ function recordItem(record, what) {
 /** @param {boolean} isBesideName true if somebody is named for the same image. */
 function leadItem({ kind, message, mark, record }, isBesideName) {
   const explanation = h("p", { class: "note" }, sentence(message), ...(mark && !record ? [" Watermark ", code(mark)] : []));
-  const label = `${isBesideName ? "Also in this image. " : ""}${kind === "forgery" ? "Probable forgery" : "Lead, not proof"}`;
+  const label = `${isBesideName ? "Also in this image. " : ""}${kind === "forgery" ? "Mismatch, not proof" : "Lead, not proof"}`;
   // The record of a similar image stands only for that image, so its recipient is not shown.
   if (kind !== "unconfirmed" && kind !== "forgery") return h("li", {}, h("div", {}, isBesideName ? h("strong", {}, label) : null, explanation));
   const name = nameOf(record.mark);
-  const subject = kind === "forgery" ? `No evidence against the recipient: the misused watermark is from the copy for ${name}` : `Unconfirmed: the copy for ${name}`;
+  const subject = kind === "forgery" ? `No evidence against the recipient: the watermark is from the copy for ${name}` : `Unconfirmed: the copy for ${name}`;
   const line = recordLine(label, subject, record);
   line.firstChild.after(explanation);
   return h("li", {}, line);

@@ -21,6 +21,8 @@ pub fn decode(file: &[u8]) {
         return;
     }
     let whole = source.decode();
+    let digest = ImageFile::open(file).and_then(ImageFile::pixel_digest);
+    assert!(digest.is_ok() || whole.is_err());
     let mut reader = RowReader::open(file).expect("it was opened before");
     let half = reader.rows(shape.height / 2).map(<[u8]>::to_vec);
     let all = reader.rows(shape.height).map(<[u8]>::to_vec);

@@ -26,6 +26,16 @@ pub fn probe(file: &[u8]) -> JobCost {
     JobCost { bytes: crate::decode::probe_bytes(file).unwrap_or(0), work: PROBE_WORK }
 }
 
+/// Estimates the cost of the pixel digest of `file`, whose header is `info`.
+#[cfg(feature = "subprocess")]
+pub fn pixel_digest(file: &[u8], info: &ImageInfo) -> JobCost {
+    let header = probe(file);
+    if info.is_lossy {
+        return header;
+    }
+    JobCost { bytes: header.bytes.max(info.decoding_bytes), work: header.work + info.pixels }
+}
+
 /// Estimates a page that decodes `images` one by one, and keeps a preview of each.
 pub fn previews(images: &[ImageInfo]) -> JobCost {
     // A preview is made from an upright, opaque copy in 8-bit RGB.

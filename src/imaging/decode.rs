@@ -25,7 +25,7 @@ use stegcluster_types::Digest;
 use super::ImageError;
 #[cfg(feature = "subprocess")]
 use super::subprocess;
-use crate::{cancel, limits};
+use crate::{cancel, limits, pixel_digest};
 
 /// A cover file and its digest.
 #[derive(Debug, Clone, Copy)]
@@ -383,6 +383,21 @@ impl<'a> ImageFile<'a> {
     /// Returns the whole file.
     pub fn bytes(&self) -> &'a [u8] {
         self.file
+    }
+
+    /// Returns a digest of the size, the orientation and the samples. Other metadata does not
+    /// change it, and neither does the processor or a later version.
+    ///
+    /// # Errors
+    /// A PNG, a BMP or a GIF cannot be decoded. Other formats need not be.
+    pub fn pixel_digest(self) -> Result<Digest, ImageError> {
+        let shape = self.shape();
+        let orientation = self.orientation().to_exif();
+        let samples = match pixel_digest::coded_samples(self.format, self.file, &self.header) {
+            Some(coded) => coded,
+            None => Digest::sha256_parts([&[shape.sample_bytes][..], &self.decode()?.raster]),
+        };
+        Ok(pixel_digest::combine(shape, orientation, samples))
     }
 
     /// Returns the format, as recognised by content.

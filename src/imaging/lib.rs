@@ -32,6 +32,7 @@ pub mod lossy;
 pub mod luma;
 pub mod metadata;
 pub mod pdq;
+mod pixel_digest;
 pub mod png;
 pub mod preview;
 mod raster;

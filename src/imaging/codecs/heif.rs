@@ -6,6 +6,7 @@
 
 use heifer_isobmff::boxes::{ColorInfo, Property};
 use heifer_isobmff::{BoxIter, HeifFile, ItemId};
+use stegcluster_types::Digest;
 
 use super::video_frame::{Frame, MATRIX_IDENTITY, Signal, hevc_cicp};
 use super::{Header, Metadata};
@@ -25,6 +26,7 @@ pub(super) fn read_header(format: FileFormat, file: &[u8]) -> Result<Header, Ima
     let tilings = [Some(&primary.colour), primary.alpha.as_ref()].into_iter().flatten();
     let frame_bytes = tilings.map(Tiling::frame_working_bytes).max().unwrap_or_default();
     let mut header = Header::new(primary.shape, frame_bytes + 2 * file.len() as u64);
+    header.coded_sha256 = coded_digest(heif, &primary, file.len());
     header.orientation = primary.view.exif_orientation();
     // Lossless encoders store RGB, because the conversion to YCbCr would round.
     header.is_lossy = primary.signal.is_none_or(|signal| signal.matrix != MATRIX_IDENTITY);
@@ -49,6 +51,25 @@ pub(super) fn read_header(format: FileFormat, file: &[u8]) -> Result<Header, Ima
     let xmp = heif.xmp(heif.primary_id).ok().flatten();
     header.metadata = Metadata { icc_profile, exif, xmp };
     Ok(header)
+}
+
+/// Hashes the origin of the crop, and the coded frames. Returns `None` if a frame is missing, or if the
+/// frames overlap so much that they exceed the file.
+fn coded_digest(
+    heif: &HeifFile<'_>,
+    primary: &PrimaryImage<'_>,
+    file_bytes: usize,
+) -> Option<Digest> {
+    let mut digest = Digest::sha256_parts(primary.view.start.map(u32::to_be_bytes));
+    let mut left_bytes = file_bytes;
+    for tiling in std::iter::once(&primary.colour).chain(&primary.alpha) {
+        for &tile in &tiling.tiles {
+            let frame = heif.item_data(tile).ok()?;
+            left_bytes = left_bytes.checked_sub(frame.len())?;
+            digest = Digest::sha256_parts([&digest.0, &*frame]);
+        }
+    }
+    Some(digest)
 }
 
 pub(super) fn decode(format: FileFormat, file: &[u8]) -> Result<Vec<u8>, ImageError> {

@@ -4,6 +4,7 @@ use heifer_isobmff::BoxIter;
 use jxl_oxide::frame::{BlendMode, Encoding};
 use jxl_oxide::image::BitDepth;
 use jxl_oxide::{AllocTracker, AuxBoxData, JxlImage};
+use stegcluster_types::Digest;
 
 use super::Header;
 use crate::ImageError;
@@ -38,6 +39,7 @@ pub(super) fn read_header(file: &[u8]) -> Result<Header, ImageError> {
     let working_bytes = pixels.saturating_mul(12 * channels).saturating_add(2 * file.len() as u64);
 
     let mut header = Header::new(shape, working_bytes);
+    header.coded_sha256 = codestream_digest(file);
     header.is_lossy = metadata.xyb_encoded || is_var_dct;
     header.note(Loss::Frames, image.num_loaded_keyframes() > 1);
     header.note(Loss::Cmyk, is_cmyk);
@@ -65,6 +67,20 @@ pub(super) fn read_header(file: &[u8]) -> Result<Header, ImageError> {
         header.metadata.xmp = Some(xmp.to_vec());
     }
     Ok(header)
+}
+
+/// Hashes the codestream in a container (ISO/IEC 18181-2). Returns `None` for a bare codestream.
+fn codestream_digest(file: &[u8]) -> Option<Digest> {
+    const PART_INDEX_BYTES: usize = 4;
+    if file.starts_with(b"\xff\x0a") || BoxIter::new(file).any(|part| part.is_err()) {
+        return None;
+    }
+    let parts = BoxIter::new(file).flatten().filter_map(|part| match &part.header.box_type.0 {
+        b"jxlc" => Some(part.content),
+        b"jxlp" => part.content.get(PART_INDEX_BYTES..),
+        _ => None,
+    });
+    Some(Digest::sha256_parts(parts))
 }
 
 pub(super) fn decode(file: &[u8]) -> Result<Vec<u8>, ImageError> {

@@ -21,6 +21,7 @@ mod video_frame;
 
 use image::metadata::Orientation;
 use serde::{Deserialize, Serialize};
+use stegcluster_types::Digest;
 
 use super::ImageError;
 use super::format::FileFormat;
@@ -39,6 +40,9 @@ pub(super) struct Header {
     pub losses: Vec<Loss>,
     /// The peak memory of [`decode`], in addition to the file and the raster.
     pub working_bytes: u64,
+    /// The digest of the coded samples, if only a library can find them. It is a part of the pixel
+    /// digest, so it must never change.
+    pub coded_sha256: Option<Digest>,
     #[serde(skip)]
     pub metadata: Metadata,
 }
@@ -52,6 +56,7 @@ impl Header {
             is_lossy: false,
             losses: Vec::new(),
             working_bytes,
+            coded_sha256: None,
             metadata: Metadata::default(),
         }
     }

@@ -1,10 +1,11 @@
 //! Tests of all formats but PNG, through `ImageFile`. `testdata/make.py` writes the files.
 
-use crate::ImageError;
 use crate::decode::{Image, ImageFile, Orientation, to_8_bit};
 use crate::format::FileFormat::{self, Avif, Gif, Heic, Jpeg, JpegXl, Png, Tiff, WebP};
+use crate::format::sniff;
 use crate::loss::Loss;
 use crate::metadata::MetadataPolicy;
+use crate::{Digest, ImageError};
 
 /// The colours of every test image: top left, top right, bottom left, bottom right.
 const QUADRANTS: [[u8; 3]; 4] = [[200, 40, 40], [40, 180, 60], [50, 60, 200], [220, 220, 220]];
@@ -203,4 +204,54 @@ fn thin_images_are_rejected() {
     let mut file = b"\x89PNG\r\n\x1a\n\0\0\0\rIHDR\x01\0\0\0\0\0\0\x01\x08\x02\0\0\0".to_vec();
     file.extend(crc32fast::hash(&file[12..]).to_be_bytes());
     assert_eq!(decode(&file), Err(ImageError::SideTooLong { pixels: 1 << 24, max: 262_144 }));
+}
+
+fn pixel_digest(file: &[u8]) -> Digest {
+    ImageFile::open(file).unwrap().pixel_digest().unwrap()
+}
+
+#[test]
+fn pixel_digests_never_change() {
+    let all = Digest::sha256_parts(FILES.iter().map(|(file, ..)| pixel_digest(file).0));
+    assert_eq!(all.to_string(), "422e6ddf115899115bc1b84e36ef4ca3c3c8b9ee12f6cad44539486dd807b33f");
+}
+
+#[test]
+fn rating_does_not_change_the_pixel_digest() {
+    let mut rated_webp = [testdata!("frames.webp"), b"XMP \x04\0\0\0<x/>"].concat();
+    let riff_bytes = rated_webp.len() as u32 - 8;
+    rated_webp[4..8].copy_from_slice(&riff_bytes.to_le_bytes());
+    for (file, rated) in [
+        (testdata!("alpha.heic"), testdata!("rated_alpha.heic")),
+        (testdata!("grid.avif"), testdata!("rated_grid.avif")),
+        (testdata!("alpha.jxl"), testdata!("rated_alpha.jxl")),
+        (testdata!("frames.gif"), testdata!("rated_frames.gif")),
+        (testdata!("frames.png"), testdata!("rated_frames.png")),
+        (testdata!("frames.webp"), &rated_webp[..]),
+        (testdata!("palette.tif"), testdata!("rated_palette.tif")),
+        (testdata!("separate_scans.jpg"), testdata!("rated_separate_scans.jpg")),
+    ] {
+        assert!(file != rated);
+        assert_eq!(pixel_digest(file), pixel_digest(rated), "{:?}", sniff(file));
+    }
+}
+
+#[test]
+fn other_pixels_have_another_pixel_digest() {
+    for file in [testdata!("frames.gif"), testdata!("palette.tif"), testdata!("separate_scans.jpg")]
+    {
+        let digest = pixel_digest(file);
+        let raster = decode(file).unwrap().raster;
+        for offset in 0..file.len() {
+            let mut changed = file.to_vec();
+            changed[offset] ^= 0x10;
+            if ImageFile::open(&changed)
+                .and_then(ImageFile::pixel_digest)
+                .is_ok_and(|it| it == digest)
+                && let Ok(image) = decode(&changed)
+            {
+                assert!(image.raster == raster, "{:?} at {offset}", sniff(file));
+            }
+        }
+    }
 }

@@ -6,6 +6,7 @@
 
 use std::io::{self, Cursor, Read, Seek, SeekFrom};
 
+use stegcluster_types::Digest;
 use tiff::TiffError;
 use tiff::decoder::{ChunkType, Decoder, Limits};
 use tiff::tags::{IfdPointer, Tag};
@@ -46,6 +47,7 @@ pub(super) fn read_header(file: &[u8]) -> Result<Header, ImageError> {
     }
     let mut header = Header::new(page.shape, working_bytes + file.len() as u64 / 4);
     header.is_lossy = page.is_jpeg;
+    header.coded_sha256 = page.coded_digest(file);
     header.orientation =
         page.number(Tag::Orientation).and_then(|tag| u8::try_from(tag).ok()).unwrap_or(1);
     header.note(Loss::Frames, page.has_more_pages());
@@ -337,19 +339,48 @@ impl<'a> Page<'a> {
         Ok((width as usize * self.chunk_samples() * self.bits).div_ceil(8) * height as usize)
     }
 
-    /// Rejects corrupt JPEG chunks, which the library would fill with grey.
-    fn check_jpeg_chunks(&mut self, file: &[u8]) -> Result<(), ImageError> {
+    /// Returns the coded chunks, or `None` if the file is truncated.
+    fn coded_chunks<'f>(&mut self, file: &'f [u8]) -> Option<Vec<&'f [u8]>> {
         let (offsets, sizes) = match self.decoder.get_chunk_type() {
             ChunkType::Strip => (Tag::StripOffsets, Tag::StripByteCounts),
             ChunkType::Tile => (Tag::TileOffsets, Tag::TileByteCounts),
         };
+        let ranges = self.numbers(offsets).into_iter().zip(self.numbers(sizes));
+        ranges.map(|(offset, size)| file.get(offset as usize..)?.get(..size as usize)).collect()
+    }
+
+    /// Hashes the coded chunks, and the tags that give them their meaning. Returns `None` if a chunk is
+    /// missing, or if the chunks overlap so much that they exceed the file.
+    fn coded_digest(&mut self, file: &[u8]) -> Option<Digest> {
+        let chunks = self.coded_chunks(file)?;
+        if chunks.iter().map(|chunk| chunk.len()).sum::<usize>() > file.len() {
+            return None;
+        }
+        let (_, photometric) = Source::new(file)?;
+        let is_big_endian = self.bits == 16 && file.starts_with(b"MM");
+        let mut numbers =
+            vec![photometric.into(), is_big_endian.into(), self.bits as u64, self.is_planar.into()];
+        numbers.extend(
+            [Tag::Compression, Tag::Predictor, Tag::FillOrder, Tag::SamplesPerPixel]
+                .map(|tag| self.number(tag).unwrap_or(1)),
+        );
+        for tag in [Tag::TileWidth, Tag::TileLength, Tag::ExtraSamples, Tag::ColorMap] {
+            numbers.extend(self.numbers(tag));
+        }
+        let layout = Digest::sha256_parts(numbers.into_iter().map(u64::to_be_bytes));
+        let tables = self.bytes(Tag::JPEGTables.to_u16()).unwrap_or_default();
+        Some(Digest::sha256_parts([&layout.0[..], &tables].into_iter().chain(chunks)))
+    }
+
+    /// Rejects corrupt JPEG chunks, which the library would fill with grey.
+    fn check_jpeg_chunks(&mut self, file: &[u8]) -> Result<(), ImageError> {
         let tables = self.bytes(Tag::JPEGTables.to_u16()).unwrap_or_default();
         let tables = tables.strip_suffix(b"\xff\xd9").unwrap_or(b"\xff\xd8");
         let width = self.decoder.chunk_dimensions().0;
         let pixels_max = u64::from(width) * (u64::from(self.chunk_rows()) + 31);
-        for (offset, size) in self.numbers(offsets).into_iter().zip(self.numbers(sizes)) {
-            let chunk = file.get(offset as usize..).and_then(|rest| rest.get(2..size as usize));
-            let stream = [tables, chunk.ok_or_else(|| corrupt("it is truncated"))?].concat();
+        let truncated = || corrupt("it is truncated");
+        for chunk in self.coded_chunks(file).ok_or_else(truncated)? {
+            let stream = [tables, chunk.get(2..).ok_or_else(truncated)?].concat();
             if jpeg::check(FORMAT, &stream, pixels_max)?.0 != width {
                 return Err(unsupported("its JPEG data has another width"));
             }

@@ -68,4 +68,7 @@ with tempfile.TemporaryDirectory() as work:
         exiftool -overwrite_original -IPTC:By-line='Iris Iptc' -ExifIFD:LensModel='Long Lens' \\
             -GPSLatitude=1 credit.tif
         tiffcp -c jpeg:95 -r 16 $W/i.tif jpeg.tif
+        rm -f rated_*
+        exiftool -m -api Compact=NoPadding -XMP:Rating=5 -o rated_%f.%e \\
+            alpha.heic grid.avif alpha.jxl frames.gif frames.png palette.tif separate_scans.jpg
     """], env={**os.environ, "W": work}, check=True, stdout=subprocess.DEVNULL)

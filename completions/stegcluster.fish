@@ -300,7 +300,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l server
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l original -d 'The unchanged file that was marked, or a directory of such files; may be repeated' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l original -d 'The file that was marked, even with new keywords, or a directory of such files; may be repeated' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l report -d 'Write the evidence for one image as a self-contained web page' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -s r -l recursive -d 'Also search subdirectories, for images and for originals'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -s f -l force -d 'Overwrite an existing report'

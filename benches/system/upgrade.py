@@ -5,13 +5,13 @@
 
 Writers commit records and mark copies through all nodes, and move on to the next node if theirs is down, as the
 commands do. Nodes stop with SIGTERM, as with `systemctl restart`. The leader comes last. A node is rolled back
-and upgraded again, both before and after the leader's upgrade.
+and upgraded again, before the leader's upgrade.
 
 In every state, the commands of both versions mark, trace, embed and extract through each node. While the versions are
 mixed, each of them leads once, and sends a snapshot to a node of the other.
 
 Fails if a request or a command fails, if a node loses or duplicates a record, if a copy does not trace, if the hash
-chains differ, or if the data format changes.
+chains differ, or unless the data format rises exactly with the last upgrade.
 """
 
 import argparse
@@ -30,7 +30,7 @@ SECRET = b"meet at noon\n"
 SNAPSHOT_EVERY_ENTRIES = 200
 SETTINGS = [f"--set=snapshots.every_entries={SNAPSHOT_EVERY_ENTRIES}", "--set=snapshots.keep_entries=50"]
 SNAPSHOT_INSTALLED = "snapshot received from the leader"
-FORMAT = 4
+FORMATS = {"old": 4, "new": 5}
 MARK_PAUSE_S = 0.5
 
 
@@ -131,8 +131,8 @@ class Upgrade:
         marked = self.command(version, node, "mark", PHOTO, "--for", recipient, "--out", recipient, "--json")
         if json.loads(marked)["record"]["node"] != node.name:
             raise SystemExit(f"FAILED: another node than {node.name} has marked: {marked}")
-        if "options" not in json.loads(marked)["record"]["mark"]:
-            raise SystemExit(f"FAILED: this record does not have format {FORMAT}: {marked}")
+        if "pixel_digest" in json.loads(marked)["record"]["mark"] and "old" in self.versions.values():
+            raise SystemExit(f"FAILED: the old nodes cannot store this record: {marked}")
         (copy,) = (self.directory / recipient).glob("*.jpg")
         # Now only the watermark identifies the copy, and not its hash.
         copy.write_bytes(copy.read_bytes() + b"changed")
@@ -159,8 +159,9 @@ class Upgrade:
             for version in ("old", "new"):
                 self.write(version, node)
                 self.read(version, reader, self.results[-1])
-        if (found := formats(nodes)) != {FORMAT}:
-            raise SystemExit(f"FAILED: the nodes have the formats {found}, not {FORMAT}")
+        expected = min(FORMATS[version] for version in self.versions.values())
+        if (found := formats(nodes)) != {expected}:
+            raise SystemExit(f"FAILED: the nodes have the formats {found}, not {expected}")
         versions = ", ".join(f"{node.name} {self.versions[node]}" for node in nodes)
         self.say(f"{versions}; {leader.name} leads ({event})")
         return leader
@@ -197,8 +198,6 @@ class Upgrade:
         self.restart(first, "old")
         self.restart(first, "new")
         self.restart(leader, "new")
-        self.restart(second, "old")
-        self.restart(second, "new")
         self.stop_load()
         for result in self.results:
             self.read("new", leader, result)

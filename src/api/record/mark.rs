@@ -91,6 +91,10 @@ pub struct Watermark {
     /// version 0.2.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub options: Option<MarkOptions>,
+    /// Identifies the original whatever its metadata: a digest of its size, its orientation and its
+    /// samples. Absent if the cluster still had a node of version 0.4.0 or older.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pixel_digest: Option<Digest>,
     /// The earlier copies that the image already contained when it was marked. Absent if there are
     /// none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

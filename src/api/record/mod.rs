@@ -20,6 +20,8 @@ use crate::ident::{FORMAT_OLDEST, NodeName, RecordId, TokenName};
 pub const TIME_MS_MAX: u64 = 253_402_300_799_999;
 /// The first format in which a watermark has the fields `signal` and `options`.
 const FORMAT_WITH_OPTIONS: u32 = 4;
+/// The first format in which a watermark has the field `pixel_digest`.
+pub const FORMAT_WITH_PIXEL_DIGEST: u32 = 5;
 /// Longest thumbnail, in characters of base64.
 const THUMBNAIL_BYTES_MAX: usize = 16 * 1024;
 /// Records do not tell smaller secrets apart by their size.
@@ -153,6 +155,7 @@ impl Record {
     /// formats would drop fields, and compute another hash chain.
     pub fn format(&self) -> u32 {
         match &self.mark {
+            Some(mark) if mark.pixel_digest.is_some() => FORMAT_WITH_PIXEL_DIGEST,
             Some(mark) if mark.signal.is_some() || mark.options.is_some() => FORMAT_WITH_OPTIONS,
             _ => FORMAT_OLDEST,
         }
@@ -169,12 +172,18 @@ impl Record {
         self.mark.as_ref().map_or(&[], |mark| &mark.parents)
     }
 
-    /// Returns the digests by which a listing finds this record: its original, its result, and the
-    /// originals of its parents. Empty if it has no image.
+    /// Returns the digests by which a listing finds this record: its original, its result, the
+    /// originals of its parents, and its pixel digest. Empty if it has no image.
     pub fn images(&self) -> impl Iterator<Item = Digest> {
         let own =
             if self.has_image() { Some([self.cover_sha256, self.stego_sha256]) } else { None };
-        own.into_iter().flatten().chain(self.parents().iter().map(|parent| parent.image))
+        let parents = self.parents().iter().map(|parent| parent.image);
+        own.into_iter().flatten().chain(parents).chain(self.pixel_digest())
+    }
+
+    /// Returns [`Watermark::pixel_digest`].
+    pub fn pixel_digest(&self) -> Option<Digest> {
+        self.mark.as_ref()?.pixel_digest
     }
 
     /// Returns the record with its recipient and title erased. The hash chain covers this form.

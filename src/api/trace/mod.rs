@@ -11,6 +11,10 @@ use super::codec::RecordView;
 use crate::ident::RecordId;
 use crate::record::{ChainHead, Recipient, Title, WatermarkId};
 
+/// What to do if the ledger does not know an original.
+pub const ORIGINAL_ADVICE: &str = "use the file that was marked, and not one that was edited, rotated or \
+    exported again. For a copy made by version 0.4.0 or older, even a rating or a keyword is a change";
+
 /// The code of the warning of a node that knows a file by its hash, but has too little memory to search it.
 pub const NOT_SEARCHED: &str = "not_searched";
 
@@ -101,13 +105,13 @@ impl TraceResponse {
     pub fn take_mentioned<T>(
         &self,
         originals: &mut Vec<T>,
-        sha256: impl Fn(&T) -> Digest,
+        has_digest: impl Fn(&T, Digest) -> bool,
     ) -> Vec<T> {
         let leads = self.leads.iter().filter_map(|lead| lead.record.as_ref());
         let recorded = self.records.iter().chain(leads).flat_map(|view| view.record.images());
         let mut mentioned = Vec::new();
         for digest in recorded.chain(self.images.iter().map(|image| image.original_sha256)) {
-            mentioned.extend(originals.extract_if(.., |original| sha256(original) == digest));
+            mentioned.extend(originals.extract_if(.., |original| has_digest(original, digest)));
         }
         mentioned
     }

@@ -63,8 +63,9 @@ impl<'a> Applier<'a> {
                 Ok(Outcome::Membership)
             }
             Command::RaiseFormat { version, members } => {
-                // A second proposal may be based on an older table.
                 if version > self.state.version {
+                    // The proposal may be based on an older table.
+                    let members = self.state.members.take().unwrap_or(members);
                     self.state.raise_format(version, members);
                 }
                 Ok(Outcome::Membership)

@@ -2,7 +2,7 @@
 //!
 //! A record has one index entry for each combination of recipient and image that selects it. So
 //! every query is one range scan, and reads only the records that it returns. A record without an
-//! image has one entry, an embed has three, and a watermarked copy has six, plus two for each
+//! image has one entry, an embed has three, and a watermarked copy has eight, plus two for each
 //! parent.
 
 use std::ops::ControlFlow;

@@ -1,14 +1,15 @@
 //! The envelope of every message between nodes: sender, cluster, wire format, checksum. Begin with
 //! [`LocalPeer::write_envelope`] and [`LocalPeer::read_envelope`].
 //!
-//! A node writes its messages in the format of the previous release, so that both can work together
-//! during an upgrade. It also announces the newest format that it reads, in every message and
+//! A node writes its messages in the format of the previous release until all members are
+//! upgraded. It also announces the newest format that it reads, in every message and
 //! response.
 //!
 //! Each message has a CRC-32 of its body, because TCP's checksum misses about one corrupt packet in
 //! ten thousand, and does not cover corruption in memory.
 
 use std::net::{IpAddr, Ipv4Addr};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use http::HeaderMap;
@@ -30,12 +31,19 @@ const CRC: &str = "x-stegcluster-crc32";
 pub struct LocalPeer {
     name: NodeName,
     member: Arc<OnceLock<(ClusterUuid, RaftId)>>,
+    /// The format that this node writes, and that a peer must read.
+    format: Arc<AtomicU32>,
 }
 
 impl LocalPeer {
     /// Creates the identity of a node that has no cluster yet.
     pub fn new(name: NodeName) -> Self {
-        Self { name, member: Arc::default() }
+        Self { name, member: Arc::default(), format: Arc::new(FORMAT_PREVIOUS.into()) }
+    }
+
+    /// Ends all exchanges with peers that do not read `format`.
+    pub fn require_format(&self, format: u32) {
+        self.format.store(format, Ordering::Relaxed);
     }
 
     /// Returns this node's name.
@@ -60,7 +68,7 @@ impl LocalPeer {
 
     /// Writes the envelope of a message. If `to` is given, any other member rejects the message.
     pub fn write_envelope(&self, headers: &mut HeaderMap, to: Option<RaftId>) {
-        headers.insert(WIRE, HeaderValue::from(FORMAT_PREVIOUS));
+        headers.insert(WIRE, HeaderValue::from(self.format.load(Ordering::Relaxed)));
         self.announce(headers);
         if let Ok(name) = HeaderValue::from_str(self.name.as_str()) {
             headers.insert(FROM, name);
@@ -98,6 +106,9 @@ impl LocalPeer {
         }
         if !(FORMAT_PREVIOUS..=FORMAT).contains(&wire) {
             return Err(EnvelopeError::WireFormat { from, theirs: wire });
+        }
+        if newest_format(headers).unwrap_or(wire) < self.format.load(Ordering::Relaxed) {
+            return Err(EnvelopeError::Outdated { from });
         }
         let crc = get_checksum(headers);
         let theirs = match text(CLUSTER) {
@@ -190,6 +201,10 @@ pub enum EnvelopeError {
     )]
     WireFormat { from: NodeName, theirs: u32 },
     #[error(
+        "{from} cannot read the records of this cluster; upgrade it to the version of the members"
+    )]
+    Outdated { from: NodeName },
+    #[error(
         "{from} sent this to member {to}, but this node is another member: an address has \
          changed, or its disk was wiped"
     )]
@@ -268,6 +283,19 @@ mod tests {
             let rejection = EnvelopeError::WireFormat { from: "n2".parse().unwrap(), theirs: wire };
             assert_eq!(result.err(), if is_accepted { None } else { Some(rejection) });
         }
+    }
+
+    #[test]
+    fn previous_release_is_shut_out_once_the_format_is_raised() {
+        let node = sender("n1", None);
+        let mut upgraded = HeaderMap::new();
+        sender("n2", None).write_envelope(&mut upgraded, None);
+        let mut old = upgraded.clone();
+        old.insert(WIRE_NEWEST, FORMAT_PREVIOUS.into());
+        assert!(node.read_envelope(&old, &None).is_ok());
+        node.require_format(FORMAT);
+        assert!(matches!(node.read_envelope(&old, &None), Err(EnvelopeError::Outdated { .. })));
+        assert!(node.read_envelope(&upgraded, &None).is_ok());
     }
 
     #[test]

@@ -6,6 +6,7 @@ mod leadership;
 mod own_address;
 mod state;
 mod test_runs;
+mod version;
 mod watchdog;
 
 use std::sync::Arc;
@@ -366,6 +367,7 @@ impl Replica {
         // The state depends on both, and the first views came before Raft was in the cell.
         self.views.send_modify(|_| {});
         self.rt.spawn_until_stop("first election", consensus.clone().start_first_election());
+        self.rt.spawn_until_stop("version", version::run(self.clone(), consensus.clone()));
         let converging = membership::converge(self.members.clone(), consensus.clone());
         self.rt.spawn_until_stop("converge", converging);
         let (dismissed_tx, dismissed) = oneshot::channel();

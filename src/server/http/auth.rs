@@ -64,7 +64,9 @@ pub(super) fn required_role(method: &Method, path: &str) -> Option<Role> {
     match segments(path) {
         (Some("admin"), _) => Some(Role::Admin),
         (Some("api"), Some("status")) => Some(Role::Monitor),
-        (Some("api"), Some("capacity" | "trace" | "report" | "recipients")) => Some(Role::Read),
+        (Some("api"), Some("capacity" | "trace" | "report" | "recipients" | "pixel-digest")) => {
+            Some(Role::Read)
+        }
         (Some("api"), _) => Some(if is_read { Role::Read } else { Role::Embed }),
         (Some("cluster" | "metrics"), _) => Some(Role::Monitor),
         // Health checks, the dashboard's files, and unknown paths.

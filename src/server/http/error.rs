@@ -208,9 +208,12 @@ fn classify_service(error: &ServiceError) -> (StatusCode, Code) {
         ServiceError::Watermark(
             WatermarkError::Unreadable { .. } | WatermarkError::TransparentJpeg,
         ) => (S::UNPROCESSABLE_ENTITY, Code::CannotMark),
-        ServiceError::UnknownOriginal { .. } => (S::UNPROCESSABLE_ENTITY, Code::UnknownOriginal),
+        ServiceError::UnknownOriginal { .. } | ServiceError::UnreadableOriginal { .. } => {
+            (S::UNPROCESSABLE_ENTITY, Code::UnknownOriginal)
+        }
         ServiceError::Panicked => (S::INTERNAL_SERVER_ERROR, Code::Internal),
         ServiceError::Stopping
+        | ServiceError::OldFormat
         | ServiceError::Submit(SubmitError::NotReady | SubmitError::Stopped)
         | ServiceError::Admin(AdminError::NotReady(_) | AdminError::Stopped) => {
             (S::SERVICE_UNAVAILABLE, Code::NotReady)

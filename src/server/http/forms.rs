@@ -101,10 +101,16 @@ pub struct MarkForm {
 pub struct TraceForm {
     /// The image.
     file: Binary,
-    /// The unchanged file from which the copies were made. It makes the search much more sensitive.
+    /// The file from which the copies were made, even with new keywords. It makes the search much more sensitive.
     /// Repeat the field for several candidates. An unknown one gets a warning.
     #[schema(max_items = 16)]
     original: Option<Vec<Binary>>,
+}
+
+#[derive(ToSchema)]
+pub struct PixelDigestForm {
+    /// An image in any format that `mark` reads.
+    file: Binary,
 }
 
 #[derive(ToSchema)]

@@ -25,7 +25,8 @@ use super::body::Upload;
 use super::error::HttpError;
 use super::filters::{self, Form, WriteOptions};
 use super::forms::{
-    self, Binary, CapacityForm, CompareForm, EmbedForm, ExtractForm, MarkForm, TraceForm,
+    self, Binary, CapacityForm, CompareForm, EmbedForm, ExtractForm, MarkForm, PixelDigestForm,
+    TraceForm,
 };
 use super::multipart::{self, Fields};
 use super::negotiation::{Representation, negotiate, vary};
@@ -434,6 +435,16 @@ pub async fn report(service: Service, query: ReadQuery, (mut fields, permit): Fo
     // The page has text from the client, so browsers must not show it under our origin.
     reply::header(&mut response, "content-disposition", attachment("report.html"));
     Ok(response)
+}
+
+/// Returns the `pixel_digest` that the copies of an image have in their records.
+#[utoipa::path(
+    post, path = "/api/pixel-digest", tag = "Internal",
+    request_body(content = inline(PixelDigestForm), content_type = "multipart/form-data"),
+    responses((status = 200, description = "The digest.", body = Digest)),
+)]
+pub async fn pixel_digest(service: Service, (mut fields, permit): Form) -> HttpResult {
+    Ok(reply::ok(&service.identify(fields.required("file")?, permit).await?))
 }
 
 /// Returns the capacity of the default cover.

@@ -50,7 +50,7 @@ use crate::service::Service;
     ),
     paths(
         images::embed, images::extract, images::mark, images::trace, images::report,
-        recipients::recipients, images::default_capacity,
+        recipients::recipients, images::pixel_digest, images::default_capacity,
         images::capacity, images::compare, images::commit, images::cover, images::dataset,
         records::page, records::record, records::export, events::events,
         cluster::status, cluster::node, cluster::history, cluster::failover, program::program,

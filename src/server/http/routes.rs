@@ -14,7 +14,8 @@ use super::filters::{
     stream_permit, unpaused_service, upload, write_options,
 };
 use super::forms::{
-    CapacityForm, CompareForm, EmbedForm, ExtractForm, MarkForm, RecipientsForm, TraceForm,
+    CapacityForm, CompareForm, EmbedForm, ExtractForm, MarkForm, PixelDigestForm, RecipientsForm,
+    TraceForm,
 };
 use super::images::{capacity, commit, compare, default_capacity, embed, extract, mark, trace};
 use super::recipients::recipients;
@@ -53,6 +54,7 @@ fn api_routes() -> Vec<Route> {
     let trace = post().and(query()).and(upload()).then(trace);
     let report = post().and(query()).and(form::<TraceForm>()).then(images::report);
     let recipients = post().and(form::<RecipientsForm>()).then(recipients);
+    let pixel_digest = post().and(form::<PixelDigestForm>()).then(images::pixel_digest);
     let compare = post().and(form::<CompareForm>()).then(compare);
     let default_capacity = warp::get().and(unpaused_service()).and(query()).then(default_capacity);
     let capacity = warp::post().and(unpaused_service()).and(form::<CapacityForm>()).then(capacity);
@@ -68,6 +70,7 @@ fn api_routes() -> Vec<Route> {
         route("api_report", path!("api" / "v1" / "report").and(report)),
         route("api_recipients", path!("api" / "recipients").and(recipients)),
         route("api_capacity", path!("api" / "v1" / "capacity").and(capacity)),
+        route("api_pixel_digest", path!("api" / "pixel-digest").and(pixel_digest)),
         route("api_compare", path!("api" / "compare").and(compare)),
         route("api_cover", path!("api" / "cover").and(get()).then(images::cover)),
         route("api_dataset", path!("api" / "dataset" / String).and(get()).then(images::dataset)),

@@ -358,7 +358,7 @@ async fn forbidden_paths(routes: &ClientService, client: &str, headers: &[(&str,
 
 #[tokio::test]
 async fn routes_with_names_are_only_for_the_own_machine() {
-    let private = "/api/keys /api/recipients /api/v1/mark /api/v1/records /api/v1/records/{id} \
+    let private = "/api/keys /api/pixel-digest /api/recipients /api/v1/mark /api/v1/records /api/v1/records/{id} \
                    /api/v1/report /api/v1/trace";
     let host = ("host", "127.0.0.1:8081");
     let members_page = ("origin", "http://192.0.2.2:8082");
@@ -482,7 +482,7 @@ const ROLES: [(&str, &str); 5] = [
         "read",
         "/api/v1/records /api/v1/records/some-record /api/v1/trace /api/v1/capacity /api/cover /api/dataset/0 \
          /api/keys /api/test-runs/some-run/records /api/test-runs/some-run/records/some-record \
-         /api/v1/report /api/recipients",
+         /api/v1/report /api/recipients /api/pixel-digest",
     ),
     (
         "embed",

@@ -1,11 +1,14 @@
 //! Gives the tracer access to the ledger's copies and keys. Begin with [`Service::copy_index`].
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use itertools::Itertools as _;
 use stegcluster_api::codec::Consistency;
+use stegcluster_api::filter::RecordFilter;
+use stegcluster_api::limits::RECORDS_PAGE;
 use stegcluster_api::record::{Parent, Record, WatermarkId};
 use stegcluster_cluster::ledger::index::ImageIndex;
 use stegcluster_cluster::ledger::query::Ledger;
@@ -50,6 +53,24 @@ impl LedgerCopies {
     pub fn copy_of(&self, original: Digest) -> Result<Option<Record>, StoreError> {
         let family = self.images.family(&self.ledger, original);
         family.filter_ok(|record| record.cover_sha256 == original).next().transpose()
+    }
+
+    /// Returns the SHA-256 of each file from which copies were marked, and that has this SHA-256 or
+    /// this pixel digest.
+    pub fn marked_files(
+        &self,
+        sha256: Digest,
+        pixel_digest: Digest,
+    ) -> Result<BTreeSet<Digest>, StoreError> {
+        let mut files: BTreeSet<_> =
+            self.copy_of(sha256)?.iter().map(|it| it.cover_sha256).collect();
+        let filter = RecordFilter { image: Some(pixel_digest), ..RecordFilter::default() };
+        let mut page = self.ledger.list(&filter, None, RECORDS_PAGE)?;
+        while !page.is_empty() {
+            files.extend(page.iter().map(|record| record.cover_sha256));
+            page = self.ledger.list(&filter, page.last(), RECORDS_PAGE)?;
+        }
+        Ok(files)
     }
 
     /// Returns true if the ledger has at least one copy.

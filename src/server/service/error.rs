@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::record::{InvalidRecord, KeyId};
+use stegcluster_api::trace::ORIGINAL_ADVICE;
 use stegcluster_cluster::store::StoreError;
 use stegcluster_cluster::submit::SubmitError;
 use stegcluster_imaging::ImageError;
@@ -100,11 +101,12 @@ pub enum ServiceError {
     #[error("there is no watermark key {id}; see `stegcluster keys list`")]
     UnknownKey { id: KeyId },
     /// The ledger knows none of a trace's originals. `sha256` is that of the first.
-    #[error(
-        "no copy was marked from this original (SHA-256 {sha256}); send the unchanged file that \
-         was marked, or trace without an original"
-    )]
+    #[error("no copy was marked from this original (SHA-256 {sha256}); {ORIGINAL_ADVICE}")]
     UnknownOriginal { sha256: Digest },
+    #[error("an original cannot be used: {cause}")]
+    UnreadableOriginal { cause: String },
+    #[error("not all members are known to read these records; upgrade and start all nodes")]
+    OldFormat,
     #[error("there is no record {id}")]
     RecordNotFound { id: RecordId },
     #[error("there are {count} built-in images, numbered from 0; there is no {index}")]

@@ -9,7 +9,8 @@ use stegcluster_api::codec::Consistency;
 use stegcluster_api::ident::{RecordId, TokenName};
 use stegcluster_api::machine::clock_warning;
 use stegcluster_api::record::{
-    Commitments, MarkOptions, Parent, Recipient, Record, Title, Watermark, WatermarkId,
+    Commitments, FORMAT_WITH_PIXEL_DIGEST, MarkOptions, Parent, Recipient, Record, Title,
+    Watermark, WatermarkId,
 };
 use stegcluster_cluster::store::StoreError;
 use stegcluster_cluster::submit::{Receipt, SubmitError};
@@ -119,11 +120,15 @@ impl Service {
         let id = id.unwrap_or_else(|| clock::uuid_v7().into());
         let key = self.active_watermark_key().await?;
         let upload = Arc::new(self.inspect(image, &mut permit).await?);
+        let pixel_digest = self.pixel_digest(&upload, &permit).await?;
         let mark_id = WatermarkId::from_random(clock::uuid_v4());
         let input = WatermarkInput { upload, mark_id, recipient, title, options, as_json };
         let index = Arc::new(self.copy_index(Consistency::Stale).await?);
         let (ancestry, output) = self.find_parents_and_copy(&input, key, &index, &permit).await?;
         let (parents, parent_warnings) = self.describe_ancestry(ancestry, index).await?;
+        let format = self.read(Consistency::Stale, |ledger| ledger.format()).await?;
+        let pixel_digest =
+            if format >= FORMAT_WITH_PIXEL_DIGEST { Some(pixel_digest) } else { None };
         let record = Record {
             method: Method::Mark,
             cover_bytes: input.upload.file.bytes().len() as u64,
@@ -132,7 +137,7 @@ impl Service {
             stego_sha256: output.sha256,
             by,
             pdq: output.pdq,
-            mark: Some(Watermark { parents, ..output.mark }),
+            mark: Some(Watermark { pixel_digest, parents, ..output.mark }),
             ..Record::blank(id, self.deps().node.clone(), clock::unix_ms())
         };
         self.reject_erased(&record).await?;
@@ -397,6 +402,7 @@ impl WatermarkInput {
             height: host.height,
             signal: Some(host.signal()),
             options: Some(self.options),
+            pixel_digest: None,
             parents: Vec::new(),
             thumbnail: STANDARD.encode(host.thumbnail.to_bytes()),
             commitments: Some(Commitments::generate(clock::uuid_v4)),
@@ -408,7 +414,7 @@ impl WatermarkInput {
 
 #[cfg(test)]
 mod tests {
-    use stegcluster_api::trace::MatchKind;
+    use stegcluster_api::trace::{DetectionMode, MatchKind};
     use stegcluster_cluster::ledger::Command;
     use stegcluster_types::CopyFormat;
 
@@ -491,6 +497,51 @@ mod tests {
         let other = send(&fixture, MarkRequest { options, ..request("new", &image, "anna") }).await;
         assert!(matches!(other, Err(ServiceError::IdempotencyConflict { .. })));
         assert_eq!(fixture.ledger.records().len(), 2);
+    }
+
+    #[tokio::test]
+    async fn original_is_known_by_its_pixels_once_all_members_read_that() {
+        let rated = |file: &[u8], stars: u8| {
+            const HEADER_END: usize = 33;
+            let mut rated = file[..HEADER_END].to_vec();
+            let text = format!("Rating\0{stars}");
+            stegcluster_fixtures::images::write_png_chunk(*b"tEXt", &mut rated, |out| {
+                out.extend(text.bytes())
+            });
+            Bytes::from([&rated, &file[HEADER_END..]].concat())
+        };
+        let fixture = TestService::new();
+        let trace = async |copy: &MarkResult, original: Bytes| {
+            let permit = fixture.service.admit(WorkKind::Codec, 0).await.unwrap();
+            let consistency = Consistency::Linearizable;
+            let request = TraceRequest {
+                image: rated(&copy.file, 0),
+                originals: vec![original],
+                consistency,
+            };
+            fixture.service.trace(request, permit).await
+        };
+        let photo = stegcluster_stego::default_cover();
+        let old = mark(&fixture, "a", &rated(photo, 1), "anna").await.unwrap();
+        let error = trace(&old, rated(photo, 5)).await.unwrap_err();
+        assert!(error.to_string().contains("a rating or a keyword is a change"), "{error}");
+
+        let raise =
+            Command::RaiseFormat { version: FORMAT_WITH_PIXEL_DIGEST, members: Default::default() };
+        fixture.service.propose(vec![raise]).await.unwrap();
+        let bob = mark(&fixture, "b", &rated(photo, 2), "bob").await.unwrap();
+        let carol = mark(&fixture, "c", &rated(photo, 3), "carol").await.unwrap();
+        for copy in [&bob, &carol] {
+            let traced = trace(copy, rated(photo, 5)).await.unwrap();
+            let named: Vec<_> = traced.records.iter().map(|view| &view.record.id).collect();
+            assert_eq!(named, [&copy.receipt.record.id]);
+            let image = traced.images.iter().find(|image| image.named().next().is_some()).unwrap();
+            assert_eq!(image.detection, DetectionMode::Informed);
+        }
+        let with_a_copy = trace(&bob, rated(&carol.file, 5)).await;
+        assert!(matches!(with_a_copy, Err(ServiceError::UnknownOriginal { .. })));
+        let restored = TestService::new().service.restore(vec![bob.receipt.record]).await;
+        assert!(matches!(restored, Err(ServiceError::OldFormat)));
     }
 
     #[tokio::test]

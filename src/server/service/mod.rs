@@ -78,6 +78,7 @@ use crate::scheduler::pool::{Pool, PoolError, Reservation};
 const INLINE_BYTES_MAX: usize = 32 * 1024;
 /// Capacity of the digest cache.
 const DIGESTS_MAX: usize = 8;
+const PIXEL_DIGESTS_MAX: usize = 1024;
 
 /// The dependencies of a [`Service`], assembled by `node`.
 pub struct ServiceDeps {
@@ -146,6 +147,8 @@ pub struct Service {
 struct ServiceState {
     deps: ServiceDeps,
     default_cover_sha256: Digest,
+    /// By the SHA-256 of the file.
+    pixel_digests: quick_cache::sync::Cache<Digest, Digest>,
     /// Held while a name is being erased.
     erasing: tokio::sync::Mutex<()>,
     admission: Arc<AdmissionController>,
@@ -160,6 +163,7 @@ impl Service {
     /// Creates the service. Hashing a large default cover blocks for about 100 ms.
     pub fn new(deps: ServiceDeps) -> Self {
         let inner = ServiceState {
+            pixel_digests: quick_cache::sync::Cache::new(PIXEL_DIGESTS_MAX),
             default_cover_sha256: Digest::sha256(&deps.default_cover),
             admission: AdmissionController::new(deps.body_bytes, deps.queue_timeout),
             pages: PageSlots::new(),

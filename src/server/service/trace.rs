@@ -1,6 +1,5 @@
 //! Traces a file to the copies from which it was made. Begin with [`Service::trace`].
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -49,19 +48,33 @@ pub struct TraceRequest {
     pub consistency: Consistency,
 }
 
-/// A file and its SHA-256.
-#[derive(Clone)]
-struct HashedFile {
-    bytes: Bytes,
-    sha256: Digest,
+/// A file that a request offers as an original.
+struct OfferedFile {
+    upload: Arc<InspectedImage>,
+    pixel_digest: Digest,
 }
 
-/// A [`TraceRequest`] with the digests of its files.
+/// An upload from whose pixels copies were marked.
 #[derive(Clone)]
-struct HashedRequest {
-    image: HashedFile,
-    originals: Vec<HashedFile>,
-    consistency: Consistency,
+struct KnownOriginal {
+    upload: Arc<InspectedImage>,
+    /// The SHA-256 that the file had then.
+    marked_as: Digest,
+}
+
+impl KnownOriginal {
+    fn open(&self) -> Result<Original, ImageError> {
+        Original::from_file(self.upload.file.open()?, self.marked_as)
+    }
+
+    /// Includes the upload's own digest, so that no file can take the place of another in the cache.
+    fn cache_key(&self) -> Digest {
+        if self.upload.sha256 == self.marked_as {
+            self.marked_as
+        } else {
+            Digest::sha256_parts([self.upload.sha256.0, self.marked_as.0])
+        }
+    }
 }
 
 /// What all searches of one request share.
@@ -75,8 +88,10 @@ struct SearchInput {
 /// The result of a trace.
 struct Traced {
     response: TraceResponse,
-    /// The headers of the files that were searched, by their digests.
-    infos: BTreeMap<Digest, ImageInfo>,
+    /// The header of the traced file, unless it cannot be read.
+    info: Option<ImageInfo>,
+    /// See [`Lookup::originals`].
+    originals: Vec<KnownOriginal>,
 }
 
 impl Service {
@@ -85,7 +100,6 @@ impl Service {
     /// # Errors
     /// The read barrier or the store failed, or an image cannot be decoded, or no original is known.
     pub async fn trace(&self, request: TraceRequest, mut permit: Permit) -> Result<TraceResponse> {
-        let request = self.hash_files(request).await;
         Ok(self.trace_under(request, &mut permit).await?.response)
     }
 
@@ -99,30 +113,22 @@ impl Service {
         name: String,
         mut permit: Permit,
     ) -> Result<(String, Reservation)> {
-        let request = self.hash_files(request).await;
-        let Traced { response, infos: known } =
+        let Traced { response, info, mut originals } =
             self.trace_under(request.clone(), &mut permit).await?;
-        let HashedRequest { image, mut originals, consistency } = request;
+        let TraceRequest { image, consistency, .. } = request;
         let has_originals = !originals.is_empty();
-        originals.retain(|file| response.images.iter().any(|it| it.original_sha256 == file.sha256));
-        let mut infos = Vec::new();
-        for file in originals.iter().unique_by(|file| file.sha256).chain([&image]) {
-            let info = match known.get(&file.sha256) {
-                Some(info) => Ok(*info),
-                None => self.read_header(file.bytes.clone()).await.map(|header| *header.info()),
-            };
-            match info {
-                Ok(info) => infos.push(info),
-                // The page has a note instead of such an image.
-                Err(ServiceError::Image(_)) => {}
-                Err(error) => return Err(error),
-            }
-        }
+        originals
+            .retain(|file| response.images.iter().any(|it| it.original_sha256 == file.marked_as));
+        let mut infos = infos_of(&originals);
+        infos.extend(info);
         let write = move |mut memory: Reservation| {
             let report = Report {
                 name: &name,
-                file: &image.bytes,
-                originals: &originals.iter().map(|file| (file.sha256, &*file.bytes)).collect(),
+                file: &image,
+                originals: &originals
+                    .iter()
+                    .map(|it| (it.marked_as, &**it.upload.file.bytes()))
+                    .collect(),
                 response: &response,
                 summary: &summary(&response, has_originals),
                 is_stale: consistency == Consistency::Stale,
@@ -135,51 +141,55 @@ impl Service {
         self.run_job(stegcluster_imaging::cost::previews(&infos), permit.timeout(), write).await
     }
 
-    async fn hash_files(&self, request: TraceRequest) -> HashedRequest {
-        let TraceRequest { image, originals: files, consistency } = request;
-        let image = HashedFile { sha256: self.digest(&image).await, bytes: image };
-        let mut originals = Vec::new();
-        for bytes in files {
-            originals.push(HashedFile { sha256: self.digest(&bytes).await, bytes });
-        }
-        HashedRequest { image, originals, consistency }
+    async fn inspect_original(&self, file: Bytes, permit: &mut Permit) -> Result<OfferedFile> {
+        let upload = Arc::new(self.inspect(file, permit).await?);
+        Ok(OfferedFile { pixel_digest: self.pixel_digest(&upload, permit).await?, upload })
     }
 
-    async fn trace_under(&self, request: HashedRequest, permit: &mut Permit) -> Result<Traced> {
-        let HashedRequest { image, originals, consistency } = request;
+    async fn trace_under(&self, request: TraceRequest, permit: &mut Permit) -> Result<Traced> {
+        let TraceRequest { image, originals, consistency } = request;
         let has_originals = !originals.is_empty();
-        let sha256 = image.sha256;
+        let sha256 = self.digest(&image).await;
         let index = self.copy_index(consistency).await?;
+        let mut offered = Vec::new();
+        for file in originals {
+            match self.inspect_original(file, permit).await {
+                Err(error) if !is_unreadable(&error) => return Err(error),
+                inspected => offered.push(inspected),
+            }
+        }
         // Records without an image have the digest of an empty file. An empty request must not
         // match them.
-        let digest = (!image.bytes.is_empty()).then_some(sha256);
+        let digest = (!image.is_empty()).then_some(sha256);
         let (index, lookup) = self
-            .blocking(move || Lookup::new(&index, digest, originals).map(|lookup| (index, lookup)))
+            .blocking(move || Lookup::new(&index, digest, offered).map(|lookup| (index, lookup)))
             .await?;
         let Lookup { head, exact, is_trusted, originals, unknown } = lookup;
-        let unsearched = || Traced { response: response(sha256), infos: BTreeMap::new() };
-        let searched = if exact.is_some() && index.keys() == 0 {
-            Ok(unsearched())
-        } else {
-            let id = exact.as_ref().and_then(|record| Some(record.mark.as_ref()?.id));
-            self.search(image, originals, id, index, permit).await
-        };
-        let Traced { mut response, infos } = match searched {
-            Ok(traced) => traced,
-            Err(error) if exact.is_none() => return Err(error),
-            Err(error @ ServiceError::Image(ImageError::DecoderUnavailable { .. })) => {
-                return Err(error);
+        let probed = self.probe(image, permit).await;
+        let info = probed.as_ref().ok().map(|file| *file.info());
+        let searched = match probed {
+            Ok(_) if exact.is_some() && index.keys() == 0 => Ok(response(sha256)),
+            Ok(file) => {
+                let image = InspectedImage { file, sha256 };
+                let exact = exact.as_ref().and_then(|record| Some(record.mark.as_ref()?.id));
+                self.search(
+                    &Arc::new(SearchInput { image, exact, index }),
+                    originals.clone(),
+                    permit,
+                )
+                .await
             }
+            Err(error) => Err(error),
+        };
+        let mut response = match searched {
+            Ok(response) => response,
+            Err(error) if exact.is_none() => return Err(error),
             // A file that cannot be decoded has no readable watermark.
-            Err(ServiceError::Image(_)) => unsearched(),
+            Err(error) if is_unreadable(&error) => response(sha256),
             Err(error @ ServiceError::MemoryLimit { .. }) if is_trusted => {
                 let message = format!("the file was not searched for watermarks: {error}");
-                let mut traced = unsearched();
-                traced
-                    .response
-                    .warnings
-                    .push(Warning::new(stegcluster_api::trace::NOT_SEARCHED, message));
-                traced
+                let warning = Warning::new(stegcluster_api::trace::NOT_SEARCHED, message);
+                TraceResponse { warnings: vec![warning], ..response(sha256) }
             }
             Err(error) => return Err(error),
         };
@@ -194,47 +204,27 @@ impl Service {
         }
         Ok(Traced {
             response: TraceResponse { head, ..response }.with_findings(has_originals),
-            infos,
+            info,
+            originals,
         })
     }
 
-    /// Searches the image. `exact` is the watermark of the record of this file.
+    /// Searches with all `originals` if they are few. Otherwise searches blindly, and then with those
+    /// that the image may show.
     async fn search(
         &self,
-        image: HashedFile,
-        originals: Vec<HashedFile>,
-        exact: Option<WatermarkId>,
-        index: LedgerCopies,
-        permit: &mut Permit,
-    ) -> Result<Traced> {
-        let mut uploads = Vec::new();
-        for HashedFile { bytes, sha256 } in originals {
-            uploads
-                .push(Arc::new(InspectedImage { file: self.probe(bytes, permit).await?, sha256 }));
-        }
-        let HashedFile { bytes, sha256 } = image;
-        let image = InspectedImage { file: self.probe(bytes, permit).await?, sha256 };
-        let files = uploads.iter().map(Arc::as_ref).chain([&image]);
-        let infos = files.map(|it| (it.sha256, *it.file.info())).collect();
-        let input = Arc::new(SearchInput { image, exact, index });
-        let response = if uploads.len() <= TRACE_ORIGINALS_UNRANKED_MAX {
-            self.search_with(&input, uploads, permit).await?
-        } else {
-            self.search_with_likely(&input, uploads, permit).await?
-        };
-        Ok(Traced { response, infos })
-    }
-
-    /// Searches blindly, and then with those of the `originals` that the image may show.
-    async fn search_with_likely(
-        &self,
         input: &Arc<SearchInput>,
-        mut originals: Vec<Arc<InspectedImage>>,
+        mut originals: Vec<KnownOriginal>,
         permit: &Permit,
     ) -> Result<TraceResponse> {
         let given_count = originals.len();
+        if originals.iter().unique_by(|it| it.upload.sha256).count() <= TRACE_ORIGINALS_UNRANKED_MAX
+        {
+            return self.search_with(input, originals, permit).await;
+        }
         let mut response = self.search_with(input, Vec::new(), permit).await?;
-        let mut likely = response.take_mentioned(&mut originals, |original| original.sha256);
+        let mut likely =
+            response.take_mentioned(&mut originals, |it, digest| it.marked_as == digest);
         if !originals.is_empty() && (likely.is_empty() || !response.explained) {
             likely.extend(self.rank(input, originals, permit).await?);
         }
@@ -252,16 +242,15 @@ impl Service {
     async fn rank(
         &self,
         input: &Arc<SearchInput>,
-        originals: Vec<Arc<InspectedImage>>,
+        originals: Vec<KnownOriginal>,
         permit: &Permit,
-    ) -> Result<Vec<Arc<InspectedImage>>> {
+    ) -> Result<Vec<KnownOriginal>> {
         let cost = cost::rank(input.image.file.info(), &infos_of(&originals));
         let input = Arc::clone(input);
         let cache = self.deps().covers.clone();
         let rank = move |_: Reservation| {
-            let analyse = |it: &Arc<InspectedImage>| {
-                cache
-                    .get_or_load(it.sha256, || open_original(it).map(|it| CoarseFeatures::new(&it)))
+            let analyse = |it: &KnownOriginal| {
+                cache.get_or_load(it.cache_key(), || it.open().map(|it| CoarseFeatures::new(&it)))
             };
             let features: Vec<_> = originals.iter().map(analyse).try_collect()?;
             let suspect = SuspectImage::without_colours(input.image.file.open()?)?;
@@ -275,7 +264,7 @@ impl Service {
     async fn search_with(
         &self,
         input: &Arc<SearchInput>,
-        originals: Vec<Arc<InspectedImage>>,
+        originals: Vec<KnownOriginal>,
         permit: &Permit,
     ) -> Result<TraceResponse> {
         let keys = input.index.keys() as u64;
@@ -284,9 +273,8 @@ impl Service {
         let cache = self.deps().covers.clone();
         let search = move |_: Reservation| {
             let SearchInput { image, exact, index } = &*input;
-            let given: Vec<Digest> = originals.iter().map(|original| original.sha256).collect();
-            let open =
-                |it: &Arc<InspectedImage>| cache.get_or_load(it.sha256, || open_original(it));
+            let given: Vec<Digest> = originals.iter().map(|original| original.marked_as).collect();
+            let open = |it: &KnownOriginal| cache.get_or_load(it.cache_key(), || it.open());
             let opened: Vec<_> = originals.iter().map(open).try_collect()?;
             let suspect = match originals.is_empty() {
                 true => SuspectImage::without_colours(image.file.open()?)?,
@@ -307,12 +295,13 @@ impl Service {
     }
 }
 
-fn infos_of(images: &[Arc<InspectedImage>]) -> Vec<ImageInfo> {
-    images.iter().map(|image| *image.file.info()).collect()
+/// Returns true if the file is the cause of `error`, and not this node.
+fn is_unreadable(error: &ServiceError) -> bool {
+    matches!(error, ServiceError::Image(error) if !matches!(error, ImageError::DecoderUnavailable { .. }))
 }
 
-fn open_original(upload: &InspectedImage) -> Result<Original, ImageError> {
-    Original::from_file(upload.file.open()?, upload.sha256)
+fn infos_of(images: &[KnownOriginal]) -> Vec<ImageInfo> {
+    images.iter().map(|image| *image.upload.file.info()).collect()
 }
 
 /// What the ledger says about the files of a request.
@@ -322,22 +311,37 @@ struct Lookup {
     exact: Option<Record>,
     /// False if that record may come from a backup, which can claim any digest.
     is_trusted: bool,
-    /// The originals from which copies were marked.
-    originals: Vec<HashedFile>,
+    /// An image that was marked before and after a change of its metadata is here twice.
+    originals: Vec<KnownOriginal>,
     /// An error for each other original.
     unknown: Vec<ServiceError>,
 }
 
 impl Lookup {
-    fn new(index: &LedgerCopies, digest: Option<Digest>, given: Vec<HashedFile>) -> Result<Self> {
+    fn new(
+        index: &LedgerCopies,
+        digest: Option<Digest>,
+        offered: Vec<Result<OfferedFile>>,
+    ) -> Result<Self> {
         let mut originals = Vec::new();
         let mut unknown = Vec::new();
-        for file in given.into_iter().unique_by(|file| file.sha256) {
-            match index.copy_of(file.sha256)? {
-                Some(_) => originals.push(file),
-                None => unknown.push(ServiceError::UnknownOriginal { sha256: file.sha256 }),
+        for file in offered {
+            match file {
+                Ok(OfferedFile { upload, pixel_digest }) => {
+                    let marked = index.marked_files(upload.sha256, pixel_digest)?;
+                    if marked.is_empty() {
+                        unknown.push(ServiceError::UnknownOriginal { sha256: upload.sha256 });
+                    }
+                    for marked_as in marked {
+                        originals.push(KnownOriginal { upload: Arc::clone(&upload), marked_as });
+                    }
+                }
+                Err(error) => {
+                    unknown.push(ServiceError::UnreadableOriginal { cause: error.to_string() })
+                }
             }
         }
+        let originals = originals.into_iter().unique_by(|it| it.marked_as).collect_vec();
         if originals.is_empty()
             && let Some(error) = unknown.first()
         {

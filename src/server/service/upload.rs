@@ -1,5 +1,7 @@
 //! Reads the header of an uploaded image, once for each request. Begin with [`Service::inspect`].
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use stegcluster_imaging::cost;
 use stegcluster_imaging::decode::{self, ProbedFile};
@@ -25,6 +27,32 @@ impl Service {
     ) -> Result<InspectedImage> {
         let sha256 = self.digest(&image).await;
         Ok(InspectedImage { file: self.probe(image, permit).await?, sha256 })
+    }
+
+    /// Returns the digest by which records know an original, whatever its metadata.
+    ///
+    /// # Errors
+    /// The image cannot be read.
+    pub async fn identify(&self, image: Bytes, mut permit: Permit) -> Result<Digest> {
+        let upload = Arc::new(self.inspect(image, &mut permit).await?);
+        self.pixel_digest(&upload, &permit).await
+    }
+
+    /// Returns the pixel digest of an upload, using a cache.
+    pub(super) async fn pixel_digest(
+        &self,
+        upload: &Arc<InspectedImage>,
+        permit: &Permit,
+    ) -> Result<Digest> {
+        if let Some(digest) = self.inner.pixel_digests.get(&upload.sha256) {
+            return Ok(digest);
+        }
+        let cost = cost::pixel_digest(upload.file.bytes(), upload.file.info());
+        let image = Arc::clone(upload);
+        let hash = move |_| image.file.open()?.pixel_digest();
+        let digest = self.run_job(cost, permit.timeout(), hash).await??;
+        self.inner.pixel_digests.insert(upload.sha256, digest);
+        Ok(digest)
     }
 
     /// Parses an image's header, for the cost estimate and for the job. The header stays in memory

@@ -256,7 +256,9 @@ describe("three nodes", () => {
       assert.equal(await page.locator(".part svg > rect:not([transform])").count(), 1);
 
       const white = { name: "white.bmp", mimeType: "image/bmp", buffer: bmp(300) };
-      await page.setInputFiles("#trace-original input", [white, { ...jpeg, name: "copy.jpg", buffer: copy }, jpeg]);
+      const comment = Buffer.from("\xff\xfe\x00\x07*****", "latin1");
+      const rated = { ...jpeg, buffer: Buffer.concat([jpeg.buffer.subarray(0, 2), comment, jpeg.buffer.subarray(2)]) };
+      await page.setInputFiles("#trace-original input", [white, { ...jpeg, name: "copy.jpg", buffer: copy }, rated]);
       await textIs(page, "#trace-warnings", /^Skipped white\.bmp: no copy was marked.*Skipped copy\.jpg: a marked copy/);
       await textIs(page, ".traced", /This is the copy for legal.*Detectionwith the original/);
       const report = await download(page, "#trace-report");

@@ -42,7 +42,7 @@ pub struct TraceArgs {
     /// Images or directories; accepts glob patterns, and `-` for standard input
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
-    /// The unchanged file that was marked, or a directory of such files; may be repeated
+    /// The file that was marked, even with new keywords, or a directory of such files; may be repeated
     ///
     /// Up to three files are all searched. A directory, or more files, are first ranked on this
     /// machine, and only the likely ones are sent to a node.

@@ -4,11 +4,11 @@
 //! A node ranks the originals of one request. A directory is ranked here instead, so that it need not be
 //! uploaded for each image.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use anyhow::{Result, anyhow, bail, ensure};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use itertools::Itertools as _;
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::filter::RecordFilter;
@@ -16,13 +16,14 @@ use stegcluster_api::ident::counted;
 use stegcluster_api::limits::{
     FILES_BYTES_MAX, RECORDS_PAGE, TRACE_ORIGINALS_MAX, TRACE_ORIGINALS_UNRANKED_MAX,
 };
-use stegcluster_api::trace::{TraceResponse, only_ranked};
+use stegcluster_api::trace::{ORIGINAL_ADVICE, TraceResponse, only_ranked};
+use stegcluster_imaging::ImageError;
 use stegcluster_imaging::decode::ImageFile;
 use stegcluster_ops::client::Client;
 use stegcluster_types::{Digest, Warning};
 use stegcluster_watermark::{CoarseFeatures, SuspectImage};
 
-use crate::files::{self, EscapedPath as _};
+use crate::files::{self, EscapedPath as _, TooLarge};
 use crate::output;
 
 const LOOKING_UP: &str = "looking up the originals";
@@ -37,17 +38,17 @@ pub struct Originals {
 
 struct Original {
     path: PathBuf,
-    sha256: Digest,
+    /// The SHA-256 that this image had whenever it was marked. A change of its metadata gives it another.
+    marked_as: BTreeSet<Digest>,
     bytes: u64,
     /// They are computed when the first image needs them.
     features: OnceLock<Result<CoarseFeatures>>,
 }
 
 /// What the ledger knows about a file.
-#[derive(Clone, Copy, PartialEq, Eq)]
 enum FileRole {
     /// Copies were marked from it. It may be a copy itself.
-    Original,
+    Original(Box<Original>),
     MarkedCopy,
     Unknown,
 }
@@ -67,48 +68,52 @@ impl Originals {
         let mut known = Vec::new();
         let mut skipped = 0;
         let paths = files::expand(args)?;
+        let is_batch = paths.len() > 1;
         let has_directory = paths.iter().any(|path| path.is_dir());
         for path in output::with_progress(LOOKING_UP, paths.into_iter()) {
             if path.is_dir() {
                 for file in
                     output::with_progress(LOOKING_UP, files_in(&path, recursive)?.into_iter())
                 {
-                    let is_too_large = file.metadata().is_ok_and(|it| it.len() > FILES_BYTES_MAX);
-                    let original =
-                        (files::is_image(&file) && !is_too_large).then(|| Original::read(file));
-                    match original.transpose()? {
-                        Some(it) if it.role(client, consistency)? == FileRole::Original => {
-                            known.push(it);
-                        }
-                        _ => skipped += 1,
+                    match look_up(&file, client, consistency) {
+                        Ok(FileRole::Original(original)) => known.push(*original),
+                        Ok(FileRole::MarkedCopy | FileRole::Unknown) => skipped += 1,
+                        Err(error) if cannot_be_marked(&error) => skipped += 1,
+                        Err(error) => return Err(error),
                     }
                 }
                 continue;
             }
             let name = path.escaped();
-            let original = Original::read(path)?;
-            match original.role(client, consistency)? {
-                FileRole::Original => known.push(original),
+            let role = match look_up(&path, client, consistency) {
+                Err(error) if is_batch && cannot_be_marked(&error) => {
+                    output::error(&format!("--original: skipped {error:#}"));
+                    continue;
+                }
+                role => role?,
+            };
+            match role {
+                FileRole::Original(original) => known.push(*original),
                 FileRole::MarkedCopy => {
                     bail!("--original {name} is a marked copy; pass the file that it was made from")
                 }
-                FileRole::Unknown => bail!(
-                    "--original {name}: no copy was marked from this file; pass the unchanged file \
-                     that was given to `stegcluster mark`"
-                ),
+                FileRole::Unknown => {
+                    bail!("--original {name}: no copy was marked from this file; {ORIGINAL_ADVICE}")
+                }
             }
         }
         ensure!(
             args.is_empty() || !known.is_empty(),
-            "--original: no copy was marked from any file there; pass the unchanged files that \
-             were given to `stegcluster mark`{}",
-            if recursive { "" } else { ", or add --recursive" }
+            "--original: no copy was marked from any file there{}; {ORIGINAL_ADVICE}",
+            if recursive { "" } else { " (--recursive includes subdirectories)" }
         );
         if skipped > 0 {
             let skipped = counted(skipped, "file");
-            output::error(&format!("--original: skipped {skipped} from which no copy was marked"));
+            output::error(&format!(
+                "--original: skipped {skipped} from which no copy was marked; if you miss one, {ORIGINAL_ADVICE}"
+            ));
         }
-        let files = known.into_iter().unique_by(|original| original.sha256).collect();
+        let files = known.into_iter().unique_by(|original| original.marked_as.clone()).collect();
         Ok(Self { files, has_directory })
     }
 
@@ -128,9 +133,13 @@ impl Originals {
     /// # Errors
     /// A file cannot be read.
     pub fn read_located(&self, response: &TraceResponse) -> Result<BTreeMap<Digest, Vec<u8>>> {
-        let is_located =
-            |it: &&Original| response.images.iter().any(|image| image.original_sha256 == it.sha256);
-        self.files.iter().filter(is_located).map(|it| Ok((it.sha256, it.content()?))).collect()
+        let mut located = BTreeMap::new();
+        for sha256 in response.images.iter().map(|image| image.original_sha256).unique() {
+            if let Some(original) = self.files.iter().find(|it| it.marked_as.contains(&sha256)) {
+                located.insert(sha256, original.content()?);
+            }
+        }
+        Ok(located)
     }
 
     /// Returns the originals that [`Self::trace`] cannot send with an image of `image_bytes`.
@@ -154,7 +163,8 @@ impl Originals {
         }
         let usable_count = usable.len();
         let blind = send(&[])?;
-        let mut likely = blind.take_mentioned(&mut usable, |original| original.sha256);
+        let mut likely =
+            blind.take_mentioned(&mut usable, |it, digest| it.marked_as.contains(&digest));
         let was_decoded = blind.size.is_some();
         if was_decoded && (likely.is_empty() || !blind.explained) {
             likely.extend(rank(image, usable)?);
@@ -220,22 +230,57 @@ fn trace_in_batches(
 fn has_watermark_of(response: &TraceResponse, original: &Original) -> bool {
     let leads = response.leads.iter().filter(|lead| lead.mark.is_some());
     let mut copies = response.records.iter().chain(leads.filter_map(|lead| lead.record.as_ref()));
-    copies.any(|view| view.record.images().contains(&original.sha256))
+    copies.any(|view| view.record.images().any(|image| original.marked_as.contains(&image)))
+}
+
+/// Asks the ledger about the file's SHA-256, which is all that older records have, and about its pixel
+/// digest.
+fn look_up(path: &Path, client: &Client, consistency: Consistency) -> Result<FileRole> {
+    let is_special = files::is_stdio(path) || path.metadata().is_ok_and(|it| !it.is_file());
+    ensure!(!is_special, "--original {} is not a regular file", path.escaped());
+    let content = files::read_image(path, FILES_BYTES_MAX).map_err(files::naming(path))?;
+    let sha256 = Digest::sha256(&content);
+    let pixel_digest = ImageFile::open(&content)
+        .and_then(ImageFile::pixel_digest)
+        .with_context(|| path.escaped())?;
+    let mut marked_as = BTreeSet::new();
+    let mut is_copy = false;
+    for digest in [sha256, pixel_digest] {
+        let filter = RecordFilter { image: Some(digest), ..RecordFilter::default() };
+        let mut after = None;
+        loop {
+            let page = client.records(0, &filter, after.as_ref(), RECORDS_PAGE, consistency)?.value;
+            for copy in page.records.iter().map(|view| &view.record).filter(|it| it.mark.is_some())
+            {
+                if copy.cover_sha256 == sha256 || copy.pixel_digest() == Some(pixel_digest) {
+                    marked_as.insert(copy.cover_sha256);
+                }
+                is_copy |= copy.stego_sha256 == sha256;
+            }
+            if page.next.is_none() || page.next == after || marked_as.contains(&digest) {
+                break;
+            }
+            after = page.next;
+        }
+    }
+    if marked_as.is_empty() {
+        return Ok(if is_copy { FileRole::MarkedCopy } else { FileRole::Unknown });
+    }
+    let bytes = content.len() as u64;
+    let original = Original { path: path.to_owned(), marked_as, bytes, features: OnceLock::new() };
+    Ok(FileRole::Original(Box::new(original)))
+}
+
+/// Returns true if an `error` of [`look_up`] shows that `mark` refuses the file too.
+fn cannot_be_marked(error: &anyhow::Error) -> bool {
+    match error.downcast_ref() {
+        Some(ImageError::DecoderUnavailable { .. }) => false,
+        Some(_) => true,
+        None => error.is::<TooLarge>(),
+    }
 }
 
 impl Original {
-    fn read(path: PathBuf) -> Result<Self> {
-        let is_special = files::is_stdio(&path) || path.metadata().is_ok_and(|it| !it.is_file());
-        ensure!(!is_special, "--original {} is not a regular file", path.escaped());
-        let content = files::read(&path, FILES_BYTES_MAX).map_err(files::naming(&path))?;
-        Ok(Self {
-            path,
-            sha256: Digest::sha256(&content),
-            bytes: content.len() as u64,
-            features: OnceLock::new(),
-        })
-    }
-
     fn content(&self) -> Result<Vec<u8>> {
         files::read(&self.path, FILES_BYTES_MAX)
     }
@@ -243,7 +288,10 @@ impl Original {
     fn features(&self) -> Result<&CoarseFeatures> {
         let analyse = || {
             let file = self.content()?;
-            Ok(CoarseFeatures::new(&stegcluster_watermark::Original::open(&file, self.sha256)?))
+            Ok(CoarseFeatures::new(&stegcluster_watermark::Original::open(
+                &file,
+                Digest::sha256(&file),
+            )?))
         };
         let features = self.features.get_or_init(analyse).as_ref();
         features.map_err(|error| anyhow!("--original {}: {error:#}", self.path.escaped()))
@@ -252,28 +300,6 @@ impl Original {
     /// Returns true if one request can hold this file and an image of `image_bytes`.
     fn fits(&self, image_bytes: u64) -> bool {
         self.bytes + image_bytes <= FILES_BYTES_MAX
-    }
-
-    /// Asks the ledger about this file. Embeds may use it too, so this may take several pages.
-    fn role(&self, client: &Client, consistency: Consistency) -> Result<FileRole> {
-        let filter = RecordFilter { image: Some(self.sha256), ..RecordFilter::default() };
-        let mut role = FileRole::Unknown;
-        let mut after = None;
-        loop {
-            let page = client.records(0, &filter, after.as_ref(), RECORDS_PAGE, consistency)?.value;
-            for view in page.records.iter().filter(|view| view.record.mark.is_some()) {
-                if view.record.cover_sha256 == self.sha256 {
-                    return Ok(FileRole::Original);
-                }
-                if view.record.stego_sha256 == self.sha256 {
-                    role = FileRole::MarkedCopy;
-                }
-            }
-            if page.next.is_none() || page.next == after {
-                return Ok(role);
-            }
-            after = page.next;
-        }
     }
 }
 
@@ -308,12 +334,18 @@ mod tests {
     use super::*;
     use stegcluster_fixtures::traces::{copy, lead, naming};
 
+    fn original(path: PathBuf) -> Original {
+        let content = std::fs::read(&path).unwrap();
+        let marked_as = [Digest::sha256(&content)].into();
+        Original { path, marked_as, bytes: content.len() as u64, features: OnceLock::new() }
+    }
+
     /// Returns 40 originals. The content of each is its number.
     fn originals(dir: &Path) -> Originals {
         let write = |number: u8| {
             let path = dir.join(number.to_string());
             std::fs::write(&path, number.to_string()).unwrap();
-            Original::read(path).unwrap()
+            original(path)
         };
         Originals { files: (0..40).map(write).collect(), has_directory: true }
     }
@@ -326,7 +358,7 @@ mod tests {
     fn batches_respect_the_count_and_the_size() {
         let original = Original {
             path: PathBuf::new(),
-            sha256: Digest::default(),
+            marked_as: BTreeSet::new(),
             bytes: 10,
             features: OnceLock::new(),
         };
@@ -345,7 +377,7 @@ mod tests {
         let write = |content: &[u8]| {
             let path = dir.path().join(content.len().to_string());
             std::fs::write(&path, content).unwrap();
-            Original::read(path).unwrap()
+            original(path)
         };
         let originals = Originals { files: contents.map(write).into(), has_directory: true };
         let trace = || {

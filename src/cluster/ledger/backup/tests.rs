@@ -102,8 +102,8 @@ fn header_names_the_newest_format_of_the_records() {
         let forged = with_trailer(body(&file).replace(&start(format), &start(other)));
         assert!(matches!(verify(forged), Err(BackupError::InvalidLine { line: 1, .. })));
     }
-    let newer = verify("{\"format\":5}\n");
-    assert!(matches!(newer, Err(BackupError::UnsupportedFormat { found: 5 })));
+    let newer = verify("{\"format\":6}\n");
+    assert!(matches!(newer, Err(BackupError::UnsupportedFormat { found: 6 })));
 }
 
 #[test]

@@ -30,7 +30,7 @@ enum Limit {
 }
 
 /// Each function that calls `run_job`, with a limit for each of its calls.
-const JOBS: [(&str, Limit); 16] = [
+const JOBS: [(&str, Limit); 17] = [
     ("capacity", Limit::Checkpoint(capacity)),
     ("compare", Limit::BoundedInput(header)),
     ("compare", Limit::Checkpoint(compare)),
@@ -38,6 +38,7 @@ const JOBS: [(&str, Limit); 16] = [
     ("default_cover", Limit::Checkpoint(enlarge)),
     ("extract", Limit::Checkpoint(extract)),
     ("make_copy", Limit::Checkpoint(mark)),
+    ("pixel_digest", Limit::Checkpoint(pixel_digest)),
     ("rank", Limit::Checkpoint(rank)),
     ("read_header", Limit::BoundedInput(header)),
     ("recipients", Limit::BoundedInput(recipients)),
@@ -182,4 +183,8 @@ fn recipients() {
     assert_eq!(parse(" ".repeat(LIST_BYTES_MAX + 1)), ListError::TooLarge);
     let error = parse(format!("a@example.org, {}", "=?".repeat(1000)));
     assert_eq!(error, ListError::Line { number: 1, fault: LineFault::LongMailbox });
+}
+
+fn pixel_digest() {
+    photo().pixel_digest().unwrap();
 }

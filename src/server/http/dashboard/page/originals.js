@@ -9,7 +9,7 @@ const ORIGINALS_MAX = 16;
 
 /** Why a file is not used as an original. */
 const SKIP_REASONS = {
-  unknown: "no copy was marked from exactly this content",
+  unknown: "no copy was marked from exactly these pixels. For a copy made by version 0.4.0 or older, even a rating or a keyword is a change",
   copy: "a marked copy is not an original",
   tooLarge: "too large to be sent together with the traced image",
   unreadable: "changed, moved or deleted since it was chosen",
@@ -48,25 +48,44 @@ async function findOriginals(query, files, freeBytes) {
       continue;
     }
     const sha256 = await fileDigest(file).catch(() => null);
-    const role = sha256 ? await roleOf(sha256, query) : "unreadable";
-    if (role === "original") originals.set(sha256, { file, sha256 });
+    let role = sha256 ? await roleOf(sha256, query) : "unreadable";
+    const pixels = role === "unknown" ? await pixelDigest(file, query) : null;
+    if (pixels) role = await roleOf(pixels, query);
+    const digest = pixels ?? sha256;
+    if (role === "original") originals.set(digest, { file, digest });
     else skipped.get(role).push(file.name);
   }
   const notes = [...skipped].filter(([, names]) => names.length).map(([role, names]) => `Skipped ${shortList(names)}: ${SKIP_REASONS[role]}.`);
   return { originals: [...originals.values()], notes };
 }
 
-/** Asks the ledger whether a file is an "original", a marked "copy" or "unknown". */
-async function roleOf(sha256, { isStale, signal }) {
-  const parameters = new URLSearchParams({ image: sha256 });
+const pixelDigests = new WeakMap();
+
+/** Returns the digest that a change of metadata leaves the same, or null if the node cannot read the image. */
+async function pixelDigest(file, { signal }) {
+  if (pixelDigests.has(file)) return pixelDigests.get(file);
+  const body = new FormData();
+  body.set("file", file);
+  try {
+    pixelDigests.set(file, await requestJson("/api/pixel-digest", { method: "POST", body, signal }));
+  } catch (error) {
+    if (!["not_an_image", "too_large"].includes(error.code)) throw error;
+    pixelDigests.set(file, null);
+  }
+  return pixelDigests.get(file);
+}
+
+/** Asks the ledger whether the file with this SHA-256 or pixel digest is an "original", a marked "copy" or "unknown". */
+async function roleOf(digest, { isStale, signal }) {
+  const parameters = new URLSearchParams({ image: digest });
   if (isStale) parameters.set("consistency", "stale");
   let role = "unknown";
   // Embeds may use the file too, so this may take several pages.
   for (;;) {
     const { records, next } = await requestJson(`/api/v1/records?${parameters}`, { signal });
     const marked = records.filter((record) => record.mark);
-    if (marked.some((record) => record.cover_sha256 === sha256)) return "original";
-    if (marked.some((record) => record.stego_sha256 === sha256)) role = "copy";
+    if (marked.some((record) => [record.cover_sha256, record.mark.pixel_digest].includes(digest))) return "original";
+    if (marked.some((record) => record.stego_sha256 === digest)) role = "copy";
     if (!next || next === parameters.get("after")) return role;
     parameters.set("after", next);
   }
@@ -91,7 +110,7 @@ async function traceInBatches(query, originals, freeBytes) {
   const likely = [];
   for (;;) {
     const mentioned = mentionedImages(last.response);
-    const added = queue.filter((original) => mentioned.has(original.sha256));
+    const added = queue.filter((original) => mentioned.has(original.digest));
     const isConfirmed = likely.length > 0 && namesEveryImage(last.response);
     if (!added.length && (!queue.length || isConfirmed)) return last;
     likely.push(...added);
@@ -106,7 +125,7 @@ async function traceInBatches(query, originals, freeBytes) {
       return last;
     }
     const found = mentionedImages(last.response);
-    likely.push(...queue.splice(0, triedCount).filter((original) => found.has(original.sha256)));
+    likely.push(...queue.splice(0, triedCount).filter((original) => found.has(original.digest)));
   }
 }
 
@@ -127,6 +146,6 @@ const namesEveryImage = ({ records, images }) => records.length > 0 && images.ev
 /** Returns the digests of all images that a response mentions. */
 function mentionedImages({ records, leads, images }) {
   const mentioned = [...records, ...leads.map((lead) => lead.record).filter(Boolean)];
-  const digests = mentioned.flatMap(({ cover_sha256, stego_sha256, mark }) => [cover_sha256, stego_sha256, ...(mark?.parents ?? []).map((parent) => parent.image)]);
+  const digests = mentioned.flatMap(({ cover_sha256, stego_sha256, mark }) => [cover_sha256, stego_sha256, mark?.pixel_digest, ...(mark?.parents ?? []).map((parent) => parent.image)]);
   return new Set([...digests, ...images.map((image) => image.original_sha256)]);
 }

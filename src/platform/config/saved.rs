@@ -12,7 +12,7 @@ use std::{fs, io};
 use itertools::Itertools as _;
 use serde::{Deserialize, Serialize};
 use stegcluster_api::cluster::split_addr;
-use stegcluster_api::ident::NodeName;
+use stegcluster_api::ident::{NodeName, RaftId};
 
 use super::merge::LayerMerger;
 use super::nodes::{Endpoint, Machine};
@@ -114,7 +114,13 @@ impl ClusterExtent {
 
 /// Returns whether the node in `dir` began its cluster alone, or `None` if its files cannot be read.
 pub(super) fn is_sole_founder(dir: &Path) -> Option<bool> {
-    let state: serde_json::Value = load_json(&dir.join(PROMISES_FILE)).ok()?.unwrap_or_default();
+    const FIRST_FOUNDER: RaftId = RaftId(1);
+    let state: serde_json::Value = match load_json(&dir.join(PROMISES_FILE)).ok()? {
+        Some(state) => state,
+        // A founder has lost that file. A node that joined later never had it.
+        None if DataDir::peek_member(dir)?.raft_id == Some(FIRST_FOUNDER) => return None,
+        None => return Some(false),
+    };
     Some(state["chosen"]["founders"].as_array().is_some_and(|founders| founders.len() == 1))
 }
 

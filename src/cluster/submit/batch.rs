@@ -508,6 +508,7 @@ mod tests {
         };
         let long = [20; LATENCY_SAMPLES];
         assert_eq!(in_flight(&[]), LOCAL_IN_FLIGHT_MAX);
+        assert_eq!(in_flight(&[1; LATENCY_SAMPLES - 1]), LOCAL_IN_FLIGHT_MAX);
         assert_eq!(in_flight(&long), LOCAL_IN_FLIGHT_MAX);
         assert_eq!(in_flight(&[9; LATENCY_SAMPLES]), 2);
         // A single fast commit in the window lowers the limit.

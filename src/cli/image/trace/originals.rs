@@ -288,10 +288,8 @@ impl Original {
     fn features(&self) -> Result<&CoarseFeatures> {
         let analyse = || {
             let file = self.content()?;
-            Ok(CoarseFeatures::new(&stegcluster_watermark::Original::open(
-                &file,
-                Digest::sha256(&file),
-            )?))
+            let sha256 = *self.marked_as.first().expect("an original was marked");
+            Ok(CoarseFeatures::new(&stegcluster_watermark::Original::open(&file, sha256)?))
         };
         let features = self.features.get_or_init(analyse).as_ref();
         features.map_err(|error| anyhow!("--original {}: {error:#}", self.path.escaped()))

@@ -1,6 +1,6 @@
 //! Fuzzes configuration files.
 
-use stegcluster_platform::config::raw::Layer;
+use stegcluster_platform::config::Layer;
 use stegcluster_platform::config::resolve::{Layers, resolve};
 
 /// Reads any text as `cluster.yaml`. It must be rejected with an error message, or give a

@@ -6,7 +6,7 @@ use stegcluster_cluster::bootstrap::BootstrapError;
 use stegcluster_cluster::replica::NodeError;
 use stegcluster_ops::client::{ClientError, RetryError};
 use stegcluster_ops::discovery::DiscoveryError;
-use stegcluster_platform::config::raw::ConfigError;
+use stegcluster_platform::config::ConfigError;
 use stegcluster_server::node::ServeError;
 
 /// A process exit code.

@@ -11,8 +11,8 @@ use clap::{Command, CommandFactory as _};
 use clap_complete::Shell;
 use clap_mangen::Man;
 use clap_mangen::roff::{Inline, Roff, bold, italic, roman};
-use stegcluster_platform::config::raw::SETTINGS;
 use stegcluster_platform::config::resolve::CONFIG_VARIABLE;
+use stegcluster_platform::config::settings;
 use stegcluster_platform::datadir;
 
 use super::destination::Destination;
@@ -173,17 +173,18 @@ fn configuration(roff: &mut Roff) {
     roff.text([roman(
         "Each setting can be a key of the file given with --config, and --set takes any key. Some \
          settings also have a flag or an environment variable. Flags override environment variables, \
-         which override the file. Write keys with dots between levels. --print-config shows every \
-         value and its source.",
+         which override the file. Write keys with dots between levels. A switch is true or false. \
+         --print-config shows every value and its source.",
     )]);
-    for setting in SETTINGS {
+    for setting in settings::all() {
         roff.control("TP", []);
-        let mut names = vec![bold(setting.key)];
-        if let Some(variable) = setting.variable() {
-            names.extend([roman(", "), bold(variable)]);
+        let mut names = vec![bold(setting.get_id().as_str())];
+        if let Some(variable) = setting.get_env() {
+            names.extend([roman(", "), bold(variable.to_string_lossy())]);
         }
         roff.text(names);
-        roff.text([roman(setting.about)]);
+        let help = setting.get_long_help().or(setting.get_help());
+        roff.text([roman(help.map(ToString::to_string).unwrap_or_default())]);
     }
     roff.text([roman("Example:")]);
     verbatim(roff, EXAMPLE_FILE.lines());
@@ -244,7 +245,7 @@ fn see_also(roff: &mut Roff, command: &Command, top: Option<&str>) {
 
 #[cfg(test)]
 mod tests {
-    use stegcluster_platform::config::raw::Layer;
+    use stegcluster_platform::config::Layer;
 
     use super::*;
 

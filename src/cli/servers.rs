@@ -6,6 +6,7 @@ use std::sync::Once;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use itertools::Itertools as _;
 use stegcluster_ops::client::{
     Client, ClientError, RetryPolicy, SILENCE_BEFORE_RETRY, Server, Servers, StopSignal, TestRun,
     Token, WORK_TIMEOUT,
@@ -16,7 +17,8 @@ use stegcluster_ops::fleet::{Fleet, FleetConfig};
 use stegcluster_ops::quorum;
 use stegcluster_platform::auth::RootCerts;
 use stegcluster_platform::auth::issue::CA_CERT;
-use stegcluster_platform::config::raw::{Layer, key};
+use stegcluster_platform::config::Layer;
+use stegcluster_platform::config::nodes::client_addresses;
 use stegcluster_platform::config::resolve::CONFIG_VARIABLE;
 use zeroize::Zeroizing;
 
@@ -141,7 +143,8 @@ pub fn config_file(flag: Option<&Path>) -> Option<PathBuf> {
 /// the CA of that file.
 fn configured(file: &Path, named: Option<Servers>) -> anyhow::Result<Option<Servers>> {
     let layer = Layer::from_file(file)?;
-    let servers = match (named, layer.client_addresses().join(",")) {
+    let list = client_addresses(layer.text("nodes").unwrap_or_default()).join(",");
+    let servers = match (named, list) {
         (Some(named), _) => named,
         (None, list) if list.is_empty() => match servers_from_variable()? {
             Some(servers) => servers,
@@ -149,9 +152,9 @@ fn configured(file: &Path, named: Option<Servers>) -> anyhow::Result<Option<Serv
         },
         (None, list) => list.parse().with_context(|| format!("{}: nodes", file.escaped()))?,
     };
-    let dir = layer.text(key::TLS_DIR).map(|dir| Path::new(dir).join(CA_CERT));
+    let dir = layer.text("tls.dir").map(|dir| Path::new(dir).join(CA_CERT));
     // Skip a path that contains `{id}`, because a client has no node id to substitute.
-    let ca = layer.text(key::TLS_CA).map(PathBuf::from).or(dir);
+    let ca = layer.text("tls.ca").map(PathBuf::from).or(dir);
     let ca = ca.filter(|ca| !ca.to_string_lossy().contains("{id}"));
     with_ca(servers, ca.as_deref()).map(Some)
 }

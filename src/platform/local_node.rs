@@ -160,7 +160,7 @@ fn is_stale_file(name: &str) -> bool {
 /// Returns true if clients on this host can verify the node at its loopback address, which stays valid
 /// when the machine moves.
 fn is_verifiable_on_loopback(config: &ServeConfig) -> bool {
-    let Some(tls) = &config.security.tls else { return true };
+    let Some(tls) = &config.tls else { return true };
     let file = tls.client.as_ref().map_or(&tls.cert, |(cert, _)| cert);
     let chain = read_chain(file).unwrap_or_default();
     let host = local_address(config).ip().to_string();
@@ -181,7 +181,7 @@ fn local_address(config: &ServeConfig) -> SocketAddr {
 }
 
 fn describe(config: &ServeConfig) -> LocalNode {
-    let ca = config.security.tls.as_ref().and_then(|tls| std::path::absolute(&tls.ca).ok());
+    let ca = config.tls.as_ref().and_then(|tls| std::path::absolute(&tls.ca).ok());
     LocalNode {
         address: if is_verifiable_on_loopback(config) {
             local_address(config).to_string()
@@ -204,7 +204,8 @@ pub fn announce(config: &ServeConfig) {
     if config.entry == Entry::Form {
         save(FORMING_FILE, &node);
     }
-    let token_file = config.tokens.is_none().then(|| config.data_dir.join(LOCAL_TOKEN_FILE));
+    let token_file =
+        config.settings.tokens.is_none().then(|| config.data_dir.join(LOCAL_TOKEN_FILE));
     let listening = SocketNamespace::of_this_system()
         .and_then(|namespace| listen(namespace, local_address(config), node, token_file));
     if let Err(cause) = listening {

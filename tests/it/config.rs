@@ -27,7 +27,8 @@ fn the_printed_configuration_shows_values_and_sources_and_can_be_read_back() {
     let file = dir.path().join("cluster.yaml");
     std::fs::write(&file, FILE).unwrap();
     let path = file.to_str().unwrap();
-    let output = serve(&["--config", path, "--id", "n2", "--codec-threads", "3", "--print-config"]);
+    let output =
+        serve(&["--config", path, "--id", "n2", "--set", "codec_threads=3", "--print-config"]);
     let text = String::from_utf8(output.stdout).unwrap();
     assert!(output.status.success(), "{text}");
     let entries: Vec<(String, String)> = text
@@ -38,12 +39,12 @@ fn the_printed_configuration_shows_values_and_sources_and_can_be_read_back() {
     for (value, source) in [
         ("cluster: demo", "FILE line 1"),
         ("id: n2", "--id"),
-        ("listen: 127.0.0.1:8082", "n2's entry, FILE line 4"),
-        ("raft_listen: 127.0.0.1:5002", "n2's entry, FILE line 4"),
+        ("listen: 127.0.0.1:8082", "default"),
+        ("raft_listen: 127.0.0.1:5002", "default"),
         ("nodes:", "FILE line 2"),
         ("data_dir: /nonexistent/.local/share/stegcluster/node-n2", "default"),
         ("solo_after: never", "FILE line 6"),
-        ("codec_threads: 3", "--codec-threads"),
+        ("codec_threads: 3", "--set"),
         ("probe_misses: 4", "FILE line 8"),
         ("probe_interval_ms: 25", "default"),
     ] {
@@ -66,14 +67,14 @@ fn invalid_file_is_reported_with_line_and_field() {
     let table = [
         ("cluster: a\n  id: b\n", "line 2: this is not valid YAML"),
         ("cluster: a\nlisten_on: b\n", "line 2: unknown key `listen_on`; known here: cluster, id,"),
-        ("nodes:\n  n1: 10.0.0.1:x\n", "line 2: node n1: \"10.0.0.1:x\" is not HOST or"),
+        ("nodes:\n  n1: 10.0.0.1:x\n", "line 1: nodes: node n1: \"10.0.0.1:x\" is not HOST or"),
         (
             "timings:\n  probe_misses: none\n",
             "line 2: timings.probe_misses: \"none\" is not an integer",
         ),
         (
             "id: n7\nnodes:\n  n1: a:8081\n",
-            "line 1: node `n7` is not among the configured nodes (n1)",
+            "line 1: id: node `n7` is not among the configured nodes (n1)",
         ),
     ];
     let dir = tempfile::tempdir().unwrap();

@@ -20,7 +20,7 @@ const FORBIDDEN: &[(&str, &[&[&str]])] = &[
     ("report", &[&["tokio", "rocksdb", "anyhow"]]),
     ("platform", &[IMAGE_CODE, &["openraft", "rocksdb", "anyhow"]]),
     ("cluster", &[IMAGE_CODE, &["rocksdb", "warp", "ureq", "anyhow"]]),
-    ("ops", &[IMAGE_CODE, &["openraft", "rocksdb", "clap", "indicatif", "anyhow"]]),
+    ("ops", &[IMAGE_CODE, &["openraft", "rocksdb", "indicatif", "anyhow"]]),
     ("server", &[&["stegcluster-ops", "ureq", "indicatif", "anyhow"]]),
 ];
 

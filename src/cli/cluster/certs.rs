@@ -13,11 +13,10 @@ use stegcluster_platform::auth::issue::{
     self, CA_CERT, CA_KEY, CertAuthority, IssueError, IssuedCert, NODE_CERT,
 };
 use stegcluster_platform::config::join::join_value;
-use stegcluster_platform::config::nodes::{Endpoint, parse_node_list};
-use stegcluster_platform::config::raw::ConfigError;
+use stegcluster_platform::config::nodes::{Endpoint, NodeList};
 use stegcluster_platform::config::resolve::{CLUSTER_DEFAULT, quoted};
 use stegcluster_platform::config::saved::{SavedMember, SavedSettings};
-use stegcluster_platform::config::{Contact, PeerConfig, Source};
+use stegcluster_platform::config::{ConfigError, Contact, PeerConfig, Source};
 use stegcluster_platform::datadir::DataDir;
 use stegcluster_platform::net::lookup::lookup;
 use stegcluster_platform::net::own_address::are_own;
@@ -71,7 +70,7 @@ enum CertsCommand {
         /// All nodes and their client addresses, as in serve --peers [default: the members of this
         /// machine's cluster]
         #[arg(long, value_name = "NAME=HOST[:PORT],...")]
-        peers: Option<String>,
+        peers: Option<NodeList>,
         /// The directory to create, with the CA and one subdirectory for each node
         #[arg(long, value_name = "DIR", default_value = DEFAULT_DIR)]
         dir: PathBuf,
@@ -162,11 +161,11 @@ pub fn run(args: &CertsArgs) -> anyhow::Result<exit::Code> {
         CertsCommand::Cluster { peers, dir } => {
             let own = OwnLedger::find();
             let nodes = match (peers, own.as_ref().and_then(OwnLedger::members)) {
-                (Some(peers), _) => parse_node_list(peers)?,
+                (Some(peers), _) => peers.peers(),
                 (None, Some(members)) => members,
                 (None, None) => {
                     let at = Source::Flag("--peers".to_owned());
-                    return Err(ConfigError::Nodes { at, cause: NO_MEMBERS.to_owned() }.into());
+                    return Err(ConfigError::Syntax { at, cause: NO_MEMBERS.to_owned() }.into());
                 }
             };
             certificates.push(dir.join(CA_CERT));

@@ -12,16 +12,18 @@ use stegcluster_ops::discovery::{DiscoveryError, SeedServers};
 use stegcluster_ops::doctor::findings::{Finding, Findings, Severity};
 use stegcluster_ops::doctor::{address, cluster, host, ledger, probe};
 use stegcluster_ops::health::Health;
-use stegcluster_platform::config::Entry;
-use stegcluster_platform::config::raw::ConfigError;
 use stegcluster_platform::config::resolve::{self, Layers, ResolvedConfig};
+use stegcluster_platform::config::{ConfigError, Entry, Layer, settings};
 use stegcluster_platform::datadir::DataDir;
 use stegcluster_platform::user_dirs::UserDirs;
 
-use super::serve::{NodeArgs, environment};
+use super::serve::environment;
 use crate::servers::{self, ServersArgs};
 use crate::term::{self, Style};
 use crate::{duration, exit, output};
+
+/// The settings that describe the node to check.
+const NODE_KEYS: [&str; 5] = ["id", "nodes", "listen", "raft_listen", "data_dir"];
 
 /// Diagnose this host and the cluster, and suggest fixes
 ///
@@ -35,11 +37,13 @@ use crate::{duration, exit, output};
   stegcluster doctor --id n2 --config cluster.yaml
   stegcluster doctor --servers 10.0.0.1:8081,10.0.0.2:8081,10.0.0.3:8081
   stegcluster doctor --json | jq '.findings[] | select(.level != \"ok\")'")]
+#[command(args = settings::flags().filter(|flag| NODE_KEYS.contains(&flag.get_id().as_str())))]
+#[command(next_display_order = settings::all().count())]
 pub struct DoctorArgs {
     #[command(flatten)]
     servers: ServersArgs,
     #[command(flatten)]
-    node: NodeArgs,
+    node: Layer,
     /// How long to wait for each node
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = duration::parse_nonzero)]
     timeout: Duration,
@@ -67,7 +71,7 @@ pub fn run(args: DoctorArgs) -> anyhow::Result<exit::Code> {
     // The host checks need the local node's actual settings. The resolved config is assumed to
     // match them if node flags were given, or if its data directory is in use.
     let is_described =
-        args.node.is_set() || DataDir::lock_holder(&resolved.config.data_dir).is_some();
+        args.node != Layer::default() || DataDir::lock_holder(&resolved.config.data_dir).is_some();
     // A node without files has no lock file. The host checks would advise to stop its process.
     let mut own_rows = discovered.nodes.iter().filter_map(|(_, status)| status.own());
     let is_described =
@@ -97,7 +101,7 @@ pub fn run(args: DoctorArgs) -> anyhow::Result<exit::Code> {
     let client = Client::new(discovered.all_servers(), RetryPolicy::default(), StopSignal::new());
     let probes = probe::probe_all(&client, &discovered, timeout);
     // Without an id, the configuration may describe another machine.
-    let is_local = is_described && (args.node.id.is_some() || resolved.config.data_dir.exists());
+    let is_local = is_described && (args.node.has("id") || resolved.config.data_dir.exists());
     let config = &resolved.config;
     if is_local && config.entry == Entry::Form {
         address::check_local(&config.id, &config.advertise, &config.peers, &probes, &mut machine);
@@ -136,7 +140,7 @@ impl DoctorArgs {
     /// Returns the node's settings. If `serve` would refuse them on this machine, also returns why.
     fn resolve(&self) -> Result<(ResolvedConfig, Option<String>), ConfigError> {
         let file = servers::config_file(self.servers.config.as_deref());
-        let layers = resolve::read_layers(self.node.layer()?, file.as_deref(), environment())?;
+        let layers = resolve::read_layers(self.node.clone(), file.as_deref(), environment())?;
         match resolve::resolve(&layers) {
             Err(ConfigError::Refused(refusal)) => {
                 let on_new_machine = Layers { user_dirs: UserDirs::default(), ..layers };
@@ -149,17 +153,17 @@ impl DoctorArgs {
     /// Returns the nodes from `--peers` or `--config`, or else the default seeds.
     fn seeds(&self, resolved: &ResolvedConfig) -> anyhow::Result<SeedServers> {
         let config = &resolved.config;
-        if self.servers.names_servers() || resolved.nodes_source.is_none() {
+        if self.servers.names_servers() || !resolved.values.has("nodes") {
             return self.servers.seeds();
         }
         let servers = config.nodes().map(|(_, address, _)| address).join(",").parse()?;
-        let ca = config.security.tls.as_ref().map(|tls| tls.ca.as_path());
+        let ca = config.tls.as_ref().map(|tls| tls.ca.as_path());
         self.servers.auth.seeds(Some(servers::with_ca(servers, ca)?))
     }
 
     fn title(&self, resolved: &ResolvedConfig) -> String {
         let id = &resolved.config.id;
-        let hint = match (&self.node.id, resolved.config.peers.is_empty()) {
+        let hint = match (self.node.text("id"), resolved.config.peers.is_empty()) {
             (None, false) => " (for another node, use --id)",
             _ => "",
         };

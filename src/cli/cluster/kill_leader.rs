@@ -12,8 +12,8 @@ use stegcluster_ops::client::{ClientError, Interrupt};
 use stegcluster_ops::discovery::{Cluster, STATUS_TIMEOUT};
 use stegcluster_ops::drill::{self, DrillPlan, DrillTarget, FaultKind, IterationOutcome, Recovery};
 use stegcluster_ops::measurement::Measurement;
-use stegcluster_platform::config::raw::Setting;
 use stegcluster_platform::config::resolve::CONFIG_VARIABLE;
+use stegcluster_platform::config::settings;
 use stegcluster_platform::executable::shell_word;
 
 use crate::interrupt;
@@ -196,7 +196,7 @@ fn requoted(command: &str) -> Option<String> {
 
 fn requoted_assignment(word: &str) -> Option<String> {
     let (name, value) = word.split_once('=')?;
-    let is_ours = name == CONFIG_VARIABLE || Setting::with_variable(name).is_some();
+    let is_ours = name == CONFIG_VARIABLE || settings::with_variable(name).is_some();
     is_ours.then(|| format!("{name}={}", shell_word(value)))
 }
 

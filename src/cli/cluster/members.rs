@@ -18,9 +18,8 @@ use stegcluster_ops::discovery::Cluster;
 use stegcluster_ops::health;
 use stegcluster_platform::auth::Invitation;
 use stegcluster_platform::clock::{self, Instant};
-use stegcluster_platform::config::Contact;
-use stegcluster_platform::config::join::{join_value, parse_contact};
-use stegcluster_platform::config::nodes::{PORT_DEFAULT, RAFT_PORT_OFFSET};
+use stegcluster_platform::config::join::join_value;
+use stegcluster_platform::config::nodes::{PORT_DEFAULT, RAFT_PORT_OFFSET, parse_contacts};
 use stegcluster_platform::config::resolve::CLUSTER_DEFAULT;
 use stegcluster_platform::executable::shell_word;
 
@@ -556,7 +555,7 @@ fn join_command(
     program: Option<&Program>,
     status: &ClusterStatus,
 ) -> Result<String> {
-    let contacts: Result<Vec<Contact>, _> = join.split(',').map(parse_contact).collect();
+    let contacts = parse_contacts(join);
     let contacts = contacts.ok().context("its addresses are malformed")?;
     let join = join_value(contacts.clone());
     let invitation = invitation.parse::<Invitation>().ok().context("its key is malformed")?;

@@ -133,7 +133,7 @@ impl Members {
     ) -> Result<Invitation, MembersError> {
         let consensus = self.leader().await?;
         let config = &self.config;
-        let has_files = config.security.secret_file.is_some() || config.tokens.is_some();
+        let has_files = config.settings.secret_file.is_some() || config.settings.tokens.is_some();
         let secret = match consensus.links().trust() {
             PeerAuth::Secret(keyring) if !has_files => keyring.secret(),
             PeerAuth::Secret(_) | PeerAuth::Tls(_) | PeerAuth::Open => None,

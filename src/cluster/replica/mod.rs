@@ -210,7 +210,8 @@ impl Replica {
         self.rt.spawn_until_stop("test runs", test_runs::expire(self.clone()));
         self.rt.spawn_until_stop("leadership", leadership::report(self.clone()));
         let Some(listener) = listener else { return };
-        let affordable = (self.config.memory_mib * limits::PEER_CONNECTIONS_PER_MIB) as usize;
+        let affordable =
+            (self.config.settings.memory_mib * limits::PEER_CONNECTIONS_PER_MIB) as usize;
         let peers = ServeLimits {
             connections_max: limits::PEER_CONNECTIONS_MAX
                 .min(affordable)

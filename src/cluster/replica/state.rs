@@ -22,7 +22,7 @@ use crate::state::{NodeFacts, NodeState, Place};
 pub async fn publish(replica: Replica) {
     let timings = replica.config.timings;
     let solo_timings = SoloTimings {
-        after: replica.config.solo_after.unwrap_or_default(),
+        after: replica.config.settings.solo_after.unwrap_or_default(),
         heartbeat: Duration::from_millis(timings.heartbeat_interval_ms),
         contact_age_max: Duration::from_millis(timings.election_timeout_max_ms),
     };
@@ -42,7 +42,7 @@ pub async fn publish(replica: Replica) {
         let now = clock::now();
         log_lost_election(&replica, &mut lost_term);
         let sample = sample_quorum(&replica, now);
-        if replica.config.solo_after.is_some() {
+        if replica.config.settings.solo_after.is_some() {
             if let Some(SoloTransition::Begin { isolated: elapsed }) = rules.tick(now, &sample) {
                 isolated = Some(elapsed);
             }

@@ -73,9 +73,8 @@ fn owners(dir: &Path, findings: &mut Findings) -> bool {
 /// Checks the certificates or the secret that nodes use to authenticate each other.
 fn peer_auth(config: &ServeConfig, findings: &mut Findings) {
     const SUBJECT: &str = "peer authentication";
-    let security = &config.security;
     let advice = "the node will not start like this";
-    let warnings = match (&security.tls, &security.secret_file) {
+    let warnings = match (&config.tls, &config.settings.secret_file) {
         (Some(files), _) => Tls::read(config.id.clone(), files.clone())
             .map(|tls| ("certificates", texts(&tls.warnings()))),
         (None, Some(file)) => ClusterSecret::read(file)

@@ -11,13 +11,13 @@ use stegcluster_api::cluster::split_addr;
 use stegcluster_api::ident::{ClusterUuid, NodeName};
 use stegcluster_api::machine::{OUTDATED, invite_advice, is_loopback_host, outdated_advice};
 
-use super::merge::LayerMerger;
-use super::nodes::{Machine, listed_nodes};
-use super::raw::key;
+use super::error::{ConfigError, Mismatch, Result};
+use super::layer::Layer;
+use super::nodes::{Machine, NodeList};
 use super::saved::{ClusterExtent, SavedSettings, is_sole_founder};
-use super::source::{ConfigError, Result, Source};
+use super::settings::NodeSettings;
 use crate::auth::Invitation;
-use crate::datadir::{DURABLE_SEQ_FILE, DataDir, LIST_PARENT};
+use crate::datadir::{DURABLE_SEQ_FILE, DataDir, LIST_PARENT, SECRET_FILE};
 use crate::executable::shell_word;
 use crate::user_dirs::{FIRST_NODE_DIR, FURTHER_NODE_PREFIX, UserDirs, data_dirs_in};
 
@@ -306,19 +306,25 @@ fn reject_working_dir(
     )))
 }
 
-impl LayerMerger<'_> {
+/// Returns true if a node in `dir` has a certificate or a secret.
+pub(super) fn has_credential(layer: &Layer, dir: &Path) -> bool {
+    let keys = ["tls.dir", "tls.cert", "secret_file"];
+    keys.iter().any(|key| layer.has(key)) || dir.join(SECRET_FILE).exists()
+}
+
+impl NodeSettings {
     /// Returns the node's name and its data directory. Blocks on the disk, but changes nothing.
     ///
     /// # Errors
     /// A setting is invalid, or [`ConfigError::Refused`].
-    pub(super) fn data_dir(&mut self, user: &UserDirs) -> Result<DataDirChoice> {
-        if let Some(given) = self.lookup(key::DATA_DIR) {
-            return self.given_dir(given.value.trim());
+    pub(super) fn choose_dir(&self, layer: &Layer, user: &UserDirs) -> Result<DataDirChoice> {
+        if let Some(given) = &self.data_dir {
+            return self.given_dir(&given.to_string_lossy()).map_err(|it| layer.locate(it));
         }
         let nodes = known_nodes(user);
         let sole_name = nodes.iter().exactly_one().ok().and_then(|node| node.name.clone());
-        let id = self.node_name(sole_name)?;
-        let mut request = self.start_request(&id)?;
+        let id = self.node_name(sole_name);
+        let mut request = self.start_request(&id);
 
         // The list decides which node is the first, so that nodes that start together need no lock.
         let parent = user.nodes.as_deref().unwrap_or(Path::new(UNKNOWN_PARENT));
@@ -327,43 +333,37 @@ impl LayerMerger<'_> {
             && KnownNode::read(first.clone()).is_none();
         let new_dir =
             if is_first { first } else { parent.join(format!("{FURTHER_NODE_PREFIX}{id}")) };
-        let has_contacts = request.list.as_ref().is_some_and(|list| list.names.len() > 1)
-            || self.lookup(key::JOIN).is_some();
-        request.has_credential = has_contacts && self.has_credential(&new_dir);
+        let has_contacts =
+            request.list.as_ref().is_some_and(|list| list.names.len() > 1) || self.join.is_some();
+        request.has_credential = has_contacts && has_credential(layer, &new_dir);
 
         let decision = choose(&request, &nodes);
         reject_working_dir(user, &request, &id, &decision)?;
-        let choice = match decision {
+        match decision {
             Decision::Start(node) => {
-                let id = self.node_name(node.name.clone())?;
-                DataDirChoice { id, dir: node.dir.clone(), may_found: false }
+                let id = self.node_name(node.name.clone());
+                Ok(DataDirChoice { id, dir: node.dir.clone(), may_found: false })
             }
-            Decision::Create => DataDirChoice { id, dir: new_dir, may_found: true },
-            Decision::Join => DataDirChoice { id, dir: new_dir, may_found: false },
-            Decision::RefuseOtherCluster => {
-                return Err(ConfigError::Refused(format!(
-                    "this machine belongs to another cluster. To leave it, run `stegcluster \
+            Decision::Create => Ok(DataDirChoice { id, dir: new_dir, may_found: true }),
+            Decision::Join => Ok(DataDirChoice { id, dir: new_dir, may_found: false }),
+            Decision::RefuseOtherCluster => Err(ConfigError::Refused(format!(
+                "this machine belongs to another cluster. To leave it, run `stegcluster \
                      start-over`, which keeps the old data under another name, and then repeat this \
                      command. Or stay in it. {}",
-                    advice_for(&nodes)
-                )));
-            }
-            Decision::RefuseNoMatch => {
-                return Err(ConfigError::Refused(format!(
-                    "this machine is in a cluster, and begins no second ledger. {}. To give that \
+                advice_for(&nodes)
+            ))),
+            Decision::RefuseNoMatch => Err(ConfigError::Refused(format!(
+                "this machine is in a cluster, and begins no second ledger. {}. To give that \
                      cluster up instead, run `stegcluster start-over`",
-                    advice_for(&nodes)
-                )));
-            }
-        };
-        self.record(key::DATA_DIR, choice.dir.display(), Source::Default);
-        Ok(choice)
+                advice_for(&nodes)
+            ))),
+        }
     }
 
     /// Returns the directory that `text` names. Without `--id`, `{id}` stands for the only node there.
-    fn given_dir(&mut self, text: &str) -> Result<DataDirChoice> {
+    fn given_dir(&self, text: &str) -> Result<DataDirChoice, Mismatch> {
         let dirs = match text.strip_suffix("/{id}") {
-            Some(_) if self.lookup(key::ID).is_some() => Vec::new(),
+            Some(_) if self.id.is_some() => Vec::new(),
             Some(parent) => data_dirs_in(Path::new(parent), ""),
             None => vec![text.into()],
         };
@@ -373,43 +373,37 @@ impl LayerMerger<'_> {
                 "several nodes have run there ({}); choose one with --id",
                 names.join(", ")
             );
-            self.error(cause, &[key::DATA_DIR])
+            Mismatch::new(&["data_dir"], cause)
         })?;
-        let id = self.node_name(member)?;
-        let dir = self.get(key::DATA_DIR, "", |text| match text {
-            "" => Err("must name a directory".to_owned()),
-            text => Ok(PathBuf::from(text)),
-        })?;
+        let id = self.node_name(member);
+        let dir = text.replace("{id}", id.as_str()).into();
         Ok(DataDirChoice { id, dir, may_found: true })
     }
 
     /// Returns the request of the node `id`, as yet without a credential.
-    fn start_request(&mut self, id: &NodeName) -> Result<StartRequest> {
-        let mut others = listed_nodes(self.nodes())?;
+    fn start_request(&self, id: &NodeName) -> StartRequest {
+        let mut others = self.nodes.as_ref().map(NodeList::peers).unwrap_or_default();
         let own_addr =
             others.extract_if(.., |node| node.name == *id).next().map(|own| own.raft_addr);
         let own_machine = own_addr.as_deref().map_or(Machine::This, Machine::at);
         let neighbours = others.iter().filter(|node| Machine::at(&node.raft_addr) == own_machine);
         let contacts = others.iter().map_into().collect_vec();
         let extent = ClusterExtent::of(id, own_addr.as_deref(), &contacts);
-        Ok(StartRequest {
-            id: if self.lookup(key::ID).is_some() { Some(id.clone()) } else { None },
-            list: if self.nodes().is_some() { Some(extent) } else { None },
+        StartRequest {
+            id: self.id.clone(),
+            list: if self.nodes.is_some() { Some(extent) } else { None },
             is_on_loopback: !others.is_empty()
                 && others.iter().all(|node| is_loopback_host(&split_addr(&node.raft_addr).0)),
             neighbours: neighbours.map(|node| node.name.clone()).collect(),
-            invitation: self.invitation()?,
+            invitation: self.invitation.clone(),
             has_credential: false,
-        })
+        }
     }
 
-    /// Reads the node's name. It defaults to that of the `member` in the data directory.
-    fn node_name(&mut self, member: Option<NodeName>) -> Result<NodeName> {
-        let default = member.as_ref().map_or(ID_DEFAULT, NodeName::as_str);
-        let parse = |text: &str| text.parse::<NodeName>().map_err(|error| error.to_string());
-        let id = self.get(key::ID, default, parse)?;
-        self.id = id.to_string();
-        Ok(id)
+    /// Returns the node's name. It defaults to that of the `member` in the data directory.
+    fn node_name(&self, member: Option<NodeName>) -> NodeName {
+        let default = || ID_DEFAULT.parse().expect("the default name is valid");
+        self.id.clone().or(member).unwrap_or_else(default)
     }
 }
 
@@ -421,13 +415,12 @@ mod tests {
     use serde_json::json;
     use uuid::Uuid;
 
-    use super::super::raw::Layer;
     use super::super::resolve::{Layers, resolve};
     use super::super::saved::SavedMember;
     use super::super::{Entry, ServeConfig};
     use super::*;
     use crate::auth::{ClusterSecret, InvitationId};
-    use crate::datadir::{IDENTITY_FILE, Identity, PROMISES_FILE, SECRET_FILE};
+    use crate::datadir::{IDENTITY_FILE, Identity, PROMISES_FILE};
     use crate::user_dirs::{LocalNode, RememberedMembership};
 
     const CLUSTER: ClusterUuid = ClusterUuid(Uuid::from_u128(7 << 100));

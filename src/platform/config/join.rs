@@ -1,4 +1,4 @@
-//! How a node gets into its cluster, and where it is. Begin with `LayerMerger::network`.
+//! How a node gets into its cluster, and where it is. Begin with `NodeSettings::network`.
 //!
 //! A node list, `--init` and an invitation are ways to become a member. A member keeps [`SavedMember`] in
 //! its data directory, so that it can start again without any flag. A list or `--join` then only adds
@@ -14,18 +14,16 @@ use stegcluster_api::machine::{
     OUTDATED, invite_advice, is_loopback_host, outdated_advice, wrong_id,
 };
 
-use super::data_dir::DataDirChoice;
-use super::merge::{LayerMerger, parse_bool};
+use super::data_dir::{DataDirChoice, has_credential};
+use super::error::{ConfigError, Mismatch, Result, Source};
+use super::layer::Layer;
 use super::nodes::{
-    Endpoint, NodeEntry, PORT_DEFAULT, Topology, is_default_raft_addr, listed_nodes, parse_addrs,
-    resolve_topology, split_raft,
+    Contact, Endpoint, NodeList, PORT_DEFAULT, PeerConfig, Topology, is_default_raft_addr,
 };
-use super::raw::key;
 use super::saved::{SavedMember, is_sole_founder};
-use super::source::{ConfigError, Result, Source, SourcedValue};
-use super::{Contact, PeerConfig};
+use super::settings::NodeSettings;
 use crate::auth::Invitation;
-use crate::datadir::{DataDir, SECRET_FILE};
+use crate::datadir::DataDir;
 use crate::executable::shell_word;
 use crate::net::lookup::lookup;
 use crate::net::own_address::{self, are_own, is_neighbour, source_for};
@@ -54,25 +52,26 @@ pub(super) struct NetworkSettings {
     pub topology: Topology,
 }
 
-impl LayerMerger<'_> {
+impl NodeSettings {
     /// Returns the addresses of the chosen node, and how it finds its cluster.
     ///
     /// # Errors
     /// The settings contradict each other or the data directory, or the others could not reach this node.
     pub(super) fn network(
-        &mut self,
+        &self,
+        layer: &Layer,
         node: &DataDirChoice,
         saved: Option<&SavedMember>,
     ) -> Result<NetworkSettings> {
         let id = &node.id;
-        let mut peers = listed_nodes(self.nodes())?;
+        let list = self.nodes.clone().unwrap_or_default();
+        let mut peers = list.peers();
         let own = peers.extract_if(.., |peer| peer.name == *id).next();
         let is_alone_on_loopback = peers.is_empty()
             && own.as_ref().is_some_and(|own| is_loopback_host(&split_addr(&own.raft_addr).0));
         let saved = if is_alone_on_loopback { None } else { saved };
-        let parse = |text: &str| text.split(',').map(parse_contact).collect();
-        let mut hints: Vec<Contact> = self.optional(key::JOIN, parse)?.unwrap_or_default();
-        let entry = match self.entry(node, saved, !peers.is_empty())? {
+        let mut hints = self.join.clone().unwrap_or_default();
+        let entry = match self.entry(layer, node, saved, !peers.is_empty())? {
             Entry::Alone if is_alone_on_loopback && DataDir::peek_member(&node.dir).is_some() => {
                 Entry::Isolated
             }
@@ -84,19 +83,21 @@ impl LayerMerger<'_> {
         };
         hints.extend(saved.iter().flat_map(|saved| saved.members.clone()));
 
+        let locate = |mismatch| layer.locate(mismatch);
         let topology = if own.is_some() || entry == Entry::Alone {
-            let [listen, raft_listen] = [key::LISTEN, key::RAFT_LISTEN].map(|key| self.lookup(key));
-            resolve_topology(id, self.nodes(), listen, raft_listen)?
+            list.topology(id, self.listen.as_deref(), self.raft_listen.as_deref())
+                .map_err(locate)?
         } else {
             let contacts = hints.iter().cloned().chain(peers.iter().map_into()).collect_vec();
-            let topology = Topology { peers, ..self.own_topology(id, &contacts, saved)? };
+            let own = self.own_topology(layer, id, &contacts, saved).map_err(locate)?;
+            let topology = Topology { peers, ..own };
             if entry == Entry::Form {
-                self.check_unlisted(id, &topology)?;
+                self.check_unlisted(id, &topology).map_err(locate)?;
             }
             topology
         };
         // The same `--join` may be given to every member.
-        let listen = topology.raft_listen.value;
+        let listen = topology.raft_listen;
         let is_own = |addr: SocketAddr| {
             addr == listen
                 || (listen.ip().is_unspecified()
@@ -111,79 +112,61 @@ impl LayerMerger<'_> {
     }
 
     fn entry(
-        &mut self,
-        DataDirChoice { id, dir, may_found }: &DataDirChoice,
+        &self,
+        layer: &Layer,
+        DataDirChoice { dir, may_found, .. }: &DataDirChoice,
         saved: Option<&SavedMember>,
         has_peers: bool,
     ) -> Result<Entry> {
-        let is_init = self.get(key::INIT, "false", parse_bool)?;
-        let invitation = self.invitation()?;
-        let has_join = self.lookup(key::JOIN).is_some();
+        let has_join = self.join.is_some();
         let has_contacts = has_join || has_peers;
-        let involved = [key::INVITATION, key::JOIN, key::INIT];
-        let require = |condition, cause: &str| self.require(condition, cause.to_owned(), &involved);
-        require(invitation.is_none() || has_contacts, "needs --join and a member's address")?;
-        require(!is_init || !has_join, "a node cannot have both --init and --join")?;
+        let error =
+            |cause: &str| layer.locate(Mismatch::new(&["invitation", "join", "init"], cause));
+        let require = |condition, cause| if condition { Ok(()) } else { Err(error(cause)) };
+        require(self.invitation.is_none() || has_contacts, "needs --join and a member's address")?;
+        require(!self.init || !has_join, "a node cannot have both --init and --join")?;
         require(
-            !is_init || self.nodes().is_none(),
+            !self.init || self.nodes.is_none(),
             "a node with a node list (--peers) needs no such flag",
         )?;
-        if !has_join && self.nodes().is_none() {
-            check_start_without_hints(dir, saved).map_err(ConfigError::in_data_dir)?;
+        if !has_join && self.nodes.is_none() {
+            check_start_without_hints(dir, saved).map_err(ConfigError::DataDir)?;
         }
 
         // An unreadable identity is left to the node, which can repair it.
         let cluster = DataDir::peek(dir).map(|identity| identity?.cluster_uuid);
         let is_new = matches!(cluster, Ok(None));
         let shown = shell_word(&dir.to_string_lossy());
-        match (invitation, cluster) {
+        match (self.invitation.clone(), cluster) {
             (Some(invitation), Ok(Some(cluster))) if !invitation.is_for(cluster) => {
                 let cause = format!(
                     "the data directory belongs to another cluster. To join this one, first run \
                      `stegcluster start-over --data-dir {shown}`, which keeps the old data under another \
                      name. To run the node that it has, for example after `recover`, leave out --invitation"
                 );
-                Err(self.error(cause, &involved))
+                Err(error(&cause))
             }
             (Some(invitation), _) => Ok(Entry::Invited(invitation)),
-            _ if !is_init && !has_contacts && saved.is_none() => Ok(Entry::Alone),
+            _ if !self.init && !has_contacts && saved.is_none() => Ok(Entry::Alone),
             _ if !is_new => Ok(Entry::Join),
-            _ if is_init => Ok(Entry::Init),
+            _ if self.init => Ok(Entry::Init),
             _ if has_peers && !has_join && *may_found => Ok(Entry::Form),
-            _ if self.has_credential(dir) => Ok(Entry::Join),
+            _ if has_credential(layer, dir) => Ok(Entry::Join),
             _ => {
                 let cause = format!(
                     "{shown} is not the data directory of a member; check --id and --data-dir. For a \
                      new node, {}",
-                    invite_advice(if self.lookup(key::ID).is_some() {
-                        id.as_str()
-                    } else {
-                        "NAME"
-                    })
+                    invite_advice(self.id.as_ref().map_or("NAME", NodeName::as_str))
                 );
-                Err(self.error(cause, &involved))
+                Err(error(&cause))
             }
         }
     }
 
-    pub(super) fn invitation(&mut self) -> Result<Option<Invitation>> {
-        let invitation = self.optional(key::INVITATION, str::parse::<Invitation>)?;
-        // Keep the invitation out of `--print-config`.
-        self.record(key::INVITATION, "", Source::Default);
-        Ok(invitation)
-    }
-
-    /// Returns true if a node in `dir` has a certificate or a secret.
-    pub(super) fn has_credential(&self, dir: &Path) -> bool {
-        let keys = [key::TLS_DIR, key::TLS_CERT, key::SECRET_FILE];
-        keys.iter().any(|key| self.lookup(key).is_some()) || dir.join(SECRET_FILE).exists()
-    }
-
     /// Checks that the list of a new node leaves it out on purpose, and that its port is no guess.
-    fn check_unlisted(&self, id: &NodeName, topology: &Topology) -> Result<()> {
-        let Some(list) = self.nodes() else { return Ok(()) };
-        let port = topology.listen.value.port();
-        let has_port = self.listen_setting(key::LISTEN, None)?.port.is_some();
+    fn check_unlisted(&self, id: &NodeName, topology: &Topology) -> Result<(), Mismatch> {
+        let port = topology.listen.port();
+        let has_port = ListenSetting::parse("listen", self.listen.as_deref(), None)?.port.is_some();
         let is_this_node = |peer: &&PeerConfig| {
             let is_here = |addrs: Vec<SocketAddr>| are_own(&addrs) && !addrs[0].ip().is_loopback();
             peer.http_addr == topology.advertise
@@ -202,26 +185,32 @@ impl LayerMerger<'_> {
             None if port != 0 && (has_port || fits_the_others) => return Ok(()),
             None => format!("it is unclear on which port the others expect {id}; {remedy}"),
         };
-        Err(ConfigError::Nodes { at: list.source.clone(), cause })
+        Err(Mismatch::new(&["nodes"], cause))
     }
 
     /// Chooses the addresses of the node `id`, which is in no node list.
     fn own_topology(
         &self,
+        layer: &Layer,
         id: &NodeName,
         contacts: &[Contact],
         saved: Option<&SavedMember>,
-    ) -> Result<Topology> {
-        let is_given = self.lookup(key::LISTEN).is_some_and(|it| it.source != Source::Saved);
+    ) -> Result<Topology, Mismatch> {
+        let is_given = self.listen.is_some() && layer.source("listen") != Source::Saved;
         let saved_ports = if is_given { None } else { saved };
-        let listen = self.listen_setting(key::LISTEN, saved.map(|saved| saved.listen))?;
+        let listen = ListenSetting::parse(
+            "listen",
+            self.listen.as_deref(),
+            saved.map(|saved| saved.listen),
+        )?;
+        let saved_raft = saved_ports.map(|saved| saved.raft_listen);
         let raft_listen =
-            self.listen_setting(key::RAFT_LISTEN, saved_ports.map(|saved| saved.raft_listen))?;
-        let involved = [key::LISTEN, key::JOIN, key::INIT];
+            ListenSetting::parse("raft_listen", self.raft_listen.as_deref(), saved_raft)?;
+        let involved = ["listen", "join", "init"];
         let host = listen.host.clone().or_else(|| own_host(contacts, saved)).ok_or_else(|| {
             let cause =
                 "this machine has no network address; connect it, or give one with --listen";
-            self.error(cause.to_owned(), &involved)
+            Mismatch::new(&involved, cause)
         })?;
         let own = Endpoint { host, port: listen.port.unwrap_or(PORT_DEFAULT) };
         let is_remote =
@@ -230,41 +219,43 @@ impl LayerMerger<'_> {
             let cause = format!(
                 "nodes on other machines cannot connect to {own}; give {id} another address with --listen or in --peers"
             );
-            return Err(self.error(cause, &involved));
+            return Err(Mismatch::new(&involved, cause));
         }
         let raft_host = raft_listen.host.or_else(|| saved_ports?.raft_host.clone());
         let raft = match (raft_host, raft_listen.port) {
             (Some(host), Some(port)) => Some(Endpoint { host, port }.to_string()),
             (host, port) => host.or(port.map(|port| port.to_string())),
         };
-        let source = Source::Derived("this machine's address".to_owned());
-        let name = id.to_string();
-        let entry = NodeEntry { name, address: own.to_string(), raft, source: source.clone() };
-        let nodes = SourcedValue { value: vec![entry], source };
-        resolve_topology(id, Some(&nodes), listen.value.as_ref(), raft_listen.value.as_ref())
+        let mut list = NodeList::default();
+        let added = list.add(id.clone(), &own.to_string(), raft.as_deref());
+        added.map_err(|cause| Mismatch::new(&["listen", "raft_listen"], cause))?;
+        list.topology(id, self.listen.as_deref(), self.raft_listen.as_deref())
     }
+}
 
-    /// Reads the listen address `key`. Without one, the node keeps the port of `saved`.
-    fn listen_setting(&self, key: &str, saved: Option<SocketAddr>) -> Result<ListenSetting> {
-        let Some(value) = self.lookup(key).cloned() else {
-            return Ok(ListenSetting { port: saved.map(|it| it.port()), ..Default::default() });
+/// What a listen address says about the address that other machines use.
+struct ListenSetting {
+    host: Option<String>,
+    port: Option<u16>,
+}
+
+impl ListenSetting {
+    /// Parses the `text` of the setting `key`. Without a text, the node keeps the port of `saved`.
+    fn parse(
+        key: &'static str,
+        text: Option<&str>,
+        saved: Option<SocketAddr>,
+    ) -> Result<Self, Mismatch> {
+        let Some(text) = text else {
+            return Ok(Self { host: None, port: saved.map(|it| it.port()) });
         };
-        let endpoint = Endpoint::parse_or(&value.value, 0).map_err(|it| self.error(it, &[key]))?;
+        let endpoint = Endpoint::parse_or(text, 0).map_err(|cause| Mismatch::new(&[key], cause))?;
         let is_wildcard = endpoint.ip().is_some_and(|ip| ip.is_unspecified());
-        Ok(ListenSetting {
-            value: Some(value),
+        Ok(Self {
             host: if is_wildcard { None } else { Some(endpoint.host) },
             port: if endpoint.port == 0 { None } else { Some(endpoint.port) },
         })
     }
-}
-
-/// A listen address, and what it says about the address that other machines use.
-#[derive(Default)]
-struct ListenSetting {
-    value: Option<SourcedValue<String>>,
-    host: Option<String>,
-    port: Option<u16>,
 }
 
 /// Fails if the member in `dir` has not saved its peers, as with a node list in version 0.4.0. Also fails
@@ -294,16 +285,6 @@ fn check_start_without_hints(dir: &Path, saved: Option<&SavedMember>) -> Result<
         ));
     }
     Ok(())
-}
-
-/// Parses `HOST[:PORT][/RAFT_PORT]`.
-///
-/// # Errors
-/// What is wrong with `text`.
-pub fn parse_contact(text: &str) -> Result<Contact, String> {
-    let (address, raft) = split_raft(text.trim());
-    let (http, raft) = parse_addrs(address, raft)?;
-    Ok(Contact { name: None, http_addr: http.to_string(), raft_addr: raft.to_string() })
 }
 
 /// Returns the value of `--join` that has `contacts`, without default ports.
@@ -360,7 +341,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::super::ServeConfig;
-    use super::super::raw::Layer;
+    use super::super::nodes::parse_contacts;
     use super::super::resolve::{Layers, resolve};
     use super::super::saved::SavedSettings;
     use super::*;
@@ -399,7 +380,7 @@ mod tests {
             raft_listen: "127.0.0.1:9001".parse().unwrap(),
             advertise: "127.0.0.1:9000".to_owned(),
             raft_host: None,
-            members: vec![parse_contact("127.0.0.1").unwrap()],
+            members: parse_contacts("127.0.0.1").unwrap(),
             earlier: Default::default(),
         };
         let config = resolve(&Layers::default()).unwrap().config;

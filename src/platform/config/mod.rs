@@ -1,44 +1,51 @@
 //! Node configuration. Precedence, from highest to lowest: flags, environment variables,
 //! `cluster.yaml`, saved restrictions, defaults.
 //!
-//! Start at [`ServeConfig`], then [`resolve::resolve`]. `raw` reads each source into a layer of
-//! strings, and `merge` applies the precedence. `data_dir`, `nodes`, `join`, `timings` and `security`
-//! validate their settings. `saved` is what a node keeps for its next start. `phase1`
-//! translates the files of the old system.
+//! [`settings`] declares each setting, and [`resolve::resolve`] makes a [`ServeConfig`] of them. `layer` and
+//! `file` read the sources. `data_dir` chooses the node's directory, and [`join`] its addresses. [`saved`] is
+//! what a node keeps for its next start.
 
 mod data_dir;
+mod defaults;
+mod error;
+mod file;
 pub mod join;
-mod merge;
+mod layer;
 pub mod nodes;
 mod phase1;
-pub mod raw;
 pub mod resolve;
 pub mod saved;
-pub mod security;
-mod source;
+pub mod settings;
 mod timings;
+mod tls;
+mod values;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use itertools::Itertools as _;
-use serde::{Deserialize, Serialize};
-
-pub use data_dir::{has_known_node, member_dirs, start_advice};
-pub use join::Entry;
-pub use security::SecurityConfig;
-pub use source::Source;
-pub use timings::{TimingPreset, Timings};
-
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::limits;
 
-use crate::observe::log::LogFormat;
+pub use self::data_dir::{has_known_node, member_dirs, start_advice};
+pub use self::error::{ConfigError, Source};
+pub use self::join::Entry;
+pub use self::layer::Layer;
+pub use self::nodes::{Contact, PeerConfig};
+pub use self::settings::{Settings, SnapshotConfig};
+pub use self::timings::{TimingPreset, Timings};
+use crate::auth::TlsFiles;
+
+/// The groups of flags in `serve --help`.
+mod heading {
+    pub const CLUSTER: &str = "Cluster options";
+    pub const SECURITY: &str = "Security options";
+    pub const PROCESS: &str = "Process options";
+}
 
 /// The validated configuration of a node.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct ServeConfig {
     pub cluster_name: String,
     pub id: NodeName,
@@ -53,46 +60,16 @@ pub struct ServeConfig {
     /// The other nodes of the node list, sorted by name. Empty without a list.
     pub peers: Vec<PeerConfig>,
     /// The addresses in `--join`, and the other members as this node last knew them.
-    #[serde(skip)]
     pub hints: Vec<Contact>,
-    #[serde(skip)]
     pub entry: Entry,
     pub data_dir: PathBuf,
     /// The process that started this node deletes its data directory when it stops.
-    #[serde(skip)]
     pub is_temporary: bool,
     /// The settings that a restart keeps, by their keys: see [`saved`].
-    #[serde(skip)]
     pub restricting_settings: BTreeMap<String, String>,
-    /// The default cover image. `None` selects the built-in photo.
-    pub cover: Option<PathBuf>,
-    /// Time without a quorum before the node enters solo mode. `None` disables solo mode.
-    pub solo_after: Option<Duration>,
-    /// Restart the node after a crash.
-    pub supervise: bool,
-    /// Without tokens, serve records and watermarks to every address.
-    pub open: bool,
-    /// The URL under which a reverse proxy serves this node.
-    pub public_url: Option<String>,
-    /// The file with client tokens and roles. If `None`, a client's address decides its rights.
-    pub tokens: Option<PathBuf>,
-    /// How nodes authenticate each other, and whether core dumps are allowed.
-    pub security: SecurityConfig,
-    /// Threads for the codec; at least 1.
-    pub codec_threads: usize,
-    /// Memory that the node may use, in MiB.
-    pub memory_mib: u64,
-    /// Cover cache size, included in `memory_mib`.
-    pub cover_cache_mib: u64,
-    /// How long a request may wait for memory and a codec thread.
-    pub queue_timeout: Duration,
-    /// Maximum number of client connections.
-    pub connections_max: usize,
-    /// Maximum number of client connections from one address.
-    pub connections_per_client_max: usize,
-    pub log_format: LogFormat,
-    /// A log level, or per-module levels.
-    pub log_filter: String,
+    /// The TLS files for both ports. Peers use mutual TLS.
+    pub tls: Option<TlsFiles>,
+    pub settings: Settings,
     pub timings: Timings,
     pub snapshots: SnapshotConfig,
 }
@@ -100,7 +77,8 @@ pub struct ServeConfig {
 impl ServeConfig {
     /// Returns the memory budget that all requests share, in bytes.
     pub fn request_bytes(&self) -> u64 {
-        (self.memory_mib - limits::MEMORY_RESERVED_MIB - self.cover_cache_mib) << 20
+        (self.settings.memory_mib - limits::MEMORY_RESERVED_MIB - self.settings.cover_cache_mib)
+            << 20
     }
 
     /// Returns true if this node talks to other nodes.
@@ -122,74 +100,19 @@ impl ServeConfig {
     /// Returns the settings that must be equal on all nodes of a cluster, so that `doctor` can
     /// compare them.
     pub fn shared_settings(&self) -> BTreeMap<String, String> {
-        let mut settings = BTreeMap::from([
-            (raw::key::CLUSTER.to_owned(), self.cluster_name.clone()),
-            (raw::key::SOLO_AFTER.to_owned(), merge::format_solo_after(self.solo_after)),
-            ("peer_auth".to_owned(), self.security.peer_auth().to_owned()),
-        ]);
-        let groups = [
-            ("timings", serde_json::to_value(self.timings)),
-            ("snapshots", serde_json::to_value(self.snapshots)),
-        ];
-        for (group, value) in groups {
-            let value = value.expect("timings and snapshots are plain values");
-            for (key, value) in value.as_object().into_iter().flatten() {
-                settings.insert(format!("{group}.{key}"), value.to_string().replace('"', ""));
-            }
-        }
-        settings
+        let mut settings = defaults::section_values(self.timings, self.snapshots);
+        settings.insert("cluster", self.cluster_name.clone());
+        settings.insert("solo_after", values::format_duration_or_never(self.settings.solo_after));
+        settings.insert("peer_auth", self.peer_auth().to_owned());
+        settings.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
     }
-}
 
-/// A configured peer.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct PeerConfig {
-    pub name: NodeName,
-    /// `HOST:PORT` of the peer's client port.
-    pub http_addr: String,
-    /// `HOST:PORT` of the peer's Raft port.
-    pub raft_addr: String,
-}
-
-impl PeerConfig {
-    /// Returns true if the Raft address is the one that follows from the client address.
-    pub fn has_default_raft_addr(&self) -> bool {
-        nodes::is_default_raft_addr(&self.http_addr, &self.raft_addr)
-    }
-}
-
-/// The addresses at which another node may run, each as `HOST:PORT`.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Contact {
-    /// `None` for an address in `--join`, which may be that of any member.
-    pub name: Option<NodeName>,
-    pub http_addr: String,
-    pub raft_addr: String,
-}
-
-impl From<&PeerConfig> for Contact {
-    fn from(peer: &PeerConfig) -> Self {
-        let PeerConfig { name, http_addr, raft_addr } = peer.clone();
-        Self { name: Some(name), http_addr, raft_addr }
-    }
-}
-
-/// Settings for snapshots and log compaction.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-pub struct SnapshotConfig {
-    /// Number of log entries between snapshots.
-    pub every_entries: u64,
-    /// Log entries to retain after a snapshot, so that lagging followers can catch up from the log.
-    pub keep_entries: u64,
-}
-
-impl Default for SnapshotConfig {
-    fn default() -> Self {
-        Self {
-            // A record has about 500 bytes, so the log stays below 20 MB.
-            every_entries: 10_000,
-            // Covers one minute of follower downtime at full load.
-            keep_entries: 20_000,
+    /// Returns the name of the peer authentication mode.
+    fn peer_auth(&self) -> &'static str {
+        match (&self.tls, &self.settings.secret_file) {
+            (Some(_), _) => "tls",
+            (None, Some(_)) => "secret",
+            (None, None) => "the cluster's own secret",
         }
     }
 }

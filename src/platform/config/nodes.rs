@@ -1,16 +1,16 @@
 //! Parses the node list (`--peers` or `nodes:`), and derives this node's listen and advertised
-//! addresses. Start at `resolve_topology`.
+//! addresses. Start at [`NodeList`].
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::str::FromStr;
 
+use serde::{Deserialize, Serialize};
 use stegcluster_api::cluster::split_addr;
 use stegcluster_api::ident::NodeName;
 
-use super::PeerConfig;
-use super::source::{ConfigError, Result, Source, SourcedValue};
+use super::error::Mismatch;
 use crate::net::lookup::lookup;
 use crate::net::own_address::are_own;
 
@@ -26,15 +26,54 @@ const LISTEN_DEFAULT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOS
 /// Debian and Ubuntu map the machine's own name to this address in `/etc/hosts`.
 const HOSTNAME_LOOPBACK: Ipv4Addr = Ipv4Addr::new(127, 0, 1, 1);
 
-/// An unvalidated entry of the node list.
+/// A configured peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NodeEntry {
-    pub name: String,
-    /// `HOST[:PORT]` of the client port.
-    pub address: String,
-    /// The Raft port, as `HOST:PORT`, `HOST` or `PORT`.
-    pub raft: Option<String>,
-    pub source: Source,
+pub struct PeerConfig {
+    pub name: NodeName,
+    /// `HOST:PORT` of the peer's client port.
+    pub http_addr: String,
+    /// `HOST:PORT` of the peer's Raft port.
+    pub raft_addr: String,
+}
+
+impl PeerConfig {
+    /// Returns true if the Raft address is the one that follows from the client address.
+    pub fn has_default_raft_addr(&self) -> bool {
+        is_default_raft_addr(&self.http_addr, &self.raft_addr)
+    }
+}
+
+/// The addresses at which another node may run, each as `HOST:PORT`.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Contact {
+    /// `None` for an address in `--join`, which may be that of any member.
+    pub name: Option<NodeName>,
+    pub http_addr: String,
+    pub raft_addr: String,
+}
+
+impl From<&PeerConfig> for Contact {
+    fn from(peer: &PeerConfig) -> Self {
+        let PeerConfig { name, http_addr, raft_addr } = peer.clone();
+        Self { name: Some(name), http_addr, raft_addr }
+    }
+}
+
+/// The value of `--join`. Clap would take a plain `Vec` for a repeated flag.
+pub type Contacts = Vec<Contact>;
+
+fn parse_contact(text: &str) -> Result<Contact, String> {
+    let (address, raft) = split_raft(text.trim());
+    let (http, raft) = parse_addrs(address, raft)?;
+    Ok(Contact { name: None, http_addr: http.to_string(), raft_addr: raft.to_string() })
+}
+
+/// Parses `HOST[:PORT][/RAFT_PORT],...`.
+///
+/// # Errors
+/// What is wrong with `text`.
+pub fn parse_contacts(text: &str) -> Result<Contacts, String> {
+    text.split(',').map(parse_contact).collect()
 }
 
 /// A host name or IP address, and a port.
@@ -170,196 +209,172 @@ impl From<SocketAddr> for Endpoint {
     }
 }
 
-/// Splits `NAME=HOST[:PORT][/RAFT_PORT],...`.
-pub(super) fn parse_peers(text: &str, at: &Source) -> Result<Vec<NodeEntry>> {
-    let mut nodes = Vec::new();
-    for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
-        let Some((name, address)) = part.split_once('=') else {
-            let cause = format!(
-                "{part:?} is not NAME=HOST[:PORT][/RAFT_PORT]; write, for instance, n1=10.0.0.1,n2=10.0.0.2"
-            );
-            return Err(ConfigError::Nodes { at: at.clone(), cause });
-        };
-        let (address, raft) = split_raft(address);
-        let raft = raft.map(str::to_owned);
-        let name = name.trim().to_owned();
-        let address = address.trim().to_owned();
-        nodes.push(NodeEntry { name, address, raft, source: at.clone() });
-    }
-    if nodes.is_empty() {
-        let cause = "names no node; leave it out for a cluster of one".to_owned();
-        return Err(ConfigError::Nodes { at: at.clone(), cause });
-    }
-    Ok(nodes)
+/// Returns the client addresses in the value of `--peers`, unparsed and in order.
+pub fn client_addresses(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').filter_map(|entry| Some(split_raft(entry.split_once('=')?.1).0))
 }
 
 /// Splits `ADDRESS[/RAFT]`.
-pub(super) fn split_raft(text: &str) -> (&str, Option<&str>) {
-    match text.trim_end_matches('/').rsplit_once('/') {
-        // Two slashes follow the scheme of a URL.
-        Some((address, raft)) if !address.ends_with('/') => (address, Some(raft)),
-        _ => (text, None),
+fn split_raft(text: &str) -> (&str, Option<&str>) {
+    let host_at = text.find("://").map_or(0, |at| at + "://".len());
+    match text[host_at..].trim_end_matches('/').split_once('/') {
+        Some((host, raft)) => (&text[..host_at + host.len()], Some(raft)),
+        None => (text, None),
     }
 }
 
-/// Parses the value of `--peers` into all of its nodes, sorted by name.
-///
-/// # Errors
-/// An entry is invalid, or two have the same name or address.
-pub fn parse_node_list(text: &str) -> Result<Vec<PeerConfig>> {
-    let source = Source::Flag("--peers".to_owned());
-    let value = parse_peers(text, &source)?;
-    listed_nodes(Some(&SourcedValue { value, source }))
-}
-
-/// Like [`parse_node_list`], for the entries of any source.
-pub(super) fn listed_nodes(list: Option<&SourcedValue<Vec<NodeEntry>>>) -> Result<Vec<PeerConfig>> {
-    let nodes = read_nodes(list)?;
-    check_unique_addresses(nodes.iter(), None)?;
-    Ok(to_peers(nodes))
-}
-
-fn to_peers(nodes: NodeMap) -> Vec<PeerConfig> {
-    let peer = |(name, node): (NodeName, NodeAddrs)| PeerConfig {
-        name,
-        http_addr: node.http.to_string(),
-        raft_addr: node.raft.to_string(),
-    };
-    nodes.into_iter().map(peer).collect()
-}
+/// A valid node list: no name and no address occurs twice. It is parsed from
+/// `NAME=HOST[:PORT][/RAFT_PORT],...`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct NodeList(BTreeMap<NodeName, NodeAddrs>);
 
 /// A node's client and Raft addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct NodeAddrs {
     http: Endpoint,
     raft: Endpoint,
-    source: Source,
 }
-
-type NodeMap = BTreeMap<NodeName, NodeAddrs>;
 
 /// This node's listen and advertised addresses, and its peers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Topology {
-    pub listen: SourcedValue<SocketAddr>,
-    pub raft_listen: SourcedValue<SocketAddr>,
+    pub listen: SocketAddr,
+    pub raft_listen: SocketAddr,
     pub advertise: String,
     pub raft_advertise: String,
     pub peers: Vec<PeerConfig>,
     pub warnings: Vec<String>,
 }
 
-/// Derives the addresses of this node and its peers. `nodes` has this node, or is `None`.
-///
-/// # Errors
-/// An address is invalid or duplicated, or peers could not reach this node.
-pub(super) fn resolve_topology(
-    id: &NodeName,
-    nodes: Option<&SourcedValue<Vec<NodeEntry>>>,
-    listen: Option<&SourcedValue<String>>,
-    raft_listen: Option<&SourcedValue<String>>,
-) -> Result<Topology> {
-    let mut known = read_nodes(nodes)?;
-    let own = known.remove(id);
-    let listen = match (listen, &own) {
-        (Some(raw), _) => {
-            parse_listen(raw, "listen", own.as_ref().map(|own| &own.http), PORT_DEFAULT)?
-        }
-        (None, Some(own)) => {
-            SourcedValue { value: own.http.listen_addr(), source: own_entry(id, own) }
-        }
-        (None, None) => SourcedValue { value: LISTEN_DEFAULT, source: Source::Default },
-    };
-    let advertise = match &own {
-        Some(own) => SourcedValue { value: own.http.clone(), source: own_entry(id, own) },
-        None => advertise_listen(listen.value),
-    };
-    let raft_listen = match (raft_listen, &own) {
-        (Some(raw), _) => {
-            let port = default_raft_port(listen.value.port()).unwrap_or(RAFT_PORT_DEFAULT);
-            parse_listen(raw, "raft_listen", own.as_ref().map(|own| &own.raft), port)?
-        }
-        (None, Some(own)) => {
-            let mut value = own.raft.listen_addr();
-            // If both ports advertise the same host, bind the Raft port to the --listen interface
-            // too.
-            let is_open = !value.ip().is_loopback() && !listen.value.ip().is_loopback();
-            if is_open && own.raft.host == own.http.host {
-                value.set_ip(listen.value.ip());
-            }
-            SourcedValue { value, source: own_entry(id, own) }
-        }
-        (None, None) => {
-            let port = default_raft_port(listen.value.port()).map_err(|cause| {
-                ConfigError::Value { at: listen.source.clone(), field: "listen".to_owned(), cause }
-            })?;
-            let source = Source::Derived("listen's port - 3080".to_owned());
-            SourcedValue { value: SocketAddr::new(listen.value.ip(), port), source }
-        }
-    };
-    let raft_advertise = match &own {
-        Some(own) => own.raft.clone(),
-        None => {
-            let host = match raft_listen.value.ip() {
-                ip if ip.is_unspecified() || ip.is_loopback() => advertise.value.host.clone(),
-                ip => ip.to_string(),
+impl FromStr for NodeList {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let mut list = Self::default();
+        for entry in text.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
+            let Some((name, addresses)) = entry.split_once('=') else {
+                return Err(format!(
+                    "{entry:?} is not NAME=HOST[:PORT][/RAFT_PORT]; write, for instance, n1=10.0.0.1,n2=10.0.0.2"
+                ));
             };
-            Endpoint { host, port: raft_listen.value.port() }
+            let name = name.trim().parse::<NodeName>().map_err(|error| error.to_string())?;
+            let (address, raft) = split_raft(addresses);
+            list.add(name, address.trim(), raft)?;
         }
-    };
-    if listen.value == raft_listen.value && listen.value.port() != 0 {
-        let cause = format!("clients and other nodes cannot share {}", listen.value);
-        let at = raft_listen.source;
-        return Err(ConfigError::Value { at, field: "raft_listen".to_owned(), cause });
+        if list.0.is_empty() {
+            return Err("names no node; leave it out for a cluster of one".to_owned());
+        }
+        Ok(list)
     }
-    let this = NodeAddrs { http: advertise.value, raft: raft_advertise, source: advertise.source };
-    // A duplicate address is reported at its second use. Check this node last, so that the error
-    // points at its flags instead of the node list.
-    check_unique_addresses(known.iter().chain([(id, &this)]), Some(id))?;
-    let warnings = warnings(&known, &this.raft, &raft_listen);
-    Ok(Topology {
-        listen,
-        raft_listen,
-        advertise: this.http.to_string(),
-        raft_advertise: this.raft.to_string(),
-        peers: to_peers(known),
-        warnings,
-    })
 }
 
-fn own_entry(id: &NodeName, own: &NodeAddrs) -> Source {
-    Source::Derived(format!("{id}'s entry, {}", own.source))
+impl NodeList {
+    /// Adds a node. `raft` is `HOST:PORT`, `HOST` or `PORT`.
+    pub(super) fn add(
+        &mut self,
+        name: NodeName,
+        address: &str,
+        raft: Option<&str>,
+    ) -> Result<(), String> {
+        let (http, raft) = parse_addrs(address, raft).map_err(|it| format!("node {name}: {it}"))?;
+        if http == raft {
+            return Err(format!("node {name} has {http} for clients and for Raft"));
+        }
+        if self.0.contains_key(&name) {
+            return Err(format!("node {name} is listed twice"));
+        }
+        for (owner, node) in &self.0 {
+            let is_taken = |endpoint: &&Endpoint| [&node.http, &node.raft].contains(endpoint);
+            if let Some(taken) = [&http, &raft].into_iter().find(is_taken) {
+                return Err(format!("nodes {owner} and {name} have the same address {taken}"));
+            }
+        }
+        self.0.insert(name, NodeAddrs { http, raft });
+        Ok(())
+    }
+
+    /// Returns all nodes, sorted by name.
+    pub fn peers(&self) -> Vec<PeerConfig> {
+        let peer = |(name, node): (&NodeName, &NodeAddrs)| PeerConfig {
+            name: name.clone(),
+            http_addr: node.http.to_string(),
+            raft_addr: node.raft.to_string(),
+        };
+        self.0.iter().map(peer).collect()
+    }
+
+    /// Derives the addresses of the node `id` and its peers. The list has that node, or is empty.
+    ///
+    /// # Errors
+    /// A listen address is invalid, or both are the same.
+    pub(super) fn topology(
+        mut self,
+        id: &NodeName,
+        listen: Option<&str>,
+        raft_listen: Option<&str>,
+    ) -> Result<Topology, Mismatch> {
+        let in_listen = |cause| Mismatch::new(&["listen"], cause);
+        let in_raft_listen = |cause| Mismatch::new(&["raft_listen", "listen", "nodes"], cause);
+        let own = self.0.remove(id);
+        let listen = match (listen, own.as_ref().map(|own| &own.http)) {
+            (Some(text), listed) => parse_listen(text, listed, PORT_DEFAULT).map_err(in_listen)?,
+            (None, Some(listed)) => listed.listen_addr(),
+            (None, None) => LISTEN_DEFAULT,
+        };
+        let raft_port = default_raft_port(listen.port());
+        let raft_listen = match (raft_listen, own.as_ref()) {
+            (Some(text), own) => {
+                let port = raft_port.unwrap_or(RAFT_PORT_DEFAULT);
+                parse_listen(text, own.map(|own| &own.raft), port).map_err(in_raft_listen)?
+            }
+            (None, Some(own)) => own.raft_listen(listen),
+            (None, None) => SocketAddr::new(listen.ip(), raft_port.map_err(in_listen)?),
+        };
+        if listen == raft_listen && listen.port() != 0 {
+            return Err(in_raft_listen(format!("clients and other nodes cannot share {listen}")));
+        }
+        let own = own.unwrap_or_else(|| NodeAddrs::without_peers(listen, raft_listen));
+        Ok(Topology {
+            listen,
+            raft_listen,
+            advertise: own.http.to_string(),
+            raft_advertise: own.raft.to_string(),
+            peers: self.peers(),
+            warnings: warnings(self.0.len() + 1, &own.raft, raft_listen),
+        })
+    }
 }
 
-fn read_nodes(nodes: Option<&SourcedValue<Vec<NodeEntry>>>) -> Result<NodeMap> {
-    let mut known = BTreeMap::new();
-    let Some(nodes) = nodes else { return Ok(known) };
-    if nodes.value.is_empty() {
-        let cause = "nodes: names no node; leave it out for a cluster of one".to_owned();
-        return Err(ConfigError::Nodes { at: nodes.source.clone(), cause });
-    }
-    for entry in &nodes.value {
-        let at = entry.source.clone();
-        let name = entry.name.parse::<NodeName>().map_err(|error| error.to_string());
-        let name = name.map_err(|cause| ConfigError::Nodes { at: at.clone(), cause })?;
-        let field = format!("node {name}");
-        let invalid = |cause| ConfigError::Value { at: at.clone(), field: field.clone(), cause };
-        let (http, raft) = parse_addrs(&entry.address, entry.raft.as_deref()).map_err(invalid)?;
-        let node = NodeAddrs { http, raft, source: at.clone() };
-        if known.insert(name.clone(), node).is_some() {
-            let cause = format!("node {name} is listed twice");
-            return Err(ConfigError::Nodes { at, cause });
+impl NodeAddrs {
+    /// Returns the addresses that a node without peers shows in its status.
+    fn without_peers(listen: SocketAddr, raft_listen: SocketAddr) -> Self {
+        let ip = match listen.ip() {
+            IpAddr::V4(ip) if ip.is_unspecified() => IpAddr::V4(Ipv4Addr::LOCALHOST),
+            IpAddr::V6(ip) if ip.is_unspecified() => IpAddr::V6(Ipv6Addr::LOCALHOST),
+            ip => ip,
+        };
+        let mut raft = raft_listen;
+        if raft.ip().is_unspecified() || raft.ip().is_loopback() {
+            raft.set_ip(ip);
         }
+        Self { http: SocketAddr::new(ip, listen.port()).into(), raft: raft.into() }
     }
-    Ok(known)
+
+    /// Returns the default listen address for peers. If both ports advertise the same host, it is on the
+    /// interface of `listen`.
+    fn raft_listen(&self, listen: SocketAddr) -> SocketAddr {
+        let mut address = self.raft.listen_addr();
+        let is_open = !address.ip().is_loopback() && !listen.ip().is_loopback();
+        if is_open && self.raft.host == self.http.host {
+            address.set_ip(listen.ip());
+        }
+        address
+    }
 }
 
 /// Parses the client address and the Raft address at which other machines reach a node. The host
 /// and port for Raft default to values derived from the client address.
-pub(super) fn parse_addrs(
-    address: &str,
-    raft: Option<&str>,
-) -> Result<(Endpoint, Endpoint), String> {
+fn parse_addrs(address: &str, raft: Option<&str>) -> Result<(Endpoint, Endpoint), String> {
     let http = Endpoint::parse_or(address, PORT_DEFAULT)?;
     if http.port == 0 {
         return Err("its port must be a fixed one, not 0".to_owned());
@@ -401,76 +416,30 @@ fn default_raft_port(client: u16) -> Result<u16, String> {
 /// Parses and resolves a listen address. `listed` is this port's address in the node list. Without
 /// a port, the address has that of `listed`, or else `default_port`.
 fn parse_listen(
-    raw: &SourcedValue<String>,
-    field: &str,
+    text: &str,
     listed: Option<&Endpoint>,
     default_port: u16,
-) -> Result<SourcedValue<SocketAddr>> {
-    let port = listed.map_or(default_port, |listed| listed.port);
-    let bound = Endpoint::parse_or(&raw.value, port).and_then(|endpoint| {
-        let address = endpoint.resolve()?;
-        // Debian resolves the host's own name to 127.0.1.1, which peers cannot reach. Listen on all
-        // interfaces instead.
-        let is_placeholder = address.ip() == HOSTNAME_LOOPBACK && listed == Some(&endpoint);
-        Ok(if is_placeholder { endpoint.listen_addr() } else { address })
-    });
-    let source = raw.source.clone();
-    match bound {
-        Ok(value) => Ok(SourcedValue { value, source }),
-        Err(cause) => Err(ConfigError::Value { at: source, field: field.to_owned(), cause }),
-    }
+) -> Result<SocketAddr, String> {
+    let endpoint = Endpoint::parse_or(text, listed.map_or(default_port, |listed| listed.port))?;
+    let address = endpoint.resolve()?;
+    // Debian resolves the host's own name to 127.0.1.1, which peers cannot reach. Listen on all
+    // interfaces instead.
+    let is_placeholder = address.ip() == HOSTNAME_LOOPBACK && listed == Some(&endpoint);
+    Ok(if is_placeholder { endpoint.listen_addr() } else { address })
 }
 
-/// Returns the address that a node without peers shows in its status.
-fn advertise_listen(listen: SocketAddr) -> SourcedValue<Endpoint> {
-    let ip = match listen.ip() {
-        IpAddr::V4(ip) if ip.is_unspecified() => IpAddr::V4(Ipv4Addr::LOCALHOST),
-        IpAddr::V6(ip) if ip.is_unspecified() => IpAddr::V6(Ipv6Addr::LOCALHOST),
-        ip => ip,
-    };
-    let value = Endpoint::from(SocketAddr::new(ip, listen.port()));
-    SourcedValue { value, source: Source::Derived("listen".to_owned()) }
-}
-
-/// Rejects an address that `nodes` have twice. `id` is the name of this node, if it is among them.
-fn check_unique_addresses<'a>(
-    nodes: impl Iterator<Item = (&'a NodeName, &'a NodeAddrs)>,
-    id: Option<&NodeName>,
-) -> Result<()> {
-    let mut owners: BTreeMap<&Endpoint, &NodeName> = BTreeMap::new();
-    for (name, node) in nodes {
-        for endpoint in [&node.http, &node.raft].into_iter().filter(|it| it.port != 0) {
-            if let Some(owner) = owners.insert(endpoint, name) {
-                let cause = format!("nodes {owner} and {name} have the same address {endpoint}");
-                let cause = match (owner == name, Some(name) == id) {
-                    (true, _) => format!("node {name} has {endpoint} for clients and for Raft"),
-                    (false, true) => format!("{cause}; is this node really {name}? see --id"),
-                    (false, false) => cause,
-                };
-                return Err(ConfigError::Nodes { at: node.source.clone(), cause });
-            }
-        }
-    }
-    Ok(())
-}
-
-fn warnings(
-    peers: &NodeMap,
-    raft_advertise: &Endpoint,
-    bound: &SourcedValue<SocketAddr>,
-) -> Vec<String> {
+/// Returns the warnings of a node that listens for peers on `address`, in a list of `count` nodes.
+fn warnings(count: usize, raft_advertise: &Endpoint, address: SocketAddr) -> Vec<String> {
     let mut warnings = Vec::new();
-    let count = peers.len() + 1;
     if count.is_multiple_of(2) {
         let odd = count - 1;
         warnings.push(format!("{count} nodes survive no more failures than {odd}; use 1, 3 or 5"));
     }
-    let SourcedValue { value: address, source } = bound;
     let is_local = address.ip().is_loopback() && !raft_advertise.is_loopback();
-    if !peers.is_empty() && (raft_advertise.port != address.port() || is_local) {
+    if count > 1 && (raft_advertise.port != address.port() || is_local) {
         warnings.push(format!(
             "the other nodes connect to {raft_advertise}, but this node listens on {address} \
-             ({source}); this works only if something forwards these connections"
+             (--raft-listen); this works only if something forwards these connections"
         ));
     }
     warnings
@@ -480,35 +449,22 @@ fn warnings(
 mod tests {
     use super::*;
 
-    fn flag(name: &str, value: &str) -> SourcedValue<String> {
-        SourcedValue { value: value.to_owned(), source: Source::Flag(name.to_owned()) }
-    }
-
-    fn resolve(id: &str, peers: &str, listen: &str, raft_listen: &str) -> Result<Topology> {
-        let at = Source::Flag("--peers".to_owned());
-        let nodes = match peers {
-            "" => None,
-            text => Some(SourcedValue { value: parse_peers(text, &at)?, source: at }),
+    /// Returns the topology, or the key and the cause of the error. An empty text is an unset setting.
+    fn resolve(id: &str, peers: &str, listen: &str, raft_listen: &str) -> Result<Topology, String> {
+        let list = match peers {
+            "" => NodeList::default(),
+            text => text.parse().map_err(|cause| format!("nodes: {cause}"))?,
         };
-        let optional = |name: &str, text: &str| (!text.is_empty()).then(|| flag(name, text));
-        let (listen, raft_listen) =
-            (optional("--listen", listen), optional("--raft-listen", raft_listen));
-        resolve_topology(
-            &id.parse().unwrap(),
-            nodes.as_ref(),
-            listen.as_ref(),
-            raft_listen.as_ref(),
-        )
+        let [listen, raft_listen] = [listen, raft_listen].map(|it| (!it.is_empty()).then_some(it));
+        let topology = list.topology(&id.parse().unwrap(), listen, raft_listen);
+        topology.map_err(|mismatch| format!("{}: {}", mismatch.keys[0], mismatch.cause))
     }
 
     /// One line: listen, raft_listen, advertise, raft_advertise, then the peers.
     fn format(topology: &Topology) -> String {
         let mut text = format!(
             "{} {} {} {}",
-            topology.listen.value,
-            topology.raft_listen.value,
-            topology.advertise,
-            topology.raft_advertise
+            topology.listen, topology.raft_listen, topology.advertise, topology.raft_advertise
         );
         for peer in &topology.peers {
             text += &format!(" {}={}/{}", peer.name, peer.http_addr, peer.raft_addr);
@@ -616,34 +572,35 @@ mod tests {
 
     #[test]
     fn address_may_be_a_url() {
-        let urls = parse_node_list("n1=http://a,n2=http://b:8082/,n3=https://[::3]:8083/6003");
-        assert_eq!(urls.unwrap(), parse_node_list("n1=a,n2=b:8082,n3=[::3]:8083/6003").unwrap());
+        let urls = NodeList::from_str("n1=http://a,n2=http://b:8082/,n3=https://[::3]:8083/6003");
+        assert_eq!(urls.unwrap(), NodeList::from_str("n1=a,n2=b:8082,n3=[::3]:8083/6003").unwrap());
     }
 
     #[test]
     fn address_errors_suggest_a_fix() {
         let table = [
-            ("n1", "n2:8082", "", "--peers: \"n2:8082\" is not NAME=HOST[:PORT][/RAFT_PORT]"),
-            ("n1", ",", "", "--peers: names no node; leave it out for a cluster of one"),
-            ("n1", "n1=ftp://a:1", "", "--peers: node n1: \"ftp://a:1\" is not HOST"),
-            ("n1", "n1=a:8081,n1=b:8081", "", "--peers: node n1 is listed twice"),
-            ("n1", "n1=a:80", "", "--peers: node n1: the default Raft port, 80 - 3080, is below 1"),
-            ("n1", "n1=a:8081/0", "", "--peers: node n1: \"0\" is not a Raft port"),
-            ("n1", "n1=a:0", "", "--peers: node n1: its port must be a fixed one"),
-            ("n1", "n1=0.0.0.0:8081", "", "--peers: node n1: 0.0.0.0:8081 is not an address"),
-            ("n1", "n 1=a:8081", "", "--peers: the name \"n 1\" must be"),
+            ("n1", "n2:8082", "", "nodes: \"n2:8082\" is not NAME=HOST[:PORT][/RAFT_PORT]"),
+            ("n1", ",", "", "nodes: names no node; leave it out for a cluster of one"),
+            ("n1", "n1=ftp://a:1", "", "nodes: node n1: \"ftp://a:1\" is not HOST"),
+            ("n1", "n1=a:8081,n1=b:8081", "", "nodes: node n1 is listed twice"),
+            ("n1", "n1=a:80", "", "nodes: node n1: the default Raft port, 80 - 3080, is below 1"),
+            ("n1", "n1=a:8081/0", "", "nodes: node n1: \"0\" is not a Raft port"),
+            ("n1", "n1=a:0", "", "nodes: node n1: its port must be a fixed one"),
+            ("n1", "n1=0.0.0.0:8081", "", "nodes: node n1: 0.0.0.0:8081 is not an address"),
+            ("n1", "n 1=a:8081", "", "nodes: the name \"n 1\" must be"),
             (
                 "n1",
                 "n1=a:8080,n2=a:8081,n3=a:8081",
                 "",
-                "--peers: nodes n2 and n3 have the same address a:8081",
+                "nodes: nodes n2 and n3 have the same address a:8081",
             ),
-            ("n1", "n1=10.0.0.1:8081/8081", "", "cannot share 0.0.0.0:8081"),
-            ("n1", "", "8081", "--listen: listen: \"8081\" is not HOST or HOST:PORT"),
-            ("n1", "", "127.0.0.1:80", "--listen: listen: the default Raft port, 80 - 3080"),
+            ("n1", "n1=10.0.0.1:8081/8081", "", "has 10.0.0.1:8081 for clients and for Raft"),
+            ("n1", "n1=10.0.0.1:8081/10.0.0.2:8081", "", "cannot share 0.0.0.0:8081"),
+            ("n1", "", "8081", "listen: \"8081\" is not HOST or HOST:PORT"),
+            ("n1", "", "127.0.0.1:80", "listen: the default Raft port, 80 - 3080"),
         ];
         for (id, peers, listen, expected) in table {
-            let error = resolve(id, peers, listen, "").unwrap_err().to_string();
+            let error = resolve(id, peers, listen, "").unwrap_err();
             assert!(error.contains(expected), "{id} {peers} {listen}: {error}");
             assert_eq!(error.lines().count(), 1, "{error}");
         }

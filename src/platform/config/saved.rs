@@ -14,18 +14,16 @@ use serde::{Deserialize, Serialize};
 use stegcluster_api::cluster::split_addr;
 use stegcluster_api::ident::{NodeName, RaftId};
 
-use super::merge::LayerMerger;
+use super::error::Source;
+use super::layer::Layer;
 use super::nodes::{Endpoint, Machine};
-use super::raw::{Layer, key};
-use super::source::Source;
 use super::{Contact, ServeConfig};
 use crate::datadir::{
     DataDir, DataDirError, PROMISES_FILE, SETTINGS_COPY_FILE, SETTINGS_FILE, load_json,
 };
 
 /// The settings that can restrict a node.
-const RESTRICTING_KEYS: [&str; 4] =
-    [key::LISTEN, key::RAFT_LISTEN, key::SOLO_AFTER, key::PUBLIC_URL];
+const RESTRICTING_KEYS: [&str; 4] = ["listen", "raft_listen", "solo_after", "public_url"];
 
 /// The content of `settings.json`. A node that has nothing to keep has no such file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -154,9 +152,9 @@ impl Protection {
 
     fn is_in(self, config: &ServeConfig) -> bool {
         match self {
-            Self::Certificates => config.security.tls.is_some(),
-            Self::SecretFile => config.security.secret_file.is_some(),
-            Self::Tokens => config.tokens.is_some(),
+            Self::Certificates => config.tls.is_some(),
+            Self::SecretFile => config.settings.secret_file.is_some(),
+            Self::Tokens => config.settings.tokens.is_some(),
         }
     }
 }
@@ -202,10 +200,13 @@ impl SavedSettings {
         Ok(())
     }
 
-    /// Returns the restricting settings, which apply unless another layer sets the same key.
-    pub(super) fn layer(&self) -> Layer {
-        let saved = |key| Some((key, self.restrictions.settings.get(key)?.clone()));
-        Layer::from_values(RESTRICTING_KEYS.into_iter().filter_map(saved), &Source::Saved)
+    /// Adds the restricting settings that `layer` leaves unset.
+    pub(super) fn restrict(&self, layer: &mut Layer) {
+        for key in RESTRICTING_KEYS {
+            if let Some(text) = self.restrictions.settings.get(key) {
+                layer.fall_back(key, text, Source::Saved);
+            }
+        }
     }
 
     /// Checks that `config` has every restriction that its data directory has saved. Blocks on the
@@ -238,17 +239,17 @@ impl Restrictions {
     }
 }
 
-impl LayerMerger<'_> {
+impl Layer {
     /// Returns the settings that restrict the node with `config`, as they were written.
     pub(super) fn restricting_settings(&self, config: &ServeConfig) -> BTreeMap<String, String> {
         let restricts = |key: &&str| match *key {
-            key::LISTEN => !config.listen.ip().is_unspecified(),
-            key::RAFT_LISTEN => !config.raft_listen.ip().is_unspecified(),
-            key::SOLO_AFTER => config.solo_after.is_none(),
+            "listen" => !config.listen.ip().is_unspecified(),
+            "raft_listen" => !config.raft_listen.ip().is_unspecified(),
+            "solo_after" => config.settings.solo_after.is_none(),
             // Behind a proxy, a request from this machine may be a stranger's.
-            _ => config.public_url.is_some(),
+            _ => config.settings.public_url.is_some(),
         };
-        let written = |key: &str| Some((key.to_owned(), self.lookup(key)?.value.trim().to_owned()));
+        let written = |key: &str| Some((key.to_owned(), self.text(key)?.to_owned()));
         RESTRICTING_KEYS.into_iter().filter(restricts).filter_map(written).collect()
     }
 }
@@ -257,13 +258,13 @@ impl LayerMerger<'_> {
 fn is_wider(key: &str, now: &str, earlier: &str) -> bool {
     let ip = |text| Endpoint::parse_or(text, 0).ok()?.ip();
     let is_loopback = |text| ip(text).is_some_and(|ip: IpAddr| ip.is_loopback());
-    [key::LISTEN, key::RAFT_LISTEN].contains(&key) && is_loopback(earlier) && !is_loopback(now)
+    ["listen", "raft_listen"].contains(&key) && is_loopback(earlier) && !is_loopback(now)
 }
 
 /// Returns the flag of `serve` that sets the restricting setting `key` to `value`.
 pub fn flag(key: &str, value: &str) -> String {
     match key {
-        key::PUBLIC_URL => format!("--set {key}={value}"),
+        "public_url" => format!("--set {key}={value}"),
         _ => format!("--{} {value}", key.replace('_', "-")),
     }
 }
@@ -284,7 +285,7 @@ mod tests {
         settings.split_whitespace().for_each(|it| flags.assignment(it).unwrap());
         let resolved = resolve(&Layers { flags, ..Layers::default() });
         let config = resolved.map_err(|error| error.to_string())?.config;
-        if !config.security.allow_less_protection {
+        if !config.settings.allow_less_protection {
             SavedSettings::check_restrictions(&config).map_err(|error| error.to_string())?;
         }
         SavedSettings::save(datadir, &config, None).unwrap();
@@ -313,7 +314,7 @@ mod tests {
             assert_ne!(first, default);
             for settings in ["", "allow_less_protection=true", ""] {
                 let mut again = start(settings).unwrap();
-                again.security.allow_less_protection = false;
+                again.settings.allow_less_protection = false;
                 assert_eq!(again, first, "{strict}");
             }
             assert!(start(loose).unwrap_err().contains("less protection"), "{loose}");
@@ -344,9 +345,9 @@ mod tests {
         let files = [SETTINGS_FILE, SETTINGS_COPY_FILE].map(|file| dir.path().join(file));
         for file in &files {
             fs::write(file, "{").unwrap();
-            assert_eq!(start(&datadir, "").unwrap().solo_after, None);
+            assert_eq!(start(&datadir, "").unwrap().settings.solo_after, None);
             fs::remove_file(file).unwrap();
-            assert_eq!(start(&datadir, "").unwrap().solo_after, None);
+            assert_eq!(start(&datadir, "").unwrap().settings.solo_after, None);
         }
         files.iter().for_each(|file| fs::write(file, "{").unwrap());
         assert!(start(&datadir, "").unwrap_err().contains("restrictions are unknown"));

@@ -5,15 +5,17 @@
 
 use std::time::Duration;
 
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use stegcluster_api::limits;
 
-use super::merge::{LayerMerger, format_solo_after};
-use super::raw::key;
-use super::source::Result;
+use super::error::Mismatch;
+use super::heading;
+use super::values::{format_duration_or_never, integer, milliseconds, variant};
 
 /// Default values for all timings.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Display, Serialize, Deserialize)]
+#[display(rename_all = "lowercase")]
 #[serde(rename_all = "lowercase")]
 pub enum TimingPreset {
     /// The fastest failover that the network allows, for RTTs up to about 700 ms.
@@ -42,37 +44,56 @@ impl TimingPreset {
     }
 }
 
-/// Intervals and timeouts of Raft and of the failure detector, in milliseconds.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+/// Intervals and timeouts of Raft and of the failure detector, in milliseconds. Only the preset sets the
+/// skipped fields.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, clap::Args)]
 pub struct Timings {
-    /// The preset that supplies the defaults. Fields marked `serde(skip)` cannot be overridden.
+    /// Lower bounds of the timeouts, which follow the network: lan, or wan for round trips over 700 ms
+    /// [default: lan]
+    #[arg(id = "timings.preset", value_parser = variant::<TimingPreset>)]
+    #[arg(long = "timings", value_name = "PRESET", help_heading = heading::CLUSTER)]
     pub preset: TimingPreset,
     /// Time between two heartbeats from the leader to its followers.
+    #[arg(id = "timings.heartbeat_interval_ms", value_parser = milliseconds)]
     pub heartbeat_interval_ms: u64,
     /// Lower bound of Raft's randomized election timeout, the fallback for the failure detector.
+    #[arg(id = "timings.election_timeout_min_ms", value_parser = milliseconds)]
     pub election_timeout_min_ms: u64,
+    /// Upper bound of Raft's randomized election timeout.
+    #[arg(id = "timings.election_timeout_max_ms", value_parser = milliseconds)]
     pub election_timeout_max_ms: u64,
     /// Interval of the leader's keepalives, and of a follower's probes when keepalives stop.
+    #[arg(id = "timings.probe_interval_ms", value_parser = milliseconds)]
     pub probe_interval_ms: u64,
     /// Timeout of one probe.
+    #[arg(id = "timings.probe_timeout_ms", value_parser = milliseconds)]
     pub probe_timeout_ms: u64,
     /// Number of consecutive failed probes or connection attempts that declare the leader dead.
+    #[arg(id = "timings.probe_misses", value_parser = integer(1..=limits::PROBE_MISSES_MAX))]
     pub probe_misses: u32,
     /// Interval between reconnect attempts after the connection to the leader closes.
     #[serde(skip)]
+    #[arg(skip)]
     pub reconnect_interval_ms: u64,
     /// Timeout of the suspicion poll, which asks the other voters whether the leader is dead.
     #[serde(skip)]
+    #[arg(skip)]
     pub suspicion_poll_ms: u64,
     /// A candidate delays its election by this much for each candidate that ranks above it.
     /// Candidates rank by most up-to-date log, then by lowest Raft id.
     #[serde(skip)]
+    #[arg(skip)]
     pub stagger_ms: u64,
     /// Minimum time between two elections that one node's failure detector starts.
+    #[arg(id = "timings.campaign_spacing_ms")]
+    // Below the LAN value, votes from one election could arrive during the next.
+    #[arg(value_parser = integer(Timings::LAN.campaign_spacing_ms..=limits::TIMING_MS_MAX))]
     pub campaign_spacing_ms: u64,
     /// A leader transfers leadership if a log write takes longer than this.
+    #[arg(id = "timings.fsync_transfer_ms", value_parser = milliseconds)]
     pub fsync_transfer_ms: u64,
     /// A node exits if a log write takes longer than this.
+    #[arg(id = "timings.fsync_exit_ms", value_parser = milliseconds)]
     pub fsync_exit_ms: u64,
 }
 
@@ -137,102 +158,74 @@ impl Timings {
     pub const fn evidence_wait_ms(&self) -> u64 {
         self.suspicion_poll_ms / 3
     }
-}
 
-impl Default for Timings {
-    fn default() -> Self {
-        TimingPreset::default().timings()
-    }
-}
-
-impl LayerMerger<'_> {
-    /// Applies the configured overrides to `preset`, and validates the result.
-    pub fn timings(
-        &mut self,
-        preset: TimingPreset,
-        solo_after: Option<Duration>,
-    ) -> Result<Timings> {
-        let base = preset.timings();
-        let min = self.milliseconds(key::ELECTION_TIMEOUT_MIN_MS, base.election_timeout_min_ms)?;
-        // Scale the default heartbeat interval down for a short election timeout.
-        let heartbeat = base.heartbeat_interval_ms.min(min / 4).max(1);
-        let max = self.milliseconds(key::ELECTION_TIMEOUT_MAX_MS, base.election_timeout_max_ms)?;
-        let misses = 1..=limits::PROBE_MISSES_MAX;
-        let timings = Timings {
-            heartbeat_interval_ms: self.milliseconds(key::HEARTBEAT_INTERVAL_MS, heartbeat)?,
-            election_timeout_min_ms: min,
-            election_timeout_max_ms: max,
-            probe_interval_ms: self.milliseconds(key::PROBE_INTERVAL_MS, base.probe_interval_ms)?,
-            probe_timeout_ms: self.milliseconds(key::PROBE_TIMEOUT_MS, base.probe_timeout_ms)?,
-            probe_misses: self.integer(key::PROBE_MISSES, base.probe_misses, misses)?,
-            // Below the LAN value, votes from one election could arrive during the next.
-            campaign_spacing_ms: self.integer(
-                key::CAMPAIGN_SPACING_MS,
-                base.campaign_spacing_ms,
-                Timings::LAN.campaign_spacing_ms..=limits::TIMING_MS_MAX,
-            )?,
-            fsync_transfer_ms: self.milliseconds(key::FSYNC_TRANSFER_MS, base.fsync_transfer_ms)?,
-            fsync_exit_ms: self.milliseconds(key::FSYNC_EXIT_MS, base.fsync_exit_ms)?,
-            ..base
-        };
-        self.check(&timings, solo_after)?;
-        Ok(timings)
+    /// Takes the fields that are no settings from the preset.
+    pub(super) fn completed(self) -> Self {
+        let Self { reconnect_interval_ms, suspicion_poll_ms, stagger_ms, .. } =
+            self.preset.timings();
+        Self { reconnect_interval_ms, suspicion_poll_ms, stagger_ms, ..self }
     }
 
     /// Checks that the timings are mutually consistent.
-    fn check(&self, timings: &Timings, solo_after: Option<Duration>) -> Result<()> {
-        let min = timings.election_timeout_min_ms;
-        let max = timings.election_timeout_max_ms;
-        let suspect = timings.suspect_after_ms();
-        self.require(
+    pub(super) fn check(&self, solo_after: Option<Duration>) -> Result<(), Mismatch> {
+        let min = self.election_timeout_min_ms;
+        let max = self.election_timeout_max_ms;
+        let suspect = self.suspect_after_ms();
+        Mismatch::require(
             suspect < min,
             format!(
                 "probe_misses * (probe_interval_ms + probe_timeout_ms) = {suspect} must be under \
                  election_timeout_min_ms = {min}, or the election timer fires before the detector"
             ),
             &[
-                key::PROBE_MISSES,
-                key::PROBE_INTERVAL_MS,
-                key::PROBE_TIMEOUT_MS,
-                key::ELECTION_TIMEOUT_MIN_MS,
+                "timings.probe_misses",
+                "timings.probe_interval_ms",
+                "timings.probe_timeout_ms",
+                "timings.election_timeout_min_ms",
             ],
         )?;
-        let heartbeats = timings.heartbeat_interval_ms * 3;
-        self.require(
+        let heartbeats = self.heartbeat_interval_ms * 3;
+        Mismatch::require(
             heartbeats < min,
             format!(
                 "heartbeat_interval_ms * 3 = {heartbeats} must be under election_timeout_min_ms = {min}, \
                  or one late heartbeat starts an election"
             ),
-            &[key::HEARTBEAT_INTERVAL_MS, key::ELECTION_TIMEOUT_MIN_MS],
+            &["timings.heartbeat_interval_ms", "timings.election_timeout_min_ms"],
         )?;
-        self.require(
+        Mismatch::require(
             min < max,
             format!(
                 "election_timeout_min_ms = {min} must be under election_timeout_max_ms = \
                  {max}, so that nodes do not campaign in lockstep"
             ),
-            &[key::ELECTION_TIMEOUT_MIN_MS, key::ELECTION_TIMEOUT_MAX_MS],
+            &["timings.election_timeout_min_ms", "timings.election_timeout_max_ms"],
         )?;
-        let transfer_twice_ms = timings.fsync_transfer_ms * 2;
-        let exit_ms = timings.fsync_exit_ms;
-        self.require(
+        let transfer_twice_ms = self.fsync_transfer_ms * 2;
+        let exit_ms = self.fsync_exit_ms;
+        Mismatch::require(
             transfer_twice_ms < exit_ms,
             format!(
                 "fsync_transfer_ms * 2 = {transfer_twice_ms} must be under \
                  fsync_exit_ms = {exit_ms}, or a leader exits before another can take over"
             ),
-            &[key::FSYNC_TRANSFER_MS, key::FSYNC_EXIT_MS],
+            &["timings.fsync_transfer_ms", "timings.fsync_exit_ms"],
         )?;
-        self.require(
+        Mismatch::require(
             solo_after.is_none_or(|time| time > Duration::from_millis(max)),
             format!(
                 "solo_after = {} must be over election_timeout_max_ms = {max}, \
                  or nodes go solo during an election",
-                format_solo_after(solo_after),
+                format_duration_or_never(solo_after),
             ),
-            &[key::SOLO_AFTER, key::ELECTION_TIMEOUT_MAX_MS],
+            &["solo_after", "timings.election_timeout_max_ms"],
         )
+    }
+}
+
+impl Default for Timings {
+    fn default() -> Self {
+        TimingPreset::default().timings()
     }
 }
 

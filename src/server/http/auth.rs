@@ -25,7 +25,11 @@ pub enum Exposure {
 impl Exposure {
     /// Returns the exposure of a node with this `config`.
     pub fn of(config: &ServeConfig) -> Self {
-        if config.open && config.tokens.is_none() { Self::Open } else { Self::Private }
+        if config.settings.open && config.settings.tokens.is_none() {
+            Self::Open
+        } else {
+            Self::Private
+        }
     }
 }
 

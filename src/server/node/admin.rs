@@ -375,7 +375,8 @@ impl AdminExecutor {
     async fn inject_fault(&self, request: &FailRequest) -> AdminResult {
         check_fault(request)?;
         // A supervised node leaves the restart to its supervisor.
-        let downtime = if self.replica.config.supervise { None } else { request.restart_after_ms };
+        let downtime =
+            if self.replica.config.settings.supervise { None } else { request.restart_after_ms };
         let downtime = downtime.map(Duration::from_millis);
         let mut process_fault = None;
         let gate = self.replica.links.faults();

@@ -260,7 +260,7 @@ fn close(store: &Arc<dyn Store>) {
 }
 
 fn read_cover(config: &ServeConfig) -> Result<Bytes, ServeError> {
-    let Some(file) = &config.cover else {
+    let Some(file) = &config.settings.cover else {
         return Ok(Bytes::from_static(stegcluster_stego::default_cover()));
     };
     let invalid = |cause: String| ServeError::Cover { file: file.clone(), cause };
@@ -323,8 +323,11 @@ impl Node {
         let settings = config.clone();
         let warnings = replica.warnings.clone();
         let opening = move || {
-            let access =
-                AccessControl::open(settings.tokens.as_deref(), &settings.data_dir, warnings)?;
+            let access = AccessControl::open(
+                settings.settings.tokens.as_deref(),
+                &settings.data_dir,
+                warnings,
+            )?;
             local_node::keep_admin_token(access.local_token_path());
             // All credentials have proved usable, and the node has not used the network yet.
             let member = match SavedSettings::load(datadir.path()) {
@@ -338,7 +341,7 @@ impl Node {
         let access = runtimes.client.blocking(opening).await?;
         let metrics = Arc::clone(&replica.metrics);
         let memory_bytes = config.request_bytes() - body_share(config.request_bytes());
-        let pool = Pool::new(config.codec_threads, memory_bytes, metrics, backlog);
+        let pool = Pool::new(config.settings.codec_threads, memory_bytes, metrics, backlog);
         let runtimes = runtimes.clone();
         Ok(Self { replica, runtimes, raft_listener, client_port, pool, cover, access, credentials })
     }
@@ -430,9 +433,9 @@ impl Node {
             indexer,
             pool: self.pool,
             default_cover: self.cover,
-            covers: CoverCache::new(config.cover_cache_mib << 20),
+            covers: CoverCache::new(config.settings.cover_cache_mib << 20),
             body_bytes: body_share(config.request_bytes()),
-            queue_timeout: config.queue_timeout,
+            queue_timeout: Duration::from_secs(config.settings.queue_timeout_s),
             metrics: self.replica.metrics,
             stats,
             status,
@@ -447,17 +450,21 @@ impl Node {
             info: NodeSettings {
                 settings: config.shared_settings(),
                 secret_file: security::secret_file(config),
-                start_command: if config.supervise { None } else { Some(restart::start_command()) },
-                public_url: config.public_url.as_ref().and_then(|url| url.parse().ok()),
+                start_command: if config.settings.supervise {
+                    None
+                } else {
+                    Some(restart::start_command())
+                },
+                public_url: config.settings.public_url.as_ref().and_then(|url| url.parse().ok()),
                 data_dir: std::path::absolute(&config.data_dir)
                     .unwrap_or_else(|_| config.data_dir.clone()),
             },
             secret: self.credentials.secret.clone(),
-            ca: config.security.tls.as_ref().map(|files| files.ca.clone()),
+            ca: config.tls.as_ref().map(|files| files.ca.clone()),
         });
         let clients = ServeLimits {
-            connections_max: config.connections_max.min(net::connection_budget()),
-            connections_per_client_max: config.connections_per_client_max,
+            connections_max: config.settings.connections_max.min(net::connection_budget()),
+            connections_per_client_max: config.settings.connections_per_client_max,
             buffer_bytes: limits::CLIENT_BUFFER_BYTES,
             header_read_max: limits::HEADER_READ_TIMEOUT,
             idle_max: limits::CLIENT_IDLE_TIMEOUT,

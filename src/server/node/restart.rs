@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use stegcluster_cluster::replica::NodeError;
 use stegcluster_cluster::store::Disk;
-use stegcluster_platform::config::raw::{Setting, key};
 use stegcluster_platform::config::resolve::CONFIG_VARIABLE;
+use stegcluster_platform::config::settings;
 use stegcluster_platform::executable::{self, shell_word};
 use stegcluster_platform::{clock, rt};
 use tokio_util::sync::CancellationToken;
@@ -75,7 +75,7 @@ fn shell_command(
 ) -> String {
     let is_kept = |name: &str| {
         name == CONFIG_VARIABLE
-            || Setting::with_variable(name).is_some_and(|it| it.key != key::INVITATION)
+            || settings::with_variable(name).is_some_and(|it| it.get_id() != "invitation")
     };
     let variables = variables.filter(|(name, _)| is_kept(name));
     let mut words: Vec<String> =
@@ -95,7 +95,7 @@ fn sets_invitation(flag: &str) -> bool {
     let assignment = flag.strip_prefix("--set=").or_else(|| flag.strip_prefix("--"));
     assignment
         .and_then(|it| it.split_once('='))
-        .is_some_and(|(name, _)| name.trim() == key::INVITATION)
+        .is_some_and(|(name, _)| name.trim() == "invitation")
 }
 
 /// Re-executes this binary with the same arguments. Returns only on failure.

@@ -29,7 +29,7 @@ const SECRET_WARNING: &str = "secret_file";
 
 /// Returns the absolute path of the configured secret, or else of the generated one.
 pub fn secret_file(config: &ServeConfig) -> PathBuf {
-    let configured = config.security.secret_file.clone();
+    let configured = config.settings.secret_file.clone();
     let file = configured.unwrap_or_else(|| config.data_dir.join(SECRET_FILE));
     std::path::absolute(&file).unwrap_or(file)
 }
@@ -56,7 +56,7 @@ fn generated_secret(config: &ServeConfig) -> Result<Keyring, CredentialError> {
     };
     let secret = match stored_secret(&config.data_dir) {
         None if file.exists() => Some(SecretText::read(&file)?),
-        Some(secret) if file.exists() || config.security.tls.is_none() => Some(secret),
+        Some(secret) if file.exists() || config.tls.is_none() => Some(secret),
         _ => None,
     };
     if let Some(secret) = secret {
@@ -106,21 +106,20 @@ impl NodeCredentials {
     /// A file cannot be read or is invalid. Or the node would have less protection than before, or
     /// is a member without certificates and without a secret.
     pub fn read(config: &ServeConfig) -> Result<Self, NodeError> {
-        let security = &config.security;
         let mut fixed = Vec::new();
-        if security.allow_less_protection {
+        if config.settings.allow_less_protection {
             let warning = "allow_less_protection is on: turn it off before the next start, so \
                            that a forgotten flag stops this node again";
             fixed.push(warning.to_owned());
         } else {
             SavedSettings::check_restrictions(config)?;
         }
-        let tls = match &security.tls {
+        let tls = match &config.tls {
             Some(files) => Some(Tls::read(config.id.clone(), files.clone())?),
             None => None,
         };
         let mut secret_warnings = Vec::new();
-        let secret = match &security.secret_file {
+        let secret = match &config.settings.secret_file {
             Some(file) => {
                 let (secret, warnings) = ClusterSecret::read(file)?;
                 secret_warnings = warnings;
@@ -147,7 +146,7 @@ impl NodeCredentials {
             }
             None => PeerAuth::Secret(secret.clone()),
         };
-        if security.core_dumps {
+        if config.settings.core_dumps {
             let warning =
                 "core_dumps is on: passphrases and keys can be read in this process's memory";
             fixed.push(warning.to_owned());
@@ -240,7 +239,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut config = resolve(&Layers::default()).unwrap().config;
         config.data_dir = dir.path().to_owned();
-        config.security.allow_less_protection = true;
+        config.settings.allow_less_protection = true;
         let uses_public_key = || match NodeCredentials::read(&config) {
             Ok(credentials) => Some(
                 credentials.secret.outgoing_key().kind

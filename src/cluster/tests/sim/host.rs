@@ -23,10 +23,11 @@ use stegcluster_cluster::state::NodeState;
 use stegcluster_cluster::store::{Column, MemoryStore, Reader as _, Store, WriteDurability};
 use stegcluster_cluster::submit::ClusterLedger;
 use stegcluster_cluster::view::Member;
-use stegcluster_platform::config::{Entry, PeerConfig, ServeConfig, SnapshotConfig, Timings};
+use stegcluster_platform::config::{
+    Entry, PeerConfig, ServeConfig, Settings, SnapshotConfig, Timings,
+};
 use stegcluster_platform::datadir::DataDir;
 use stegcluster_platform::net;
-use stegcluster_platform::observe::log::LogFormat;
 use stegcluster_platform::rt::RaftRt;
 use stegcluster_platform::sim::{self, disk, process};
 use tokio_util::sync::CancellationToken;
@@ -121,8 +122,10 @@ impl Host {
     ) -> Self {
         let me = peer(index);
         let ip = ip_of(index);
+        let mut plain = Settings::default();
+        plain.solo_after = settings.solo_after;
+        plain.memory_mib = 256;
         let config = ServeConfig {
-            queue_timeout: stegcluster_api::limits::QUEUE_TIMEOUT,
             cluster_name: "sim".into(),
             id: me.name.clone(),
             listen: SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), CLIENT_PORT),
@@ -133,22 +136,10 @@ impl Host {
             data_dir: format!("/data/{}", me.name).into(),
             is_temporary: false,
             restricting_settings: BTreeMap::new(),
-            cover: None,
-            solo_after: settings.solo_after,
-            supervise: false,
-            codec_threads: 1,
             hints: Vec::new(),
             entry: if founders == 1 && index == 0 { Entry::Alone } else { Entry::Form },
-            open: false,
-            public_url: None,
-            memory_mib: 256,
-            tokens: None,
-            security: stegcluster_platform::config::SecurityConfig::default(),
-            cover_cache_mib: 0,
-            connections_max: 4096,
-            connections_per_client_max: 4096,
-            log_format: LogFormat::Text,
-            log_filter: "off".into(),
+            tls: None,
+            settings: plain,
             timings: Timings::default(),
             snapshots: settings.snapshots,
         };

@@ -168,7 +168,11 @@ impl StatusPublisher {
             warnings: [self.credentials.warnings(), self.replica.warnings.list()].concat(),
             refused: self.replica.warnings.has(REFUSED),
             temporary: config.is_temporary,
-            access: if config.tokens.is_some() { AuthMode::Tokens } else { AuthMode::Open },
+            access: if config.settings.tokens.is_some() {
+                AuthMode::Tokens
+            } else {
+                AuthMode::Open
+            },
             nodes,
             invited: non_members::invited(&self.replica),
             lost_data: self.replica.members.without_data().into_iter().map(|it| it.name).collect(),

@@ -1,4 +1,4 @@
-//! Tracks the source of each config value, so that errors can point to it.
+//! The errors of a configuration, and the source of a value, to which they point.
 
 use derive_more::Display;
 
@@ -15,17 +15,31 @@ pub enum Source {
     /// A restriction that the node has kept from its last start.
     #[display("settings.json")]
     Saved,
-    /// Derived from other settings, as described by the string.
-    Derived(String),
     #[display("default")]
     Default,
 }
 
-/// A value and its source.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SourcedValue<T> {
-    pub value: T,
-    pub source: Source,
+/// A value that does not fit the other settings or this machine. `Layer::locate` adds its source.
+#[derive(Debug)]
+pub(super) struct Mismatch {
+    /// The settings that are involved, the likeliest cause first.
+    pub keys: Vec<&'static str>,
+    pub cause: String,
+}
+
+impl Mismatch {
+    pub fn new(keys: &[&'static str], cause: impl Into<String>) -> Self {
+        Self { keys: keys.to_vec(), cause: cause.into() }
+    }
+
+    /// Fails unless `condition` holds.
+    pub fn require(
+        condition: bool,
+        cause: impl Into<String>,
+        keys: &[&'static str],
+    ) -> Result<(), Self> {
+        if condition { Ok(()) } else { Err(Self::new(keys, cause)) }
+    }
 }
 
 /// A result whose error defaults to [`ConfigError`].
@@ -36,26 +50,17 @@ pub type Result<T, E = ConfigError> = std::result::Result<T, E>;
 pub enum ConfigError {
     #[error("{path}: {cause}; check the path given with --config or STEGCLUSTER_CONFIG")]
     Unreadable { path: String, cause: std::io::Error },
-    #[error("{at}: this is not valid YAML: {cause}; check the indentation and the quotes there")]
-    Syntax { at: Source, cause: String },
-    #[error("{at}: unknown key `{key}`; known here: {known}")]
-    UnknownKey { at: Source, key: String, known: String },
-    #[error("{at}: {field}: {cause}")]
-    Value { at: Source, field: String, cause: String },
+    /// A source has no keys and values, or has an unknown key.
     #[error("{at}: {cause}")]
-    Nodes { at: Source, cause: String },
-    #[error("{at}: node `{id}` is not among the configured nodes ({known}); select one with --id")]
-    UnknownNode { at: Source, id: String, known: String },
+    Syntax { at: Source, cause: String },
+    #[error("{at}: {key}: {cause}")]
+    Value { at: Source, key: String, cause: String },
+    /// The content of the data directory keeps the node from starting.
+    #[error("data_dir: {0}")]
+    DataDir(String),
     /// Without `--data-dir`, the settings select no node that this machine may start.
     #[error("{0}")]
     Refused(String),
     #[error("HOME is not set, so there is no default data directory; name one with --data-dir")]
     NoHome,
-}
-
-impl ConfigError {
-    /// Returns the error for a data directory whose content keeps the node from starting.
-    pub(super) fn in_data_dir(cause: String) -> Self {
-        Self::Nodes { at: Source::Derived("data_dir".to_owned()), cause }
-    }
 }

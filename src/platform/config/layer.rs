@@ -1,0 +1,306 @@
+//! Collects the text of the settings from each source, and lets clap parse what the sources add up to.
+//! Begin with [`Layer`].
+
+use std::collections::BTreeMap;
+use std::error::Error as _;
+use std::fmt::Display;
+
+use clap::parser::ValueSource;
+use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches};
+use itertools::Itertools as _;
+
+use super::error::{ConfigError, Mismatch, Result, Source};
+use super::{settings, values};
+
+/// Known `STEGCLUSTER_` variables that are not `serve` settings.
+const OTHER_VARIABLES: [&str; 8] = [
+    "STEGCLUSTER_CA",
+    "STEGCLUSTER_CONFIG",
+    "STEGCLUSTER_TOKEN",
+    "STEGCLUSTER_TOKEN_FILE",
+    "STEGCLUSTER_SERVERS",
+    "STEGCLUSTER_COMMIT",
+    "STEGCLUSTER_TARGET",
+    "STEGCLUSTER_REGENERATE",
+];
+
+/// Returns true for the variables that Kubernetes sets for each service, such as one named `stegcluster`.
+fn describes_service(name: &str, value: &str) -> bool {
+    name.contains("_SERVICE_")
+        || name.contains("_TCP")
+        || (name.ends_with("_PORT") && value.starts_with("tcp://"))
+}
+
+/// The text of some settings by their keys, and where each comes from. A command flattens it into its
+/// arguments to get the values of the [`settings::flags`] that it has.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Layer {
+    values: BTreeMap<&'static str, SourcedText>,
+    /// Problems that do not stop the node from starting.
+    pub(super) warnings: Vec<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct SourcedText {
+    text: String,
+    source: Source,
+}
+
+impl Layer {
+    /// Reads the settings from environment variables. Warns of other variables with our prefix.
+    pub fn from_environment(variables: impl IntoIterator<Item = (String, String)>) -> Self {
+        let mut layer = Self::default();
+        // Compose files and systemd units may pass unset variables as empty ones.
+        for (name, value) in variables.into_iter().filter(|(_, value)| !value.is_empty()) {
+            if let Some(setting) = settings::with_variable(&name) {
+                layer.fall_back(setting.get_id().as_str(), value, Source::Variable(name));
+            } else if name.starts_with("STEGCLUSTER_")
+                && !OTHER_VARIABLES.contains(&name.as_str())
+                && !describes_service(&name, &value)
+            {
+                layer.warnings.push(format!(
+                    "{name} is set, but serve ignores it; put settings into cluster.yaml, or use --set"
+                ));
+            }
+        }
+        layer
+    }
+
+    /// Adds a `--set KEY=VALUE`.
+    ///
+    /// # Errors
+    /// `text` has no `=`, or its key is unknown or was given before.
+    pub fn assignment(&mut self, text: &str) -> Result<()> {
+        let at = Source::Flag("--set".to_owned());
+        let Some((key, value)) = text.split_once('=') else {
+            let cause = format!("{text:?} is not KEY=VALUE, such as snapshots.every_entries=500");
+            return Err(ConfigError::Syntax { at, cause });
+        };
+        self.insert(at, key.trim(), value)
+    }
+
+    pub(super) fn insert(&mut self, at: Source, key: &str, text: &str) -> Result<()> {
+        if let Some(earlier) = self.values.get(key) {
+            let cause = format!("given twice; {} sets {:?}", earlier.source, earlier.text);
+            return Err(ConfigError::Value { at, key: key.to_owned(), cause });
+        }
+        self.fall_back(known_key(&at, key)?, text, at);
+        Ok(())
+    }
+
+    /// Sets `key`, unless it is set already.
+    pub(super) fn fall_back(&mut self, key: &'static str, value: impl Display, source: Source) {
+        let text = value.to_string().trim().to_owned();
+        self.values.entry(key).or_insert(SourcedText { text, source });
+    }
+
+    pub(super) fn set_default(&mut self, key: &'static str, value: impl Display) {
+        self.fall_back(key, value, Source::Default);
+    }
+
+    /// Sets `key` to what its text has turned out to mean, and keeps its source.
+    pub(super) fn replace(&mut self, key: &'static str, value: impl Display) {
+        self.values.insert(key, SourcedText { text: value.to_string(), source: self.source(key) });
+    }
+
+    /// Returns these settings, and those of `lower` that they leave unset.
+    pub(super) fn over(&self, lower: &Self) -> Self {
+        let mut merged = lower.clone();
+        merged.values.extend(self.values.clone());
+        merged.warnings.extend(self.warnings.clone());
+        merged
+    }
+
+    /// Replaces `{id}` in all values.
+    pub(super) fn substitute_id(&mut self, id: &str) {
+        for value in self.values.values_mut() {
+            value.text = value.text.replace("{id}", id);
+        }
+    }
+
+    /// Returns each key that is set, with its text.
+    pub fn iter(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        self.values.iter().map(|(key, value)| (*key, value.text.as_str()))
+    }
+
+    pub fn text(&self, key: &str) -> Option<&str> {
+        self.values.get(key).map(|value| value.text.as_str())
+    }
+
+    pub(super) fn source(&self, key: &str) -> Source {
+        self.values.get(key).map_or(Source::Default, |value| value.source.clone())
+    }
+
+    /// Returns true if `key` has a value that is no default.
+    pub fn has(&self, key: &str) -> bool {
+        self.source(key) != Source::Default
+    }
+
+    /// Points `mismatch` at the first of its settings that has no default value.
+    pub(super) fn locate(&self, mismatch: Mismatch) -> ConfigError {
+        let key = mismatch.keys.into_iter().find_or_first(|key| self.has(key)).unwrap_or_default();
+        ConfigError::Value { at: self.source(key), key: key.to_owned(), cause: mismatch.cause }
+    }
+
+    /// Parses the settings that `T` declares.
+    ///
+    /// # Errors
+    /// [`ConfigError::Value`] for the first invalid value.
+    pub(super) fn parse<T: clap::Args>(&self) -> Result<T> {
+        let declared = T::augment_args(Command::new("serve"));
+        // Clap's error does not have the id of its argument, so each setting is first parsed alone.
+        for setting in declared.get_arguments() {
+            self.parse_alone(setting)?;
+        }
+        let parsed = self.matches(declared.get_arguments()).and_then(|it| T::from_arg_matches(&it));
+        Ok(parsed.expect("each setting is optional or has a default"))
+    }
+
+    /// Parses the setting `key`, which is `default` unless it is set.
+    ///
+    /// # Errors
+    /// As [`Self::parse`].
+    pub(super) fn parse_or<T>(&mut self, key: &'static str, default: T) -> Result<T>
+    where
+        T: Display + Clone + Send + Sync + 'static,
+    {
+        self.set_default(key, &default);
+        let setting = settings::all().find(|it| it.get_id() == key).expect("the key is declared");
+        Ok(self.parse_alone(setting)?.remove_one(key).unwrap_or(default))
+    }
+
+    fn parse_alone(&self, setting: &Arg) -> Result<ArgMatches> {
+        self.matches([setting]).map_err(|error| {
+            let key = setting.get_id().to_string();
+            // Only clap's parser for paths gives no cause.
+            let cause = error.source().map_or("must name a path".to_owned(), ToString::to_string);
+            ConfigError::Value { at: self.source(&key), key, cause }
+        })
+    }
+
+    /// Gives `settings` to clap, each as `--KEY=TEXT`.
+    fn matches<'a>(
+        &self,
+        settings: impl IntoIterator<Item = &'a Arg>,
+    ) -> Result<ArgMatches, clap::Error> {
+        let mut command = Command::new("serve").no_binary_name(true);
+        let mut words = Vec::new();
+        for setting in settings {
+            let key = setting.get_id().to_string();
+            words.extend(self.text(&key).map(|text| format!("--{key}={text}")));
+            let mut option = setting.clone().long(key).env(None).action(ArgAction::Set);
+            if !setting.get_action().takes_values() {
+                option = option.value_parser(values::switch).default_value("false");
+            }
+            command = command.arg(option.required(false));
+        }
+        command.try_get_matches_from(words)
+    }
+}
+
+impl FromArgMatches for Layer {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let mut layer = Self::default();
+        layer.update_from_arg_matches(matches)?;
+        Ok(layer)
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        for setting in settings::all() {
+            let key = setting.get_id().as_str();
+            if let Some(flag) = setting.get_long()
+                && let Ok(Some(values)) = matches.try_get_raw(key)
+                && matches.value_source(key) == Some(ValueSource::CommandLine)
+            {
+                // A repeated --peers adds to the list.
+                let text = values.map(|value| value.display()).join(",");
+                self.fall_back(key, text, Source::Flag(format!("--{flag}")));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Adds no flag, because each command chooses its own.
+impl clap::Args for Layer {
+    fn augment_args(command: Command) -> Command {
+        command
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        command
+    }
+}
+
+/// Returns the declared key that equals `key`.
+///
+/// # Errors
+/// There is none. The error lists the keys of its section.
+pub(super) fn known_key(at: &Source, key: &str) -> Result<&'static str> {
+    if let Some(setting) = settings::all().find(|setting| setting.get_id() == key) {
+        return Ok(setting.get_id().as_str());
+    }
+    let in_section = key.find('.').map(|dot| keys_under(&key[..=dot]));
+    let known = in_section.filter(|keys| !keys.is_empty()).unwrap_or_else(|| keys_under(""));
+    let cause = format!("unknown key `{key}`; known here: {known}");
+    Err(ConfigError::Syntax { at: at.clone(), cause })
+}
+
+/// Lists the keys directly under `prefix`, which is empty or ends in a dot.
+pub(super) fn keys_under(prefix: &str) -> String {
+    let below = settings::all().filter_map(|it| it.get_id().as_str().strip_prefix(prefix));
+    below.filter_map(|rest| rest.split('.').next()).unique().join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn from_flags(line: &str) -> Layer {
+        let command = Command::new("serve").no_binary_name(true).args(settings::flags());
+        Layer::from_arg_matches(&command.try_get_matches_from(line.split(' ')).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn only_the_given_flags_are_set() {
+        let layer = from_flags("--peers n1=a --open --peers n2=b --log debug");
+        let expected = [("log.filter", "debug"), ("nodes", "n1=a,n2=b"), ("open", "true")];
+        assert_eq!(layer.iter().collect_vec(), expected);
+        assert_eq!(layer.source("nodes").to_string(), "--peers");
+    }
+
+    #[test]
+    fn unknown_variables_warn_and_do_not_apply() {
+        let variables = || settings::all().filter_map(Arg::get_env);
+        let known = variables().map(|name| (name.display().to_string(), "n1=a:4000".to_owned()));
+        let other = ["STEGCLUSTER_PORT", "STEGCLUSTER_COVER", "STEGCLUSTER_SERVERS", "HOME"];
+        let other = other.map(|name| (name.to_owned(), "1".to_owned()));
+        let layer = Layer::from_environment(known.chain(other));
+        assert_eq!(layer.values.len(), variables().count());
+        let rest = "is set, but serve ignores it; put settings into cluster.yaml, or use --set";
+        let expected = ["PORT", "COVER"].map(|name| format!("STEGCLUSTER_{name} {rest}"));
+        assert_eq!(layer.warnings, expected);
+        assert_eq!(layer.source("log.filter").to_string(), "STEGCLUSTER_LOG_FILTER");
+    }
+
+    #[test]
+    fn duplicate_flag_is_rejected() {
+        let mut layer = from_flags("--listen a:1");
+        let error = layer.assignment("listen=b:2").unwrap_err();
+        assert_eq!(error.to_string(), "--set: listen: given twice; --listen sets \"a:1\"");
+        assert!(layer.assignment("nonsense").unwrap_err().to_string().contains("KEY=VALUE"));
+        assert!(layer.assignment("a.b=1").unwrap_err().to_string().contains("unknown key `a.b`"));
+    }
+
+    #[test]
+    fn variables_about_a_kubernetes_service_are_ignored() {
+        let variables = [
+            ("PORT", "tcp://10.96.0.7:8081"),
+            ("CLIENT_SERVICE_HOST", "10.96.0.7"),
+            ("PORT_8081_TCP_PROTO", "tcp"),
+        ];
+        let variables =
+            variables.map(|(name, value)| (format!("STEGCLUSTER_{name}"), value.to_owned()));
+        assert_eq!(Layer::from_environment(variables), Layer::default());
+    }
+}

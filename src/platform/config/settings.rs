@@ -1,0 +1,182 @@
+//! Declares the settings of `serve`. To add one, add a field to [`Settings`].
+//!
+//! A field's name, or its `id`, is its key in `cluster.yaml` and for `--set`. With `long` it also has a
+//! flag, and with `env` a variable. Its doc comment is its text in the help and in the manual. A flag with
+//! a `help_heading` is left out of the short help.
+
+use std::path::PathBuf;
+use std::sync::LazyLock;
+
+use clap::{Arg, ArgAction, Args, Command};
+use serde::Serialize;
+use stegcluster_api::ident::NodeName;
+use stegcluster_api::limits;
+
+use super::heading::{CLUSTER, PROCESS, SECURITY};
+use super::nodes::{Contacts, NodeList, parse_contacts};
+use super::timings::Timings;
+use super::tls::TlsSettings;
+use super::values::{self, DurationOrNever, UrlOrEmpty, integer, variant};
+use crate::auth::Invitation;
+use crate::observe::log::LogFormat;
+
+/// The settings that say which node this is, and where it and the others are. The data directory supplies
+/// what they leave open.
+#[derive(Debug, Args)]
+pub(super) struct NodeSettings {
+    /// The cluster's display name
+    #[arg(value_parser = values::cluster_name)]
+    pub cluster: Option<String>,
+    /// This node's name [default: n1]
+    #[arg(long, env = "STEGCLUSTER_ID", value_name = "NAME")]
+    pub id: Option<NodeName>,
+    /// Listen address for clients
+    ///
+    /// The default is this node's entry in --peers, or its last port; else 0.0.0.0:8081, and
+    /// 127.0.0.1:8081 for a single node.
+    #[arg(long, env = "STEGCLUSTER_LISTEN", value_name = "HOST[:PORT]")]
+    pub listen: Option<String>,
+    /// Listen address for peers [default: the client port minus 3080]
+    #[arg(long, value_name = "HOST[:PORT]", help_heading = CLUSTER)]
+    pub raft_listen: Option<String>,
+    /// All nodes, as NAME=HOST[:PORT][/RAFT_PORT],...
+    ///
+    /// The flag may leave out this node. PORT defaults to 8081, and RAFT_PORT to PORT minus 3080.
+    #[arg(long = "peers", env = "STEGCLUSTER_PEERS", value_name = "LIST", action = ArgAction::Append)]
+    pub nodes: Option<NodeList>,
+    /// Begin a cluster that others join by invitation
+    #[arg(long)]
+    pub init: bool,
+    /// Any members, as HOST[:PORT][/RAFT_PORT],...
+    ///
+    /// A new node also needs --invitation. A member needs this only after all addresses have changed.
+    #[arg(long, env = "STEGCLUSTER_JOIN", value_name = "LIST", value_parser = parse_contacts)]
+    pub join: Option<Contacts>,
+    /// The invitation that `stegcluster members invite` printed
+    #[arg(long, env = "STEGCLUSTER_INVITATION", value_name = "CODE", help_heading = CLUSTER)]
+    pub invitation: Option<Invitation>,
+    /// The node's data directory [default: ~/.local/share/stegcluster/node]
+    ///
+    /// A further node on one machine uses node-{id} beside it. In any path, {id} stands for the node's name.
+    #[arg(long, env = "STEGCLUSTER_DATA_DIR", value_name = "DIR")]
+    pub data_dir: Option<PathBuf>,
+}
+
+/// The settings that a node uses as they are. `defaults.rs` has the defaults that depend on the machine or
+/// on another setting.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct Settings {
+    /// Default cover, for requests that include none [default: a built-in photo]
+    #[arg(long, value_name = "FILE", help_heading = PROCESS)]
+    pub cover: Option<PathBuf>,
+    /// Time without a quorum before the node enters solo mode, or `never` [default: 5s]
+    #[arg(long, value_name = "TIME", value_parser = values::duration_or_never, help_heading = CLUSTER)]
+    pub solo_after: DurationOrNever,
+    /// Restart the node after a crash
+    #[arg(long)]
+    pub supervise: bool,
+    /// Without tokens, let anyone who reaches the client port read records, mark and trace. By default only
+    /// clients on the node's own machine may
+    #[arg(long, env = "STEGCLUSTER_OPEN", help_heading = SECURITY)]
+    pub open: bool,
+    /// URL under which a reverse proxy serves the nodes, such as https://example.com/steg/. The node accepts
+    /// this host name, and pages from it
+    #[arg(default_value = "", value_parser = values::url_or_empty)]
+    pub public_url: UrlOrEmpty,
+    /// Require client tokens. The file has one ROLE NAME TOKEN per line, where ROLE is monitor, read, embed
+    /// or admin. TOKEN may be sha256: and its hash. The file is reloaded when it changes
+    #[arg(long, env = "STEGCLUSTER_TOKENS", value_name = "FILE", help_heading = SECURITY)]
+    pub tokens: Option<PathBuf>,
+    #[command(flatten)]
+    pub(super) tls: TlsSettings,
+    /// File with a random secret of 32 bytes or more, the same on all nodes. Without TLS, nodes authenticate
+    /// each other by it
+    #[arg(long = "cluster-secret-file", env = "STEGCLUSTER_SECRET_FILE")]
+    #[arg(value_name = "FILE", help_heading = SECURITY)]
+    pub secret_file: Option<PathBuf>,
+    /// Start although a restriction of the last start is missing or looser now: certificates, a secret file,
+    /// tokens, a listen address, public_url or --solo-after never. Later starts no longer have it, so use
+    /// this only once
+    #[arg(long, env = "STEGCLUSTER_ALLOW_LESS_PROTECTION", help_heading = SECURITY)]
+    pub allow_less_protection: bool,
+    /// Allow debuggers and core dumps, which can reveal secrets in memory
+    pub core_dumps: bool,
+    /// Number of image processing threads [default: one per core]
+    #[arg(value_parser = integer(1..=limits::CODEC_THREADS_MAX))]
+    pub codec_threads: usize,
+    /// Memory budget in MiB; requests queue when it is exhausted [default: a quarter of the host's memory,
+    /// between 512 and 4096, but at most three quarters of a container's limit]
+    #[arg(long, value_name = "MIB", help_heading = PROCESS)]
+    #[arg(value_parser = integer(limits::MEMORY_MIB_MIN..=limits::MEMORY_MIB_MAX))]
+    pub memory_mib: u64,
+    /// Cover cache size in MiB, taken from memory_mib; 0 disables it [default: 512, at most a quarter of
+    /// memory_mib]
+    #[arg(value_parser = integer(0..=limits::COVER_CACHE_MIB_MAX))]
+    pub cover_cache_mib: u64,
+    /// How long a request may wait for memory and a codec thread, in seconds
+    #[arg(default_value_t = limits::QUEUE_TIMEOUT.as_secs())]
+    #[arg(value_parser = integer(1..=limits::QUEUE_TIMEOUT_S_MAX))]
+    pub queue_timeout_s: u64,
+    /// Maximum number of client connections
+    #[arg(value_parser = integer(1..=limits::CONNECTIONS_CONFIGURED_MAX))]
+    pub connections_max: usize,
+    /// Maximum number of client connections from one address. Behind a load balancer, set it to the number
+    /// that the balancer opens
+    #[arg(value_parser = integer(1..=limits::CONNECTIONS_CONFIGURED_MAX))]
+    pub connections_per_client_max: usize,
+    /// Log format: text or json
+    #[arg(id = "log.format", default_value = "text", value_parser = variant::<LogFormat>)]
+    #[arg(long = "log-format", value_name = "FORMAT", help_heading = PROCESS)]
+    pub log_format: LogFormat,
+    /// Log level, or per-module levels such as info,stegcluster_cluster::raft=debug
+    #[arg(id = "log.filter", default_value = "info", value_parser = values::log_filter)]
+    #[arg(long = "log", env = "STEGCLUSTER_LOG_FILTER", value_name = "FILTER", help_heading = PROCESS)]
+    pub log_filter: String,
+}
+
+/// Settings for snapshots and log compaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Args)]
+pub struct SnapshotConfig {
+    /// Number of log entries between two snapshots
+    #[arg(id = "snapshots.every_entries", value_parser = integer(1..=u64::MAX))]
+    pub every_entries: u64,
+    /// Number of log entries to keep after a snapshot, from which lagging followers catch up
+    #[arg(id = "snapshots.keep_entries", value_parser = integer(0..=u64::MAX))]
+    pub keep_entries: u64,
+}
+
+impl Default for SnapshotConfig {
+    fn default() -> Self {
+        Self {
+            // A record has about 500 bytes, so the log stays below 20 MB.
+            every_entries: 10_000,
+            // Covers one minute of follower downtime at full load.
+            keep_entries: 20_000,
+        }
+    }
+}
+
+/// Returns all settings, in the order of the manual. The id of each is its key.
+pub fn all() -> impl Iterator<Item = &'static Arg> {
+    static DECLARED: LazyLock<Command> = LazyLock::new(|| {
+        let command = NodeSettings::augment_args(Command::new("serve"));
+        let command = Settings::augment_args(command);
+        let command = Timings::augment_args(command);
+        SnapshotConfig::augment_args(command)
+    });
+    DECLARED.get_arguments()
+}
+
+/// Returns the setting whose environment variable is `name`.
+pub fn with_variable(name: &str) -> Option<&'static Arg> {
+    all().find(|setting| setting.get_env().is_some_and(|variable| variable == name))
+}
+
+/// Returns the settings that have a flag, for a command line. They take any text there, because the values
+/// are parsed only after all sources are merged.
+pub fn flags() -> impl Iterator<Item = Arg> {
+    all().filter(|setting| setting.get_long().is_some()).map(|setting| {
+        let is_in_group = setting.get_help_heading().is_some();
+        setting.clone().env(None).required(false).value_parser(None).hide_short_help(is_in_group)
+    })
+}

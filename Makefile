@@ -39,7 +39,7 @@ PACKAGES_DIR := $(TARGET_DIR)/packages
   test test-steps test-bare test-slow test-slow-steps test-slow-end-to-end test-slow-simulation test-static test-container test-deb test-kubernetes test-arm64 \
   api-test browser-test outside-test reader-test upgrade-test drill-all sim sim-soak soak overload attacks fuzz \
   check check-tag check-scripts check-macos audit bench bench-codec bench-failover bench-limits bench-links bench-marks \
-  cargo-deny cargo-fuzz cargo-nextest cargo-deb cargo-generate-rpm cargo-cyclonedx cargo-tools
+  cargo-deny cargo-fuzz cargo-nextest cargo-deb cargo-cyclonedx cargo-tools
 
 help: ## Show this list (the default)
 	@sed -n 's/^\([a-z0-9-]*\):.*## \(.*\)/make \1\t\2/p' Makefile | expand -t 22
@@ -362,14 +362,14 @@ clean: ## Remove the build output
 setup:
 	@./packaging/setup.sh
 
-cargo-tools: cargo-deb cargo-generate-rpm cargo-cyclonedx
+cargo-tools: cargo-deb cargo-cyclonedx
 
 # A newer version of a tool may need a newer Rust than ours.
 CARGO_TOOLS := cargo-deny@0.22.3 cargo-fuzz@0.13.2 cargo-nextest@0.9.154 \
-  cargo-deb@3.8.0 cargo-generate-rpm@0.21.1 cargo-cyclonedx@0.5.10
+  cargo-deb@3.8.0 cargo-cyclonedx@0.5.10
 
 # These tools do little work, so optimising them would cost more time than it saves.
-cargo-deny cargo-fuzz cargo-nextest cargo-deb cargo-generate-rpm cargo-cyclonedx: setup
+cargo-deny cargo-fuzz cargo-nextest cargo-deb cargo-cyclonedx: setup
 	@$(WITH_RUST) sh -c 'command -v $@' >/dev/null \
 	  || CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_TARGET_DIR="$(TOOLS_DIR)" RUSTFLAGS= \
 	  $(CARGO) install --locked $(filter $@@%,$(CARGO_TOOLS))

@@ -4,7 +4,7 @@
 #   packaging/release.sh TARGET_DIR OUT ARCH...
 #
 # TARGET_DIR is Cargo's, and each ARCH is x86_64 or aarch64. OUT receives the reader, SHA256SUMS, and
-# for each ARCH: the binary, a Debian package, an RPM, an archive with manual, completions and
+# for each ARCH: the binary, a Debian package, an archive with manual, completions and
 # licences, and the bill of materials (CycloneDX). The same commit, binaries and tools give the same
 # bytes, because every date is that of the commit, or SOURCE_DATE_EPOCH.
 set -eu
@@ -19,7 +19,7 @@ version=$(sed -n 's/^version *= *"\(.*\)"/\1/p' Cargo.toml | head -n 1)
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
 export SOURCE_DATE_EPOCH LC_ALL=C TZ=UTC
 umask 022
-# The packaging tools look for the binary in cargo's target directory.
+# cargo-deb looks for the binary in cargo's target directory.
 export CARGO_TARGET_DIR="$dir"
 reader=$dir/$name-reader.html
 [ -f "$reader" ] || { echo "$reader is missing: make reader" >&2; exit 1; }
@@ -45,8 +45,6 @@ package() (
   packaging/notices.py "$target" >"$built/THIRD-PARTY"
   cargo deb --quiet --locked --no-build --no-strip --target "$target" \
     --output "$out/${name}_$version-1_$debian_arch.deb"
-  cargo generate-rpm --target "$target" --target-dir "$dir" --arch "$arch" \
-    --output "$out/$name-$version-1.$arch.rpm"
 
   # cargo writes a file next to the Cargo.toml of each member of the workspace; the top one describes
   # the binary. It contains the path of this directory, which sed removes.

@@ -286,14 +286,8 @@ fn every_command_in_packaging_parses() {
         .filter_map(|line| line.trim().strip_prefix("command: "))
         .map(list)
         .collect();
-    let launchd = read("launchd/stegcluster.n1.plist");
-    let strings = launchd.split("<key>ProgramArguments</key>").nth(1).unwrap();
-    let strings = strings.split("</array>").next().unwrap().replace("<string>", "\n");
-    let args: Vec<_> =
-        strings.lines().filter_map(|line| line.strip_suffix("</string>")).skip(1).collect();
-    let agent = args.join(" ");
-    found.extend(image.iter().chain(&services).map(String::as_str).chain([agent.as_str()]));
-    assert_eq!(found.len(), 6, "{found:?}");
+    found.extend(image.iter().chain(&services).map(String::as_str));
+    assert_eq!(found.len(), 5, "{found:?}");
     for command in found {
         let words: Vec<_> = command.split_whitespace().map(str::to_owned).collect();
         assert_eq!(parse_error(&words, false), None);

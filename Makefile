@@ -38,7 +38,7 @@ PACKAGES_DIR := $(TARGET_DIR)/packages
 .PHONY: help demo install build static reader release publish reproducible screencast clean setup \
   test test-steps test-bare test-slow test-slow-steps test-slow-end-to-end test-slow-simulation test-static test-container test-deb test-kubernetes test-arm64 \
   api-test browser-test outside-test reader-test upgrade-test drill-all sim sim-soak soak overload attacks fuzz \
-  check check-tag check-scripts check-macos audit bench bench-codec bench-failover bench-limits bench-links bench-marks \
+  check check-tag check-scripts check-macos audit bench bench-codec bench-limits bench-links bench-marks \
   cargo-deny cargo-fuzz cargo-nextest cargo-deb cargo-cyclonedx cargo-tools
 
 help: ## Show this list (the default)
@@ -153,19 +153,6 @@ bench-marks: $(STEGCLUSTER) ## Mark, leak, attack and trace photos (PHOTOS=DIR [
 	@./tests/python.sh $(TARGET_DIR)/tmp/watermark benches/system/watermark/requirements.txt
 	@$(TARGET_DIR)/tmp/watermark/bin/python benches/system/watermark/run.py --stegcluster $(abspath $(STEGCLUSTER)) \
 	  --photos $(or $(PHOTOS),$(error PHOTOS=DIR names a directory of photos)) $(if $(BASELINE),--baseline $(BASELINE)) $(MARKS)
-
-FAILOVER_DRILL = $(STEGCLUSTER) failover-drill --local 3 --iterations 15 --verbose
-ETCD_FAILOVER := benches/system/etcd-failover.py --iterations 15
-
-bench-failover: $(STEGCLUSTER) ## Compare the failover with that of etcd, on loopback; needs etcd
-	$(FAILOVER_DRILL) --load 0
-	$(FAILOVER_DRILL) --load 20
-	$(FAILOVER_DRILL) --load 0 --faults freeze
-	$(FAILOVER_DRILL) --load 0 --faults transfer
-	$(ETCD_FAILOVER)
-	$(ETCD_FAILOVER) --freeze
-	$(ETCD_FAILOVER) --tuned
-	$(ETCD_FAILOVER) --tuned --freeze
 
 bench-limits: $(STEGCLUSTER) ## Check the upper time limits that need real nodes; run it on an idle machine
 	@./packaging/setup.sh python browser
@@ -349,7 +336,6 @@ bench: $(STEGCLUSTER) bench-codec ## Measure codec and cluster, and update docs/
 	benches/system/throughput.py --stegcluster $(STEGCLUSTER) --write docs/BENCHMARKS.md
 	benches/system/idle.py --stegcluster $(STEGCLUSTER)
 	benches/system/ledger.py --stegcluster $(STEGCLUSTER)
-	benches/system/queries.py --stegcluster $(STEGCLUSTER)
 
 screencast: $(STEGCLUSTER) ## Make the images in docs/ again, with real nodes and Chromium
 	@./packaging/setup.sh demo browser

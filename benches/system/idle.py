@@ -1,9 +1,7 @@
 #!/usr/bin/env python3
-"""Measures what an idle cluster costs, and how soon it serves.
+"""Measures what an idle cluster costs.
 
-First starts a single node and then a whole cluster: with new directories, after SIGKILL, and after
-SIGTERM. Measures the time until /readyz returns 200 on all nodes, and repeats this `--starts`
-times. Then starts a cluster without load, and measures the CPU time of each thread
+Starts a cluster without load, and measures the CPU time of each thread
 (/proc/PID/task/*/schedstat), how often each thread ran per second, and the resident memory.
 
     benches/system/idle.py --stegcluster target/release/stegcluster --seconds 30
@@ -13,7 +11,6 @@ import argparse
 import collections
 import os
 import re
-import socket
 import tempfile
 import time
 
@@ -42,46 +39,6 @@ def threads(pid):
 def memory_mb(pid, field):
     with open(f"/proc/{pid}/smaps_rollup") as file:
         return int(re.search(rf"^{field}:\s+(\d+)", file.read(), re.M)[1]) * 1024 / 1e6
-
-
-def is_ready(port):
-    try:
-        with socket.create_connection(("127.0.0.1", port), timeout=0.5) as stream:
-            stream.sendall(b"GET /readyz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
-            return b" 200 " in stream.recv(64)[:16]
-    except OSError:
-        return False
-
-
-def start(cluster, binary):
-    """Starts all nodes. Returns the milliseconds until the last one is ready."""
-    started = time.monotonic()
-    for node in cluster.nodes:
-        cluster.start(node, binary)
-    waiting = list(cluster.nodes)
-    while waiting:
-        waiting = [node for node in waiting if not is_ready(node.http_port)]
-        time.sleep(0.001)
-    return (time.monotonic() - started) * 1000
-
-
-def starts(binary, size):
-    with tempfile.TemporaryDirectory(prefix="stegcluster-start-") as directory:
-        cluster = Cluster(directory, size)
-        try:
-            fresh = start(cluster, binary)
-            for node in cluster.nodes:
-                node.kill()
-            killed = start(cluster, binary)
-            for node in cluster.nodes:
-                node.signal(15)
-            for node in cluster.nodes:
-                node.wait()
-            stopped = start(cluster, binary)
-        finally:
-            cluster.stop()
-    print(f"{size} node(s) ready: fresh {fresh:.0f} ms, after SIGKILL {killed:.0f} ms, "
-          f"after SIGTERM {stopped:.0f} ms", flush=True)
 
 
 def idle(binary, size, seconds):
@@ -120,11 +77,7 @@ def main():
     parser.add_argument("--stegcluster", default="target/release/stegcluster")
     parser.add_argument("--nodes", type=int, default=3)
     parser.add_argument("--seconds", type=float, default=30)
-    parser.add_argument("--starts", type=int, default=3)
     args = parser.parse_args()
-    for _ in range(args.starts):
-        for size in sorted({1, args.nodes}):
-            starts(args.stegcluster, size)
     idle(args.stegcluster, args.nodes, args.seconds)
 
 

@@ -28,11 +28,11 @@ Needs Linux, util-linux, iproute2, access to /dev/net/tun, and etcd (Debian: etc
 
 import argparse
 import asyncio
+import base64
 import collections
 import contextlib
 import dataclasses
 import functools
-import importlib
 import itertools
 import json
 import math
@@ -48,11 +48,10 @@ import sys
 import tempfile
 import time
 
+import probe
 from network import Link, Network, enter_private_network, prepare_for_hosts
 from nodes import REQUEST_TIMEOUT_S, Node, etcd_command
 from throughput import machine
-
-failover = importlib.import_module("etcd-failover")
 
 HOTSPOT = Link("hotspot", delay_ms=5, jitter_ms=2, rate_kbit_s=30_000)
 LINKS = {
@@ -98,7 +97,7 @@ async def read_metrics(connections, *names):
     return [int(float(match[1])) for match in found]
 
 
-class ClientConnections(failover.Connections):
+class ClientConnections(probe.Connections):
     """Connections that come from `client_host`."""
 
     def __init__(self, port, address, client_host):
@@ -120,7 +119,7 @@ class Member(Node):
     def __init__(self, name, directory, host, client_host):
         super().__init__(name, directory, self.PORT, raft_port=None)
         self.host = host
-        self.connections = failover.Connections(self.PORT, host.address)
+        self.connections = probe.Connections(self.PORT, host.address)
         self.client = ClientConnections(self.PORT, host.address, client_host)
 
 
@@ -158,7 +157,7 @@ class EtcdMember(Member):
 
     def __init__(self, name, directory, host, client_host):
         super().__init__(name, directory, host, client_host)
-        self.metrics = failover.Connections(self.METRICS_PORT, host.address)
+        self.metrics = probe.Connections(self.METRICS_PORT, host.address)
 
     def command(self, binary, members):
         peers = {member.name: f"{member.host.address}:{self.PEER_PORT}" for member in members}
@@ -166,7 +165,9 @@ class EtcdMember(Member):
         return [*command, f"--listen-metrics-urls=http://{self.host.address}:{self.METRICS_PORT}"]
 
     async def write(self):
-        await failover.put(self.client, self.KEY_BYTES, self.VALUE_BYTES)
+        key = base64.b64encode(os.urandom(self.KEY_BYTES)).decode()
+        value = base64.b64encode(b"x" * self.VALUE_BYTES).decode()
+        await self.client.post("/v3/kv/put", {"key": key, "value": value})
         return "quorum"
 
     async def raft_state(self):
@@ -332,15 +333,15 @@ class Trial:
 
         link = self.network.link
         has_room = link.is_fast or link.rate_kbit_s >= HOTSPOT.rate_kbit_s
-        every_s = failover.WRITE_EVERY_S if has_room else SLOW_PROBE_EVERY_S
-        elapsed_ms = await failover.Probe(writes, every_s).first_ack_after(fault)
+        every_s = probe.WRITE_EVERY_S if has_room else SLOW_PROBE_EVERY_S
+        elapsed_ms = await probe.Probe(writes, every_s).first_ack_after(fault)
         if signal_number == signal.SIGSTOP:
             leader.signal(signal.SIGCONT)
         else:
             leader.wait()
             self.start(leader)
         if elapsed_ms is None:
-            raise PhaseError(f"no write reached a quorum within {failover.FAILOVER_MAX_S:.0f} s of the fault")
+            raise PhaseError(f"no write reached a quorum within {probe.FAILOVER_MAX_S:.0f} s of the fault")
         await self.leader()
         return round(elapsed_ms, 1)
 
@@ -564,7 +565,7 @@ def main():
     args = parse_arguments()
     enter_private_network()
     prepare_for_hosts()
-    failover.raise_file_limit()
+    probe.raise_file_limit()
     with tempfile.TemporaryDirectory(prefix="stegcluster-links-") as root:
         results = run_trials(args, pathlib.Path(root))
     missed = [f"{name}: {goal}" for name, trials in results.items() for goal in missed_goals(LINKS[name], trials)]

@@ -1,12 +1,10 @@
 #!/usr/bin/env python3
-"""Measures `embed --robust`: survival in other people's encoders, PSNR, CPU time and memory.
+"""Measures `embed --robust`: survival in other people's encoders, and PSNR.
 
     benches/system/robust.py --photos DIR stegcluster
 
 Each secret is random, and passes through each channel once. `--parts` selects `channels`, `limits`
-(what it is not made for), `phones` (bars and colour conversions; needs only NumPy and Pillow) and `cost`.
-CPU time is relative to decoding and encoding the same file with
-libjpeg-turbo (Pillow) in the same round.
+(what it is not made for) and `phones` (bars and colour conversions; needs only NumPy and Pillow).
 
 Needs Linux, NumPy, Pillow, ImageMagick, ffmpeg, cwebp, vipsthumbnail, and Node.js with sharp in
 NODE_PATH, which contains mozjpeg.
@@ -15,12 +13,10 @@ NODE_PATH, which contains mozjpeg.
 import argparse
 import collections
 import functools
-import importlib
 import io
 import json
 import pathlib
 import random
-import resource
 import statistics
 import struct
 import subprocess
@@ -29,12 +25,7 @@ import tempfile
 import numpy as np
 from PIL import Image, ImageCms, ImageDraw, ImageOps
 
-from nodes import post_form, single_node
-
-camera_files = importlib.import_module("camera-files")
-
 PASSPHRASE = b"correct horse battery staple"
-COST_ROUNDS = 5
 SHARP = """
 const [source, target, side, quality] = process.argv.slice(1);
 const scaled = require("sharp")(source).rotate().resize(+side, +side, { fit: "inside", withoutEnlargement: true });
@@ -204,20 +195,17 @@ def send(channel, image):
 
 
 class Offline:
-    """Runs the commands in `directory`. `cpu_s` is the CPU time of the last one."""
+    """Runs the commands in `directory`."""
 
     def __init__(self, binary, directory):
         self.binary = binary
         self.stego = directory / "stego.jpg"
         self.key = directory / "key"
         self.key.write_bytes(PASSPHRASE)
-        self.cpu_s = 0
 
     def run(self, *words, stdin=b""):
         command = [self.binary, *words, "--offline", "--passphrase-file", self.key]
-        before = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
         result = subprocess.run(command, input=stdin, capture_output=True, check=False)
-        self.cpu_s = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before
         return result.stdout if result.returncode == 0 else None
 
     def embed(self, cover, secret):
@@ -269,57 +257,22 @@ def colour_conversions(offline, photos, size):
         survival(offline, covers, size, [[(to_srgb, "jpg", 1600, 75)]])
 
 
-def cost(offline, photos):
-    tiles = [Image.open(photo).convert("RGB").resize((1000, 1000)) for photo in photos]
-    file = camera_files.mosaic(tiles, 4000, 3000)
-    cover = offline.stego.with_name("camera.jpg")
-    cover.write_bytes(file)
-    secret = random.Random(0).randbytes(1024)
-
-    def failed_extraction_s(side):
-        Image.new("L", (side, side)).save(cover.with_name("blank.png"))
-        offline.extract(cover.with_name("blank.png"))
-        return offline.cpu_s
-
-    rounds = []
-    for _ in range(COST_ROUNDS):
-        # Only the larger image is searched for a robust secret.
-        key_s = failed_extraction_s(100) - failed_extraction_s(99)
-        reference_s = camera_files.libjpeg_s(file)
-        assert offline.embed(cover, secret) is not None
-        embed_s = offline.cpu_s - key_s
-        assert offline.extract(offline.stego) == secret
-        rounds.append((reference_s, key_s, embed_s / reference_s, (offline.cpu_s - key_s) / reference_s))
-    reference_s, key_s, embed, extract = map(statistics.median, zip(*rounds, strict=True))
-    print(f"12 MP, 1,024 bytes: libjpeg-turbo {reference_s:.3f} s, key {key_s:.3f} s")
-    print(f"  without the key: embed {embed:.1f} times libjpeg-turbo, extract {extract:.1f} times")
-
-    with single_node(offline.binary, camera_files.SMALL_NODE) as node:
-        fields = {"file": secret, "cover": file, "passphrase": PASSPHRASE, "robust": b"true"}
-        status, stego = post_form(node, "embed", fields, "image/jpeg")
-        _, extracted = post_form(node, "extract", {"file": stego, "passphrase": PASSPHRASE}, "application/octet-stream")
-        peak = pathlib.Path(f"/proc/{node.process.pid}/status").read_text().split("VmHWM:")[1].split()[0]
-        print(f"  --memory-mib=512: status {status}, extracted {extracted == secret}, peak {int(peak) >> 10} MiB")
-
-
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary", type=pathlib.Path)
     parser.add_argument("--photos", type=pathlib.Path, required=True)
     parser.add_argument("--sizes", default="256,1024", help="of the secrets, in bytes")
-    parser.add_argument("--parts", default="channels,limits,phones,cost")
+    parser.add_argument("--parts", default="channels,limits,phones")
     args = parser.parse_args()
     photos = sorted(path for path in args.photos.iterdir() if path.suffix.lower() in (".jpg", ".png"))
     parts = args.parts.split(",")
-    channels = [channel for part in parts for channel in CHANNELS.get(part, [])]
+    channels = [channel for part in parts for channel in CHANNELS[part]]
     with tempfile.TemporaryDirectory() as directory:
         offline = Offline(args.binary.resolve(), pathlib.Path(directory))
-        for size in args.sizes.split(",") if channels else []:
+        for size in args.sizes.split(","):
             survival(offline, photos, int(size), channels)
             if "phones" in parts:
                 colour_conversions(offline, photos, int(size))
-        if "cost" in parts:
-            cost(offline, photos)
 
 
 if __name__ == "__main__":

@@ -123,8 +123,7 @@ class Report:
     psnr: dict = dataclasses.field(default_factory=dict)
     cpu: dict = dataclasses.field(default_factory=dict)
     load: costs.LoadResult = None
-    # The results of `baselines.column`, and the names of their edits.
-    other_tools: list = dataclasses.field(default_factory=list)
+    # The names of the ordinary edits.
     edits: list = dataclasses.field(default_factory=list)
 
     def row(self, title, cell, section, wanted=lambda row: True):
@@ -224,7 +223,6 @@ class Report:
                 self.row("**all**", self.photos_and_graphics, "leaks")]
         print_table("Everyday leaks: traced photos + graphics", header, rows, "The camera is simulated.")
         print_table("Ordinary edits", header, self.each_row(traced, "edits"))
-        self.print_other_tools()
         print_table("Unmarked images", header, [self.row("responses by `match`", matches, "unmarked")])
         rows = [
             self.row("the many recipients of one image", innocent_scores, "cpu", costs.CROWD.__eq__),
@@ -242,14 +240,6 @@ class Report:
         errors = collections.Counter((it.column, it.error[:120]) for it in self.outcomes if it.error)
         rows = [[f"{TITLES[column]}: {error}", f"{count:,}"] for (column, error), count in errors.most_common(20)]
         print_table("Failed requests", ["count"], rows, "A failed request counts as not traced.")
-
-    def print_other_tools(self):
-        rows = [["PSNR in dB: mean (lowest)", *(mean_and_lowest(levels) for _, levels, _ in self.other_tools)]]
-        for i, edit in enumerate(self.edits):
-            shares = [share(sum(hits[i] for hits in found), len(found)) for _, _, found in self.other_tools]
-            rows.append([edit, *shares])
-        note = "¹ Given the original size, which a real detector does not know."
-        print_table("Other tools", [title for title, _, _ in self.other_tools], rows, note)
 
     def print_load(self):
         if self.load:

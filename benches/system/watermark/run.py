@@ -37,7 +37,6 @@ from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 
 import cv2
-from PIL import Image, ImageDraw, ImageFont
 
 import attacks
 import browser
@@ -48,7 +47,7 @@ import graphics
 import images
 import leaks
 import trials
-from client import RECIPIENTS, Client, MarkError, named, running
+from client import RECIPIENTS, Client, MarkError, running
 from report import Report
 from trials import Build, Case, generator, is_baseline, is_informed, log
 
@@ -179,12 +178,6 @@ class Benchmark:
     def edits(self):
         self.collect([(try_edits, self.options, build, photo)
                       for build in self.shared_builds() for photo in self.photos])
-        if self.options.baselines:
-            import baselines
-
-            some = [images.load(photo) for photo in self.photos[: self.options.baselines]]
-            self.report.other_tools = [baselines.column(tool, some, chosen_edits(self.options))
-                                       for tool in baselines.TOOLS]
 
     def leaks(self):
         options, builds = self.options, self.shared_builds()
@@ -231,31 +224,6 @@ class Benchmark:
             self.report.outcomes += self.report.load.outcomes
 
 
-def draw_sheet(options, photo):
-    """Draws a marked photo after some edits, and writes below each whether the watermark was found."""
-    everything = edits.EVERYDAY | edits.HARDER | edits.UNSEEN
-    shown = [
-        "untouched", "JPEG 10", "crop to 25 %", "crop to 10 %", "screenshot", "rotate by 10°",
-        "resize to 25 %", "contrast 150 %", "perspective 1.5 %", "bar with text, JPEG 70", "blur 3 px",
-        "screenshot, crop to 50 %, JPEG 60",
-    ]  # fmt: skip
-    width, height, line = 300, 185, 30
-    sheet = Image.new("RGB", (4 * width, 3 * (height + line)), "white")
-    draw, font = ImageDraw.Draw(sheet), ImageFont.load_default(15)
-    with running(options.stegcluster, options.directory / "sheet") as cluster:
-        client = Client.of(cluster.nodes[0])
-        copy = client.mark(photo.read_bytes(), "press")
-        for i, name in enumerate(shown):
-            x, y = i % 4 * width, i // 4 * (height + line)
-            file = edits.edited_file(everything[name], copy.image())
-            tile = images.to_pil(images.fitted(images.decode(file), width - 10, height - 6))
-            sheet.paste(tile, (x + (width - tile.width) // 2, y + (height - tile.height) // 2))
-            was_found = [record["id"] for record in named(client.trace(file)[1])] == [copy.record]
-            text, colour = (f"{name}: found", "black") if was_found else (f"{name}: lost", "red")
-            draw.text((x + width / 2, y + height), text, colour, font, anchor="ma")
-    sheet.save(options.sheet, quality=80, optimize=True)
-
-
 def as_jpeg(path, directory, side):
     """Copies a photo into the directory. A JPEG stays as it is, unless its long side is longer than `side`."""
     directory.mkdir(exist_ok=True)
@@ -295,8 +263,6 @@ def parse_options():
     add("--recipients", type=int, default=1000, metavar="N", help="cpu: recipients of one image" + default)
     add("--seconds", type=float, default=30, help="load: duration" + default)
     add("--save", type=pathlib.Path, metavar="DIR", help="a new directory for failed leaks, originals and ledgers")
-    add("--baselines", type=int, default=0, metavar="N", help="edits: also test two other tools on N photos")
-    add("--sheet", type=pathlib.Path, metavar="FILE", help="only draw a photo after some edits, with the results")
     options = parser.parse_args()
     options.columns = options.columns or [it for it in COLUMNS if options.baseline or not is_baseline(it)]
     if any(map(is_baseline, options.columns)) and not options.baseline:
@@ -350,8 +316,6 @@ def main():
     with tempfile.TemporaryDirectory(prefix="stegcluster-marks-") as temporary:
         options.directory = (options.save or pathlib.Path(temporary)).resolve()
         options.directory.mkdir(parents=True, exist_ok=True)
-        if options.sheet:
-            return draw_sheet(options, as_jpeg(paths[len(paths) // 2], options.directory, options.side))
         check_tools(options)
         try:
             failures = measure(options, paths)

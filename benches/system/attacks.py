@@ -38,7 +38,6 @@ import secrets
 import statistics
 import subprocess
 import sys
-import tempfile
 import threading
 import time
 import zlib
@@ -49,9 +48,9 @@ from noise.connection import NoiseConnection
 
 import hostile_files
 from network import enter_private_network
-from nodes import Cluster, Node, fetch, free_ports
+from nodes import ROOT, Node, fetch, free_ports, unstarted
 
-ASSETS = Path(__file__).resolve().parents[2] / "assets"
+ASSETS = ROOT / "assets"
 HONEST_ADDRESS = "127.0.0.1"
 ATTACKER_ADDRESS = "127.0.0.66"
 ATTACKER_NICENESS = 5
@@ -488,16 +487,12 @@ def main():
     parser.add_argument("--attacks", nargs="*", choices=ATTACKS, default=ATTACKS, help="(all)")
     args = parser.parse_args()
     enter_private_network()
-    with tempfile.TemporaryDirectory(prefix="stegcluster-attacks-") as root:
+    # The fourth node is removed before the attacks begin.
+    with unstarted(4) as cluster:
         # A node registers itself below the home directory.
-        os.environ["HOME"] = os.environ["XDG_STATE_HOME"] = root
-        # The fourth node is removed before the attacks begin.
-        cluster = Cluster(root, 4)
-        try:
-            start_nodes(args, cluster, Path(root))
-            missed = measure(args, cluster, Path(root))
-        finally:
-            cluster.stop()
+        os.environ["HOME"] = os.environ["XDG_STATE_HOME"] = str(cluster.directory)
+        start_nodes(args, cluster, cluster.directory)
+        missed = measure(args, cluster, cluster.directory)
     print("\n".join(f"FAIL {goal}" for goal in missed) or "PASS")
     sys.exit(1 if missed else 0)
 

@@ -11,10 +11,9 @@ import argparse
 import collections
 import os
 import re
-import tempfile
 import time
 
-from nodes import Cluster
+from nodes import running
 
 SETTLED_S = 5
 
@@ -42,34 +41,28 @@ def memory_mb(pid, field):
 
 
 def idle(binary, size, seconds):
-    with tempfile.TemporaryDirectory(prefix="stegcluster-idle-") as directory:
-        cluster = Cluster(directory, size)
-        try:
-            for node in cluster.nodes:
-                cluster.start(node, binary)
-            leader = cluster.wait_healthy()
-            time.sleep(SETTLED_S)
-            before = {node.name: threads(node.process.pid) for node in cluster.nodes}
-            started = time.monotonic()
-            time.sleep(seconds)
-            total = 0
-            for node in cluster.nodes:
-                pid, elapsed = node.process.pid, time.monotonic() - started
-                by_name = collections.defaultdict(lambda: [0, 0])
-                for thread, (name, ran_ns, switches) in threads(pid).items():
-                    _, ran_before, switches_before = before[node.name].get(thread, (name, 0, 0))
-                    by_name[name][0] += ran_ns - ran_before
-                    by_name[name][1] += switches - switches_before
-                percent = sum(ran for ran, _ in by_name.values()) / elapsed / 1e7
-                total += percent
-                print(f"{node.name}{' leads' if node is leader else ''}: {percent:.2f} % of a core, "
-                      f"{memory_mb(pid, 'Rss'):.1f} MB resident, {memory_mb(pid, 'Anonymous'):.1f} "
-                      "of them anonymous")
-                for name, (ran, switches) in sorted(by_name.items(), key=lambda x: -x[1][0])[:5]:
-                    print(f"    {name:16} {ran / elapsed / 1e7:6.3f} %, {switches / elapsed:6.1f} switches/s")
-            print(f"together {total:.2f} % of a core")
-        finally:
-            cluster.stop()
+    with running(binary, size) as cluster:
+        leader = cluster.wait_healthy()
+        time.sleep(SETTLED_S)
+        before = {node.name: threads(node.process.pid) for node in cluster.nodes}
+        started = time.monotonic()
+        time.sleep(seconds)
+        total = 0
+        for node in cluster.nodes:
+            pid, elapsed = node.process.pid, time.monotonic() - started
+            by_name = collections.defaultdict(lambda: [0, 0])
+            for thread, (name, ran_ns, switches) in threads(pid).items():
+                _, ran_before, switches_before = before[node.name].get(thread, (name, 0, 0))
+                by_name[name][0] += ran_ns - ran_before
+                by_name[name][1] += switches - switches_before
+            percent = sum(ran for ran, _ in by_name.values()) / elapsed / 1e7
+            total += percent
+            print(f"{node.name}{' leads' if node is leader else ''}: {percent:.2f} % of a core, "
+                  f"{memory_mb(pid, 'Rss'):.1f} MB resident, {memory_mb(pid, 'Anonymous'):.1f} "
+                  "of them anonymous")
+            for name, (ran, switches) in sorted(by_name.items(), key=lambda x: -x[1][0])[:5]:
+                print(f"    {name:16} {ran / elapsed / 1e7:6.3f} %, {switches / elapsed:6.1f} switches/s")
+        print(f"together {total:.2f} % of a core")
 
 
 def main():

@@ -14,11 +14,10 @@ import argparse
 import os
 import re
 import sys
-import tempfile
 import time
 import urllib.request
 
-from nodes import Cluster, fetch, fill
+from nodes import fetch, fill, running
 
 
 def evict_page_cache(directory):
@@ -76,28 +75,22 @@ def main():
     parser.add_argument("--target-ms", type=float, default=1000)
     args = parser.parse_args()
     slowest, count = 0.0, 0
-    with tempfile.TemporaryDirectory(prefix="stegcluster-ledger-") as directory:
-        cluster = Cluster(directory, 1)
+    with running(args.stegcluster) as cluster:
         node = cluster.nodes[0]
-        try:
-            cluster.start(node, args.stegcluster)
-            time_until_ok(node, "/readyz", time.monotonic())
-            for records in map(int, args.sizes.split(",")):
-                rate = fill(node, records - count)
-                count = records
-                opened = {stop_signal: start(cluster, node, args.stegcluster, stop_signal)
-                          for stop_signal in ("SIGKILL", "SIGTERM")}
-                slowest = max(slowest, *(ms for pair in opened.values() for ms in pair))
-                memory, disk = memory_mb(node), size(node.data_dir)
-                elapsed, sent = export(node)
-                print(f"{records:>9,} records at {rate:,.0f}/s; on disk {disk / 1e6:,.0f} MB, "
-                      f"{disk / records:.0f} bytes per record; memory when opened {memory:.0f} MB; "
-                      f"exported in {elapsed:.1f} s ({sent / records:.0f} bytes per record)", flush=True)
-                for stop_signal, (ready, read) in opened.items():
-                    print(f"          after {stop_signal}: ready after {ready:.0f} ms, first record after "
-                          f"{read:.0f} ms", flush=True)
-        finally:
-            cluster.stop()
+        for records in map(int, args.sizes.split(",")):
+            rate = fill(node, records - count)
+            count = records
+            opened = {stop_signal: start(cluster, node, args.stegcluster, stop_signal)
+                      for stop_signal in ("SIGKILL", "SIGTERM")}
+            slowest = max(slowest, *(ms for pair in opened.values() for ms in pair))
+            memory, disk = memory_mb(node), size(node.data_dir)
+            elapsed, sent = export(node)
+            print(f"{records:>9,} records at {rate:,.0f}/s; on disk {disk / 1e6:,.0f} MB, "
+                  f"{disk / records:.0f} bytes per record; memory when opened {memory:.0f} MB; "
+                  f"exported in {elapsed:.1f} s ({sent / records:.0f} bytes per record)", flush=True)
+            for stop_signal, (ready, read) in opened.items():
+                print(f"          after {stop_signal}: ready after {ready:.0f} ms, first record after "
+                      f"{read:.0f} ms", flush=True)
     print(f"slowest {slowest:.0f} ms, target {args.target_ms:.0f} ms")
     sys.exit(0 if slowest <= args.target_ms else 1)
 

@@ -1,9 +1,10 @@
-"""Starts nodes as real processes, for the other scripts in this directory and for tests/e2e/outside."""
+"""Starts nodes as real processes, for all benchmarks and for tests/e2e/outside. Begin with `running`."""
 
 import contextlib
 import http.client
 import json
 import os
+import pathlib
 import signal
 import socket
 import subprocess
@@ -14,6 +15,7 @@ import urllib.error
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
+ROOT = pathlib.Path(__file__).resolve().parents[2]
 # Below the ephemeral ports, which the kernel assigns to outgoing connections.
 PORTS = range(20000, 32000)
 HEALTHY_TIMEOUT_S = 60.0
@@ -139,6 +141,7 @@ class Node:
 
 class Cluster:
     def __init__(self, directory, size):
+        self.directory = pathlib.Path(directory)
         ports = free_ports(2 * size)
         self.nodes = [
             Node(f"n{i + 1}", directory, ports[2 * i], ports[2 * i + 1]) for i in range(size)
@@ -203,15 +206,35 @@ class Cluster:
 
 
 @contextlib.contextmanager
+def unstarted(size, directory=None):
+    """Yields a cluster whose nodes the caller starts, and kills them afterwards.
+
+    Their files are temporary, unless `directory` names a new directory for them."""
+    with contextlib.ExitStack() as stack:
+        if directory:
+            directory.mkdir(parents=True)
+        else:
+            directory = stack.enter_context(tempfile.TemporaryDirectory(prefix="stegcluster-"))
+        cluster = Cluster(directory, size)
+        stack.callback(cluster.stop)
+        yield cluster
+
+
+@contextlib.contextmanager
+def running(binary, size=1, flags=(), directory=None):
+    """Like `unstarted`, but yields a healthy cluster with an empty ledger. Each `serve` gets `flags`."""
+    with unstarted(size, directory) as cluster:
+        for node in cluster.nodes:
+            cluster.start(node, binary, flags)
+        cluster.wait_healthy()
+        yield cluster
+
+
+@contextlib.contextmanager
 def single_node(binary, flags=()):
-    """Runs a cluster of one node in a temporary directory."""
-    with tempfile.TemporaryDirectory() as directory:
-        cluster = Cluster(directory, 1)
-        try:
-            cluster.start(cluster.nodes[0], binary, flags)
-            yield cluster.wait_healthy()
-        finally:
-            cluster.stop()
+    """Yields the node of a cluster of one."""
+    with running(binary, flags=flags) as cluster:
+        yield cluster.nodes[0]
 
 
 def post_form(node, route, fields, accept="*/*", headers=None):
@@ -224,17 +247,13 @@ def post_form(node, route, fields, accept="*/*", headers=None):
     return fetch(f"{node.url}/api/v1/{route}", body + b"--%s--\r\n" % boundary, headers, timeout=300)
 
 
-def fill(node, records, mode="commit", clients=64):
-    """Adds real records by `commit` or `embed`; `bench` deletes its own. Returns records per second."""
-    head = b'--boundary\r\nContent-Disposition: form-data; name="file"; filename="secret"\r\n\r\n'
-    headers = {"Content-Type": "multipart/form-data; boundary=boundary", "Accept": "image/*"}
-    path = {"commit": "/api/commit", "embed": "/api/v1/embed"}[mode]
+def fill(node, records, clients=64):
+    """Commits real records; `bench` deletes its own. Returns records per second."""
 
     def write(client):
         connection = http.client.HTTPConnection(node.url.removeprefix("http://"), timeout=60)
         for _ in range(client, records, clients):
-            body = head + os.urandom(1024) + b"\r\n--boundary--\r\n" if mode == "embed" else None
-            connection.request("POST", path, body, headers if body else {})
+            connection.request("POST", "/api/commit")
             response = connection.getresponse()
             text = response.read()
             if response.status != 200:

@@ -24,16 +24,12 @@ import json
 import re
 import subprocess
 import sys
-import tempfile
 import threading
 import time
-import urllib.error
-import urllib.request
 from pathlib import Path
 
-from nodes import Cluster
+from nodes import ROOT, fetch, post_form, running
 
-ROOT = Path(__file__).resolve().parents[2]
 # Embeds with the slowest method, extracts, and commits without an image, which are small and must
 # still be served.
 LOAD = ["--mode", "embed=60,extract=20,commit=20", "--cover", str(ROOT / "assets"),
@@ -48,13 +44,8 @@ WORK = {"embed": 7, "extract": 1}
 FIRST_RESPONSE_S = 4.0
 
 
-def get(url, timeout=5):
-    with urllib.request.urlopen(url, timeout=timeout) as response:
-        return response.read().decode()
-
-
 def latest_term(cluster):
-    return max(json.loads(get(f"{node.url}/api/v1/status"))["term"] for node in cluster.nodes)
+    return max(json.loads(fetch(f"{node.url}/api/v1/status")[1])["term"] for node in cluster.nodes)
 
 
 def memory_mib(cluster):
@@ -69,35 +60,25 @@ def counters(cluster, name):
     """Returns the sums of a metric over all nodes, by labels."""
     sums = {}
     for node in cluster.nodes:
-        text = get(f"{node.url}/metrics", timeout=20)
+        text = fetch(f"{node.url}/metrics", timeout=20)[1].decode()
         for labels, value in re.findall(rf"^stegcluster_{name}{{([^}}]*)}} (\S+)$", text, re.M):
             sums[labels] = sums.get(labels, 0) + float(value)
     return sums
 
 
-def bench(binary, servers, directory, name, *more):
-    report = directory / f"{name}.json"
+def bench(binary, servers, *more):
     command = [binary, "bench", "--servers", servers, *LOAD, "--json", *more]
     result = subprocess.run(command, capture_output=True, text=True)
     if not result.stdout:
         sys.exit(f"{' '.join(command)}:\n{result.stderr}")
-    report.write_text(result.stdout)
     return json.loads(result.stdout)
 
 
-def first_embed(port):
+def first_embed(node):
     """Sends one embed. Returns the seconds until the response, and its status."""
-    body = (b"--B\r\nContent-Disposition: form-data; name=\"file\"\r\n\r\nfirst\r\n--B--\r\n")
-    request = urllib.request.Request(
-        f"http://127.0.0.1:{port}/api/v1/embed", body,
-        {"Content-Type": "multipart/form-data; boundary=B", "Accept": "image/png"})
     started = time.monotonic()
-    try:
-        with urllib.request.urlopen(request, timeout=30) as response:
-            response.read()
-            return time.monotonic() - started, response.status
-    except urllib.error.HTTPError as error:
-        return time.monotonic() - started, error.code
+    status, _ = post_form(node, "embed", {"file": b"first"}, "image/png")
+    return time.monotonic() - started, status
 
 
 def main():
@@ -110,24 +91,17 @@ def main():
     args = parser.parse_args()
     args.out.mkdir(parents=True, exist_ok=True)
     binary = str(Path(args.binary).resolve())
-    with tempfile.TemporaryDirectory(prefix="stegcluster-overload-") as directory:
-        directory = Path(directory)
-        cluster = Cluster(directory, 3)
-        try:
-            for node in cluster.nodes:
-                cluster.start(node, binary, [f"--memory-mib={args.memory_mib}"])
-            result = measure(cluster, binary, directory, args)
-        finally:
-            with contextlib.suppress(subprocess.TimeoutExpired):
-                cluster.terminate(timeout=20)
+    with running(binary, 3, [f"--memory-mib={args.memory_mib}"]) as cluster:
+        result = measure(cluster, binary, args)
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            cluster.terminate(timeout=20)
         result["panics"] = sum(Path(node.log).read_text().count("panicked") for node in cluster.nodes)
     report(result, args)
 
 
-def measure(cluster, binary, directory, args):
-    cluster.wait_healthy()
-    baseline = bench(binary, cluster.servers(), directory, "baseline", "--clients", "8",
-                 "--warm-up", "5s", "--duration", f"{BASELINE_S}s")
+def measure(cluster, binary, args):
+    baseline = bench(binary, cluster.servers(), "--clients", "8",
+                     "--warm-up", "5s", "--duration", f"{BASELINE_S}s")
     rate = baseline["throughput_rps"] * args.factor
     before = {name: counters(cluster, name) for name in ("requests_rejected_total", "http_requests_total")}
     term = latest_term(cluster)
@@ -144,9 +118,9 @@ def measure(cluster, binary, directory, args):
 
     watcher = threading.Thread(target=watch)
     watcher.start()
-    overload = bench(binary, cluster.servers(), directory, "overload", "--rate", f"{rate:.1f}", "--no-retry",
-                  "--clients", "1024", "--duration", f"{int(args.minutes * 60)}s")
-    first_s, first_status = first_embed(cluster.nodes[0].http_port)
+    overload = bench(binary, cluster.servers(), "--rate", f"{rate:.1f}", "--no-retry",
+                     "--clients", "1024", "--duration", f"{int(args.minutes * 60)}s")
+    first_s, first_status = first_embed(cluster.nodes[0])
     done.set()
     watcher.join()
 

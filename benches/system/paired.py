@@ -21,11 +21,11 @@ import subprocess
 import tempfile
 import timeit
 
-from nodes import Cluster, cpu_s, post_form
+from nodes import ROOT, cpu_s, post_form, running
 from throughput import COMMIT, COVER, embed_request, read_response, run_clients, wrk
 
-ASSETS = pathlib.Path(__file__).resolve().parents[2] / "assets"
-OUTSIDE_CLIENT = ASSETS.parent / "tests/e2e/outside/load.py"
+ASSETS = ROOT / "assets"
+OUTSIDE_CLIENT = ROOT / "tests/e2e/outside/load.py"
 # The arguments of `bench`. Relative paths are in the directory of the run.
 WORKLOADS = {
     "commit": ["--mode", "commit", "--reqs", "1500"],
@@ -93,11 +93,7 @@ def measure(binary, workload, directory):
         options = ["--local", "3", "--iterations", "15", "--load", "0", "--faults", FAILOVERS[workload]]
         drill = report(binary, ["failover-drill", *options], directory)
         return {"ms of pause in writes": statistics.median(i["pause_ms"] for i in drill["iterations"])}
-    cluster = Cluster(directory, 3)
-    try:
-        for node in cluster.nodes:
-            cluster.start(node, binary)
-        cluster.wait_healthy()
+    with running(binary, 3) as cluster:
         if workload == "upload":
             return upload(cluster)
         if workload == "cover-sent":
@@ -115,8 +111,6 @@ def measure(binary, workload, directory):
             return {"requests/s": load["rate"], "CPU ms/request": (cpu_ms(cluster) - before_ms) / load["requests"]}
         bench = report(binary, ["bench", "--servers", cluster.servers(), *WORKLOADS[workload]], directory)
         return {"requests/s": bench["throughput_rps"], "CPU ms/request": (cpu_ms(cluster) - before_ms) / bench["ok"]}
-    finally:
-        cluster.stop()
 
 
 def main():

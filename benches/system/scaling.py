@@ -12,13 +12,13 @@ prefer the others. With `--mark DIR`, the load is one `mark` of the photos in th
 """
 
 import argparse
+import contextlib
 import json
 import os
 import subprocess
-import tempfile
 import time
 
-from nodes import Cluster, cpu_s
+from nodes import cpu_s, running
 
 # With this short period, a node that has used its share pauses for at most ten milliseconds.
 PERIOD_US = 10_000
@@ -51,7 +51,7 @@ class Group:
                 time.sleep(0.02)
 
 
-def bench(args, cluster, directory):
+def bench(args, cluster):
     """Returns the requests per second of `bench`, and a description of its latencies."""
     load = [args.stegcluster, "bench", f"--servers={cluster.servers()}",
             f"--mode={args.mode}", f"--clients={args.clients * len(cluster.nodes)}",
@@ -65,11 +65,11 @@ def bench(args, cluster, directory):
     return report["throughput_rps"], description
 
 
-def mark(args, cluster, directory):
+def mark(args, cluster):
     """Returns the copies per second of one `mark`, and a description of its work."""
     started = time.monotonic()
     output = run([args.stegcluster, "mark", args.mark, f"--servers={cluster.servers()}", "--json",
-                  "--for=anna", "--for=ben", f"--out={directory}/copies"])
+                  "--for=anna", "--for=ben", f"--out={cluster.directory}/copies"])
     seconds = time.monotonic() - started
     copies = len(output.splitlines())
     return copies / seconds, f"{copies} copies in {seconds:.1f} s"
@@ -85,24 +85,17 @@ def run(command):
 
 def measure(args, size):
     """Returns the rate of the load, and a description with the CPU time of each node."""
-    with tempfile.TemporaryDirectory(prefix="stegcluster-scaling-") as directory:
-        cluster, groups = Cluster(directory, size), []
-        try:
-            for node in cluster.nodes:
-                cluster.start(node, args.stegcluster)
-            cluster.wait_healthy()
-            for number, node in enumerate(cluster.nodes):
-                last = args.unequal and number == size - 1
-                groups.append(Group(node.name, args.share / 4 if last else args.share))
-                groups[-1].put("cgroup.procs", node.process.pid)
-            before = [cpu_s(node.process.pid) for node in cluster.nodes]
-            rate, description = (mark if args.mark else bench)(args, cluster, directory)
-            used = [cpu_s(n.process.pid) - b for n, b in zip(cluster.nodes, before, strict=True)]
-            return rate, f"{description}; CPU time {' '.join(f'{s:.1f}' for s in used)} s"
-        finally:
-            cluster.stop()
-            for group in groups:
-                group.remove()
+    # A group can be removed only after its node has ended.
+    with contextlib.ExitStack() as groups, running(args.stegcluster, size) as cluster:
+        for number, node in enumerate(cluster.nodes):
+            last = args.unequal and number == size - 1
+            group = Group(node.name, args.share / 4 if last else args.share)
+            groups.callback(group.remove)
+            group.put("cgroup.procs", node.process.pid)
+        before = [cpu_s(node.process.pid) for node in cluster.nodes]
+        rate, description = (mark if args.mark else bench)(args, cluster)
+        used = [cpu_s(n.process.pid) - b for n, b in zip(cluster.nodes, before, strict=True)]
+        return rate, f"{description}; CPU time {' '.join(f'{s:.1f}' for s in used)} s"
 
 
 def main():

@@ -38,16 +38,15 @@ import signal
 import statistics
 import subprocess
 import sys
-import tempfile
 import threading
 import time
 
-from nodes import Cluster, Writers, audit, fetch
+from nodes import ROOT, Writers, audit, fetch, running
 
 WARM_UP_SHARE = 0.25
 SAMPLE_EVERY_S = 5.0
 FAULT_INTERVAL_S = (2.0, 8.0)
-PHOTO = pathlib.Path(__file__).resolve().parents[2] / "assets/dandelions.jpg"
+PHOTO = ROOT / "assets/dandelions.jpg"
 TRACE_PAUSE_S = 2.0
 RUNTIMES = ("raft", "client")
 RUNTIME_THREADS_MAX = 64
@@ -246,18 +245,14 @@ def main():
     parser.add_argument("--json", help="where to write all samples")
     args = parser.parse_args()
     print(f"seed {args.seed}", flush=True)
-    with tempfile.TemporaryDirectory(prefix="stegcluster-soak-") as directory:
-        cluster = Cluster(directory, 3)
+    with running(args.stegcluster, 3, ["--solo-after=never"]) as cluster:
         writers = tracer = load = None
         try:
-            for node in cluster.nodes:
-                cluster.start(node, args.stegcluster, ["--solo-after=never"])
-            cluster.wait_healthy()
             soak = Soak(cluster, args.stegcluster, args.seed)
             writers = Writers(cluster, 2, pause_s=0.02)
-            tracer = Tracer(cluster, args.stegcluster, directory)
+            tracer = Tracer(cluster, args.stegcluster, cluster.directory)
             seconds = args.minutes * 60
-            report = os.path.join(directory, "bench.json")
+            report = cluster.directory / "bench.json"
             with open(report, "w", encoding="utf-8") as file:
                 load = subprocess.Popen(
                     [args.stegcluster, "bench", f"--servers={cluster.servers()}", "--mode=embed",
@@ -296,7 +291,6 @@ def main():
                 client.stop()
             if load and load.poll() is None:
                 load.kill()
-            cluster.stop()
     sys.exit(1 if violations else 0)
 
 

@@ -28,13 +28,12 @@ import shutil
 import socket
 import subprocess
 import sys
-import tempfile
 import time
 
-from nodes import Cluster, etcd_command, fetch, free_ports
+from nodes import ROOT, etcd_command, fetch, running, unstarted
 
 SECRET_BYTES = 50_000
-COVER = os.path.join(os.path.dirname(__file__), "..", "..", "assets", "dandelions.jpg")
+COVER = ROOT / "assets/dandelions.jpg"
 BOUNDARY = "stegcluster-bench"
 
 # Sends different requests to several addresses. Each thread uses one address.
@@ -97,38 +96,25 @@ def bench(binary, servers, clients, seconds, extra):
             "failed": result["failed"]}
 
 
-class Etcd:
-    """Three etcd nodes with default settings."""
+def start_etcd(cluster):
+    """Runs etcd with its default settings as each node."""
+    peers = {node.name: f"127.0.0.1:{node.raft_port}" for node in cluster.nodes}
+    for node in cluster.nodes:
+        node.spawn(etcd_command("etcd", node.name, node.data_dir, f"127.0.0.1:{node.http_port}", peers))
 
-    def __init__(self, directory):
-        ports = free_ports(12)[6:]
-        self.ports, peers = ports[:3], ports[3:]
-        addresses = {f"e{i}": f"127.0.0.1:{peer}" for i, peer in enumerate(peers)}
-        self.processes = []
-        for name, port in zip(addresses, self.ports, strict=True):
-            with open(os.path.join(directory, f"{name}.log"), "wb") as log:
-                self.processes.append(subprocess.Popen(
-                    etcd_command("etcd", name, f"{directory}/{name}", f"127.0.0.1:{port}", addresses),
-                    stdout=log, stderr=log, env={**os.environ, "ETCDCTL_API": "3"},
-                ))
 
-    def leader(self):
-        for _ in range(200):
-            for port in self.ports:
-                try:
-                    code, body = fetch(f"http://127.0.0.1:{port}/v3/maintenance/status", b"{}")
-                except OSError:
-                    continue
-                status = json.loads(body) if code == 200 else {}
-                if status.get("leader") and status["leader"] == status["header"]["member_id"]:
-                    return port
-            time.sleep(0.1)
-        raise SystemExit("etcd has no leader")
-
-    def stop(self):
-        for process in self.processes:
-            process.kill()
-            process.wait()
+def etcd_leader(cluster):
+    for _ in range(200):
+        for node in cluster.nodes:
+            try:
+                code, body = fetch(f"{node.url}/v3/maintenance/status", b"{}")
+            except OSError:
+                continue
+            status = json.loads(body) if code == 200 else {}
+            if status.get("leader") and status["leader"] == status["header"]["member_id"]:
+                return node
+        time.sleep(0.1)
+    raise SystemExit("etcd has no leader")
 
 
 def form(cover):
@@ -237,26 +223,25 @@ def show(what, clients, result, baseline=None):
     return {"what": what, "clients": clients, **result, "ratio": float(ratio) if baseline else None}
 
 
-def commits(args, directory, cluster, leader, rows):
+def commits(args, cluster, leader, rows):
     ports = [node.http_port for node in cluster.nodes]
-    etcd = Etcd(directory) if shutil.which("etcd") else None
-    try:
+    has_etcd = shutil.which("etcd")
+    with unstarted(3) as etcd:
+        if has_etcd:
+            start_etcd(etcd)
         for clients in args.clients or (1, 20, 100):
             baseline = None
-            if etcd:
-                at = [etcd.leader()] if clients == 1 else etcd.ports
+            if has_etcd:
+                at = [etcd_leader(etcd).http_port] if clients == 1 else [node.http_port for node in etcd.nodes]
                 put = ETCD_PUT % (int(time.time()) % 10**6)
-                baseline = wrk(directory, at, clients, args.seconds, put)
+                baseline = wrk(cluster.directory, at, clients, args.seconds, put)
                 rows.append(show("commit: etcd", clients, baseline))
             at = [leader.http_port] if clients == 1 else ports
-            result = wrk(directory, at, clients, args.seconds, COMMIT)
+            result = wrk(cluster.directory, at, clients, args.seconds, COMMIT)
             rows.append(show("commit: stegcluster", clients, result, baseline))
             servers = f"127.0.0.1:{leader.http_port}" if clients == 1 else cluster.servers()
             result = bench(args.stegcluster, servers, clients, args.seconds, ["--mode=commit"])
             rows.append(show("commit: stegcluster bench", clients, result, baseline))
-    finally:
-        if etcd:
-            etcd.stop()
 
 
 def embed_request(node, cover):
@@ -271,7 +256,7 @@ def embed_request(node, cover):
     return request.encode() + body, len(png)
 
 
-def embeds(args, directory, cluster, leader, rows):
+def embeds(args, cluster, leader, rows):
     for label, cover in (("cover sent", COVER), ("own cover", None)):
         request, size = embed_request(leader, cover)
         for clients in args.clients or (1, 20):
@@ -333,18 +318,12 @@ def main():
     if not shutil.which("wrk"):
         raise SystemExit("needs wrk (Debian: apt install wrk)")
     rows = []
-    with tempfile.TemporaryDirectory(prefix="stegcluster-bench-") as directory:
-        cluster = Cluster(directory, 3)
-        try:
-            for node in cluster.nodes:
-                cluster.start(node, args.stegcluster, [f"--cover={COVER}"])
-            leader = cluster.wait_healthy()
-            if args.only != "embed":
-                commits(args, directory, cluster, leader, rows)
-            if args.only != "commit":
-                embeds(args, directory, cluster, leader, rows)
-        finally:
-            cluster.stop()
+    with running(args.stegcluster, 3, [f"--cover={COVER}"]) as cluster:
+        leader = cluster.wait_healthy()
+        if args.only != "embed":
+            commits(args, cluster, leader, rows)
+        if args.only != "commit":
+            embeds(args, cluster, leader, rows)
     if args.json:
         with open(args.json, "w", encoding="utf-8") as file:
             json.dump(rows, file, indent=1)

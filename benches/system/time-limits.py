@@ -23,9 +23,9 @@ import urllib.request
 import zlib
 from concurrent.futures import ThreadPoolExecutor
 
-from nodes import Cluster, fetch, post_form, single_node
+from nodes import ROOT, fetch, post_form, running, single_node
 
-PHOTO = os.path.abspath(f"{__file__}/../../../assets/astronaut.png")
+PHOTO = ROOT / "assets/astronaut.png"
 # From src/api/limits.rs.
 NON_MEMBER_CONNECTIONS_MAX = 256
 HANG_S = 60
@@ -47,15 +47,9 @@ def duration_ms(action, *args):
 @contextlib.contextmanager
 def three_nodes(binary, *flags):
     """Yields the leader, and then its two followers."""
-    with tempfile.TemporaryDirectory() as directory:
-        cluster = Cluster(directory, 3)
-        try:
-            for node in cluster.nodes:
-                cluster.start(node, binary, flags)
-            leader = cluster.wait_healthy()
-            yield [leader, *(node for node in cluster.nodes if node is not leader)]
-        finally:
-            cluster.stop()
+    with running(binary, 3, flags) as cluster:
+        leader = cluster.wait_healthy()
+        yield [leader, *(node for node in cluster.nodes if node is not leader)]
 
 
 def run(binary, line, node, code=0):

@@ -20,12 +20,11 @@ import pathlib
 import re
 import subprocess
 import sys
-import tempfile
 import time
 
-from nodes import HEALTHY_TIMEOUT_S, Cluster, Writers, audit, fetch, post_form
+from nodes import HEALTHY_TIMEOUT_S, ROOT, Writers, audit, fetch, post_form, unstarted
 
-PHOTO = pathlib.Path(__file__).resolve().parents[2] / "tests/releases/0.1.0/original.jpg"
+PHOTO = ROOT / "tests/releases/0.1.0/original.jpg"
 SECRET = b"meet at noon\n"
 SNAPSHOT_EVERY_ENTRIES = 200
 SETTINGS = [f"--set=snapshots.every_entries={SNAPSHOT_EVERY_ENTRIES}", "--set=snapshots.keep_entries=50"]
@@ -71,9 +70,9 @@ def count_in_log(node, text):
 
 
 class Upgrade:
-    def __init__(self, directory, old, new):
-        self.directory = pathlib.Path(directory)
-        self.cluster = Cluster(directory, 3)
+    def __init__(self, cluster, old, new):
+        self.directory = cluster.directory
+        self.cluster = cluster
         self.binaries = {"old": old, "new": new}
         # The key in `binaries` of what each node runs.
         self.versions = {}
@@ -220,17 +219,16 @@ def main():
     old, new = str(args.old.resolve()), str(args.new.resolve())
     for name, binary in (("old", old), ("new", new)):
         print(f"{name}: {subprocess.check_output([binary, '--version'], text=True).strip()}")
-    with tempfile.TemporaryDirectory(prefix="stegcluster-upgrade-") as directory:
-        upgrade = Upgrade(directory, old, new)
+    with unstarted(3) as cluster:
+        upgrade = Upgrade(cluster, old, new)
         try:
             problems = upgrade.run(args.writers)
         except SystemExit:
-            for node in upgrade.cluster.nodes:
+            for node in cluster.nodes:
                 subprocess.run(["tail", "--verbose", "--lines=20", node.log])
             raise
         finally:
             upgrade.stop_load()
-            upgrade.cluster.stop()
     if problems:
         sys.exit(f"FAILED: {problems}")
     writers = upgrade.writers

@@ -1,4 +1,4 @@
-"""Starts nodes, and marks and traces over HTTP."""
+"""Marks and traces over HTTP."""
 
 import base64
 import contextlib
@@ -6,13 +6,9 @@ import dataclasses
 import http.client
 import json
 import pathlib
-import sys
 import time
 
 import images
-
-sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
-import nodes  # noqa: E402
 
 BOUNDARY = b"8c1f0b6e5d7a4392b0f4e6a1c3d59727"
 BUSY = (429, 503)
@@ -34,20 +30,6 @@ class Copy:
 
     def image(self):
         return images.load(self.path)
-
-
-@contextlib.contextmanager
-def running(binary, directory, size=1, options=()):
-    """Yields a healthy cluster with an empty ledger."""
-    directory.mkdir(parents=True)
-    cluster = nodes.Cluster(directory, size)
-    try:
-        for node in cluster.nodes:
-            cluster.start(node, binary, options)
-        cluster.wait_healthy()
-        yield cluster
-    finally:
-        cluster.stop()
 
 
 class Client:
@@ -93,8 +75,7 @@ class Client:
         status, body = self.post("/api/v1/mark", [("file", file), ("for", recipient)])
         if status != 200:
             raise MarkError(f"cannot mark a copy for {recipient}: {status} {body}")
-        # Older builds call the field `picture_b64`.
-        file, record = base64.b64decode(body.get("image_b64") or body["picture_b64"]), body["record"]
+        file, record = base64.b64decode(body["image_b64"]), body["record"]
         path = self.directory / f"{recipient}-{record['id']}{images.extension_of(file)}"
         path.write_bytes(file)
         return Copy(record["id"], int(record["mark"]["id"], 16), path, body.get("robustness") == "strong")

@@ -12,7 +12,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import graphics
 import leaks
-from client import BUSY, RECIPIENTS, Client, nodes, running
+import nodes
+from client import BUSY, RECIPIENTS, Client
 from images import cropped, decode, jpeg, load, resized, scaled
 from trials import Case, generator, is_informed, judge, log
 
@@ -184,7 +185,7 @@ def peak_mib(node):
 
 def under_load(options, columns, photos, others):
     """Lets several clients trace hard leaks on three nodes, without retries."""
-    with running(options.stegcluster, options.directory / "load", 3, [f"--memory-mib={MEMORY_MIB}"]) as cluster:
+    with nodes.running(options.stegcluster, 3, [f"--memory-mib={MEMORY_MIB}"], options.directory / "load") as cluster:
         rng, work = generator(options.seed, "load"), []
         for photo in photos[:2]:
             copy = Client.of(cluster.nodes[0]).distribute(photo)[0]

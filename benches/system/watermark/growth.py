@@ -25,7 +25,8 @@ import urllib.request
 import costs
 import graphics
 import leaks
-from client import Client, named, nodes, running
+import nodes
+from client import Client, named
 from images import cropped, fitted, jpeg, load, scaled
 from report import print_table, share
 from run import subset_of
@@ -77,7 +78,7 @@ def template_record(node):
 
 
 def ledger(options, binary, directory):
-    with running(binary, directory / "small") as first, running(binary, directory / "large") as second:
+    with nodes.running(binary) as first, nodes.running(binary) as second:
         small, large = first.nodes[0], second.nodes[0]
         for node, count in ((small, SMALL_COPIES), (large, options.copies)):
             rng = generator(1, "records")
@@ -129,7 +130,7 @@ def fill_directory(options, node, directory, count):
 
 
 def originals(options, binary, directory):
-    with running(binary, directory / "node") as cluster:
+    with nodes.running(binary) as cluster:
         node, few, many = cluster.nodes[0], directory / "few", directory / "many"
         fill_directory(options, node, many, options.originals)
         (one_s, _), (two_s, traced) = (trace(node, options.subjects[:count], many) for count in (1, 2))
@@ -155,7 +156,7 @@ def originals(options, binary, directory):
 
 
 def recall(options, binary, directory):
-    with running(binary, directory / "node") as cluster:
+    with nodes.running(binary) as cluster:
         node, everything = cluster.nodes[0], directory / "originals"
         files = [write(everything / photo.name, photo.read_bytes()) for photo in options.subjects[:3]]
         files += [graphics.write(kind, everything, 1) for kind in graphics.KINDS[:2]]

@@ -47,7 +47,8 @@ import graphics
 import images
 import leaks
 import trials
-from client import RECIPIENTS, Client, MarkError, running
+from client import RECIPIENTS, Client, MarkError
+from nodes import running
 from report import Report
 from trials import Build, Case, generator, is_baseline, is_informed, log
 
@@ -150,7 +151,7 @@ class Benchmark:
         started = []
         for label, binary in (("baseline", self.options.baseline), ("tested", self.options.stegcluster)):
             if columns := [it for it in self.options.columns if is_baseline(it) == (label == "baseline")]:
-                cluster = stack.enter_context(running(binary, self.options.directory / f"{name}-{label}"))
+                cluster = stack.enter_context(running(binary, directory=self.options.directory / f"{name}-{label}"))
                 started.append((cluster.nodes[0], columns))
         return started
 

@@ -14,13 +14,13 @@ import functools
 import pathlib
 import statistics
 import sys
-import tempfile
 
 import cv2
 import numpy as np
 
 import images
-from client import Client, named, running
+from client import Client, named
+from nodes import single_node
 
 AUTOENCODER = "stabilityai/sd-vae-ft-mse"
 # Paper with a lower median level looks grey.
@@ -122,8 +122,8 @@ def main():
     photo_leaks = {"autoencoder, 768 pixels": regenerated} if options.autoencoder else PHOTO_LEAKS
     for binary in options.binaries:
         print(f"\n{binary}\n\n| leak | blind | with the original |\n|---|---|---|")
-        with tempfile.TemporaryDirectory() as directory, running(binary, pathlib.Path(directory) / "node") as cluster:
-            client = Client.of(cluster.nodes[0])
+        with single_node(binary) as node:
+            client = Client.of(node)
             if options.photos:
                 measure(client, files_in(options.photos)[: options.count], photo_leaks)
             if options.pages:

@@ -76,9 +76,9 @@ step "3/6 Kill the leader"
 run stegcluster kill-leader --wait --servers "$n1,$n2,$n3"
 await stegcluster status --servers "$n1" || fail "the cluster did not recover"
 
-step "4/6 Shrink and recompress the photo as a messenger would, and extract the file through n2"
+step "4/6 Shrink and recompress the photo as a messenger would, and extract the file"
 run sh -c 'djpeg -scale 5/8 holiday.jpg | cjpeg -quality 70 >received.jpg'
-run stegcluster extract received.jpg --passphrase-file key.txt --out extracted.txt --servers "$n2"
+run stegcluster extract received.jpg --passphrase-file key.txt --out extracted.txt
 run cat extracted.txt
 cmp -s plan.txt extracted.txt || fail "the extracted file differs from plan.txt"
 
@@ -91,7 +91,7 @@ grep -q 'the copy made for press' "$data/trace" || fail "trace did not name pres
 step "6/6 Kill the leader five times under load"
 echo "The build of 'make demo' is not optimised, and the drill's usual four clients would saturate two"
 echo "cores with it. So one client embeds here. 'make install' builds the faster binary."
-run stegcluster failover-drill --iterations 5 --load 1 --report drill.html --yes --servers "$n1,$n2,$n3"
+run stegcluster failover-drill --iterations 5 --clients 1 --report drill.html --yes --servers "$n1,$n2,$n3"
 
 step "The demo passed. Open its reports in a browser; the images are beside them"
 echo "the trace: $PWD/leak.html"

@@ -90,7 +90,7 @@ def cover_sent(cluster):
 def measure(binary, workload, directory):
     """Returns the figures of one run, by their units."""
     if workload in FAILOVERS:
-        options = ["--local", "3", "--iterations", "15", "--load", "0", "--faults", FAILOVERS[workload]]
+        options = ["--local", "3", "--iterations", "15", "--clients", "0", "--faults", FAILOVERS[workload]]
         drill = report(binary, ["failover-drill", *options], directory)
         return {"ms of pause in writes": statistics.median(i["pause_ms"] for i in drill["iterations"])}
     with running(binary, 3) as cluster:

@@ -204,13 +204,13 @@ class Offline:
         self.key.write_bytes(PASSPHRASE)
 
     def run(self, *words, stdin=b""):
-        command = [self.binary, *words, "--offline", "--passphrase-file", self.key]
+        command = [self.binary, *words, "--passphrase-file", self.key]
         result = subprocess.run(command, input=stdin, capture_output=True, check=False)
         return result.stdout if result.returncode == 0 else None
 
     def embed(self, cover, secret):
         """Writes `stego`. Returns the warnings, or None if the cover was rejected."""
-        flags = ["--robust", "--cover", cover, "--out", self.stego, "--force", "--json",
+        flags = ["--offline", "--robust", "--cover", cover, "--out", self.stego, "--force", "--json",
                  "--idempotency-key", "benchmark"]
         response = self.run("embed", "-", *flags, stdin=secret)
         return response and [warning["message"] for warning in json.loads(response)["warnings"]]

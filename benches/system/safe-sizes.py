@@ -69,7 +69,7 @@ class Stegcluster:
         self.random = random.Random(1)
 
     def run(self, command, *arguments, secret=b""):
-        line = [self.binary, command, "--offline", *arguments]
+        line = [self.binary, command, *arguments]
         return subprocess.run(line, input=secret, capture_output=True, check=True).stdout
 
     def select(self, pixels):
@@ -79,7 +79,7 @@ class Stegcluster:
         return next(row for row in methods if row["method"] == "adaptive")
 
     def embed(self, secret_bytes):
-        file = self.run("embed", "-", "--cover", self.cover, "--passphrase-file", self.key, "--out", "-",
+        file = self.run("embed", "-", "--offline", "--cover", self.cover, "--passphrase-file", self.key, "--out", "-",
                         "--method", self.method, "--idempotency-key", f"embed-{self.random.getrandbits(64)}",
                         secret=self.random.randbytes(secret_bytes))
         return Image.open(io.BytesIO(file))

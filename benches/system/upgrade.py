@@ -7,8 +7,8 @@ Writers commit records and mark copies through all nodes, and move on to the nex
 commands do. Nodes stop with SIGTERM, as with `systemctl restart`. The leader comes last. A node is rolled back
 and upgraded again, before the leader's upgrade.
 
-In every state, the commands of both versions mark, trace, embed and extract through each node. While the versions are
-mixed, each of them leads once, and sends a snapshot to a node of the other.
+In every state, the commands of both versions mark, trace and embed through each node. Both commands and each node
+extract. While the versions are mixed, each of them leads once, and sends a snapshot to a node of the other.
 
 Fails if a request or a command fails, if a node loses or duplicates a record, if a copy does not trace, if the hash
 chains differ, or unless the data format rises exactly with the last upgrade.
@@ -147,7 +147,10 @@ class Upgrade:
     def read(self, version, node, result):
         recipient, copy, stego = result
         self.trace(version, node, recipient, copy)
-        if self.command(version, node, "extract", stego, "--out", "-") != SECRET:
+        extract = [self.binaries[version], "extract", stego, "--out", "-"]
+        if subprocess.run(extract, capture_output=True, check=True).stdout != SECRET:
+            raise SystemExit(f"FAILED: the {version} command extracts another secret from {stego.name}")
+        if post_form(node, "extract", {"file": stego.read_bytes()}, "application/octet-stream") != (200, SECRET):
             raise SystemExit(f"FAILED: {node.name} extracts another secret from {stego.name}")
 
     def check(self, event):

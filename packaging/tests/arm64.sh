@@ -46,7 +46,7 @@ cat >image/init <<'END'
 /stegcluster doctor | /busybox grep sandbox
 echo 'from arm64' >secret
 /stegcluster embed --offline secret --cover photo.heic --out stego.png
-echo "extracted: $(/stegcluster extract --offline stego.png --out -)"
+echo "extracted: $(/stegcluster extract stego.png --out -)"
 /busybox poweroff -f
 END
 chmod +x image/init

@@ -156,13 +156,13 @@ bench-marks: $(STEGCLUSTER) ## Mark, leak, attack and trace photos (PHOTOS=DIR [
 
 bench-limits: $(STEGCLUSTER) ## Check the upper time limits that need real nodes; run it on an idle machine
 	@./packaging/setup.sh python browser
-	benches/system/time-limits.py $(STEGCLUSTER)
+	benches/system/cluster/time-limits.py $(STEGCLUSTER)
 	cd tests/e2e/browser && npm ci --no-audit --no-fund --ignore-scripts --loglevel=error
 	STEGCLUSTER="$$(realpath "$(STEGCLUSTER)")" node tests/e2e/browser/dashboard.bench.mjs
 
 # LINKS takes more options, such as LINKS='--links 112ms --phases steady'. Needs etcd and iproute2.
 bench-links: $(STEGCLUSTER) ## Compare 3 nodes with etcd on a simulated hotspot, as in the README
-	benches/system/links.py $(STEGCLUSTER) --links loopback,hotspot --etcd default,tuned --phases idle,crash,freeze \
+	benches/system/cluster/links.py $(STEGCLUSTER) --links loopback,hotspot --etcd default,tuned --phases idle,crash,freeze \
 	  --faults 7 --json $(TARGET_DIR)/links.json $(LINKS)
 
 outside-test: $(STEGCLUSTER) ## Test 3 nodes with ordinary clients; PHOTOS=DIR for own covers
@@ -170,13 +170,13 @@ outside-test: $(STEGCLUSTER) ## Test 3 nodes with ordinary clients; PHOTOS=DIR f
 	./tests/e2e/outside/run.py $(STEGCLUSTER) $(if $(PHOTOS),--photos $(PHOTOS)) --requests 200
 
 overload: $(STEGCLUSTER) ## Send 3 nodes 10 times the load they can handle, for OVERLOAD_MINUTES (5)
-	./benches/system/overload.py $(STEGCLUSTER) --minutes $(or $(OVERLOAD_MINUTES),5) \
+	./benches/system/cluster/overload.py $(STEGCLUSTER) --minutes $(or $(OVERLOAD_MINUTES),5) \
 	  --out $(TARGET_DIR)/overload
 
 # ATTACKS takes more options, such as ATTACKS='--minutes 1 --attacks idle slow-tiff'.
 attacks: $(STEGCLUSTER) ## Attack 3 nodes in ten ways at once, while a client marks and traces (5 minutes)
-	@./tests/python.sh $(TARGET_DIR)/tmp/attacks benches/system/attacks.txt
-	$(TARGET_DIR)/tmp/attacks/bin/python benches/system/attacks.py $(STEGCLUSTER) $(ATTACKS)
+	@./tests/python.sh $(TARGET_DIR)/tmp/attacks benches/system/cluster/attacks.txt
+	$(TARGET_DIR)/tmp/attacks/bin/python benches/system/cluster/attacks.py $(STEGCLUSTER) $(ATTACKS)
 
 sim: setup ## Test simulated clusters only; STEGCLUSTER_SIM_SEED=7 replays run 7
 	$(SIM)
@@ -187,7 +187,7 @@ sim-soak: setup ## Simulate clusters with new seeds until stopped, or for SOAK_M
 	  $(SIM) every_property
 
 soak: $(STEGCLUSTER) ## Run 3 nodes with load and faults for SOAK_MINUTES (60), to find leaks
-	benches/system/soak.py --stegcluster $(STEGCLUSTER) --minutes $(or $(SOAK_MINUTES),60) \
+	benches/system/cluster/soak.py --stegcluster $(STEGCLUSTER) --minutes $(or $(SOAK_MINUTES),60) \
 	  --json $(TARGET_DIR)/soak.json
 
 # The previous release. OLD=BINARY names an existing static build of it.
@@ -203,7 +203,7 @@ $(OLD_DIR)/stegcluster:
 	cp $(OLD_DIR)/target/$(STATIC_TARGET)/*/stegcluster $@
 
 upgrade-test: $(STEGCLUSTER) $(OLD) ## Upgrade three nodes from version 0.4.0, one by one and under load
-	benches/system/upgrade.py --old $(OLD) --new $(STEGCLUSTER)
+	benches/system/cluster/upgrade.py --old $(OLD) --new $(STEGCLUSTER)
 
 # jemalloc cannot be compiled in a path with a space. Cargo then keeps its intermediate files elsewhere.
 ifneq ($(words $(if $(filter /%,$(TARGET_DIR)),$(TARGET_DIR),$(CURDIR))),1)
@@ -333,9 +333,9 @@ fuzz: cargo-fuzz ## Fuzz all parsers of untrusted input, each for FUZZ_SECONDS (
 	  -rss_limit_mb=1024 -malloc_limit_mb=256 -print_funcs=0 || exit 1; done
 
 bench: $(STEGCLUSTER) bench-codec ## Measure codec and cluster, and update docs/BENCHMARKS.md
-	benches/system/throughput.py --stegcluster $(STEGCLUSTER) --write docs/BENCHMARKS.md
-	benches/system/idle.py --stegcluster $(STEGCLUSTER)
-	benches/system/ledger.py --stegcluster $(STEGCLUSTER)
+	benches/system/cluster/throughput.py --stegcluster $(STEGCLUSTER) --write docs/BENCHMARKS.md
+	benches/system/cluster/idle.py --stegcluster $(STEGCLUSTER)
+	benches/system/cluster/ledger.py --stegcluster $(STEGCLUSTER)
 
 screencast: $(STEGCLUSTER) ## Make the images in docs/ again, with real nodes and Chromium
 	@./packaging/setup.sh demo browser

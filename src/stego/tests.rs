@@ -1699,7 +1699,8 @@ mod suite {
                     assert_expected(&name, &read(file));
                 }
             };
-            // `make fuzz` and benches/system/mutated-files.py change these files in far more ways.
+            // `make fuzz` and benches/system/stego/mutated-files.py change these files in far more
+            // ways.
             for i in (0..file.len()).step_by(7) {
                 check(&file[..i]);
                 let mut corrupt = file.clone();

@@ -2,7 +2,7 @@
 //!
 //! Each adapter has two such functions, which share no state, so that they can run in different
 //! processes. An adapter rejects every variant that it would decode wrongly. To compare the
-//! adapters with independent decoders, run `benches/system/decoders.py`.
+//! adapters with independent decoders, run `benches/system/stego/decoders.py`.
 
 mod bmp_webp;
 #[cfg(feature = "heavy-codecs")]

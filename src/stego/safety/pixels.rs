@@ -11,7 +11,7 @@ use super::{BLANK_SHARE_MAX, NoSafeSize, SafeSize, without_overhead};
 use crate::method::adaptive::BLANK_COST;
 
 /// The safe payload in bits, divided by the square root of the number of textured pixels.
-/// `benches/system/safe-sizes.py` measures it.
+/// `benches/system/stego/safe-sizes.py` measures it.
 const BITS_PER_ROOT_PIXEL: u64 = 16;
 /// The highest HILL cost of a textured pixel. White noise of about 0.65 levels has this cost.
 const TEXTURED_COST_MAX: u16 = 2000;

@@ -11,7 +11,7 @@ use stegcluster_imaging::decode::{Image, Shape};
 
 use crate::limits::ROBUST_SIDE_PIXELS_MIN;
 
-// These thresholds were checked with the part `phones` of `benches/system/robust.py`, on 20 photos.
+// These thresholds were checked on 20 photos, with `benches/system/stego/robust.py --parts phones`.
 
 /// A line of a bar deviates from its own mean by less than this many grey levels, on average.
 const DEVIATION_MAX: f32 = 0.3;

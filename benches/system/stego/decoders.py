@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Compares the pixels that stegcluster decodes with those of independent decoders.
 
-    benches/system/decoders.py BINARY DIRECTORY... [--verbose]
+    benches/system/stego/decoders.py BINARY DIRECTORY... [--verbose]
 
 Needs numpy, Pillow, pillow-heif, ImageMagick, avifdec and djxl. Embedding an empty secret turns a
 file into an upright PNG, in which only the lowest bits of the first samples differ. Both images are

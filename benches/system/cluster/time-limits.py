@@ -4,7 +4,7 @@
 tests/cluster checks what happens in these situations, and the simulation checks the times of consensus. The
 times here depend on the machine, so run this on an idle one, on which no node runs.
 
-    benches/system/time-limits.py target/release/stegcluster
+    benches/system/cluster/time-limits.py target/release/stegcluster
 """
 
 import argparse

@@ -8,7 +8,7 @@ of the groups, and needs enough CPU time of its own: on two cores, use at most 5
 0.15. With `--unequal` the last node gets only a quarter of the share, which shows whether clients
 prefer the others. With `--mark DIR`, the load is one `mark` of the photos in that directory instead.
 
-    benches/system/scaling.py --stegcluster target/release/stegcluster --nodes 1,3,5 --share 0.15
+    benches/system/cluster/scaling.py --stegcluster target/release/stegcluster --nodes 1,3,5 --share 0.15
 """
 
 import argparse

@@ -26,7 +26,7 @@ Their number is the peak so far, which rises after an unusual stall. So it has a
 Also, no request may fail, each trace must name its recipient only, and no node may lose or
 duplicate a record.
 
-    benches/system/soak.py --stegcluster target/release/stegcluster --minutes 60 --json soak.json
+    benches/system/cluster/soak.py --stegcluster target/release/stegcluster --minutes 60 --json soak.json
 """
 
 import argparse

@@ -22,8 +22,8 @@ Prints a Markdown table. Exits with 1 if stegcluster misses a goal:
 
 Needs Linux, util-linux, iproute2, access to /dev/net/tun, and etcd (Debian: etcd-server).
 
-    benches/system/links.py BINARY --links hotspot --etcd default,tuned
-    benches/system/links.py BINARY --links hotspot,no-marks --phases crash --bench --baseline OLD
+    benches/system/cluster/links.py BINARY --links hotspot --etcd default,tuned
+    benches/system/cluster/links.py BINARY --links hotspot,no-marks --phases crash --bench --baseline OLD
 """
 
 import argparse

@@ -7,8 +7,8 @@ hash chain and the indexes, so the workload `ledger` commits real records with w
 deployment guide's load, from a client in Python. `upload` sends large files. `cover-sent` is
 the embed of throughput.py, and also shows its limit: hashing and copying the result. Needs Linux.
 
-    benches/system/paired.py old/stegcluster new/stegcluster
-    benches/system/paired.py old/stegcluster new/stegcluster --only commit,guide --rounds 5
+    benches/system/cluster/paired.py old/stegcluster new/stegcluster
+    benches/system/cluster/paired.py old/stegcluster new/stegcluster --only commit,guide --rounds 5
 """
 
 import argparse

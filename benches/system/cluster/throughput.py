@@ -13,9 +13,9 @@ The load goes to one cluster at a time, so that both have the same conditions.
             node's own cover. The response is a PNG. The baseline is a plain socket server that sends
             responses of the same size without any work.
 
-    benches/system/throughput.py --stegcluster target/release/stegcluster --seconds 10
-    benches/system/throughput.py --only commit --clients 20
-    benches/system/throughput.py --write docs/BENCHMARKS.md      # the table there, as `make bench` does
+    benches/system/cluster/throughput.py --stegcluster target/release/stegcluster --seconds 10
+    benches/system/cluster/throughput.py --only commit --clients 20
+    benches/system/cluster/throughput.py --write docs/BENCHMARKS.md      # the table there, as `make bench` does
 """
 
 import argparse
@@ -267,7 +267,7 @@ def embeds(args, cluster, leader, rows):
             rows.append(show(f"embed: {label}", clients, result, baseline))
 
 
-BEGIN, END = "<!-- begin: benches/system/throughput.py -->", "<!-- end -->"
+BEGIN, END = "<!-- begin: benches/system/cluster/throughput.py -->", "<!-- end -->"
 
 
 def machine():
@@ -286,7 +286,7 @@ def table(rows, args):
     lines = [
         BEGIN, "",
         f"{time.strftime('%Y-%m-%d')}, {machine()}; "
-        f"`benches/system/throughput.py --seconds {args.seconds}`:", "",
+        f"`benches/system/cluster/throughput.py --seconds {args.seconds}`:", "",
         "| workload | clients | requests/s | ratio to baseline | p50, ms | p99, ms |",
         "|---|---|---|---|---|---|",
     ]

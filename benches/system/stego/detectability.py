@@ -13,9 +13,9 @@ secrets in them. Then the script runs three parts:
 
 Needs python3, apt-get for the packages, and from PyPI sealwatch, conseal and pillow.
 
-    benches/system/detectability.py --binary target/release/stegcluster
-    benches/system/detectability.py --photos ~/Pictures --methods lsb,adaptive
-    benches/system/detectability.py --simulate          # conseal's LSBR, LSBM and HILL instead of ours
+    benches/system/stego/detectability.py --binary target/release/stegcluster
+    benches/system/stego/detectability.py --photos ~/Pictures --methods lsb,adaptive
+    benches/system/stego/detectability.py --simulate          # conseal's LSBR, LSBM and HILL instead of ours
 """
 
 import argparse

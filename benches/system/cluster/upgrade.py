@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Upgrades three nodes under load from version 0.4.0, one at a time.
 
-    benches/system/upgrade.py --old BINARY --new BINARY
+    benches/system/cluster/upgrade.py --old BINARY --new BINARY
 
 Writers commit records and mark copies through all nodes, and move on to the next node if theirs is down, as the
 commands do. Nodes stop with SIGTERM, as with `systemctl restart`. The leader comes last. A node is rolled back

@@ -10,7 +10,7 @@ If the safe size follows the square root law, the error at one multiple does not
 
 Needs the same packages as detectability.py.
 
-    benches/system/safe-sizes.py --binary target/release/stegcluster
+    benches/system/stego/safe-sizes.py --binary target/release/stegcluster
 """
 
 import argparse

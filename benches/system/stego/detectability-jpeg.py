@@ -22,7 +22,7 @@ secret in a JPEG must not go into the decoded pixels.
 
 Needs steghide and, from PyPI, conseal, jpeglib, numba and pillow. A photo takes about 5 s.
 
-    benches/system/detectability-jpeg.py --binary target/release/stegcluster ~/Pictures
+    benches/system/stego/detectability-jpeg.py --binary target/release/stegcluster ~/Pictures
 """
 
 import argparse

@@ -7,7 +7,7 @@ cache, and starts it again. It measures the time until /readyz returns 200 and u
 read returns the first record. It also prints the size of the data directory, the memory after the
 start, and the time to read the whole ledger (`/admin/backup`, as backups and snapshots do).
 
-    benches/system/ledger.py --stegcluster target/release/stegcluster --sizes 250000,500000,1000000
+    benches/system/cluster/ledger.py --stegcluster target/release/stegcluster --sizes 250000,500000,1000000
 """
 
 import argparse

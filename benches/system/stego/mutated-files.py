@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Sends mutated image files of every format to a node, and checks that none of them harms it.
 
-    benches/system/mutated-files.py BINARY fuzz/seeds/decode [DIRECTORY...] [--count 2000]
+    benches/system/stego/mutated-files.py BINARY fuzz/seeds/decode [DIRECTORY...] [--count 2000]
 
 The seeds are small, valid images from the directories. Each mutant goes to `embed` as the cover, to
 `extract`, `trace` or `mark`. A response must be a success or a 4xx, the node's log must have no

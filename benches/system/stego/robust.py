@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures `embed --robust`: survival in other people's encoders, and PSNR.
 
-    benches/system/robust.py --photos DIR stegcluster
+    benches/system/stego/robust.py --photos DIR stegcluster
 
 Each secret is random, and passes through each channel once. `--parts` selects `channels`, `limits`
 (what it is not made for) and `phones` (bars and colour conversions; needs only NumPy and Pillow).

@@ -4,7 +4,7 @@
 Starts a cluster without load, and measures the CPU time of each thread
 (/proc/PID/task/*/schedstat), how often each thread ran per second, and the resident memory.
 
-    benches/system/idle.py --stegcluster target/release/stegcluster --seconds 30
+    benches/system/cluster/idle.py --stegcluster target/release/stegcluster --seconds 30
 """
 
 import argparse

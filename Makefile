@@ -261,25 +261,25 @@ test-static: $(BUILD_PACKAGED) ## Test the static binary: the README, the help's
 
 test-container: $(BUILD_PACKAGED) ## Test the image and compose.yaml in podman: health, sandbox, failover, restart (root)
 	@./packaging/setup.sh containers
-	./packaging/tests/container.sh $(PACKAGED)
+	./tests/packaging/container.sh $(PACKAGED)
 
 test-deb: $(BUILD_PACKAGED) $(OLD) $(DEBIAN) cargo-tools ## Install, crash, upgrade and purge the package under systemd, in podman (root)
 	@./packaging/setup.sh containers
-	$(WITH_RUST) ./packaging/tests/build-debs.sh $(OLD_COMMIT) $(OLD) $(PACKAGED) $(TARGET_DIR)/test-deb
-	./packaging/tests/deb.sh $(DEBIAN) $(TARGET_DIR)/test-deb/old.deb $(TARGET_DIR)/test-deb/new.deb
+	$(WITH_RUST) ./tests/packaging/build-debs.sh $(OLD_COMMIT) $(OLD) $(PACKAGED) $(TARGET_DIR)/test-deb
+	./tests/packaging/deb.sh $(DEBIAN) $(TARGET_DIR)/test-deb/old.deb $(TARGET_DIR)/test-deb/new.deb
 
 test-kubernetes: $(BUILD_PACKAGED) ## Test the StatefulSet on a real control plane: restart, eviction, lost volume, backup (root)
 	@./packaging/setup.sh kubernetes
-	./packaging/tests/kubernetes-lab.sh $(PACKAGED) ./packaging/tests/kubernetes.sh
+	./tests/packaging/kubernetes-lab.sh $(PACKAGED) ./tests/packaging/kubernetes.sh
 
 test-arm64: $(BUILD_PACKAGED) $(ARM64_KERNEL) ## Test the package and the image for arm64 under emulation (root)
 	@./packaging/setup.sh containers emulators
 	$(MAKE) release ARCHS=aarch64 PACKAGES_DIR=$(TARGET_DIR)/test-arm64
-	./packaging/tests/arm64.sh $(PACKAGED) $(TARGET_DIR)/test-arm64/*.deb $(dir $(ARM64_KERNEL))
+	./tests/packaging/arm64.sh $(PACKAGED) $(TARGET_DIR)/test-arm64/*.deb $(dir $(ARM64_KERNEL))
 
 $(ARM64_KERNEL):
 	@./packaging/setup.sh emulators
-	./packaging/tests/arm64-machine.sh $(@D)
+	./tests/packaging/arm64-machine.sh $(@D)
 
 # The mount namespace ends debootstrap's mounts, even after an interrupt.
 $(DEBIAN):

@@ -2,11 +2,11 @@
 # Runs an emulated arm64 node in a cluster with two x86-64 nodes. arm64.sh starts this script in an
 # empty directory, and in new user, mount and PID namespaces.
 #
-#   packaging/tests/arm64-cluster.sh X86_64_BINARY ARM64_BINARY
+#   tests/packaging/arm64-cluster.sh X86_64_BINARY ARM64_BINARY
 set -euo pipefail
 
 root=$(cd "$(dirname "$0")/../.." && pwd)
-. "$root/packaging/tests/checks.sh"
+. "$root/tests/packaging/checks.sh"
 native=$1
 arm64=$2
 export HOME=$PWD

@@ -2,15 +2,15 @@
 # Tests the Debian package and the container image for arm64, on an x86-64 machine. `make test-arm64`
 # runs this as root. It needs Linux 6.7, in which a user namespace has its own binfmt_misc table.
 #
-#   packaging/tests/arm64.sh X86_64_BINARY ARM64_PACKAGE MACHINE_DIR
+#   tests/packaging/arm64.sh X86_64_BINARY ARM64_PACKAGE MACHINE_DIR
 #
 # MACHINE_DIR comes from arm64-machine.sh.
 set -euo pipefail
 
-[ $# = 3 ] || { echo "usage: packaging/tests/arm64.sh X86_64_BINARY ARM64_PACKAGE MACHINE_DIR" >&2; exit 2; }
+[ $# = 3 ] || { echo "usage: tests/packaging/arm64.sh X86_64_BINARY ARM64_PACKAGE MACHINE_DIR" >&2; exit 2; }
 root=$(cd "$(dirname "$0")/../.." && pwd)
-. "$root/packaging/tests/podman.sh"
-. "$root/packaging/tests/checks.sh"
+. "$root/tests/packaging/podman.sh"
+. "$root/tests/packaging/checks.sh"
 
 native=$(realpath "$1")
 package=$(realpath "$2")
@@ -31,7 +31,7 @@ podman export "$(podman create --platform linux/arm64 --pull never arm64)" | tar
 cmp image/stegcluster package/usr/bin/stegcluster || fail "the image has another binary than the package"
 
 unshare --user --map-root-user --mount --pid --fork --kill-child --mount-proc \
-  "$root/packaging/tests/arm64-cluster.sh" "$native" "$work/image/stegcluster"
+  "$root/tests/packaging/arm64-cluster.sh" "$native" "$work/image/stegcluster"
 
 # qemu-user has neither seccomp nor Landlock, and ignores limits on memory. A real kernel has all three.
 step "5/5 Boot the image's files under an arm64 kernel, and decode in the sandbox"

@@ -1,12 +1,12 @@
 #!/bin/sh
 # Builds OUT/old.deb and OUT/new.deb from existing static binaries, for `make test-deb`.
 #
-#   packaging/tests/build-debs.sh OLD_COMMIT OLD_BINARY NEW_BINARY OUT
+#   tests/packaging/build-debs.sh OLD_COMMIT OLD_BINARY NEW_BINARY OUT
 #
 # Each package has the unit, the configuration and the maintainer scripts of its own version.
 set -eu
 
-[ $# = 4 ] || { echo "usage: packaging/tests/build-debs.sh OLD_COMMIT OLD_BINARY NEW_BINARY OUT" >&2; exit 2; }
+[ $# = 4 ] || { echo "usage: tests/packaging/build-debs.sh OLD_COMMIT OLD_BINARY NEW_BINARY OUT" >&2; exit 2; }
 root=$(cd "$(dirname "$0")/../.." && pwd)
 target=$(uname -m)-unknown-linux-gnu
 mkdir -p "$4"

@@ -2,7 +2,7 @@
 # Downloads the parts of a virtual arm64 machine: QEMU, Debian 13's kernel with pages of 16 KiB, and a
 # shell. It installs nothing, because Debian's QEMU may conflict with a newer one on this machine.
 #
-#   packaging/tests/arm64-machine.sh DIR      writes DIR/qemu/, DIR/busybox and DIR/vmlinuz
+#   tests/packaging/arm64-machine.sh DIR      writes DIR/qemu/, DIR/busybox and DIR/vmlinuz
 set -euo pipefail
 
 out=$(realpath -m "$1")

@@ -2,13 +2,13 @@
 # Builds the container image from a static binary, and tests it alone and with compose.yaml.
 # `make test-container` runs this as root.
 #
-#   packaging/tests/container.sh BINARY
+#   tests/packaging/container.sh BINARY
 set -euo pipefail
 
-[ $# = 1 ] || { echo "usage: packaging/tests/container.sh BINARY" >&2; exit 2; }
+[ $# = 1 ] || { echo "usage: tests/packaging/container.sh BINARY" >&2; exit 2; }
 root=$(cd "$(dirname "$0")/../.." && pwd)
-. "$root/packaging/tests/podman.sh"
-. "$root/packaging/tests/checks.sh"
+. "$root/tests/packaging/podman.sh"
+. "$root/tests/packaging/checks.sh"
 
 photo=$root/tests/cluster/testdata/photo.heic
 nodes=(n1 n2 n3)

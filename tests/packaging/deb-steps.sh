@@ -2,7 +2,7 @@
 # Tests old.deb and new.deb under systemd. Only deb.sh runs this, in its container.
 set -euo pipefail
 
-[ "$PWD" = /test ] || { echo "use packaging/tests/deb.sh: this script purges stegcluster" >&2; exit 2; }
+[ "$PWD" = /test ] || { echo "use tests/packaging/deb.sh: this script purges stegcluster" >&2; exit 2; }
 . ./checks.sh
 trap '[ $? = 0 ] || journalctl --no-pager --lines 40 --unit "stegcluster@*" >&2' EXIT
 

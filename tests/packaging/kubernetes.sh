@@ -4,7 +4,7 @@
 set -euo pipefail
 
 root=$(cd "$(dirname "$0")/../.." && pwd)
-. "$root/packaging/tests/checks.sh"
+. "$root/tests/packaging/checks.sh"
 photo=$root/tests/cluster/testdata/photo.heic
 mkdir "$LAB/test"
 cd "$LAB/test"

@@ -1,22 +1,22 @@
 #!/usr/bin/env bash
 # Boots Debian with systemd in a container, and runs deb-steps.sh there. `make test-deb` runs this as root.
 #
-#   packaging/tests/deb.sh DEBIAN OLD.deb NEW.deb
+#   tests/packaging/deb.sh DEBIAN OLD.deb NEW.deb
 #
 # DEBIAN is a directory from debootstrap. The container gets a copy of it.
 set -euo pipefail
 
-[ $# = 3 ] || { echo "usage: packaging/tests/deb.sh DEBIAN OLD.deb NEW.deb" >&2; exit 2; }
+[ $# = 3 ] || { echo "usage: tests/packaging/deb.sh DEBIAN OLD.deb NEW.deb" >&2; exit 2; }
 root=$(cd "$(dirname "$0")/../.." && pwd)
-. "$root/packaging/tests/podman.sh"
-. "$root/packaging/tests/checks.sh"
+. "$root/tests/packaging/podman.sh"
+. "$root/tests/packaging/checks.sh"
 
 cp -a "$1" "$work/debian"
 files=$work/debian/test
 mkdir "$files"
 cp "$2" "$files/old.deb"
 cp "$3" "$files/new.deb"
-cp "$root"/packaging/tests/{checks,deb-steps}.sh "$root/tests/cluster/testdata/photo.heic" "$files"
+cp "$root"/tests/packaging/{checks,deb-steps}.sh "$root/tests/cluster/testdata/photo.heic" "$files"
 
 # The unit's hardening needs SYS_ADMIN, and the test reads the nodes' /proc with SYS_PTRACE. The
 # container has no seccomp filter, so any filter of a node comes from its unit. With --privileged,

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs a command beside a real Kubernetes of one machine, which has the image `stegcluster`.
 #
-#   packaging/tests/kubernetes-lab.sh BINARY COMMAND...
+#   tests/packaging/kubernetes-lab.sh BINARY COMMAND...
 #
 # It needs root and cgroup v1. The PATH must have kube-apiserver, kube-scheduler, kube-controller-manager,
 # kubelet and kubectl; `packaging/setup.sh kubernetes` installs the rest.

@@ -1,7 +1,7 @@
 # On a fresh machine, run `make demo` or `make test`. Both first install missing build tools. The
 # other targets are for people who work on stegcluster.
 
-WITH_RUST := ./packaging/with-rust.sh
+WITH_RUST := ./packaging/scripts/with-rust.sh
 CARGO := $(WITH_RUST) cargo
 # Huge pages spare rustc (jemalloc), the C++ compiler and the unit tests (glibc) most of their page faults.
 HUGE_PAGES := $(if $(wildcard /sys/kernel/mm/transparent_hugepage),MALLOC_CONF=thp:always GLIBC_TUNABLES=glibc.malloc.hugetlb=1)
@@ -45,16 +45,16 @@ help: ## Show this list (the default)
 	@sed -n 's/^\([a-z0-9-]*\):.*## \(.*\)/make \1\t\2/p' Makefile | expand -t 22
 
 demo: ## Build, start three nodes, hide a file, mark copies, kill the leader, extract, trace, run a drill
-	@./packaging/setup.sh demo
+	@./packaging/scripts/setup.sh demo
 	@echo "Compiling. The first time this includes RocksDB, and takes about 10 minutes on two cores."
 	@$(HUGE_PAGES) $(CARGO) build $(DEV) --bin stegcluster
-	@./packaging/demo.sh $(TARGET_DIR)/debug/stegcluster $(TARGET_DIR)/demo
+	@./packaging/scripts/demo.sh $(TARGET_DIR)/debug/stegcluster $(TARGET_DIR)/demo
 
 PREFIX ?= /usr/local
 
 # Only the copying needs root, so that the build never leaves files of root in the clone.
 install: build ## Build, and put the binary, man pages and completions under PREFIX (/usr/local)
-	@./packaging/install.sh $(TARGET_DIR)/release/stegcluster "$(DESTDIR)$(PREFIX)"
+	@./packaging/scripts/install.sh $(TARGET_DIR)/release/stegcluster "$(DESTDIR)$(PREFIX)"
 
 # To use another binary: make drill-all STEGCLUSTER=target/debug/stegcluster
 STEGCLUSTER ?= $(TARGET_DIR)/release/stegcluster
@@ -85,7 +85,7 @@ REPORT_SKIPS := ./tests/report-skips.sh
 OR_SKIP := || echo 'set-up: going on; the tests that need these tools will be skipped'
 
 test: setup ## Run the everyday tests: units, commands, the guide's four tests, the drill, a trace
-	@./packaging/setup.sh demo jq namespaces $(OR_SKIP)
+	@./packaging/scripts/setup.sh demo jq namespaces $(OR_SKIP)
 	@$(REPORT_SKIPS) $(MAKE) --no-print-directory test-steps
 
 test-steps:
@@ -100,11 +100,11 @@ test-steps:
 	./tests/with-namespaces.sh $(TEST) --test cluster -- $(GUIDE_TESTS)
 
 test-bare: ## Run demo and test as an ordinary user without nextest, namespaces or Landlock
-	@./packaging/setup.sh demo python
+	@./packaging/scripts/setup.sh demo python
 	./tests/bare-machine.py $(MAKE) --jobs 1 demo test HAS_NEXTEST=
 
 test-slow: setup ## Run the slow tests: disk and network faults, end-to-end, 2000 simulated clusters
-	@./packaging/setup.sh demo jq namespaces python browser third-party $(OR_SKIP)
+	@./packaging/scripts/setup.sh demo jq namespaces python browser third-party $(OR_SKIP)
 	@$(REPORT_SKIPS) $(MAKE) --no-print-directory test-slow-steps
 
 test-slow-steps:
@@ -133,17 +133,17 @@ test-slow-simulation:
 	MAKEFLAGS= nice -n 19 $(TEST) $(SIM_TARGET) $(SIM_OPTIMISED)
 
 browser-test: ## Test the dashboard with three real nodes; skipped if there is no Chromium
-	@./packaging/setup.sh browser
+	@./packaging/scripts/setup.sh browser
 	$(CARGO) build $(DEV) --bin stegcluster
 	./tests/e2e/browser/run.sh $(TARGET_DIR)/debug/stegcluster
 
 reader-test: reader ## Compare the reader with the command, in Chromium and in Firefox
-	@./packaging/setup.sh browser
+	@./packaging/scripts/setup.sh browser
 	@$(WITH_READER) $(CARGO) build $(DEV) --bin stegcluster
 	STEGCLUSTER_TEST_NO_SKIP=1 ./tests/e2e/browser/run.sh $(TARGET_DIR)/debug/stegcluster $(TARGET_DIR)/stegcluster-reader.html
 
 api-test: ## Check a node's responses against openapi.json, and use generated Python and TypeScript clients
-	@./packaging/setup.sh python browser
+	@./packaging/scripts/setup.sh python browser
 	$(CARGO) build $(DEV) --bin stegcluster
 	STEGCLUSTER_TEST_NO_SKIP=1 ./tests/e2e/api/run.sh $(TARGET_DIR)/debug/stegcluster $(TOOLS_DIR)
 	STEGCLUSTER_TEST_NO_SKIP=1 ./tests/e2e/clients/run.sh $(TARGET_DIR)/debug/stegcluster $(TOOLS_DIR)
@@ -155,7 +155,7 @@ bench-marks: $(STEGCLUSTER) ## Mark, leak, attack and trace photos (PHOTOS=DIR [
 	  --photos $(or $(PHOTOS),$(error PHOTOS=DIR names a directory of photos)) $(if $(BASELINE),--baseline $(BASELINE)) $(MARKS)
 
 bench-limits: $(STEGCLUSTER) ## Check the upper time limits that need real nodes; run it on an idle machine
-	@./packaging/setup.sh python browser
+	@./packaging/scripts/setup.sh python browser
 	benches/system/cluster/time-limits.py $(STEGCLUSTER)
 	cd tests/e2e/browser && npm ci --no-audit --no-fund --ignore-scripts --loglevel=error
 	STEGCLUSTER="$$(realpath "$(STEGCLUSTER)")" node tests/e2e/browser/dashboard.bench.mjs
@@ -166,7 +166,7 @@ bench-links: $(STEGCLUSTER) ## Compare 3 nodes with etcd on a simulated hotspot,
 	  --faults 7 --json $(TARGET_DIR)/links.json $(LINKS)
 
 outside-test: $(STEGCLUSTER) ## Test 3 nodes with ordinary clients; PHOTOS=DIR for own covers
-	@./packaging/setup.sh python third-party
+	@./packaging/scripts/setup.sh python third-party
 	./tests/e2e/outside/run.py $(STEGCLUSTER) $(if $(PHOTOS),--photos $(PHOTOS)) --requests 200
 
 overload: $(STEGCLUSTER) ## Send 3 nodes 10 times the load they can handle, for OVERLOAD_MINUTES (5)
@@ -227,25 +227,25 @@ else
 endif
 
 static: ## Build the static binary for one processor; ARCH=aarch64 builds for arm64 on x86-64
-	@./packaging/setup.sh static $(if $(filter-out $(shell uname -m),$(ARCH)),cross-compiler)
-	@$(WITH_READER) $(HUGE_PAGES) $(WITH_RUST) ./packaging/with-target.sh $(STATIC_TARGET) ./packaging/static.sh $(ARCH)
+	@./packaging/scripts/setup.sh static $(if $(filter-out $(shell uname -m),$(ARCH)),cross-compiler)
+	@$(WITH_READER) $(HUGE_PAGES) $(WITH_RUST) ./packaging/scripts/with-target.sh $(STATIC_TARGET) ./packaging/scripts/static.sh $(ARCH)
 
 reader: ## Build target/stegcluster-reader.html, which extracts a secret in a browser
-	@./packaging/setup.sh python
-	$(WITH_RUST) python3 -B packaging/reader.py $(TARGET_DIR)
+	@./packaging/scripts/setup.sh python
+	$(WITH_RUST) python3 -B packaging/scripts/reader.py $(TARGET_DIR)
 
 release: reader cargo-tools ## Build everything for a release: binary, reader, packages, archive, checksums
 	for arch in $(ARCHS); do $(MAKE) static ARCH=$$arch || exit 1; done
-	$(WITH_RUST) ./packaging/release.sh "$(TARGET_DIR)" "$(PACKAGES_DIR)" $(ARCHS)
+	$(WITH_RUST) ./packaging/scripts/release.sh "$(TARGET_DIR)" "$(PACKAGES_DIR)" $(ARCHS)
 
 reproducible: static ## Build the static binary again in another directory, and compare the bytes
-	./packaging/reproducible.sh $(STATIC) $(TARGET_DIR)/reproducible $(ARCH)
+	./packaging/scripts/reproducible.sh $(STATIC) $(TARGET_DIR)/reproducible $(ARCH)
 
 check-tag:
-	@./packaging/check-tag.sh "$$TAG"
+	@./packaging/scripts/check-tag.sh "$$TAG"
 
 publish: check-tag ## Publish the files of `make release` on GitHub, for the pushed tag TAG=v0.4.0; needs gh
-	./packaging/publish.sh "$(PACKAGES_DIR)" "$$TAG"
+	./packaging/scripts/publish.sh "$(PACKAGES_DIR)" "$$TAG"
 
 # These tests build the static binary, unless STEGCLUSTER=BINARY names one.
 PACKAGED := $(if $(filter file,$(origin STEGCLUSTER)),$(STATIC),$(STEGCLUSTER))
@@ -254,36 +254,36 @@ DEBIAN := $(TOOLS_DIR)/debian-12
 ARM64_KERNEL := $(TOOLS_DIR)/arm64-machine/vmlinuz
 
 test-static: $(BUILD_PACKAGED) ## Test the static binary: the README, the help's examples, the guide's four tests, bare laptops
-	@./packaging/setup.sh demo jq namespaces
+	@./packaging/scripts/setup.sh demo jq namespaces
 	$(CARGO) test $(DEV) --no-run --test cluster
 	STEGCLUSTER_TEST_NO_SKIP=1 STEGCLUSTER_TEST_BINARY="$$(realpath "$(PACKAGED)")" ./tests/with-namespaces.sh \
 	  $(TEST) --test cluster -- --include-ignored guide::readme commands::every_example deployment_guide::bare laptops::three_laptops $(GUIDE_TESTS)
 
 test-container: $(BUILD_PACKAGED) ## Test the image and compose.yaml in podman: health, sandbox, failover, restart (root)
-	@./packaging/setup.sh containers
+	@./packaging/scripts/setup.sh containers
 	./tests/packaging/container.sh $(PACKAGED)
 
 test-deb: $(BUILD_PACKAGED) $(OLD) $(DEBIAN) cargo-tools ## Install, crash, upgrade and purge the package under systemd, in podman (root)
-	@./packaging/setup.sh containers
+	@./packaging/scripts/setup.sh containers
 	$(WITH_RUST) ./tests/packaging/build-debs.sh $(OLD_COMMIT) $(OLD) $(PACKAGED) $(TARGET_DIR)/test-deb
 	./tests/packaging/deb.sh $(DEBIAN) $(TARGET_DIR)/test-deb/old.deb $(TARGET_DIR)/test-deb/new.deb
 
 test-kubernetes: $(BUILD_PACKAGED) ## Test the StatefulSet on a real control plane: restart, eviction, lost volume, backup (root)
-	@./packaging/setup.sh kubernetes
+	@./packaging/scripts/setup.sh kubernetes
 	./tests/packaging/kubernetes-lab.sh $(PACKAGED) ./tests/packaging/kubernetes.sh
 
 test-arm64: $(BUILD_PACKAGED) $(ARM64_KERNEL) ## Test the package and the image for arm64 under emulation (root)
-	@./packaging/setup.sh containers emulators
+	@./packaging/scripts/setup.sh containers emulators
 	$(MAKE) release ARCHS=aarch64 PACKAGES_DIR=$(TARGET_DIR)/test-arm64
 	./tests/packaging/arm64.sh $(PACKAGED) $(TARGET_DIR)/test-arm64/*.deb $(dir $(ARM64_KERNEL))
 
 $(ARM64_KERNEL):
-	@./packaging/setup.sh emulators
+	@./packaging/scripts/setup.sh emulators
 	./tests/packaging/arm64-machine.sh $(@D)
 
 # The mount namespace ends debootstrap's mounts, even after an interrupt.
 $(DEBIAN):
-	@./packaging/setup.sh containers
+	@./packaging/scripts/setup.sh containers
 	rm -rf $@.partial
 	mkdir -p $@.partial
 	unshare --mount debootstrap --variant=minbase --include=systemd-sysv,dbus,procps,curl,jq bookworm $@.partial >/dev/null
@@ -300,7 +300,7 @@ check: setup cargo-deny check-scripts ## Check formatting, lints, alert rules, a
 BIOME_VERSION := 2.6.12
 
 check-scripts:
-	@./packaging/setup.sh python alerts lints
+	@./packaging/scripts/setup.sh python alerts lints
 	@./tests/python.sh $(TOOLS_DIR)/ruff tests/ruff.txt
 	$(TOOLS_DIR)/ruff/bin/ruff check --no-cache --config tests/ruff.toml
 	shellcheck --severity=warning --external-sources --source-path=SCRIPTDIR $$(git ls-files '*.sh' .ci/run 'packaging/debian/p*')
@@ -309,16 +309,16 @@ check-scripts:
 
 # With ROCKSDB_LIB_DIR, RocksDB is not compiled. A check links nothing, so that directory can be empty.
 check-macos: setup ## Check that the binary's Rust code compiles for macOS; this runs nothing
-	@./packaging/setup.sh python
-	@./tests/python.sh $(TOOLS_DIR)/zig packaging/macos-check.txt
+	@./packaging/scripts/setup.sh python
+	@./tests/python.sh $(TOOLS_DIR)/zig packaging/scripts/macos-check.txt
 	@mkdir -p $(TOOLS_DIR)/no-rocksdb
 	PATH="$(TOOLS_DIR)/zig/bin:$$PATH" ROCKSDB_LIB_DIR=$(TOOLS_DIR)/no-rocksdb \
-	  $(WITH_RUST) ./packaging/with-target.sh aarch64-apple-darwin \
+	  $(WITH_RUST) ./packaging/scripts/with-target.sh aarch64-apple-darwin \
 	  cargo-zigbuild check $(DEV) --bin stegcluster --target aarch64-apple-darwin --target-dir $(TARGET_DIR)/macos
 
 audit: setup cargo-deny ## Look for known vulnerabilities of dependencies; needs the network
 	$(CARGO) deny check advisories
-	$(CARGO) deny --manifest-path packaging/bindgen/Cargo.toml check --allow advisory-not-detected advisories
+	$(CARGO) deny --manifest-path packaging/scripts/bindgen/Cargo.toml check --allow advisory-not-detected advisories
 
 bench-codec: setup ## Measure the codec on a photo of 1920x1080
 	$(CARGO) bench --locked --package stegcluster-benches --features jemalloc
@@ -338,15 +338,15 @@ bench: $(STEGCLUSTER) bench-codec ## Measure codec and cluster, and update docs/
 	benches/system/cluster/ledger.py --stegcluster $(STEGCLUSTER)
 
 screencast: $(STEGCLUSTER) ## Make the images in docs/ again, with real nodes and Chromium
-	@./packaging/setup.sh demo browser
-	./tests/python.sh $(TARGET_DIR)/tmp/screencast packaging/screencast.txt
-	$(TARGET_DIR)/tmp/screencast/bin/python packaging/screencast.py $(STEGCLUSTER)
+	@./packaging/scripts/setup.sh demo browser
+	./tests/python.sh $(TARGET_DIR)/tmp/screencast packaging/scripts/screencast.txt
+	$(TARGET_DIR)/tmp/screencast/bin/python packaging/scripts/screencast.py $(STEGCLUSTER)
 
 clean: ## Remove the build output
 	$(CARGO) clean
 
 setup:
-	@./packaging/setup.sh
+	@./packaging/scripts/setup.sh
 
 cargo-tools: cargo-deb cargo-cyclonedx
 

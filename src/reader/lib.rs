@@ -1,7 +1,7 @@
 //! The WebAssembly module of the reader: one HTML file that extracts a secret in a browser.
 //!
-//! `page/worker.js` calls [`extract`], and `page/main.js` shows the result. `packaging/reader.py` puts
-//! them into one file.
+//! `page/worker.js` calls [`extract`], and `page/main.js` shows the result.
+//! `packaging/scripts/reader.py` puts them into one file.
 
 #![warn(missing_docs)]
 

@@ -224,7 +224,7 @@ fn demo_passes() {
         return;
     }
     let dir = TempDir::new().unwrap();
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/demo.sh");
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/scripts/demo.sh");
     let output = Command::new(script).arg(BINARY).arg(dir.path()).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     assert!(dir.path().join("leak.html").exists() && dir.path().join("drill.html").exists());

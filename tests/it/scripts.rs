@@ -59,7 +59,7 @@ fn setup_outlasts_a_dead_source_and_gives_up_with_the_whole_command() {
     // A file that this process has written may still be open in a child, and so cannot be executed.
     run(&format!("cd '{dir}'; install apt-get.txt apt-get; install id.txt id"));
     for (user, cause) in [(0, "tried to install"), (1000, "there is no sudo")] {
-        let (code, text) = run(&format!("USER_ID={user} PATH='{dir}' packaging/setup.sh"));
+        let (code, text) = run(&format!("USER_ID={user} PATH='{dir}' packaging/scripts/setup.sh"));
         assert!(code == Some(1) && text.contains(cause), "{text}");
         let advice = text.lines().last().unwrap();
         assert!(

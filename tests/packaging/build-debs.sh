@@ -20,7 +20,7 @@ build() (
   built=$CARGO_TARGET_DIR/$target/release
   install -D "$2" "$built/stegcluster"
   cd "$1"
-  packaging/notices.py $target >"$built/THIRD-PARTY"
+  "$root/packaging/scripts/notices.py" $target >"$built/THIRD-PARTY"
   cargo deb --quiet --locked --no-build --no-strip --fast --target $target --output "$out/$3.deb"
 )
 

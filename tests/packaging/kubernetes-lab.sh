@@ -4,7 +4,7 @@
 #   tests/packaging/kubernetes-lab.sh BINARY COMMAND...
 #
 # It needs root and cgroup v1. The PATH must have kube-apiserver, kube-scheduler, kube-controller-manager,
-# kubelet and kubectl; `packaging/setup.sh kubernetes` installs the rest.
+# kubelet and kubectl; `packaging/scripts/setup.sh kubernetes` installs the rest.
 #
 # The lab has its own network, mounts, processes and cgroups, and cannot write the machine's sysctls. It has
 # no kube-proxy, so only headless services work. dnsmasq stands in for CoreDNS.

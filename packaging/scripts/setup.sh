@@ -1,7 +1,7 @@
 #!/bin/sh
 # Installs missing build tools: a C++ compiler, libclang, make and Rust.
 #
-#   packaging/setup.sh [demo] [static] [browser] [alerts] [python] [jq] [namespaces] [containers] [kubernetes]
+#   packaging/scripts/setup.sh [demo] [static] [browser] [alerts] [python] [jq] [namespaces] [containers] [kubernetes]
 #     [cross-compiler] [emulators] [third-party] [lints]
 #
 # `demo`: also jpegtran, which crops an image in `make demo` and in the README.
@@ -23,7 +23,7 @@
 # installs with apt (Debian, Ubuntu), dnf (Fedora) and Homebrew (macOS). Elsewhere it names the packages.
 set -eu
 
-project=$(cd "$(dirname "$0")/.." && pwd)
+project=$(cd "$(dirname "$0")/../.." && pwd)
 known_groups="demo static browser alerts python jq namespaces containers kubernetes cross-compiler emulators third-party lints"
 wanted_groups="$*"
 
@@ -39,7 +39,7 @@ wants() { contains "$wanted_groups" "$1"; }
 
 for argument in "$@"; do
   if ! contains "$known_groups" "$argument"; then
-    echo "usage: packaging/setup.sh [GROUP]..., where GROUP is one of: $known_groups" >&2
+    echo "usage: packaging/scripts/setup.sh [GROUP]..., where GROUP is one of: $known_groups" >&2
     exit 2
   fi
 done
@@ -125,7 +125,7 @@ have_browser() { have node && have npm && have_nginx && have_chromium; }
 
 rust_wanted=$(sed -n 's/^rust-version *= *"\(.*\)"/\1/p' "$project/Cargo.toml")
 
-have_rust() { "$project/packaging/with-rust.sh" --check; }
+have_rust() { "$project/packaging/scripts/with-rust.sh" --check; }
 
 # --- installing ----------------------------------------------------------
 
@@ -345,11 +345,11 @@ if ! have_rust; then
   advice="install Rust $rust_wanted or newer from https://rustup.rs, and then run make again"
   install_rust || fail "could not install Rust; $advice"
   have_rust || fail "found only: $(rustc --version 2>&1); $advice"
-  log "make finds this Rust by itself. If your shell does not, write: packaging/with-rust.sh cargo ..."
+  log "make finds this Rust by itself. If your shell does not, write: packaging/scripts/with-rust.sh cargo ..."
 fi
 
 # Some installations, such as Rust's container image, have only the compiler and Cargo.
-with_rust=$project/packaging/with-rust.sh
+with_rust=$project/packaging/scripts/with-rust.sh
 if wants lints && ! { "$with_rust" cargo fmt --version && "$with_rust" cargo clippy --version; } >/dev/null 2>&1; then
   "$with_rust" rustup component add clippy rustfmt || fail "install clippy and rustfmt for your Rust"
 fi

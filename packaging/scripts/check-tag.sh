@@ -1,7 +1,7 @@
 #!/bin/sh
 # Checks that this commit is ready to be released under a tag. `make check-tag` runs this in the repository.
 #
-#   packaging/check-tag.sh TAG
+#   packaging/scripts/check-tag.sh TAG
 set -eu
 
 fail() { echo "$*" >&2; exit 1; }

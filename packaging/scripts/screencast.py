@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Creates the images in docs/, from real output of the binary. Without names, it creates all.
 
-    packaging/screencast.py target/release/stegcluster [NAME...]
+    packaging/scripts/screencast.py target/release/stegcluster [NAME...]
 
 failover   failover.gif: the dashboard's replay of a failover
 report     report.jpg: the report of `make demo`, in two columns
@@ -27,7 +27,7 @@ import time
 from PIL import Image
 from playwright.sync_api import sync_playwright
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent
+ROOT = pathlib.Path(__file__).resolve().parents[2]
 BROWSER = ROOT / "tests/e2e/browser"
 PHOTO = ROOT / "assets/dandelions.jpg"
 CHROMIUM = os.environ.get("CHROMIUM", "/usr/bin/chromium")
@@ -157,7 +157,7 @@ def failover(binary):
 
 def report(binary):
     with tempfile.TemporaryDirectory() as directory:
-        subprocess.run([ROOT / "packaging/demo.sh", binary, directory], check=True, stdout=subprocess.DEVNULL)
+        subprocess.run([ROOT / "packaging/scripts/demo.sh", binary, directory], check=True, stdout=subprocess.DEVNULL)
         with open_page(f"file://{directory}/leak.html", 1000, 2000) as page:
             # The second column begins a little above the second section.
             height = int(page.locator("h2").nth(1).bounding_box()["y"]) - 20

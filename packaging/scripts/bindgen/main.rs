@@ -1,4 +1,4 @@
-//! Writes `bound.js` and `bound_bg.wasm` for a WebAssembly module. `packaging/reader.py` runs this.
+//! Writes `bound.js` and `bound_bg.wasm` for a WebAssembly module. `packaging/scripts/reader.py` runs this.
 
 use std::error::Error;
 

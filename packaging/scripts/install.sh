@@ -1,13 +1,13 @@
 #!/bin/sh
 # Copies the binary, the man pages and the shell completions to a prefix. Uses sudo if it must.
 #
-#   packaging/install.sh BINARY PREFIX
+#   packaging/scripts/install.sh BINARY PREFIX
 set -eu
 
-[ $# = 2 ] || { echo "usage: packaging/install.sh BINARY PREFIX" >&2; exit 2; }
+[ $# = 2 ] || { echo "usage: packaging/scripts/install.sh BINARY PREFIX" >&2; exit 2; }
 binary=$1
 prefix=$2
-root=$(cd "$(dirname "$0")/.." && pwd)
+root=$(cd "$(dirname "$0")/../.." && pwd)
 
 sudo=""
 if ! { mkdir -p "$prefix/bin" 2>/dev/null && [ -w "$prefix/bin" ]; }; then

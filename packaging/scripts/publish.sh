@@ -1,14 +1,14 @@
 #!/bin/sh
 # Publishes the files of `make release` as a release on GitHub. `make publish` runs this in the repository.
 #
-#   packaging/publish.sh DIR TAG
+#   packaging/scripts/publish.sh DIR TAG
 #
 # TAG must be pushed already. gh takes the repository from the clone's remote, and a token from GH_TOKEN.
 set -eu
 
 fail() { echo "publish: $*" >&2; exit 1; }
 
-[ $# = 2 ] || { echo "usage: packaging/publish.sh DIR TAG" >&2; exit 2; }
+[ $# = 2 ] || { echo "usage: packaging/scripts/publish.sh DIR TAG" >&2; exit 2; }
 dir=$1
 tag=$2
 version=${tag#v}

@@ -2,14 +2,14 @@
 # Checks that the static binary is reproducible: builds the current commit again, with another
 # source directory, target directory and cargo home, and compares the results.
 #
-#   packaging/reproducible.sh BINARY DIR ARCH
+#   packaging/scripts/reproducible.sh BINARY DIR ARCH
 #
 # BINARY comes from `make static ARCH=ARCH`. DIR is emptied, and needs about 3 GB. RocksDB is compiled
 # again, too.
 set -eu
 
-[ $# = 3 ] || { echo "usage: packaging/reproducible.sh BINARY DIR ARCH" >&2; exit 2; }
-cd "$(dirname "$0")/.."
+[ $# = 3 ] || { echo "usage: packaging/scripts/reproducible.sh BINARY DIR ARCH" >&2; exit 2; }
+cd "$(dirname "$0")/../.."
 [ -z "$(git status --porcelain --untracked-files=no)" ] || { echo "commit first: the second build uses only committed files" >&2; exit 2; }
 binary=$(cd "$(dirname "$1")" && pwd)/$(basename "$1")
 mkdir -p "$2"

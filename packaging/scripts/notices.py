@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Prints the licences and notices of everything that is compiled into the binary.
 
-packaging/notices.py TARGET      for instance x86_64-unknown-linux-gnu; run in the repository
+packaging/scripts/notices.py TARGET      for instance x86_64-unknown-linux-gnu; run in the repository
 
 Cargo lists the linked packages (without build and test dependencies), and the texts come from their
 directories in cargo's cache. Packages that allow Apache-2.0 are used under it, and its text is printed

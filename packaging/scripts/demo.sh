@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
 # Shows the whole job on three local nodes, and checks each result. `make demo` runs this.
 #
-#   packaging/demo.sh BINARY DIRECTORY
+#   packaging/scripts/demo.sh BINARY DIRECTORY
 #
 # The directory receives the images and the logs, and replaces those of an earlier demo.
 set -euo pipefail
 
-[ $# = 2 ] || { echo "usage: packaging/demo.sh BINARY DIRECTORY" >&2; exit 2; }
+[ $# = 2 ] || { echo "usage: packaging/scripts/demo.sh BINARY DIRECTORY" >&2; exit 2; }
 binary=$(cd "$(dirname "$1")" && pwd)/${1##*/}
-photo=$(cd "$(dirname "$0")/../assets" && pwd)/dandelions.jpg
+photo=$(cd "$(dirname "$0")/../../assets" && pwd)/dandelions.jpg
 mkdir -p "$2"
 cd "$2"
 rm -f photo.jpg photo.{press,legal}.jpg plan.txt key.txt {holiday,received}.jpg extracted.txt leak.{jpg,html} drill.html n[123].log

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Builds the reader: one HTML file that extracts a secret in a browser. `make reader` calls this.
 
-packaging/reader.py TARGET_DIR      writes TARGET_DIR/stegcluster-reader.html; run in the repository
+packaging/scripts/reader.py TARGET_DIR      writes TARGET_DIR/stegcluster-reader.html; run in the repository
 
 It needs Rust's standard library for WebAssembly, which with-target.sh installs.
 """
@@ -33,7 +33,7 @@ def output(*command):
 
 def bind(module, work):
     """Returns the module's bindings in JavaScript, and the module that they load."""
-    flags = ["--locked", "--manifest-path", "packaging/bindgen/Cargo.toml", "--target-dir", work / "bindgen"]
+    flags = ["--locked", "--manifest-path", "packaging/scripts/bindgen/Cargo.toml", "--target-dir", work / "bindgen"]
     subprocess.run(["cargo", "run", *flags, "--", module, work], check=True)
     return (work / "bound.js").read_text("utf-8"), (work / "bound_bg.wasm").read_bytes()
 
@@ -42,7 +42,7 @@ def compile_module(target_dir):
     """Returns the path of the module, before wasm-bindgen has processed it."""
     flags = ["-Ctarget-feature=+simd128", f"--remap-path-prefix={os.getcwd()}=/stegcluster",
              f"--remap-path-prefix={CARGO_HOME}=/cargo"]
-    command = ["packaging/with-target.sh", TARGET, "cargo", "rustc", "--locked", "--package", PACKAGE]
+    command = ["packaging/scripts/with-target.sh", TARGET, "cargo", "rustc", "--locked", "--package", PACKAGE]
     command += ["--crate-type", "cdylib", "--profile", "reader", "--target", TARGET, "--target-dir", target_dir]
     subprocess.run(command, env={**os.environ, "CARGO_ENCODED_RUSTFLAGS": "\x1f".join(flags)}, check=True)
     return target_dir / TARGET / "reader/stegcluster_reader.wasm"

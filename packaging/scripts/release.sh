@@ -1,7 +1,7 @@
 #!/bin/sh
 # Creates all files of a release from the static binaries and the reader, which must exist already:
 #
-#   packaging/release.sh TARGET_DIR OUT ARCH...
+#   packaging/scripts/release.sh TARGET_DIR OUT ARCH...
 #
 # TARGET_DIR is Cargo's, and each ARCH is x86_64 or aarch64. OUT receives the reader, SHA256SUMS, and
 # for each ARCH: the binary, a Debian package, an archive with manual, completions and
@@ -9,8 +9,8 @@
 # bytes, because every date is that of the commit, or SOURCE_DATE_EPOCH.
 set -eu
 
-[ $# -ge 3 ] || { echo "usage: packaging/release.sh TARGET_DIR OUT ARCH..." >&2; exit 2; }
-cd "$(dirname "$0")/.."
+[ $# -ge 3 ] || { echo "usage: packaging/scripts/release.sh TARGET_DIR OUT ARCH..." >&2; exit 2; }
+cd "$(dirname "$0")/../.."
 dir=$(cd "$1" && pwd)
 out=$2
 shift 2
@@ -42,7 +42,7 @@ package() (
     aarch64) debian_arch=arm64 ;;
   esac
 
-  packaging/notices.py "$target" >"$built/THIRD-PARTY"
+  packaging/scripts/notices.py "$target" >"$built/THIRD-PARTY"
   cargo deb --quiet --locked --no-build --no-strip --target "$target" \
     --output "$out/${name}_$version-1_$debian_arch.deb"
 
@@ -62,11 +62,11 @@ package() (
   rm -rf "$tree"
   mkdir -p "$tree/docs"
   cp "$built/$name" "$built/THIRD-PARTY" README.md CHANGELOG.md CONTRIBUTING.md SECURITY.md LICENSE "$tree"
-  cp packaging/cluster.yaml "$reader" "$tree"
+  cp packaging/systemd/cluster.yaml "$reader" "$tree"
   cp -R man completions "$tree"
   cp docs/*.* "$tree/docs"
   mkdir "$tree/systemd"
-  cp packaging/systemd/* "$tree/systemd"
+  cp packaging/systemd/stegcluster* "$tree/systemd"
   tar --create --directory "$built" --sort=name --mtime="@$SOURCE_DATE_EPOCH" \
     --owner=0 --group=0 --numeric-owner --mode=u=rwX,go=rX --format=gnu "$archive" \
     | gzip -9 -n >"$out/$archive.tar.gz"

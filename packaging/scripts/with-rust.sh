@@ -1,14 +1,14 @@
 #!/bin/sh
 # Runs a command with a Rust that is new enough for this project.
 #
-#   packaging/with-rust.sh COMMAND...
-#   packaging/with-rust.sh --check      only succeeds or fails
+#   packaging/scripts/with-rust.sh COMMAND...
+#   packaging/scripts/with-rust.sh --check      only succeeds or fails
 #
 # It tries the Rust on the PATH, then the default of rustup, and then the toolchain that setup.sh has
 # installed beside that default.
 set -eu
 
-wanted=$(sed -n 's/^rust-version *= *"\(.*\)"/\1/p' "$(dirname "$0")/../Cargo.toml")
+wanted=$(sed -n 's/^rust-version *= *"\(.*\)"/\1/p' "$(dirname "$0")/../../Cargo.toml")
 cargo_bin=${CARGO_HOME:-${HOME:-/root}/.cargo}/bin
 
 is_new_enough() {

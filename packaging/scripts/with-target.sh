@@ -1,7 +1,7 @@
 #!/bin/sh
 # Runs a command with a Rust that can compile for another target.
 #
-#   packaging/with-target.sh TARGET COMMAND...
+#   packaging/scripts/with-target.sh TARGET COMMAND...
 #
 # If the standard library of TARGET is missing, the script installs it with rustup. If that fails, it
 # installs a second Rust from conda-forge, into ~/.cache/stegcluster/tools.

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds the static binary for Linux, and checks it. `make static` runs this in the repository.
 #
-#   packaging/static.sh x86_64|aarch64
+#   packaging/scripts/static.sh x86_64|aarch64
 set -euo pipefail
 
 arch=${1:-}

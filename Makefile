@@ -35,41 +35,27 @@ TOOLS_DIR := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/stegcluster/tools
 # The output directory of `make release`.
 PACKAGES_DIR := $(TARGET_DIR)/packages
 
-.PHONY: help demo install build static reader release publish reproducible screencast clean setup \
-  test test-steps test-bare test-slow test-slow-steps test-slow-end-to-end test-slow-simulation test-static test-container test-deb test-kubernetes test-arm64 \
-  api-test browser-test outside-test reader-test upgrade-test drill-all sim sim-soak soak overload attacks fuzz \
-  check check-tag check-scripts check-macos audit bench bench-codec bench-limits bench-links bench-marks \
-  cargo-deny cargo-fuzz cargo-nextest cargo-deb cargo-cyclonedx cargo-tools
+# To use another binary: make soak STEGCLUSTER=target/debug/stegcluster
+STEGCLUSTER ?= $(TARGET_DIR)/release/stegcluster
 
-help: ## Show this list (the default)
-	@sed -n 's/^\([a-z0-9-]*\):.*## \(.*\)/make \1\t\2/p' Makefile | expand -t 22
+.PHONY: help demo test install test-slow check browser-test sim setup clean \
+  test-steps test-slow-steps test-slow-end-to-end test-slow-simulation check-scripts \
+  build static reader release publish screencast \
+  test-bare test-static reader-test upgrade-test test-container test-deb test-kubernetes test-arm64 \
+  reproducible check-macos audit fuzz sim-soak soak attacks bench bench-links bench-limits bench-marks \
+  cargo-deny cargo-fuzz cargo-nextest cargo-deb cargo-cyclonedx
+
+# The default target lists the headings and the descriptions that follow two hash signs.
+help:
+	@awk -F ':.*## ' '/^## / { print "\n" substr($$0, 4) } /^[a-z0-9-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' Makefile
+
+## Start here
 
 demo: ## Build, start three nodes, hide a file, mark copies, kill the leader, extract, trace, run a drill
 	@./packaging/scripts/setup.sh demo
 	@echo "Compiling. The first time this includes RocksDB, and takes about 10 minutes on two cores."
 	@$(HUGE_PAGES) $(CARGO) build $(DEV) --bin stegcluster
 	@./packaging/scripts/demo.sh $(TARGET_DIR)/debug/stegcluster $(TARGET_DIR)/demo
-
-PREFIX ?= /usr/local
-
-# Only the copying needs root, so that the build never leaves files of root in the clone.
-install: build ## Build, and put the binary, man pages and completions under PREFIX (/usr/local)
-	@./packaging/scripts/install.sh $(TARGET_DIR)/release/stegcluster "$(DESTDIR)$(PREFIX)"
-
-# To use another binary: make drill-all STEGCLUSTER=target/debug/stegcluster
-STEGCLUSTER ?= $(TARGET_DIR)/release/stegcluster
-DRILL_DIR ?= $(TARGET_DIR)/drill
-
-drill-all: $(STEGCLUSTER) ## Inject each fault 5 times, with 3 and 5 nodes; reports in target/drill
-	@mkdir -p $(DRILL_DIR)
-	@set -e; for nodes in 3 5; do \
-	  $(STEGCLUSTER) failover-drill --local $$nodes --faults all --iterations 55 \
-	    --slo 'lost<=0,duplicated<=0,spurious_elections<=0' --evidence $(DRILL_DIR) \
-	    --report $(DRILL_DIR)/drill-$$nodes.html; \
-	done; echo "reports: $(DRILL_DIR)"
-
-$(TARGET_DIR)/release/stegcluster:
-	$(MAKE) build
 
 # Only the libraries have doc examples. The root package selects the same features as the demo.
 DOC_PACKAGES := $(addprefix --package ,stegcluster stegcluster-stego stegcluster-watermark)
@@ -99,9 +85,31 @@ test-steps:
 	@echo "test 4/4: the deployment guide's four tests, with the drill"
 	./tests/with-namespaces.sh $(TEST) --test cluster -- $(GUIDE_TESTS)
 
-test-bare: ## Run demo and test as an ordinary user without nextest, namespaces or Landlock
-	@./packaging/scripts/setup.sh demo python
-	./tests/bare-machine.py $(MAKE) --jobs 1 demo test HAS_NEXTEST=
+PREFIX ?= /usr/local
+
+# Only the copying needs root, so that the build never leaves files of root in the clone.
+install: build ## Build, and put the binary, man pages and completions under PREFIX (/usr/local)
+	@./packaging/scripts/install.sh $(TARGET_DIR)/release/stegcluster "$(DESTDIR)$(PREFIX)"
+
+## While you change the code
+
+check: setup cargo-deny check-scripts ## Check formatting, lints, alert rules, and the licenses and sources of dependencies
+	$(CARGO) fmt --all -- --check
+	$(CARGO) clippy $(DEV) --all-targets -- -D warnings
+	$(CARGO) clippy $(DEV) $(SIM_TARGET) -- -D warnings
+	$(CARGO) clippy --locked --package stegcluster-reader -- -D warnings
+	RUSTDOCFLAGS="-D warnings" $(CARGO) doc $(DEV) --lib --no-deps --document-private-items
+	$(CARGO) deny --log-level error check bans licenses sources
+
+BIOME_VERSION := 2.6.12
+
+check-scripts:
+	@./packaging/scripts/setup.sh python alerts lints
+	@./tests/python.sh $(TOOLS_DIR)/ruff tests/ruff.txt
+	$(TOOLS_DIR)/ruff/bin/ruff check --no-cache --config tests/ruff.toml
+	shellcheck --severity=warning --external-sources --source-path=SCRIPTDIR $$(git ls-files '*.sh' .ci/run 'packaging/debian/p*')
+	npx --yes @biomejs/biome@$(BIOME_VERSION) lint --error-on-warnings $$(git ls-files '*.js' '*.mjs' ':!*/vendor/*')
+	promtool test rules packaging/prometheus/alerts_test.yml
 
 test-slow: setup ## Run the slow tests: disk and network faults, end-to-end, 2000 simulated clusters
 	@./packaging/scripts/setup.sh demo jq namespaces python browser third-party $(OR_SKIP)
@@ -137,77 +145,20 @@ browser-test: ## Test the dashboard with three real nodes; skipped if there is n
 	$(CARGO) build $(DEV) --bin stegcluster
 	./tests/e2e/browser/run.sh $(TARGET_DIR)/debug/stegcluster
 
-reader-test: reader ## Compare the reader with the command, in Chromium and in Firefox
-	@./packaging/scripts/setup.sh browser
-	@$(WITH_READER) $(CARGO) build $(DEV) --bin stegcluster
-	STEGCLUSTER_TEST_NO_SKIP=1 ./tests/e2e/browser/run.sh $(TARGET_DIR)/debug/stegcluster $(TARGET_DIR)/stegcluster-reader.html
-
-api-test: ## Check a node's responses against openapi.json, and use generated Python and TypeScript clients
-	@./packaging/scripts/setup.sh python browser
-	$(CARGO) build $(DEV) --bin stegcluster
-	STEGCLUSTER_TEST_NO_SKIP=1 ./tests/e2e/api/run.sh $(TARGET_DIR)/debug/stegcluster $(TOOLS_DIR)
-	STEGCLUSTER_TEST_NO_SKIP=1 ./tests/e2e/clients/run.sh $(TARGET_DIR)/debug/stegcluster $(TOOLS_DIR)
-
-# MARKS takes more options, such as MARKS='--only leaks --count 4'. Needs chromium, ffmpeg, pdftoppm and libmagic.
-bench-marks: $(STEGCLUSTER) ## Mark, leak, attack and trace photos (PHOTOS=DIR [BASELINE=BINARY]): docs/BENCHMARKS.md
-	@./tests/python.sh $(TARGET_DIR)/tmp/watermark benches/system/watermark/requirements.txt
-	@$(TARGET_DIR)/tmp/watermark/bin/python benches/system/watermark/run.py --stegcluster $(abspath $(STEGCLUSTER)) \
-	  --photos $(or $(PHOTOS),$(error PHOTOS=DIR names a directory of photos)) $(if $(BASELINE),--baseline $(BASELINE)) $(MARKS)
-
-bench-limits: $(STEGCLUSTER) ## Check the upper time limits that need real nodes; run it on an idle machine
-	@./packaging/scripts/setup.sh python browser
-	benches/system/cluster/time-limits.py $(STEGCLUSTER)
-	cd tests/e2e/browser && npm ci --no-audit --no-fund --ignore-scripts --loglevel=error
-	STEGCLUSTER="$$(realpath "$(STEGCLUSTER)")" node tests/e2e/browser/dashboard.bench.mjs
-
-# LINKS takes more options, such as LINKS='--links 112ms --phases steady'. Needs etcd and iproute2.
-bench-links: $(STEGCLUSTER) ## Compare 3 nodes with etcd on a simulated hotspot, as in the README
-	benches/system/cluster/links.py $(STEGCLUSTER) --links loopback,hotspot --etcd default,tuned --phases idle,crash,freeze \
-	  --faults 7 --json $(TARGET_DIR)/links.json $(LINKS)
-
-outside-test: $(STEGCLUSTER) ## Test 3 nodes with ordinary clients; PHOTOS=DIR for own covers
-	@./packaging/scripts/setup.sh python third-party
-	./tests/e2e/outside/run.py $(STEGCLUSTER) $(if $(PHOTOS),--photos $(PHOTOS)) --requests 200
-
-overload: $(STEGCLUSTER) ## Send 3 nodes 10 times the load they can handle, for OVERLOAD_MINUTES (5)
-	./benches/system/cluster/overload.py $(STEGCLUSTER) --minutes $(or $(OVERLOAD_MINUTES),5) \
-	  --out $(TARGET_DIR)/overload
-
-# ATTACKS takes more options, such as ATTACKS='--minutes 1 --attacks idle slow-tiff'.
-attacks: $(STEGCLUSTER) ## Attack 3 nodes in ten ways at once, while a client marks and traces (5 minutes)
-	@./tests/python.sh $(TARGET_DIR)/tmp/attacks benches/system/cluster/attacks.txt
-	$(TARGET_DIR)/tmp/attacks/bin/python benches/system/cluster/attacks.py $(STEGCLUSTER) $(ATTACKS)
-
 sim: setup ## Test simulated clusters only; STEGCLUSTER_SIM_SEED=7 replays run 7
 	$(SIM)
 
-sim-soak: setup ## Simulate clusters with new seeds until stopped, or for SOAK_MINUTES
-	STEGCLUSTER_SIM_MINUTES=$(or $(SOAK_MINUTES),5000000) \
-	STEGCLUSTER_SIM_FROM=$(or $(STEGCLUSTER_SIM_FROM),$(shell date +%s)) \
-	  $(SIM) every_property
+setup: ## Install only the compilers, to use Cargo yourself
+	@./packaging/scripts/setup.sh
 
-soak: $(STEGCLUSTER) ## Run 3 nodes with load and faults for SOAK_MINUTES (60), to find leaks
-	benches/system/cluster/soak.py --stegcluster $(STEGCLUSTER) --minutes $(or $(SOAK_MINUTES),60) \
-	  --json $(TARGET_DIR)/soak.json
+clean: ## Remove the build output
+	$(CARGO) clean
 
-# The previous release. OLD=BINARY names an existing static build of it.
-OLD_COMMIT := a38c4345
-OLD_DIR := $(TARGET_DIR)/$(OLD_COMMIT)
-OLD ?= $(OLD_DIR)/stegcluster
-
-$(OLD_DIR)/stegcluster:
-	mkdir -p $(OLD_DIR)/source
-	git archive --output $(OLD_DIR)/source.tar $(OLD_COMMIT)
-	tar -xf $(OLD_DIR)/source.tar -C $(OLD_DIR)/source
-	CARGO_TARGET_DIR="$(abspath $(OLD_DIR))/target" $(MAKE) -C $(OLD_DIR)/source static
-	cp $(OLD_DIR)/target/$(STATIC_TARGET)/*/stegcluster $@
-
-upgrade-test: $(STEGCLUSTER) $(OLD) ## Upgrade three nodes from version 0.4.0, one by one and under load
-	benches/system/cluster/upgrade.py --old $(OLD) --new $(STEGCLUSTER)
+## Build and release
 
 # jemalloc cannot be compiled in a path with a space. Cargo then keeps its intermediate files elsewhere.
 ifneq ($(words $(if $(filter /%,$(TARGET_DIR)),$(TARGET_DIR),$(CURDIR))),1)
-build static bench-codec: export CARGO_BUILD_BUILD_DIR ?= {cargo-cache-home}/build/{workspace-path-hash}
+build static bench: export CARGO_BUILD_BUILD_DIR ?= {cargo-cache-home}/build/{workspace-path-hash}
 endif
 
 # src/server/build.rs puts the file that STEGCLUSTER_READER names into the binary. If that file cannot be
@@ -234,18 +185,47 @@ reader: ## Build target/stegcluster-reader.html, which extracts a secret in a br
 	@./packaging/scripts/setup.sh python
 	$(WITH_RUST) python3 -B packaging/scripts/reader.py $(TARGET_DIR)
 
-release: reader cargo-tools ## Build everything for a release: binary, reader, packages, archive, checksums
+release: reader cargo-deb cargo-cyclonedx ## Build everything for a release: binary, reader, packages, archive, checksums
 	for arch in $(ARCHS); do $(MAKE) static ARCH=$$arch || exit 1; done
 	$(WITH_RUST) ./packaging/scripts/release.sh "$(TARGET_DIR)" "$(PACKAGES_DIR)" $(ARCHS)
 
-reproducible: static ## Build the static binary again in another directory, and compare the bytes
-	./packaging/scripts/reproducible.sh $(STATIC) $(TARGET_DIR)/reproducible $(ARCH)
+$(TARGET_DIR)/release/stegcluster:
+	$(MAKE) build
 
-check-tag:
+publish: ## Publish the files of `make release` on GitHub, for the pushed tag TAG=v0.4.0; needs gh
 	@./packaging/scripts/check-tag.sh "$$TAG"
-
-publish: check-tag ## Publish the files of `make release` on GitHub, for the pushed tag TAG=v0.4.0; needs gh
 	./packaging/scripts/publish.sh "$(PACKAGES_DIR)" "$$TAG"
+
+screencast: $(STEGCLUSTER) ## Make the images in docs/ again, with real nodes and Chromium
+	@./packaging/scripts/setup.sh demo browser
+	./tests/python.sh $(TARGET_DIR)/tmp/screencast packaging/scripts/screencast.txt
+	$(TARGET_DIR)/tmp/screencast/bin/python packaging/scripts/screencast.py $(STEGCLUSTER)
+
+## Checks before a release (CONTRIBUTING.md)
+
+test-bare: ## Run demo and test as an ordinary user without nextest, namespaces or Landlock
+	@./packaging/scripts/setup.sh demo python
+	./tests/bare-machine.py $(MAKE) --jobs 1 demo test HAS_NEXTEST=
+
+reader-test: reader ## Compare the reader with the command, in Chromium and in Firefox
+	@./packaging/scripts/setup.sh browser
+	@$(WITH_READER) $(CARGO) build $(DEV) --bin stegcluster
+	STEGCLUSTER_TEST_NO_SKIP=1 ./tests/e2e/browser/run.sh $(TARGET_DIR)/debug/stegcluster $(TARGET_DIR)/stegcluster-reader.html
+
+# The previous release. OLD=BINARY names an existing static build of it.
+OLD_COMMIT := a38c4345
+OLD_DIR := $(TARGET_DIR)/$(OLD_COMMIT)
+OLD ?= $(OLD_DIR)/stegcluster
+
+$(OLD_DIR)/stegcluster:
+	mkdir -p $(OLD_DIR)/source
+	git archive --output $(OLD_DIR)/source.tar $(OLD_COMMIT)
+	tar -xf $(OLD_DIR)/source.tar -C $(OLD_DIR)/source
+	CARGO_TARGET_DIR="$(abspath $(OLD_DIR))/target" $(MAKE) -C $(OLD_DIR)/source static
+	cp $(OLD_DIR)/target/$(STATIC_TARGET)/*/stegcluster $@
+
+upgrade-test: $(STEGCLUSTER) $(OLD) ## Upgrade three nodes from version 0.4.0, one by one and under load
+	benches/system/cluster/upgrade.py --old $(OLD) --new $(STEGCLUSTER)
 
 # These tests build the static binary, unless STEGCLUSTER=BINARY names one.
 PACKAGED := $(if $(filter file,$(origin STEGCLUSTER)),$(STATIC),$(STEGCLUSTER))
@@ -263,7 +243,7 @@ test-container: $(BUILD_PACKAGED) ## Test the image and compose.yaml in podman: 
 	@./packaging/scripts/setup.sh containers
 	./tests/packaging/container.sh $(PACKAGED)
 
-test-deb: $(BUILD_PACKAGED) $(OLD) $(DEBIAN) cargo-tools ## Install, crash, upgrade and purge the package under systemd, in podman (root)
+test-deb: $(BUILD_PACKAGED) $(OLD) $(DEBIAN) cargo-deb ## Install, crash, upgrade and purge the package under systemd, in podman (root)
 	@./packaging/scripts/setup.sh containers
 	$(WITH_RUST) ./tests/packaging/build-debs.sh $(OLD_COMMIT) $(OLD) $(PACKAGED) $(TARGET_DIR)/test-deb
 	./tests/packaging/deb.sh $(DEBIAN) $(TARGET_DIR)/test-deb/old.deb $(TARGET_DIR)/test-deb/new.deb
@@ -289,23 +269,8 @@ $(DEBIAN):
 	unshare --mount debootstrap --variant=minbase --include=systemd-sysv,dbus,procps,curl,jq bookworm $@.partial >/dev/null
 	mv $@.partial $@
 
-check: setup cargo-deny check-scripts ## Check formatting, lints, alert rules, and the licenses and sources of dependencies
-	$(CARGO) fmt --all -- --check
-	$(CARGO) clippy $(DEV) --all-targets -- -D warnings
-	$(CARGO) clippy $(DEV) $(SIM_TARGET) -- -D warnings
-	$(CARGO) clippy --locked --package stegcluster-reader -- -D warnings
-	RUSTDOCFLAGS="-D warnings" $(CARGO) doc $(DEV) --lib --no-deps --document-private-items
-	$(CARGO) deny --log-level error check bans licenses sources
-
-BIOME_VERSION := 2.6.12
-
-check-scripts:
-	@./packaging/scripts/setup.sh python alerts lints
-	@./tests/python.sh $(TOOLS_DIR)/ruff tests/ruff.txt
-	$(TOOLS_DIR)/ruff/bin/ruff check --no-cache --config tests/ruff.toml
-	shellcheck --severity=warning --external-sources --source-path=SCRIPTDIR $$(git ls-files '*.sh' .ci/run 'packaging/debian/p*')
-	npx --yes @biomejs/biome@$(BIOME_VERSION) lint --error-on-warnings $$(git ls-files '*.js' '*.mjs' ':!*/vendor/*')
-	promtool test rules packaging/prometheus/alerts_test.yml
+reproducible: static ## Build the static binary again in another directory, and compare the bytes
+	./packaging/scripts/reproducible.sh $(STATIC) $(TARGET_DIR)/reproducible $(ARCH)
 
 # With ROCKSDB_LIB_DIR, RocksDB is not compiled. A check links nothing, so that directory can be empty.
 check-macos: setup ## Check that the binary's Rust code compiles for macOS; this runs nothing
@@ -320,8 +285,7 @@ audit: setup cargo-deny ## Look for known vulnerabilities of dependencies; needs
 	$(CARGO) deny check advisories
 	$(CARGO) deny --manifest-path packaging/scripts/bindgen/Cargo.toml check --allow advisory-not-detected advisories
 
-bench-codec: setup ## Measure the codec on a photo of 1920x1080
-	$(CARGO) bench --locked --package stegcluster-benches --features jemalloc
+## Long searches for faults
 
 # The image targets also limit their CPU time (fuzz/src/limits.rs). The sanitizer itself takes
 # about 500 MiB. FUZZ_TARGETS=tracer selects one target.
@@ -332,23 +296,44 @@ fuzz: cargo-fuzz ## Fuzz all parsers of untrusted input, each for FUZZ_SECONDS (
 	  -max_total_time=$(or $(FUZZ_SECONDS),60) -max_len=4096 -timeout=$$timeout \
 	  -rss_limit_mb=1024 -malloc_limit_mb=256 -print_funcs=0 || exit 1; done
 
-bench: $(STEGCLUSTER) bench-codec ## Measure codec and cluster, and update docs/BENCHMARKS.md
+sim-soak: setup ## Simulate clusters with new seeds until stopped, or for SOAK_MINUTES
+	STEGCLUSTER_SIM_MINUTES=$(or $(SOAK_MINUTES),5000000) \
+	STEGCLUSTER_SIM_FROM=$(or $(STEGCLUSTER_SIM_FROM),$(shell date +%s)) \
+	  $(SIM) every_property
+
+soak: $(STEGCLUSTER) ## Run 3 nodes with load and faults for SOAK_MINUTES (60), to find leaks
+	benches/system/cluster/soak.py --stegcluster $(STEGCLUSTER) --minutes $(or $(SOAK_MINUTES),60) \
+	  --json $(TARGET_DIR)/soak.json
+
+# ATTACKS takes more options, such as ATTACKS='--minutes 1 --attacks idle slow-tiff'.
+attacks: $(STEGCLUSTER) ## Attack 3 nodes in ten ways at once, while a client marks and traces (5 minutes)
+	@./tests/python.sh $(TARGET_DIR)/tmp/attacks benches/system/cluster/attacks.txt
+	$(TARGET_DIR)/tmp/attacks/bin/python benches/system/cluster/attacks.py $(STEGCLUSTER) $(ATTACKS)
+
+## Benchmarks (docs/BENCHMARKS.md has more)
+
+bench: $(STEGCLUSTER) setup ## Measure codec and cluster, and update docs/BENCHMARKS.md
+	$(CARGO) bench --locked --package stegcluster-benches --features jemalloc
 	benches/system/cluster/throughput.py --stegcluster $(STEGCLUSTER) --write docs/BENCHMARKS.md
 	benches/system/cluster/idle.py --stegcluster $(STEGCLUSTER)
 	benches/system/cluster/ledger.py --stegcluster $(STEGCLUSTER)
 
-screencast: $(STEGCLUSTER) ## Make the images in docs/ again, with real nodes and Chromium
-	@./packaging/scripts/setup.sh demo browser
-	./tests/python.sh $(TARGET_DIR)/tmp/screencast packaging/scripts/screencast.txt
-	$(TARGET_DIR)/tmp/screencast/bin/python packaging/scripts/screencast.py $(STEGCLUSTER)
+# LINKS takes more options, such as LINKS='--links 112ms --phases steady'. Needs etcd and iproute2.
+bench-links: $(STEGCLUSTER) ## Compare 3 nodes with etcd on a simulated hotspot, as in the README
+	benches/system/cluster/links.py $(STEGCLUSTER) --links loopback,hotspot --etcd default,tuned --phases idle,crash,freeze \
+	  --faults 7 --json $(TARGET_DIR)/links.json $(LINKS)
 
-clean: ## Remove the build output
-	$(CARGO) clean
+bench-limits: $(STEGCLUSTER) ## Check the upper time limits that need real nodes; run it on an idle machine
+	@./packaging/scripts/setup.sh python browser
+	benches/system/cluster/time-limits.py $(STEGCLUSTER)
+	cd tests/e2e/browser && npm ci --no-audit --no-fund --ignore-scripts --loglevel=error
+	STEGCLUSTER="$$(realpath "$(STEGCLUSTER)")" node tests/e2e/browser/dashboard.bench.mjs
 
-setup:
-	@./packaging/scripts/setup.sh
-
-cargo-tools: cargo-deb cargo-cyclonedx
+# MARKS takes more options, such as MARKS='--only leaks --count 4'. Needs chromium, ffmpeg, pdftoppm and libmagic.
+bench-marks: $(STEGCLUSTER) ## Mark, leak, attack and trace photos (PHOTOS=DIR [BASELINE=BINARY])
+	@./tests/python.sh $(TARGET_DIR)/tmp/watermark benches/system/watermark/requirements.txt
+	@$(TARGET_DIR)/tmp/watermark/bin/python benches/system/watermark/run.py --stegcluster $(abspath $(STEGCLUSTER)) \
+	  --photos $(or $(PHOTOS),$(error PHOTOS=DIR names a directory of photos)) $(if $(BASELINE),--baseline $(BASELINE)) $(MARKS)
 
 # A newer version of a tool may need a newer Rust than ours.
 CARGO_TOOLS := cargo-deny@0.22.3 cargo-fuzz@0.13.2 cargo-nextest@0.9.154 \

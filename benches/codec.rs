@@ -1,6 +1,6 @@
 //! Benchmarks the codec on a 1920x1080 photo, stored as an 8-bit RGB PNG.
 //!
-//! Run it with `make bench-codec`. `baseline` is a naive LSB embed with the `image` crate. `new`
+//! Run it with `make bench`. `baseline` is a naive LSB embed with the `image` crate. `new`
 //! uses an uncached cover, `cached` a cached one. `growth` varies the size of the secret and of the
 //! cover. `steps` measures the underlying libraries.
 

@@ -25,7 +25,7 @@ jobs:
       options: --privileged --init
     steps:
       - uses: actions/checkout@v4
-      - run: make check-tag TAG="$GITHUB_REF_NAME"
+      - run: packaging/scripts/check-tag.sh "$GITHUB_REF_NAME"
       - run: make release ARCHS='x86_64 aarch64'
       - run: make test-static STEGCLUSTER="target/packages/stegcluster-${GITHUB_REF_NAME#v}-x86_64-linux"
       - uses: actions/upload-artifact@v4

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Checks that this commit is ready to be released under a tag. `make check-tag` runs this in the repository.
+# Checks that this commit is ready to be released under a tag. `make publish` runs this in the repository.
 #
 #   packaging/scripts/check-tag.sh TAG
 set -eu

@@ -52,7 +52,7 @@ esac
 if [ "$arch" != "$(uname -m)" ]; then
   [ "$arch" = aarch64 ] || fail "build the binary for $arch on such a machine"
   flags+=(-Clinker=aarch64-linux-gnu-gcc)
-  # packaging/c++.sh calls this compiler.
+  # packaging/scripts/c++.sh calls this compiler.
   export CXX=aarch64-linux-gnu-g++
 fi
 

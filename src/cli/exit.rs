@@ -235,6 +235,7 @@ fn own_codes(command: &str) -> &'static [CodeDoc] {
             USAGE_ERROR,
             (NEGATIVE, "a payload was found in an image"),
         ],
+        "extract" | "capacity" => &[(OK, "done"), (FAILED, "rejected or failed"), USAGE_ERROR],
         _ => &[(OK, "done"), (FAILED, "rejected or failed"), USAGE_ERROR, NO_SERVER, OUTAGE],
     }
 }

@@ -187,7 +187,9 @@ fn assert_stranger_gets_no_names(machines: &Machines) {
     );
     fs::write(machines.home("n4").join("note.txt"), "meet at noon").unwrap();
     on_stranger("embed note.txt --out note.png", 0, "is not encrypted");
-    on_stranger("extract note.png --out -", 0, "meet at noon");
+    let extract = "curl -s -H 'Accept: application/octet-stream' -F file=@note.png \
+                   10.0.0.1:8081/api/v1/extract";
+    machines.check("n4", extract, 0, &["meet at noon"]);
 
     // Only the node's own machine learns that a cover was used before, and how a node was started.
     let embed = "curl -s -H 'Accept: application/json' -F file=x -F cover=@photo.jpg \

@@ -188,14 +188,24 @@ fn check_stego_images(release: &Release) {
     let cluster = Cluster::formed(1, &[]);
     let secret = fs::read_to_string(release.file("secret.txt")).unwrap();
     let passphrase = release.file("passphrase.txt");
+    let key = fs::read(&passphrase).unwrap();
     let images: Vec<_> = fs::read_dir(release.file("stego")).unwrap().map(Result::unwrap).collect();
     assert!(!images.is_empty());
     for image in images {
         let path = image.path().display().to_string();
         let mut extract = vec!["extract", &path, "--out", "-"];
+        let file = fs::read(&path).unwrap();
+        let mut fields = vec![("file", &file[..])];
         if image.file_name().to_string_lossy().starts_with("keyed-") {
             extract.extend(["--passphrase-file", &passphrase]);
+            fields.push(("passphrase", &key));
         }
-        expect_output(&cluster, &extract, 0, &secret);
+        let extract: Vec<String> = extract.into_iter().map(str::to_owned).collect();
+        let output = crate::support::command(&extract).output().unwrap();
+        assert!(output.status.success() && output.stdout == secret.as_bytes(), "{output:?}");
+
+        let accept = [("accept", "application/octet-stream")];
+        let reply = cluster.nodes[0].client.form("/api/v1/extract", &accept, &fields).unwrap();
+        assert_eq!(reply.body, secret.as_bytes(), "{path}: {}", reply.text());
     }
 }

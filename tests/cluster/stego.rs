@@ -51,9 +51,13 @@ fn any_node_extracts_and_traces_what_another_embedded() {
 
 /// Runs a command against the cluster's first node, in the cluster's directory.
 fn run(cluster: &Cluster, args: &str) -> std::process::Output {
-    let servers = format!("--servers=127.0.0.1:{}", cluster.nodes[0].http_port);
-    let args: Vec<String> = args.split(' ').map(str::to_owned).chain([servers]).collect();
-    let output = support::command(&args).current_dir(cluster.dir()).output().unwrap();
+    let servers = format!("127.0.0.1:{}", cluster.nodes[0].http_port);
+    let args: Vec<String> = args.split(' ').map(str::to_owned).collect();
+    let output = support::command(&args)
+        .env("STEGCLUSTER_SERVERS", servers)
+        .current_dir(cluster.dir())
+        .output()
+        .unwrap();
     assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
     output
 }

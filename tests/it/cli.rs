@@ -96,6 +96,9 @@ fn old_spellings_are_rejected() {
         "capacity --cover",
         "capacity --passphrase",
         "capacity -p",
+        "capacity --servers",
+        "extract --servers",
+        "extract --offline",
         "embed --id",
         "embed --report",
         "embed --keep-metadata",
@@ -199,7 +202,7 @@ fn extract_continues_after_a_failure_and_keeps_each_file() {
     let images = ["missing.png", "one.png", "two.png"].map(path);
     let [missing, one, two] = images.each_ref().map(String::as_str);
     let out = path("");
-    let args = ["extract", "--offline", "--force", "--out", &out, missing, one, two];
+    let args = ["extract", "--force", "--out", &out, missing, one, two];
     let output = stegcluster(&args, &[]);
     let text = stderr(&output);
     assert_eq!(output.status.code(), Some(1), "{text}");
@@ -217,7 +220,7 @@ fn extracted_file_is_private_and_has_a_visible_name() {
     let image = path("image.png");
     std::fs::write(&secret, "noon").unwrap();
     assert!(stegcluster(&["embed", "--offline", &secret, "--out", &image], &[]).status.success());
-    let output = stegcluster(&["extract", "--offline", &image, "--out", &path("")], &[]);
+    let output = stegcluster(&["extract", &image, "--out", &path("")], &[]);
     assert!(output.status.success(), "{}", stderr(&output));
     assert_eq!(std::fs::metadata(path("afdp.exe")).unwrap().permissions().mode() & 0o777, 0o600);
 }

@@ -1,4 +1,4 @@
-//! Embeds and extracts, either in the cluster or in this process. Begin with [`Backend`].
+//! Embeds, either in the cluster or in this process. Begin with [`Backend`].
 
 use std::collections::HashSet;
 
@@ -7,55 +7,26 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use parking_lot::Mutex;
 use serde::Serialize;
-use serde_json::{Value, json};
-use stegcluster_api::codec::{ExtractResponse, RecordView};
+use serde_json::Value;
+use stegcluster_api::codec::RecordView;
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::limits::FILES_BYTES_MAX;
-use stegcluster_api::problem::Code;
 use stegcluster_api::record::Durability;
 use stegcluster_imaging::cache::CoverCache;
-use stegcluster_imaging::decode::{CoverFile, ImageFile};
-use stegcluster_imaging::limits::DECODE_BYTES_MAX;
-use stegcluster_ops::client::{Client, ClientError, EmbedRequest, RetryError, StopSignal};
+use stegcluster_imaging::decode::CoverFile;
+use stegcluster_ops::client::{EmbedRequest, StopSignal};
 use stegcluster_stego::{
     Codec, CoverNeeds, EmbedOutcome, EmbedParams, JobOptions, Passphrase, Risk, StegoError,
 };
-use stegcluster_types::{CapacityResponse, Digest, EmbedSummary, Warning};
+use stegcluster_types::{Digest, EmbedSummary};
 
 use super::dispatch::Worker;
 use crate::files::check_size;
-use crate::servers::{ImageClient, ServersArgs};
-
-/// The flags of a command that records nothing. It works locally, unless they name a server.
-#[derive(Debug, Clone, clap::Args)]
-#[command(mut_arg("servers", |arg| arg.help(SERVERS_HELP)))]
-pub struct LocalFirstArgs {
-    #[command(flatten)]
-    servers: ServersArgs,
-    /// Work locally even if STEGCLUSTER_SERVERS is set
-    #[arg(long, hide = true)]
-    offline: bool,
-}
-
-const SERVERS_HELP: &str =
-    "Let one of these nodes do the work, as HOST[:PORT] or URLs [default: work locally]";
-
-impl LocalFirstArgs {
-    /// Creates a local codec, or connects if a server is named.
-    ///
-    /// # Errors
-    /// See [`ServersArgs::image_client`].
-    pub fn open(&self) -> Result<Backend> {
-        if self.offline || !self.servers.names_servers() {
-            return Ok(Backend::offline());
-        }
-        Ok(Backend::Cluster(Box::new(self.servers.image_client()?)))
-    }
-}
+use crate::servers::ImageClient;
 
 const COVER_CACHE_BYTES: u64 = 256 * 1024 * 1024;
 
-/// Embeds and extracts, in the cluster or in this process.
+/// Embeds, in the cluster or in this process.
 pub enum Backend {
     Cluster(Box<ImageClient>),
     Offline(Codec, UsedCovers),
@@ -74,18 +45,6 @@ pub struct EmbedOutput {
     pub json: Value,
 }
 
-/// An extracted secret.
-pub struct ExtractOutput {
-    pub secret: Vec<u8>,
-    pub mime: String,
-    /// The embedded file name. This is untrusted input.
-    pub name: Option<String>,
-    /// True if the passphrase has authenticated the secret.
-    pub is_encrypted: bool,
-    pub warnings: Vec<Warning>,
-    pub json: Value,
-}
-
 impl Backend {
     /// Returns a codec in this process.
     pub fn offline() -> Self {
@@ -99,11 +58,6 @@ impl Backend {
             Self::Cluster(nodes) => nodes.client.stop_signal().clone(),
             Self::Offline(..) => StopSignal::new(),
         }
-    }
-
-    /// Returns the size of the largest image file that this backend takes.
-    pub fn image_bytes_max(&self) -> u64 {
-        if matches!(self, Self::Cluster(_)) { FILES_BYTES_MAX } else { DECODE_BYTES_MAX }
     }
 
     /// Returns how many servers share a batch of secrets. Offline there is one worker.
@@ -179,98 +133,6 @@ impl Backend {
             json,
         })
     }
-
-    /// Extracts the secret from the stego image file `image`.
-    ///
-    /// # Errors
-    /// The image has no payload for this passphrase, or the request failed.
-    pub fn extract(&self, image: &[u8], passphrase: Option<&Passphrase>) -> Result<ExtractOutput> {
-        let mut output = match self {
-            Self::Cluster(nodes) => {
-                let response = extract_in_cluster(&nodes.client, image, passphrase)?;
-                ExtractOutput {
-                    secret: decode_base64(&response.recovered_b64)?,
-                    mime: response.recovered_mime,
-                    name: response.recovered_name,
-                    is_encrypted: passphrase.is_some(),
-                    warnings: response.warnings,
-                    json: Value::Null,
-                }
-            }
-            Self::Offline(codec, _) => {
-                let secret = codec.extract(image, passphrase)?;
-                ExtractOutput {
-                    mime: stegcluster_stego::sniff_mime(&secret.bytes).to_owned(),
-                    secret: secret.bytes,
-                    name: secret.name,
-                    is_encrypted: passphrase.is_some(),
-                    warnings: secret.warning.iter().map(Warning::from).collect(),
-                    json: Value::Null,
-                }
-            }
-        };
-        output.json = json!({
-            "recovered_size_bytes": output.secret.len(),
-            "recovered_mime": output.mime,
-            "recovered_name": output.name,
-            "encrypted": output.is_encrypted,
-            "warnings": output.warnings,
-        });
-        Ok(output)
-    }
-
-    /// Returns the capacity of `cover`, or of the default cover, in bytes for each method. With
-    /// `robust`, also tests it for a robust secret.
-    ///
-    /// # Errors
-    /// The cover is invalid, or the request failed.
-    pub fn capacity(
-        &self,
-        cover: Option<&[u8]>,
-        encrypted: bool,
-        robust: bool,
-    ) -> Result<CapacityResponse> {
-        match self {
-            Self::Cluster(nodes) => Ok(nodes.client.capacity(0, cover, encrypted, robust)?.value),
-            Self::Offline(..) => {
-                let cover = cover.unwrap_or_else(|| stegcluster_stego::default_cover());
-                let mut response = stegcluster_stego::safe_capacity(cover, None, None, encrypted)?;
-                if robust {
-                    let source = ImageFile::open(cover).map_err(StegoError::Image)?;
-                    response.robust = Some(stegcluster_stego::robust_capacity(source)?);
-                }
-                Ok(response)
-            }
-        }
-    }
-}
-
-/// Sends one request for each reading of the passphrase. The node could not derive the older readings
-/// from the normalised text.
-fn extract_in_cluster(
-    client: &Client,
-    image: &[u8],
-    passphrase: Option<&Passphrase>,
-) -> Result<ExtractResponse> {
-    let request = |passphrase: Option<&Passphrase>| -> Result<ExtractResponse> {
-        Ok(client.extract(client.pick_server(0), image, passphrase.map(Passphrase::as_str))?.value)
-    };
-    let mut result = request(passphrase);
-    for (reading, warning) in passphrase.into_iter().flat_map(Passphrase::readings).skip(1) {
-        if !result.as_ref().is_err_and(is_no_payload) {
-            break;
-        }
-        let warnings = warning.iter().map(Warning::from).collect();
-        result = request(Some(reading)).map(|response| ExtractResponse { warnings, ..response });
-    }
-    result
-}
-
-/// Returns true if [`Backend::extract`] failed because it found no payload.
-pub fn is_no_payload(error: &anyhow::Error) -> bool {
-    let rejection = error.downcast_ref().map(|error: &RetryError| &error.last);
-    matches!(rejection, Some(ClientError::Rejected { code: Some(Code::NoPayload), .. }))
-        || error.downcast_ref() == Some(&StegoError::NoPayload)
 }
 
 /// Decodes a base64 field of a response.

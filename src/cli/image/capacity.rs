@@ -2,10 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-use stegcluster_stego::default_method;
+use stegcluster_imaging::decode::ImageFile;
+use stegcluster_imaging::limits::DECODE_BYTES_MAX;
+use stegcluster_stego::{default_cover, default_method, robust_capacity, safe_capacity};
 use stegcluster_types::{CapacityResponse, Method, MethodCapacity, RobustCapacity};
 
-use super::backend::LocalFirstArgs;
 use super::failure;
 use crate::files::{EscapedPath as _, expand, read_image};
 use crate::{exit, output};
@@ -20,8 +21,6 @@ use crate::{exit, output};
   stegcluster capacity photo.jpg --robust
   stegcluster capacity '*.jpg'")]
 pub struct CapacityArgs {
-    #[command(flatten)]
-    backend: LocalFirstArgs,
     /// Cover images; accepts glob patterns, and `-` for standard input [default: the default cover]
     #[arg(value_name = "COVER")]
     covers: Vec<PathBuf>,
@@ -39,14 +38,17 @@ pub struct CapacityArgs {
 /// Prints the capacity of each cover.
 ///
 /// # Errors
-/// A pattern matches nothing, or the backend cannot be opened.
+/// A pattern matches nothing.
 pub fn run(args: CapacityArgs) -> anyhow::Result<exit::Code> {
-    let backend = args.backend.open()?;
     let covers = expand(&args.covers)?;
     // `None` selects the default cover.
     let print_capacity = |cover: Option<&Path>| -> anyhow::Result<()> {
-        let bytes = cover.map(|cover| read_image(cover, backend.image_bytes_max())).transpose()?;
-        let response = backend.capacity(bytes.as_deref(), args.encrypted, args.robust)?;
+        let bytes = cover.map(|cover| read_image(cover, DECODE_BYTES_MAX)).transpose()?;
+        let image = bytes.as_deref().unwrap_or_else(|| default_cover());
+        let mut response = safe_capacity(image, None, None, args.encrypted)?;
+        if args.robust {
+            response.robust = Some(robust_capacity(ImageFile::open(image)?)?);
+        }
         output::print(&match cover {
             _ if args.json => output::json_line(cover, None, &response)?,
             Some(cover) if covers.len() > 1 => {

@@ -3,10 +3,15 @@
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{FileType, fstat};
+use serde_json::json;
+use stegcluster_imaging::limits::DECODE_BYTES_MAX;
 use stegcluster_ops::advice::warning_text;
-use stegcluster_stego::{Passphrase, output_name};
+use stegcluster_ops::client::StopSignal;
+use stegcluster_stego::{
+    Codec, CoverCache, Passphrase, Secret, StegoError, output_name, sniff_mime,
+};
+use stegcluster_types::Warning;
 
-use super::backend::{Backend, ExtractOutput, LocalFirstArgs, is_no_payload};
 use super::failure;
 use super::passphrase::{self, PassphraseArgs};
 use super::prompt::{self, Terminal};
@@ -29,8 +34,6 @@ use crate::{exit, output, process};
   stegcluster extract 'images/*.png' --out letters/
   stegcluster extract letters.png --out - | tar t")]
 pub struct ExtractArgs {
-    #[command(flatten)]
-    backend: LocalFirstArgs,
     /// Stego images; accepts glob patterns, and `-` for standard input
     #[arg(value_name = "IMAGE", required = true)]
     images: Vec<PathBuf>,
@@ -50,7 +53,7 @@ pub struct ExtractArgs {
 /// Extracts and writes the file in each image. A failure does not stop the remaining images.
 ///
 /// # Errors
-/// The passphrase cannot be read, the output file exists, or the backend cannot be opened.
+/// The passphrase cannot be read, or the output file exists.
 pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
     process::disable_core_dumps();
     let source = args.passphrase.source()?;
@@ -78,25 +81,16 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
             Out::File(open(out)?)
         }
     };
-    let backend = args.backend.open()?;
-    let bytes_max = backend.image_bytes_max();
-    let key = match source {
-        Some(source) => Key::Given(source.for_extracting(&backend.stop_signal())?),
+    let mut key = match source {
+        Some(source) => Key::Given(source.for_extracting(&StopSignal::new())?),
         None if may_ask => Key::NotYetAsked(muted),
         None => Key::None,
     };
-    let mut extractor = Extractor { backend, key };
     let mut code = exit::OK;
     let mut written = Vec::new();
     for image in &images {
-        if code == exit::INTERRUPTED {
-            if args.json {
-                failure::print_not_tried(image);
-            }
-            continue;
-        }
         let extract = |bytes: Vec<u8>| {
-            let extracted = extractor.extract(&bytes, image)?;
+            let extracted = key.extract(&bytes, image)?;
             let destination = match &out {
                 Out::File(file) => file,
                 Out::Directory(dir) => {
@@ -109,22 +103,28 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
                     &open(&path)?
                 }
             };
-            destination.write(&extracted.secret)?;
+            destination.write(&extracted.bytes)?;
             let target = destination.path().to_owned();
+            let is_encrypted = matches!(key, Key::Given(_));
+            let warnings: Vec<Warning> = extracted.warning.iter().map(Warning::from).collect();
             let text = if args.json {
-                output::json_line(Some(image), Some(&target), &extracted.json)?
+                let fields = json!({
+                    "recovered_size_bytes": extracted.bytes.len(),
+                    "recovered_mime": sniff_mime(&extracted.bytes),
+                    "recovered_name": extracted.name,
+                    "encrypted": is_encrypted,
+                    "warnings": warnings,
+                });
+                output::json_line(Some(image), Some(&target), &fields)?
             } else {
-                summary(&extracted, &target)
+                summary(&extracted.bytes, is_encrypted, &target)
             };
             output::print(&text);
-            extracted
-                .warnings
-                .iter()
-                .for_each(|warning| output::warn(image, &warning_text(warning)));
+            warnings.iter().for_each(|warning| output::warn(image, &warning_text(warning)));
             written.push(target);
             Ok(())
         };
-        if let Err(error) = read_image(image, bytes_max).and_then(extract) {
+        if let Err(error) = read_image(image, DECODE_BYTES_MAX).and_then(extract) {
             code = exit::worst(code, failure::report(image, &error, args.json));
         }
     }
@@ -138,12 +138,6 @@ enum Out<'a> {
     File(Destination),
 }
 
-/// Extracts from one image after another, and asks for a passphrase at most once.
-struct Extractor {
-    backend: Backend,
-    key: Key,
-}
-
 /// The passphrase for the next image.
 enum Key {
     /// From a flag or from the prompt. An image without a passphrase is rejected, because anybody
@@ -154,24 +148,26 @@ enum Key {
     None,
 }
 
-impl Extractor {
-    fn extract(&mut self, image: &[u8], path: &Path) -> anyhow::Result<ExtractOutput> {
-        if let Key::Given(passphrase) = &self.key {
-            return self.backend.extract(image, Some(passphrase));
+impl Key {
+    /// Extracts the secret from `image`. Asks for a passphrase at most once for all images.
+    fn extract(&mut self, image: &[u8], path: &Path) -> anyhow::Result<Secret> {
+        let codec = Codec::new(CoverCache::new(0));
+        if let Self::Given(passphrase) = self {
+            return Ok(codec.extract(image, Some(passphrase))?);
         }
-        let result = self.backend.extract(image, None);
-        if !result.as_ref().is_err_and(is_no_payload) {
-            return result;
+        let result = codec.extract(image, None);
+        if !matches!(result, Err(StegoError::NoPayload)) {
+            return Ok(result?);
         }
-        let Key::NotYetAsked(muted) = std::mem::replace(&mut self.key, Key::None) else {
-            return result;
+        let Self::NotYetAsked(muted) = std::mem::replace(self, Self::None) else {
+            return Ok(result?);
         };
-        let Some(mut terminal) = muted.or_else(Terminal::mute) else { return result };
+        let Some(mut terminal) = muted.or_else(Terminal::mute) else { return Ok(result?) };
         let prompt = format!("Passphrase for {}: ", path.escaped());
-        let typed = passphrase::ask(&mut terminal, &prompt, &self.backend.stop_signal())?;
+        let typed = passphrase::ask(&mut terminal, &prompt, &StopSignal::new())?;
         drop(terminal);
-        let Some(typed) = typed else { return result };
-        self.key = Key::Given(typed);
+        let Some(typed) = typed else { return Ok(result?) };
+        *self = Self::Given(typed);
         self.extract(image, path)
     }
 }
@@ -181,8 +177,8 @@ fn is_stdout_a_pipe() -> bool {
 }
 
 /// Tells the receiver what was written.
-fn summary(extracted: &ExtractOutput, target: &Path) -> String {
-    let ExtractOutput { secret, mime, is_encrypted, .. } = extracted;
+fn summary(secret: &[u8], is_encrypted: bool, target: &Path) -> String {
+    let mime = sniff_mime(secret);
     let mut text = format!("{} bytes ({mime}) written to {}", secret.len(), target.escaped());
     if mime == "application/x-tar" {
         text += "; list it with `tar tvf` before you unpack it";

@@ -8,7 +8,6 @@ use stegcluster_imaging::ImageError;
 use stegcluster_ops::client::{ClientError, RetryError};
 use stegcluster_stego::StegoError;
 
-use super::backend::is_no_payload;
 use crate::files::{EscapedPath as _, ReadError, TooLarge};
 use crate::{exit, interrupt, output};
 
@@ -64,7 +63,7 @@ fn code(error: &anyhow::Error) -> String {
         _ if interrupt::is_raised() => "interrupted".to_owned(),
         exit::UNREACHABLE => "unreachable".to_owned(),
         exit::NO_QUORUM => Code::NoQuorum.to_string(),
-        _ if is_no_payload(error) => Code::NoPayload.to_string(),
+        _ if error.downcast_ref() == Some(&StegoError::NoPayload) => Code::NoPayload.to_string(),
         _ if is_not_an_image(error) => Code::NotAnImage.to_string(),
         _ if error.is::<TooLarge>() => Code::TooLarge.to_string(),
         _ if error.is::<ReadError>() => "unreadable".to_owned(),

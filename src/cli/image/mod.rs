@@ -1,6 +1,6 @@
-//! The commands that work on images. Each has its own module. `backend` runs steganography in the
+//! The commands that work on images. Each has its own module. `backend` embeds in the
 //! cluster or offline, and `batch` runs a command on many files. `passphrase` gets a passphrase,
-//! if necessary with a `prompt`. `directory` packs and unpacks a directory that is the secret.
+//! if necessary with a `prompt`. `directory` packs a directory that is the secret.
 
 pub mod analyze;
 mod backend;

@@ -52,10 +52,6 @@ pub(super) fn embed_form(
     identified(form.post("/api/v1/embed"), run, id)
 }
 
-pub(super) fn image_form(path: &str, image: &[u8], passphrase: Option<&str>) -> RawRequest {
-    MultipartForm::new().text("passphrase", passphrase).file("file", image).post(path)
-}
-
 pub(super) fn record(run: Option<&RecordId>, id: &RecordId) -> RawRequest {
     let base = run.map_or_else(|| "/api/v1".to_owned(), test_run_path);
     RawRequest::get(format!("{base}/records/{}", percent_encode(id.as_str())))

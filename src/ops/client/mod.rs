@@ -34,7 +34,7 @@ pub use test_run::TestRun;
 pub use token::{InvalidToken, Token};
 pub use watchdog::SlowRequestHook;
 
-use bodies::{MultipartForm, commit, embed_form, image_form, page, record};
+use bodies::{MultipartForm, commit, embed_form, page, record};
 use long_request::LongRequests;
 use parking_lot::{Mutex, MutexGuard};
 use retry::{
@@ -42,8 +42,7 @@ use retry::{
 };
 use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeReport, NodeStatus, Role};
 use stegcluster_api::codec::{
-    Consistency, EmbedResponse, ExtractResponse, IDEMPOTENCY_KEY, MarkResponse, RecordView,
-    RecordsResponse,
+    Consistency, EmbedResponse, IDEMPOTENCY_KEY, MarkResponse, RecordView, RecordsResponse,
 };
 use stegcluster_api::filter::RecordFilter;
 use stegcluster_api::ident::{RecordId, Term};
@@ -53,7 +52,7 @@ use stegcluster_api::trace::{NOT_SEARCHED, TraceResponse};
 use stegcluster_platform::auth::SecretText;
 use stegcluster_platform::clock::{self, Instant};
 use stegcluster_platform::config::nodes::Endpoint;
-use stegcluster_types::{Background, CapacityResponse, CopyFormat, Metadata, Method, OutputFormat};
+use stegcluster_types::{Background, CopyFormat, Metadata, Method, OutputFormat};
 use transport::{RawRequest, RawResponse};
 use watchdog::Watchdog;
 
@@ -264,17 +263,6 @@ impl Client {
         self.send(first, &raw, |response| Ok(response.body))
     }
 
-    /// Extracts a secret. Returns it in base64, with its media type and file name.
-    pub fn extract(
-        &self,
-        first: usize,
-        image: &[u8],
-        passphrase: Option<&str>,
-    ) -> RetryResult<ExtractResponse> {
-        let request = image_form("/api/v1/extract", image, passphrase);
-        self.send(first, &request.header("accept", "application/json"), RawResponse::json)
-    }
-
     /// Extracts a secret and returns only its bytes.
     pub fn extract_bytes(
         &self,
@@ -282,32 +270,9 @@ impl Client {
         image: &[u8],
         passphrase: Option<&str>,
     ) -> RetryResult<Vec<u8>> {
-        let request = image_form("/api/v1/extract", image, passphrase)
-            .header("accept", "application/octet-stream");
+        let form = MultipartForm::new().text("passphrase", passphrase).file("file", image);
+        let request = form.post("/api/v1/extract").header("accept", "application/octet-stream");
         self.send(first, &request, |response| Ok(response.body))
-    }
-
-    /// Returns the capacity in bytes of `cover`, or of the default cover, for each method. Set
-    /// `encrypted` if the secret will have a passphrase, and `robust` to also test the cover for a
-    /// robust secret.
-    pub fn capacity(
-        &self,
-        first: usize,
-        cover: Option<&[u8]>,
-        encrypted: bool,
-        robust: bool,
-    ) -> RetryResult<CapacityResponse> {
-        let request = match cover {
-            None => {
-                RawRequest::get(format!("/api/v1/capacity?encrypted={encrypted}&robust={robust}"))
-            }
-            Some(cover) => MultipartForm::new()
-                .text("encrypted", Some(encrypted))
-                .text("robust", Some(robust))
-                .file("cover", cover)
-                .post("/api/v1/capacity"),
-        };
-        self.send(first, &request, RawResponse::json)
     }
 
     /// Watermarks an image for one recipient.

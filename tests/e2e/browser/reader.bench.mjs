@@ -20,7 +20,7 @@ const TIMER_GAP_MS_MAX = 500;
 
 const dir = mkdtempSync(join(tmpdir(), "reader-"));
 const key = join(dir, "key");
-const run = (...words) => execFileSync(binary, [...words, "--offline", "--passphrase-file", key], { input: "meet at noon", stdio: "pipe" });
+const run = (...words) => execFileSync(binary, [...words, "--passphrase-file", key], { input: "meet at noon", stdio: "pipe" });
 const median = (values) => values.toSorted((a, b) => a - b)[values.length >> 1];
 
 function commandMs(image) {
@@ -58,7 +58,7 @@ async function readerMs(browser, image) {
 }
 
 writeFileSync(key, PASSPHRASE);
-for (const [name, flags] of Object.entries(KINDS)) run("embed", "-", "--cover", photo, "--out", join(dir, name), ...flags);
+for (const [name, flags] of Object.entries(KINDS)) run("embed", "--offline", "-", "--cover", photo, "--out", join(dir, name), ...flags);
 for (const [browserName, launch] of Object.entries(LAUNCHERS)) {
   const browser = await launch();
   for (const name of Object.keys(KINDS)) {

@@ -90,8 +90,6 @@ enum Command {
 enum HiddenCommand {
     #[command(hide = true)]
     Generate(reference::GenerateArgs),
-    #[command(hide = true)]
-    Version,
     #[command(name = "_freeze", hide = true)]
     Freeze(process::FreezeArgs),
     #[command(name = "_restart", hide = true)]
@@ -158,10 +156,6 @@ fn parse_and_run() -> anyhow::Result<exit::Code> {
     };
     match HiddenCommand::from_arg_matches(&matches) {
         Ok(HiddenCommand::Generate(args)) => reference::generate(&args),
-        Ok(HiddenCommand::Version) => {
-            output::print(&format!("stegcluster {}\n", version()));
-            Ok(exit::OK)
-        }
         Ok(HiddenCommand::Freeze(args)) => process::freeze(&args),
         Ok(HiddenCommand::Restart(args)) => process::restart(args),
         Err(_) => {

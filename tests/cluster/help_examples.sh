@@ -86,7 +86,7 @@ run() {
     *'members form'*) start_members n1 n2; await eval 'stegcluster status 2>&1 | grep "members form"' ;;
     *'members invite') start_cluster; example+=' n4' ;;
     *'members remove'* | *'members invite'*) start_cluster ;;
-    *'members add'* | *'members replace'*) start_cluster; start_n4 ;;
+    *'members add'*) start_cluster; start_n4 ;;
     *'records get'*) example="${example% *} $(stegcluster records list --limit 1 --json | jq -r .record.id)" ;;
     *'backup create'* | *'embed '*) rm -r ledger.jsonl holiday.png images ;;
     *--head*) example=${example/5f0c.../$(grep -oE '[0-9a-f]{64}' backup.log | head -1)} ;;

@@ -47,7 +47,6 @@ fn every_help_fits_into_80_columns() {
 #[test]
 fn mistyped_command_gets_no_hidden_suggestion() {
     assert!(!stderr(&stegcluster(&["start"], &[])).contains("_restart"));
-    assert_eq!(stegcluster(&["version"], &[]).stdout, stegcluster(&["--version"], &[]).stdout);
 }
 
 /// Points the client at a port on which nothing listens.

@@ -42,7 +42,7 @@ const SECONDS_PER_DAY: u64 = 24 * 60 * 60;
 /// Use this for a cluster with TLS. `certs cluster` does all that a cluster needs. Each node
 /// gets its own directory, which you copy to the node's machine. Do not copy the CA's key: anybody
 /// who has it can add nodes. Existing files are never overwritten, and other users cannot read the
-/// keys. `certs host` issues a certificate for a reverse proxy.
+/// keys.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster certs cluster --peers n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3
@@ -92,25 +92,7 @@ enum CertsCommand {
     /// The certificate contains the node's name, as stegcluster://node/NAME, which the other nodes
     /// check. It also contains the host names and addresses that clients use for the node, and
     /// always localhost, 127.0.0.1 and ::1.
-    Node {
-        /// The node's name, as in serve --id
-        #[arg(value_name = "NAME")]
-        name: NodeName,
-        #[command(flatten)]
-        issue: IssueArgs,
-    },
-    /// Issue a certificate for a host that is not a node, such as a reverse proxy
-    ///
-    /// Use it for tls.client_cert, or for a proxy in front of the client ports. Raft ports do not
-    /// accept it.
-    #[command(hide = true)]
-    Host {
-        /// Display name of the certificate, and name of its directory
-        #[arg(value_name = "NAME")]
-        name: NodeName,
-        #[command(flatten)]
-        issue: IssueArgs,
-    },
+    Node(NodeArgs),
     /// Show the subject, hosts and validity of certificates
     Show {
         /// Certificates in PEM format
@@ -119,9 +101,11 @@ enum CertsCommand {
     },
 }
 
-/// Flags that `certs node` and `certs host` share.
 #[derive(Debug, clap::Args)]
-struct IssueArgs {
+struct NodeArgs {
+    /// The node's name, as in serve --id
+    #[arg(value_name = "NAME")]
+    name: NodeName,
     /// A host name or an IP address that clients use for this host; may be repeated
     #[arg(long = "host", value_name = "HOST")]
     hosts: Vec<String>,
@@ -134,13 +118,6 @@ struct IssueArgs {
     /// How long the certificate is valid, in whole days
     #[arg(long = "valid-for", value_name = "TIME", default_value = NODE_VALIDITY, value_parser = parse_days)]
     days: u32,
-}
-
-impl IssueArgs {
-    /// Returns the directory for the certificate of `name`.
-    fn out_dir(&self, name: &str) -> PathBuf {
-        self.out.clone().unwrap_or_else(|| self.dir.join(name))
-    }
 }
 
 /// Parses a duration, and rounds it up to whole days.
@@ -177,13 +154,10 @@ pub fn run(args: &CertsArgs) -> anyhow::Result<exit::Code> {
             certificates.push(dir.join(CA_CERT));
             init(dir, name, *days)?
         }
-        CertsCommand::Node { name, issue } => {
-            certificates.push(issue.out_dir(name.as_str()).join(NODE_CERT));
-            node(name, issue)?
-        }
-        CertsCommand::Host { name, issue } => {
-            certificates.push(issue.out_dir(name.as_str()).join(NODE_CERT));
-            host(name.as_str(), issue)?
+        CertsCommand::Node(args) => {
+            let out = args.out.clone().unwrap_or_else(|| args.dir.join(args.name.as_str()));
+            certificates.push(out.join(NODE_CERT));
+            node(args, &out)?
         }
         CertsCommand::Show { files } if args.json => return Ok(print_json(files)),
         CertsCommand::Show { files } => show(files)?,
@@ -381,9 +355,16 @@ fn init(dir: &Path, name: &str, days: u32) -> anyhow::Result<String> {
     ))
 }
 
-fn node(name: &NodeName, args: &IssueArgs) -> anyhow::Result<String> {
-    let issued = issue(args, name.as_str(), |ca| ca.node(name, &args.hosts, args.days))?;
-    let CertSummary { dir, until, hosts } = issued;
+fn node(args: &NodeArgs, out: &Path) -> anyhow::Result<String> {
+    let name = &args.name;
+    let authority = CertAuthority::open(&args.dir)
+        .with_context(|| format!("no CA in {}; run stegcluster certs init", args.dir.escaped()))?;
+    issue::write_node(out, authority.cert(), &authority.node(name, &args.hosts, args.days)?)?;
+    let chain = read_info(&out.join(NODE_CERT))?;
+    let info = chain.first().context("the new file contains no certificate")?;
+    let until = humantime::format_rfc3339_seconds(info.not_after);
+    let hosts = info.hosts.join(", ");
+    let dir = out.escaped();
     let ca = args.dir.join(CA_CERT);
     let mut text = format!(
         "{dir}/  ca.pem, node.pem and node.key of {name}, valid until {until}\n  for clients: {hosts}\n\n\
@@ -396,38 +377,6 @@ fn node(name: &NodeName, args: &IssueArgs) -> anyhow::Result<String> {
         text += "\nNo --host was given: clients on other machines will not trust this node.\n";
     }
     Ok(text)
-}
-
-fn host(name: &str, args: &IssueArgs) -> anyhow::Result<String> {
-    let issued = issue(args, name, |ca| ca.host(name, &args.hosts, args.days))?;
-    let CertSummary { dir, until, hosts } = issued;
-    Ok(format!(
-        "{dir}/  ca.pem, node.pem and node.key, valid until {until}\n  for: {hosts}\n\n\
-         To present this certificate to clients instead of the node's own:\n  \
-         stegcluster serve --set tls.client_cert={dir}/node.pem --set tls.client_key={dir}/node.key ...\n"
-    ))
-}
-
-/// The directory, expiry date and hosts of a newly issued certificate.
-struct CertSummary {
-    dir: String,
-    until: humantime::Rfc3339Timestamp,
-    hosts: String,
-}
-
-fn issue(
-    args: &IssueArgs,
-    name: &str,
-    sign: impl FnOnce(&CertAuthority) -> Result<IssuedCert, IssueError>,
-) -> anyhow::Result<CertSummary> {
-    let ca = CertAuthority::open(&args.dir)
-        .with_context(|| format!("no CA in {}; run stegcluster certs init", args.dir.escaped()))?;
-    let dir = args.out_dir(name);
-    issue::write_node(&dir, ca.cert(), &sign(&ca)?)?;
-    let chain = read_info(&dir.join(NODE_CERT))?;
-    let info = chain.first().context("the new file contains no certificate")?;
-    let until = humantime::format_rfc3339_seconds(info.not_after);
-    Ok(CertSummary { dir: dir.escaped(), until, hosts: info.hosts.join(", ") })
 }
 
 fn read_info(file: &Path) -> anyhow::Result<Vec<CertInfo>> {

@@ -11,7 +11,7 @@ use stegcluster_api::admin::{
 };
 use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus, Role};
 use stegcluster_api::ident::NodeName;
-use stegcluster_api::machine::{REJOIN_ADVICE, is_loopback};
+use stegcluster_api::machine::is_loopback;
 use stegcluster_cluster::view::VOTERS_MAX;
 use stegcluster_ops::client::{Client, ClientError, RetryPolicy, Server, StopSignal};
 use stegcluster_ops::discovery::Cluster;
@@ -27,11 +27,11 @@ use super::install_line::{self, Program};
 use crate::servers::{ServersArgs, connect, require_quorum};
 use crate::{duration, exit, output, term};
 
-/// Invite, add, remove or replace members of the cluster
+/// Invite, add or remove members of the cluster
 ///
 /// Once a cluster has formed, a node needs an invitation, the cluster's secret or a certificate. At most
 /// five members vote; further ones are non-voting. Run these commands on the host of a member.
-/// `stegcluster status` lists the members.
+/// `stegcluster status` lists the members. To replace one, remove it, and then invite or add the new node.
 #[derive(Debug, clap::Args)]
 #[command(
     mut_args(|arg| arg.global(true)),
@@ -39,7 +39,6 @@ use crate::{duration, exit, output, term};
   stegcluster members invite
   stegcluster members add n4=10.0.0.4:8081
   stegcluster members remove n2
-  stegcluster members replace n2 n4=10.0.0.4:8081
   stegcluster members form --without n3"
 )]
 pub struct MembersArgs {
@@ -121,17 +120,6 @@ enum MembersCommand {
         #[arg(value_name = "NODE")]
         node: NodeName,
     },
-    /// Add a new node, then remove an old one
-    #[command(after_help = "Examples:
-  stegcluster members replace n2 n4=10.0.0.4:8081")]
-    Replace {
-        /// The node to remove
-        #[arg(value_name = "OLD")]
-        old: NodeName,
-        /// The new node and its client address
-        #[arg(value_name = "NAME=HOST[:PORT]")]
-        new: NewNode,
-    },
     /// Bootstrap a new cluster without some of its configured nodes
     ///
     /// Bootstrap normally waits for all configured nodes, because a missing node may hold the
@@ -199,9 +187,8 @@ pub fn run(args: MembersArgs) -> Result<exit::Code> {
                 print_invitations(&invitations, *valid_for);
             }
         }
-        MembersCommand::Add { node } => change.add(node, TargetRole::Member)?,
+        MembersCommand::Add { node } => change.add(node)?,
         MembersCommand::Remove { node } => change.remove(node)?,
-        MembersCommand::Replace { old, new } => change.replace(old, new)?,
         MembersCommand::Form { without } => change.form(without)?,
     }
     if args.json {
@@ -226,14 +213,6 @@ fn print_invitations(invitations: &[InvitedNode], validity: Duration) {
         "run each line on another machine. It works once, within {}; until then, keep it secret",
         humantime::format_duration(validity)
     ));
-}
-
-/// The role that `add` waits for the new node to reach.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum TargetRole {
-    Learner,
-    /// A voter, or a non-voting member.
-    Member,
 }
 
 /// A membership change in progress.
@@ -286,27 +265,6 @@ impl MemberChange {
         Ok(())
     }
 
-    fn replace(&mut self, old: &NodeName, new: &NewNode) -> Result<()> {
-        ensure!(
-            *old != new.name,
-            "a node with the same name replaces {old} by itself: stop {old}, and {REJOIN_ADVICE}"
-        );
-        let status = self.status()?;
-        let is_down = match find_node(&status, old) {
-            Some(node) if node.raft_id.is_some() => !node.healthy,
-            _ => bail!("{old} is not a member; see stegcluster status"),
-        };
-        // If the old node is down, it may block the new node's promotion to voter. In that case,
-        // remove the old node while the new one is still a learner.
-        if is_down {
-            self.add(new, TargetRole::Learner)?;
-            self.remove(old)?;
-            return self.add(new, TargetRole::Member);
-        }
-        self.add(new, TargetRole::Member)?;
-        self.remove(old)
-    }
-
     fn invite(
         &self,
         names: &[NodeName],
@@ -355,7 +313,7 @@ impl MemberChange {
         Ok([status.lost_data.clone(), free_names(&status)].concat())
     }
 
-    fn add(&self, new: &NewNode, role: TargetRole) -> Result<()> {
+    fn add(&self, new: &NewNode) -> Result<()> {
         let name = &new.name;
         let server = &self.client.servers().default_to_https(new.server.clone());
         let status = self.status()?;
@@ -416,7 +374,6 @@ impl MemberChange {
                         text.push_str(&format!("; bring {} back, or remove it", down.id));
                     }
                     log(text);
-                    return Ok(role == TargetRole::Learner);
                 }
                 Some(_) | None => log(format!("{name} is up, and is discovering the cluster")),
             }

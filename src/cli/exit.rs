@@ -1,6 +1,9 @@
 //! The exit codes. All commands but `serve` and `healthcheck` share one table, from [`OK`] to
 //! [`NO_QUORUM`]. The man pages print [`codes`].
 
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::ExitStatus;
+
 use stegcluster_api::problem::Code as ProblemCode;
 use stegcluster_cluster::bootstrap::BootstrapError;
 use stegcluster_cluster::replica::NodeError;
@@ -52,9 +55,10 @@ pub fn worst(first: Code, second: Code) -> Code {
     std::cmp::max_by_key(first, second, |&code| (!matches!(code, OK | NEGATIVE), code))
 }
 
-/// Returns the code that reports a child's death by `signal`, as a shell does: 137 for SIGKILL.
-pub fn from_signal(signal: i32) -> Code {
-    Code::try_from(128 + signal).unwrap_or(FAILED)
+/// Returns the exit code of a child. Reports its death by a signal as a shell does: 137 for SIGKILL.
+pub fn from_child(status: ExitStatus) -> Code {
+    let code = status.signal().map(|signal| 128 + signal).or(status.code());
+    code.and_then(|code| Code::try_from(code).ok()).unwrap_or(FAILED)
 }
 
 /// Maps a command's error to its exit code.

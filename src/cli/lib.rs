@@ -14,7 +14,6 @@ mod files;
 mod flag_order;
 mod help;
 mod image;
-mod init;
 mod interrupt;
 mod ledger;
 mod output;

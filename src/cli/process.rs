@@ -4,13 +4,17 @@
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener};
 use std::os::fd::OwnedFd;
-use std::process::Child;
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use parking_lot::Mutex;
-use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, setrlimit};
+use rustix::io::retry_on_intr;
+use rustix::process::{
+    Pid, Resource, Rlimit, Signal, WaitOptions, getpid, getrlimit, kill_process, setrlimit, wait,
+};
 use stegcluster_ops::client::StopSignal;
 use stegcluster_platform::rt::sleep_blocking;
 use stegcluster_platform::{clock, executable, net};
@@ -28,16 +32,31 @@ const PORT_OPEN_MAX: Duration = Duration::from_secs(1);
 /// Uptime after which the backoff is reset.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
 
-/// Implements `serve --supervise`: runs the node as a child process, and restarts it after each
-/// crash until it exits cleanly or a stop signal arrives.
+/// Returns true if this is process 1 of its namespace, as in a container. Such a process must not be the node.
 ///
-/// The supervisor owns the client port and passes it to each child, so connections queue during a
-/// restart instead of being refused. The child owns the Raft port, so peers detect a crash when
-/// that port closes.
+/// Linux drops a SIGKILL or SIGSTOP that is sent to process 1 from its own namespace
+/// (`pid_namespaces(7)`). So that node could not crash or freeze in a drill, nor kill itself when its disk
+/// hangs.
+pub fn is_process_1() -> bool {
+    getpid().is_init()
+}
+
+/// When the supervisor starts the node again.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Restart {
+    /// For process 1, which leaves that to the container's runtime.
+    Never,
+    /// For `serve --supervise`. The supervisor owns the client port and passes it to each child, so
+    /// connections queue during a restart instead of being refused. The child owns the Raft port, so peers
+    /// detect a crash when that port closes.
+    AfterCrash { listen: SocketAddr },
+}
+
+/// Runs this command line in a child process, forwards stop signals to it, and returns its last exit code.
 ///
 /// # Errors
 /// The node cannot be spawned, or the signal handler cannot be installed.
-pub fn supervise(listen: SocketAddr) -> anyhow::Result<exit::Code> {
+pub fn supervise(restart: Restart) -> anyhow::Result<exit::Code> {
     let stop = StopSignal::new();
     let running = Arc::new(Mutex::new(None));
     let stopping = stop.clone();
@@ -51,27 +70,28 @@ pub fn supervise(listen: SocketAddr) -> anyhow::Result<exit::Code> {
     let mut backoff = BACKOFF_MIN;
     let mut port = None;
     for attempt in 1_u64.. {
-        // If this fails, the node tries to open the port itself and reports the error.
-        port = port.or_else(|| net::open_for_child(listen).ok());
+        if let Restart::AfterCrash { listen } = restart {
+            // If this fails, the node tries to open the port itself and reports the error.
+            port = port.or_else(|| net::open_for_child(listen).ok());
+        }
         let started = clock::now();
-        let mut node = start(port.as_ref())?;
+        let node = start(restart, port.as_ref())?;
         {
             let mut running = running.lock();
-            let pid = running.insert(Pid::from_child(&node));
+            *running = Some(node);
             // Forward a signal that arrived before the child was spawned.
             if stop.is_triggered() {
-                terminate(*pid);
+                terminate(node);
             }
         }
-        let status = node.wait().context("cannot wait for the node")?;
+        let status = wait_for(node).context("cannot wait for the node")?;
         *running.lock() = None;
 
-        // A child that was killed by a signal has no exit code.
-        let code = status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(exit::FAILED);
+        let code = exit::from_child(status);
         // A usage error is fatal only on the first start. After that, it may be transient.
         let is_usage_error = code == exit::USAGE && attempt == 1;
         let is_final = [exit::OK, exit::REMOVED, exit::CORRUPT].contains(&code);
-        if stop.is_triggered() || is_usage_error || is_final {
+        if restart == Restart::Never || stop.is_triggered() || is_usage_error || is_final {
             return Ok(code);
         }
         if started.elapsed() > BACKOFF_RESET_AFTER {
@@ -102,15 +122,29 @@ fn terminate(node: Pid) {
     let _ = kill_process(node, Signal::CONT);
 }
 
-fn start(port: Option<&TcpListener>) -> anyhow::Result<Child> {
+/// Waits until `node` exits. Meanwhile reaps the orphans that process 1 inherits.
+fn wait_for(node: Pid) -> std::io::Result<ExitStatus> {
+    loop {
+        if let Some((pid, status)) = retry_on_intr(|| wait(WaitOptions::empty()))?
+            && pid == node
+        {
+            return Ok(ExitStatus::from_raw(status.as_raw()));
+        }
+    }
+}
+
+fn start(restart: Restart, port: Option<&TcpListener>) -> anyhow::Result<Pid> {
     let mut command = executable::command();
-    command.args(std::env::args_os().skip(1)).arg("--supervised");
+    command.args(std::env::args_os().skip(1));
+    if restart != Restart::Never {
+        command.arg("--supervised");
+    }
     if let Some(port) = port {
         let port = port.try_clone().context("cannot pass the client port to the node")?;
         // Pass the listener as stdin, like inetd.
         command.stdin(OwnedFd::from(port));
     }
-    command.spawn().context("the node cannot be started")
+    Ok(Pid::from_child(&command.spawn().context("the node cannot be started")?))
 }
 
 /// Arranges for this process to receive SIGTERM when its parent dies. Linux only.

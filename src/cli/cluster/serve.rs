@@ -14,7 +14,7 @@ use stegcluster_platform::observe::log;
 use stegcluster_server::node::{self, ExitReason, ServeError};
 
 use super::local_cluster;
-use crate::{exit, init, output, process, term};
+use crate::{exit, output, process, term};
 
 /// Run a node
 ///
@@ -80,8 +80,8 @@ pub struct ServeArgs {
 /// # Errors
 /// The configuration is not valid, or the node failed.
 pub fn run(args: &ServeArgs) -> anyhow::Result<exit::Code> {
-    if init::is_process_1() {
-        return init::run();
+    if process::is_process_1() {
+        return process::supervise(process::Restart::Never);
     }
     let mut flags = args.settings.clone();
     for assignment in &args.set {
@@ -112,7 +112,7 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<exit::Code> {
     process::restrict_umask();
     process::raise_fd_limit();
     if config.settings.supervise && !args.supervised {
-        return process::supervise(config.listen);
+        return process::supervise(process::Restart::AfterCrash { listen: config.listen });
     }
     if args.supervised {
         process::exit_with_parent();

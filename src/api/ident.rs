@@ -33,10 +33,17 @@ pub enum IdentError {
     RecordId,
 }
 
-/// Formats a count with its noun, such as `1 record` or `2 records`. The plural must end with `s`.
+/// Formats a count with its noun, such as `1 record` or `2 records`. The plural must be regular,
+/// like `keys` or `copies`.
 pub fn counted(count: impl fmt::Display, noun: &str) -> String {
     let count = count.to_string();
-    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
+    if count == "1" {
+        return format!("1 {noun}");
+    }
+    match noun.strip_suffix('y') {
+        Some(stem) if !stem.ends_with(['a', 'e', 'o', 'u']) => format!("{count} {stem}ies"),
+        _ => format!("{count} {noun}s"),
+    }
 }
 
 /// Longest name of a node or a token, in characters.

@@ -134,11 +134,6 @@ pub fn warn(path: &Path, warning: &str) {
     error(&format!("{}: {warning}", path.escaped()));
 }
 
-/// Formats a count with its noun, such as `1 copy` or `2 copies`.
-pub fn count(count: usize, singular: &str, plural: &str) -> String {
-    format!("{count} {}", if count == 1 { singular } else { plural })
-}
-
 /// Prints `message` to standard error, and returns `code` as exit code.
 pub fn fail(code: exit::Code, message: &dyn Display) -> exit::Code {
     error(message);

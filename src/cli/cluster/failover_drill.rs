@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::ensure;
 use stegcluster_api::cluster::NodeStatus;
+use stegcluster_api::ident::counted;
 use stegcluster_ops::client::Interrupt;
 use stegcluster_ops::discovery::STATUS_TIMEOUT;
 use stegcluster_ops::drill::report::Verdict;
@@ -328,12 +329,11 @@ fn render(report: &DrillReport, verbose: bool) -> String {
         text += &format!("{failed} of {} requests failed\n", failed + summary.counts.ok);
     }
     if summary.repeated_votes > 0 {
-        let votes = output::count(summary.repeated_votes as usize, "vote", "votes");
+        let votes = counted(summary.repeated_votes, "vote");
         text += &format!("{votes} had no winner, so the nodes voted again; that only costs time\n");
     }
     if summary.spurious_elections > 0 {
-        let leaders =
-            output::count(summary.spurious_elections as usize, "healthy leader", "healthy leaders");
+        let leaders = counted(summary.spurious_elections, "healthy leader");
         text +=
             &format!("! the cluster replaced {leaders}; is a machine or the network overloaded?\n");
     }
@@ -350,7 +350,7 @@ fn elections(drill: &DrillReport) -> String {
         timed => format!(
             "{} of {} took at most {limit_ms}ms; a round trip takes {}\n",
             times_ms.filter(|ms| *ms <= limit_ms).count(),
-            output::count(timed, "election", "elections"),
+            counted(timed, "election"),
             units::duration(drill.summary.round_trip_ms)
         ),
     }

@@ -6,7 +6,7 @@ use std::sync::Once;
 use anyhow::Result;
 use parking_lot::Mutex;
 use stegcluster_api::codec::NO_RECORD;
-use stegcluster_api::ident::RecordId;
+use stegcluster_api::ident::{RecordId, counted};
 use stegcluster_api::limits::FILES_BYTES_MAX;
 use stegcluster_imaging::decode::probe;
 use stegcluster_imaging::limits::DECODE_BYTES_MAX;
@@ -240,10 +240,7 @@ impl Embedder<'_> {
             not_tried.iter().for_each(|secret| failure::print_not_tried(&secret.path));
         }
         if !not_tried.is_empty() {
-            output::error(&format!(
-                "{} not tried",
-                output::count(not_tried.len(), "secret was", "secrets were")
-            ));
+            output::error(&format!("{} not tried", counted(not_tried.len(), "secret")));
         }
         if has_result && !self.args.robust {
             output::eprint(SEND_AS_FILE);

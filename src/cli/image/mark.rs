@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use stegcluster_api::codec::{Consistency, MarkResponse, RecordView, copy_name, delivered_name};
 use stegcluster_api::filter::RecordFilter;
-use stegcluster_api::ident::RecordId;
+use stegcluster_api::ident::{RecordId, counted};
 use stegcluster_api::limits::FILES_BYTES_MAX;
 use stegcluster_api::limits::RECORDS_PAGE;
 use stegcluster_api::problem::Code;
@@ -209,7 +209,7 @@ pub fn run(args: &MarkArgs) -> anyhow::Result<exit::Code> {
         batch.run(server_count, claim, |(place, _claim), worker| marker.mark(place, worker)).len();
     let counts = *marker.counts.lock();
     marker.print_notes(counts);
-    let copies = output::count(counts.written, "copy", "copies");
+    let copies = counted(counts.written, "copy");
     let code = batch.finish(&format!("{marked} marked ({copies}, {} weak)", counts.weak));
     Ok(exit::worst(code, if marked == 0 { exit::FAILED } else { exit::OK }))
 }
@@ -317,7 +317,7 @@ impl Marker<'_> {
     fn describe(&self, source: &Source, outcome: &Outcome) -> String {
         let robustness = if outcome.is_weak { Robustness::Weak } else { Robustness::Strong };
         if self.layout == Layout::ByRecipient {
-            let copies = output::count(outcome.written.len(), "copy", "copies");
+            let copies = counted(outcome.written.len(), "copy");
             return format!("{}: {copies}, {robustness} watermark\n", source.place.path.escaped());
         }
         let paths = outcome.written.iter().map(|path| path.escaped()).join(", ");
@@ -330,16 +330,13 @@ impl Marker<'_> {
             false => output::print(&(line + "\n")),
         };
         if counts.existing > 0 {
-            print(format!(
-                "kept {} of an earlier run",
-                output::count(counts.existing, "copy", "copies")
-            ));
+            print(format!("kept {} of an earlier run", counted(counts.existing, "copy")));
         }
         if counts.unchecked > 0 {
             output::eprint(&format!(
                 "warning: the ledger lacks the options of {}, which may differ from those of this \
                  run; --force makes all copies again",
-                output::count(counts.unchecked, "older copy", "older copies")
+                counted(counts.unchecked, "older copy")
             ));
         }
         for manifest in self.manifests.lock().values() {

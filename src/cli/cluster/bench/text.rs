@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use stegcluster_api::ident::counted;
 use stegcluster_ops::load::BenchReport;
 use stegcluster_ops::load::histogram::Percentiles;
 use stegcluster_ops::load::meter::RequestCounts;
 use stegcluster_ops::load::report::GroupReport;
 
-use crate::output::{count, ms, table};
+use crate::output::{ms, table};
 
 /// Warn if requests are sent more than this far behind schedule, at the 99th percentile. Shorter
 /// delays may be timer jitter.
@@ -24,7 +25,7 @@ pub(super) fn render(report: &BenchReport) -> String {
         "ok {ok}, failed {failed} ({percent:.2} %), unknown {unknown}, retried {retried}\n"
     );
     if no_record > 0 {
-        let embeds = count(no_record as usize, "embed", "embeds");
+        let embeds = counted(no_record, "embed");
         text += &format!("{embeds} made no record, because the node had no quorum\n");
     }
     if verified + mismatched > 0 {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use itertools::Itertools as _;
 use maud::{Markup, html};
+use stegcluster_api::ident::counted;
 use stegcluster_ops::load::BenchReport;
 use stegcluster_ops::load::meter::SLICE;
 use stegcluster_ops::load::report::{GroupReport, NodeLossReport};
@@ -11,7 +12,6 @@ use stegcluster_ops::load::timeline::TimeBucket;
 
 use super::chart::{Chart, Event, EventKind};
 use super::{Criterion, Page, Run, definitions, failovers, milliseconds, table};
-use crate::output::count;
 
 /// Maximum run length, in seconds, that is plotted in slices.
 const SLICED_S_MAX: f64 = 30.0;
@@ -52,11 +52,11 @@ pub fn html(report: &BenchReport, slices: &[TimeBucket]) -> String {
         format!(
             "The longest time without a successful request was {}. The cluster held {}.",
             milliseconds(report.max_gap_ms),
-            count(report.elections as usize, "election", "elections")
+            counted(report.elections, "election")
         ),
     ];
     if report.counts.no_record > 0 {
-        let embeds = count(report.counts.no_record as usize, "embed", "embeds");
+        let embeds = counted(report.counts.no_record, "embed");
         findings.push(format!("{embeds} made no record, because the node had no quorum."));
     }
     if !report.node_losses.is_empty() {
@@ -100,7 +100,7 @@ pub fn html(report: &BenchReport, slices: &[TimeBucket]) -> String {
 }
 
 fn describe_load(report: &BenchReport) -> String {
-    let clients = count(report.clients, "client", "clients");
+    let clients = counted(report.clients, "client");
     let mode = &report.mode;
     match report.rate_rps {
         Some(rate) => format!(

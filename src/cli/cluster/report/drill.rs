@@ -2,13 +2,13 @@
 
 use itertools::Itertools as _;
 use maud::{Markup, html};
+use stegcluster_api::ident::counted;
 use stegcluster_ops::drill::DrillReport;
 use stegcluster_ops::drill::report::Verdict;
 use stegcluster_ops::drill::timeline::IterationReport;
 
 use super::chart::{Chart, Event, EventKind};
 use super::{Criterion, Page, Run, definitions, failovers, milliseconds, table};
-use crate::output::count;
 
 const INTRODUCTION: &str = "The nodes of the cluster keep a common ledger of records. One node, the \
     leader, puts all writes in order. The drill breaks a node on purpose while clients write, and the \
@@ -76,7 +76,7 @@ fn findings(report: &DrillReport) -> Vec<String> {
     if !report.iterations.is_empty() {
         findings.push(format!(
             "The drill caused {} on purpose: {}.",
-            count(report.iterations.len(), "fault", "faults"),
+            counted(report.iterations.len(), "fault"),
             kinds.format(", ")
         ));
     }
@@ -113,7 +113,7 @@ fn describe_load(report: &DrillReport) -> String {
         clients => format!(
             "{} hid files in images, and one more for each node wrote small records. Each sent a request \
              at most every {} ms.",
-            count(clients, "client", "clients"),
+            counted(clients, "client"),
             report.config.plan.pace_ms
         ),
     }

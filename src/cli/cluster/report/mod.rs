@@ -11,6 +11,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use anyhow::Context as _;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 use stegcluster_api::failover::Timeline;
+use stegcluster_api::ident::counted;
 use stegcluster_report::{STYLE, diagram};
 
 use self::chart::Chart;
@@ -186,7 +187,7 @@ impl Run<'_> {
     }
 
     fn table(&self) -> Markup {
-        let count = output::count(self.servers.len(), "node", "nodes");
+        let count = counted(self.servers.len(), "node");
         let target = if self.is_temporary {
             format!("Temporary: the command started {count} on one machine, only for this run.")
         } else {

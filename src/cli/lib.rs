@@ -147,7 +147,7 @@ fn parse_and_run() -> anyhow::Result<exit::Code> {
         Err(error) if error.use_stderr() => error.exit(),
         Err(help) => {
             let text = help.render();
-            let has_colour = term::use_colour(&std::io::stdout());
+            let has_colour = console::colors_enabled();
             let text = if has_colour { text.ansi().to_string() } else { text.to_string() };
             destination::write_stdout(destination::Content::Text, text.as_bytes());
             return Ok(exit::OK);

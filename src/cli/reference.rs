@@ -191,7 +191,7 @@ fn configuration(roff: &mut Roff) {
     roff.control("SH", ["ENVIRONMENT"]);
     roff.text([roman("Other variables:")]);
     item(roff, bold("STEGCLUSTER_CONFIG"), "The configuration file, if --config is not given.");
-    item(roff, bold("NO_COLOR"), "If it is not empty, the output has no colours.");
+    item(roff, bold("NO_COLOR"), "If it is set, the output has no colours.");
 }
 
 fn client_environment(roff: &mut Roff) {

@@ -1,12 +1,12 @@
 //! Terminal support: size, colours, word wrapping and a full-screen view.
 
-use std::io::{self, IsTerminal, Write as _};
+use std::io::{self, IsTerminal as _, Write as _};
 use std::time::Duration;
 
-use console::{measure_text_width, truncate_str};
+use console::{Term, measure_text_width, truncate_str};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::termios::{
-    LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcgetwinsize, tcsetattr,
+    LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcsetattr,
 };
 use stegcluster_api::record::escape_invisible;
 use stegcluster_ops::client::StopSignal;
@@ -14,22 +14,16 @@ use stegcluster_platform::clock;
 
 /// How often to check the stop signal while waiting for a key.
 const KEY_POLL: Duration = Duration::from_millis(50);
-/// The size to assume if the terminal does not report one.
-const COLUMNS: usize = 80;
-const LINES: usize = 24;
 
 /// Returns the terminal width, or `None` if stdout is not a terminal.
 pub fn columns() -> Option<usize> {
     io::stdout().is_terminal().then(|| size().0)
 }
 
-/// Returns the terminal size as `(columns, rows)`.
+/// Returns the terminal size as `(columns, rows)`. It is 80 by 24 if the terminal reports none.
 pub fn size() -> (usize, usize) {
-    match tcgetwinsize(io::stdout()) {
-        Ok(size) if size.ws_col > 0 && size.ws_row > 0 => (size.ws_col.into(), size.ws_row.into()),
-        // A serial console does not report its size.
-        Ok(_) | Err(_) => (COLUMNS, LINES),
-    }
+    let (rows, columns) = Term::stdout().size();
+    (columns.into(), rows.into())
 }
 
 /// The semantic colour of a piece of text.
@@ -46,28 +40,17 @@ pub enum Style {
     Faint,
 }
 
-/// Returns true if `stream` is a colour terminal, and `NO_COLOR` is unset or empty
-/// (<https://no-color.org>).
-pub fn use_colour(stream: &impl IsTerminal) -> bool {
-    let no_color = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
-    let dumb = std::env::var_os("TERM").is_some_and(|value| value == "dumb");
-    !no_color && !dumb && stream.is_terminal()
-}
-
 /// Wraps `text` in ANSI colour codes if colour is enabled for stdout.
 pub fn styled(text: &str, style: Style) -> String {
-    if !use_colour(&io::stdout()) {
-        return text.to_owned();
-    }
-    // Select Graphic Rendition (ECMA-48, section 8.3.117).
-    let code = match style {
-        Style::Plain => return text.to_owned(),
-        Style::Good => "32",
-        Style::Warning => "33",
-        Style::Bad => "1;31",
-        Style::Faint => "2",
+    let plain = console::style(text);
+    let styled = match style {
+        Style::Plain => plain,
+        Style::Good => plain.green(),
+        Style::Warning => plain.yellow(),
+        Style::Bad => plain.red().bold(),
+        Style::Faint => plain.dim(),
     };
-    format!("\x1b[{code}m{text}\x1b[0m")
+    styled.to_string()
 }
 
 /// Word-wraps `text` to `width` columns, and indents continuation lines by `indent` spaces.

@@ -14,7 +14,7 @@ use stegcluster_platform::observe::log;
 use stegcluster_server::node::{self, ExitReason, ServeError};
 
 use super::local_cluster;
-use crate::{exit, output, process, term};
+use crate::{exit, output, process};
 
 /// Run a node
 ///
@@ -102,7 +102,7 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<exit::Code> {
     }
     resolved.require_data_dir()?;
     let config = &resolved.config;
-    let colour = term::use_colour(&std::io::stderr());
+    let colour = console::colors_enabled_stderr();
     log::init(config.settings.log_format, &config.settings.log_filter, colour)
         .map_err(anyhow::Error::msg)?;
     if !config.settings.core_dumps {

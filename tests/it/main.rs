@@ -13,7 +13,6 @@ mod docs;
 mod drill_fakes;
 mod embed;
 mod generated;
-mod import_cycles;
 mod interface;
 mod lexer;
 mod pages;

@@ -146,7 +146,7 @@ fn the_tree_is_tidy() {
 }
 
 /// Returns the path of every source file, relative to the root.
-pub fn rust_files(root: &Path) -> BTreeSet<String> {
+fn rust_files(root: &Path) -> BTreeSet<String> {
     let mut files = BTreeSet::new();
     let mut dirs: Vec<PathBuf> = ["src", "tests", "benches"].map(|name| root.join(name)).into();
     while let Some(dir) = dirs.pop() {
@@ -204,7 +204,7 @@ fn sleeps(token: &Token) -> bool {
 }
 
 /// Returns true if the file's name shows that it is compiled only for tests.
-pub fn is_test_file(file: &str) -> bool {
+fn is_test_file(file: &str) -> bool {
     let name = file.rsplit('/').next().unwrap_or(file);
     ["tests.rs", "testing.rs"].contains(&name) || file.contains("/tests/")
 }

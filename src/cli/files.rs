@@ -167,25 +167,32 @@ pub fn expand(args: &[PathBuf]) -> Result<Vec<PathBuf>> {
 pub fn list(dir: &Path) -> Result<Vec<PathBuf>> {
     let paths = dir.read_dir().and_then(|entries| entries.map(|it| Ok(it?.path())).collect());
     let mut paths: Vec<PathBuf> =
-        paths.map_err(|cause| ReadError { path: dir.to_owned(), cause })?;
+        paths.map_err(|cause| ReadError::Io { path: dir.to_owned(), cause })?;
     paths.sort();
     Ok(paths)
 }
 
-/// An I/O error, with the path that could not be read.
+/// Names the input that could not be read.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot read {}: {cause}", path.escaped())]
-pub struct ReadError {
-    path: PathBuf,
-    cause: io::Error,
+pub enum ReadError {
+    #[error("cannot read {}: {cause}", path.escaped())]
+    Io { path: PathBuf, cause: io::Error },
+    /// The context of an error about the input's size or format.
+    #[error("{}", path.escaped())]
+    Unusable { path: PathBuf },
 }
 
-/// Opens a file for reading.
+/// Opens a file or standard input for reading.
 ///
 /// # Errors
 /// The file cannot be read.
-pub fn open(path: &Path) -> Result<fs::File, ReadError> {
-    fs::File::open(path).map_err(|cause| ReadError { path: path.to_owned(), cause })
+pub fn open(path: &Path) -> Result<Box<dyn Read>, ReadError> {
+    if is_stdio(path) {
+        return Ok(Box::new(io::stdin()));
+    }
+    let file =
+        fs::File::open(path).map_err(|cause| ReadError::Io { path: path.to_owned(), cause })?;
+    Ok(Box::new(file))
 }
 
 /// An input that exceeds a limit. Its `bytes` are unknown if it is a stream.
@@ -210,7 +217,7 @@ pub fn check_size(bytes: u64, bytes_max: u64) -> Result<(), TooLarge> {
 /// Reads a whole file, or all of standard input.
 ///
 /// # Errors
-/// [`ReadError`], or [`TooLarge`] if it has more than `bytes_max` bytes.
+/// [`ReadError`]. Its cause is [`TooLarge`] if the input has more than `bytes_max` bytes.
 pub fn read(path: &Path, bytes_max: u64) -> Result<Vec<u8>> {
     read_checked(path, bytes_max, |_| Ok(()))
 }
@@ -223,29 +230,23 @@ pub fn read_image(path: &Path, bytes_max: u64) -> Result<Vec<u8>> {
     read_checked(path, bytes_max, |head| Ok(sniff(head).map(drop)?))
 }
 
-/// Returns a function that adds `path` to an error of [`read`] or [`read_image`], unless it has it.
-pub fn naming(path: &Path) -> impl Fn(anyhow::Error) -> anyhow::Error {
-    |error| if error.is::<ReadError>() { error } else { error.context(path.escaped()) }
-}
-
 fn read_checked(path: &Path, bytes_max: u64, check: fn(&[u8]) -> Result<()>) -> Result<Vec<u8>> {
-    let failed = |cause| ReadError { path: path.to_owned(), cause };
-    let (source, known_bytes): (Box<dyn Read>, u64) = if is_stdio(path) {
-        (Box::new(io::stdin().lock()), 0)
-    } else {
-        (Box::new(open(path)?), path.metadata().map_err(failed)?.len())
-    };
-    let mut source = source.take(bytes_max.saturating_add(1));
+    let failed = |cause| ReadError::Io { path: path.to_owned(), cause };
+    let unusable = || ReadError::Unusable { path: path.to_owned() };
+    let known_bytes = if is_stdio(path) { 0 } else { path.metadata().map_err(failed)?.len() };
+    let mut source = open(path)?.take(bytes_max.saturating_add(1));
     let mut content = Vec::new();
     source.by_ref().take(SNIFF_BYTES as u64).read_to_end(&mut content).map_err(failed)?;
-    check(&content)?;
-    check_size(known_bytes, bytes_max)?;
+    check(&content).with_context(unusable)?;
+    check_size(known_bytes, bytes_max).with_context(unusable)?;
     // After its end, a terminal would wait for more.
     if content.len() == SNIFF_BYTES {
         content.reserve_exact(known_bytes as usize);
         source.read_to_end(&mut content).map_err(failed)?;
     }
-    anyhow::ensure!(content.len() as u64 <= bytes_max, TooLarge { bytes: None, bytes_max });
+    if content.len() as u64 > bytes_max {
+        return Err(TooLarge { bytes: None, bytes_max }).with_context(unusable);
+    }
     Ok(content)
 }
 
@@ -255,9 +256,7 @@ fn read_checked(path: &Path, bytes_max: u64, check: fn(&[u8]) -> Result<()>) -> 
 /// # Errors
 /// The file cannot be read.
 pub fn first_line(path: &Path) -> Result<Zeroizing<String>> {
-    let text =
-        if is_stdio(path) { io::read_to_string(io::stdin()) } else { fs::read_to_string(path) };
-    let text = text.map(Zeroizing::new);
+    let text = io::read_to_string(open(path)?).map(Zeroizing::new);
     let text = text.with_context(|| format!("cannot read {}", path.escaped()))?;
     Ok(Zeroizing::new(
         text.trim_start_matches('\u{feff}').lines().next().unwrap_or_default().to_owned(),
@@ -361,12 +360,14 @@ mod tests {
         };
         let video = sparse(b"\0\0\0\x18ftypmp42\0\0\0\0mp42isom");
         assert!(!is_image(&video));
-        assert!(read_image(&video, TERABYTE).unwrap_err().to_string().contains("video"));
+        assert!(
+            read_image(&video, TERABYTE).unwrap_err().root_cause().to_string().contains("video")
+        );
         let panorama = sparse(b"\xff\xd8\xff");
         assert!(is_image(&panorama));
-        let error = read_image(&panorama, 9000).unwrap_err().to_string();
+        let error = read_image(&panorama, 9000).unwrap_err().root_cause().to_string();
         assert!(error.contains("1099511627776 bytes, and the limit is 9000"), "{error}");
-        let error = read(Path::new("/dev/zero"), 9000).unwrap_err().to_string();
+        let error = read(Path::new("/dev/zero"), 9000).unwrap_err().root_cause().to_string();
         assert!(error.contains("over 9000 bytes"), "{error}");
     }
 

@@ -120,7 +120,7 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
         ("a secret", &secrets),
     ])?;
     let bytes_max = if args.offline { DECODE_BYTES_MAX } else { FILES_BYTES_MAX };
-    let read_cover = |path| files::read_image(path, bytes_max).map_err(files::naming(path));
+    let read_cover = |path| files::read_image(path, bytes_max);
     let cover = args.cover.as_deref().map(read_cover).transpose()?;
     if files::is_out_dir(&args.out, secrets.len()) {
         files::create_dir(&args.out)?;

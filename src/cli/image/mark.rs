@@ -654,10 +654,7 @@ fn possible_media_types(image: &[u8], format: CopyFormat) -> &'static [&'static 
 /// Returns the recipients from `--for` and `--for-file`, and prints the warnings about them.
 fn recipients(args: &MarkArgs) -> anyhow::Result<Vec<ListedRecipient>> {
     let file = args.for_file.as_deref();
-    let text = file
-        .map(|file| read(file, FILES_BYTES_MAX).map_err(files::naming(file)))
-        .transpose()?
-        .unwrap_or_default();
+    let text = file.map(|file| read(file, FILES_BYTES_MAX)).transpose()?.unwrap_or_default();
     let context = || file.map_or_else(|| "--for".to_owned(), Path::escaped);
     let list = RecipientList::parse(&text, &args.recipients).with_context(context)?;
     list.warnings.iter().for_each(|warning| output::error(warning));
@@ -665,5 +662,5 @@ fn recipients(args: &MarkArgs) -> anyhow::Result<Vec<ListedRecipient>> {
 }
 
 fn file_digest(path: &Path) -> anyhow::Result<Digest> {
-    Ok(Digest::sha256(&read(path, DECODE_BYTES_MAX).map_err(files::naming(path))?))
+    Ok(Digest::sha256(&read(path, DECODE_BYTES_MAX)?))
 }

@@ -1,7 +1,6 @@
 //! Gets a passphrase from a file, standard input or the terminal. It is never the value of a flag,
 //! which other users see in the process list.
 
-use std::fs::File;
 use std::io::{self, IsTerminal as _, Read as _};
 use std::path::{Path, PathBuf};
 
@@ -13,7 +12,7 @@ use stegcluster_stego::{Passphrase, PassphraseKind, StegoError};
 use zeroize::Zeroizing;
 
 use super::prompt::{self, Terminal};
-use crate::files::{EscapedPath as _, expand, is_stdin, is_stdio};
+use crate::files::{EscapedPath as _, expand, is_stdin, open};
 use crate::output;
 
 /// A key file up to this size is read without reallocation, which would leave copies in memory.
@@ -164,11 +163,7 @@ fn read_for_embedding(file: &Path) -> Result<Passphrase> {
 /// The file cannot be read, is empty or is too large.
 pub fn read(path: &Path) -> Result<Passphrase> {
     let context = || format!("cannot read {}", path.escaped());
-    let file: Box<dyn io::Read> = if is_stdio(path) {
-        Box::new(io::stdin())
-    } else {
-        Box::new(File::open(path).with_context(context)?)
-    };
+    let file = open(path)?;
     let mut content = Vec::with_capacity(KEY_BUFFER_BYTES);
     file.take(PASSPHRASE_BYTES_MAX as u64 + 1).read_to_end(&mut content).with_context(context)?;
     match Passphrase::from_file(content) {

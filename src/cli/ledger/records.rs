@@ -93,7 +93,7 @@ struct ScanArgs {
 impl ScanArgs {
     /// Returns the filter. Fails if the image cannot be read.
     fn filter(&self) -> anyhow::Result<RecordFilter> {
-        let read = |path| files::read_image(path, DECODE_BYTES_MAX).map_err(files::naming(path));
+        let read = |path| files::read_image(path, DECODE_BYTES_MAX);
         let image = self.image.as_deref().map(read).transpose()?;
         let image = image.map(|bytes| Digest::sha256(&bytes));
         Ok(RecordFilter { recipient: self.recipient.clone(), image, since: self.since })

@@ -51,7 +51,7 @@ fn read_all(
             inputs.push(path.clone());
         }
     }
-    inputs.iter().map(|file| read(file, FILES_BYTES_MAX).map_err(files::naming(file))).collect()
+    inputs.iter().map(|file| read(file, FILES_BYTES_MAX)).collect()
 }
 
 #[cfg(test)]

@@ -238,7 +238,7 @@ fn has_watermark_of(response: &TraceResponse, original: &Original) -> bool {
 fn look_up(path: &Path, client: &Client, consistency: Consistency) -> Result<FileRole> {
     let is_special = files::is_stdio(path) || path.metadata().is_ok_and(|it| !it.is_file());
     ensure!(!is_special, "--original {} is not a regular file", path.escaped());
-    let content = files::read_image(path, FILES_BYTES_MAX).map_err(files::naming(path))?;
+    let content = files::read_image(path, FILES_BYTES_MAX)?;
     let sha256 = Digest::sha256(&content);
     let pixel_digest = ImageFile::open(&content)
         .and_then(ImageFile::pixel_digest)

@@ -1,7 +1,7 @@
 //! `stegcluster backup verify`: verifies the integrity of backups.
 
 use std::collections::BTreeSet;
-use std::io::{self, BufRead, BufReader};
+use std::io::BufReader;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
@@ -80,10 +80,7 @@ pub fn run(args: &VerifyArgs) -> Result<exit::Code> {
 
 /// Verifies one backup.
 fn check(path: &Path, args: &VerifyArgs) -> Result<Verification> {
-    let mut reader: Box<dyn BufRead> = match files::is_stdio(path) {
-        true => Box::new(io::stdin().lock()),
-        false => Box::new(BufReader::new(files::open(path)?)),
-    };
+    let mut reader = BufReader::new(files::open(path)?);
     let hash = args.head.as_ref().map(|head| head.hash);
     let mut later = (hash == Some(Digest::default())).then(LaterRecords::default);
     let BackupSummary { header, defect } = backup::read(&mut reader, &mut |record, head| {

@@ -36,9 +36,10 @@ pub fn install() -> anyhow::Result<()> {
     let on_signal = || {
         INTERRUPT.raise();
         let Some(delay) = *EXIT_DELAY.lock() else { return };
-        sleep_blocking(delay);
-        if let Some(cleanup) = CLEANUP.lock().take() {
-            cleanup();
+        let cleanup = CLEANUP.lock().take();
+        match cleanup {
+            Some(cleanup) => cleanup(),
+            None => sleep_blocking(delay),
         }
         #[expect(clippy::disallowed_methods, reason = "the main thread is blocked or computing")]
         std::process::exit(report().into());
@@ -58,7 +59,8 @@ pub fn take_over() -> Interrupt {
     INTERRUPT.clone()
 }
 
-/// Sets what runs if a signal ends the process. No destructor runs then.
+/// Sets what runs if a signal ends the process. No destructor runs then. While a cleanup is set, the
+/// process does not wait for cancelled requests: the command is at a prompt, and would not notice.
 pub fn set_cleanup(cleanup: Option<Cleanup>) {
     *CLEANUP.lock() = cleanup;
 }

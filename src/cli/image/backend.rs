@@ -14,7 +14,7 @@ use stegcluster_api::limits::FILES_BYTES_MAX;
 use stegcluster_api::record::Durability;
 use stegcluster_imaging::cache::CoverCache;
 use stegcluster_imaging::decode::CoverFile;
-use stegcluster_ops::client::{EmbedRequest, StopSignal};
+use stegcluster_ops::client::EmbedRequest;
 use stegcluster_stego::{
     Codec, CoverNeeds, EmbedOutcome, EmbedParams, JobOptions, Passphrase, Risk, StegoError,
 };
@@ -50,14 +50,6 @@ impl Backend {
     pub fn offline() -> Self {
         // Cache the cover, because several secrets may use the same one.
         Self::Offline(Codec::new(CoverCache::new(COVER_CACHE_BYTES)), UsedCovers::default())
-    }
-
-    /// Returns what Ctrl-C and SIGTERM trigger. Offline they end the process instead.
-    pub fn stop_signal(&self) -> StopSignal {
-        match self {
-            Self::Cluster(nodes) => nodes.client.stop_signal().clone(),
-            Self::Offline(..) => StopSignal::new(),
-        }
     }
 
     /// Returns how many servers share a batch of secrets. Offline there is one worker.

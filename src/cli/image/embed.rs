@@ -173,8 +173,7 @@ pub fn run(args: EmbedArgs) -> Result<exit::Code> {
             Err(error) => return Err(error),
         }
     };
-    let passphrase =
-        source.map(|it| it.for_embedding(args.robust, &backend.stop_signal())).transpose()?;
+    let passphrase = source.map(|it| it.for_embedding(args.robust)).transpose()?;
     let request = EmbedRequest {
         secret: &[],
         name: None,

@@ -6,7 +6,6 @@ use rustix::fs::{FileType, fstat};
 use serde_json::json;
 use stegcluster_imaging::limits::DECODE_BYTES_MAX;
 use stegcluster_ops::advice::warning_text;
-use stegcluster_ops::client::StopSignal;
 use stegcluster_stego::{
     Codec, CoverCache, Passphrase, Secret, StegoError, output_name, sniff_mime,
 };
@@ -82,7 +81,7 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
         }
     };
     let mut key = match source {
-        Some(source) => Key::Given(source.for_extracting(&StopSignal::new())?),
+        Some(source) => Key::Given(source.for_extracting()?),
         None if may_ask => Key::NotYetAsked(muted),
         None => Key::None,
     };
@@ -164,7 +163,7 @@ impl Key {
         };
         let Some(mut terminal) = muted.or_else(Terminal::mute) else { return Ok(result?) };
         let prompt = format!("Passphrase for {}: ", path.escaped());
-        let typed = passphrase::ask(&mut terminal, &prompt, &StopSignal::new())?;
+        let typed = passphrase::ask(&mut terminal, &prompt)?;
         drop(terminal);
         let Some(typed) = typed else { return Ok(result?) };
         *self = Self::Given(typed);

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow};
 use itertools::Itertools as _;
-use stegcluster_ops::client::StopSignal;
 use stegcluster_stego::limits::PASSPHRASE_BYTES_MAX;
 use stegcluster_stego::{Passphrase, PassphraseKind, StegoError};
 use zeroize::Zeroizing;
@@ -88,7 +87,7 @@ impl PassphraseSource<'_> {
     /// # Errors
     /// The passphrase cannot be read, is empty, or is too weak although the secret `is_robust`. Or
     /// the two answers differ.
-    pub fn for_embedding(self, is_robust: bool, stop: &StopSignal) -> Result<Passphrase> {
+    pub fn for_embedding(self, is_robust: bool) -> Result<Passphrase> {
         let check = |passphrase: &Passphrase| {
             if is_robust { passphrase.check_for_robust() } else { Ok(()) }
         };
@@ -101,7 +100,7 @@ impl PassphraseSource<'_> {
             Self::Prompt(terminal) => terminal,
         };
         let prompt = "An empty answer generates a passphrase.\nPassphrase: ";
-        let line = terminal.ask(prompt, stop).context("cannot read the passphrase")?;
+        let line = terminal.ask(prompt).context("cannot read the passphrase")?;
         let line = line.context("the passphrase is empty")?;
         if line.is_empty() {
             return generate(&terminal);
@@ -110,7 +109,7 @@ impl PassphraseSource<'_> {
         anyhow::ensure!(passphrase.kind() != PassphraseKind::Blank, "the passphrase is empty");
         check(&passphrase)?;
         // A typo would lose the secret.
-        let repeated = ask(&mut terminal, "Repeat the passphrase: ", stop)?;
+        let repeated = ask(&mut terminal, "Repeat the passphrase: ")?;
         let agrees = repeated.is_some_and(|it| it.as_str() == passphrase.as_str());
         anyhow::ensure!(agrees, "the passphrases differ; nothing was embedded");
         Ok(passphrase)
@@ -120,11 +119,11 @@ impl PassphraseSource<'_> {
     ///
     /// # Errors
     /// The passphrase cannot be read, or is empty.
-    pub fn for_extracting(self, stop: &StopSignal) -> Result<Passphrase> {
+    pub fn for_extracting(self) -> Result<Passphrase> {
         match self {
             Self::File(file) => read(file),
             Self::Prompt(mut terminal) => {
-                ask(&mut terminal, "Passphrase: ", stop)?.context("the passphrase is empty")
+                ask(&mut terminal, "Passphrase: ")?.context("the passphrase is empty")
             }
         }
     }
@@ -188,8 +187,8 @@ pub fn can_ask(stdin_has_image: bool) -> bool {
 ///
 /// # Errors
 /// [`Terminal::ask`] failed.
-pub fn ask(terminal: &mut Terminal, prompt: &str, stop: &StopSignal) -> Result<Option<Passphrase>> {
-    match terminal.ask(prompt, stop).context("cannot read the passphrase")? {
+pub fn ask(terminal: &mut Terminal, prompt: &str) -> Result<Option<Passphrase>> {
+    match terminal.ask(prompt).context("cannot read the passphrase")? {
         Some(line) if !line.is_empty() => Ok(Some(Passphrase::new(line.as_str().to_owned())?)),
         _ => Ok(None),
     }

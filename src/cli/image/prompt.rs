@@ -9,15 +9,13 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Signal, getpgrp, getpid, kill_process};
 use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex};
 use rustix::termios::{Termios, tcgetattr, tcgetpgrp, tcsetattr};
-use stegcluster_ops::client::StopSignal;
+use stegcluster_platform::rt::sleep_blocking;
 use zeroize::Zeroizing;
 
 use crate::interrupt;
 
 /// Linux cuts a line to this size, including its ending, and reports no error (termios(3)).
 const LINE_BYTES_MAX: usize = 4096;
-/// How often to check the stop signal while the user types.
-const STOP_POLL: Duration = Duration::from_millis(50);
 
 /// How long to wait for the handler of a signal.
 const HANDLER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -51,7 +49,7 @@ impl Terminal {
         interrupt::set_cleanup(Some(Box::new(move || {
             let _ = tcsetattr(&own_file, OptionalActions::Flush, &own_saved);
         })));
-        let has_line = is_readable(&file, Duration::ZERO);
+        let has_line = is_readable(&file);
         let input = if has_line { PendingInput::Echoed } else { PendingInput::Hidden };
         let terminal = Self { file, saved, input };
         tcsetattr(&terminal.file, OptionalActions::Now, &without_echo(&terminal.saved)).ok()?;
@@ -63,28 +61,24 @@ impl Terminal {
     ///
     /// # Errors
     /// The terminal failed, the line is too long or not UTF-8, or the process is asked to stop.
-    pub fn ask(
-        &mut self,
-        prompt: &str,
-        stop: &StopSignal,
-    ) -> io::Result<Option<Zeroizing<String>>> {
+    pub fn ask(&mut self, prompt: &str) -> io::Result<Option<Zeroizing<String>>> {
         let action = match self.input {
             PendingInput::Echoed => OptionalActions::Flush,
             PendingInput::Hidden => OptionalActions::Now,
         };
         self.input = PendingInput::Hidden;
         tcsetattr(&self.file, action, &for_prompt(&self.saved))?;
-        let early_line = self.early_line(stop);
+        let early_line = self.early_line();
         self.show(prompt);
-        let line = early_line.unwrap_or_else(|| self.read_line(stop));
+        let line = early_line.unwrap_or_else(|| self.read_line());
         tcsetattr(&self.file, OptionalActions::Now, &without_echo(&self.saved))?;
         self.show("\n");
         let line = line?;
         let Some(last) = line.last() else { return Ok(None) };
         if *last == self.saved.special_codes[SpecialCodeIndex::VINTR] {
             kill_process(getpid(), Signal::INT)?;
-            // The handler runs on another thread. It triggers `stop`, or ends the process.
-            stop.wait(HANDLER_TIMEOUT);
+            // The handler runs on another thread, and ends the process.
+            sleep_blocking(HANDLER_TIMEOUT);
             return Err(interrupt::error());
         }
         if line.len() >= LINE_BYTES_MAX {
@@ -104,9 +98,9 @@ impl Terminal {
 
     /// Returns the first line that was typed before the prompt. An empty one is a stray Enter, and no
     /// answer.
-    fn early_line(&self, stop: &StopSignal) -> Option<io::Result<Zeroizing<Vec<u8>>>> {
-        while is_readable(&self.file, Duration::ZERO) {
-            match self.read_line(stop) {
+    fn early_line(&self) -> Option<io::Result<Zeroizing<Vec<u8>>>> {
+        while is_readable(&self.file) {
+            match self.read_line() {
                 Ok(line) if *line == b"\n" => {}
                 line => return Some(line),
             }
@@ -114,12 +108,7 @@ impl Terminal {
         None
     }
 
-    fn read_line(&self, stop: &StopSignal) -> io::Result<Zeroizing<Vec<u8>>> {
-        while !is_readable(&self.file, STOP_POLL) {
-            if stop.is_triggered() {
-                return Err(interrupt::error());
-            }
-        }
+    fn read_line(&self) -> io::Result<Zeroizing<Vec<u8>>> {
         let mut line = Zeroizing::new(vec![0; LINE_BYTES_MAX]);
         let length = (&self.file).read(&mut line)?;
         line.truncate(length);
@@ -168,10 +157,10 @@ fn open() -> Option<File> {
     }
 }
 
-/// Waits for a line. `EINTR` counts as a timeout.
-fn is_readable(terminal: &File, timeout: Duration) -> bool {
-    let timeout = Timespec::try_from(timeout).ok();
-    poll(&mut [PollFd::new(terminal, PollFlags::IN)], timeout.as_ref()).is_ok_and(|ready| ready > 0)
+/// Returns true if a line has been typed. Does not wait.
+fn is_readable(terminal: &File) -> bool {
+    poll(&mut [PollFd::new(terminal, PollFlags::IN)], Some(&Timespec::default()))
+        .is_ok_and(|ready| ready > 0)
 }
 
 /// Returns `settings` without echo. The terminal still edits the line.

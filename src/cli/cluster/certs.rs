@@ -186,13 +186,7 @@ fn print_json(files: &[PathBuf]) -> exit::Code {
         }
         anyhow::Ok(())
     };
-    let mut code = exit::OK;
-    for file in files {
-        if let Err(error) = print(file) {
-            code = failure::report(file, &error, true);
-        }
-    }
-    code
+    failure::for_each(files, true, print)
 }
 
 /// The ledger of this user's node.

@@ -1,6 +1,6 @@
 //! `stegcluster analyze`: runs LSB steganalysis on local images.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use serde::Serialize;
 use stegcluster_api::record::escape_invisible;
@@ -54,39 +54,30 @@ struct FileAnalysis {
 pub fn run(args: &AnalyzeArgs) -> anyhow::Result<exit::Code> {
     let mut results = Vec::new();
     let mut code = exit::OK;
-    for file in &files::expand(&args.files)? {
-        match analyze(file) {
-            Ok((analysis, is_lossy)) => {
-                let is_found = analysis.estimates.verdict == Verdict::Found;
-                if is_found {
-                    code = exit::worst(code, exit::NEGATIVE);
-                }
-                let caveat = (!is_lossy && !is_found).then_some(analysis::NEGATIVE_RESULT_CAVEAT);
-                let result =
-                    FileAnalysis { file: file.display().to_string(), analysis, is_lossy, caveat };
-                if args.json {
-                    output::print(&output::json_line(Some(file), None, &result)?);
-                } else {
-                    results.push(result);
-                }
-            }
-            Err(error) => code = exit::worst(code, failure::report(file, &error, args.json)),
+    let failures = failure::for_each(&files::expand(&args.files)?, args.json, |file| {
+        let bytes = files::read_image(file, DECODE_BYTES_MAX)?;
+        let analysis = analysis::analyze(&bytes)?;
+        let is_lossy = probe(&bytes)?.is_lossy;
+        let is_found = analysis.estimates.verdict == Verdict::Found;
+        if is_found {
+            code = exit::NEGATIVE;
         }
-    }
+        let caveat = (!is_lossy && !is_found).then_some(analysis::NEGATIVE_RESULT_CAVEAT);
+        let result = FileAnalysis { file: file.display().to_string(), analysis, is_lossy, caveat };
+        if args.json {
+            output::print(&output::json_line(Some(file), None, &result)?);
+        } else {
+            results.push(result);
+        }
+        Ok(())
+    });
     if !results.is_empty() {
         output::print(&table(&results));
         if let Some(caveat) = results.iter().find_map(|result| result.caveat) {
             output::print(&format!("\n{caveat}\n"));
         }
     }
-    Ok(code)
-}
-
-/// Returns the analysis, and whether the image is lossy.
-fn analyze(file: &Path) -> anyhow::Result<(Analysis, bool)> {
-    let bytes = files::read_image(file, DECODE_BYTES_MAX)?;
-    let analysis = analysis::analyze(&bytes)?;
-    Ok((analysis, probe(&bytes)?.is_lossy))
+    Ok(exit::worst(code, failures))
 }
 
 /// Headers of the columns that [`estimates_row`] appends.

@@ -141,7 +141,7 @@ impl Batch {
 
     fn fail(&mut self, path: &Path, error: &anyhow::Error) {
         self.failed += 1;
-        self.code = exit::worst(self.code, failure::report(path, error, self.is_json));
+        self.code = exit::worst(self.code, failure::report(path, None, error, self.is_json));
     }
 
     /// Prints the summary, which begins with `results`, and returns the exit code for the errors.

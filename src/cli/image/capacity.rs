@@ -61,13 +61,7 @@ pub fn run(args: CapacityArgs) -> anyhow::Result<exit::Code> {
     if covers.is_empty() {
         print_capacity(None)?;
     }
-    let mut code = exit::OK;
-    for cover in &covers {
-        if let Err(error) = print_capacity(Some(cover)) {
-            code = exit::worst(code, failure::report(cover, &error, args.json));
-        }
-    }
-    Ok(code)
+    Ok(failure::for_each(&covers, args.json, |cover| print_capacity(Some(cover))))
 }
 
 /// Returns the sizes that a sender chooses between. They are those of the default methods.

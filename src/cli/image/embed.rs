@@ -220,7 +220,7 @@ impl Embedder<'_> {
                 return;
             };
             let cover = self.args.cover.as_deref();
-            let failed = failure::report_with_cover(&secret.path, cover, &error, self.args.json);
+            let failed = failure::report(&secret.path, cover, &error, self.args.json);
             code = exit::worst(code, failed);
         };
         let server_count = self.backend.server_count();

@@ -85,49 +85,43 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
         None if may_ask => Key::NotYetAsked(muted),
         None => Key::None,
     };
-    let mut code = exit::OK;
     let mut written = Vec::new();
-    for image in &images {
-        let extract = |bytes: Vec<u8>| {
-            let extracted = key.extract(&bytes, image)?;
-            let destination = match &out {
-                Out::File(file) => file,
-                Out::Directory(dir) => {
-                    let path = dir.join(output_name(extracted.name.as_deref(), &base_name(image)));
-                    anyhow::ensure!(
-                        !written.contains(&path),
-                        "{} was just written for another image; name another file with --out",
-                        path.escaped()
-                    );
-                    &open(&path)?
-                }
-            };
-            destination.write(&extracted.bytes)?;
-            let target = destination.path().to_owned();
-            let is_encrypted = matches!(key, Key::Given(_));
-            let warnings: Vec<Warning> = extracted.warning.iter().map(Warning::from).collect();
-            let text = if args.json {
-                let fields = json!({
-                    "recovered_size_bytes": extracted.bytes.len(),
-                    "recovered_mime": sniff_mime(&extracted.bytes),
-                    "recovered_name": extracted.name,
-                    "encrypted": is_encrypted,
-                    "warnings": warnings,
-                });
-                output::json_line(Some(image), Some(&target), &fields)?
-            } else {
-                summary(&extracted.bytes, is_encrypted, &target)
-            };
-            output::print(&text);
-            warnings.iter().for_each(|warning| output::warn(image, &warning_text(warning)));
-            written.push(target);
-            Ok(())
+    let extract = |image: &Path| {
+        let extracted = key.extract(&read_image(image, DECODE_BYTES_MAX)?, image)?;
+        let destination = match &out {
+            Out::File(file) => file,
+            Out::Directory(dir) => {
+                let path = dir.join(output_name(extracted.name.as_deref(), &base_name(image)));
+                anyhow::ensure!(
+                    !written.contains(&path),
+                    "{} was just written for another image; name another file with --out",
+                    path.escaped()
+                );
+                &open(&path)?
+            }
         };
-        if let Err(error) = read_image(image, DECODE_BYTES_MAX).and_then(extract) {
-            code = exit::worst(code, failure::report(image, &error, args.json));
-        }
-    }
-    Ok(code)
+        destination.write(&extracted.bytes)?;
+        let target = destination.path().to_owned();
+        let is_encrypted = matches!(key, Key::Given(_));
+        let warnings: Vec<Warning> = extracted.warning.iter().map(Warning::from).collect();
+        let text = if args.json {
+            let fields = json!({
+                "recovered_size_bytes": extracted.bytes.len(),
+                "recovered_mime": sniff_mime(&extracted.bytes),
+                "recovered_name": extracted.name,
+                "encrypted": is_encrypted,
+                "warnings": warnings,
+            });
+            output::json_line(Some(image), Some(&target), &fields)?
+        } else {
+            summary(&extracted.bytes, is_encrypted, &target)
+        };
+        output::print(&text);
+        warnings.iter().for_each(|warning| output::warn(image, &warning_text(warning)));
+        written.push(target);
+        Ok(())
+    };
+    Ok(failure::for_each(&images, args.json, extract))
 }
 
 /// What `--out` names.

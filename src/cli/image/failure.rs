@@ -1,6 +1,6 @@
-//! Reports that one file of a batch has failed. Begin with [`report`].
+//! Reports that one file of a batch has failed. Begin with [`for_each`].
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde_json::json;
 use stegcluster_api::problem::Code;
@@ -11,14 +11,24 @@ use stegcluster_stego::StegoError;
 use crate::files::{EscapedPath as _, ReadError, TooLarge};
 use crate::{exit, interrupt, output};
 
-/// Prints the `error` of the input `file`, and returns its exit code. With `as_json`, also prints a line
-/// with `file`, `error` and `code`.
-pub fn report(file: &Path, error: &anyhow::Error, as_json: bool) -> exit::Code {
-    report_with_cover(file, None, error, as_json)
+/// Calls `work` for each of `files`, also after an error. Reports the errors, and returns their exit code.
+pub fn for_each(
+    files: &[PathBuf],
+    as_json: bool,
+    mut work: impl FnMut(&Path) -> anyhow::Result<()>,
+) -> exit::Code {
+    let mut code = exit::OK;
+    for file in files {
+        if let Err(error) = work(file) {
+            code = exit::worst(code, report(file, None, &error, as_json));
+        }
+    }
+    code
 }
 
-/// Like [`report`], but also names the `cover`, because either file may be the cause.
-pub fn report_with_cover(
+/// Prints the `error` of the input `file`, and returns its exit code. With `as_json`, also prints a line
+/// with `file`, `error` and `code`. Also names the `cover`, because either file may be the cause.
+pub fn report(
     file: &Path,
     cover: Option<&Path>,
     error: &anyhow::Error,

@@ -62,20 +62,17 @@ struct Verification {
 /// # Errors
 /// A pattern matches nothing.
 pub fn run(args: &VerifyArgs) -> Result<exit::Code> {
-    let mut code = exit::OK;
-    for path in files::expand(&args.files)? {
-        match check(&path, args) {
-            Ok(checked) if args.json => {
-                output::print(&output::json_line(Some(&path), None, &checked)?)
+    Ok(failure::for_each(&files::expand(&args.files)?, args.json, |path| {
+        let checked = check(path, args)?;
+        if args.json {
+            output::print(&output::json_line(Some(path), None, &checked)?);
+        } else {
+            for line in checked.lines {
+                output::print(&format!("{}: {line}\n", path.escaped()));
             }
-            Ok(checked) => checked
-                .lines
-                .iter()
-                .for_each(|line| output::print(&format!("{}: {line}\n", path.escaped()))),
-            Err(error) => code = exit::worst(code, failure::report(&path, &error, args.json)),
         }
-    }
-    Ok(code)
+        Ok(())
+    }))
 }
 
 /// Verifies one backup.

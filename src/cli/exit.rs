@@ -1,6 +1,7 @@
 //! The exit codes. All commands but `serve` and `healthcheck` share one table, from [`OK`] to
 //! [`NO_QUORUM`]. The man pages print [`codes`].
 
+use std::collections::BTreeMap;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 
@@ -128,15 +129,29 @@ fn client_error(error: &anyhow::Error) -> Option<&ClientError> {
 }
 
 const USAGE_ERROR: CodeDoc = (USAGE, "usage error");
-const NO_SERVER: CodeDoc = (UNREACHABLE, "no node responds");
-const OUTAGE: CodeDoc = (NO_QUORUM, "the nodes have no quorum, or belong to different clusters");
+const COMMON_CODES: [CodeDoc; 3] = [(OK, "done"), (FAILED, "rejected or failed"), USAGE_ERROR];
+const CLUSTER_CODES: [CodeDoc; 2] = [
+    (UNREACHABLE, "no node responds"),
+    (NO_QUORUM, "the nodes have no quorum, or belong to different clusters"),
+];
+/// The commands that never exit with one of [`CLUSTER_CODES`].
+const LOCAL_COMMANDS: &[&str] =
+    &["serve", "healthcheck", "recover", "certs", "extract", "capacity", "analyze"];
 
 /// Returns the exit codes of a subcommand, in ascending order.
 pub fn codes(command: &str) -> Vec<CodeDoc> {
-    let interrupted = (command != "serve").then_some((INTERRUPTED, "interrupted, as by Ctrl-C"));
-    own_codes(command).iter().copied().chain(interrupted).collect()
+    let mut codes = BTreeMap::from(COMMON_CODES);
+    if !LOCAL_COMMANDS.contains(&command) {
+        codes.extend(CLUSTER_CODES);
+    }
+    if command != "serve" {
+        codes.insert(INTERRUPTED, "interrupted, as by Ctrl-C");
+    }
+    codes.extend(own_codes(command).iter().copied());
+    codes.into_iter().collect()
 }
 
+/// Returns the codes that only `command` has, or that have a more exact meaning there.
 fn own_codes(command: &str) -> &'static [CodeDoc] {
     match command {
         "serve" => &[
@@ -151,41 +166,28 @@ fn own_codes(command: &str) -> &'static [CodeDoc] {
         "status" => &[
             (OK, "healthy"),
             (FAILED, "the nodes reject the request, or the configuration or the terminal failed"),
-            USAGE_ERROR,
             (NEGATIVE, "degraded: a node is down, but the cluster serves"),
-            NO_SERVER,
             (NO_QUORUM, "no quorum, two leaders of one term, or different clusters"),
         ],
-        "healthcheck" => &[(OK, "the node serves requests"), (FAILED, "it does not"), USAGE_ERROR],
+        "healthcheck" => &[(OK, "the node serves requests"), (FAILED, "it does not")],
         "doctor" => &[
             (OK, "nothing to do"),
             (FAILED, "the checks could not run"),
-            USAGE_ERROR,
             (NEGATIVE, "something needs attention, or does not work"),
-            NO_SERVER,
             (NO_QUORUM, "the nodes have no quorum, or contradict each other"),
         ],
         "kill-leader" => &[
             (OK, "a new leader took over"),
             (FAILED, "no new leader in time, none to kill, or the quorum would be lost"),
-            USAGE_ERROR,
-            NO_SERVER,
-            OUTAGE,
         ],
         "transfer-leader" => &[
             (OK, "leadership was transferred, or the node given with --to leads already"),
             (FAILED, "leadership was not transferred, or not to the node given with --to"),
-            USAGE_ERROR,
-            NO_SERVER,
-            OUTAGE,
         ],
         "bench" => &[
             (OK, "every request succeeded"),
             (FAILED, "could not run, or could not write its report"),
-            USAGE_ERROR,
             (NEGATIVE, "some requests failed"),
-            NO_SERVER,
-            OUTAGE,
         ],
         "failover-drill" => &[
             (OK, "nothing lost, nothing duplicated"),
@@ -193,54 +195,33 @@ fn own_codes(command: &str) -> &'static [CodeDoc] {
                 FAILED,
                 "a lost, duplicated, changed or stale record, or split brain; or the drill could not run",
             ),
-            USAGE_ERROR,
             (NEGATIVE, "nothing was lost, but a target was missed, or the cluster did not recover"),
-            NO_SERVER,
-            OUTAGE,
         ],
-        "members" => {
-            &[(OK, "done"), (FAILED, "rejected or timed out"), USAGE_ERROR, NO_SERVER, OUTAGE]
-        }
+        "members" => &[(FAILED, "rejected or timed out")],
         "recover" => &[
             (OK, "recovered; with --dry-run: a recovery is possible"),
             (FAILED, "nothing was changed, or the disk failed"),
-            USAGE_ERROR,
         ],
         "mark" => &[
             (OK, "every recipient has a copy of every image, perhaps with warnings"),
             (FAILED, "an image could not be read, marked or written, or there was none"),
-            USAGE_ERROR,
-            NO_SERVER,
-            OUTAGE,
         ],
         "trace" => &[
             (OK, "every image is proved to come from a record"),
             (FAILED, "a file could not be used"),
-            USAGE_ERROR,
             (NEGATIVE, "an image has only a lead, or no match"),
-            NO_SERVER,
-            OUTAGE,
         ],
         "backup" => &[
             (OK, "the backup is complete, is unchanged, or was restored in full"),
             (FAILED, "it is incomplete, changed or unreadable, or a record was not restored"),
-            USAGE_ERROR,
-            NO_SERVER,
-            OUTAGE,
         ],
-        "certs" => &[
-            (OK, "done"),
-            (FAILED, "a file exists already, or could not be read or written"),
-            USAGE_ERROR,
-        ],
+        "certs" => &[(FAILED, "a file exists already, or could not be read or written")],
         "analyze" => &[
             (OK, "no payload was found in any image"),
             (FAILED, "an image could not be read; the others were analyzed"),
-            USAGE_ERROR,
             (NEGATIVE, "a payload was found in an image"),
         ],
-        "extract" | "capacity" => &[(OK, "done"), (FAILED, "rejected or failed"), USAGE_ERROR],
-        _ => &[(OK, "done"), (FAILED, "rejected or failed"), USAGE_ERROR, NO_SERVER, OUTAGE],
+        _ => &[],
     }
 }
 

@@ -11,7 +11,7 @@ use stegcluster_ops::client::{
     Client, ClientError, RetryPolicy, SILENCE_BEFORE_RETRY, Server, Servers, StopSignal, TestRun,
     Token, WORK_TIMEOUT,
 };
-use stegcluster_ops::discovery::{Cluster, STATUS_TIMEOUT, SeedServers};
+use stegcluster_ops::discovery::{Cluster, SeedServers};
 use stegcluster_ops::drill::DrillTarget;
 use stegcluster_ops::fleet::{Fleet, FleetConfig};
 use stegcluster_ops::quorum;
@@ -208,30 +208,12 @@ impl ServersArgs {
         Ok(self.seeds()?.wait_for_cluster()?)
     }
 
-    /// Returns a client that Ctrl-C cancels, and its stop signal.
+    /// Returns a client that Ctrl-C cancels.
     ///
     /// # Errors
     /// See [`Self::cluster`]. Or no node is trusted.
-    pub fn client(&self, timeout: Duration) -> anyhow::Result<(Client, StopSignal)> {
+    pub fn client(&self, timeout: Duration) -> anyhow::Result<Client> {
         Ok(connect(self.cluster()?.ledger_servers()?, timeout))
-    }
-
-    /// Like [`Self::client`], but admin requests go through the node on this host, if there is one.
-    ///
-    /// # Errors
-    /// See [`Self::client`].
-    pub fn admin_client(&self, timeout: Duration) -> anyhow::Result<(Client, StopSignal)> {
-        let cluster = self.seeds()?.discover(STATUS_TIMEOUT);
-        cluster.status()?;
-        Ok(connect(cluster.admin_servers()?, timeout))
-    }
-
-    /// Like [`Self::admin_client`], for requests with a name, a record or a key in them.
-    ///
-    /// # Errors
-    /// See [`Self::client`].
-    pub fn private_admin_client(&self, timeout: Duration) -> anyhow::Result<(Client, StopSignal)> {
-        Ok(connect(self.cluster()?.private_admin_servers()?, timeout))
     }
 
     /// Returns a client for uploads of images. It prefers nodes with a quorum.
@@ -262,7 +244,7 @@ pub struct ImageClient {
 
 impl ImageClient {
     fn new(cluster: &Cluster, servers: &Servers) -> Self {
-        let (client, _) = connect(cluster.prefer_quorum(servers), IMAGE_RETRY_TIMEOUT);
+        let client = connect(cluster.prefer_quorum(servers), IMAGE_RETRY_TIMEOUT);
         Self {
             client: client
                 .waiting_for_work(WORK_TIMEOUT, SILENCE_BEFORE_RETRY)
@@ -272,24 +254,23 @@ impl ImageClient {
     }
 }
 
-/// Returns a client of `servers` that Ctrl-C cancels, and its stop signal.
-pub fn connect(servers: Servers, timeout: Duration) -> (Client, StopSignal) {
-    let stop = interrupt::cancel_signal();
+/// Returns a client of `servers` that Ctrl-C cancels.
+pub fn connect(servers: Servers, timeout: Duration) -> Client {
     let policy = RetryPolicy {
         total_timeout: timeout,
         outage_timeout: Some(OUTAGE_TIMEOUT),
         ..RetryPolicy::default()
     };
-    let client = Client::new(servers, policy, stop.clone());
-    (client.on_slow_request(output::show_slow_request), stop)
+    Client::new(servers, policy, interrupt::cancel_signal())
+        .on_slow_request(output::show_slow_request)
 }
 
 /// Calls [`quorum::require`], and prints a note if the check is slow.
 ///
 /// # Errors
 /// [`ClientError::NoQuorum`].
-pub fn require_quorum(servers: &Servers, stop: &StopSignal) -> Result<(), ClientError> {
-    quorum::require(servers, stop, output::show_slow_request)
+pub fn require_quorum(client: &Client) -> Result<(), ClientError> {
+    quorum::require(client.servers(), client.stop_signal(), output::show_slow_request)
 }
 
 /// Selects the target of a benchmark or drill: a running cluster, or temporary local nodes.

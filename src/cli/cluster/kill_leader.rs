@@ -168,7 +168,7 @@ pub fn run(args: KillLeaderArgs) -> anyhow::Result<exit::Code> {
 fn start_command(cluster: &Cluster, name: &NodeName) -> Option<String> {
     let (server, _) =
         cluster.nodes.iter().find(|(_, status)| status.node.as_ref() == Some(name))?;
-    let (client, _) = connect(cluster.members(), STATUS_TIMEOUT);
+    let client = connect(cluster.members(), STATUS_TIMEOUT);
     let command = client.report(server, STATUS_TIMEOUT).ok()?.start_command?;
     match requoted(&command) {
         Some(command) if server.is_trusted() => Some(command),

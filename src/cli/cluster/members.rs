@@ -13,7 +13,7 @@ use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus, Role};
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::machine::is_loopback;
 use stegcluster_cluster::view::VOTERS_MAX;
-use stegcluster_ops::client::{Client, ClientError, RetryPolicy, Server, StopSignal};
+use stegcluster_ops::client::{Client, ClientError, RetryPolicy, Server};
 use stegcluster_ops::discovery::Cluster;
 use stegcluster_ops::health;
 use stegcluster_platform::auth::Invitation;
@@ -172,13 +172,12 @@ pub fn run(args: MembersArgs) -> Result<exit::Code> {
     output::reserve_stdout_for_json(args.json);
     let cluster = args.servers.cluster()?;
     cluster.status()?;
-    let (client, stop) = connect(cluster.admin_servers()?, REQUEST_TIMEOUT);
+    let client = connect(cluster.admin_servers()?, REQUEST_TIMEOUT);
     if !matches!(args.action, MembersCommand::Form { .. }) {
-        require_quorum(client.servers(), &stop)?;
+        require_quorum(&client)?;
     }
     let client = client.with_attempt_timeout(REQUEST_TIMEOUT);
-    let mut change =
-        MemberChange { cluster, client, stop, timeout: args.timeout, started: clock::now() };
+    let mut change = MemberChange { cluster, client, timeout: args.timeout, started: clock::now() };
     let mut invitations = Vec::new();
     match &args.action {
         MembersCommand::Invite { names, valid_for, install } => {
@@ -219,7 +218,6 @@ fn print_invitations(invitations: &[InvitedNode], validity: Duration) {
 struct MemberChange {
     cluster: Cluster,
     client: Client,
-    stop: StopSignal,
     timeout: Duration,
     started: Instant,
 }
@@ -250,7 +248,10 @@ impl MemberChange {
                 return Ok(());
             }
             ensure!(clock::now() < deadline, "{goal}: timed out; see stegcluster status");
-            ensure!(!self.stop.wait(POLL_INTERVAL), "{goal}: interrupted; see stegcluster status");
+            ensure!(
+                !self.client.stop_signal().wait(POLL_INTERVAL),
+                "{goal}: interrupted; see stegcluster status"
+            );
         }
     }
 
@@ -258,7 +259,10 @@ impl MemberChange {
     fn log_result(&self, result: &str) -> Result<()> {
         let deadline = clock::now() + SETTLE_TIMEOUT;
         let mut status = self.status()?;
-        while !is_settled(&status) && clock::now() < deadline && !self.stop.wait(POLL_INTERVAL) {
+        while !is_settled(&status)
+            && clock::now() < deadline
+            && !self.client.stop_signal().wait(POLL_INTERVAL)
+        {
             status = self.status().unwrap_or(status);
         }
         self.log(&format!("{result}; the cluster can lose {}", status.can_lose));
@@ -403,8 +407,11 @@ impl MemberChange {
         }
         self.submit(MembersAction::Remove, name)?;
         if is_only_source {
-            self.client =
-                Client::new(self.cluster.members(), RetryPolicy::default(), self.stop.clone());
+            self.client = Client::new(
+                self.cluster.members(),
+                RetryPolicy::default(),
+                self.client.stop_signal().clone(),
+            );
         }
         self.wait(&format!("waiting for {name} to be removed"), |status| {
             Ok(find_node(status, name).is_none_or(|node| node.raft_id.is_none()))

@@ -7,7 +7,7 @@ use serde::Serialize;
 use stegcluster_api::admin::{TransferReport, TransferRequest};
 use stegcluster_api::ident::NodeName;
 
-use crate::servers::{ServersArgs, require_quorum};
+use crate::servers::{ServersArgs, connect, require_quorum};
 use crate::{exit, output};
 
 /// Transfer leadership to another node without failing requests
@@ -44,8 +44,8 @@ struct TransferOutput<'a> {
 /// # Errors
 /// No server is reachable, or the transfer failed.
 pub fn run(args: TransferLeaderArgs) -> anyhow::Result<exit::Code> {
-    let (client, stop) = args.servers.admin_client(Duration::from_secs(10))?;
-    require_quorum(client.servers(), &stop)?;
+    let client = connect(args.servers.cluster()?.admin_servers()?, Duration::from_secs(10));
+    require_quorum(&client)?;
     let request = TransferRequest { to: args.to };
     let response = client.transfer(&request)?;
     let transfer = response.transfer.as_ref().with_context(|| {

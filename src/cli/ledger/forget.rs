@@ -6,7 +6,7 @@ use stegcluster_api::erasure::{ForgetRequest, ForgetResponse};
 use stegcluster_api::limits::SCRUB_TIMEOUT;
 use stegcluster_api::record::Recipient;
 
-use crate::servers::{ServersArgs, require_quorum};
+use crate::servers::{ServersArgs, connect, require_quorum};
 use crate::{exit, output};
 
 /// Erase a recipient's name from every node's disk and from later backups
@@ -42,8 +42,8 @@ pub fn run(servers: &ServersArgs, args: ForgetArgs) -> anyhow::Result<exit::Code
     );
     // Allow as long for the search as for the scrub.
     let timeout = SCRUB_TIMEOUT * 2;
-    let (client, stop) = servers.private_admin_client(timeout)?;
-    require_quorum(client.servers(), &stop)?;
+    let client = connect(servers.cluster()?.private_admin_servers()?, timeout);
+    require_quorum(&client)?;
     let request = ForgetRequest { recipient: args.recipient };
     let response = client.with_attempt_timeout(timeout).forget(&request);
     let response = response.context("the erasure is not confirmed")?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::keys::{KeyInfo, KeysResponse};
 
-use crate::servers::{ServersArgs, require_quorum};
+use crate::servers::{ServersArgs, connect, require_quorum};
 use crate::{exit, output};
 
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -68,12 +68,12 @@ pub fn run(args: &KeysArgs) -> anyhow::Result<exit::Code> {
     match &args.command {
         KeysCommand::List { common, stale } => {
             let consistency = if *stale { Consistency::Stale } else { Consistency::Linearizable };
-            let keys = common.servers.client(TIMEOUT)?.0.keys(consistency)?.value;
+            let keys = common.servers.client(TIMEOUT)?.keys(consistency)?.value;
             output::emit(common.json, &keys, table)?;
         }
         KeysCommand::Rotate(common) => {
-            let (client, stop) = common.servers.admin_client(TIMEOUT)?;
-            require_quorum(client.servers(), &stop)?;
+            let client = connect(common.servers.cluster()?.admin_servers()?, TIMEOUT);
+            require_quorum(&client)?;
             output::emit(common.json, &client.rotate_key()?, |keys| table(keys) + ADVICE)?;
         }
     }

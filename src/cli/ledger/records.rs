@@ -121,7 +121,7 @@ const NO_EXACT_MATCH: &str = "no record matches; --image finds only an original 
 /// # Errors
 /// No server responded.
 pub fn run(args: RecordsArgs) -> anyhow::Result<exit::Code> {
-    let connect = || args.servers.client(Duration::from_secs(30)).map(|(client, _)| client);
+    let connect = || args.servers.client(Duration::from_secs(30));
     match args.action {
         RecordsCommand::List { limit, all, scan, json } => {
             let limit = if all { usize::MAX } else { limit };

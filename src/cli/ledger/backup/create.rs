@@ -96,7 +96,7 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
     let out = open_destination(&args.out, args.force)?;
     output::reserve_stdout_for_json(args.json);
     let cluster = args.servers.cluster()?;
-    let (client, stop) = connect(sources(args, &cluster)?, ATTEMPT_TIMEOUT);
+    let client = connect(sources(args, &cluster)?, ATTEMPT_TIMEOUT);
     let client = client.with_attempt_timeout(ATTEMPT_TIMEOUT);
     let members = survey(&cluster, &client);
     let is_out = |secret: &String| {
@@ -111,7 +111,7 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
     let without_files = members.iter().filter(|member| member.status.is_missing_files());
     let without_files: Vec<Server> = without_files.filter_map(|it| it.server.clone()).collect();
     if !args.stale && without_files.is_empty() {
-        require_quorum(client.servers(), &stop)?;
+        require_quorum(&client)?;
     }
     let context = || format!("cannot write {}", args.out.escaped());
     // Write to a temporary file, and rename it only after verification.

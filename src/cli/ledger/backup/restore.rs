@@ -16,7 +16,7 @@ use stegcluster_ops::client::Client;
 
 use super::verify;
 use crate::files::{EscapedPath as _, is_stdin, is_stream, pipe_buffer};
-use crate::servers::{ServersArgs, require_quorum};
+use crate::servers::{ServersArgs, connect, require_quorum};
 use crate::{exit, interrupt, output};
 
 /// Restore keys and records from a backup into a running cluster
@@ -73,8 +73,8 @@ pub fn run(args: &RestoreArgs) -> Result<exit::Code> {
         result => result.context("no record was restored (see --partial)"),
     };
     require(defect.map_or(Ok(()), Err).context(file.clone()))?;
-    let (client, stop) = args.servers.private_admin_client(ATTEMPT_TIMEOUT)?;
-    require_quorum(client.servers(), &stop)?;
+    let client = connect(args.servers.cluster()?.private_admin_servers()?, ATTEMPT_TIMEOUT);
+    require_quorum(&client)?;
     let client = client.with_attempt_timeout(ATTEMPT_TIMEOUT);
     require(restore_keys(&client, &header, args))?;
 
@@ -83,7 +83,7 @@ pub fn run(args: &RestoreArgs) -> Result<exit::Code> {
     let bar = ProgressBar::new(head.records);
     let mut upload = RecordUpload::default();
     let sent = backup::read(&mut reader, &mut |record, _| {
-        ensure!(!stop.is_triggered(), interrupt::error());
+        ensure!(!interrupt::is_raised(), interrupt::error());
         bar.inc(1);
         upload.push(&client, record)
     });

@@ -7,6 +7,8 @@ use stegcluster_platform::executable::{self, shell_word};
 use stegcluster_types::Digest;
 
 const SCRIPT: &str = include_str!("install_line.sh");
+/// The operators in [`SCRIPT`] that work without their spaces.
+const SPACED_OPERATORS: [&str; 6] = ["; ", " | ", " || ", " && ", " >", "() "];
 
 /// The binary that a line installs.
 pub struct Program {
@@ -42,12 +44,12 @@ impl Program {
 /// # Errors
 /// An address has a character that the shell would interpret.
 pub fn prefix(program: &Program, members: &[Contact]) -> Result<String> {
-    let addresses = members.iter().map(|member| &member.http_addr);
+    let mut addresses = members.iter().map(|member| &member.http_addr);
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.:[]%".contains(c);
     ensure!(addresses.clone().all(|it| it.chars().all(is_plain)), "its addresses are malformed");
     // The limit ends an endless download. With the extra byte, a longer file has another digest.
     let bytes_max = program.bytes + 1;
-    let script = SCRIPT
+    let mut script = SCRIPT
         .lines()
         .map(str::trim)
         .filter(|line| !line.starts_with('#'))
@@ -55,8 +57,11 @@ pub fn prefix(program: &Program, members: &[Contact]) -> Result<String> {
         .replace("@SHA256@", &program.sha256.to_string())
         .replace("@BYTES_MAX@", &bytes_max.to_string())
         .replace("@PROCESSOR@", program.processor)
-        .replace("@MEMBERS@", &addresses.map(|address| format!("\"{address}\"")).join(" "));
-    Ok(format!("sh -c {}", shell_word(&script)))
+        .replace("@MEMBERS@", &addresses.join(" "));
+    for operator in SPACED_OPERATORS {
+        script = script.replace(operator, operator.trim());
+    }
+    Ok(format!("sh -ec {}", shell_word(&script)))
 }
 
 #[cfg(test)]
@@ -100,12 +105,13 @@ mod tests {
         assert_eq!((line.lines().count(), line.matches('\'').count()), (1, 2));
         let mut shell = Command::new("sh");
         shell.args(["-c", &line]).env("HOME", home.path()).env("http_proxy", "127.0.0.1:1");
+        let files = || std::fs::read_dir(home.path().join(".local/bin")).map_or(0, Iterator::count);
+        let files_before = files();
         let output = shell.output().unwrap();
         if output.status.success() {
             return Ok(String::from_utf8(output.stdout).unwrap());
         }
-        let files = std::fs::read_dir(home.path().join(".local/bin")).map_or(0, Iterator::count);
-        assert!(output.stdout.is_empty() && files == 0, "{output:?}");
+        assert!(output.stdout.is_empty() && files() == files_before, "{output:?}");
         Err(String::from_utf8(output.stderr).unwrap())
     }
 
@@ -114,7 +120,7 @@ mod tests {
         if !has_tools(&["curl", "sha256sum"]) {
             return;
         }
-        let home = TempDir::with_prefix("with space").unwrap();
+        let home = TempDir::with_prefix(r"with space\and backslash").unwrap();
         let members = [contact("[::1]:1"), member(200, &BINARY[1..]), member(200, BINARY)];
         for _ in 0..2 {
             assert_eq!(paste(&home, &program(), &members).unwrap(), "runs with serve --id n2\n");
@@ -128,10 +134,10 @@ mod tests {
         }
         let shorter = &BINARY[..BINARY.len() - 1];
         for (member, message) in [
-            (member(200, shorter), "incomplete or changed"),
-            (member(200, shorter.chain(&b" "[..])), "incomplete or changed"),
-            (member(200, BINARY.chain(io::repeat(b'\n'))), "incomplete or changed"),
-            (member(404, BINARY), "ask for a new invitation"),
+            (member(200, shorter), "bad download"),
+            (member(200, shorter.chain(&b" "[..])), "bad download"),
+            (member(200, BINARY.chain(io::repeat(b'\n'))), "bad download"),
+            (member(404, BINARY), "If 404, invite again"),
         ] {
             let error = paste(&TempDir::new().unwrap(), &program(), &[member]).unwrap_err();
             assert!(error.contains(message), "{error}");
@@ -139,10 +145,39 @@ mod tests {
     }
 
     #[test]
+    fn directory_is_named_and_a_file_is_made_executable() {
+        if !has_tools(&["curl", "sha256sum"]) {
+            return;
+        }
+        let home = TempDir::new().unwrap();
+        let binary = home.path().join(".local/bin/stegcluster");
+        std::fs::create_dir_all(&binary).unwrap();
+        let error = paste(&home, &program(), &[member(200, BINARY)]).unwrap_err();
+        assert!(error.contains("bin/stegcluster") && !error.contains("download"), "{error}");
+
+        std::fs::remove_dir(&binary).unwrap();
+        std::fs::write(&binary, BINARY).unwrap();
+        let output = paste(&home, &program(), &[contact("127.0.0.1:1")]);
+        assert_eq!(output.unwrap(), "runs with serve --id n2\n");
+    }
+
+    #[test]
+    fn line_for_three_members_is_short() {
+        let hosts = ["192.168.43.101", "192.168.43.102", "192.168.43.103"];
+        let members = hosts.map(|host| contact(&format!("{host}:8081")));
+        let program = Program { bytes: 50_000_000, processor: "x86_64", ..program() };
+        let prefix = prefix(&program, &members).unwrap();
+        let join = hosts.join(",");
+        let key = "0a".repeat(24);
+        let line = format!("{prefix} stegcluster serve --join {join} --id n4 --invitation {key}");
+        assert!(line.len() <= 660, "{} characters: {line}", line.len());
+    }
+
+    #[test]
     fn other_processor_is_named() {
         let program = Program { processor: "m68k", ..program() };
         let error = paste(&TempDir::new().unwrap(), &program, &[member(200, BINARY)]).unwrap_err();
-        assert!(error.contains("is for Linux m68k, not for Linux "), "{error}");
+        assert!(error.contains("needs Linux m68k"), "{error}");
     }
 
     #[test]

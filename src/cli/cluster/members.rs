@@ -184,6 +184,9 @@ pub fn run(args: MembersArgs) -> Result<exit::Code> {
             invitations = change.invite(names, *valid_for, *install)?;
             if !args.json {
                 print_invitations(&invitations, *valid_for);
+                if *install {
+                    output::eprint("later commands there may need: export PATH=~/.local/bin:$PATH");
+                }
             }
         }
         MembersCommand::Add { node } => change.add(node)?,

@@ -10,6 +10,7 @@ use pulp::{Arch, Simd, WithSimd};
 use stegcluster_imaging::decode::Image;
 
 use super::BLANK_COST;
+use crate::method::mirror;
 
 /// One cost for each carrier, at most [`BLANK_COST`]. Only the ratios between costs matter.
 pub(crate) type CostMap = Vec<u16>;
@@ -71,7 +72,7 @@ impl WithSimd for HillKernel<'_> {
         let mut window = SlidingWindow::new(row, colours);
         // Fill the window for row 0 with rows `-RADIUS..=RADIUS`, mirrored at the border.
         for y in 0..WINDOW {
-            window.add_row(samples, reflect(y as isize - RADIUS as isize, height), y);
+            window.add_row(samples, mirror(y as isize - RADIUS as isize, height), y);
         }
         for (y, out) in costs.chunks_exact_mut(row).enumerate() {
             stegcluster_imaging::cancel::checkpoint();
@@ -80,17 +81,10 @@ impl WithSimd for HillKernel<'_> {
                 let slot = y % WINDOW;
                 window.remove_row(slot);
                 let next = (y + 1 + RADIUS) as isize;
-                window.add_row(samples, reflect(next, height), slot);
+                window.add_row(samples, mirror(next, height), slot);
             }
         }
     }
-}
-
-/// Maps `y` into `0..height` by mirroring at the borders (symmetric padding).
-pub(super) fn reflect(y: isize, height: usize) -> usize {
-    let period = 2 * height as isize;
-    let y = y.rem_euclid(period);
-    (if y < height as isize { y } else { period - 1 - y }) as usize
 }
 
 struct SlidingWindow {
@@ -133,7 +127,7 @@ impl SlidingWindow {
         let height = samples.len() / row;
         self.sums.fill(0);
         for dy in -1..=1 {
-            self.add_residual(samples, reflect(y as isize + dy, height));
+            self.add_residual(samples, mirror(y as isize + dy, height));
         }
         pad_symmetric(&mut self.sums, row, colours, 1);
         let left = &self.sums[..row];
@@ -159,9 +153,9 @@ impl SlidingWindow {
         let colours = self.colours;
         let height = samples.len() / row;
         let line = |y: usize| &samples[y * row..][..row];
-        let above = line(reflect(y as isize - 1, height));
+        let above = line(mirror(y as isize - 1, height));
         let centre = line(y);
-        let below = line(reflect(y as isize + 1, height));
+        let below = line(mirror(y as isize + 1, height));
         let diffs = &mut self.diffs[colours..][..row];
         for i in 0..row {
             diffs[i] = i16::from(above[i]) - 2 * i16::from(centre[i]) + i16::from(below[i]);
@@ -224,7 +218,7 @@ fn add_shifted(from: &[u32], to: &mut [u32], shift: usize) {
 fn pad_symmetric<T: Copy>(line: &mut [T], row: usize, colours: usize, radius: usize) {
     let width = row / colours;
     for x in (0..radius).chain(radius + width..2 * radius + width) {
-        let source = radius + reflect(x as isize - radius as isize, width);
+        let source = radius + mirror(x as isize - radius as isize, width);
         line.copy_within(source * colours..(source + 1) * colours, x * colours);
     }
 }
@@ -240,7 +234,7 @@ mod tests {
     /// Computes the costs by definition, one sample at a time.
     fn reference_costs(samples: &[u8], width: usize, height: usize, colours: usize) -> Vec<u16> {
         let index = |x: isize, y: isize, c: usize| {
-            (reflect(y, height) * width + reflect(x, width)) * colours + c
+            (mirror(y, height) * width + mirror(x, width)) * colours + c
         };
         let offsets = |radius: isize| {
             (-radius..=radius).flat_map(move |dy| (-radius..=radius).map(move |dx| (dx, dy)))

@@ -11,7 +11,8 @@ use stegcluster_imaging::dct::{BASIS, decode_block};
 use stegcluster_imaging::jpeg::{DctPlane, UNQUANTISED_SCALE};
 
 use super::WET_COST;
-use super::hill::{CostMap, reflect};
+use super::hill::CostMap;
+use crate::method::mirror;
 
 /// The DCT modes that carry bits: the first 20 AC modes in zigzag order, as row-major indices.
 ///
@@ -122,7 +123,7 @@ impl WithSimd for UniwardKernel<'_> {
             high.rotate_left(8);
             weights.iter_mut().for_each(|band| band.rotate_left(8));
             for new in MARGIN..SUPPORT {
-                let y = reflect((step * 8 + new) as isize - 32, height);
+                let y = mirror((step * 8 + new) as isize - 32, height);
                 pad_symmetric(&samples[y * width..][..width], &mut line);
                 filter_row(simd, &line, &mut low[new], &mut high[new]);
             }
@@ -162,8 +163,8 @@ fn pad_symmetric(samples: &[f32], line: &mut [f32]) {
     let width = samples.len();
     line[MARGIN..][..width].copy_from_slice(samples);
     for i in 0..MARGIN {
-        line[i] = samples[reflect(i as isize - MARGIN as isize, width)];
-        line[MARGIN + width + i] = samples[reflect((width + i) as isize, width)];
+        line[i] = samples[mirror(i as isize - MARGIN as isize, width)];
+        line[MARGIN + width + i] = samples[mirror((width + i) as isize, width)];
     }
 }
 
@@ -312,7 +313,7 @@ mod tests {
         let (width, height) = (plane.blocks_wide * 8, plane.blocks_high * 8);
         let samples = decode(&plane.values, &plane.steps.map(f32::from), plane.blocks_wide);
         let inside =
-            |y: isize, x: isize| f64::from(samples[reflect(y, height) * width + reflect(x, width)]);
+            |y: isize, x: isize| f64::from(samples[mirror(y, height) * width + mirror(x, width)]);
         let bands = [(LOW_PASS, HIGH_PASS), (HIGH_PASS, LOW_PASS), (HIGH_PASS, HIGH_PASS)];
         let wavelet = |band: usize, y: isize, x: isize, sample: &dyn Fn(isize, isize) -> f64| {
             let mut sum = 0.0;

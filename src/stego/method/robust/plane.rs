@@ -8,6 +8,8 @@ use stegcluster_imaging::cancel::checkpoint;
 use stegcluster_imaging::decode::Shape;
 use stegcluster_imaging::simd::vectorised;
 
+use crate::method::mirror;
+
 /// The Lanczos kernel has this many lobes on each side.
 const LOBES: f64 = 3.0;
 
@@ -199,14 +201,4 @@ pub(super) fn dot(a: &[f32], b: &[f32]) -> f32 {
 fn lanczos(x: f64) -> f64 {
     let sinc = |x: f64| if x == 0.0 { 1.0 } else { (PI * x).sin() / (PI * x) };
     sinc(x) * sinc(x / LOBES)
-}
-
-/// Maps any index into `0..length`. Index -1 repeats index 0.
-#[inline(always)]
-fn mirror(index: isize, length: usize) -> usize {
-    if (index as usize) < length {
-        return index as usize;
-    }
-    let index = index.rem_euclid(2 * length as isize) as usize;
-    index.min(2 * length - 1 - index)
 }

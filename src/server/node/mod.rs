@@ -577,6 +577,7 @@ fn watch_free_space(disk: Disk, dir: &Path, stop: CancellationToken) -> std::io:
 /// Opens the database, and completes a quarantine.
 fn open_store(datadir: &DataDir, disk: Disk) -> Result<Arc<dyn Store>, NodeError> {
     let quarantine_dir = datadir.quarantine_dir();
+    let is_current = old_version::is_current(datadir);
     let store = {
         use crate::rocks::{RequiredFiles, RocksStore};
         // After corruption, the node begins with an empty database.
@@ -586,7 +587,9 @@ fn open_store(datadir: &DataDir, disk: Disk) -> Result<Arc<dyn Store>, NodeError
             .map_err(|cause| NodeError::Store { dir: datadir.store(), cause })?
     };
     let store = Arc::new(WatchedStore::new(store, disk));
-    old_version::mark_checked(datadir);
+    if is_current {
+        old_version::mark_checked(datadir);
+    }
     datadir.clear_marker()?;
     // Ignore errors: the list is informational, and other code reports an unreadable disk.
     for dir in old_copies(datadir.path()).unwrap_or_default() {

@@ -39,7 +39,13 @@ pub fn refuse(dir: &Path) -> Result<(), DataDirError> {
     if is_old { Err(DataDirError::OldVersion { path: dir.to_owned() }) } else { Ok(()) }
 }
 
-/// Notes that the store of `datadir` has passed [`refuse`]. Blocks on the disk.
+/// Returns true if the store of `datadir` certainly has no old entries. [`refuse`] also lets a store
+/// pass that it cannot read. Call this before opening the store. Blocks on the disk.
+pub fn is_current(datadir: &DataDir) -> bool {
+    matches!(has_old_entries(&datadir.store()), Ok(false))
+}
+
+/// Notes that [`is_current`] was true for `datadir`. Blocks on the disk.
 pub fn mark_checked(datadir: &DataDir) {
     // After a failure, the next start only repeats the check.
     let _ = std::fs::File::create_new(datadir.store().join(CHECKED_FILE));
@@ -85,6 +91,15 @@ mod tests {
             let store = open(&datadir.store(), OpenMode::Create).unwrap();
             store.write(batch, WriteDurability::Synced).unwrap();
         })
+    }
+
+    #[test]
+    fn unreadable_store_is_neither_refused_nor_current() {
+        assert!(!is_refused_after(|datadir| {
+            assert!(is_current(datadir));
+            std::fs::create_dir(datadir.store()).unwrap();
+            assert!(!is_current(datadir));
+        }));
     }
 
     #[test]

@@ -14,7 +14,7 @@ use stegcluster_platform::auth::{PeerAuth, SecretText};
 use stegcluster_platform::clock;
 use stegcluster_platform::config::{Entry, PeerConfig};
 use stegcluster_platform::observe::events::{EventBus, EventKind};
-use stegcluster_platform::observe::warnings::{NodeRemedy, NodeWarning, Warnings};
+use stegcluster_platform::observe::warnings::Warnings;
 #[cfg(feature = "simulation")]
 use stegcluster_platform::sim::mutation::{self, Bug};
 
@@ -179,7 +179,7 @@ impl Bootstrap {
             } else if present.len() > 1 && members.is_empty() {
                 self.warnings.clear(REFUSED);
             }
-            let warning: NodeWarning = if !members.is_empty() {
+            let warning = if !members.is_empty() {
                 let addrs: Vec<String> = peers.iter().map(|it| it.raft_addr.clone()).collect();
                 match self.join(&addrs).await {
                     Ok(membership) => break membership,
@@ -193,7 +193,7 @@ impl Bootstrap {
                         continue;
                     }
                     // Show the reason: usually, an operator must fix something.
-                    Err(BootstrapError::Peer(PeerError::Rejected { reason, .. })) => reason.into(),
+                    Err(BootstrapError::Peer(PeerError::Rejected { reason, .. })) => reason,
                     Err(cause) => {
                         tracing::debug!(%cause, "could not join yet");
                         let names = join_names(members.iter().map(|member| &member.name));
@@ -201,7 +201,6 @@ impl Bootstrap {
                             "this node joins the cluster of {names} as soon as that cluster has a \
                              leader: start a majority of its members"
                         )
-                        .into()
                     }
                 }
             } else if !missing.is_empty() {
@@ -212,7 +211,7 @@ impl Bootstrap {
                 if peers.iter().all(|peer| me.node < peer.name) {
                     self.propose(present, &BTreeSet::new()).await?;
                 }
-                "all configured nodes have responded, and are forming a cluster".to_owned().into()
+                "all configured nodes have responded, and are forming a cluster".to_owned()
             };
             if started.elapsed() >= WARN_AFTER {
                 self.warnings.set(WARNING, warning);
@@ -464,10 +463,7 @@ pub(super) fn choose(
 }
 
 /// Returns a warning with the missing nodes and the remedy. `total` counts the configured nodes.
-fn missing_nodes_warning(
-    missing: &BTreeMap<NodeName, Option<String>>,
-    total: usize,
-) -> NodeWarning {
+fn missing_nodes_warning(missing: &BTreeMap<NodeName, Option<String>>, total: usize) -> String {
     let with_reason = |(name, cause): (&NodeName, &Option<String>)| match cause {
         Some(cause) => format!("{name} ({cause})"),
         None => name.to_string(),
@@ -479,12 +475,29 @@ fn missing_nodes_warning(
          ones: {nodes}"
     );
     if missing.len() * 2 < total {
-        NodeWarning::with_remedy(fact, NodeRemedy::FormWithout(missing.keys().cloned().collect()))
+        format!(
+            "{fact}. Only if these will never start, and never belonged to a cluster: stegcluster \
+             members form --without {}",
+            itertools::join(missing.keys(), ",")
+        )
     } else {
-        fact.into()
+        fact
     }
 }
 
 fn join_names<'a>(names: impl IntoIterator<Item = &'a NodeName>) -> String {
     names.into_iter().map(NodeName::as_str).collect::<Vec<_>>().join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_remedy_follows_the_missing_nodes() {
+        let missing = ["n4", "n5"].map(|name| (name.parse().unwrap(), None));
+        let expected = "n4, n5. Only if these will never start, and never belonged to a cluster: \
+                        stegcluster members form --without n4,n5";
+        assert!(missing_nodes_warning(&missing.into(), 5).ends_with(expected));
+    }
 }

@@ -19,7 +19,6 @@ use zeroize::Zeroizing;
 
 use super::CredentialError;
 use crate::clock;
-use crate::observe::warnings::{NodeRemedy, NodeWarning};
 
 /// Shorter secrets are rejected, because they could be guessed.
 pub const SECRET_BYTES_MIN: usize = 16;
@@ -52,7 +51,7 @@ impl ClusterSecret {
     ///
     /// # Errors
     /// The file cannot be read, or the secret is shorter than [`SECRET_BYTES_MIN`].
-    pub fn read(file: &Path) -> Result<(Self, Vec<NodeWarning>), CredentialError> {
+    pub fn read(file: &Path) -> Result<(Self, Vec<String>), CredentialError> {
         let bytes = super::read(file)?;
         let secret = Self::from_bytes(bytes.trim_ascii()).ok_or_else(|| {
             let length = bytes.trim_ascii().len();
@@ -63,14 +62,14 @@ impl ClusterSecret {
             );
             CredentialError::unusable(file, cause)
         })?;
-        let mut warnings = Vec::from_iter(super::permission_warning(file).map(NodeWarning::from));
+        let mut warnings = Vec::from_iter(super::permission_warning(file));
         if bytes.trim_ascii().len() < LINE_BYTES_MIN {
-            let fact = format!(
+            warnings.push(format!(
                 "the cluster secret in {} is short, and whoever sees one handshake can test guesses \
-                 offline",
+                 offline. Replace it on all nodes with the output of `openssl rand -hex 32`; see \
+                 \"Revoke a node\" in SECURITY.md",
                 file.display()
-            );
-            warnings.push(NodeWarning::with_remedy(fact, NodeRemedy::ReplaceSecret));
+            ));
         }
         Ok((secret, warnings))
     }

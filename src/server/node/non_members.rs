@@ -8,7 +8,6 @@ use stegcluster_api::ident::NodeName;
 use stegcluster_cluster::ledger::membership::Membership;
 use stegcluster_cluster::replica::Replica;
 use stegcluster_cluster::state::NodeState;
-use stegcluster_platform::observe::warnings::{NodeRemedy, NodeWarning};
 
 const UNLISTED_WARNING: &str = "unlisted";
 
@@ -51,7 +50,9 @@ pub fn update_warnings(replica: &Replica) {
         return;
     }
     let others = unlisted(replica).into_iter().filter(|name| *name != replica.config.id).join(", ");
-    let fact = format!("admitted, but not running as a member: {others}. Start each");
-    let warning = NodeWarning::with_remedy(fact, NodeRemedy::RemoveMember);
+    let warning = format!(
+        "admitted, but not running as a member: {others}. Start each. If one never runs again, use \
+         `stegcluster members remove`"
+    );
     replica.warnings.update_if_lasting(UNLISTED_WARNING, (!others.is_empty()).then_some(warning));
 }

@@ -16,7 +16,6 @@ use stegcluster_platform::config::saved::SavedSettings;
 use stegcluster_platform::config::{Entry, ServeConfig};
 use stegcluster_platform::datadir::{DataDir, DataDirError, SECRET_FILE};
 use stegcluster_platform::observe::metrics::Metrics;
-use stegcluster_platform::observe::warnings::NodeWarning;
 use stegcluster_platform::rt::RaftRt;
 
 /// How often to check whether the certificates or the secret have changed. The files are small, and
@@ -94,7 +93,7 @@ pub struct NodeCredentials {
     /// The node's certificates, if it has any.
     pub tls: Option<Tls>,
     /// Warnings about the configured secret. They end when an operator replaces it.
-    secret_warnings: Arc<RwLock<Vec<NodeWarning>>>,
+    secret_warnings: Arc<RwLock<Vec<String>>>,
     /// Warnings that stay the same while the node runs.
     fixed: Arc<Vec<String>>,
 }
@@ -166,8 +165,7 @@ impl NodeCredentials {
 
     /// Returns the current warnings, for the node's status.
     pub fn warnings(&self) -> Vec<String> {
-        let mut texts: Vec<String> =
-            self.secret_warnings.read().iter().map(ToString::to_string).collect();
+        let mut texts = self.secret_warnings.read().clone();
         texts.extend(self.fixed.iter().cloned());
         texts.extend(self.tls.iter().flat_map(Tls::warnings).map(|warning| warning.to_string()));
         texts

@@ -20,7 +20,6 @@ use stegcluster_cluster::replica::Replica;
 use stegcluster_platform::clock;
 use stegcluster_platform::observe::activity::ActivityFlag;
 use stegcluster_platform::observe::events::{EventKind, SequencedEvent};
-use stegcluster_platform::observe::warnings::{NodeRemedy, NodeWarning};
 use tokio::sync::{broadcast, watch};
 
 use super::links;
@@ -340,9 +339,10 @@ impl StatusPublisher {
         let Some(consensus) = self.replica.consensus.get() else { return };
         let warnings = &self.replica.warnings;
         warnings.update_for_nodes("diverged", consensus.diverged_peers(), |peers| {
-            let fact =
-                format!("the ledgers have diverged: this node has other records than {peers}");
-            NodeWarning::with_remedy(fact, NodeRemedy::ResolveDivergence)
+            format!(
+                "the ledgers have diverged: this node has other records than {peers}. Keep all data \
+                 directories, and see \"Diverged ledgers\" in RUNBOOK.md"
+            )
         });
         warnings.update_for_nodes("mtu", consensus.mtu_black_holes(), |peers| {
             format!("large messages to {peers} are lost, small ones arrive: check the MTU")

@@ -5,7 +5,7 @@
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -171,16 +171,8 @@ fn read(path: &Path) -> Result<TokenTable, TokensError> {
 }
 
 fn check_permissions(path: &Path, warnings: &Warnings) {
-    if fs::metadata(path).is_ok_and(|metadata| metadata.mode() & super::UNSAFE_MODE_BITS != 0) {
-        let path = path.display();
-        let message = format!(
-            "tokens {path}: other users may read or write it; chmod 600 {path}, or mount it with \
-             mode 0400"
-        );
-        warnings.set(WARNING_KEY, message);
-    } else {
-        warnings.clear(WARNING_KEY);
-    }
+    let warning = super::permission_warning(path).map(|warning| format!("tokens {warning}"));
+    warnings.update(WARNING_KEY, warning);
 }
 
 /// Returns a new random token.

@@ -9,16 +9,12 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::net::IpAddr;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use stegcluster_api::ident::TokenName;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::conn_limit::{ConnLimitError, client_key};
@@ -239,7 +235,9 @@ impl ConnEntry {
         self.unflushed.lock().push(guard);
     }
 
-    fn on_flushed(&self) {
+    /// Notes that a response is sent. hyper drops the body earlier, as soon as it has queued the last
+    /// chunk.
+    pub fn on_flushed(&self) {
         self.unflushed.lock().clear();
         let wait = || Wait { has_served: true, since: clock::now(), id: self.id };
         self.advance(|phase| (phase == Phase::Flushing).then(|| Phase::Waiting(wait())));
@@ -315,55 +313,6 @@ pub(super) struct RequestGuard(Arc<ConnEntry>);
 impl Drop for RequestGuard {
     fn drop(&mut self) {
         self.0.advance(|phase| (phase == Phase::Handling).then_some(Phase::Flushing));
-    }
-}
-
-/// Wraps a stream, and tells the table when a response is sent. hyper drops the body earlier, as
-/// soon as it has queued the last chunk.
-pub(super) struct TrackedStream<S> {
-    pub inner: S,
-    pub entry: Arc<ConnEntry>,
-}
-
-impl<S: AsyncRead + Unpin> AsyncRead for TrackedStream<S> {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_read(context, buffer)
-    }
-}
-
-impl<S: AsyncWrite + Unpin> AsyncWrite for TrackedStream<S> {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.inner).poll_write(context, bytes)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        slices: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.inner).poll_write_vectored(context, slices)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.inner.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(Pin::new(&mut self.inner).poll_flush(context))?;
-        self.entry.on_flushed();
-        Poll::Ready(Ok(()))
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_shutdown(context)
     }
 }
 

@@ -69,16 +69,18 @@ impl RatePolicy {
 
 /// Wraps a stream and fails writes that are too slow. Reads are unchanged.
 #[derive(Debug)]
-pub struct MinRateStream<S> {
+pub struct MinRateStream<S, F> {
     inner: S,
     policy: Option<RatePolicy>,
     meter: RateMeter,
+    on_flushed: F,
 }
 
-impl<S> MinRateStream<S> {
-    /// Wraps `inner`. Without a policy, there is no minimum rate.
-    pub fn new(inner: S, policy: Option<RatePolicy>) -> Self {
-        Self { inner, policy, meter: RateMeter::default() }
+impl<S, F> MinRateStream<S, F> {
+    /// Wraps `inner`, and calls `on_flushed` after each successful flush. Without a policy, there is no
+    /// minimum rate.
+    pub fn new(inner: S, policy: Option<RatePolicy>, on_flushed: F) -> Self {
+        Self { inner, policy, meter: RateMeter::default(), on_flushed }
     }
 
     /// Updates the measured rate after an attempt to write `len` bytes, and fails the write if
@@ -104,7 +106,7 @@ impl<S> MinRateStream<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for MinRateStream<S> {
+impl<S: AsyncRead + Unpin, F: Unpin> AsyncRead for MinRateStream<S, F> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -114,7 +116,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for MinRateStream<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for MinRateStream<S> {
+impl<S: AsyncWrite + Unpin, F: Fn() + Unpin> AsyncWrite for MinRateStream<S, F> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -141,7 +143,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for MinRateStream<S> {
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         // With TLS, a write only fills a buffer, and flushing waits for the client.
         let flushed = Pin::new(&mut self.inner).poll_flush(context);
-        self.enforce(context, 0, flushed.map_ok(|()| 0)).map_ok(drop)
+        ready!(self.enforce(context, 0, flushed.map_ok(|()| 0)))?;
+        (self.on_flushed)();
+        Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -167,7 +171,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn stalled_reader_times_out_after_one_window() {
         let (writer, reader) = tokio::io::duplex(64);
-        let mut writer = MinRateStream::new(writer, policy());
+        let mut writer = MinRateStream::new(writer, policy(), || ());
         let started = tokio::time::Instant::now();
         let error = writer.write_all(&[0; 1000]).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
@@ -179,7 +183,7 @@ mod tests {
     async fn flush_and_shutdown_time_out_too() {
         for shutdown in [false, true] {
             let (writer, _reader) = tokio::io::duplex(64);
-            let mut writer = MinRateStream::new(BufWriter::new(writer), policy());
+            let mut writer = MinRateStream::new(BufWriter::new(writer), policy(), || ());
             writer.write_all(&[0; 1000]).await.unwrap();
             let sent = if shutdown { writer.shutdown().await } else { writer.flush().await };
             assert_eq!(sent.unwrap_err().kind(), io::ErrorKind::TimedOut);
@@ -190,7 +194,7 @@ mod tests {
     async fn only_readers_below_the_minimum_rate_time_out() {
         for (delay_s, succeeds) in [(0.5, true), (5.0, false)] {
             let (writer, mut reader) = tokio::io::duplex(100);
-            let mut writer = MinRateStream::new(writer, policy());
+            let mut writer = MinRateStream::new(writer, policy(), || ());
             let reading = async move {
                 let mut buffer = [0; 100];
                 while reader.read_exact(&mut buffer).await.is_ok() {
@@ -207,7 +211,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn idle_time_does_not_count() {
         let (writer, mut reader) = tokio::io::duplex(64);
-        let mut writer = MinRateStream::new(writer, policy());
+        let mut writer = MinRateStream::new(writer, policy(), || ());
         for _ in 0..3 {
             writer.write_all(&[0; 64]).await.unwrap();
             tokio::time::sleep(Duration::from_secs(60)).await;

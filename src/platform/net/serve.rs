@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::conn_limit::ConnLimitError;
-use super::conn_table::{ConnEntry, ConnTable, RequestGuard, TrackedStream};
+use super::conn_table::{ConnEntry, ConnTable, RequestGuard};
 pub use super::conn_table::{RequestHandle, WriteGuard};
 use super::faults::FaultGate;
 use super::handshake::{self, EstablishedConn, PortSecurity, ReadWrite};
@@ -205,8 +205,9 @@ pub async fn serve<F, S, B>(
                 }
             });
             {
-                let inner = MinRateStream::new(&mut stream, limits.min_write_rate.clone());
-                let io = TokioIo::new(TrackedStream { inner, entry: Arc::clone(&entry) });
+                let policy = limits.min_write_rate.clone();
+                let io =
+                    TokioIo::new(MinRateStream::new(&mut stream, policy, || entry.on_flushed()));
                 let connection = limits.http(anonymous).serve_connection(io, service);
                 let mut connection = std::pin::pin!(connection);
                 let first_request_is_late = async {

@@ -112,30 +112,34 @@ pub fn subscriber(
     colour: bool,
     queue: Arc<LogQueue>,
 ) -> Result<impl Subscriber + Send + Sync + use<>, String> {
-    let writer = move || QueueWriter(Arc::clone(&queue));
+    let writer = move || QueueWriter { queue: Arc::clone(&queue), format, colour };
     let filter = Targets::from_str(&format!("{BASE_FILTER},{filter}"))
         .map_err(|error| format!("log filter {filter:?}: {error}"))?;
-    let layer = fmt::layer().with_target(false);
+    let layer = fmt::layer().with_target(false).with_writer(writer);
     let layer = match format {
-        LogFormat::Text => {
-            let writer = move || EscapingWriter { inner: writer(), colour };
-            layer.with_writer(writer).with_ansi(colour).boxed()
-        }
-        LogFormat::Json => {
-            let layer = layer.with_writer(writer).json().flatten_event(true);
-            layer.with_current_span(false).boxed()
-        }
+        LogFormat::Text => layer.with_ansi(colour).boxed(),
+        LogFormat::Json => layer.json().flatten_event(true).with_current_span(false).boxed(),
     };
     Ok(tracing_subscriber::registry().with(layer.with_filter(filter)))
 }
 
 /// Queues each write as one line.
-struct QueueWriter(Arc<LogQueue>);
+struct QueueWriter {
+    queue: Arc<LogQueue>,
+    format: LogFormat,
+    colour: bool,
+}
 
 impl Write for QueueWriter {
-    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        self.0.push(line);
-        Ok(line.len())
+    /// Each call gets one whole event, including its newline.
+    fn write(&mut self, event: &[u8]) -> io::Result<usize> {
+        match self.format {
+            LogFormat::Text => {
+                self.queue.push(escape(&String::from_utf8_lossy(event), self.colour).as_bytes())
+            }
+            LogFormat::Json => self.queue.push(event),
+        }
+        Ok(event.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -144,31 +148,10 @@ impl Write for QueueWriter {
 }
 
 /// Escapes control characters in text logs, so that untrusted input can neither forge a log line
-/// nor control the terminal.
-struct EscapingWriter<W> {
-    inner: W,
-    /// Keep colour codes instead of escaping them.
-    colour: bool,
-}
-
-impl<W: Write> Write for EscapingWriter<W> {
-    /// Each call gets one whole event, including its newline.
-    fn write(&mut self, event: &[u8]) -> io::Result<usize> {
-        let text = event.strip_suffix(b"\n").unwrap_or(event);
-        let is_plain = |byte: &u8| !byte.is_ascii_control() && *byte != C1_LEAD;
-        if text.iter().all(is_plain) {
-            self.inner.write_all(event)?;
-            return Ok(event.len());
-        }
-        let mut line = escape_controls(&String::from_utf8_lossy(text), "", self.colour);
-        line.push('\n');
-        self.inner.write_all(line.as_bytes())?;
-        Ok(event.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.inner.flush()
-    }
+/// nor control the terminal. Keeps colour codes if `colour` is true.
+fn escape(event: &str, colour: bool) -> String {
+    let text = event.strip_suffix('\n').unwrap_or(event);
+    escape_controls(text, "", colour) + "\n"
 }
 
 /// Escapes the control characters in `text` that are not in `allowed`. Preserves ANSI colour codes
@@ -186,9 +169,6 @@ pub fn escape_controls(text: &str, allowed: &str, colour: bool) -> String {
     escaped
 }
 
-/// UTF-8 lead byte of the C1 control characters (U+0080 to U+009F).
-const C1_LEAD: u8 = 0xc2;
-
 /// Returns true if `text` begins with a colour code: `ESC [`, digits and semicolons, `m` (ECMA-48,
 /// SGR).
 fn starts_with_sgr(text: &str) -> bool {
@@ -199,12 +179,6 @@ fn starts_with_sgr(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn escape(event: &str, colour: bool) -> String {
-        let mut line = EscapingWriter { inner: Vec::new(), colour };
-        line.write_all(event.as_bytes()).unwrap();
-        String::from_utf8(line.inner).unwrap()
-    }
 
     #[test]
     fn an_event_is_one_line_without_controls() {

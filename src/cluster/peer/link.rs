@@ -26,7 +26,7 @@ use stegcluster_platform::net::TrafficClass;
 use stegcluster_platform::net::dial::{self, Body, Connection, DialError};
 use stegcluster_platform::net::faults::{FaultGate, PeerRef, TrafficFlow};
 use stegcluster_platform::observe::history::HistoryRecorder;
-use stegcluster_platform::observe::traffic::{PeerCounts, RpcOutcome, TrafficCounters};
+use stegcluster_platform::observe::traffic::{PeerCounts, RpcEvent, TrafficCounters};
 use stegcluster_platform::rt::RaftRt;
 use tokio::sync::{Notify, oneshot, watch};
 
@@ -318,7 +318,7 @@ impl Link {
     /// Counts a positive response, such as a granted vote. The link does not interpret responses,
     /// so the caller must report these.
     pub fn record_granted(&self, kind: RpcKind) {
-        self.counts.granted(kind);
+        self.counts.count(kind, RpcEvent::Granted);
     }
 
     /// Sends `body` as JSON to `path` and reads the response, all within the
@@ -450,9 +450,9 @@ impl Link {
         kind: RpcKind,
         rpc: impl Future<Output = Result<T, PeerError>>,
     ) -> Result<T, PeerError> {
-        self.counts.sent(kind);
+        self.counts.count(kind, RpcEvent::Sent);
         let result = rpc.await;
-        self.counts.completed(kind, traffic_outcome(&result));
+        self.counts.count(kind, traffic_outcome(&result));
         result
     }
 
@@ -637,18 +637,18 @@ impl Link {
     }
 }
 
-fn traffic_outcome<T>(result: &Result<T, PeerError>) -> RpcOutcome {
+fn traffic_outcome<T>(result: &Result<T, PeerError>) -> RpcEvent {
     match result {
-        Ok(_) => RpcOutcome::Responded,
+        Ok(_) => RpcEvent::Responded,
         Err(
             PeerError::Refused { .. }
             | PeerError::Rejected { .. }
             | PeerError::Untrusted { .. }
             | PeerError::OtherNode { .. },
-        ) => RpcOutcome::Rejected,
+        ) => RpcEvent::Rejected,
         Err(
             PeerError::Unreachable { .. } | PeerError::Timeout { .. } | PeerError::Malformed { .. },
-        ) => RpcOutcome::Lost,
+        ) => RpcEvent::Lost,
     }
 }
 

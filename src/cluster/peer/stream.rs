@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use stegcluster_api::traffic::RpcKind;
 use stegcluster_platform::net::dial;
 use stegcluster_platform::net::faults::TrafficFlow;
-use stegcluster_platform::observe::traffic::RpcOutcome;
+use stegcluster_platform::observe::traffic::RpcEvent;
 use tokio::sync::mpsc;
 
 use super::PeerError;
@@ -52,7 +52,7 @@ impl Link {
         let rest = stream::poll_fn(move |context| queue.poll_recv(context));
         let body = dial::streamed(stream::iter([Ok(first)]).chain(rest));
         let kind = self.kind(path);
-        self.counts.sent(kind);
+        self.counts.count(kind, RpcEvent::Sent);
         let request = async move {
             let response = self.send(Method::POST, path, body, None).await?;
             match response.status() {
@@ -62,7 +62,7 @@ impl Link {
         };
         let opening = async move {
             let opened = self.with_timeout(timeout, request).await;
-            let response = opened.inspect_err(|_| self.counts.completed(kind, RpcOutcome::Lost))?;
+            let response = opened.inspect_err(|_| self.counts.count(kind, RpcEvent::Lost))?;
             let responses = FrameReader::new(response.into_body());
             Ok(StreamReceiver { link: self.clone(), kind, responses, delayed: None })
         };
@@ -79,7 +79,7 @@ impl StreamSender {
     /// # Cancel safety
     /// If cancelled, the frame may or may not be sent.
     pub async fn send(&self, frame: Bytes) -> Result<(), PeerError> {
-        self.link.counts.sent(self.kind);
+        self.link.counts.count(self.kind, RpcEvent::Sent);
         self.link.apply_faults(TrafficFlow::Out).await;
         let sent = self.frames.send(Ok(frame)).await;
         sent.map_err(|_| self.link.unreachable("the connection is closed"))
@@ -109,7 +109,7 @@ impl StreamReceiver {
         }
         self.link.apply_faults(TrafficFlow::In).await;
         let Some(json) = self.delayed.take() else { return Ok(None) };
-        self.link.counts.completed(self.kind, RpcOutcome::Responded);
+        self.link.counts.count(self.kind, RpcEvent::Responded);
         serde_json::from_slice(&json).map(Some).map_err(|error| self.link.malformed(error))
     }
 
@@ -128,7 +128,7 @@ impl StreamReceiver {
     /// Adds `messages` to the traffic counter of lost requests.
     pub fn record_lost(&self, messages: usize) {
         for _ in 0..messages {
-            self.link.counts.completed(self.kind, RpcOutcome::Lost);
+            self.link.counts.count(self.kind, RpcEvent::Lost);
         }
     }
 }

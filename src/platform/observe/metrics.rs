@@ -153,19 +153,19 @@ mod tests {
     use stegcluster_api::traffic::RpcKind;
 
     use super::*;
-    use crate::observe::traffic::RpcOutcome;
+    use crate::observe::traffic::RpcEvent;
 
     #[test]
     fn messages_to_peers_are_counted_by_peer_kind_and_outcome() {
         let (metrics, traffic) = (Metrics::new(), TrafficCounters::default());
         let (known, unknown) = (traffic.peer("10.0.0.2:5002"), traffic.peer("10.0.0.3:5003"));
         traffic.set_names(BTreeMap::from([("10.0.0.2:5002".to_owned(), "n2".parse().unwrap())]));
-        known.sent(RpcKind::Vote);
+        known.count(RpcKind::Vote, RpcEvent::Sent);
         for outcome in
-            [RpcOutcome::Responded, RpcOutcome::Responded, RpcOutcome::Rejected, RpcOutcome::Lost]
+            [RpcEvent::Responded, RpcEvent::Responded, RpcEvent::Rejected, RpcEvent::Lost]
         {
-            known.completed(RpcKind::Append, outcome);
-            unknown.completed(RpcKind::Append, outcome);
+            known.count(RpcKind::Append, outcome);
+            unknown.count(RpcKind::Append, outcome);
         }
         // Calling this twice must not count messages twice.
         metrics.sync_traffic(&traffic);
@@ -179,7 +179,7 @@ mod tests {
         let lines: Vec<&str> =
             text.lines().filter(|line| line.starts_with("stegcluster_peer_requests")).collect();
         assert_eq!(lines, [expected("lost", 1), expected("ok", 2), expected("rejected", 1)]);
-        known.completed(RpcKind::Append, RpcOutcome::Responded);
+        known.count(RpcKind::Append, RpcEvent::Responded);
         metrics.sync_traffic(&traffic);
         assert!(metrics.render().contains(&expected("ok", 3)));
     }

@@ -32,27 +32,20 @@ fn is_urgent(kind: RpcKind) -> bool {
     matches!(kind, RpcKind::SuspicionPoll | RpcKind::Prevote | RpcKind::Vote | RpcKind::Transfer)
 }
 
-/// The outcome of a request to a peer.
+/// What is counted for each kind of request to a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RpcOutcome {
+pub enum RpcEvent {
+    Sent,
     Responded,
     /// The connection was refused, or the peer rejected the request.
     Rejected,
     /// The request timed out, or the response was invalid.
     Lost,
-}
-
-/// The counters of each kind of message.
-#[derive(Debug, Clone, Copy)]
-enum Counter {
-    Sent,
-    Responded,
-    Rejected,
-    Lost,
+    /// The response was positive: a granted vote, or agreement that the leader is dead.
     Granted,
 }
 
-/// One number for each [`RpcKind`] and [`Counter`].
+/// One number for each [`RpcKind`] and [`RpcEvent`].
 type CounterTable<T> = [[T; 5]; KINDS.len()];
 
 /// The counters of one peer. Clones share them.
@@ -63,28 +56,9 @@ pub struct PeerCounts {
 }
 
 impl PeerCounts {
-    /// Counts a sent request.
-    pub fn sent(&self, kind: RpcKind) {
-        self.count(kind, Counter::Sent);
-    }
-
-    /// Counts the outcome of a request.
-    pub fn completed(&self, kind: RpcKind, outcome: RpcOutcome) {
-        let counter = match outcome {
-            RpcOutcome::Responded => Counter::Responded,
-            RpcOutcome::Rejected => Counter::Rejected,
-            RpcOutcome::Lost => Counter::Lost,
-        };
-        self.count(kind, counter);
-    }
-
-    /// Counts a positive response: a granted vote, or agreement that the leader is dead.
-    pub fn granted(&self, kind: RpcKind) {
-        self.count(kind, Counter::Granted);
-    }
-
-    fn count(&self, kind: RpcKind, count: Counter) {
-        self.counters[kind as usize][count as usize].fetch_add(1, Ordering::Relaxed);
+    /// Counts one `event` of a request of this `kind`.
+    pub fn count(&self, kind: RpcKind, event: RpcEvent) {
+        self.counters[kind as usize][event as usize].fetch_add(1, Ordering::Relaxed);
         if is_urgent(kind) {
             self.urgent.send_replace(());
         }
@@ -127,8 +101,11 @@ impl TrafficCounters {
     /// Returns cumulative request counts, labelled `[peer, kind, outcome]`. Omits peers whose name
     /// is unknown.
     pub fn totals(&self) -> Vec<([String; 3], u64)> {
-        let outcomes =
-            [("ok", Counter::Responded), ("rejected", Counter::Rejected), ("lost", Counter::Lost)];
+        let outcomes = [
+            ("ok", RpcEvent::Responded),
+            ("rejected", RpcEvent::Rejected),
+            ("lost", RpcEvent::Lost),
+        ];
         let names = self.names();
         let mut totals = Vec::new();
         for (addr, counts) in self.peers() {
@@ -182,14 +159,14 @@ impl TrafficWatch {
             let previous = self.previous.insert(addr.clone(), now).unwrap_or_default();
             let to = names.get(&addr).map_or(addr, NodeName::to_string);
             for ((kind, _), (now, previous)) in KINDS.iter().zip(now.iter().zip(previous)) {
-                let diff = |count: Counter| now[count as usize] - previous[count as usize];
+                let diff = |count: RpcEvent| now[count as usize] - previous[count as usize];
                 let delta = TrafficDelta {
                     to: to.clone(),
                     kind: *kind,
-                    count: diff(Counter::Sent),
-                    responded: diff(Counter::Responded),
-                    rejected: diff(Counter::Rejected),
-                    granted: diff(Counter::Granted),
+                    count: diff(RpcEvent::Sent),
+                    responded: diff(RpcEvent::Responded),
+                    rejected: diff(RpcEvent::Rejected),
+                    granted: diff(RpcEvent::Granted),
                 };
                 if delta.count + delta.responded + delta.rejected + delta.granted > 0 {
                     deltas.push(delta);
@@ -227,16 +204,16 @@ mod tests {
     fn watcher_reports_each_message_once() {
         let traffic = TrafficCounters::default();
         let n2 = traffic.peer("10.0.0.2:5002");
-        n2.sent(RpcKind::Heartbeat);
+        n2.count(RpcKind::Heartbeat, RpcEvent::Sent);
         let mut watch = traffic.watch();
         assert_eq!(watch.take_deltas(), []);
         traffic.set_names(BTreeMap::from([("10.0.0.2:5002".to_owned(), "n2".parse().unwrap())]));
-        n2.completed(RpcKind::Heartbeat, RpcOutcome::Responded);
+        n2.count(RpcKind::Heartbeat, RpcEvent::Responded);
         // A second link to the same peer shares its counters.
         let second_link = traffic.peer("10.0.0.2:5002");
-        second_link.sent(RpcKind::Vote);
-        second_link.completed(RpcKind::Vote, RpcOutcome::Rejected);
-        traffic.peer("10.0.0.3:5003").sent(RpcKind::Probe);
+        second_link.count(RpcKind::Vote, RpcEvent::Sent);
+        second_link.count(RpcKind::Vote, RpcEvent::Rejected);
+        traffic.peer("10.0.0.3:5003").count(RpcKind::Probe, RpcEvent::Sent);
         let delta = |to: &str, kind, count, responded, rejected| {
             let to = to.to_owned();
             TrafficDelta { to, kind, count, responded, rejected, granted: 0 }
@@ -255,11 +232,11 @@ mod tests {
         let traffic = TrafficCounters::default();
         let n2 = traffic.peer("n2");
         let mut watch = traffic.watch();
-        n2.sent(RpcKind::Heartbeat);
+        n2.count(RpcKind::Heartbeat, RpcEvent::Sent);
         assert!(futures_util::poll!(Box::pin(watch.urgent())).is_pending());
-        n2.sent(RpcKind::Vote);
+        n2.count(RpcKind::Vote, RpcEvent::Sent);
         watch.urgent().await;
-        n2.granted(RpcKind::Vote);
+        n2.count(RpcKind::Vote, RpcEvent::Granted);
         watch.urgent().await;
         assert_eq!(watch.take_deltas()[1].granted, 1);
         assert!(futures_util::poll!(Box::pin(watch.urgent())).is_pending());
@@ -269,12 +246,12 @@ mod tests {
     fn addresses_beyond_the_bound_are_not_counted() {
         let traffic = TrafficCounters::default();
         for number in 0..=TRAFFIC_PEERS_MAX {
-            traffic.peer(&number.to_string()).sent(RpcKind::Other);
+            traffic.peer(&number.to_string()).count(RpcKind::Other, RpcEvent::Sent);
         }
         let mut watch = traffic.watch();
-        traffic.peer(&TRAFFIC_PEERS_MAX.to_string()).sent(RpcKind::Other);
+        traffic.peer(&TRAFFIC_PEERS_MAX.to_string()).count(RpcKind::Other, RpcEvent::Sent);
         assert_eq!(watch.take_deltas(), []);
-        traffic.peer("0").sent(RpcKind::Other);
+        traffic.peer("0").count(RpcKind::Other, RpcEvent::Sent);
         assert_eq!(watch.take_deltas().len(), 1);
     }
 }

@@ -79,21 +79,6 @@ pub struct Record {
     pub test_run: Option<RecordId>,
 }
 
-/// Identifies a record. Each test run has its own ids, apart from those of real records. Real
-/// records sort first.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct RecordKey {
-    pub test_run: Option<RecordId>,
-    pub id: RecordId,
-}
-
-impl From<RecordId> for RecordKey {
-    /// Returns the key of a real record.
-    fn from(id: RecordId) -> Self {
-        Self { test_run: None, id }
-    }
-}
-
 /// A record whose fields are out of range or contradict each other.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("record {id} is invalid: {cause}")]
@@ -123,11 +108,6 @@ impl Record {
             erasure: None,
             test_run: None,
         }
-    }
-
-    /// Returns the key under which the ledger stores this record.
-    pub fn key(&self) -> RecordKey {
-        RecordKey { test_run: self.test_run.clone(), id: self.id.clone() }
     }
 
     /// Returns true if the digests are those of images.

@@ -1,12 +1,12 @@
 //! Reads this node's copy of the ledger. Begin with [`Ledger`]. The functions block while they read
 //! the disk, so do not call them on the Raft runtime.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use stegcluster_api::ident::RecordId;
-use stegcluster_api::record::{KeyId, Record, RecordKey, WatermarkId};
+use stegcluster_api::record::{Record, WatermarkId};
 use stegcluster_platform::auth::WatermarkKey;
 use stegcluster_types::Digest;
 
@@ -87,13 +87,12 @@ impl Ledger {
         Ok(LedgerState::load(&*self.store)?.head)
     }
 
-    /// Returns the real record or the test record with this key.
+    /// Returns the record `id` of the test run `run`, if there is one.
     ///
     /// # Errors
-    /// The store failed, or a record is corrupt.
-    pub fn by_key(&self, key: &RecordKey) -> Result<Option<Record>, StoreError> {
-        let Some(run) = &key.test_run else { return self.get(&key.id) };
-        self.read(|view, state| test_runs::get(view, state.generation, run, &key.id))
+    /// The store cannot be read.
+    pub fn test_record(&self, run: &RecordId, id: &RecordId) -> Result<Option<Record>, StoreError> {
+        self.read(|view, state| test_runs::get(view, state.generation, run, id))
     }
 
     /// Returns up to `limit` records of a test run after the id `after`, ordered by id.
@@ -163,27 +162,16 @@ impl Ledger {
     /// # Errors
     /// The store failed, or a record is corrupt.
     pub fn keys_in_use(&self) -> Result<Vec<WatermarkKey>, StoreError> {
-        let mut keys = self.watermark_keys()?;
-        if keys.len() > 1 {
-            let ids: Vec<_> = keys.iter().map(WatermarkKey::id).collect();
-            let used = self.used_keys(&ids)?;
-            keys.retain(|key| key.id() == ids[0] || used.contains(&key.id()));
-        }
-        Ok(keys)
-    }
-
-    /// Returns those of `ids` that marked at least one recorded copy.
-    ///
-    /// # Errors
-    /// The store failed, or a record is corrupt.
-    pub fn used_keys(&self, ids: &[KeyId]) -> Result<BTreeSet<KeyId>, StoreError> {
-        self.read(|view, &LedgerState { generation, .. }| {
-            let mut used = BTreeSet::new();
-            for &id in ids {
-                let record = indexed(view, generation, &keys::key_uses(generation, id), 1)?.pop();
-                used.extend(record.map(|_| id));
+        self.read(|view, state| {
+            let mut all = state.watermark_keys.iter().cloned();
+            let mut in_use = Vec::from_iter(all.next());
+            for retired in all {
+                let uses = keys::key_uses(state.generation, retired.id());
+                if !indexed(view, state.generation, &uses, 1)?.is_empty() {
+                    in_use.push(retired);
+                }
             }
-            Ok(used)
+            Ok(in_use)
         })
     }
 

@@ -55,7 +55,6 @@ pub struct VoterStatus {
     /// Age of the oldest pending write, in milliseconds; 0 if there is none.
     pub stalled_ms: f64,
     /// True if the disk is full or nearly full.
-    #[serde(default)]
     pub disk_full: bool,
 }
 

@@ -235,7 +235,6 @@ impl EntryRange {
     pub fn to_result(self, response: AppendResponse) -> AppendResult {
         match (response, self.prev) {
             (AppendResponse::Success, _) => Ok(Ok(self.last)),
-            (AppendResponse::PartialSuccess(matched), _) => Ok(Ok(matched)),
             (AppendResponse::HigherVote(vote), _) => Ok(Err(AppendError::HigherVote(vote))),
             (AppendResponse::Conflict, Some(log_id)) => {
                 Ok(Err(AppendError::Conflict { log_id, hint: None }))

@@ -71,8 +71,6 @@ pub type Snapshot<D> = openraft::Snapshot<CommittedLeaderId, Membership, D>;
 pub enum AppendResponse {
     /// The follower has stored all entries.
     Success,
-    /// The follower's log matches only up to this entry.
-    PartialSuccess(Option<LogId>),
     /// The follower lacks the entry that precedes the request.
     Conflict,
     HigherVote(Vote),

@@ -3,7 +3,7 @@
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::limits::RECORDS_PAGE_MAX;
-use stegcluster_api::record::{Record, RecordKey};
+use stegcluster_api::record::Record;
 
 use super::{Result, Service, ServiceError};
 
@@ -13,8 +13,9 @@ impl Service {
     /// # Errors
     /// [`ServiceError::RecordNotFound`], or the read barrier or the store failed.
     pub async fn test_record(&self, run: RecordId, id: RecordId) -> Result<Record> {
-        let key = RecordKey { test_run: Some(run), id: id.clone() };
-        let found = self.read(Consistency::Linearizable, move |ledger| ledger.by_key(&key));
+        let key = id.clone();
+        let found =
+            self.read(Consistency::Linearizable, move |ledger| ledger.test_record(&run, &key));
         found.await?.ok_or(ServiceError::RecordNotFound { id })
     }
 

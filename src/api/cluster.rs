@@ -119,7 +119,7 @@ pub struct TrafficReport {
 
 /// A node's last known state. Most fields have default values until the first contact. The
 /// "reporting node" is the one that served `GET /api/v1/status`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct NodeStatus {
     pub id: NodeName,
     #[schema(required)]
@@ -443,51 +443,7 @@ impl NodeStatus {
     pub fn unknown(id: NodeName, http_addr: &str, raft_addr: &str) -> Self {
         let (ip, http_port) = split_addr(http_addr);
         let (_, raft_port) = split_addr(raft_addr);
-        Self {
-            id,
-            raft_id: None,
-            ip,
-            http_port,
-            raft_port,
-            role: Role::Unknown,
-            responds: false,
-            healthy: false,
-            mode: NodeMode::Forming,
-            voter: false,
-            term: 0,
-            leader: None,
-            commit: 0,
-            applied: 0,
-            lag: 0,
-            last_contact_ms: None,
-            rtt_ms: None,
-            link: None,
-            last_error: None,
-            last_log: LogPosition::default(),
-            log_tail: Vec::new(),
-            faults: Vec::new(),
-            cut_links: BTreeMap::new(),
-            denied: Vec::new(),
-            quorum_ack_ms: None,
-            fsync_p99_ms: None,
-            write_age_ms: None,
-            condition: None,
-            transferring: false,
-            detector: None,
-            records: 0,
-            test_records: 0,
-            ledger_head: None,
-            secret_fingerprint: None,
-            new_secret_fingerprint: None,
-            cpu_pct: 0.0,
-            mem_pct: 0.0,
-            qps_1m: 0.0,
-            p95_ms: 0.0,
-            uptime_s: 0.0,
-            time_ms: None,
-            clock_error_ms: 0,
-            version: String::new(),
-        }
+        Self { id, ip, http_port, raft_port, ..Self::default() }
     }
 }
 

@@ -115,6 +115,13 @@ name_type! {
     NodeName
 }
 
+/// A placeholder, for types that need a default. openraft requires one for a member.
+impl Default for NodeName {
+    fn default() -> Self {
+        Self("unknown".to_owned())
+    }
+}
+
 name_type! {
     /// The name of an access token, chosen by the operator. Each record shows which token was used.
     TokenName

@@ -35,7 +35,7 @@ pub const COPY_SUBTRACTED: &str = "copy_subtracted";
 /// - `forgery`: A watermark was found in the wrong image.
 /// - `similar`: The file shows or resembles a recorded image, but has nobody's fingerprint.
 /// - `none`: Nothing was found.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum MatchKind {
     Exact,
@@ -43,11 +43,12 @@ pub enum MatchKind {
     Lead,
     Forgery,
     Similar,
+    #[default]
     None,
 }
 
 /// Response to `POST /api/v1/trace`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct TraceResponse {
     /// SHA-256 of the traced file.
     pub sha256: Digest,

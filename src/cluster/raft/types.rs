@@ -16,7 +16,7 @@ pub const PRE_VOTE: &str = "/raft/pre-vote";
 pub const TRANSFER: &str = "/raft/transfer";
 
 /// A member, as Raft's membership entries store it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Display)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, Display)]
 #[display("{name} at {raft_addr}")]
 pub struct MemberNode {
     pub name: NodeName,
@@ -24,17 +24,6 @@ pub struct MemberNode {
     pub http_addr: String,
     /// `HOST:PORT` for peers.
     pub raft_addr: String,
-}
-
-impl Default for MemberNode {
-    /// openraft requires a default value. It is never sent to a peer.
-    fn default() -> Self {
-        Self {
-            name: "unknown".parse().expect("a valid name"),
-            http_addr: String::new(),
-            raft_addr: String::new(),
-        }
-    }
 }
 
 openraft::declare_raft_types!(

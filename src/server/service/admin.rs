@@ -41,7 +41,7 @@ impl AdminOp {
 }
 
 /// The result of an operation.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub struct AdminOutcome {
     /// A human-readable description.
     pub message: String,
@@ -65,15 +65,7 @@ pub struct AdminOutcome {
 
 impl From<String> for AdminOutcome {
     fn from(message: String) -> Self {
-        Self {
-            message,
-            acts_after_ms: None,
-            transfer: None,
-            by: None,
-            invitation: None,
-            join: None,
-            write_guard: None,
-        }
+        Self { message, ..Self::default() }
     }
 }
 

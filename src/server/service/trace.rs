@@ -356,22 +356,7 @@ impl Lookup {
 }
 
 fn response(sha256: Digest) -> TraceResponse {
-    TraceResponse {
-        sha256,
-        matched: MatchKind::None,
-        records: Vec::new(),
-        chance: None,
-        leads: Vec::new(),
-        images: Vec::new(),
-        findings: Vec::new(),
-        explained: false,
-        remedy: None,
-        file_record: None,
-        size: None,
-        head: ChainHead::default(),
-        ledger_empty: false,
-        warnings: Vec::new(),
-    }
+    TraceResponse { sha256, ..TraceResponse::default() }
 }
 
 /// If a record is missing from `traced`, says that other nodes may have it. They may also have a newer

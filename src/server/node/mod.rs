@@ -28,7 +28,7 @@ mod testing;
 mod usage;
 
 use std::io::IsTerminal as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -364,7 +364,7 @@ impl Node {
         let reload = self.credentials.clone().reload_secret_loop(replica.clone());
         replica.rt.spawn_until_stop("secret", reload);
         replica.rt.spawn_until_stop("settings", saved_settings::keep_current(replica.clone()));
-        usage::start_gauges(&replica).map_err(NodeError::Runtime)?;
+        replica.metrics.start_time_seconds.set(replica.events.started_ms() as f64 / 1e3);
         let mut routes = Routes::default();
         let (operator, operations) = AdminHandle::channel(OPERATIONS_MAX);
         replica.mount(&mut routes);
@@ -375,8 +375,7 @@ impl Node {
         let executor = admin::AdminExecutor::new(replica.clone(), pause.clone(), restart.clone());
         executor.scrubber.start(&mut routes);
         replica.rt.spawn_until_stop("operations", admin::run(executor, operations));
-        watch_free_space(replica.disk.clone(), &config.data_dir, replica.rt.token().clone())
-            .map_err(NodeError::Runtime)?;
+        usage::watch_free_space(&replica).map_err(NodeError::Runtime)?;
         let clients = self.runtimes.client.clone();
         let (port, listen_error) =
             self.serve_ports(routes, operator, &publisher, stats, pause, config);
@@ -560,18 +559,6 @@ fn warn_about_config(config: &ServeConfig, warnings: &Warnings) {
                        in any name (--open). Outside a trusted network, use tokens";
         warnings.set("exposure", message.to_owned());
     }
-}
-
-/// Polls the free disk space on a separate thread, because `statvfs` may hang on a stuck disk.
-fn watch_free_space(disk: Disk, dir: &Path, stop: CancellationToken) -> std::io::Result<()> {
-    let dir = dir.to_owned();
-    let poll = move || {
-        while !stop.is_cancelled() {
-            let interval = disk.poll_space(&dir);
-            disk.sleep(interval);
-        }
-    };
-    std::thread::Builder::new().name("disk-space".into()).spawn(poll).map(drop)
 }
 
 /// Opens the database, and completes a quarantine.

@@ -1,7 +1,6 @@
 //! Measures this process's use of CPU and memory, and the free space for its data.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use stegcluster_cluster::replica::Replica;
@@ -9,24 +8,23 @@ use stegcluster_platform::observe::metrics::Metrics;
 use stegcluster_platform::{datadir, rt};
 use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
 
-const SPACE_INTERVAL: Duration = Duration::from_secs(5);
-
-/// Sets the gauge `start_time_seconds`, and updates `disk_free_bytes` until the node stops. Uses a
-/// thread, because `statvfs` may hang on a stuck disk.
+/// Polls the free space, for the node's health and the gauge `disk_free_bytes`, until the node stops.
+/// Uses a thread, because `statvfs` may hang on a stuck disk.
 ///
 /// # Errors
 /// The thread cannot be started.
-pub fn start_gauges(replica: &Replica) -> std::io::Result<()> {
+pub fn watch_free_space(replica: &Replica) -> std::io::Result<()> {
     let metrics = Arc::clone(&replica.metrics);
-    metrics.start_time_seconds.set(replica.events.started_ms() as f64 / 1e3);
+    let disk = replica.disk.clone();
     let dir = replica.config.data_dir.clone();
     let stop = replica.rt.token().clone();
-    rt::start_thread("disk-metric", move || {
+    rt::start_thread("disk-space", move || {
         while !stop.is_cancelled() {
+            let interval = disk.poll_space(&dir);
             if let Some(space) = datadir::space(&dir) {
                 metrics.disk_free_bytes.set(i64::try_from(space.free).unwrap_or(i64::MAX));
             }
-            rt::sleep_blocking(SPACE_INTERVAL);
+            disk.sleep(interval);
         }
     })
 }

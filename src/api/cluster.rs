@@ -372,7 +372,7 @@ impl ClusterStatus {
     pub fn needs_recovery(&self) -> bool {
         let voters = || self.nodes.iter().filter(|node| node.voter);
         let intact = voters().filter(|node| !self.lost_data.contains(&node.id)).count();
-        !self.lost_data.is_empty() && intact <= voters().count() / 2
+        !self.lost_data.is_empty() && intact < majority(voters().count())
     }
 
     /// Counts the voters that the responding node reaches, itself included. While that node knows
@@ -392,6 +392,11 @@ impl ClusterStatus {
     }
 }
 
+/// Returns the size of a quorum of `voters`.
+pub fn majority(voters: usize) -> usize {
+    voters / 2 + 1
+}
+
 /// How far a node is from a quorum. It displays as `1 of 3 nodes responds, and 2 are needed`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QuorumCount {
@@ -403,11 +408,7 @@ pub struct QuorumCount {
 impl QuorumCount {
     /// Returns true if it would help to start or to reconnect other nodes.
     pub fn lacks_nodes(&self) -> bool {
-        self.responding < if self.has_cluster { self.majority() } else { self.nodes }
-    }
-
-    fn majority(&self) -> usize {
-        self.nodes / 2 + 1
+        self.responding < if self.has_cluster { majority(self.nodes) } else { self.nodes }
     }
 }
 
@@ -417,7 +418,7 @@ impl std::fmt::Display for QuorumCount {
         if nodes <= 1 && !has_cluster {
             return f.write_str("no cluster has admitted it yet");
         }
-        let needed = self.majority();
+        let needed = majority(self.nodes);
         let respond = if responding == 1 { "responds" } else { "respond" };
         let are = if needed == 1 { "is" } else { "are" };
         let total = counted(nodes, "node");

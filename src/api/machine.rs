@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use crate::cluster::{ClusterStatus, NodeCondition, NodeMode, NodeStatus};
+use crate::cluster::{ClusterStatus, NodeCondition, NodeMode, NodeStatus, majority};
 use crate::ident::{NodeName, counted};
 
 /// Returns what to say to a node that runs on the machine of `listed`, under another name.
@@ -62,7 +62,7 @@ pub fn unreached_advice(status: &ClusterStatus) -> Option<String> {
     let working = others.filter(|node| node.healthy && node.mode == NodeMode::Normal).count();
     let is_sound = own.faults.is_empty()
         && matches!(own.condition, None | Some(NodeCondition::Healthy | NodeCondition::NoQuorum));
-    if status.quorum || !is_sound || working <= voters.count() / 2 {
+    if status.quorum || !is_sound || working < majority(voters.count()) {
         return None;
     }
     Some(format!(

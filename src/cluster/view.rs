@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+pub use stegcluster_api::cluster::majority;
 use stegcluster_api::ident::{LogPosition, NodeName, RaftId, Term};
 use tokio::sync::watch;
 
@@ -37,11 +38,6 @@ impl RaftConfig {
     pub fn member(&self, id: RaftId) -> Option<&Member> {
         self.members.iter().find(|member| member.raft_id == id)
     }
-}
-
-/// Returns how many of this many voters must agree: more than half.
-pub fn majority(voters: usize) -> usize {
-    voters / 2 + 1
 }
 
 /// Replication health, as seen by the leader of `term`. Computed in `raft::progress`.

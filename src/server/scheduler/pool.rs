@@ -213,8 +213,6 @@ struct JobQueue {
     lanes: PerLane<Lane>,
     last_id: u64,
     shares: ThreadShares,
-    /// Number of running large jobs.
-    large_running: usize,
     /// Total work of the running jobs.
     running: u64,
     threads: usize,
@@ -258,7 +256,8 @@ impl JobQueue {
     fn estimated_wait(&self) -> Duration {
         let small = self.lanes.small.work;
         // If no thread is available, add the running jobs, which are half done on average.
-        let is_busy = self.large_running >= self.large_threads();
+        let large_running = self.shares.running().iter().filter(|job| job.is_large).count();
+        let is_busy = large_running >= self.large_threads();
         let large = self.lanes.large.work + if is_busy { self.running / 2 } else { 0 };
         // Small and large jobs share CPU time equally, so small jobs can at most double the wait.
         let shared = (large + small.min(large)) as f64 / self.threads.max(1) as f64;
@@ -325,9 +324,6 @@ impl JobQueue {
         self.lanes[lane].work -= work;
         self.lanes[lane].served += work;
         self.running += work;
-        if lane == JobSize::Large {
-            self.large_running += 1;
-        }
         self.reserved[lane] += bytes;
         Some((lane, next))
     }
@@ -353,12 +349,9 @@ impl JobQueue {
         })
     }
 
-    fn finish(&mut self, id: u64, lane: JobSize, work: u64, elapsed: Option<Duration>) {
+    fn finish(&mut self, id: u64, work: u64, elapsed: Option<Duration>) {
         self.shares.finish(id, clock::now());
         self.running -= work;
-        if lane == JobSize::Large {
-            self.large_running -= 1;
-        }
         let Some(elapsed) = elapsed else { return };
         let weight = (elapsed.as_secs_f64() / EWMA_WINDOW_S).clamp(0.001, 0.5);
         let unit_ns = elapsed.as_nanos() as f64 / work as f64;
@@ -579,7 +572,7 @@ impl PoolState {
             // end this thread.
             let ran = catch_unwind(AssertUnwindSafe(|| job(memory, &self.metrics)));
             let elapsed = ran.unwrap_or(false).then(|| started.elapsed());
-            self.queue.lock().finish(id, lane, cost.work, elapsed);
+            self.queue.lock().finish(id, cost.work, elapsed);
             if lane == JobSize::Large {
                 self.changed.notify_one();
             }

@@ -64,7 +64,6 @@ struct PeerStatus {
     received_at: Option<clock::Instant>,
     /// When the oldest outstanding request was sent.
     pending_since: Option<clock::Instant>,
-    refused: bool,
     /// Round-trip time of the last successful request.
     rtt: Option<Duration>,
     /// Why the last request failed.
@@ -402,10 +401,8 @@ impl StatusPublisher {
         let rtt = Some(sent_at.elapsed());
         let mut peers = self.peers.lock();
         let entry = peers.entry(name.clone()).or_default();
-        entry.refused = matches!(response, Err(PeerError::Refused { .. }));
         match response {
             Ok(status) if status.id != name => {
-                entry.refused = true;
                 entry.last_error =
                     Some(PeerError::OtherNode { peer: link.addr().to_owned(), name: status.id });
             }

@@ -8,6 +8,7 @@ use stegcluster_api::cluster::{
     secret_mismatch, secret_replacement, split_addr,
 };
 use stegcluster_api::ident::{NodeName, RaftId, Term};
+use stegcluster_cluster::peer::PeerError;
 use stegcluster_cluster::state::{NodeState, Place, REFUSED};
 use stegcluster_cluster::view::LeaderView;
 use stegcluster_platform::auth::ClusterSecret;
@@ -212,8 +213,10 @@ fn peer_status(
     node.last_contact_ms = age.map(clock::millis);
     node.rtt_ms = peer.rtt.map(clock::millis);
     node.link = link;
+    let is_gone =
+        matches!(peer.last_error, Some(PeerError::Refused { .. } | PeerError::OtherNode { .. }));
     node.last_error = peer.last_error.map(|error| error.to_string());
-    node.responds = !peer.refused && !peer.dead && in_time && age.is_some();
+    node.responds = !is_gone && !peer.dead && in_time && age.is_some();
     node.healthy &= node.responds;
     let member = view.members.iter().find(|member| member.name == name);
     node.voter = member.is_some_and(|member| member.voter);

@@ -30,7 +30,7 @@ mod salvage;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -333,7 +333,7 @@ impl DataDir {
 
     /// Returns a copy of the current identity.
     pub fn identity(&self) -> Identity {
-        self.lock_identity().clone()
+        self.identity.lock().clone()
     }
 
     /// Replaces the identity. It is durable once this returns. Blocks on the disk.
@@ -341,7 +341,7 @@ impl DataDir {
     /// # Errors
     /// The disk failed. The old identity then stays valid.
     pub fn save_identity(&self, identity: &Identity) -> Result<()> {
-        let mut current = self.lock_identity();
+        let mut current = self.identity.lock();
         save_json(&self.path, IDENTITY_FILE, identity)?;
         *current = identity.clone();
         Ok(())
@@ -374,10 +374,6 @@ impl DataDir {
         let failed = io_error("write", &path);
         files::replace(&self.path, SECRET_FILE, secret.to_vec()).map_err(failed)?;
         files::sync_dir(&self.path)
-    }
-
-    fn lock_identity(&self) -> MutexGuard<'_, Identity> {
-        self.identity.lock()
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use stegcluster_api::ident::{InstanceUuid, NodeName};
 use stegcluster_api::machine::invite_advice;
 use stegcluster_platform::config::ServeConfig;
@@ -109,11 +109,7 @@ impl PaxosAcceptor {
     }
 
     pub(super) fn chosen(&self) -> Option<BootstrapConfig> {
-        self.lock().chosen.clone()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, PaxosState> {
-        self.state.lock()
+        self.state.lock().chosen.clone()
     }
 
     /// Applies `update` to the state, and returns once the new state is durable.
@@ -127,7 +123,7 @@ impl PaxosAcceptor {
                 // Hold the lock during the write, so that no response is based on state that is not
                 // durable yet. This can block `hello` on the Raft runtime, but only before Raft has
                 // started.
-                let mut state = acceptor.lock();
+                let mut state = acceptor.state.lock();
                 let mut changed = state.clone();
                 let result = update(&mut changed);
                 if changed != *state {
@@ -149,14 +145,14 @@ impl PaxosAcceptor {
         if self.identity().cluster_uuid.is_none() {
             return Ok(());
         }
-        let mut erased = self.lock().clone();
+        let mut erased = self.state.lock().clone();
         let accepted = erased.accepted.iter_mut().map(|(_, config)| config);
         for config in accepted.chain(&mut erased.chosen) {
             config.secret = String::new().into();
         }
-        if erased != *self.lock() {
+        if erased != *self.state.lock() {
             self.datadir.save(STATE_FILE, &erased)?;
-            *self.lock() = erased;
+            *self.state.lock() = erased;
         }
         Ok(())
     }

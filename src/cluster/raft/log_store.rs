@@ -11,7 +11,7 @@ use openraft::entry::RaftEntry;
 use openraft::raft::AppendEntriesRequest;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use stegcluster_api::limits::LOG_CACHE_ENTRIES_MAX;
 use stegcluster_platform::rt::RaftRt;
 #[cfg(feature = "simulation")]
@@ -89,12 +89,14 @@ impl LogStore {
     /// # Errors
     /// The store failed.
     pub(super) async fn append_if_new(&self, entry: Entry) -> Result<(), StoreError> {
-        let LogCache { last: None, committed: None, .. } = *self.cache() else { return Ok(()) };
+        let LogCache { last: None, committed: None, .. } = *self.cache.lock() else {
+            return Ok(());
+        };
         let log_id = entry.log_id();
         let mut batch = Batch::default();
         batch.put_json(Column::Log, key(log_id.index()), "a log entry", &entry)?;
         self.writer.write_and_wait(batch).await?;
-        let mut cache = self.cache();
+        let mut cache = self.cache.lock();
         cache.recent.insert(log_id.index(), entry);
         cache.last = Some(log_id);
         cache.flushed = log_id.index();
@@ -103,7 +105,7 @@ impl LogStore {
 
     /// Returns the term and the last log index that are on stable storage.
     pub fn durable(&self) -> DurableState {
-        let cache = self.cache();
+        let cache = self.cache.lock();
         DurableState {
             term: cache.vote.map_or(0, |vote| vote.leader_id.term),
             flushed: cache.flushed,
@@ -114,7 +116,7 @@ impl LogStore {
     /// This can happen only if a voter lost data, for example because its disk was restored from an
     /// old copy.
     pub fn overwrites_committed(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
-        let cache = self.cache();
+        let cache = self.cache.lock();
         let Some(vote) = cache.vote else { return false };
         let Some(committed) = cache.committed else { return false };
         let ids = request.prev_log_id.into_iter().chain(request.entries.iter().map(Entry::log_id));
@@ -125,13 +127,13 @@ impl LogStore {
 
     /// Returns the id of the entry at `index`, if that entry is cached.
     pub fn cached_id(&self, index: u64) -> Option<LogId> {
-        self.cache().recent.get(&index).map(Entry::log_id)
+        self.cache.lock().recent.get(&index).map(Entry::log_id)
     }
 
     /// Returns the ids of up to `count` of the newest entries, oldest first.
     pub fn newest_ids(&self, count: usize) -> Vec<LogId> {
         let mut ids: Vec<LogId> =
-            self.cache().recent.values().rev().take(count).map(Entry::log_id).collect();
+            self.cache.lock().recent.values().rev().take(count).map(Entry::log_id).collect();
         ids.reverse();
         ids
     }
@@ -139,7 +141,7 @@ impl LogStore {
     /// Returns up to `count_max` entries after `prev`, from the log of the leader of `term`.
     /// Returns `None` if this is not that log, or if `prev` is not among its cached entries.
     pub fn entries_after(&self, prev: LogId, term: u64, count_max: usize) -> Option<Vec<Entry>> {
-        let cache = self.cache();
+        let cache = self.cache.lock();
         let mut entries = cache.recent.range(prev.index()..).map(|(_, entry)| entry);
         let has_prev = entries.next()?.log_id() == prev;
         let is_leaders_log = cache.last?.committed_leader_id().term == term;
@@ -147,10 +149,6 @@ impl LogStore {
             return None;
         }
         Some(entries.take(count_max).cloned().collect())
-    }
-
-    fn cache(&self) -> MutexGuard<'_, LogCache> {
-        self.cache.lock()
     }
 }
 
@@ -214,7 +212,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     ) -> Result<Vec<Entry>, io::Error> {
         let (from, to) = bounds(&range);
         {
-            let cache = self.cache();
+            let cache = self.cache.lock();
             let end = cache.last.map_or(0, |last| last.index() + 1).min(to);
             if from >= end {
                 return Ok(Vec::new());
@@ -227,7 +225,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         // Read the older entries from disk, then add the unflushed ones from the cache.
         let store = Arc::clone(&self.store);
         let mut entries = self.rt.blocking(move || read_range(&*store, from, to)).await?;
-        let cache = self.cache();
+        let cache = self.cache.lock();
         let next = entries.last().map_or(from, |last| last.log_id().index() + 1);
         if let Some((first, _)) = cache.recent.first_key_value()
             && *first <= next
@@ -239,7 +237,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
-        Ok(self.cache().vote)
+        Ok(self.cache.lock().vote)
     }
 }
 
@@ -247,7 +245,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
-        let cache = self.cache();
+        let cache = self.cache.lock();
         Ok(LogState { last_purged_log_id: cache.purged, last_log_id: cache.last })
     }
 
@@ -261,26 +259,26 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         #[cfg(feature = "simulation")]
         if mutation::is_active(Bug::CountUnsyncedEntries) {
             self.writer.write(batch, Box::new(drop)).await;
-            self.cache().vote = Some(*vote);
+            self.cache.lock().vote = Some(*vote);
             return Ok(());
         }
         // When this returns, openraft assumes that all entries appended before are on stable
         // storage, and acknowledges them. The vote is written after those entries, so waiting for
         // the vote also waits for them.
         self.writer.write_and_wait(batch).await?;
-        self.cache().vote = Some(*vote);
+        self.cache.lock().vote = Some(*vote);
         Ok(())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         // This is only a hint for the next start, and the applied position is nearly as new. So it
         // is written with the next entries, which saves waking the writer's thread.
-        self.cache().committed = committed;
+        self.cache.lock().committed = committed;
         Ok(())
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
-        Ok(self.cache().committed)
+        Ok(self.cache.lock().committed)
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
@@ -291,7 +289,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut batch = Batch::default();
         let mut last = None;
         {
-            let mut cache = self.cache();
+            let mut cache = self.cache.lock();
             for entry in entries {
                 let log_id = entry.log_id();
                 batch.put_json(Column::Log, key(log_id.index()), "a log entry", &entry)?;
@@ -329,7 +327,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
         let from = last.map_or(0, |last| last.index() + 1);
         {
-            let mut cache = self.cache();
+            let mut cache = self.cache.lock();
             cache.recent.split_off(&from);
             cache.last = cache.last.min(last).max(cache.purged);
         }
@@ -337,7 +335,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         batch.delete_range(Column::Log, key(from), key(u64::MAX));
         self.writer.write_and_wait(batch).await?;
         // Lower `flushed` last, because queued appends raise it until the write above completes.
-        let mut cache = self.cache();
+        let mut cache = self.cache.lock();
         cache.flushed = cache.flushed.min(from.saturating_sub(1));
         Ok(())
     }
@@ -347,7 +345,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         batch.delete_range(Column::Log, key(0), key(log_id.index() + 1));
         batch.put_json(Column::Meta, PURGED_KEY, "the purge position", &log_id)?;
         {
-            let mut cache = self.cache();
+            let mut cache = self.cache.lock();
             cache.recent = cache.recent.split_off(&(log_id.index() + 1));
             cache.purged = Some(log_id);
             cache.last = cache.last.max(Some(log_id));
@@ -401,6 +399,6 @@ mod tests {
         );
         appended.unwrap();
         truncated.unwrap();
-        assert_eq!(log.cache().flushed, 4);
+        assert_eq!(log.cache.lock().flushed, 4);
     }
 }

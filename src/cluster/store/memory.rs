@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::{Batch, Column, Reader, Result, Store, Visitor, WriteDurability, WriteOp};
 
@@ -30,25 +30,21 @@ pub struct MemoryStore {
 impl MemoryStore {
     /// Drops everything that was not synced, like a power cut.
     pub fn crash(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.current = Arc::clone(&state.synced);
         state.pending.clear();
     }
 
     /// Reads the data that would survive a power cut now.
     pub fn read_stable<T>(&self, read: impl FnOnce(&dyn Reader) -> T) -> T {
-        read(&*self.lock().synced)
+        read(&*self.state.lock().synced)
     }
 
     /// Returns a copy of the data that would survive a power cut now.
     pub fn stable(&self) -> Self {
-        let synced = Arc::clone(&self.lock().synced);
+        let synced = Arc::clone(&self.state.lock().synced);
         let current = Arc::clone(&synced);
         Self { state: Mutex::new(MemoryState { current, synced, pending: Vec::new() }) }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, MemoryState> {
-        self.state.lock()
     }
 }
 
@@ -91,19 +87,19 @@ impl Reader for KeyMap {
 
 impl Reader for MemoryStore {
     fn get(&self, column: Column, key: &[u8]) -> Result<Option<Vec<u8>>> {
-        Reader::get(&*self.lock().current, column, key)
+        Reader::get(&*self.state.lock().current, column, key)
     }
 
     fn scan(&self, column: Column, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<()> {
         // Release the lock first, so that `visit` may use the store.
-        let current = Arc::clone(&self.lock().current);
+        let current = Arc::clone(&self.state.lock().current);
         current.scan(column, from, to, visit)
     }
 }
 
 impl Store for MemoryStore {
     fn write(&self, batch: Batch, durability: WriteDurability) -> Result<()> {
-        let state = &mut *self.lock();
+        let state = &mut *self.state.lock();
         let current = Arc::make_mut(&mut state.current);
         for write in batch.writes {
             apply(current, write.clone());
@@ -119,7 +115,7 @@ impl Store for MemoryStore {
     }
 
     fn view(&self, read: &mut dyn FnMut(&dyn Reader) -> Result<()>) -> Result<()> {
-        let current = Arc::clone(&self.lock().current);
+        let current = Arc::clone(&self.state.lock().current);
         read(&*current)
     }
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use http::StatusCode;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use stegcluster_api::limits::SUBMIT_TIMEOUT;
 use stegcluster_api::record::Record;
 use stegcluster_platform::clock;
@@ -208,7 +208,7 @@ impl Batcher {
     ) -> Vec<PutResult> {
         let mut results = join_all(self.enqueue(leader, records));
         let limit = match leader {
-            LeaderHandle::Local(_) => self.latency().in_flight_max(),
+            LeaderHandle::Local(_) => self.latency.lock().in_flight_max(),
             LeaderHandle::Remote(_) => REMOTE_IN_FLIGHT_MAX,
         };
         self.spawn_sender(leader, limit);
@@ -228,7 +228,7 @@ impl Batcher {
         leader: &LeaderHandle,
         records: impl IntoIterator<Item = Record>,
     ) -> Vec<oneshot::Receiver<PutResult>> {
-        let mut queues = self.queues();
+        let mut queues = self.queues.lock();
         let queue = queues.entry(leader.key().to_owned()).or_default();
         let enqueue = |record| {
             let (reply, receiver) = oneshot::channel();
@@ -246,7 +246,7 @@ impl Batcher {
 
     /// Spawns a sender task if records are queued and fewer than `limit` senders are running.
     fn spawn_sender(&self, leader: &LeaderHandle, limit: usize) {
-        match self.queues().get_mut(leader.key()) {
+        match self.queues.lock().get_mut(leader.key()) {
             Some(queue) if !queue.pending.is_empty() && queue.in_flight < limit => {
                 queue.in_flight += 1
             }
@@ -261,7 +261,7 @@ impl Batcher {
                         let records = batch.len();
                         let started = clock::now();
                         propose(consensus, batch).await;
-                        this.latency().record(started.elapsed());
+                        this.latency.lock().record(started.elapsed());
                         this.linger(leader.key(), records).await;
                     }
                     LeaderHandle::Remote(link) => forward(link, batch).await,
@@ -272,7 +272,7 @@ impl Batcher {
 
     /// Dequeues the next batch. Returns `None` if the queue is empty; the sender must then exit.
     fn next_batch(&self, key: &str) -> Option<Vec<PendingPut>> {
-        let mut queues = self.queues();
+        let mut queues = self.queues.lock();
         let queue = queues.get_mut(key)?;
         let mut batch = Vec::new();
         while batch.len() < RECORDS_MAX
@@ -301,14 +301,14 @@ impl Batcher {
         let Some((filled, timeout)) = self.start_linger(key, completed) else { return };
         // After a timeout, send a smaller batch.
         let _ = tokio::time::timeout(timeout, filled.notified()).await;
-        if let Some(queue) = self.queues().get_mut(key) {
+        if let Some(queue) = self.queues.lock().get_mut(key) {
             queue.linger = None;
         }
     }
 
     fn start_linger(&self, key: &str, completed: usize) -> Option<(Arc<Notify>, Duration)> {
         let busy = !self.backlog.is_empty();
-        let mut queues = self.queues();
+        let mut queues = self.queues.lock();
         let queue = queues.get_mut(key)?;
         let expected = completed + queue.pending.len();
         let target = expected.max(LINGER_RECORDS_MIN) * 3 / 4;
@@ -318,14 +318,6 @@ impl Batcher {
         let filled = Arc::new(Notify::new());
         queue.linger = Some((target, Arc::clone(&filled)));
         Some((filled, if busy { BUSY_LINGER } else { LINGER }))
-    }
-
-    fn latency(&self) -> MutexGuard<'_, CommitLatency> {
-        self.latency.lock()
-    }
-
-    fn queues(&self) -> MutexGuard<'_, BTreeMap<String, LeaderQueue>> {
-        self.queues.lock()
     }
 }
 
@@ -459,7 +451,7 @@ mod tests {
             assert_eq!(receipt.record, record);
         };
         join_all(records.map(put)).await;
-        let queues = peer.batcher.queues();
+        let queues = peer.batcher.queues.lock();
         assert!(queues.is_empty(), "{} queues are left", queues.len());
     }
 

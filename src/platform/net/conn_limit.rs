@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 /// Counts open connections or streams. Clones share their counters.
 #[derive(Debug, Clone)]
@@ -56,7 +56,7 @@ impl ConnLimiter {
     /// A limit is reached.
     pub fn acquire(&self, address: IpAddr, reserve: usize) -> Result<ConnPermit, ConnLimitError> {
         let client = client_key(address);
-        let mut counts = self.shared.lock();
+        let mut counts = self.shared.counts.lock();
         if counts.total >= self.shared.total_max + reserve {
             return Err(ConnLimitError::Total);
         }
@@ -70,15 +70,9 @@ impl ConnLimiter {
     }
 }
 
-impl LimiterState {
-    fn lock(&self) -> MutexGuard<'_, ConnCounts> {
-        self.counts.lock()
-    }
-}
-
 impl Drop for ConnPermit {
     fn drop(&mut self) {
-        let mut counts = self.shared.lock();
+        let mut counts = self.shared.counts.lock();
         counts.total -= 1;
         if let Some(count) = counts.by_client.get_mut(&self.client) {
             *count -= 1;
@@ -123,7 +117,7 @@ mod tests {
         drop(first);
         assert!(limiter.acquire(a, 0).is_ok());
         drop(third);
-        assert_eq!(limiter.shared.lock().by_client.len(), 1);
+        assert_eq!(limiter.shared.counts.lock().by_client.len(), 1);
     }
 
     #[test]

@@ -110,7 +110,7 @@ fn only_root_and_the_nodes_user_may_administer_and_drills_leave_all_nodes_runnin
         machines.check("n1", on_terminal, 1, &["[y/N]", "cancelled"]);
         assert_eq!(machines.wait_healthy("n1").term, term);
         let drill =
-            "stegcluster failover-drill --load 1 --faults term,freeze,isolate --iterations 3";
+            "stegcluster failover-drill --clients 1 --faults term,freeze,isolate --iterations 3";
         machines.check("n1", drill, 0, &["PASS"]);
 
         let drill = "exec stegcluster failover-drill --iterations 99 2>&1";

@@ -25,7 +25,7 @@ const NO_ELECTION: [&str; 3] = ["kill-both-followers", "rolling-restart", "wipe"
 #[test]
 fn a_drill_with_every_fault_loses_nothing_and_reports_each() {
     let _lock = serial_lock();
-    let args = "failover-drill --local 3 --faults all --load 2 --json";
+    let args = "failover-drill --local 3 --faults all --clients 2 --json";
     let args: Vec<String> = args.split_whitespace().map(str::to_owned).collect();
     let output = command(&args).stdout(Stdio::piped()).stderr(Stdio::piped()).output();
     let output = output.unwrap();

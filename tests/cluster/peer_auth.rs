@@ -364,7 +364,7 @@ fn a_node_does_not_start_with_the_certificate_of_another() {
 #[test]
 fn tls_cluster_fails_over_under_load() {
     let _lock = serial_lock();
-    let args = "failover-drill --local 3 --tls --iterations 3 --load 4 --json";
+    let args = "failover-drill --local 3 --tls --iterations 3 --clients 4 --json";
     let args: Vec<String> = args.split_whitespace().map(str::to_owned).collect();
     let output = command(&args).stdout(Stdio::piped()).stderr(Stdio::piped()).output().unwrap();
     let stderr = String::from_utf8_lossy(&output.stderr);

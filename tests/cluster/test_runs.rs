@@ -84,7 +84,7 @@ fn commands_delete_their_records_and_no_others() {
     for line in [
         "bench --mode=embed=1,extract=1,roundtrip=1,commit=1 --clients=2 --reqs=6 --verify",
         "bench --mode=commit --clients=4 --duration=1h",
-        "failover-drill --iterations=1 --load=1",
+        "failover-drill --iterations=1 --clients=1",
         "kill-leader",
     ] {
         let client = &cluster.nodes[(cluster.wait_healthy() + 1) % 3].client;

@@ -14,9 +14,10 @@ const SUPERVISED: [&str; 2] = ["serve", "healthcheck"];
 
 /// Each flag that several commands have, and words that its help has in all of them. A new command must use
 /// such a flag for the same purpose, or else choose another name.
-const SHARED_FLAGS: [(&str, &[&str]); 32] = [
+const SHARED_FLAGS: [(&str, &[&str]); 33] = [
     ("allow-outage", &["quorum"]),
     ("ca", &["CA certificate"]),
+    ("clients", &["number of clients"]),
     ("cluster-secret-file", &["secret"]),
     ("config", &["cluster.yaml"]),
     ("cover", &["cover"]),

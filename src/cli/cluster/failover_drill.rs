@@ -58,7 +58,7 @@ const WIDTH: usize = 80;
   stegcluster failover-drill --iterations 5
   stegcluster failover-drill --local 5 --faults all --report drill.html
   stegcluster failover-drill --slo 'pause_ms.p99<250,failed<0.1%'
-  stegcluster failover-drill --load 0 --iterations 100 --faults crash,freeze
+  stegcluster failover-drill --clients 0 --iterations 100 --faults crash,freeze
   stegcluster failover-drill --servers 10.0.0.1:8081 \\
       --restart-cmd 'ssh $STEGCLUSTER_HOST systemctl start stegcluster'")]
 pub struct FailoverDrillArgs {
@@ -82,14 +82,8 @@ pub struct FailoverDrillArgs {
     #[arg(long, value_name = "LIST", default_value = "crash", value_parser = drill::parse_faults)]
     faults: std::vec::Vec<FaultKind>,
     /// Number of clients that embed during the drill; 0 for an idle cluster
-    #[arg(long, visible_alias = "clients", value_name = "CLIENTS", default_value_t = 4, value_parser = clap::value_parser!(u32).range(..=1000))]
-    load: u32,
-    /// Minimum time between two embeds of one client, in milliseconds
-    #[arg(long, hide = true, value_name = "MS", default_value_t = 50)]
-    pace_ms: u64,
-    /// Size of each secret
-    #[arg(long, hide = true, value_name = "BYTES", default_value_t = 1024)]
-    secret_bytes: usize,
+    #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u32).range(..=1000))]
+    clients: u32,
     /// Seed for the secrets, the pauses and the order of faults
     #[arg(long, value_name = "SEED", default_value_t = 0)]
     seed: u64,
@@ -239,9 +233,7 @@ impl FailoverDrillArgs {
         DrillPlan {
             iterations: self.iterations.unwrap_or(ITERATIONS_DEFAULT.max(faults.len() as u32)),
             faults,
-            clients: self.load as usize,
-            pace_ms: self.pace_ms,
-            secret_bytes: self.secret_bytes,
+            clients: self.clients as usize,
             seed: self.seed,
             slo: self.slo.clone().unwrap_or_default(),
             downtime: if self.restart_cmd.is_some() { None } else { DrillPlan::default().downtime },

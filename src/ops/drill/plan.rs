@@ -52,7 +52,6 @@ pub struct DrillPlan {
     /// Minimum interval between one client's writes. Without it, the workload would saturate the
     /// host and distort the measured failover times.
     pub pace_ms: u64,
-    pub secret_bytes: usize,
     pub seed: u64,
     /// How long to wait for a stable leader before each fault.
     pub settle_timeout: Duration,
@@ -80,7 +79,6 @@ impl Default for DrillPlan {
             faults: vec![FaultKind::Crash],
             clients: 4,
             pace_ms: 50,
-            secret_bytes: 1024,
             seed: 0,
             settle_timeout: Duration::from_secs(30),
             failover_timeout: Duration::from_secs(15),

@@ -15,6 +15,7 @@ use super::plan::DrillPlan;
 use crate::client::{Client, ClientError, EmbedRequest, Response, RetryError, Server, StopSignal};
 use crate::load::{fresh_prefix, seeded_rng};
 
+const SECRET_BYTES: usize = 1024;
 const READ_INTERVAL: Duration = Duration::from_millis(25);
 /// Read interval without load: enough for the linearizability check, without disturbing timings.
 const IDLE_READ_INTERVAL: Duration = Duration::from_millis(250);
@@ -68,7 +69,7 @@ impl Workload<'_> {
 
     fn write_one(&self, kind: OpKind, first: usize, id: RecordId, rng: &mut SmallRng) {
         let client = self.client;
-        let mut secret = vec![0; if kind == OpKind::Embed { self.plan.secret_bytes } else { 0 }];
+        let mut secret = vec![0; if kind == OpKind::Embed { SECRET_BYTES } else { 0 }];
         rng.fill(&mut secret[..]);
         let op = self.history.invoke(ClientRole::Load, kind, id.clone());
         let WriteOutcome { server, attempts, result } = if kind == OpKind::Embed {

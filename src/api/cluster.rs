@@ -504,8 +504,7 @@ pub struct NodeReport {
     pub format: Option<u32>,
     /// The node's wall clock, in milliseconds since the Unix epoch.
     pub time_ms: u64,
-    /// Settings that must be equal on all nodes, by their keys in `cluster.yaml`. The value of
-    /// `nodes` lists every configured node, including this one.
+    /// Settings that must be equal on all nodes, by their keys in `cluster.yaml`.
     pub settings: BTreeMap<String, String>,
     pub data_dir: String,
     /// Where the node reads the secret that encrypts the keys in backups.

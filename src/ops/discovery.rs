@@ -656,11 +656,6 @@ impl Cluster {
         self.local_nodes.get_or_init(local_node::running)
     }
 
-    /// Returns the sources, and preferably those that serve records to this host.
-    pub fn sources(&self) -> Servers {
-        self.readable(&self.members().filter(|server| self.is_source(server)))
-    }
-
     /// Returns the sources, and the relays. Root may thus manage the node of another user, so use
     /// [`Self::private_admin_servers`] for a request with anything private.
     ///
@@ -723,7 +718,8 @@ impl Cluster {
         on_slow_request: SlowRequestHook,
     ) -> Result<Self, DiscoveryError> {
         self.require_all_members()?;
-        quorum::require(&self.sources(), &StopSignal::new(), on_slow_request)?;
+        let sources = self.members().filter(|server| self.is_source(server));
+        quorum::require(&self.readable(&sources), &StopSignal::new(), on_slow_request)?;
         let started = clock::now();
         loop {
             // Refresh, because a node may have failed or restarted since discovery.

@@ -276,7 +276,7 @@ fn doctor_and_status_report_problems_and_fixes() {
     let text = output_text(&report);
     assert!(matches!(report.status.code(), Some(0 | 3)) && !text.contains("FIX"), "{text}");
     let sandbox = "decoder sandbox of n2: ";
-    for part in ["listens here (process", "clocks: within", "settings: consistent", sandbox] {
+    for part in ["listens here (process", "settings: consistent", sandbox] {
         assert!(text.contains(part), "no {part:?} in:\n{text}");
     }
 

@@ -10,7 +10,7 @@ use stegcluster_imaging::subprocess;
 use stegcluster_ops::client::{Client, RetryPolicy, StopSignal};
 use stegcluster_ops::discovery::{DiscoveryError, SeedServers};
 use stegcluster_ops::doctor::findings::{Finding, Findings, Severity};
-use stegcluster_ops::doctor::{address, cluster, host, ledger, probe};
+use stegcluster_ops::doctor::{address, cluster, host, probe};
 use stegcluster_ops::health::Health;
 use stegcluster_platform::config::resolve::{self, Layers, ResolvedConfig};
 use stegcluster_platform::config::{ConfigError, Entry, Layer, settings};
@@ -29,8 +29,8 @@ const NODE_KEYS: [&str; 5] = ["id", "nodes", "listen", "raft_listen", "data_dir"
 ///
 /// First checks whether a node can run on this host: ports, data directory, disk and limits. The
 /// flags for that node mean the same as in `serve`. Then queries every node, and compares
-/// connectivity, clocks, versions, settings and disks. If there is no leader, explains why. Warns
-/// about a recent flood of permanent records.
+/// connectivity, versions, settings and disks. If there is no leader, explains why. Also shows
+/// what the nodes warn of, such as a wrong clock.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster doctor
@@ -114,10 +114,6 @@ pub fn run(args: DoctorArgs) -> anyhow::Result<exit::Code> {
             "not checked, because they need your token",
             format!("add --servers {servers}"),
         );
-    }
-    if !discovered.nodes.is_empty() {
-        let once = RetryPolicy { attempts_max: 1, ..RetryPolicy::default() };
-        ledger::check(&Client::new(discovered.sources(), once, StopSignal::new()), &mut nodes);
     }
     let all_failed = probes.iter().all(|probe| probe.status.is_err());
     let findings = [machine.list, nodes.list].concat();

@@ -9,19 +9,19 @@ use stegcluster_platform::datadir::DiskSpace;
 
 use super::election;
 use super::findings::{Findings, Severity};
-use super::host::{FSYNCS_PER_FAILOVER, free_space, open_files, sandbox};
+use super::host::{free_space, open_files, sandbox};
 use super::probe::NodeProbe;
 use crate::client::{ClientError, TransportError};
 use crate::health::address;
 use crate::units::duration;
 
-/// Warn above this clock skew, which makes record timestamps from different nodes incomparable.
-const SKEW_MAX_MS: f64 = 1000.0;
 /// Warn above this round-trip time, as a fraction of Raft's election timeout. A vote must arrive
 /// within that timeout, which does not follow the network.
 const RTT_SHARE_MAX: f64 = 0.7;
+/// Number of sequential fsyncs on the critical path of a failover.
+const FSYNCS_PER_FAILOVER: f64 = 5.0;
 /// On a healthy disk, the p99 that a running node reports is less than this.
-const NODE_FSYNC_SLOW_MS: f64 = 50.0;
+const FSYNC_SLOW_MS: f64 = 50.0;
 
 /// Runs all cluster checks, and adds their results to `findings`.
 pub fn check(probes: &[NodeProbe], findings: &mut Findings) {
@@ -45,7 +45,6 @@ pub fn check(probes: &[NodeProbe], findings: &mut Findings) {
     }
     raft_ports(probes, findings);
     peer_rtts(probes, findings);
-    clocks(probes, findings);
     versions(probes, findings);
     settings(probes, findings);
     warnings(probes, findings);
@@ -68,8 +67,7 @@ fn reachability(probe: &NodeProbe, names: &BTreeMap<String, String>, findings: &
     match &probe.status {
         Ok(status) => {
             let name = status.node.as_ref().map_or("a node", |node| node.as_str());
-            let rtt = probe.rtt_ms.map_or(String::new(), |ms| format!(" in {}", duration(ms)));
-            findings.ok(format!("{name} at {}", probe.server.address()), format!("responds{rtt}"));
+            findings.ok(format!("{name} at {}", probe.server.address()), "responds");
         }
         Err(error) => {
             let advice = match error {
@@ -169,20 +167,6 @@ fn peer_rtts(probes: &[NodeProbe], findings: &mut Findings) {
     }
 }
 
-fn clocks(probes: &[NodeProbe], findings: &mut Findings) {
-    let skews = probes.iter().filter_map(|probe| Some((probe.skew_ms?, probe.name()?)));
-    let Some(((min_ms, behind), (max_ms, ahead))) = skews.minmax().into_option() else { return };
-    let skew = max_ms - min_ms;
-    if skew > SKEW_MAX_MS {
-        let text = format!("{ahead} is {} ahead of {behind}", duration(skew));
-        let advice = "run an NTP client on every machine; elections work without it, but the times \
-                      in the records are wrong";
-        findings.warn("clocks", text, advice);
-    } else {
-        findings.ok("clocks", format!("within {} of each other", duration(skew.max(1.0))));
-    }
-}
-
 fn versions(probes: &[NodeProbe], findings: &mut Findings) {
     let mut versions =
         probes.iter().filter_map(|probe| Some((&*probe.own()?.version, probe.name()?)));
@@ -253,7 +237,7 @@ fn node_health(probe: &NodeProbe, findings: &mut Findings) {
         let subject = format!("fsync of {name}");
         // `p99` is the upper end of a histogram bucket; the true value is lower.
         let text = format!("p99 up to {}; a failover waits for five: {failover}", duration(p99));
-        if p99 > NODE_FSYNC_SLOW_MS {
+        if p99 > FSYNC_SLOW_MS {
             findings.warn(subject, text, "see what else uses this disk, or use a faster one");
         } else {
             findings.ok(subject, text);

@@ -192,8 +192,6 @@ mod tests {
             server: "127.0.0.1:1".parse().unwrap(),
             status: Ok(status),
             report: None,
-            rtt_ms: None,
-            skew_ms: None,
         }
     }
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::env::consts::OS;
-use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::fs;
+use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 
@@ -11,7 +11,6 @@ use rustix::process::{Resource, getrlimit};
 use stegcluster_api::limits;
 use stegcluster_api::record::escape_invisible;
 use stegcluster_platform::auth::{ClusterSecret, Tls};
-use stegcluster_platform::clock;
 use stegcluster_platform::config::ServeConfig;
 use stegcluster_platform::datadir::{self, DataDir, DiskSpace};
 use stegcluster_platform::net::tcp_table;
@@ -25,13 +24,6 @@ const FREE_BYTES_WARN: u64 = 1024 * MIB;
 /// File descriptors needed at full load: all connections, 512 for RocksDB, and 128 in reserve.
 const OPEN_FILES: u64 =
     (limits::CLIENT_CONNECTIONS_MAX + limits::PEER_CONNECTIONS_MAX + 512 + 128) as u64;
-const FSYNC_SAMPLES: usize = 50;
-/// Bytes written before each fsync, slightly more than one log entry.
-const FSYNC_BYTES: usize = 1024;
-/// Number of sequential fsyncs on the critical path of a failover.
-pub(super) const FSYNCS_PER_FAILOVER: f64 = 5.0;
-/// Slower fsyncs delay every failover and every write noticeably.
-const SAMPLE_FSYNC_SLOW_MS: f64 = 20.0;
 /// The value of [`OS`] on Linux.
 const LINUX: &str = "linux";
 
@@ -39,16 +31,13 @@ const LINUX: &str = "linux";
 pub fn check(config: &ServeConfig, findings: &mut Findings) {
     let owner = DataDir::lock_holder(&config.data_dir);
     ports(config, owner.as_deref(), findings);
-    let is_usable = owners(&config.data_dir, findings);
-    if is_usable {
+    if owners(&config.data_dir, findings) {
         data_dir(config, owner.as_deref(), findings);
+        write_access(&config.data_dir, findings);
     }
     peer_auth(config, findings);
     if let Some(space) = datadir::space(&config.data_dir) {
         free_space("free space", space, findings);
-    }
-    if is_usable {
-        disk(config, findings);
     }
     open_files("open files", OS, getrlimit(Resource::Nofile).current, findings);
 }
@@ -246,57 +235,17 @@ pub fn sandbox(subject: &str, os: &str, lacks: &[String], findings: &mut Finding
     );
 }
 
-fn disk(config: &ServeConfig, findings: &mut Findings) {
-    let subject = "fsync";
-    let path = &config.data_dir;
-    let Some(existing) = path.ancestors().find(|dir| dir.is_dir()) else {
-        findings.ok(subject, "not timed: the directory does not exist yet");
-        return;
-    };
-    match time_fsyncs(existing) {
-        Ok(times) => report_fsyncs(&times, config, findings),
-        Err(error) => findings.problem(
-            subject,
+/// Checks that this user can create a file in `dir`, or in the directory in which `dir` will be created.
+fn write_access(dir: &Path, findings: &mut Findings) {
+    if let Some(existing) = dir.ancestors().find(|dir| dir.is_dir())
+        && let Err(error) = tempfile::tempfile_in(existing)
+    {
+        findings.problem(
+            "write access",
             format!("a file in {} cannot be written: {error}", escaped(existing)),
             "make the directory writable for this user, or name another with --data-dir",
-        ),
+        );
     }
-}
-
-fn report_fsyncs(sorted_ms: &[f64], config: &ServeConfig, findings: &mut Findings) {
-    let quantile = |q: f64| sorted_ms[((sorted_ms.len() - 1) as f64 * q) as usize];
-    let p50 = quantile(0.5);
-    let p99 = quantile(0.99);
-    let max = quantile(1.0);
-    let failover = p50 * FSYNCS_PER_FAILOVER;
-    let text = format!(
-        "p50 {p50:.1}, p99 {p99:.1}, max {max:.1} ms; a failover waits for five: \
-         about {failover:.0} ms"
-    );
-    let limit = config.timings.fsync_transfer_ms;
-    if max > limit as f64 {
-        let text = format!("{text}; a leader whose fsync takes {limit} ms steps down");
-        findings.problem("fsync", text, "use a faster disk, or one that only this node uses");
-    } else if p99 > SAMPLE_FSYNC_SLOW_MS {
-        findings.warn("fsync", text, "an SSD takes 1 to 5 ms: see what else uses this disk");
-    } else {
-        findings.ok("fsync", text);
-    }
-}
-
-/// Measures fsync latency on a temporary file in `dir`. Returns sorted samples in milliseconds.
-fn time_fsyncs(dir: &Path) -> io::Result<Vec<f64>> {
-    let mut file: File = tempfile::tempfile_in(dir)?;
-    let bytes = [0x5a; FSYNC_BYTES];
-    let mut times = Vec::with_capacity(FSYNC_SAMPLES);
-    for _ in 0..FSYNC_SAMPLES {
-        file.write_all(&bytes)?;
-        let started = clock::now();
-        file.sync_data()?;
-        times.push(clock::millis(started.elapsed()));
-    }
-    times.sort_by(f64::total_cmp);
-    Ok(times)
 }
 
 /// Returns the pid and name of the process listening on `address`'s port, if visible in `/proc`.

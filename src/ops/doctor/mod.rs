@@ -2,12 +2,10 @@
 //!
 //! [`host::check`] checks this machine. [`probe::probe_all`] queries the nodes, and
 //! [`cluster::check`] compares their responses. `election` explains why there is no leader.
-//! [`ledger::check`] reads the newest records.
 
 pub mod address;
 pub mod cluster;
 mod election;
 pub mod findings;
 pub mod host;
-pub mod ledger;
 pub mod probe;

@@ -9,6 +9,9 @@ use crate::ident::NodeName;
 /// A history has at most this many observations. A failover takes about ten on each node.
 pub const OBSERVATIONS_MAX: usize = 256;
 
+/// A node's clock is read this often, and the fastest response counts.
+const CLOCK_READINGS: usize = 3;
+
 /// Response to `GET /cluster/history`. Its times are milliseconds since the node's process started, on
 /// a monotonic clock that also runs while a laptop sleeps.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -20,6 +23,13 @@ pub struct NodeHistory {
     pub now_ms: f64,
     /// The newest observations, in the order in which the node recorded them.
     pub observations: Vec<Observation>,
+}
+
+impl NodeHistory {
+    /// Returns true if both histories come from one process of one node.
+    pub fn is_same_process(&self, other: &Self) -> bool {
+        (&self.node, self.process) == (&other.node, other.process)
+    }
 }
 
 /// A fact, and when a node learned it.
@@ -101,5 +111,31 @@ impl AlignedHistory {
     /// most half of that round trip (Cristian, "Probabilistic clock synchronization", 1989).
     pub fn new(history: NodeHistory, sent_ms: f64, received_ms: f64) -> Self {
         Self { started_ms: sent_ms.midpoint(received_ms) - history.now_ms, history }
+    }
+
+    /// Fetches a node's history from `first_term` on, and aligns it with the observer's clock `now_ms`.
+    /// `request` asks the node for its history from a term on. Returns `None` if the node does not respond.
+    pub async fn fetch<F: Future<Output = Option<NodeHistory>>>(
+        first_term: u64,
+        now_ms: impl Fn() -> f64,
+        request: impl Fn(u64) -> F,
+    ) -> Option<Self> {
+        // This request may open the connection, whose handshake would spoil the alignment.
+        let history =
+            request(first_term).await.filter(|it| it.observations.len() <= OBSERVATIONS_MAX)?;
+        let mut started_ms = None;
+        let mut fastest_ms = f64::INFINITY;
+        for _ in 0..CLOCK_READINGS {
+            let sent_ms = now_ms();
+            // An empty history takes the least time.
+            let reading = request(u64::MAX).await;
+            let received_ms = now_ms();
+            let Some(reading) = reading.filter(|it| it.is_same_process(&history)) else { break };
+            if received_ms - sent_ms < fastest_ms {
+                fastest_ms = received_ms - sent_ms;
+                started_ms = Some(Self::new(reading, sent_ms, received_ms).started_ms);
+            }
+        }
+        Some(Self { history, started_ms: started_ms? })
     }
 }

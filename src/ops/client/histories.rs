@@ -3,15 +3,14 @@
 
 use std::time::Duration;
 
-use stegcluster_api::failover::{AlignedHistory, NodeHistory, OBSERVATIONS_MAX};
+use futures_util::FutureExt as _;
+use stegcluster_api::failover::AlignedHistory;
 use stegcluster_platform::clock::{self, Instant, millis};
 
 use super::transport::RawRequest;
 use super::{Client, Server};
 
 const TIMEOUT: Duration = Duration::from_millis(500);
-/// A node's clock is read this often, and the fastest response counts.
-const CLOCK_READINGS: usize = 3;
 
 /// The histories of the nodes, including those of processes that have ended since they were fetched.
 #[derive(Debug, Clone)]
@@ -48,34 +47,19 @@ impl HistoryCollector {
             threads.into_iter().filter_map(|thread| thread.join().ok()?).collect()
         });
         self.histories.retain(|AlignedHistory { history: old, .. }| {
-            let is_replaced = fetched.iter().any(|new| is_same_process(&new.history, old));
+            let is_replaced = fetched.iter().any(|new| new.history.is_same_process(old));
             !is_replaced && old.observations.iter().any(|it| it.term >= first_term)
         });
         self.histories.extend(fetched);
     }
 
     fn fetch(&self, client: &Client, server: &Server, first_term: u64) -> Option<AlignedHistory> {
-        let request = |first_term: u64| {
+        let request = |first_term: u64| async move {
             let request = RawRequest::get(format!("/cluster/history?first_term={first_term}"));
-            client.send_once::<NodeHistory>(server, &request, TIMEOUT).ok()
+            client.send_once(server, &request, TIMEOUT).ok()
         };
-        let history = request(first_term).filter(|it| it.observations.len() <= OBSERVATIONS_MAX)?;
-        let mut started_ms = 0.0;
-        let mut fastest_ms = f64::INFINITY;
-        for _ in 0..CLOCK_READINGS {
-            let sent_ms = self.ms(clock::now());
-            // An empty history takes the least time.
-            let reading = request(u64::MAX).filter(|it| is_same_process(it, &history))?;
-            let received_ms = self.ms(clock::now());
-            if received_ms - sent_ms < fastest_ms {
-                fastest_ms = received_ms - sent_ms;
-                started_ms = AlignedHistory::new(reading, sent_ms, received_ms).started_ms;
-            }
-        }
-        Some(AlignedHistory { history, started_ms })
+        let fetch = AlignedHistory::fetch(first_term, || self.ms(clock::now()), request);
+        #[allow(clippy::disallowed_methods, reason = "the first poll completes the future")]
+        fetch.now_or_never().expect("the requests block, so none is ever pending")
     }
-}
-
-fn is_same_process(a: &NodeHistory, b: &NodeHistory) -> bool {
-    (&a.node, a.process) == (&b.node, b.process)
 }

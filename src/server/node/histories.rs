@@ -8,13 +8,12 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
 use stegcluster_api::admin::FaultAction;
-use stegcluster_api::failover::{AlignedHistory, Fact, NodeHistory, OBSERVATIONS_MAX};
+use stegcluster_api::failover::{AlignedHistory, Fact};
 use stegcluster_api::ident::{NodeName, Term};
 use stegcluster_cluster::peer::link::Lane;
 use stegcluster_cluster::peer::routes::{Access, Routes};
 use stegcluster_cluster::replica::Replica;
-use stegcluster_cluster::view::Member;
-use stegcluster_platform::clock::{self, Instant, millis};
+use stegcluster_platform::clock::{self, millis};
 use stegcluster_platform::observe::events::EventKind;
 use tokio::sync::mpsc;
 
@@ -101,23 +100,11 @@ async fn collect(replica: &Replica) -> Vec<AlignedHistory> {
     let origin = clock::now();
     let own = AlignedHistory::new(replica.links.history().since(first_term), 0.0, 0.0);
     let peers = view.members.iter().filter(|member| member.name != replica.config.id);
-    let requests = peers.map(|member| fetch(replica, member, first_term, origin));
+    let requests = peers.map(|member| async move {
+        let link = &replica.links.to_member(member.raft_id, &member.raft_addr, Lane::Admin);
+        let request = |term| async move { link.call(HISTORY, &Term(term), TIMEOUT).await.ok() };
+        let fetch = AlignedHistory::fetch(first_term.0, || millis(origin.elapsed()), request);
+        fetch.await.filter(|it| it.history.node == member.name)
+    });
     futures_util::future::join_all(requests).await.into_iter().flatten().chain([own]).collect()
-}
-
-async fn fetch(
-    replica: &Replica,
-    member: &Member,
-    first_term: Term,
-    origin: Instant,
-) -> Option<AlignedHistory> {
-    let link = replica.links.to_member(member.raft_id, &member.raft_addr, Lane::Admin);
-    // This empty history opens the connection, whose handshake would spoil the alignment.
-    link.call::<_, NodeHistory>(HISTORY, &Term(u64::MAX), TIMEOUT).await.ok()?;
-    let sent_ms = millis(origin.elapsed());
-    let history: NodeHistory = link.call(HISTORY, &first_term, TIMEOUT).await.ok()?;
-    if history.node != member.name || history.observations.len() > OBSERVATIONS_MAX {
-        return None;
-    }
-    Some(AlignedHistory::new(history, sent_ms, millis(origin.elapsed())))
 }

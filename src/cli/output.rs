@@ -11,6 +11,7 @@ use console::{Alignment, measure_text_width, pad_str};
 use indicatif::{ProgressBar, ProgressStyle};
 use itertools::Itertools as _;
 use serde::Serialize;
+use stegcluster_api::failover::format_ms;
 use stegcluster_api::record::{MarkOptions, is_invisible};
 use stegcluster_ops::client::{ClientError, RetryError, StopSignal};
 use stegcluster_ops::discovery::DiscoveryError;
@@ -240,7 +241,7 @@ pub fn html_path(text: &str) -> Result<PathBuf, &'static str> {
 
 /// Formats a progress line, prefixed with the elapsed time in milliseconds.
 pub fn step(ms: f64, text: &str) -> String {
-    format!("{:>7} ms  {text}\n", self::ms(ms))
+    format!("{:>10}  {text}\n", format_ms(ms))
 }
 
 /// Returns a table. Each column is as wide as its widest cell, with two spaces between columns.
@@ -261,11 +262,6 @@ pub fn table(header: &[&str], rows: &[Vec<String>]) -> String {
         text += &line(&mut row.iter().map(String::as_str));
     }
     text
-}
-
-/// Formats milliseconds, with one decimal if the value is below 10.
-pub fn ms(value: impl Into<Option<f64>>) -> String {
-    value.into().map_or_else(|| "-".to_owned(), stegcluster_api::failover::format_ms)
 }
 
 /// Prints a line to stderr if stderr is a terminal.

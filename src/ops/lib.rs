@@ -11,4 +11,3 @@ pub mod health;
 pub mod load;
 pub mod measurement;
 pub mod quorum;
-pub mod units;

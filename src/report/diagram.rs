@@ -67,8 +67,8 @@ pub fn diagram(timeline: &Timeline) -> Markup {
 
 fn summary(timeline: &Timeline) -> String {
     let times = timeline.times;
-    let elected = times.elected_ms.map(|ms| format!("Elected after {} ms.", format_ms(ms)));
-    let pause = times.pause_ms.map(|ms| format!("Writes paused for {} ms.", format_ms(ms)));
+    let elected = times.elected_ms.map(|ms| format!("Elected after {}.", format_ms(ms)));
+    let pause = times.pause_ms.map(|ms| format!("Writes paused for {}.", format_ms(ms)));
     elected.into_iter().chain(pause).join(" ")
 }
 
@@ -191,7 +191,7 @@ impl<'a> Layout<'a> {
             @for step in steps { g class="step" data-y=(reach(step)) {} }
             @for step in steps.iter().dedup_by(|a, b| a.at_ms == b.at_ms) {
                 @let y = self.y(step.at_ms);
-                text x=(TIME_RIGHT_X) y=(y + 3) text-anchor="end" font-size="10" { (format_ms(step.at_ms)) " ms" }
+                text x=(TIME_RIGHT_X) y=(y + 3) text-anchor="end" font-size="10" { (format_ms(step.at_ms)) }
                 line x1=(TIME_RIGHT_X + 2) x2=(FIRST_LANE_X - LANE_WIDTH / 2) y1=(y) y2=(y) stroke="currentColor"
                     stroke-opacity="0.35" {}
             }

@@ -102,7 +102,7 @@ fn assert_five_failovers_pass(machines: &Machines) {
     assert_80_cols(&report);
     assert!(report.starts_with("target: cluster stegcluster, n1="), "{report}");
     assert_eq!(report.matches(" -> ").count(), 5, "{report}");
-    for part in ["n1 -> ", "n2 -> ", "n3 -> ", "took at most 100ms; a round trip takes"] {
+    for part in ["n1 -> ", "n2 -> ", "n3 -> ", "took at most 100 ms; a round trip takes"] {
         assert!(report.contains(part), "{report}");
     }
     assert!(machines.wait_healthy("n1").term >= term + 5);

@@ -53,7 +53,7 @@ const LAYERS: &[(&str, Layers)] = &[
         "ops",
         &[
             &["advice"],
-            &["client", "measurement", "units"],
+            &["client", "measurement"],
             &["fleet", "health", "load", "quorum"],
             &["discovery", "drill"],
             &["doctor"],

@@ -177,7 +177,13 @@ pub enum ArrowKind {
     Acknowledgement,
 }
 
-/// Formats milliseconds without their unit, with a decimal only if there are few.
-pub fn format_ms(ms: f64) -> String {
-    if ms < 10.0 { format!("{ms:.1}") } else { format!("{ms:.0}") }
+/// Formats milliseconds in a suitable unit, such as `0.4 ms`, `1234 ms`, `12.3 s` or `7 min`.
+pub fn format_ms(ms: impl Into<Option<f64>>) -> String {
+    match ms.into() {
+        None => "-".to_owned(),
+        Some(ms) if ms < 9.95 => format!("{ms:.1} ms"),
+        Some(ms) if ms < 9_999.5 => format!("{ms:.0} ms"),
+        Some(ms) if ms < 99_950.0 => format!("{:.1} s", ms / 1000.0),
+        Some(ms) => format!("{:.0} min", ms / 60_000.0),
+    }
 }

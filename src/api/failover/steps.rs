@@ -84,7 +84,7 @@ impl Happening<'_> {
             Self::Victory { leader, term } => format!("{leader} is elected for term {term}"),
             Self::FirstCommit { leader } => format!("{leader} commits its first entry"),
             Self::WritesResume { pause_ms } => {
-                format!("writes resume after a pause of {} ms", format_ms(pause_ms))
+                format!("writes resume after a pause of {}", format_ms(pause_ms))
             }
             Self::Restart { node } => format!("{node} starts again"),
             Self::Restoration { node } => format!("the fault of {node} ends"),

@@ -199,3 +199,10 @@ fn times_that_nobody_has_seen_stay_unknown() {
     assert_eq!(timeline(&histories, Cause::Stop, 100.0, &[]).times.caught_up_ms, None);
     assert_eq!(timeline(&histories, Cause::Transfer, 100.0, &[]).times.caught_up_ms, Some(15.0));
 }
+
+#[test]
+fn durations_have_a_unit() {
+    let texts = [0.0, 9.94, 12.3, 9999.0, 10_000.0, 99_900.0, 600_000.0].map(format_ms);
+    assert_eq!(texts, ["0.0 ms", "9.9 ms", "12 ms", "9999 ms", "10.0 s", "99.9 s", "10 min"]);
+    assert_eq!(format_ms(None), "-");
+}

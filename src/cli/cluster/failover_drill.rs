@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::ensure;
 use stegcluster_api::cluster::NodeStatus;
+use stegcluster_api::failover::format_ms;
 use stegcluster_api::ident::counted;
 use stegcluster_ops::client::Interrupt;
 use stegcluster_ops::discovery::STATUS_TIMEOUT;
@@ -16,7 +17,6 @@ use stegcluster_ops::drill::{
 };
 use stegcluster_ops::health::address;
 use stegcluster_ops::measurement::TIMES;
-use stegcluster_ops::units;
 
 use super::report::{self, ReportArgs};
 use crate::files::EscapedPath as _;
@@ -266,7 +266,7 @@ impl FaultTable {
         let Self { number_width, fault_width, leaders_width } = *self;
         format!(
             "{number:>number_width$}  {fault:fault_width$}  {leaders:leaders_width$}  {elected:>7}  \
-             {pause:>5}  {caught_up:>9}  {failed:>6}\n"
+             {pause:>7}  {caught_up:>9}  {failed:>6}\n"
         )
     }
 
@@ -279,9 +279,9 @@ impl FaultTable {
             &number.to_string(),
             report.fault,
             &format!("{} -> {}", report.old_leader, report.new_leader.as_deref().unwrap_or("?")),
-            &units::duration(times.elected_ms),
-            &units::duration(times.pause_ms),
-            &units::duration(times.caught_up_ms),
+            &format_ms(times.elected_ms),
+            &format_ms(times.pause_ms),
+            &format_ms(times.caught_up_ms),
             &(report.failed + report.unknown).to_string(),
         ]);
         if verbose {
@@ -340,10 +340,10 @@ fn elections(drill: &DrillReport) -> String {
     match times_ms.clone().count() {
         0 => String::new(),
         timed => format!(
-            "{} of {} took at most {limit_ms}ms; a round trip takes {}\n",
+            "{} of {} took at most {limit_ms} ms; a round trip takes {}\n",
             times_ms.filter(|ms| *ms <= limit_ms).count(),
             counted(timed, "election"),
-            units::duration(drill.summary.round_trip_ms)
+            format_ms(drill.summary.round_trip_ms)
         ),
     }
 }
@@ -365,7 +365,7 @@ fn details(report: &DrillReport) -> String {
         rows.push(row("all", report.iterations.len(), &summary.times, failed, unknown));
     }
     let mut text = "\n".to_owned() + &output::table(&header, &rows);
-    text += "times in ms, as median/longest\n\n";
+    text += "times as median/longest\n\n";
     text += &format!(
         "load: ok {}, failed {}, unknown {}, retried {}; seed {}\n",
         summary.counts.ok,
@@ -388,7 +388,7 @@ fn details(report: &DrillReport) -> String {
 fn row(fault: &str, count: usize, times: &TimingStats, failed: u64, unknown: u64) -> Vec<String> {
     let pair = |time: &str| match times[time] {
         Quantiles { p50: None, .. } => "-".to_owned(),
-        Quantiles { p50, max, .. } => format!("{}/{}", output::ms(p50), output::ms(max)),
+        Quantiles { p50, max, .. } => format!("{}/{}", format_ms(p50), format_ms(max)),
     };
     let mut cells = vec![fault.to_owned(), count.to_string()];
     cells.extend(TIMES.map(|(name, _)| pair(name)));

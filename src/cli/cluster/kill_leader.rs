@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use itertools::Itertools as _;
 use serde::Serialize;
+use stegcluster_api::failover::format_ms;
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::record::escape_invisible;
 use stegcluster_ops::client::{ClientError, Interrupt};
@@ -218,7 +219,7 @@ fn summary(report: &FailoverReport) -> String {
         ("caught up", times.caught_up_ms),
     ];
     let known =
-        named.into_iter().filter_map(|(name, ms)| Some(format!("{name} {} ms", output::ms(ms?))));
+        named.into_iter().filter_map(|(name, ms)| Some(format!("{name} {}", format_ms(ms?))));
     text += &match report.measurement.0 {
         Some(_) => format!("{}\n", known.format(", ")),
         None => format!("no times, because {old_leader} did not say when it would fail\n"),

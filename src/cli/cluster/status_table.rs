@@ -3,10 +3,10 @@
 use itertools::Itertools as _;
 use stegcluster_api::admin::{Direction, FaultAction};
 use stegcluster_api::cluster::{ClusterStatus, NodeCondition, NodeMode, NodeStatus, Role};
+use stegcluster_api::failover::format_ms;
 use stegcluster_api::ident::{NodeName, counted};
 use stegcluster_ops::client::ClientError;
 use stegcluster_ops::health::{Health, HealthReport, address};
-use stegcluster_ops::units::duration;
 use stegcluster_platform::config::start_advice;
 
 use crate::term::{Style, wrapped};
@@ -54,15 +54,15 @@ const COLUMNS: &[Column] = &[
     number("COMMIT", 4, |node| node.commit.to_string()),
     number("APPLIED", 14, |node| node.applied.to_string()),
     number("LAG", 5, |node| node.lag.to_string()),
-    Column { live: false, ..number("SEEN", 10, |node| duration(node.last_contact_ms)) },
-    number("ACK", 15, |node| duration(node.quorum_ack_ms)),
-    number("RTT", 18, |node| duration(node.link.map(|link| link.srtt_ms))),
-    number("JITTER", 20, |node| duration(node.link.map(|link| link.rttvar_ms))),
-    number("TIMEOUT", 19, |node| duration(node.link.map(|link| link.silence_max_ms))),
-    number("FSYNC", 7, |node| duration(node.fsync_p99_ms)),
+    Column { live: false, ..number("SEEN", 10, |node| format_ms(node.last_contact_ms)) },
+    number("ACK", 15, |node| format_ms(node.quorum_ack_ms)),
+    number("RTT", 18, |node| format_ms(node.link.map(|link| link.srtt_ms))),
+    number("JITTER", 20, |node| format_ms(node.link.map(|link| link.rttvar_ms))),
+    number("TIMEOUT", 19, |node| format_ms(node.link.map(|link| link.silence_max_ms))),
+    number("FSYNC", 7, |node| format_ms(node.fsync_p99_ms)),
     Column { live: true, ..text("DETECTOR", 12, detector) },
     number("REQ/S", 8, |node| format!("{:.1}", node.qps_1m)),
-    number("P95", 11, |node| duration(node.p95_ms)),
+    number("P95", 11, |node| format_ms(node.p95_ms)),
     number("CPU%", 16, |node| format!("{:.0}", node.cpu_pct)),
     number("MEM%", 17, |node| format!("{:.0}", node.mem_pct)),
     Column { live: true, ..text("VERSION", 13, |node| node.version.clone()) },

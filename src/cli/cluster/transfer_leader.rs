@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use serde::Serialize;
 use stegcluster_api::admin::{TransferReport, TransferRequest};
+use stegcluster_api::failover::format_ms;
 use stegcluster_api::ident::NodeName;
 
 use crate::servers::{ServersArgs, connect, require_quorum};
@@ -60,8 +61,8 @@ fn summary(transfer: &TransferReport) -> String {
     if old_leader == new_leader {
         return format!("{new_leader} leads already, in term {term}\n");
     }
-    let ms = output::ms(*elapsed_ms);
-    format!("{old_leader} stepped down; {new_leader} leads in term {term} after {ms} ms\n")
+    let elapsed = format_ms(*elapsed_ms);
+    format!("{old_leader} stepped down; {new_leader} leads in term {term} after {elapsed}\n")
 }
 
 #[cfg(test)]

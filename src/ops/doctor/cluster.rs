@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use itertools::Itertools as _;
 use stegcluster_api::cluster::{ClusterStatus, NodeCondition, NodeMode, NodeReport};
+use stegcluster_api::failover::format_ms;
 use stegcluster_api::machine::has_leftover_cluster;
 use stegcluster_platform::datadir::DiskSpace;
 
@@ -13,7 +14,6 @@ use super::host::{free_space, open_files, sandbox};
 use super::probe::NodeProbe;
 use crate::client::{ClientError, TransportError};
 use crate::health::address;
-use crate::units::duration;
 
 /// Warn above this round-trip time, as a fraction of Raft's election timeout. A vote must arrive
 /// within that timeout, which does not follow the network.
@@ -152,9 +152,9 @@ fn peer_rtts(probes: &[NodeProbe], findings: &mut Findings) {
         .find_map(|text| text.parse::<f64>().ok());
     let text = format!(
         "at most {} with a jitter of {}, from {from} to {to}; a leader may be silent for {}",
-        duration(link.srtt_ms),
-        duration(link.rttvar_ms),
-        duration(link.silence_max_ms)
+        format_ms(link.srtt_ms),
+        format_ms(link.rttvar_ms),
+        format_ms(link.silence_max_ms)
     );
     match timeout {
         Some(timeout) if link.srtt_ms > timeout * RTT_SHARE_MAX => findings.warn(
@@ -233,10 +233,10 @@ fn node_health(probe: &NodeProbe, findings: &mut Findings) {
         }
     }
     if let Some(p99) = own.fsync_p99_ms {
-        let failover = duration(p99 * FSYNCS_PER_FAILOVER);
+        let failover = format_ms(p99 * FSYNCS_PER_FAILOVER);
         let subject = format!("fsync of {name}");
         // `p99` is the upper end of a histogram bucket; the true value is lower.
-        let text = format!("p99 up to {}; a failover waits for five: {failover}", duration(p99));
+        let text = format!("p99 up to {}; a failover waits for five: {failover}", format_ms(p99));
         if p99 > FSYNC_SLOW_MS {
             findings.warn(subject, text, "see what else uses this disk, or use a faster one");
         } else {

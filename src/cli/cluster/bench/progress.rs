@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use indicatif::ProgressBar;
+use stegcluster_api::failover::format_ms;
 use stegcluster_ops::client::StopSignal;
 use stegcluster_ops::load::LoadMeter;
 use stegcluster_ops::load::meter::LiveStats;
-
-use crate::output;
 
 const INTERVAL: Duration = Duration::from_millis(200);
 
@@ -31,9 +30,9 @@ fn message(live: &LiveStats, total: Option<u64>) -> String {
     let of_total = total.map(|total| format!(" of {total}")).unwrap_or_default();
     let mut text = format!("{} s: {done}{of_total} done, {failed} failed", live.elapsed.as_secs());
     if let Some(second) = &live.last {
-        let p50 = output::ms(second.p50_ms);
-        let p99 = output::ms(second.p99_ms);
-        text += &format!("; {}/s, p50 {p50} ms, p99 {p99} ms", second.ok);
+        let p50 = format_ms(second.p50_ms);
+        let p99 = format_ms(second.p99_ms);
+        text += &format!("; {}/s, p50 {p50}, p99 {p99}", second.ok);
     }
     text
 }
@@ -56,7 +55,7 @@ mod tests {
         let live = LiveStats { ok: 99_999, failed: 1234, last: Some(last), elapsed };
         assert_eq!(
             message(&live, None),
-            "3 s: 101233 done, 1234 failed; 12345/s, p50 123 ms, p99 12346 ms"
+            "3 s: 101233 done, 1234 failed; 12345/s, p50 123 ms, p99 12.3 s"
         );
         let first = LiveStats { last: None, ..live };
         assert_eq!(message(&first, Some(200_000)), "3 s: 101233 of 200000 done, 1234 failed");

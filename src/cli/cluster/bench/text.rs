@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use stegcluster_api::failover::format_ms;
 use stegcluster_api::ident::counted;
 use stegcluster_ops::load::BenchReport;
 use stegcluster_ops::load::histogram::Percentiles;
 use stegcluster_ops::load::meter::RequestCounts;
 use stegcluster_ops::load::report::GroupReport;
 
-use crate::output::{ms, table};
+use crate::output::table;
 
 /// Warn if requests are sent more than this far behind schedule, at the 99th percentile. Shorter
 /// delays may be timer jitter.
@@ -33,9 +34,9 @@ pub(super) fn render(report: &BenchReport) -> String {
     }
     text += &format!("latency ms: {}\n", percentiles(&report.latency_ms));
     text += &open_loop(report);
-    let gap = ms(report.max_gap_ms);
+    let gap = format_ms(report.max_gap_ms);
     let elections = report.elections;
-    text += &format!("longest gap without a success {gap} ms, elections {elections}\n");
+    text += &format!("longest gap without a success {gap}, elections {elections}\n");
     for change in report.leader_changes.iter().take(LEADER_CHANGES_MAX) {
         let at = change.t_s;
         let leader = &change.leader;
@@ -44,7 +45,7 @@ pub(super) fn render(report: &BenchReport) -> String {
         if let (Some(fault), Some(elected_ms)) =
             (change.measurement.steps().first(), change.measurement.times().elected_ms)
         {
-            text += &format!(", elected {} ms after {}", ms(elected_ms), fault.label);
+            text += &format!(", elected {} after {}", format_ms(elected_ms), fault.label);
         }
         text += "\n";
     }
@@ -84,7 +85,9 @@ fn header(report: &BenchReport) -> String {
     )
 }
 
+/// Lists the percentiles in milliseconds. With their units, they would not fit on one line.
 fn percentiles(all: &Percentiles) -> String {
+    let ms = |value: Option<f64>| value.map_or("-".to_owned(), |value| format!("{value:.1}"));
     format!(
         "p50 {}, p90 {}, p99 {}, p99.9 {}, max {}, mean {}",
         ms(all.p50),
@@ -109,9 +112,9 @@ fn open_loop(report: &BenchReport) -> String {
     }
     if delay.p99.is_some_and(|p99| p99 > SEND_DELAY_WARN_MS) {
         text += &format!(
-            "sent late: p99 {} ms, max {} (no client was free, or this machine was busy)\n",
-            ms(delay.p99),
-            ms(delay.max),
+            "sent late: p99 {}, max {} (no client was free, or this machine was busy)\n",
+            format_ms(delay.p99),
+            format_ms(delay.max),
         );
     }
     text
@@ -122,10 +125,17 @@ fn breakdown(header: &str, all: &BTreeMap<String, GroupReport>) -> String {
         let latency = &part.latency_ms;
         let ok = part.ok.to_string();
         let failed = part.failed.to_string();
-        vec![name.clone(), ok, failed, ms(latency.p50), ms(latency.p99), ms(latency.max)]
+        vec![
+            name.clone(),
+            ok,
+            failed,
+            format_ms(latency.p50),
+            format_ms(latency.p99),
+            format_ms(latency.max),
+        ]
     };
     let rows: Vec<Vec<String>> = all.iter().map(row).collect();
-    table(&[header, "OK", "FAILED", "P50 MS", "P99 MS", "MAX MS"], &rows)
+    table(&[header, "OK", "FAILED", "P50", "P99", "MAX"], &rows)
 }
 
 #[cfg(test)]

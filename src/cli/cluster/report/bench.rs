@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use itertools::Itertools as _;
 use maud::{Markup, html};
+use stegcluster_api::failover::format_ms;
 use stegcluster_api::ident::counted;
 use stegcluster_ops::load::BenchReport;
 use stegcluster_ops::load::meter::SLICE;
@@ -11,7 +12,7 @@ use stegcluster_ops::load::report::{GroupReport, NodeLossReport};
 use stegcluster_ops::load::timeline::TimeBucket;
 
 use super::chart::{Chart, Event, EventKind};
-use super::{Criterion, Page, Run, definitions, failovers, milliseconds, table};
+use super::{Criterion, Page, Run, definitions, failovers, table};
 
 /// Maximum run length, in seconds, that is plotted in slices.
 const SLICED_S_MAX: f64 = 30.0;
@@ -43,15 +44,15 @@ pub fn html(report: &BenchReport, slices: &[TimeBucket]) -> String {
              90 % at most {} and 99 % at most {}. The slowest took {}, and the mean was {}.",
             report.throughput_rps,
             report.duration_s,
-            milliseconds(latency.p50),
-            milliseconds(latency.p90),
-            milliseconds(latency.p99),
-            milliseconds(latency.max),
-            milliseconds(latency.mean)
+            format_ms(latency.p50),
+            format_ms(latency.p90),
+            format_ms(latency.p99),
+            format_ms(latency.max),
+            format_ms(latency.mean)
         ),
         format!(
             "The longest time without a successful request was {}. The cluster held {}.",
-            milliseconds(report.max_gap_ms),
+            format_ms(report.max_gap_ms),
             counted(report.elections, "election")
         ),
     ];
@@ -174,10 +175,7 @@ fn breakdown(subject: &str, groups: &BTreeMap<String, GroupReport>) -> Markup {
     let row = |(name, group): (&String, &GroupReport)| {
         let latency = &group.latency_ms;
         let counts = [name.clone(), group.ok.to_string(), group.failed.to_string()];
-        counts
-            .into_iter()
-            .chain([latency.p50, latency.p99, latency.max].map(milliseconds))
-            .collect()
+        counts.into_iter().chain([latency.p50, latency.p99, latency.max].map(format_ms)).collect()
     };
     table(&[subject, "Succeeded", "Failed", "Median", "99 %", "Slowest"], groups.iter().map(row))
 }

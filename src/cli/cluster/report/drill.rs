@@ -2,13 +2,14 @@
 
 use itertools::Itertools as _;
 use maud::{Markup, html};
+use stegcluster_api::failover::format_ms;
 use stegcluster_api::ident::counted;
 use stegcluster_ops::drill::DrillReport;
 use stegcluster_ops::drill::report::Verdict;
 use stegcluster_ops::drill::timeline::IterationReport;
 
 use super::chart::{Chart, Event, EventKind};
-use super::{Criterion, Page, Run, definitions, failovers, milliseconds, table};
+use super::{Criterion, Page, Run, definitions, failovers, table};
 
 const INTRODUCTION: &str = "The nodes of the cluster keep a common ledger of records. One node, the \
     leader, puts all writes in order. The drill breaks a node on purpose while clients write, and the \
@@ -84,7 +85,7 @@ fn findings(report: &DrillReport) -> Vec<String> {
     if pause_ms.is_some() {
         findings.push(format!(
             "The longest pause without a successful write was {}.",
-            milliseconds(pause_ms)
+            format_ms(pause_ms)
         ));
     }
     findings.push(match summary.acked {
@@ -176,9 +177,9 @@ fn row(number: u32, iteration: &IterationReport) -> Vec<String> {
         number.to_string(),
         iteration.fault.to_owned(),
         format!("{} → {new_leader}", iteration.old_leader),
-        milliseconds(times.elected_ms),
-        milliseconds(times.pause_ms),
-        milliseconds(times.caught_up_ms),
+        format_ms(times.elected_ms),
+        format_ms(times.pause_ms),
+        format_ms(times.caught_up_ms),
         (iteration.failed + iteration.unknown).to_string(),
     ]
 }

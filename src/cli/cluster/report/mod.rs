@@ -10,7 +10,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::Context as _;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
-use stegcluster_api::failover::Timeline;
+use stegcluster_api::failover::{Timeline, format_ms};
 use stegcluster_api::ident::counted;
 use stegcluster_report::{STYLE, diagram};
 
@@ -124,7 +124,7 @@ impl Criterion {
         } else {
             format!(
                 "the slowest took {}",
-                milliseconds(times_ms.iter().flatten().copied().reduce(f64::max))
+                format_ms(times_ms.iter().flatten().copied().reduce(f64::max))
             )
         };
         let measured = format!("{in_time} of {} in time; {slowest}", times_ms.len());
@@ -228,7 +228,7 @@ fn failovers<'a>(title: &str, timelines: impl Iterator<Item = (String, &'a Timel
                         summary { "The steps in words" }
                         table {
                             @for step in &timeline.steps {
-                                tr { td class="time" { (milliseconds(step.at_ms)) } td { (step.sentence) } }
+                                tr { td class="time" { (format_ms(step.at_ms)) } td { (step.sentence) } }
                             }
                         }
                     }
@@ -255,9 +255,4 @@ fn definitions<'a>(rows: impl IntoIterator<Item = (&'a str, impl AsRef<str>)>) -
     html! {
         table { @for (term, text) in rows { tr { th scope="row" { (term) } td { (text.as_ref()) } } } }
     }
-}
-
-/// Formats milliseconds with their unit.
-fn milliseconds(value: impl Into<Option<f64>>) -> String {
-    value.into().map_or("-".to_owned(), |value| format!("{} ms", output::ms(value)))
 }

@@ -12,6 +12,8 @@ use stegcluster_api::failover::{
 };
 use stegcluster_api::ident::NodeName;
 
+use super::frame::shortened;
+
 // All lengths are in the units of the SVG's view box, in which the text is 11 high.
 const TIME_RIGHT_X: i32 = 52;
 const FIRST_LANE_X: i32 = 108;
@@ -169,7 +171,7 @@ impl<'a> Layout<'a> {
         let edges = tops.chain([self.bottom_y]).tuple_windows::<(i32, i32)>();
         html! {
             text x=(x) y=(LANES_TOP_Y - GAP_MIN) text-anchor="middle" font-size="13" font-weight="700" {
-                (shortened(&lane.node))
+                (shortened(lane.node.as_str(), NAME_CHARS_MAX))
             }
             @for (span, (top, bottom)) in lane.spans.iter().zip(edges).filter(|(_, (top, bottom))| top < bottom) {
                 rect class={ "span " (span.state) } x=(x - LANE_WIDTH / 2) y=(top) width=(LANE_WIDTH)
@@ -251,14 +253,6 @@ impl<'a> Layout<'a> {
                 rx=(MARK_HEIGHT / 2) fill=(PAPER) stroke="#22262b" {}
             text x=(x) y=(y - GAP_MIN) text-anchor="middle" fill="#22262b" font-weight="700" { (mark) }
         }
-    }
-}
-
-fn shortened(node: &NodeName) -> String {
-    let name = node.as_str();
-    match name.char_indices().nth(NAME_CHARS_MAX) {
-        Some((end, _)) => format!("{}…", &name[..end]),
-        None => name.to_owned(),
     }
 }
 

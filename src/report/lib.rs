@@ -3,9 +3,10 @@
 //! [`diagram()`] for a failover.
 
 mod diagram;
+pub mod frame;
 mod page;
 mod text;
 
 pub use self::diagram::diagram;
-pub use self::page::{Report, STYLE};
+pub use self::page::Report;
 pub use self::text::{Entry, Summary, summary};

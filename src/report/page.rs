@@ -10,7 +10,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use itertools::Itertools as _;
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{Markup, PreEscaped, html};
 use stegcluster_api::codec::RecordView;
 use stegcluster_api::ident::counted;
 use stegcluster_api::record::{Recipient, TIME_MS_MAX, escape_invisible};
@@ -19,6 +19,7 @@ use stegcluster_imaging::preview::Preview;
 use stegcluster_plot::{Axis, Figure, Panel, Series, SeriesStyle, colours};
 use stegcluster_types::{Digest, ForgeryCheck};
 
+use super::frame::{self, facts, shortened};
 use super::text::{Entry, Summary, changes, odds, percent, recipient};
 
 const LEAK_SIDE_PIXELS_MAX: u32 = 1600;
@@ -30,11 +31,6 @@ const AXIS_NAMES_MAX: usize = 8;
 const AXIS_CHARS_MAX: usize = 104;
 /// The table lists this many of the best scores, and every named copy.
 const TABLE_SCORES: usize = 10;
-
-/// The style sheet of this page. The reports of the drill and of `bench` share it.
-pub const STYLE: &str = include_str!("page.css");
-
-const POLICY: &str = "default-src 'none'; img-src data:; style-src 'unsafe-inline'";
 
 const LIMITS: [&str; 7] = [
     "A match proves that the image was made from that copy, or from a smaller image of it that somebody \
@@ -72,45 +68,33 @@ impl Report<'_> {
         let response = self.response;
         let (other_images, entries): (Vec<_>, Vec<_>) =
             self.summary.entries.iter().partition(|entry| entry.is_other_image);
-        let page = html! {
-            (DOCTYPE)
-            html lang="en" {
-                head {
-                    meta charset="utf-8";
-                    meta http-equiv="Content-Security-Policy" content=(POLICY);
-                    meta name="viewport" content="width=device-width, initial-scale=1";
-                    title { "Trace of " (escape_invisible(self.name)) }
-                    style { (PreEscaped(STYLE)) }
+        let body = html! {
+            (self.header(&entries))
+            main {
+                h2 { "The traced file" }
+                (self.figures())
+                @if !other_images.is_empty() {
+                    h2 { "Other images in the file" }
+                    (paragraphs(&other_images))
                 }
-                body {
-                    (self.header(&entries))
-                    main {
-                        h2 { "The traced file" }
-                        (self.figures())
-                        @if !other_images.is_empty() {
-                            h2 { "Other images in the file" }
-                            (paragraphs(&other_images))
-                        }
-                        @for (number, image) in (1..).zip(&response.images) {
-                            (image_section(number, image))
-                        }
-                        @if response.is_traced() {
-                            h2 { "Records" }
-                            @for view in &response.records { (record_table(view)) }
-                        }
-                        @if !response.warnings.is_empty() {
-                            h2 { "Warnings" }
-                            (list(&response.warnings.iter().map(|it| &it.message).collect::<Vec<_>>()))
-                        }
-                        h2 { "This trace" }
-                        (self.provenance())
-                        h2 { "Limits" }
-                        (list(&LIMITS))
-                    }
+                @for (number, image) in (1..).zip(&response.images) {
+                    (image_section(number, image))
                 }
+                @if response.is_traced() {
+                    h2 { "Records" }
+                    @for view in &response.records { (record_table(view)) }
+                }
+                @if !response.warnings.is_empty() {
+                    h2 { "Warnings" }
+                    (list(&response.warnings.iter().map(|it| &it.message).collect::<Vec<_>>()))
+                }
+                h2 { "This trace" }
+                (self.provenance())
+                h2 { "Limits" }
+                (list(&LIMITS))
             }
         };
-        page.into_string() + "\n"
+        frame::page(&format!("Trace of {}", self.name), &body)
     }
 
     /// Returns the verdict, with the `entries` of the summary that bear on it.
@@ -316,11 +300,7 @@ struct ScoreAxis {
 impl ScoreAxis {
     fn by_name(scores: &[CopyScore]) -> Self {
         let chars_max = AXIS_CHARS_MAX / scores.len().max(2);
-        let shorten = |name: &str| match name.char_indices().nth(chars_max) {
-            Some((end, _)) => format!("{}…", &name[..end]),
-            None => name.to_owned(),
-        };
-        let names = scores.iter().map(|score| shorten(score_name(score))).collect();
+        let names = scores.iter().map(|score| shortened(score_name(score), chars_max)).collect();
         Self {
             axis: Axis::categorical("Recipient", names),
             first_x: 0.0,
@@ -433,18 +413,6 @@ fn record_table(view: &RecordView) -> Markup {
         None => format!("An image made with {}", record.method),
     };
     facts(Some(&caption), &rows)
-}
-
-/// Returns a table with a name and a value in each row.
-fn facts(caption: Option<&str>, rows: &[(&str, String)]) -> Markup {
-    html! {
-        table {
-            @if let Some(caption) = caption { caption { (escape_invisible(caption)) } }
-            @for (name, value) in rows {
-                tr { th scope="row" { (name) } td { (escape_invisible(value)) } }
-            }
-        }
-    }
 }
 
 /// Returns entries of the summary. Each is a line, followed by its details.

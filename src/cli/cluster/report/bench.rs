@@ -10,9 +10,10 @@ use stegcluster_ops::load::BenchReport;
 use stegcluster_ops::load::meter::SLICE;
 use stegcluster_ops::load::report::{GroupReport, NodeLossReport};
 use stegcluster_ops::load::timeline::TimeBucket;
+use stegcluster_report::frame::facts;
 
 use super::chart::{Chart, Event, EventKind};
-use super::{Criterion, Page, Run, definitions, failovers, table};
+use super::{Criterion, Page, Run, failovers, table};
 
 /// Maximum run length, in seconds, that is plotted in slices.
 const SLICED_S_MAX: f64 = 30.0;
@@ -159,7 +160,7 @@ fn details(report: &BenchReport) -> Markup {
         h2 { "The requests of each node" }
         (breakdown("Node", &report.per_node))
         @if report.by_mode.len() > 1 { (breakdown("Request", &report.by_mode)) }
-        (definitions([
+        (facts(None, &[
             ("Failed", "The request got no successful response, even after its retries on other nodes."),
             ("Median", "Half of the successful requests took at most this long, with their retries."),
             ("99 %", "All but one in a hundred took at most this long."),

@@ -7,9 +7,10 @@ use stegcluster_api::ident::counted;
 use stegcluster_ops::drill::DrillReport;
 use stegcluster_ops::drill::report::Verdict;
 use stegcluster_ops::drill::timeline::IterationReport;
+use stegcluster_report::frame::facts;
 
 use super::chart::{Chart, Event, EventKind};
-use super::{Criterion, Page, Run, definitions, failovers, table};
+use super::{Criterion, Page, Run, failovers, table};
 
 const INTRODUCTION: &str = "The nodes of the cluster keep a common ledger of records. One node, the \
     leader, puts all writes in order. The drill breaks a node on purpose while clients write, and the \
@@ -163,7 +164,7 @@ fn details(report: &DrillReport) -> Markup {
         h2 { "The faults" }
         p { (INTRODUCTION) }
         (table(&header, (1..).zip(&report.iterations).map(|(number, it)| row(number, it))))
-        (definitions(faults.map(|fault| (fault.as_str(), fault.description())).chain(COLUMNS)))
+        (facts(None, &faults.map(|fault| (fault.as_str(), fault.description())).chain(COLUMNS).collect_vec()))
         (failovers("Each fault, step by step", timelines))
         h2 { "The checks" }
         (checks(report))

@@ -9,10 +9,11 @@ use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::Context as _;
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{Markup, PreEscaped, html};
 use stegcluster_api::failover::{Timeline, format_ms};
 use stegcluster_api::ident::counted;
-use stegcluster_report::{STYLE, diagram};
+use stegcluster_report::diagram;
+use stegcluster_report::frame::{self, facts};
 
 use self::chart::Chart;
 use crate::destination::Destination;
@@ -26,8 +27,6 @@ pub const ELECTION_MS_MAX: f64 = 100.0;
 
 /// With more diagrams, a page would be too large to open or to print.
 const DIAGRAMS_MAX: usize = 24;
-
-const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'";
 
 /// The flag that asks for a report.
 #[derive(Debug, clap::Args)]
@@ -143,37 +142,25 @@ impl Criterion {
 
 impl Page<'_> {
     fn html(&self) -> String {
-        let page = html! {
-            (DOCTYPE)
-            html lang="en" {
-                head {
-                    meta charset="utf-8";
-                    meta http-equiv="Content-Security-Policy" content=(POLICY);
-                    meta name="viewport" content="width=device-width, initial-scale=1";
-                    title { (self.title) ", " (self.run.date()) }
-                    style { (PreEscaped(STYLE)) }
-                }
-                body {
-                    header class=[self.is_passed.then_some("good")] {
-                        h1 { (self.title) ": " (self.verdict) }
-                        @for finding in &self.findings { p { (finding) } }
-                        @for missed in self.criteria.iter().filter(|it| it.is_met == Some(false)) {
-                            p { strong { "Not met: " } (missed.goal) "." }
-                        }
-                    }
-                    main {
-                        h2 { "What was tested" }
-                        (self.run.table())
-                        h2 { "The criteria of the deployment guide" }
-                        (table(&["Criterion", "Measured", "Result"], self.criteria.iter().map(Criterion::row)))
-                        p class="quiet" { "These criteria change neither the verdict nor the exit code." }
-                        figure class="chart scrolls" tabindex="0" { (PreEscaped(self.chart.svg())) }
-                        (self.details)
-                    }
+        let body = html! {
+            header class=[self.is_passed.then_some("good")] {
+                h1 { (self.title) ": " (self.verdict) }
+                @for finding in &self.findings { p { (finding) } }
+                @for missed in self.criteria.iter().filter(|it| it.is_met == Some(false)) {
+                    p { strong { "Not met: " } (missed.goal) "." }
                 }
             }
+            main {
+                h2 { "What was tested" }
+                (self.run.table())
+                h2 { "The criteria of the deployment guide" }
+                (table(&["Criterion", "Measured", "Result"], self.criteria.iter().map(Criterion::row)))
+                p class="quiet" { "These criteria change neither the verdict nor the exit code." }
+                figure class="chart scrolls" tabindex="0" { (PreEscaped(self.chart.svg())) }
+                (self.details)
+            }
         };
-        page.into_string() + "\n"
+        frame::page(&format!("{}, {}", self.title, self.run.date()), &body)
     }
 }
 
@@ -195,13 +182,14 @@ impl Run<'_> {
         };
         let nodes =
             self.nodes.iter().zip(self.servers).map(|(name, url)| format!("{name} at {url}"));
-        definitions([
+        let rows = [
             ("Date", self.date()),
             ("Program", format!("stegcluster {}", self.version)),
             ("Cluster", target),
             ("Nodes", nodes.collect::<Vec<_>>().join(", ")),
             ("Load", self.load.clone()),
-        ])
+        ];
+        facts(None, &rows)
     }
 }
 
@@ -247,12 +235,5 @@ fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> Markup
                 @for row in rows { tr { @for cell in row { td { (cell) } } } }
             }
         }
-    }
-}
-
-/// Returns a table of terms, each with its text.
-fn definitions<'a>(rows: impl IntoIterator<Item = (&'a str, impl AsRef<str>)>) -> Markup {
-    html! {
-        table { @for (term, text) in rows { tr { th scope="row" { (term) } td { (text.as_ref()) } } } }
     }
 }

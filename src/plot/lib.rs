@@ -30,8 +30,6 @@ pub struct Figure {
     pub title: String,
     /// A line below the title: what was run, and the most important results.
     pub subtitle: String,
-    /// A small line at the bottom, with the time and version.
-    pub footer: String,
     pub x: Axis,
     pub panels: Vec<Panel>,
 }
@@ -40,8 +38,6 @@ pub struct Figure {
 #[derive(Debug, Clone)]
 pub struct Panel {
     pub y: Axis,
-    /// Height in proportion to the other panels.
-    pub height: f32,
     /// Drawn in this order.
     pub series: Vec<Series>,
     pub annotations: Vec<Annotation>,
@@ -94,9 +90,9 @@ pub enum Annotation {
 }
 
 impl Panel {
-    /// Creates an empty panel with relative height 1.
+    /// Creates an empty panel.
     pub fn new(y: Axis) -> Self {
-        Self { y, height: 1.0, series: Vec::new(), annotations: Vec::new() }
+        Self { y, series: Vec::new(), annotations: Vec::new() }
     }
 }
 
@@ -111,7 +107,7 @@ const X_LABELS: i32 = 180;
 const Y_LABELS: i32 = 130;
 /// Height above the first panel.
 const HEADER: i32 = 270;
-const FOOTER: i32 = 85;
+const AXIS_TITLE_HEIGHT: i32 = 85;
 /// Factor by which the y axis exceeds the largest value, to leave space for annotations.
 const HEADROOM: f64 = 1.12;
 /// Maximum number of rows over which annotation labels are staggered to avoid overlap.
@@ -227,19 +223,14 @@ impl Figure {
     fn draw(&self, backend: SVGBackend<'_>) -> DrawResult {
         let root = backend.into_drawing_area();
         root.fill(&WHITE)?;
-        let right = SIZE.0 as i32 - MARGIN;
-        let bottom = SIZE.1 as i32 - 55;
         draw_text(&root, (MARGIN, 110), HPos::Left, &bold(98, INK), &self.title)?;
         draw_text(&root, (MARGIN, 205), HPos::Left, &regular(58, GREY), &self.subtitle)?;
-        draw_text(&root, (right, bottom), HPos::Right, &regular(43, GREY), &self.footer)?;
 
-        let total_height: f32 = self.panels.iter().map(|panel| panel.height).sum();
-        let mut below = root.margin(HEADER, FOOTER, MARGIN, MARGIN);
-        let height = (below.dim_in_pixel().1 as i32 - X_LABELS) as f32;
+        let mut below = root.margin(HEADER, AXIS_TITLE_HEIGHT, MARGIN, MARGIN);
+        let height = below.dim_in_pixel().1 as i32 - X_LABELS;
         for (index, panel) in self.panels.iter().enumerate() {
             let labels = if index + 1 == self.panels.len() { X_LABELS } else { 0 };
-            let (area, rest) =
-                below.split_vertically((height * panel.height / total_height) as i32 + labels);
+            let (area, rest) = below.split_vertically(height / self.panels.len() as i32 + labels);
             self.draw_panel(panel, &area, labels)?;
             below = rest;
         }
@@ -414,7 +405,6 @@ mod tests {
         Figure {
             title: "Mostly <embeds> & co".into(),
             subtitle: String::new(),
-            footer: String::new(),
             x: Axis { label: "Seconds".into(), ..Axis::default() },
             panels: vec![throughput, latency],
         }

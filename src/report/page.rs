@@ -351,7 +351,6 @@ fn plot(image: &TracedImage) -> Figure {
     Figure {
         title: "Scores of all recipients".to_owned(),
         subtitle: format!("{scored} scored{shown}, {} named", image.named().count()),
-        footer: String::new(),
         x: layout.axis,
         panels: vec![panel],
     }

@@ -38,7 +38,6 @@ impl Chart<'_> {
             subtitle:
                 "A dashed line marks each fault (orange-red) and each elected leader (purple)."
                     .to_owned(),
-            footer: String::new(),
             x: Axis { label: "Seconds since the start".to_owned(), ..Axis::default() },
             panels: vec![self.throughput(), self.latency()],
         };

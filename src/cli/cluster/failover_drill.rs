@@ -329,23 +329,12 @@ fn render(report: &DrillReport, verbose: bool) -> String {
         text +=
             &format!("! the cluster replaced {leaders}; is a machine or the network overloaded?\n");
     }
-    text += &elections(report);
-    text + &format!("{verdict}: {done}/{planned} faults; {records}\n")
-}
-
-/// Says how many of the timed elections met the deployment guide's limit.
-fn elections(drill: &DrillReport) -> String {
-    let times_ms = drill.iterations.iter().filter_map(|it| it.measurement.times().elected_ms);
-    let limit_ms = report::ELECTION_MS_MAX;
-    match times_ms.clone().count() {
-        0 => String::new(),
-        timed => format!(
-            "{} of {} took at most {limit_ms} ms; a round trip takes {}\n",
-            times_ms.filter(|ms| *ms <= limit_ms).count(),
-            counted(timed, "election"),
-            format_ms(drill.summary.round_trip_ms)
-        ),
+    let elections = report::drill::election_criterion(&report.iterations);
+    if elections.is_met.is_some() {
+        let round_trip = format_ms(summary.round_trip_ms);
+        text += &format!("{}; a round trip takes {round_trip}\n", elections.measured);
     }
+    text + &format!("{verdict}: {done}/{planned} faults; {records}\n")
 }
 
 /// Renders the median and maximum times per fault kind, and the results of the safety checks.

@@ -122,7 +122,7 @@ fn describe_load(report: &DrillReport) -> String {
 }
 
 /// Only the faults that needed an election count. One without a new leader misses the criterion.
-fn election_criterion(iterations: &[IterationReport]) -> Criterion {
+pub fn election_criterion(iterations: &[IterationReport]) -> Criterion {
     let time = |it: &IterationReport| match (it.measurement.times().elected_ms, &it.new_leader) {
         (None, Some(_)) => None,
         (elected_ms, _) => Some(elected_ms),

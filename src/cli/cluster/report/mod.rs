@@ -23,7 +23,7 @@ use crate::output;
 /// The deployment guide's criteria: under this share of the requests may fail, and a new leader must be
 /// elected within this time.
 const FAILED_PERCENT_MAX: f64 = 1.0;
-pub const ELECTION_MS_MAX: f64 = 100.0;
+const ELECTION_MS_MAX: f64 = 100.0;
 
 /// With more diagrams, a page would be too large to open or to print.
 const DIAGRAMS_MAX: usize = 24;
@@ -93,11 +93,11 @@ struct Run<'a> {
 }
 
 /// One of the deployment guide's criteria.
-struct Criterion {
+pub struct Criterion {
     goal: String,
-    measured: String,
+    pub measured: String,
     /// `None` if the run did not test it.
-    is_met: Option<bool>,
+    pub is_met: Option<bool>,
 }
 
 impl Criterion {
@@ -118,15 +118,8 @@ impl Criterion {
             return Self { goal, measured: "no election was timed".to_owned(), is_met: None };
         }
         let in_time = times_ms.iter().flatten().filter(|&&ms| ms <= ELECTION_MS_MAX).count();
-        let slowest = if times_ms.contains(&None) {
-            "after one fault, no leader was elected".to_owned()
-        } else {
-            format!(
-                "the slowest took {}",
-                format_ms(times_ms.iter().flatten().copied().reduce(f64::max))
-            )
-        };
-        let measured = format!("{in_time} of {} in time; {slowest}", times_ms.len());
+        let elections = counted(times_ms.len(), "election");
+        let measured = format!("{in_time} of {elections} took at most {ELECTION_MS_MAX} ms");
         Self { goal, measured, is_met: Some(in_time == times_ms.len()) }
     }
 

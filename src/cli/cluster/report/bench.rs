@@ -13,7 +13,7 @@ use stegcluster_ops::load::timeline::TimeBucket;
 use stegcluster_report::frame::facts;
 
 use super::chart::{Chart, Event, EventKind};
-use super::{Criterion, Page, Run, failovers, table};
+use super::{Criterion, Page, Run, slowest_failover, table};
 
 /// Maximum run length, in seconds, that is plotted in slices.
 const SLICED_S_MAX: f64 = 30.0;
@@ -95,6 +95,10 @@ pub fn html(report: &BenchReport, slices: &[TimeBucket]) -> String {
                     .collect_vec(),
             ),
         ],
+        results: html! {
+            (breakdown("Node", &report.per_node))
+            @if report.by_mode.len() > 1 { (breakdown("Request", &report.by_mode)) }
+        },
         chart: chart(report, slices),
         details: details(report),
     };
@@ -153,22 +157,20 @@ fn details(report: &BenchReport) -> Markup {
     let failures =
         report.failures.iter().map(|(cause, times)| vec![times.to_string(), cause.clone()]);
     let timelines = report.leader_changes.iter().filter_map(|it| {
-        Some((format!("Term {}, from {:.1} s on", it.term, it.t_s), it.measurement.0.as_ref()?))
+        Some((format!("term {}, from {:.1} s on", it.term, it.t_s), it.measurement.0.as_ref()?))
     });
     html! {
-        (failovers("Each failover", timelines))
-        h2 { "The requests of each node" }
-        (breakdown("Node", &report.per_node))
-        @if report.by_mode.len() > 1 { (breakdown("Request", &report.by_mode)) }
+        (slowest_failover(timelines))
+        @if !report.failures.is_empty() {
+            h2 { "Why requests failed" }
+            (table(&["Requests", "Cause"], failures))
+        }
+        h2 { "How to read the figures" }
         (facts(None, &[
             ("Failed", "The request got no successful response, even after its retries on other nodes."),
             ("Median", "Half of the successful requests took at most this long, with their retries."),
             ("99 %", "All but one in a hundred took at most this long."),
         ]))
-        @if !report.failures.is_empty() {
-            h2 { "Why requests failed" }
-            (table(&["Requests", "Cause"], failures))
-        }
     }
 }
 

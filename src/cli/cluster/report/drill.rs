@@ -10,7 +10,7 @@ use stegcluster_ops::drill::timeline::IterationReport;
 use stegcluster_report::frame::facts;
 
 use super::chart::{Chart, Event, EventKind};
-use super::{Criterion, Page, Run, failovers, table};
+use super::{Criterion, Page, Run, slowest_failover, table};
 
 const INTRODUCTION: &str = "The nodes of the cluster keep a common ledger of records. One node, the \
     leader, puts all writes in order. The drill breaks a node on purpose while clients write, and the \
@@ -63,6 +63,7 @@ pub fn html(report: &DrillReport) -> String {
             Criterion::failed_requests(failed, counts.ok + failed),
             election_criterion(&report.iterations),
         ],
+        results: results(report),
         chart: chart(report),
         details: details(report),
     };
@@ -154,20 +155,23 @@ fn chart(report: &DrillReport) -> Chart<'_> {
     Chart { buckets: &all[idle.saturating_sub(1)..], bucket_s, rate_rps: None, events }
 }
 
-fn details(report: &DrillReport) -> Markup {
+fn results(report: &DrillReport) -> Markup {
     let header = [&["#", "Fault"][..], &COLUMNS.map(|(name, _)| name)].concat();
+    table(&header, (1..).zip(&report.iterations).map(|(number, it)| row(number, it)))
+}
+
+fn details(report: &DrillReport) -> Markup {
     let faults = report.config.plan.faults.iter().unique_by(|fault| fault.as_str());
     let timelines = (1..).zip(&report.iterations).filter_map(|(number, it)| {
-        Some((format!("Fault {number}: {}", it.fault), it.measurement.0.as_ref()?))
+        Some((format!("fault {number} ({})", it.fault), it.measurement.0.as_ref()?))
     });
     html! {
-        h2 { "The faults" }
-        p { (INTRODUCTION) }
-        (table(&header, (1..).zip(&report.iterations).map(|(number, it)| row(number, it))))
-        (facts(None, &faults.map(|fault| (fault.as_str(), fault.description())).chain(COLUMNS).collect_vec()))
-        (failovers("Each fault, step by step", timelines))
+        (slowest_failover(timelines))
         h2 { "The checks" }
         (checks(report))
+        h2 { "How to read the figures" }
+        p { (INTRODUCTION) }
+        (facts(None, &faults.map(|fault| (fault.as_str(), fault.description())).chain(COLUMNS).collect_vec()))
     }
 }
 
@@ -262,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn page_says_when_and_where_and_draws_each_fault() {
+    fn page_says_when_and_where_and_draws_its_fault() {
         let page = html(&report(vec![failover(Some(20.0))], true));
         for part in [
             "1970-01-02",
@@ -277,6 +281,17 @@ mod tests {
             assert!(page.contains(part), "{part}: {page}");
         }
         assert!(!html(&report(Vec::new(), false)).contains("Temporary"));
+    }
+
+    #[test]
+    fn page_begins_with_the_figures_and_draws_only_the_longest_pause() {
+        let mut iterations = vec![failover(Some(20.0)); 3];
+        iterations[1].measurement.0.as_mut().unwrap().times.pause_ms = Some(90.0);
+        let page = html(&report(iterations, true));
+        assert_eq!(page.matches("class=\"diagram\"").count(), 1);
+        assert!(page.contains("step by step: fault 2 (crash)"), "{page}");
+        let (beginning, _) = page.split_once("<h2>").unwrap();
+        assert!(beginning.contains("<td>90 ms") && beginning.contains("<svg"), "{beginning}");
     }
 
     #[test]

@@ -25,9 +25,6 @@ use crate::output;
 const FAILED_PERCENT_MAX: f64 = 1.0;
 const ELECTION_MS_MAX: f64 = 100.0;
 
-/// With more diagrams, a page would be too large to open or to print.
-const DIAGRAMS_MAX: usize = 24;
-
 /// The flag that asks for a report.
 #[derive(Debug, clap::Args)]
 pub struct ReportArgs {
@@ -75,6 +72,8 @@ struct Page<'a> {
     findings: Vec<String>,
     run: Run<'a>,
     criteria: Vec<Criterion>,
+    /// The table with which the page begins.
+    results: Markup,
     chart: Chart<'a>,
     /// The sections that only this kind of run has.
     details: Markup,
@@ -144,13 +143,14 @@ impl Page<'_> {
                 }
             }
             main {
-                h2 { "What was tested" }
-                (self.run.table())
+                (self.results)
+                figure class="chart scrolls" tabindex="0" { (PreEscaped(self.chart.svg())) }
                 h2 { "The criteria of the deployment guide" }
                 (table(&["Criterion", "Measured", "Result"], self.criteria.iter().map(Criterion::row)))
                 p class="quiet" { "These criteria change neither the verdict nor the exit code." }
-                figure class="chart scrolls" tabindex="0" { (PreEscaped(self.chart.svg())) }
                 (self.details)
+                h2 { "What was tested" }
+                (self.run.table())
             }
         };
         frame::page(&format!("{}, {}", self.title, self.run.date()), &body)
@@ -186,37 +186,29 @@ impl Run<'_> {
     }
 }
 
-/// Returns a section with the diagram of each timeline under its caption, or nothing if there is none.
-fn failovers<'a>(title: &str, timelines: impl Iterator<Item = (String, &'a Timeline)>) -> Markup {
-    let mut timelines = timelines.peekable();
-    if timelines.peek().is_none() {
-        return html! {};
-    }
-    let shown: Vec<(String, &Timeline)> = timelines.by_ref().take(DIAGRAMS_MAX).collect();
-    let others = timelines.count();
+/// Returns the folded diagram of the timeline with the longest pause, or nothing if there is no timeline.
+/// Each timeline comes with its name.
+fn slowest_failover<'a>(timelines: impl Iterator<Item = (String, &'a Timeline)>) -> Markup {
+    // A pause without a length has not ended.
+    let pause_ms = |timeline: &Timeline| timeline.times.pause_ms.unwrap_or(f64::INFINITY);
+    let slowest = timelines.max_by(|(_, a), (_, b)| pause_ms(a).total_cmp(&pause_ms(b)));
+    let Some((name, timeline)) = slowest else { return html! {} };
     html! {
-        h2 { (title) }
-        p class="quiet" {
-            "Each node has a lane, which shows its role and its term. A term is a numbered period with at most "
-            "one leader. An arrow is a message between two nodes, and the shaded band is the pause in writes."
-        }
-        div class="timelines" {
-            @for (caption, timeline) in shown {
-                figure {
-                    figcaption { (caption) }
-                    div class="scrolls" tabindex="0" { (diagram(timeline)) }
-                    details {
-                        summary { "The steps in words" }
-                        table {
-                            @for step in &timeline.steps {
-                                tr { td class="time" { (format_ms(step.at_ms)) } td { (step.sentence) } }
-                            }
-                        }
+        details {
+            summary { "The slowest failover, step by step: " (name) }
+            p class="quiet" {
+                "Each node has a lane, which shows its role and its term. A term is a numbered period with at most "
+                "one leader. An arrow is a message between two nodes, and the shaded band is the pause in writes."
+            }
+            div class="timeline" {
+                (diagram(timeline))
+                table {
+                    @for step in &timeline.steps {
+                        tr { td class="time" { (format_ms(step.at_ms)) } td { (step.sentence) } }
                     }
                 }
             }
         }
-        @if others > 0 { p { "The output of --json has the other " (others) "." } }
     }
 }
 

@@ -104,6 +104,9 @@ describe("three nodes", () => {
       await textIs(page, "#events", /Cluster formed by n1, n2 and n3/);
       // The page must count messages of all nodes: the leader sends heartbeats, the others probes.
       await textIs(page, "#ring-legend", /Heartbeat[\d.]+\/s.*Probe[\d.]+\/s/);
+      const legend = await page.innerText("#ring-legend");
+      assert.match(legend, /Heartbeat/);
+      assert.doesNotMatch(legend, /Snapshot|Other/);
       await textIs(page, "#ring-nodes", /n[123] leader/);
       assert.ok(await page.isHidden(".top .if-temporary"));
     });

@@ -62,9 +62,6 @@ function showTiles(all) {
   const solo = me?.mode === "solo";
   tile("quorum", status.quorum ? "reached" : solo ? "solo" : "lost", `${up.length} of ${plural(voters.length, "voter")} up`, status.quorum ? "good" : solo ? "warn" : "bad");
   byId("tile-voters").replaceChildren(...voters.map((node) => h("span", { class: isUp(node) ? "dot" : "dot down", title: `${node.id} is ${faultState(node) || (isUp(node) ? "up" : "down")}` })));
-  const spare = status.can_lose;
-  const single = voters.length <= 1;
-  tile("spare", status.quorum ? String(spare) : NONE, !status.quorum ? "no quorum to lose" : spare > 0 ? `more ${spare === 1 ? "node" : "nodes"} may fail` : single ? "the only node" : "no further loss", status.quorum && spare === 0 && !single ? "warn" : "");
   const records = Math.max(0, ...all.map((node) => node.records));
   const commit = Math.max(0, ...all.map((node) => node.commit));
   const unit = records === 1 ? "record" : "records";

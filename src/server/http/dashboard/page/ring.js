@@ -33,7 +33,6 @@ const KINDS = {
   vote: { name: "Vote", color: "--m-vote", size: 6, ballot: true },
   transfer: { name: "Transfer", color: "--m-transfer", size: 7, ballot: true },
   snapshot: { name: "Snapshot", color: "--m-snapshot", size: 6, square: true },
-  other: { name: "Other", color: "--m-other", size: 2.2 },
 };
 
 const canvas = byId("ring-canvas");
@@ -42,7 +41,7 @@ const context = canvas.getContext("2d");
 /** The centre of each node, and half its width and height, in the canvas's units. */
 const positions = new Map();
 const drawn = new Map();
-const hiddenKinds = new Set(["other"]);
+const hiddenKinds = new Set();
 /** The directions that an injected fault has cut, each as "FROM TO". */
 let cuts = new Set();
 let flights = [];
@@ -107,12 +106,15 @@ function show() {
 function onTraffic({ node, sent }) {
   const at = performance.now();
   for (const message of sent) {
-    const kind = KINDS[message.kind] ? message.kind : "other";
+    const { kind } = message;
     counts[kind] = (counts[kind] ?? 0) + message.count;
     if (!positions.has(node) || !positions.has(message.to) || node === message.to) continue;
     const link = `${node} ${message.to}`;
     if (message.count) sentAt.set(link, at);
     if (message.responded || message.rejected) respondedAt.set(link, at);
+    if (!KINDS[kind]) continue;
+    // The legend explains only the kinds that have occurred.
+    legend.get(kind).item.hidden = false;
     if (hiddenKinds.has(kind) || reducedMotion.matches || !isVisible()) continue;
     if (KINDS[kind].ballot) launchBallot(node, message, kind, at);
     else launch(node, message, kind, at);
@@ -312,13 +314,14 @@ function startLegend() {
     const count = h("span", { class: "n" }, "");
     const swatch = h("i", { class: `swatch${square ? " square" : ""}${hollow ? " hollow" : ""}`, "aria-hidden": "true" });
     swatch.style.setProperty("--swatch", `var(${color})`);
-    const button = h("button", { type: "button", class: "legend", "aria-pressed": String(!hiddenKinds.has(kind)) }, swatch, h("span", {}, name), count);
+    const button = h("button", { type: "button", class: "legend", "aria-pressed": "true" }, swatch, h("span", {}, name), count);
     button.addEventListener("click", () => {
       if (!hiddenKinds.delete(kind)) hiddenKinds.add(kind);
       button.setAttribute("aria-pressed", String(!hiddenKinds.has(kind)));
     });
-    legend.set(kind, count);
-    byId("ring-legend").append(h("li", {}, button));
+    const item = h("li", { hidden: true }, button);
+    legend.set(kind, { item, count });
+    byId("ring-legend").append(item);
   }
 }
 
@@ -328,7 +331,7 @@ function updateRates() {
   const now = performance.now();
   const s = (now - countedAt) / 1000;
   countedAt = now;
-  for (const [kind, element] of legend) setText(element, counts[kind] ? `${rate(counts[kind] / s)}/s` : "");
+  for (const [kind, { count }] of legend) setText(count, counts[kind] ? `${rate(counts[kind] / s)}/s` : "");
   counts = {};
 }
 

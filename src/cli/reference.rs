@@ -90,7 +90,8 @@ pub fn public_command() -> Command {
 /// Adds the man pages of `command` and its subcommands. `top` is the top-level subcommand that
 /// `command` belongs to.
 fn add_pages(command: &Command, top: Option<&str>, files: &mut GeneratedFiles) -> io::Result<()> {
-    let man = Man::new(command.clone())
+    // `Man` would leave out the text of a flag that only the long help has.
+    let man = Man::new(command.clone().mut_args(|arg| arg.hide_short_help(false)))
         .title(display_name(command).to_uppercase())
         .source(format!("{NAME} {}", env!("CARGO_PKG_VERSION")))
         .manual("stegcluster manual");
@@ -133,7 +134,7 @@ fn page(command: &Command, man: &Man, top: Option<&str>) -> io::Result<Vec<u8>> 
 
 /// Adds clap's "Examples:" text as a section.
 fn examples(roff: &mut Roff, command: &Command) {
-    let Some(after) = command.get_after_help() else { return };
+    let Some(after) = command.get_after_long_help().or(command.get_after_help()) else { return };
     let after = after.to_string();
     roff.control("SH", ["EXAMPLES"]);
     verbatim(roff, after.lines().filter(|line| *line != "Examples:").map(str::trim_start));

@@ -33,16 +33,21 @@ pub const OUTAGE_TIMEOUT: Duration = Duration::from_secs(6);
 /// How long to retry an image after its first failure. A busy node rejects it only after its queue's timeout.
 const IMAGE_RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The heading of the flags for temporary nodes.
+const LOCAL_NODES: &str = "Local node options";
+
 /// Which servers to use, and how to authenticate.
 #[derive(Debug, Clone, clap::Args)]
 pub struct ServersArgs {
-    /// Nodes that you trust, separated by commas: HOST, HOST:PORT, URLs, or the list of `serve --peers`.
+    /// Nodes that you trust, separated by commas
+    ///
+    /// Each is HOST, HOST:PORT, a URL, or an entry of `serve --peers`.
     /// The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS,
     /// STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]
     #[arg(long, value_name = "LIST", help_heading = CONNECTION)]
     servers: Option<Servers>,
     /// A cluster.yaml, which lists the nodes and may name their CA
-    #[arg(long, value_name = "FILE", help_heading = CONNECTION)]
+    #[arg(long, value_name = "FILE", help_heading = CONNECTION, hide_short_help = true)]
     pub config: Option<PathBuf>,
     #[command(flatten)]
     pub auth: AuthArgs,
@@ -59,13 +64,14 @@ pub struct AuthArgs {
         value_parser = read_token,
         env = "STEGCLUSTER_TOKEN_FILE",
         hide_env_values = true,
-        help_heading = CONNECTION
+        help_heading = CONNECTION,
+        hide_short_help = true
     )]
     token_file: Option<Token>,
     /// CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca
     /// from the config file, or from the node on this host]
     #[arg(long, value_name = "FILE", env = "STEGCLUSTER_CA", hide_env_values = true)]
-    #[arg(help_heading = CONNECTION)]
+    #[arg(help_heading = CONNECTION, hide_short_help = true)]
     ca: Option<PathBuf>,
 }
 
@@ -282,10 +288,10 @@ pub struct TargetArgs {
     #[arg(long, value_name = "N", conflicts_with_all = ["servers", "config"])]
     pub local: Option<usize>,
     /// Enable TLS on the local nodes, with temporary certificates
-    #[arg(long)]
+    #[arg(long, help_heading = LOCAL_NODES, hide_short_help = true)]
     tls: bool,
     /// Keep the data and logs of the local nodes, and print their directory
-    #[arg(long)]
+    #[arg(long, help_heading = LOCAL_NODES, hide_short_help = true)]
     keep: bool,
 }
 

@@ -29,9 +29,10 @@ fn on_shared_machines(test: impl FnOnce(&mut Machines)) {
 
 /// Returns the examples in the help of `command` and its subcommands, each as one line.
 fn examples(command: &clap::Command) -> BTreeSet<String> {
-    let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
-    let help = help.replace("\\\n", "");
-    let own = help.lines().skip(1).map(|line| line.trim().to_owned());
+    let helps = [command.get_after_help(), command.get_after_long_help()];
+    let helps: Vec<String> =
+        helps.iter().flatten().map(|help| help.to_string().replace("\\\n", "")).collect();
+    let own = helps.iter().flat_map(|help| help.lines().skip(1)).map(|line| line.trim().to_owned());
     own.chain(command.get_subcommands().flat_map(examples)).collect()
 }
 

@@ -61,6 +61,15 @@ fn each_command_has_help_with_examples() {
 }
 
 #[test]
+fn short_help_of_the_five_main_commands_fits_on_30_lines() {
+    for command in ["serve", "status", "kill-leader", "bench", "failover-drill"] {
+        let help = stdout(&stegcluster(&[command, "-h"], &[("COLUMNS", "80")]));
+        assert!(help.lines().count() <= 30, "{help}");
+        assert!(help.contains(&format!("Examples:\n  stegcluster {command}")), "{help}");
+    }
+}
+
+#[test]
 fn usage_error_exits_with_2_and_a_hint() {
     let table: &[(&[&str], &str)] = &[
         (&["serv"], "a similar subcommand exists: 'serve'"),

@@ -30,6 +30,10 @@ const ITERATIONS_DEFAULT: u32 = 5;
 /// Width of the line that names the target, in columns.
 const WIDTH: usize = 80;
 
+// The headings in the long help.
+const FAULTS: &str = "Fault options";
+const RESULTS: &str = "Result options";
+
 /// Inject faults under load, and verify that no record is lost
 ///
 /// The drill targets the cluster that `status` shows, and prints it on the first line. On a
@@ -56,6 +60,9 @@ const WIDTH: usize = 80;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster failover-drill --iterations 5
+  stegcluster failover-drill --local 5 --faults all --report drill.html")]
+#[command(after_long_help = "Examples:
+  stegcluster failover-drill --iterations 5
   stegcluster failover-drill --local 5 --faults all --report drill.html
   stegcluster failover-drill --slo 'pause_ms.p99<250,failed<0.1%'
   stegcluster failover-drill --clients 0 --iterations 100 --faults crash,freeze
@@ -68,10 +75,10 @@ pub struct FailoverDrillArgs {
     #[arg(long, short)]
     yes: bool,
     /// Proceed even if losing the leader breaks the quorum
-    #[arg(long)]
+    #[arg(long, help_heading = FAULTS, hide_short_help = true)]
     allow_outage: bool,
     /// Also show the steps of each failover, the medians, and the checks
-    #[arg(long, short)]
+    #[arg(long, short, help_heading = RESULTS, hide_short_help = true)]
     verbose: bool,
     /// Number of faults [default: 5, or one for each of --faults if those are more]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
@@ -86,14 +93,17 @@ pub struct FailoverDrillArgs {
     clients: u32,
     /// Seed for the secrets, the pauses and the order of faults
     #[arg(long, value_name = "SEED", default_value_t = 0)]
+    #[arg(help_heading = FAULTS, hide_short_help = true)]
     seed: u64,
     /// Let the process exit on crash and term, and restart it with this shell command.
     /// STEGCLUSTER_NODE, STEGCLUSTER_HOST and STEGCLUSTER_PORT identify the node
     #[arg(long, value_name = "COMMAND", conflicts_with = "local")]
+    #[arg(help_heading = FAULTS, hide_short_help = true)]
     restart_cmd: Option<String>,
     /// Exit with 3 if an SLO is missed. Takes a comma-separated list of MEASURE[.p50|.p99|.max] <
     /// LIMIT, such as pause_ms.p99<250,failed<0.1%
     #[arg(long, value_name = "TARGETS", value_parser = Slo::parse_list)]
+    #[arg(help_heading = RESULTS, hide_short_help = true)]
     slo: Option<std::vec::Vec<Slo>>,
     /// Print JSON instead of text
     #[arg(long)]
@@ -102,6 +112,7 @@ pub struct FailoverDrillArgs {
     report: ReportArgs,
     /// Where to save the history, ledgers and logs if the drill fails
     #[arg(long, value_name = "DIR", default_value = ".")]
+    #[arg(help_heading = RESULTS, hide_short_help = true)]
     evidence: PathBuf,
 }
 

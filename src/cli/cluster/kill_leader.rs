@@ -36,6 +36,9 @@ const NO_QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster kill-leader
+  stegcluster kill-leader --signal freeze --wait")]
+#[command(after_long_help = "Examples:
+  stegcluster kill-leader
   stegcluster kill-leader --signal freeze --wait
   stegcluster kill-leader --servers 10.0.0.1:8081 --timeout 5s")]
 pub struct KillLeaderArgs {
@@ -52,12 +55,14 @@ pub struct KillLeaderArgs {
     allow_outage: bool,
     /// With --signal freeze: the time until the leader resumes
     #[arg(long, value_name = "TIME", default_value = "2s", value_parser = duration::parse_nonzero)]
+    #[arg(help_heading = "Timing options", hide_short_help = true)]
     freeze_for: Duration,
     /// Print JSON instead of the timeline
     #[arg(long)]
     json: bool,
     /// How long to wait for the new leader, and with --wait for the old one
     #[arg(long, value_name = "TIME", default_value = "15s", value_parser = duration::parse_nonzero)]
+    #[arg(help_heading = "Timing options", hide_short_help = true)]
     timeout: Duration,
 }
 

@@ -28,6 +28,9 @@ const WIDTH: usize = 80;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster status
+  stegcluster status --watch")]
+#[command(after_long_help = "Examples:
+  stegcluster status
   stegcluster status --watch
   stegcluster status --servers 10.0.0.1:8081 --wide
   stegcluster status --json | jq .leader_id")]
@@ -39,6 +42,7 @@ pub struct StatusArgs {
     watch: bool,
     /// With --watch: the time between two refreshes
     #[arg(long, value_name = "TIME", default_value = "500ms", value_parser = duration::parse_nonzero, requires = "watch")]
+    #[arg(help_heading = "Timing options", hide_short_help = true)]
     interval: Duration,
     /// Show all columns, however wide the table gets, and the head of the ledger's hash chain
     #[arg(long, conflicts_with = "json")]
@@ -48,6 +52,7 @@ pub struct StatusArgs {
     json: bool,
     /// How long to wait for each node
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = duration::parse_nonzero)]
+    #[arg(help_heading = "Timing options", hide_short_help = true)]
     timeout: Duration,
 }
 

@@ -43,6 +43,10 @@ const NODE_SILENCE_MAX: Duration = Duration::from_millis(1200);
 /// File descriptors reserved for other uses, such as the logs and pipes of local nodes.
 const RESERVED_FDS: u64 = 128;
 
+// The headings in the long help.
+const LOAD: &str = "Load options";
+const TEST_DATA: &str = "Test data options";
+
 /// Load-test the cluster, and report latency and errors
 ///
 /// The default is a closed loop: each client waits for a response before it sends the next request,
@@ -61,7 +65,11 @@ const RESERVED_FDS: u64 = 128;
 /// A node in solo mode embeds without a record, which counts as a success. A commit needs a quorum.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
-  stegcluster bench --local 3 --clients 20 --reqs 200
+  stegcluster bench --clients 20 --reqs 200
+  stegcluster bench --local 3 --reqs 50 --report run.html")]
+#[command(after_long_help = "Examples:
+  stegcluster bench --clients 20 --reqs 200
+  stegcluster bench --local 3 --reqs 50 --report run.html
   stegcluster bench --rate 500 --duration 60s --warm-up 5s --report run.html
   stegcluster bench --mode embed=70,extract=30 --cover photos/ --verify")]
 #[command(mut_arg("servers", |arg| arg.visible_alias("server-list")))]
@@ -77,42 +85,48 @@ pub struct BenchArgs {
     reqs: Option<u64>,
     /// Run an open loop at this total number of requests per second
     #[arg(long, value_name = "N", value_parser = parse_rate, requires = "duration")]
+    #[arg(help_heading = LOAD, hide_short_help = true)]
     rate: Option<f64>,
     /// Duration of the run, excluding warm-up, such as 30s or 5m
     #[arg(long, value_name = "TIME", value_parser = duration::parse_nonzero)]
     duration: Option<Duration>,
     /// Warm-up time, such as 2s; excluded from the results
     #[arg(long, value_name = "TIME", value_parser = duration::parse, default_value = "0s")]
+    #[arg(help_heading = LOAD, hide_short_help = true)]
     warm_up: Duration,
     /// Request type: embed, extract, roundtrip or commit, or a mix such as embed=70,extract=30
     #[arg(long, value_name = "MODE", default_value_t = RequestMix::from(LoadMode::Embed))]
+    #[arg(help_heading = LOAD, hide_short_help = true)]
     mode: RequestMix,
     /// Do not retry; count every rejection or timeout as a failure
-    #[arg(long)]
+    #[arg(long, help_heading = LOAD, hide_short_help = true)]
     no_retry: bool,
     /// Verify each result by reading it back from another node; excluded from latency
-    #[arg(long)]
+    #[arg(long, help_heading = LOAD, hide_short_help = true)]
     verify: bool,
     /// Cover image, or a directory of cover images. Every member gets these test data [default: the node's default cover]
-    #[arg(long, value_name = "PATH")]
+    #[arg(long, value_name = "PATH", help_heading = TEST_DATA, hide_short_help = true)]
     cover: Vec<PathBuf>,
     /// File to embed, or a directory of files. Every member gets these test data [default: random bytes]
     #[arg(long, value_name = "PATH", conflicts_with = "secret_bytes")]
+    #[arg(help_heading = TEST_DATA, hide_short_help = true)]
     secret: Vec<PathBuf>,
     /// Size of each random secret
     #[arg(long, value_name = "BYTES", default_value_t = 1024)]
+    #[arg(help_heading = TEST_DATA, hide_short_help = true)]
     secret_bytes: usize,
     /// Steganography method: lsb, adaptive or jpeg [default: chosen by the node]
-    #[arg(long, value_name = "METHOD")]
+    #[arg(long, value_name = "METHOD", help_heading = TEST_DATA, hide_short_help = true)]
     method: Option<Method>,
     /// Payload bits per sample, 1 to 4; only lsb supports more than 1
     #[arg(long, hide = true, value_name = "N")]
     bits: Option<u8>,
     /// Encrypt with the test passphrase in this file, or `-` for standard input
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = TEST_DATA, hide_short_help = true)]
     passphrase_file: Option<PathBuf>,
     /// Seed for the random secrets
     #[arg(long, value_name = "SEED", default_value_t = 0)]
+    #[arg(help_heading = TEST_DATA, hide_short_help = true)]
     seed: u64,
     /// Print JSON instead of text
     #[arg(long)]

@@ -40,12 +40,8 @@ impl HistoryCollector {
     /// Fetches the histories from `first_term` on, and forgets those that end before it. Skips a node that
     /// does not respond.
     pub fn collect(&mut self, client: &Client, first_term: u64) {
-        let fetched: Vec<AlignedHistory> = std::thread::scope(|scope| {
-            let this = &*self;
-            let spawn = |server| scope.spawn(move || this.fetch(client, server, first_term));
-            let threads: Vec<_> = client.servers().iter().map(spawn).collect();
-            threads.into_iter().filter_map(|thread| thread.join().ok()?).collect()
-        });
+        let responses = client.servers().map_concurrently(|it| self.fetch(client, it, first_term));
+        let fetched: Vec<AlignedHistory> = responses.into_iter().flatten().collect();
         self.histories.retain(|AlignedHistory { history: old, .. }| {
             let is_replaced = fetched.iter().any(|new| new.history.is_same_process(old));
             !is_replaced && old.observations.iter().any(|it| it.term >= first_term)

@@ -36,9 +36,10 @@ pub use watchdog::SlowRequestHook;
 
 use bodies::{MultipartForm, commit, embed_form, page, record};
 use long_request::LongRequests;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use retry::{
-    COOLDOWN, ServerState, backoff, jittered, least_outstanding, next_attempt, retry_delay,
+    COOLDOWN, FailedAttempt, ServerState, backoff, jittered, least_outstanding, next_attempt,
+    retry_delay,
 };
 use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeReport, NodeStatus, Role};
 use stegcluster_api::codec::{
@@ -401,12 +402,7 @@ impl Client {
 
     /// Fetches [`Client::status`] from all servers concurrently. Results are in server order.
     pub fn statuses(&self, timeout: Duration) -> Vec<ClientResult<ClusterStatus>> {
-        std::thread::scope(|scope| {
-            let spawn = |server| scope.spawn(move || self.status(server, timeout));
-            let threads: Vec<_> = self.servers.iter().map(spawn).collect();
-            let joined = threads.into_iter().map(|thread| thread.join());
-            joined.map(|status| status.unwrap_or(Err(ClientError::Stopped))).collect()
-        })
+        self.servers.map_concurrently(|server| self.status(server, timeout))
     }
 
     /// Streams the whole ledger of `server` to `sink`. Returns the number of bytes written. Once the
@@ -520,7 +516,7 @@ impl Client {
             }
             let server_index = choice.server;
             attempts += 1;
-            self.lock_states()[server_index].outstanding += 1;
+            self.states.lock()[server_index].outstanding += 1;
             let response = self.attempt(server_index, request, remaining);
             self.end_attempt(server_index, response.as_ref().err());
             // The time for which a node has worked must leave each other node its attempt.
@@ -617,7 +613,7 @@ impl Client {
 
     /// Returns the shared server states, merged with this request's backoffs.
     fn server_states(&self, backoff_until: &[Option<Instant>]) -> Vec<ServerState> {
-        let mut states = self.lock_states().clone();
+        let mut states = self.states.lock().clone();
         for (state, until) in states.iter_mut().zip(backoff_until) {
             state.backoff_until = *until;
         }
@@ -625,26 +621,23 @@ impl Client {
     }
 
     fn end_attempt(&self, server_index: usize, error: Option<&ClientError>) {
-        let now = clock::now();
-        let state = &mut self.lock_states()[server_index];
+        let cooldown_end = clock::now() + COOLDOWN;
+        let state = &mut self.states.lock()[server_index];
         state.outstanding -= 1;
-        (state.failed_at, state.unreachable_until) = match error {
-            Some(error) if error.is_unreachable() => (Some(now), Some(now + COOLDOWN)),
+        state.failure = match error {
             // A busy server works, and its outstanding requests show its load.
-            Some(ClientError::Rejected { code: Some(Code::Busy), .. }) => (None, None),
-            Some(error) if error.is_retryable() => (Some(now), None),
-            Some(_) | None => (None, None),
+            Some(ClientError::Rejected { code: Some(Code::Busy), .. }) => None,
+            Some(error) if error.is_retryable() => {
+                Some(FailedAttempt { cooldown_end, is_unreachable: error.is_unreachable() })
+            }
+            Some(_) | None => None,
         };
     }
 
     /// Returns the index of the responding server with the fewest outstanding requests. Equal ones take
     /// turns as `turn` rises.
     pub fn pick_server(&self, turn: usize) -> usize {
-        least_outstanding(turn, &self.lock_states(), clock::now())
-    }
-
-    fn lock_states(&self) -> MutexGuard<'_, Vec<ServerState>> {
-        self.states.lock()
+        least_outstanding(turn, &self.states.lock(), clock::now())
     }
 }
 

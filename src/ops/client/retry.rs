@@ -32,14 +32,20 @@ pub fn jittered(time: Duration, min_factor: f64) -> Duration {
 /// The client's view of one server's availability and load.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ServerState {
-    /// End of the cooldown during which an unreachable server is tried last.
-    pub unreachable_until: Option<Instant>,
     /// End of the server's `Retry-After` period.
     pub backoff_until: Option<Instant>,
-    /// When the last attempt ended, if it failed in a way that another server may not.
-    pub failed_at: Option<Instant>,
+    /// The last attempt, if it failed in a way that another server may not.
+    pub failure: Option<FailedAttempt>,
     /// The number of attempts in flight.
     pub outstanding: usize,
+}
+
+/// An attempt that has failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FailedAttempt {
+    pub cooldown_end: Instant,
+    /// True if there was no response. During the cooldown, even retries then try the server last.
+    pub is_unreachable: bool,
 }
 
 /// How long a server is avoided after a failure, so that a dead host does not cost a connect timeout on
@@ -49,11 +55,12 @@ pub const COOLDOWN: Duration = Duration::from_secs(1);
 impl ServerState {
     /// Returns true if the server responds. After a failure and a cooldown, it gets a request only while it has none.
     fn takes_load(&self, now: Instant) -> bool {
-        self.failed_at.is_none_or(|at| at + COOLDOWN <= now && self.outstanding == 0)
+        self.failure.is_none_or(|it| it.cooldown_end <= now && self.outstanding == 0)
     }
 
     fn is_available(&self, now: Instant) -> bool {
-        is_expired(self.unreachable_until, now) && is_expired(self.backoff_until, now)
+        let is_avoided = self.failure.is_some_and(|it| it.is_unreachable && now < it.cooldown_end);
+        !is_avoided && is_expired(self.backoff_until, now)
     }
 }
 
@@ -117,8 +124,8 @@ mod tests {
     #[test]
     fn unreachable_and_busy_servers_are_tried_last() {
         let now = clock::now();
-        let unreachable =
-            ServerState { unreachable_until: Some(now + SECOND), ..ServerState::default() };
+        let failure = Some(FailedAttempt { cooldown_end: now + SECOND, is_unreachable: true });
+        let unreachable = ServerState { failure, ..ServerState::default() };
         let throttled = ServerState { backoff_until: Some(now + SECOND), ..ServerState::default() };
         let longer = ServerState { backoff_until: Some(now + 2 * SECOND), ..throttled };
         let healthy = ServerState::default();
@@ -138,7 +145,8 @@ mod tests {
     fn responding_server_with_the_fewest_outstanding_requests_is_chosen() {
         let now = clock::now();
         let up = |outstanding| ServerState { outstanding, ..ServerState::default() };
-        let failed = |outstanding| ServerState { failed_at: Some(now), ..up(outstanding) };
+        let failure = Some(FailedAttempt { cooldown_end: now + COOLDOWN, is_unreachable: false });
+        let failed = |outstanding| ServerState { failure, ..up(outstanding) };
         let picks =
             |states: [_; 3], at| [0, 1, 2, 3].map(|turn| least_outstanding(turn, &states, at));
         assert_eq!(picks([up(2), up(1), up(3)], now), [1; 4]);

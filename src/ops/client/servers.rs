@@ -236,6 +236,17 @@ impl Servers {
         self.list.iter()
     }
 
+    /// Calls `request` for all servers at once, and returns the results in the order of the servers.
+    pub(crate) fn map_concurrently<T: Send>(
+        &self,
+        request: impl Fn(&Server) -> T + Sync,
+    ) -> Vec<T> {
+        std::thread::scope(|scope| {
+            let threads = self.iter().map(|server| scope.spawn(|| request(server))).collect_vec();
+            threads.into_iter().map(|it| it.join().expect("a request does not panic")).collect()
+        })
+    }
+
     /// Returns the server at `index`, wrapping around.
     pub fn nth(&self, index: usize) -> &Server {
         &self.list[index % self.list.len()]

@@ -281,10 +281,10 @@ fn dead_server_is_skipped_by_later_requests() {
     let client = client(&[&dead, &good.server]);
     let started = clock::now();
     assert_eq!(client.commit(0, &id()).unwrap().attempts, 2);
-    let cooldown_end = client.lock_states()[0].unreachable_until.unwrap();
+    let cooldown_end = client.states.lock()[0].failure.unwrap().cooldown_end;
     assert!(cooldown_end >= started + COOLDOWN);
     // On a slow machine, the cooldown could end before the next request.
-    client.lock_states()[0].unreachable_until = Some(cooldown_end + TIMEOUT);
+    client.states.lock()[0].failure.as_mut().unwrap().cooldown_end += TIMEOUT;
     assert_eq!(client.commit(0, &id()).unwrap().attempts, 1);
 }
 

@@ -133,12 +133,7 @@ pub fn send(
     request: &RawRequest,
     timeout: Duration,
 ) -> Result<RawResponse, ClientError> {
-    let url = format!("{server}{}", request.path);
-    let result = match &request.body {
-        None => request.prepare(agent.get(url), token, timeout).call(),
-        Some(body) => request.prepare(agent.post(url), token, timeout).send(&body[..]),
-    };
-    receive(server, result, &|| {})
+    send_tracked(agent, server, token, request, timeout, &|| {})
 }
 
 /// Like [`send`], but calls `on_progress` whenever a part of the request or the response has passed.
@@ -163,7 +158,11 @@ pub fn send_tracked(
             post.send(SendBody::from_reader(&mut TrackedReader { inner: &body[..], on_progress }))
         }
     };
-    receive(server, result, on_progress)
+    let response = check_status(server, result)?;
+    let value = header::<String>(&response, DURABILITY);
+    let durability = value.and_then(|value| serde_json::from_value(value.into()).ok());
+    let body = read_body(server, response, on_progress)?;
+    Ok(RawResponse { server: server.to_owned(), durability, body })
 }
 
 struct TrackedReader<'a, R> {
@@ -175,18 +174,6 @@ impl<R: Read> Read for TrackedReader<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.inner.read(buffer).inspect(|_| (self.on_progress)())
     }
-}
-
-fn receive(
-    server: &str,
-    result: Result<Response<Body>, ureq::Error>,
-    on_progress: &dyn Fn(),
-) -> ClientResult<RawResponse> {
-    let response = check_status(server, result)?;
-    let value = header::<String>(&response, DURABILITY);
-    let durability = value.and_then(|value| serde_json::from_value(value.into()).ok());
-    let body = read_body(server, response, on_progress)?;
-    Ok(RawResponse { server: server.to_owned(), durability, body })
 }
 
 /// Sends a GET, and returns the body of the response as a stream. The response's head must arrive

@@ -30,14 +30,7 @@ impl NodeProbe {
 
 /// Probes all servers concurrently. `timeout` applies to each request.
 pub fn probe_all(client: &Client, cluster: &Cluster, timeout: Duration) -> Vec<NodeProbe> {
-    std::thread::scope(|scope| {
-        let servers = client.servers().iter();
-        let threads: Vec<_> = servers
-            .map(|server| scope.spawn(move || probe_node(client, cluster, server, timeout)))
-            .collect();
-        // Skip threads that panicked. The panic message has already been printed.
-        threads.into_iter().filter_map(|thread| thread.join().ok()).collect()
-    })
+    client.servers().map_concurrently(|server| probe_node(client, cluster, server, timeout))
 }
 
 fn probe_node(client: &Client, cluster: &Cluster, server: &Server, timeout: Duration) -> NodeProbe {

@@ -9,7 +9,7 @@ use stegcluster_api::cluster::{ClusterStatus, NodeMode};
 use stegcluster_platform::clock::{self, Instant};
 
 use super::faults::FaultKind;
-use super::history::OpResult;
+use super::history::{ClientRole, OpResult};
 use super::iteration::{Drill, Iteration, IterationOutcome, Recovery};
 use super::probe::{Acks, WriteProbe};
 use super::target::FaultTarget;
@@ -102,7 +102,8 @@ impl Drill<'_> {
             return Err("the survivor did not switch to solo mode".to_owned());
         }
         for _ in 0..SOLO_PROBES {
-            let embedded = embed(&self.client, self.history, survivor.index);
+            let embedded =
+                embed(&self.client, self.history, ClientRole::Probe, survivor.index, b"drill");
             if let OpResult::Failed { cause } | OpResult::Unknown { cause } = &embedded {
                 return Err(format!("the survivor did not embed in solo mode: {cause}"));
             }

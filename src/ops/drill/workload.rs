@@ -4,16 +4,15 @@
 use std::time::Duration;
 
 use rand::RngExt as _;
-use rand::rngs::SmallRng;
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::record::{Durability, Record};
 use stegcluster_platform::clock;
 use stegcluster_types::Digest;
 
-use super::history::{ClientRole, History, OpKind, OpResult};
+use super::history::{ClientRole, History, Invocation, OpKind, OpResult};
 use super::plan::DrillPlan;
-use crate::client::{Client, ClientError, EmbedRequest, Response, RetryError, Server, StopSignal};
-use crate::load::{fresh_prefix, seeded_rng};
+use crate::client::{Client, ClientError, EmbedRequest, Response, RetryResult, Server, StopSignal};
+use crate::load::seeded_rng;
 
 const SECRET_BYTES: usize = 1024;
 const READ_INTERVAL: Duration = Duration::from_millis(25);
@@ -31,19 +30,16 @@ pub(super) struct Workload<'a> {
 impl Workload<'_> {
     /// Runs all clients until `stop` is triggered.
     pub fn run(&self) {
-        let prefix = fresh_prefix("drill");
         let servers = self.client.servers().len();
         // Add one commit client per server, because fast writes measure downtime more precisely.
         // Each client prefers one server, so a hung server does not delay the other clients.
         let committers = if self.plan.clients > 0 { servers } else { 0 };
         std::thread::scope(|scope| {
             for index in 0..self.plan.clients {
-                let prefix = format!("{prefix}-e{index}");
-                scope.spawn(move || self.write(OpKind::Embed, index, &prefix));
+                scope.spawn(move || self.write(OpKind::Embed, index));
             }
             for index in 0..committers {
-                let prefix = format!("{prefix}-c{index}");
-                scope.spawn(move || self.write(OpKind::Commit, index, &prefix));
+                scope.spawn(move || self.write(OpKind::Commit, index));
             }
             for (index, server) in self.client.servers().iter().enumerate() {
                 scope.spawn(move || self.read(index, server));
@@ -51,34 +47,22 @@ impl Workload<'_> {
         });
     }
 
-    fn write(&self, kind: OpKind, index: usize, prefix: &str) {
+    fn write(&self, kind: OpKind, index: usize) {
         let interval = Duration::from_millis(self.plan.pace_ms);
         let mut rng = seeded_rng(self.plan.seed, 16 + index as u64);
         let mut next = clock::now();
-        for sequence in 0_u64.. {
-            if self.stop.wait(next.saturating_duration_since(clock::now())) {
-                return;
-            }
+        while !self.stop.wait(next.saturating_duration_since(clock::now())) {
             // Skip missed ticks: a catch-up burst after a failover would distort the steady rate.
             next = clock::now().max(next + interval);
-            // Cannot fail: letters, digits and dashes are valid in ids.
-            let Ok(id) = format!("{prefix}-{sequence}").parse::<RecordId>() else { return };
-            self.write_one(kind, index, id, &mut rng);
+            if kind == OpKind::Embed {
+                let secret: [u8; SECRET_BYTES] = rng.random();
+                embed(self.client, self.history, ClientRole::Load, index, &secret);
+            } else {
+                let op = self.history.invoke(ClientRole::Load, kind, clock::uuid_v7().into());
+                let response = self.client.commit(index, &op.id);
+                complete(self.history, op, response, |response| acked(&response.value));
+            }
         }
-    }
-
-    fn write_one(&self, kind: OpKind, first: usize, id: RecordId, rng: &mut SmallRng) {
-        let client = self.client;
-        let mut secret = vec![0; if kind == OpKind::Embed { SECRET_BYTES } else { 0 }];
-        rng.fill(&mut secret[..]);
-        let op = self.history.invoke(ClientRole::Load, kind, id.clone());
-        let WriteOutcome { server, attempts, result } = if kind == OpKind::Embed {
-            let request = EmbedRequest { secret: &secret, ..EmbedRequest::default() };
-            classify(client.embed_image(first, &id, &request), embedded)
-        } else {
-            classify(client.commit(first, &id), |response| acked(&response.value))
-        };
-        self.history.complete(op, server, attempts, result);
     }
 
     /// Reads recent records from `server` only, to detect stale reads on that node.
@@ -100,30 +84,19 @@ impl Workload<'_> {
     }
 }
 
-/// How a write ended, after all its attempts.
-struct WriteOutcome {
-    /// The index of the server that responded.
-    server: Option<usize>,
-    attempts: u32,
-    result: OpResult,
-}
-
-fn classify<T>(
-    result: Result<Response<T>, RetryError>,
+/// Records how a write has ended after all its attempts, and returns that result.
+fn complete<T>(
+    history: &History,
+    op: Invocation,
+    response: RetryResult<T>,
     on_success: impl FnOnce(&Response<T>) -> OpResult,
-) -> WriteOutcome {
-    match result {
-        Ok(response) => WriteOutcome {
-            server: Some(response.server_index),
-            attempts: response.attempts,
-            result: on_success(&response),
-        },
-        Err(error) => WriteOutcome {
-            server: None,
-            attempts: error.attempts,
-            result: failed(&error.last, error.outcome_unknown),
-        },
-    }
+) -> OpResult {
+    let (server, attempts, result) = match response {
+        Ok(response) => (Some(response.server_index), response.attempts, on_success(&response)),
+        Err(error) => (None, error.attempts, failed(&error.last, error.outcome_unknown)),
+    };
+    history.complete(op, server, attempts, result.clone());
+    result
 }
 
 fn acked(record: &Record) -> OpResult {
@@ -162,13 +135,16 @@ pub(super) fn commit(
     is_acked
 }
 
-/// Embeds a small secret, starting at the server with the index `first`.
-pub(super) fn embed(client: &Client, history: &History, first: usize) -> OpResult {
-    let id = RecordId::from(clock::uuid_v7());
-    let op = history.invoke(ClientRole::Probe, OpKind::Embed, id.clone());
-    let request = EmbedRequest { secret: b"drill", ..EmbedRequest::default() };
-    let WriteOutcome { server, attempts, result } =
-        classify(client.embed_image(first, &id, &request), embedded);
-    history.complete(op, server, attempts, result.clone());
-    result
+/// Embeds `secret`, starting at the server with the index `first`.
+pub(super) fn embed(
+    client: &Client,
+    history: &History,
+    role: ClientRole,
+    first: usize,
+    secret: &[u8],
+) -> OpResult {
+    let op = history.invoke(role, OpKind::Embed, clock::uuid_v7().into());
+    let request = EmbedRequest { secret, ..EmbedRequest::default() };
+    let response = client.embed_image(first, &op.id, &request);
+    complete(history, op, response, embedded)
 }

@@ -59,7 +59,6 @@ pub fn run(
     stop: &StopSignal,
     meter: &LoadMeter,
 ) -> Result<(), LoadError> {
-    plan.record_id(0, 0)?;
     if plan.rate_rps.is_some() && plan.duration.is_none() {
         return Err(LoadError::NoDuration);
     }
@@ -107,10 +106,8 @@ impl LoadGenerator<'_> {
             if done || expired || self.stop.is_triggered() || self.client.outage().is_some() {
                 return;
             }
-            // The prefix was checked before the threads were started.
-            let Ok(id) = self.plan.record_id(index, sequence) else { return };
-            let first = self.client.pick_server(index + sequence as usize);
-            let sample = context.send(first, &id, &mut rng, None);
+            let first = self.client.pick_server(index + sequence);
+            let sample = context.send(first, &mut rng, None);
             measured += u64::from(sample.due >= schedule.measure_from);
             self.meter.record(&sample);
         }
@@ -138,12 +135,11 @@ impl LoadGenerator<'_> {
             {
                 return;
             }
-            let Ok(id) = self.plan.record_id(index, sequence) else { return };
             let sample = if now > deadline + DRAIN_TIMEOUT {
                 self.never_sent(due, now)
             } else {
                 let first = self.client.pick_server(sequence as usize);
-                context.send(first, &id, &mut rng, Some(due))
+                context.send(first, &mut rng, Some(due))
             };
             self.meter.record(&sample);
         }
@@ -178,7 +174,6 @@ fn reduce_timer_slack() {
 #[cfg(test)]
 mod tests {
     use super::super::meter::LoadStats;
-    use super::super::plan::fresh_prefix;
     use super::*;
     use crate::client::{RetryPolicy, Servers};
 
@@ -189,7 +184,6 @@ mod tests {
             requests: Some(4),
             secret_bytes: 16,
             seed: 1,
-            id_prefix: fresh_prefix("test"),
             duration: None,
             warm_up: Duration::ZERO,
             rate_rps: None,
@@ -263,11 +257,5 @@ mod tests {
             run(&client, &endless, &stop, &meter).unwrap();
         });
         assert!(meter.totals().counts.failed > 0);
-    }
-
-    #[test]
-    fn invalid_id_prefix_is_rejected() {
-        let bad = LoadPlan { id_prefix: "a b".into(), ..plan() };
-        assert!(matches!(totals(&bad), Err(LoadError::Prefix(_))));
     }
 }

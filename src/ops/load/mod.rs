@@ -18,7 +18,7 @@ use rand::rngs::SmallRng;
 pub use meter::LoadMeter;
 pub use mix::{LoadMode, RequestMix};
 pub use monitor::LeaderMonitor;
-pub use plan::{Corpus, LoadError, LoadPlan, fresh_prefix};
+pub use plan::{Corpus, LoadError, LoadPlan};
 pub use report::BenchReport;
 
 /// Returns a reproducible generator for test data. Each `stream` of a seed has its own sequence.

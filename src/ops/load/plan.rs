@@ -8,8 +8,6 @@ use std::time::Duration;
 use rand::RngExt as _;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
-use stegcluster_api::ident::RecordId;
-use stegcluster_platform::clock;
 use stegcluster_types::Method;
 
 use super::mix::RequestMix;
@@ -35,8 +33,6 @@ pub struct LoadPlan {
     pub secret_bytes: usize,
     pub corpus: Corpus,
     pub seed: u64,
-    /// Prefix of all record ids. It must be unique to this run.
-    pub id_prefix: String,
 }
 
 /// Why a load test could not start.
@@ -44,25 +40,10 @@ pub struct LoadPlan {
 pub enum LoadError {
     #[error("no stego image to extract from: {0}")]
     Preparation(#[source] Box<RetryError>),
-    #[error("record ids cannot begin with {0:?}")]
-    Prefix(String),
     #[error("an open loop needs a duration")]
     NoDuration,
     #[error("only {started} of {wanted} clients could be started: {cause}")]
     Threads { started: usize, wanted: usize, cause: io::Error },
-}
-
-impl LoadPlan {
-    /// Returns the id of a client's request. It is unique within the load's prefix.
-    pub(super) fn record_id(&self, client: usize, sequence: u64) -> Result<RecordId, LoadError> {
-        let text = format!("{}-{client:03}-{sequence:07}", self.id_prefix);
-        text.parse().map_err(|_| LoadError::Prefix(self.id_prefix.clone()))
-    }
-}
-
-/// Returns a new unique prefix. Prefixes sort by time.
-pub fn fresh_prefix(label: &str) -> String {
-    format!("{label}-{}", clock::uuid_v7().simple())
 }
 
 /// The covers, secrets and options for embeds. Cheap to clone, because clones share the bytes.

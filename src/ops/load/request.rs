@@ -64,14 +64,9 @@ pub(super) struct RequestContext<'a> {
 impl RequestContext<'_> {
     /// Sends one request, starting at server `first`, and verifies the result. `due` is `None` in a
     /// closed loop.
-    pub fn send(
-        &self,
-        first: usize,
-        id: &RecordId,
-        rng: &mut SmallRng,
-        due: Option<Instant>,
-    ) -> RequestSample {
+    pub fn send(&self, first: usize, rng: &mut SmallRng, due: Option<Instant>) -> RequestSample {
         let Self { client, plan, images } = self;
+        let id = &RecordId::from(clock::uuid_v7());
         let mode = plan.mix.pick(rng);
         let server = Some(first % client.servers().len());
         // Generate the input before the clock starts, to exclude it from the latency.
@@ -184,8 +179,7 @@ pub(super) fn prepare(client: &Client, plan: &LoadPlan) -> Result<Vec<ExtractInp
     let mut rng = seeded_rng(plan.seed, u64::MAX);
     (0..count)
         .map(|index| {
-            // Use an index past the last client, so that the ids are unique.
-            let id = plan.record_id(plan.clients, index as u64)?;
+            let id = RecordId::from(clock::uuid_v7());
             let secret = plan.corpus.secret(&mut rng, plan.secret_bytes).into_owned();
             let request = plan.corpus.embed(&secret, &mut rng);
             let response = client.embed_image(index, &id, &request);

@@ -15,8 +15,7 @@ use stegcluster_ops::client::{Client, ClientError, Interrupt, RetryPolicy, StopS
 use stegcluster_ops::drill::DrillTarget;
 use stegcluster_ops::load::meter::LoadStats;
 use stegcluster_ops::load::{
-    BenchReport, LeaderMonitor, LoadError, LoadMeter, LoadMode, LoadPlan, RequestMix, fresh_prefix,
-    generator,
+    BenchReport, LeaderMonitor, LoadError, LoadMeter, LoadMode, LoadPlan, RequestMix, generator,
 };
 use stegcluster_types::Method;
 
@@ -251,7 +250,6 @@ fn plan(args: &BenchArgs) -> anyhow::Result<LoadPlan> {
         secret_bytes: args.secret_bytes,
         corpus: files::load_corpus(args)?,
         seed: args.seed,
-        id_prefix: fresh_prefix("bench"),
     })
 }
 

@@ -1,7 +1,5 @@
 //! A failover as the reports of `kill-leader`, the drill and `bench` have it. Begin with [`Measurement`].
 
-use std::collections::BTreeMap;
-
 use serde::{Serialize, Serializer};
 use stegcluster_api::failover::{Arrow, Lane, Step, Timeline, Times};
 
@@ -27,13 +25,13 @@ impl Serialize for Measurement {
         #[derive(Serialize)]
         struct Fields<'a> {
             #[serde(flatten)]
-            times: BTreeMap<&'static str, Option<f64>>,
+            times: Times,
             timeline: &'a [Step],
             lanes: &'a [Lane],
             arrows: &'a [Arrow],
         }
         let fields = Fields {
-            times: TIMES.map(|(name, get)| (name, get(self.times()))).into(),
+            times: self.times(),
             timeline: self.steps(),
             lanes: self.0.as_ref().map_or(&[], |timeline| &timeline.lanes),
             arrows: self.0.as_ref().map_or(&[], |timeline| &timeline.arrows),

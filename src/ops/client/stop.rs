@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use parking_lot::{Condvar, Mutex};
 
 type Callback = Box<dyn FnOnce() + Send>;
 
@@ -31,14 +31,10 @@ impl StopSignal {
         Self::default()
     }
 
-    fn state(&self) -> MutexGuard<'_, SignalState> {
-        self.shared.state.lock()
-    }
-
     /// Wakes all waiters and runs the [`StopSignal::on_trigger`] callbacks.
     pub fn trigger(&self) {
         let callbacks = {
-            let mut state = self.state();
+            let mut state = self.shared.state.lock();
             state.triggered = true;
             std::mem::take(&mut state.callbacks)
         };
@@ -48,12 +44,12 @@ impl StopSignal {
 
     /// Returns true if any clone has triggered the signal.
     pub fn is_triggered(&self) -> bool {
-        self.state().triggered
+        self.shared.state.lock().triggered
     }
 
     /// Waits up to `duration` for the signal. Returns true if it was triggered.
     pub fn wait(&self, duration: Duration) -> bool {
-        let mut state = self.state();
+        let mut state = self.shared.state.lock();
         self.shared.changed.wait_while_for(&mut state, |state| !state.triggered, duration);
         state.triggered
     }
@@ -61,7 +57,7 @@ impl StopSignal {
     /// Registers `callback` to run on the triggering thread. Runs it immediately if the signal is
     /// already triggered.
     pub fn on_trigger(&self, callback: impl FnOnce() + Send + 'static) {
-        let mut state = self.state();
+        let mut state = self.shared.state.lock();
         if state.triggered {
             drop(state);
             callback();

@@ -12,7 +12,7 @@ use super::Result;
 use super::faults::FaultKind;
 use super::iteration::{Drill, Iteration, IterationOutcome, Recovery};
 use super::probe::{Acks, WriteProbe};
-use crate::client::{Server, shows_new_leader};
+use crate::client::{Servers, shows_new_leader};
 use crate::fleet::poll_until;
 
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
@@ -30,8 +30,7 @@ impl Drill<'_> {
         let victim = client.servers().nth(leader.index);
         // A single-node cluster has no survivors. `filter` then falls back to the failed node,
         // which is re-elected after its restart.
-        let survivors: Vec<Server> =
-            client.servers().filter(|server| server != victim).iter().cloned().collect();
+        let survivors = client.servers().filter(|server| server != victim);
         let direction = if self.rng.random() { Direction::Out } else { Direction::In };
         let stop = &self.interrupt.forced;
         let isolated = kind.is_partition().then_some(victim);
@@ -73,7 +72,7 @@ impl Drill<'_> {
     fn await_successor(
         &self,
         iteration: &mut Iteration,
-        survivors: &[Server],
+        survivors: &Servers,
         deadline: Instant,
     ) -> bool {
         let old_leader = iteration.old_leader.name.as_str();

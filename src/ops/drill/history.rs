@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use serde::Serialize;
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::ledger_check::AckedWrite;
@@ -163,14 +163,10 @@ impl Default for History {
 }
 
 impl History {
-    fn lock(&self) -> MutexGuard<'_, HistoryState> {
-        self.state.lock()
-    }
-
     /// Records an invocation. Call this just before sending the request.
     pub(super) fn invoke(&self, role: ClientRole, kind: OpKind, id: RecordId) -> Invocation {
         if kind != OpKind::Read {
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             if state.recent.len() == RECENT_MAX {
                 state.recent.pop_front();
             }
@@ -193,7 +189,7 @@ impl History {
         let invoked = since(invoked);
         let completed = since(now);
         let op = Operation { role, server, kind, id, invoked, completed, attempts, result };
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if role == ClientRole::Load {
             state.counts.count(&op);
         }
@@ -202,7 +198,7 @@ impl History {
 
     /// Returns one of the newest records. `pick` gets the number of records and returns an index.
     pub(super) fn recent(&self, pick: impl FnOnce(u64) -> u64) -> Option<RecordId> {
-        let state = self.lock();
+        let state = self.state.lock();
         let index = pick(state.recent.len() as u64) as usize;
         state.recent.get(index).cloned()
     }
@@ -214,12 +210,12 @@ impl History {
 
     /// Returns the outcome counts of the load writes so far.
     pub fn counts(&self) -> WriteCounts {
-        self.lock().counts
+        self.state.lock().counts
     }
 
     /// Returns all completed operations, in completion order.
     pub fn operations(&self) -> Vec<Operation> {
-        self.lock().operations.clone()
+        self.state.lock().operations.clone()
     }
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use rand::RngExt as _;
 use rand::rngs::SmallRng;
 use stegcluster_api::admin::TransferRequest;
-use stegcluster_api::cluster::{ClusterStatus, NodeStatus, Role};
+use stegcluster_api::cluster::{ClusterStatus, Role};
 use stegcluster_api::failover::{Evidence, Fault, Timeline};
 use stegcluster_api::ident::NodeName;
 use stegcluster_platform::clock::{self, Instant};
@@ -19,7 +19,7 @@ use super::history::{History, WriteCounts};
 use super::leaders::LeaderHistory;
 use super::plan::DrillPlan;
 use super::probe::Acks;
-use super::target::{DrillTarget, FaultTarget, started_after};
+use super::target::{DrillTarget, FaultTarget, STATUS_TIMEOUT, started_after};
 use super::timeline::IterationReport;
 use super::{DrillError, ProgressHooks, Result};
 use crate::client::histories::HistoryCollector;
@@ -29,7 +29,6 @@ use crate::health::most_current;
 use crate::load::seeded_rng;
 use crate::measurement::Measurement;
 
-pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the load runs before each fault. Together with [`COOL_DOWN`], this exceeds the minimum
 /// time between two campaigns (`campaign_spacing_ms`, 300 by default).
 const WARM_UP: Duration = Duration::from_millis(200);
@@ -315,9 +314,11 @@ impl<'a> Drill<'a> {
             new_leader: iteration.new_leader.map(|name| name.to_string()),
             term: iteration.term,
             measurement: Measurement(timeline),
-            ..IterationReport::default()
+            ok: counts.ok - iteration.counts.ok,
+            failed: counts.failed - iteration.counts.failed,
+            unknown: counts.unknown - iteration.counts.unknown,
         };
-        IterationOutcome { report: report.with_counts(iteration.counts, counts), recovery }
+        IterationOutcome { report, recovery }
     }
 
     /// Fetches the nodes' histories, and returns the timeline if the time of each fault is known.
@@ -387,21 +388,6 @@ impl<'a> Drill<'a> {
         let resumed =
             || (self.plan.clients == 0 || self.history.counts().ok > ok_before).then_some(());
         poll_until(deadline, &self.interrupt.graceful, resumed);
-    }
-
-    /// Polls `server` until its own status satisfies `condition`. Returns false on timeout.
-    pub fn await_node(
-        &self,
-        server: &Server,
-        timeout: Duration,
-        mut condition: impl FnMut(&ClusterStatus, &NodeStatus) -> bool,
-    ) -> bool {
-        poll_until(clock::now() + timeout, &self.interrupt.forced, || {
-            let status = self.client.status(server, STATUS_TIMEOUT).ok()?;
-            self.leaders.record_status(&status);
-            condition(&status, status.own()?).then_some(())
-        })
-        .is_some()
     }
 
     /// Returns the commit index that the leader of `term` or a later term reports for itself.

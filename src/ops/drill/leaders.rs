@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use stegcluster_api::cluster::ClusterStatus;
 use stegcluster_api::failover::{AlignedHistory, elections};
 
@@ -13,12 +13,8 @@ pub(super) struct LeaderHistory {
 }
 
 impl LeaderHistory {
-    fn by_term(&self) -> MutexGuard<'_, BTreeMap<u64, BTreeSet<String>>> {
-        self.by_term.lock()
-    }
-
     fn record(&self, term: u64, leader: &str) {
-        self.by_term().entry(term).or_default().insert(leader.to_owned());
+        self.by_term.lock().entry(term).or_default().insert(leader.to_owned());
     }
 
     /// Records the leader reported in `status`.
@@ -38,23 +34,23 @@ impl LeaderHistory {
 
     /// Returns how many terms after `term` had a leader.
     pub fn leaders_after(&self, term: u64) -> u64 {
-        self.by_term().keys().filter(|later| **later > term).count() as u64
+        self.by_term.lock().keys().filter(|later| **later > term).count() as u64
     }
 
     /// Returns how many terms between `term` and that of the last leader had no leader.
     pub fn repeated_votes_after(&self, term: u64) -> u64 {
-        let last_term = self.by_term().last_key_value().map_or(term, |(last, _)| *last);
+        let last_term = self.by_term.lock().last_key_value().map_or(term, |(last, _)| *last);
         last_term.saturating_sub(term) - self.leaders_after(term)
     }
 
     /// Returns the number of terms that had a leader.
     pub fn terms(&self) -> u64 {
-        self.by_term().len() as u64
+        self.by_term.lock().len() as u64
     }
 
     /// Returns a message for each term that had more than one leader.
     pub fn conflicts(&self) -> Vec<String> {
-        let by_term = self.by_term();
+        let by_term = self.by_term.lock();
         let conflicts = by_term.iter().filter(|(_, leaders)| leaders.len() > 1);
         let message = |(term, leaders): (&u64, &BTreeSet<String>)| {
             let leaders: Vec<&str> = leaders.iter().map(String::as_str).collect();

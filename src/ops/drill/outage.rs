@@ -12,10 +12,11 @@ use super::faults::FaultKind;
 use super::history::{ClientRole, OpResult};
 use super::iteration::{Drill, Iteration, IterationOutcome, Recovery};
 use super::probe::{Acks, WriteProbe};
-use super::target::FaultTarget;
+use super::target::{FaultTarget, STATUS_TIMEOUT};
 use super::workload::{commit, embed};
 use super::{DrillError, Result};
 use crate::client::Server;
+use crate::fleet::poll_until;
 
 /// How many embeds and commits the node in solo mode gets before the followers are restarted.
 const SOLO_PROBES: u32 = 20;
@@ -30,10 +31,14 @@ impl Drill<'_> {
         outage: impl FnOnce(&mut Self, &mut Iteration) -> Result<Recovery>,
     ) -> Result<IterationOutcome> {
         let client = &self.client.clone();
-        let servers: Vec<Server> = client.servers().iter().cloned().collect();
         let stop = &self.interrupt.forced;
-        let probe =
-            WriteProbe { client, history: self.history, servers: &servers, isolated: None, stop };
+        let probe = WriteProbe {
+            client,
+            history: self.history,
+            servers: client.servers(),
+            isolated: None,
+            stop,
+        };
         let acks = Acks::default();
         let recovery = probe.during(&acks, || -> Result<Recovery> {
             Ok(match outage(self, &mut iteration)? {
@@ -97,10 +102,13 @@ impl Drill<'_> {
     /// record.
     fn check_solo(&mut self, survivor: &FaultTarget) -> Result<(), String> {
         let server = self.client.servers().nth(survivor.index);
-        if !self.await_node(server, self.plan.failover_timeout, |_, own| own.mode == NodeMode::Solo)
-        {
-            return Err("the survivor did not switch to solo mode".to_owned());
-        }
+        let deadline = clock::now() + self.plan.failover_timeout;
+        let solo = poll_until(deadline, &self.interrupt.forced, || {
+            let status = self.client.status(server, STATUS_TIMEOUT).ok()?;
+            self.leaders.record_status(&status);
+            (status.own()?.mode == NodeMode::Solo).then_some(())
+        });
+        solo.ok_or("the survivor did not switch to solo mode")?;
         for _ in 0..SOLO_PROBES {
             let embedded =
                 embed(&self.client, self.history, ClientRole::Probe, survivor.index, b"drill");
@@ -179,7 +187,7 @@ impl Drill<'_> {
 
     /// Returns the Raft id that `server` reports for itself.
     fn raft_id(&self, server: &Server) -> Option<u64> {
-        let status = self.client.status(server, super::iteration::STATUS_TIMEOUT).ok()?;
+        let status = self.client.status(server, STATUS_TIMEOUT).ok()?;
         status.own()?.raft_id
     }
 }

@@ -8,7 +8,7 @@ use stegcluster_platform::clock::{self, Instant};
 
 use super::history::History;
 use super::workload::commit;
-use crate::client::{Client, Server, StopSignal};
+use crate::client::{Client, Server, Servers, StopSignal};
 use crate::fleet::poll_until;
 
 /// Interval between two writes. The servers take turns.
@@ -28,7 +28,7 @@ const ISOLATED_WRITE_TIMEOUT: Duration = Duration::from_millis(200);
 pub(super) struct WriteProbe<'a> {
     pub client: &'a Client,
     pub history: &'a History,
-    pub servers: &'a [Server],
+    pub servers: &'a Servers,
     /// The old leader, if it is partitioned from its peers but reachable by clients. The probe also
     /// writes to this node, to check that its acknowledged writes are not lost.
     pub isolated: Option<&'a Server>,

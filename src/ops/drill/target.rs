@@ -15,10 +15,10 @@ use crate::client::{Client, ClientError, Interrupt, RetryPolicy, Server, Servers
 use crate::fleet::{Fleet, poll_until};
 
 /// How long a node may take to stop after SIGTERM.
-pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(15);
+const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 /// Duration of a disk-full fault: long enough for a failover.
 const DISK_FULL_MS: u64 = 2000;
-const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Network and disk faults expire after this time, in case the drill is killed.
 const FAULT_MS_MAX: u64 = 60_000;
@@ -171,7 +171,7 @@ impl DrillTarget {
     ) -> Result<()> {
         let index = victim.index;
         match (&mut *self, kind) {
-            (Self::Local(fleet), FaultKind::Crash) => drop(fleet.start(index)?),
+            (Self::Local(fleet), FaultKind::Crash) => fleet.start(index)?,
             (Self::Local(fleet), FaultKind::Term) => {
                 if !fleet.await_exit(index, STOP_TIMEOUT)? {
                     let node = fleet.name(index).to_string();

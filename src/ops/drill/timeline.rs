@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::history::WriteCounts;
 use crate::measurement::{Measurement, TIMES};
 
 /// One fault and its effects.
@@ -22,15 +21,6 @@ pub struct IterationReport {
     pub ok: u64,
     pub failed: u64,
     pub unknown: u64,
-}
-
-impl IterationReport {
-    /// Adds the counts of the load's writes between `before` and `after`.
-    pub(super) fn with_counts(self, before: WriteCounts, after: WriteCounts) -> Self {
-        let ok = after.ok - before.ok;
-        let failed = after.failed - before.failed;
-        Self { ok, failed, unknown: after.unknown - before.unknown, ..self }
-    }
 }
 
 /// Nearest-rank percentiles. `None` if there are no samples.

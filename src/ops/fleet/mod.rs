@@ -113,10 +113,7 @@ struct FleetNode {
 #[derive(Debug)]
 pub struct Fleet {
     nodes: Vec<FleetNode>,
-    binary: Option<PathBuf>,
-    extra_args: Vec<OsString>,
-    tls: bool,
-    kind: FleetKind,
+    config: FleetConfig,
     client: Client,
     /// The directory with the data and the logs. Usually `temp_dir`.
     dir: PathBuf,
@@ -134,12 +131,12 @@ impl Fleet {
         if !(1..=NODES_MAX).contains(&config.nodes) {
             return Err(FleetError::Size { requested: config.nodes, max: NODES_MAX });
         }
-        let FleetConfig { nodes, kind, binary, tls, extra_args } = config;
+        let FleetConfig { nodes, ref kind, tls, .. } = config;
         let temp_dir = tempfile::Builder::new()
             .prefix("stegcluster-")
             .tempdir()
             .map_err(|cause| FleetError::Dir { dir: std::env::temp_dir(), cause })?;
-        let dir = match &kind {
+        let dir = match kind {
             FleetKind::Shared { data_dir: Some(dir) } => dir.clone(),
             _ => temp_dir.path().to_owned(),
         };
@@ -169,7 +166,7 @@ impl Fleet {
             false => servers,
         };
         let client = Client::new(servers, RetryPolicy::default(), stop.clone());
-        Ok(Self { nodes, binary, extra_args, tls, kind, client, dir, temp_dir })
+        Ok(Self { nodes, config, client, dir, temp_dir })
     }
 
     /// Returns the nodes' client addresses, in the order of the nodes.
@@ -244,24 +241,23 @@ impl Fleet {
     /// # Errors
     /// See [`Fleet::start`].
     pub fn start_all(&mut self) -> Result<(), FleetError> {
-        (0..self.nodes.len()).try_for_each(|index| self.start(index).map(|_| ()))
+        (0..self.nodes.len()).try_for_each(|index| self.start(index))
     }
 
-    /// Starts node `index` and returns the time of the start. A restarted node keeps its data.
+    /// Starts node `index`. A restarted node keeps its data.
     /// Does nothing if the node is running.
     ///
     /// # Errors
     /// The binary cannot be run, or the log file cannot be opened.
-    pub fn start(&mut self, index: usize) -> Result<Instant, FleetError> {
-        let started = clock::now();
+    pub fn start(&mut self, index: usize) -> Result<(), FleetError> {
         if self.nodes[index].process.is_some() {
-            return Ok(started);
+            return Ok(());
         }
         let mut command = self.command(index)?;
         let binary = PathBuf::from(command.get_program());
         let process = command.spawn().map_err(|cause| FleetError::Start { binary, cause })?;
         self.nodes[index].process = Some(process);
-        Ok(started)
+        Ok(())
     }
 
     /// Kills node `index` with SIGKILL, waits until the process is gone, and returns the time of
@@ -444,7 +440,8 @@ impl Fleet {
             let raft_port = node.raft_address.rsplit(':').next().unwrap_or_default();
             format!("{}={}/{raft_port}", node.name, node.server.address())
         };
-        let mut command = self.binary.as_ref().map_or_else(executable::command, Command::new);
+        let mut command =
+            self.config.binary.as_ref().map_or_else(executable::command, Command::new);
         command.args(["serve", "--id", node.name.as_str(), "--listen", node.server.address()]);
         command.args(["--raft-listen", &node.raft_address]);
         command.arg("--data-dir").arg(self.dir.join(node.name.as_str()));
@@ -452,10 +449,10 @@ impl Fleet {
             let peers: Vec<String> = self.nodes.iter().map(peer).collect();
             command.args(["--peers", &peers.join(",")]);
         }
-        if self.tls {
+        if self.config.tls {
             command.arg("--tls-dir").arg(tls_dir(&self.dir, node));
         }
-        command.args(&self.extra_args);
+        command.args(&self.config.extra_args);
         for (name, _) in std::env::vars_os() {
             // The caller's own configuration must not reach the nodes.
             if name.as_encoded_bytes().starts_with(b"STEGCLUSTER_") {
@@ -467,7 +464,7 @@ impl Fleet {
         }
         // Otherwise the machine would remember these nodes as the user's.
         command.env("XDG_STATE_HOME", self.temp_dir.path());
-        match self.kind {
+        match self.config.kind {
             FleetKind::Private => command.arg("--unannounced").current_dir(&self.dir),
             FleetKind::Shared { .. } => command.args(["--supervise", "--exit-with-parent"]),
         };

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use serde::Serialize;
 use stegcluster_platform::clock::{self, Instant};
 
@@ -108,13 +108,9 @@ impl LoadMeter {
         Self(Mutex::new(LoadStats::new(clock::now())))
     }
 
-    fn lock(&self) -> MutexGuard<'_, LoadStats> {
-        self.0.lock()
-    }
-
     /// Resets all statistics except the current leader. Requests due before `started` are ignored.
     pub fn restart(&self, started: Instant) {
-        let mut totals = self.lock();
+        let mut totals = self.0.lock();
         let leader = totals.seconds.leader();
         *totals = LoadStats::new(started);
         totals.seconds.set_leader(leader);
@@ -122,7 +118,7 @@ impl LoadMeter {
 
     /// Counts a finished request, unless it was due before measurement started.
     pub fn record(&self, sample: &RequestSample) {
-        let mut totals = self.lock();
+        let mut totals = self.0.lock();
         if sample.due >= totals.started {
             totals.record(sample);
         }
@@ -130,14 +126,14 @@ impl LoadMeter {
 
     /// Sets the current leader for the timeline.
     pub fn set_leader(&self, leader: Option<String>) {
-        let mut totals = self.lock();
+        let mut totals = self.0.lock();
         totals.advance(clock::now());
         totals.seconds.set_leader(leader);
     }
 
     /// Returns a cheap snapshot for progress output.
     pub fn live(&self) -> LiveStats {
-        let mut totals = self.lock();
+        let mut totals = self.0.lock();
         let now = clock::now();
         totals.advance(now);
         LiveStats {
@@ -150,7 +146,7 @@ impl LoadMeter {
 
     /// Returns a copy of all statistics.
     pub fn totals(&self) -> LoadStats {
-        self.lock().clone()
+        self.0.lock().clone()
     }
 }
 

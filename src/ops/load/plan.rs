@@ -2,7 +2,6 @@
 
 use std::borrow::Cow;
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
 use rand::RngExt as _;
@@ -14,7 +13,6 @@ use super::mix::RequestMix;
 use crate::client::{EmbedRequest, RetryError};
 
 /// The request mix, concurrency, rate and duration of a load test.
-#[derive(Clone)]
 pub struct LoadPlan {
     pub mix: RequestMix,
     pub clients: usize,
@@ -46,14 +44,14 @@ pub enum LoadError {
     Threads { started: usize, wanted: usize, cause: io::Error },
 }
 
-/// The covers, secrets and options for embeds. Cheap to clone, because clones share the bytes.
+/// The covers, secrets and options for embeds.
 /// There is no `Debug`, which would show the passphrase.
-#[derive(Clone, Default)]
+#[derive(Default)]
 pub struct Corpus {
     /// Covers to pick from at random. If empty, embeds use the default cover.
-    pub covers: Arc<Vec<Vec<u8>>>,
+    pub covers: Vec<Vec<u8>>,
     /// Secrets to pick from at random. If empty, embeds use random bytes.
-    pub secrets: Arc<Vec<Vec<u8>>>,
+    pub secrets: Vec<Vec<u8>>,
     pub passphrase: Option<String>,
     /// The embedding method, or `None` to let the node choose.
     pub method: Option<Method>,
@@ -99,8 +97,8 @@ mod tests {
         assert_eq!(secret.len(), 9);
         assert!(empty.embed(&secret, &mut rng).cover.is_none());
         let given = Corpus {
-            covers: Arc::new(vec![b"a".to_vec(), b"b".to_vec()]),
-            secrets: Arc::new(vec![b"s".to_vec()]),
+            covers: vec![b"a".to_vec(), b"b".to_vec()],
+            secrets: vec![b"s".to_vec()],
             ..Corpus::default()
         };
         assert_eq!(&*given.secret(&mut rng, 9), b"s");

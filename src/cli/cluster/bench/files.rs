@@ -1,7 +1,6 @@
 //! Loads the covers and secrets for a benchmark into memory.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use anyhow::Context as _;
 use stegcluster_api::limits::FILES_BYTES_MAX;
@@ -25,8 +24,8 @@ pub(super) fn load_corpus(args: &BenchArgs) -> anyhow::Result<Corpus> {
     files::check_size(largest(&covers) + largest(&secrets), FILES_BYTES_MAX)
         .context("--cover and --secret together")?;
     Ok(Corpus {
-        covers: Arc::new(covers),
-        secrets: Arc::new(secrets),
+        covers,
+        secrets,
         passphrase: passphrase.map(|passphrase| passphrase.as_str().to_owned()),
         method: args.method,
         bits: args.bits,

@@ -62,10 +62,7 @@ pub(super) fn render(report: &BenchReport) -> String {
 /// Describes the workload: loop type, request mix and number of clients.
 fn title(report: &BenchReport) -> String {
     let mode = &report.mode;
-    let clients = match report.clients {
-        1 => "1 client".to_owned(),
-        several => format!("{several} clients"),
-    };
+    let clients = counted(report.clients, "client");
     match report.rate_rps {
         Some(rate) => format!("open loop: {mode} at {rate} a second by up to {clients}"),
         None => format!("closed loop: {mode} by {clients}"),

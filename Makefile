@@ -16,7 +16,7 @@ NEXTEST = nextest run --profile make --test-threads $$(($$(getconf _NPROCESSORS_
 DEV := --locked --workspace --no-default-features
 TEST = $(CARGO) $(if $(HAS_NEXTEST),$(NEXTEST),test) $(DEV)
 SIM_TARGET := --features stegcluster-cluster/simulation --test sim
-# The simulation compiles `platform` and `cluster` again, and is worth optimising.
+# The simulation compiles `platform`, `config` and `cluster` again. Two of them are worth optimising.
 SIM_OPTIMISED := $(foreach it,platform cluster,$(addprefix --config profile.dev.package.stegcluster-$(it).,opt-level=2 incremental=true codegen-units=256))
 SIM := $(CARGO) test $(DEV) $(SIM_TARGET) $(SIM_OPTIMISED) -- --nocapture
 # The processor of `make static`: x86_64 or aarch64. `make release` builds for each one in ARCHS.

@@ -1,7 +1,7 @@
 //! Fuzzes configuration files.
 
-use stegcluster_platform::config::Layer;
-use stegcluster_platform::config::resolve::{Layers, resolve};
+use stegcluster_config::Layer;
+use stegcluster_config::resolve::{Layers, resolve};
 
 /// Reads any text as `cluster.yaml`. It must be rejected with an error message, or give a
 /// configuration that stays the same when it is printed and read again.

@@ -8,9 +8,9 @@ use std::process::ExitStatus;
 use stegcluster_api::problem::Code as ProblemCode;
 use stegcluster_cluster::bootstrap::BootstrapError;
 use stegcluster_cluster::replica::NodeError;
+use stegcluster_config::ConfigError;
 use stegcluster_ops::client::{ClientError, RetryError};
 use stegcluster_ops::discovery::DiscoveryError;
-use stegcluster_platform::config::ConfigError;
 use stegcluster_server::node::ServeError;
 
 /// A process exit code.

@@ -11,9 +11,8 @@ use clap::{Command, CommandFactory as _};
 use clap_complete::Shell;
 use clap_mangen::Man;
 use clap_mangen::roff::{Inline, Roff, bold, italic, roman};
-use stegcluster_platform::config::resolve::CONFIG_VARIABLE;
-use stegcluster_platform::config::settings;
-use stegcluster_platform::datadir;
+use stegcluster_config::resolve::CONFIG_VARIABLE;
+use stegcluster_config::{datadir, settings};
 
 use super::destination::Destination;
 use super::servers::{SERVERS_VARIABLE, TOKEN_VARIABLE};
@@ -246,7 +245,7 @@ fn see_also(roff: &mut Roff, command: &Command, top: Option<&str>) {
 
 #[cfg(test)]
 mod tests {
-    use stegcluster_platform::config::Layer;
+    use stegcluster_config::Layer;
 
     use super::*;
 

@@ -7,6 +7,9 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use itertools::Itertools as _;
+use stegcluster_config::Layer;
+use stegcluster_config::nodes::client_addresses;
+use stegcluster_config::resolve::CONFIG_VARIABLE;
 use stegcluster_ops::client::{
     Client, ClientError, RetryPolicy, SILENCE_BEFORE_RETRY, Server, Servers, StopSignal, TestRun,
     Token, WORK_TIMEOUT,
@@ -17,9 +20,6 @@ use stegcluster_ops::fleet::{Fleet, FleetConfig};
 use stegcluster_ops::quorum;
 use stegcluster_platform::auth::RootCerts;
 use stegcluster_platform::auth::issue::CA_CERT;
-use stegcluster_platform::config::Layer;
-use stegcluster_platform::config::nodes::client_addresses;
-use stegcluster_platform::config::resolve::CONFIG_VARIABLE;
 use zeroize::Zeroizing;
 
 use super::files::{EscapedPath as _, first_line};

@@ -10,10 +10,10 @@ use std::time::Duration;
 use itertools::Itertools as _;
 use stegcluster_api::cluster::{AuthMode, ClusterStatus, NodeStatus};
 use stegcluster_api::ident::NodeName;
+use stegcluster_config::local_node::{self, LocalNode};
+use stegcluster_config::start_advice;
 use stegcluster_platform::auth::RootCerts;
 use stegcluster_platform::clock;
-use stegcluster_platform::config::start_advice;
-use stegcluster_platform::local_node::{self, LocalNode};
 use stegcluster_platform::net::{dns, own_address};
 use stegcluster_platform::rt::sleep_blocking;
 

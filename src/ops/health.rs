@@ -6,7 +6,7 @@ use stegcluster_api::cluster::{
     ClusterStatus, LinkStatus, NodeCondition, NodeMode, NodeStatus, Role,
 };
 use stegcluster_api::ident::NodeName;
-use stegcluster_platform::config::nodes::Endpoint;
+use stegcluster_config::nodes::Endpoint;
 
 use crate::client::ClientError;
 

@@ -1,4 +1,4 @@
-//! What a node takes from its machine: time, threads, sockets, files, credentials and settings.
+//! What a node takes from its machine: time, threads, sockets, credentials and the log.
 //!
 //! This crate knows neither Raft nor images. With the feature `simulation`, the module `sim`
 //! replaces the clock, the threads, the network and the disk. Begin with [`rt`] and [`net`].
@@ -7,16 +7,12 @@
 
 pub mod auth;
 pub mod clock;
-pub mod config;
-pub mod datadir;
 pub mod executable;
-pub mod local_node;
 pub mod net;
 pub mod observe;
 pub mod rt;
 #[cfg(feature = "simulation")]
 pub mod sim;
-pub mod user_dirs;
 
 /// True if this build has a simulated network and disk. Such a binary must not serve.
 pub const IS_SIMULATED: bool = cfg!(feature = "simulation");

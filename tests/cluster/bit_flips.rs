@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use stegcluster_cluster::store::{Column, Disk, Reader as _, WatchedStore};
-use stegcluster_platform::datadir::{DataDir, DataDirError};
+use stegcluster_config::datadir::{DataDir, DataDirError};
 use stegcluster_server::rocks::{RequiredFiles, RocksStore};
 
 use crate::support::{Client, Cluster, TIMEOUT, commit_all, copy_dir, poll};

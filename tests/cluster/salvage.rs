@@ -150,7 +150,7 @@ fn recover(cluster: &Cluster, flags: &[&str]) -> String {
     command.args(["recover", "--accept-corruption", "--data-dir"]).arg(&node.data_dir).args(flags);
     let output = command.envs(node.env.clone()).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    for copy in stegcluster_platform::datadir::old_copies(&node.data_dir).unwrap() {
+    for copy in stegcluster_config::datadir::old_copies(&node.data_dir).unwrap() {
         fs::remove_dir_all(copy).unwrap();
     }
     String::from_utf8(output.stdout).unwrap()

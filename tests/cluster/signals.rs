@@ -5,8 +5,8 @@ use std::process::{Command, Stdio};
 
 use rustix::fs::{Mode, OFlags};
 use rustix::process::{Pid, Signal, kill_process};
+use stegcluster_config::datadir::DataDir;
 use stegcluster_fixtures::has_terminal;
-use stegcluster_platform::datadir::DataDir;
 
 use crate::support::{BINARY, Cluster, TIMEOUT, poll};
 

@@ -19,6 +19,7 @@ const FORBIDDEN: &[(&str, &[&[&str]])] = &[
     ("plot", &[IMAGE_CODE, NODE_CODE]),
     ("report", &[&["tokio", "rocksdb", "anyhow"]]),
     ("platform", &[IMAGE_CODE, &["openraft", "rocksdb", "anyhow"]]),
+    ("config", &[IMAGE_CODE, &["openraft", "rocksdb", "anyhow"]]),
     ("cluster", &[IMAGE_CODE, &["rocksdb", "warp", "ureq", "anyhow"]]),
     ("ops", &[IMAGE_CODE, &["openraft", "rocksdb", "indicatif", "anyhow"]]),
     ("server", &[&["stegcluster-ops", "ureq", "indicatif", "anyhow"]]),

@@ -24,18 +24,7 @@ const LAYERS: &[(&str, Layers)] = &[
             &["cost", "trace"],
         ],
     ),
-    (
-        "platform",
-        &[
-            &["clock", "executable", "sim"],
-            &["observe"],
-            &["auth", "rt"],
-            &["datadir", "net"],
-            &["user_dirs"],
-            &["config"],
-            &["local_node"],
-        ],
-    ),
+    ("platform", &[&["clock", "executable", "sim"], &["observe"], &["auth", "rt"], &["net"]]),
     (
         "cluster",
         &[
@@ -94,7 +83,7 @@ const LIBRARIES: &[(&str, &[&str])] = &[
     ("roxmltree", &["src/imaging/metadata/xmp.rs"]),
     ("rustls", &["src/platform/net/handshake.rs", "src/platform/auth/"]),
     ("seccompiler", &["src/imaging/sandbox.rs"]),
-    ("serde_yaml", &["src/platform/config/"]),
+    ("serde_yaml", &["src/config/"]),
     ("simple_dns", &["src/platform/net/stub_resolver.rs"]),
     ("snow", &["src/platform/auth/secret.rs"]),
     ("tar", &["src/cli/image/directory.rs"]),

@@ -6,18 +6,18 @@ use anyhow::Context as _;
 use serde_json::json;
 use stegcluster_api::cluster::split_addr;
 use stegcluster_api::ident::NodeName;
+use stegcluster_config::datadir::DataDir;
+use stegcluster_config::join::join_value;
+use stegcluster_config::nodes::{Endpoint, NodeList};
+use stegcluster_config::resolve::{CLUSTER_DEFAULT, quoted};
+use stegcluster_config::saved::{SavedMember, SavedSettings};
+use stegcluster_config::{ConfigError, Contact, PeerConfig, Source};
 use stegcluster_platform::auth::SecretText;
 use stegcluster_platform::auth::access::{generate_token, hash_token};
 use stegcluster_platform::auth::certificates::{CertInfo, read_chain};
 use stegcluster_platform::auth::issue::{
     self, CA_CERT, CA_KEY, CertAuthority, IssueError, IssuedCert, NODE_CERT,
 };
-use stegcluster_platform::config::join::join_value;
-use stegcluster_platform::config::nodes::{Endpoint, NodeList};
-use stegcluster_platform::config::resolve::{CLUSTER_DEFAULT, quoted};
-use stegcluster_platform::config::saved::{SavedMember, SavedSettings};
-use stegcluster_platform::config::{ConfigError, Contact, PeerConfig, Source};
-use stegcluster_platform::datadir::DataDir;
 use stegcluster_platform::net::lookup::lookup;
 use stegcluster_platform::net::own_address::are_own;
 use zeroize::Zeroizing;

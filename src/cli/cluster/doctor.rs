@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use itertools::Itertools as _;
 use serde::Serialize;
+use stegcluster_config::datadir::DataDir;
+use stegcluster_config::resolve::{self, Layers, ResolvedConfig};
+use stegcluster_config::user_dirs::UserDirs;
+use stegcluster_config::{ConfigError, Entry, Layer, settings};
 use stegcluster_imaging::subprocess;
 use stegcluster_ops::client::{Client, RetryPolicy, StopSignal};
 use stegcluster_ops::discovery::{DiscoveryError, SeedServers};
 use stegcluster_ops::doctor::findings::{Finding, Findings, Severity};
 use stegcluster_ops::doctor::{address, cluster, host, probe};
 use stegcluster_ops::health::Health;
-use stegcluster_platform::config::resolve::{self, Layers, ResolvedConfig};
-use stegcluster_platform::config::{ConfigError, Entry, Layer, settings};
-use stegcluster_platform::datadir::DataDir;
-use stegcluster_platform::user_dirs::UserDirs;
 
 use super::serve::environment;
 use crate::servers::{self, ServersArgs};

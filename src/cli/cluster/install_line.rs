@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, Result, ensure};
 use itertools::Itertools as _;
-use stegcluster_platform::config::Contact;
+use stegcluster_config::Contact;
 use stegcluster_platform::executable::{self, shell_word};
 use stegcluster_types::Digest;
 

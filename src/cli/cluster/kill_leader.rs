@@ -9,17 +9,16 @@ use serde::Serialize;
 use stegcluster_api::failover::format_ms;
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::record::escape_invisible;
+use stegcluster_config::resolve::CONFIG_VARIABLE;
+use stegcluster_config::settings;
 use stegcluster_ops::client::{ClientError, Interrupt};
 use stegcluster_ops::discovery::{Cluster, STATUS_TIMEOUT};
 use stegcluster_ops::drill::{self, DrillPlan, DrillTarget, FaultKind, IterationOutcome, Recovery};
 use stegcluster_ops::measurement::Measurement;
-use stegcluster_platform::config::resolve::CONFIG_VARIABLE;
-use stegcluster_platform::config::settings;
 use stegcluster_platform::executable::shell_word;
 
-use crate::interrupt;
 use crate::servers::{ServersArgs, connect, in_test_run};
-use crate::{duration, exit, output};
+use crate::{duration, exit, interrupt, output};
 
 const PROGRAM: &str = "stegcluster";
 /// With `--allow-outage`: how long to wait for a supervisor to restore the quorum.

@@ -13,14 +13,14 @@ use stegcluster_api::cluster::{ClusterStatus, NodeMode, NodeStatus, Role};
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::machine::is_loopback;
 use stegcluster_cluster::view::VOTERS_MAX;
+use stegcluster_config::join::join_value;
+use stegcluster_config::nodes::{PORT_DEFAULT, RAFT_PORT_OFFSET, parse_contacts};
+use stegcluster_config::resolve::CLUSTER_DEFAULT;
 use stegcluster_ops::client::{Client, ClientError, RetryPolicy, Server};
 use stegcluster_ops::discovery::Cluster;
 use stegcluster_ops::health;
 use stegcluster_platform::auth::Invitation;
 use stegcluster_platform::clock::{self, Instant};
-use stegcluster_platform::config::join::join_value;
-use stegcluster_platform::config::nodes::{PORT_DEFAULT, RAFT_PORT_OFFSET, parse_contacts};
-use stegcluster_platform::config::resolve::CLUSTER_DEFAULT;
 use stegcluster_platform::executable::shell_word;
 
 use super::install_line::{self, Program};

@@ -5,11 +5,9 @@ use std::path::PathBuf;
 
 use clap::Args;
 use stegcluster_cluster::replica::NodeError;
+use stegcluster_config::resolve::{self, Layers, ResolvedConfig};
+use stegcluster_config::{Layer, datadir, local_node, settings};
 use stegcluster_ops::fleet::NODES_MAX;
-use stegcluster_platform::config::resolve::{self, Layers, ResolvedConfig};
-use stegcluster_platform::config::{Layer, settings};
-use stegcluster_platform::datadir;
-use stegcluster_platform::local_node;
 use stegcluster_platform::observe::log;
 use stegcluster_server::node::{self, ExitReason, ServeError};
 

@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use anyhow::{Context as _, bail, ensure};
 use itertools::Itertools as _;
 use serde::Serialize;
-use stegcluster_platform::config::{has_known_node, member_dirs, resolve};
-use stegcluster_platform::datadir::{self, DataDir};
-use stegcluster_platform::local_node::{self, LocalNode};
-use stegcluster_platform::user_dirs::UserDirs;
+use stegcluster_config::datadir::{self, DataDir};
+use stegcluster_config::local_node::{self, LocalNode};
+use stegcluster_config::user_dirs::UserDirs;
+use stegcluster_config::{has_known_node, member_dirs, resolve};
 
 use super::serve;
 use crate::files::EscapedPath as _;

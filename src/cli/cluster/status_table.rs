@@ -5,9 +5,9 @@ use stegcluster_api::admin::{Direction, FaultAction};
 use stegcluster_api::cluster::{ClusterStatus, NodeCondition, NodeMode, NodeStatus, Role};
 use stegcluster_api::failover::format_ms;
 use stegcluster_api::ident::{NodeName, counted};
+use stegcluster_config::start_advice;
 use stegcluster_ops::client::ClientError;
 use stegcluster_ops::health::{Health, HealthReport, address};
-use stegcluster_platform::config::start_advice;
 
 use crate::term::{Style, wrapped};
 

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use stegcluster_api::ident::{InstanceUuid, NodeName};
 use stegcluster_api::machine::invite_advice;
-use stegcluster_platform::config::ServeConfig;
-use stegcluster_platform::datadir::{DataDir, DataDirError, Identity};
+use stegcluster_config::ServeConfig;
+use stegcluster_config::datadir::{DataDir, DataDirError, Identity};
 use stegcluster_platform::rt::RaftRt;
 
 use super::message::{AcceptRequest, HelloResponse, PaxosVote, instance_digest};

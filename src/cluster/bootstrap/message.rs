@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use stegcluster_api::ident::{ClusterUuid, InstanceUuid, NodeName, RaftId};
+use stegcluster_config::ServeConfig;
 use stegcluster_platform::auth::SecretText;
-use stegcluster_platform::config::ServeConfig;
 use stegcluster_types::Digest;
 
 use crate::peer::addresses::Location;

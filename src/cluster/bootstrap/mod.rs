@@ -33,9 +33,9 @@ pub use proposer::Bootstrap;
 pub use verify::greet_all;
 
 use stegcluster_api::ident::{ClusterUuid, FORMAT, RaftId};
+use stegcluster_config::datadir::{DataDir, DataDirError, SECRET_FILE, load_json};
 use stegcluster_platform::auth::SecretText;
 use stegcluster_platform::clock;
-use stegcluster_platform::datadir::{DataDir, DataDirError, SECRET_FILE, load_json};
 
 use self::message::instance_digest;
 use self::verify::PeerVerifier;
@@ -44,7 +44,7 @@ use crate::peer::routes::Routes;
 use crate::view::Member;
 
 /// The file in the data directory that contains the [`PaxosState`].
-const STATE_FILE: &str = stegcluster_platform::datadir::PROMISES_FILE;
+const STATE_FILE: &str = stegcluster_config::datadir::PROMISES_FILE;
 
 /// The durable state of a Paxos acceptor.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

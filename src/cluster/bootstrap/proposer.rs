@@ -10,9 +10,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use stegcluster_api::ident::{ClusterUuid, NodeName, RaftId, Term};
 use stegcluster_api::machine::ISOLATION_ADVICE;
+use stegcluster_config::{Entry, PeerConfig};
 use stegcluster_platform::auth::{PeerAuth, SecretText};
 use stegcluster_platform::clock;
-use stegcluster_platform::config::{Entry, PeerConfig};
 use stegcluster_platform::observe::events::{EventBus, EventKind};
 use stegcluster_platform::observe::warnings::Warnings;
 #[cfg(feature = "simulation")]

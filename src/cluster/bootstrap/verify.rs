@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use stegcluster_api::ident::{InstanceUuid, NodeName};
+use stegcluster_config::ServeConfig;
 use stegcluster_platform::auth::{Keyring, PeerAuth};
-use stegcluster_platform::config::ServeConfig;
 
 use super::message::{HelloResponse, instance_digest};
 use crate::peer::PeerError;

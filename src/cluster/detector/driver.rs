@@ -16,8 +16,8 @@ use hyper::body::Incoming;
 use stegcluster_api::failover::Fact;
 use stegcluster_api::ident::{RaftId, Term};
 use stegcluster_api::limits::HEADER_READ_TIMEOUT;
+use stegcluster_config::Timings;
 use stegcluster_platform::clock::{self, Instant};
-use stegcluster_platform::config::Timings;
 use stegcluster_platform::observe::events::EventKind;
 use tokio::sync::{Notify, mpsc, watch};
 

@@ -8,8 +8,8 @@
 use std::time::Duration;
 
 use stegcluster_api::cluster::NodeCondition;
+use stegcluster_config::Timings;
 use stegcluster_platform::clock::Instant;
-use stegcluster_platform::config::Timings;
 use tokio::sync::watch;
 
 /// The longest time between two checks.

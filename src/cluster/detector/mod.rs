@@ -31,8 +31,8 @@ pub use timeouts::Timeouts;
 
 use stegcluster_api::cluster::LeaderState;
 use stegcluster_api::ident::{NodeName, RaftId, Term};
+use stegcluster_config::Timings;
 use stegcluster_platform::clock;
-use stegcluster_platform::config::Timings;
 use stegcluster_platform::observe::events::EventBus;
 use stegcluster_platform::observe::metrics::Metrics;
 

@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 use stegcluster_api::failover::{MessageKind, Side};
 use stegcluster_api::ident::{LogPosition, NodeName, RaftId, Term};
 use stegcluster_api::traffic::RpcKind;
+use stegcluster_config::Timings;
 use stegcluster_platform::clock;
-use stegcluster_platform::config::Timings;
 use stegcluster_platform::net::faults::{PeerRef, TrafficFlow};
 use tokio::time::MissedTickBehavior;
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use stegcluster_platform::config::Timings;
+use stegcluster_config::Timings;
 
 /// The leader sends this many keepalives per RTO, unless the configured interval is longer.
 const KEEPALIVES_PER_RTO: u32 = 4;

@@ -1,6 +1,6 @@
 //! Decides which nodes may use the peer routes. Begin with [`authorize`].
 
-use stegcluster_platform::config::ServeConfig;
+use stegcluster_config::ServeConfig;
 
 use crate::ledger::membership::{IdStatus, Membership};
 use crate::peer::envelope::Envelope;

@@ -8,9 +8,9 @@ use futures_util::future::join_all;
 use http::StatusCode;
 use stegcluster_api::ident::{NodeName, RaftId};
 use stegcluster_api::machine::{REJOIN_ADVICE, invite_advice};
+use stegcluster_config::datadir::SECRET_FILE;
 use stegcluster_platform::auth::{InvitationId, KeyKind, SecretText};
 use stegcluster_platform::clock;
-use stegcluster_platform::datadir::SECRET_FILE;
 use stegcluster_platform::net::dns;
 use stegcluster_platform::net::rejections::RejectionLog;
 

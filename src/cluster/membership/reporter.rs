@@ -12,8 +12,8 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use stegcluster_api::ident::{InstanceUuid, RaftId};
+use stegcluster_config::ServeConfig;
 use stegcluster_platform::clock::{self, Instant};
-use stegcluster_platform::config::ServeConfig;
 use stegcluster_platform::observe::events::{EventBus, EventKind};
 use stegcluster_platform::observe::warnings::Warnings;
 

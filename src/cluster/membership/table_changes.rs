@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use stegcluster_api::ident::{FORMAT, FORMAT_PREVIOUS, NodeName, RaftId};
+use stegcluster_config::ServeConfig;
+use stegcluster_config::datadir::DataDir;
 use stegcluster_platform::auth::{Invitation, InvitationTerms, PeerAuth};
 use stegcluster_platform::clock::Instant;
-use stegcluster_platform::config::ServeConfig;
-use stegcluster_platform::datadir::DataDir;
 use tokio::sync::watch;
 
 use crate::ledger::Command;

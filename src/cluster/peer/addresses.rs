@@ -15,9 +15,9 @@ use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 use stegcluster_api::cluster::split_addr;
 use stegcluster_api::ident::{NodeName, RaftId};
+use stegcluster_config::ServeConfig;
+use stegcluster_config::nodes::Endpoint;
 use stegcluster_platform::clock;
-use stegcluster_platform::config::ServeConfig;
-use stegcluster_platform::config::nodes::Endpoint;
 use tokio::sync::watch;
 
 use crate::view::Member;

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use stegcluster_config::Timings;
 use stegcluster_platform::clock;
-use stegcluster_platform::config::Timings;
 use stegcluster_platform::observe::events::{EventBus, EventKind};
 use stegcluster_platform::observe::metrics::Metrics;
 use tokio::sync::mpsc;

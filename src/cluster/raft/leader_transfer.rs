@@ -13,8 +13,8 @@ use openraft::async_runtime::WatchReceiver;
 use serde::{Deserialize, Serialize};
 use stegcluster_api::admin::TransferReport;
 use stegcluster_api::ident::{LogPosition, NodeName, Term};
+use stegcluster_config::Timings;
 use stegcluster_platform::clock;
-use stegcluster_platform::config::Timings;
 
 use super::Consensus;
 use super::types::position;

@@ -60,8 +60,8 @@ use state_machine::{MembershipCache, SharedHead, StateMachine};
 use stegcluster_api::cluster::{Role, VoteDenial};
 use stegcluster_api::ident::{ClusterUuid, LogPosition, RaftId};
 use stegcluster_api::limits::READS_PER_ROUND_MAX;
+use stegcluster_config::{Contact, SnapshotConfig, Timings};
 use stegcluster_platform::clock;
-use stegcluster_platform::config::{Contact, SnapshotConfig, Timings};
 use stegcluster_platform::observe::metrics::Metrics;
 use stegcluster_platform::rt::RaftRt;
 #[cfg(feature = "simulation")]

@@ -1,7 +1,7 @@
 //! Builds openraft's configuration from the node's settings.
 
 use openraft::{Config, SnapshotPolicy};
-use stegcluster_platform::config::{SnapshotConfig, Timings};
+use stegcluster_config::{SnapshotConfig, Timings};
 
 /// Returns the validated openraft configuration.
 ///

@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use stegcluster_api::machine::{REJOIN_ADVICE, outdated_advice};
+use stegcluster_config::datadir::{DataDirError, is_disk_full};
 use stegcluster_platform::auth::CredentialError;
 use stegcluster_platform::auth::access::AccessError;
-use stegcluster_platform::datadir::{DataDirError, is_disk_full};
 use stegcluster_platform::executable::shell_word;
 use stegcluster_platform::net::ListenError;
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stegcluster_api::ident::FORMAT;
-use stegcluster_platform::datadir::Identity;
+use stegcluster_config::datadir::Identity;
 
 use super::Replica;
 use crate::raft::Consensus;

@@ -14,8 +14,8 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use stegcluster_api::admin::FaultAction;
 use stegcluster_api::limits::{DISK_LOW_BYTES, DISK_RESUME_BYTES};
+use stegcluster_config::datadir;
 use stegcluster_platform::clock::{self, Instant};
-use stegcluster_platform::datadir;
 use tokio::sync::watch;
 
 use super::checksum::{add_checksum, verify};

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use stegcluster_platform::datadir::is_disk_full;
+use stegcluster_config::datadir::is_disk_full;
 
 pub use disk::{Disk, FreeSpace, WatchedStore};
 pub use log_writer::LogWriter;

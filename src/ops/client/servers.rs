@@ -6,8 +6,8 @@ use std::time::Duration;
 use derive_more::Display;
 use itertools::Itertools as _;
 use stegcluster_api::ident::NodeName;
+use stegcluster_config::nodes::{Endpoint, PORT_DEFAULT};
 use stegcluster_platform::auth::RootCerts;
-use stegcluster_platform::config::nodes::{Endpoint, PORT_DEFAULT};
 use stegcluster_platform::net::{dns, own_address};
 use ureq::http::Uri;
 

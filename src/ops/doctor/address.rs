@@ -6,7 +6,7 @@ use itertools::Itertools as _;
 use stegcluster_api::cluster::NodeStatus;
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::machine::{WSL_ADVICE, wrong_id};
-use stegcluster_platform::config::PeerConfig;
+use stegcluster_config::PeerConfig;
 use stegcluster_platform::net::lookup::lookup;
 use stegcluster_platform::net::own_address::{are_own, is_foreign, is_wsl2, source_for};
 

@@ -6,7 +6,7 @@ use itertools::Itertools as _;
 use stegcluster_api::cluster::{ClusterStatus, NodeCondition, NodeMode, NodeReport};
 use stegcluster_api::failover::format_ms;
 use stegcluster_api::machine::has_leftover_cluster;
-use stegcluster_platform::datadir::DiskSpace;
+use stegcluster_config::datadir::DiskSpace;
 
 use super::election;
 use super::findings::{Findings, Severity};

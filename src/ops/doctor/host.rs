@@ -10,9 +10,9 @@ use std::path::Path;
 use rustix::process::{Resource, getrlimit};
 use stegcluster_api::limits;
 use stegcluster_api::record::escape_invisible;
+use stegcluster_config::ServeConfig;
+use stegcluster_config::datadir::{self, DataDir, DiskSpace};
 use stegcluster_platform::auth::{ClusterSecret, Tls};
-use stegcluster_platform::config::ServeConfig;
-use stegcluster_platform::datadir::{self, DataDir, DiskSpace};
 use stegcluster_platform::net::tcp_table;
 
 use super::findings::{Findings, Severity};

@@ -15,12 +15,12 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use stegcluster_api::cluster::{ClusterStatus, NodeStatus};
 use stegcluster_api::ident::NodeName;
+use stegcluster_config::datadir::SECRET_FILE;
+use stegcluster_config::nodes::{PORT_DEFAULT, RAFT_PORT_OFFSET};
 use stegcluster_platform::auth::access::{self, LOCAL_TOKEN_FILE};
 use stegcluster_platform::auth::issue::{self, CertAuthority};
 use stegcluster_platform::auth::{CredentialError, RootCerts};
 use stegcluster_platform::clock::{self, Instant};
-use stegcluster_platform::config::nodes::{PORT_DEFAULT, RAFT_PORT_OFFSET};
-use stegcluster_platform::datadir::SECRET_FILE;
 use stegcluster_platform::executable;
 
 use crate::client::{AdminRelay, Client, RetryPolicy, Server, Servers, StopSignal};

@@ -5,8 +5,8 @@ use http::request::Parts;
 use http::uri::Authority;
 use http::{Method, Uri, Version};
 use stegcluster_api::ident::TokenName;
+use stegcluster_config::ServeConfig;
 use stegcluster_platform::auth::access::{Principal, Role};
-use stegcluster_platform::config::ServeConfig;
 
 use super::error::HttpError;
 use super::origin::{self, Origin};

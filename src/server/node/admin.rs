@@ -22,8 +22,8 @@ use stegcluster_cluster::peer::routes::{Access, Rejection, Routes, json_response
 use stegcluster_cluster::raft::{Consensus, TransferError};
 use stegcluster_cluster::replica::Replica;
 use stegcluster_cluster::view::Member;
-use stegcluster_platform::config::Contact;
-use stegcluster_platform::config::join::join_value;
+use stegcluster_config::Contact;
+use stegcluster_config::join::join_value;
 use stegcluster_platform::net::faults::IsolatedPeer;
 use stegcluster_platform::net::serve::WriteGuard;
 use stegcluster_platform::observe::events::EventKind;

@@ -7,9 +7,9 @@ use stegcluster_api::cluster::{ClusterStatus, NodeStatus};
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::machine::{CLOCK_ERROR_MS_MAX, clock_warning};
 use stegcluster_cluster::replica::Replica;
+use stegcluster_config::join::join_value;
+use stegcluster_config::{Entry, ServeConfig};
 use stegcluster_platform::clock;
-use stegcluster_platform::config::join::join_value;
-use stegcluster_platform::config::{Entry, ServeConfig};
 use stegcluster_platform::net::own_address::is_wsl2;
 
 use super::clock_error::{ClockReading, ClockWatch};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use stegcluster_cluster::replica::{NodeError, Replica};
 use stegcluster_cluster::store::StoreError;
-use stegcluster_platform::datadir::IDENTITY_FILE;
+use stegcluster_config::datadir::IDENTITY_FILE;
 use tokio_util::sync::CancellationToken;
 
 use crate::rocks::require_file;

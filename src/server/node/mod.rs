@@ -42,13 +42,12 @@ use stegcluster_cluster::ledger::index::Indexer;
 use stegcluster_cluster::peer::routes::Routes;
 use stegcluster_cluster::replica::{NodeContext, NodeError, Replica};
 use stegcluster_cluster::store::{Disk, Store, WatchedStore};
+use stegcluster_config::datadir::{DataDir, DataDirError, make_private, old_copies};
+use stegcluster_config::saved::SavedSettings;
+use stegcluster_config::{ServeConfig, local_node};
 use stegcluster_imaging::cache::CoverCache;
 use stegcluster_platform::auth::access::AccessControl;
 use stegcluster_platform::clock;
-use stegcluster_platform::config::ServeConfig;
-use stegcluster_platform::config::saved::SavedSettings;
-use stegcluster_platform::datadir::{DataDir, DataDirError, make_private, old_copies};
-use stegcluster_platform::local_node;
 use stegcluster_platform::net::faults::FaultGate;
 use stegcluster_platform::net::handshake::PortSecurity;
 use stegcluster_platform::net::min_rate::RatePolicy;
@@ -153,7 +152,7 @@ fn start_and_run(
         Err(error) => {
             if matches!(error, NodeError::DiskFailed { .. } | NodeError::Store { .. }) {
                 // The owners may have changed while the node ran.
-                stegcluster_platform::datadir::check_access(&dir)?;
+                stegcluster_config::datadir::check_access(&dir)?;
             }
             let Some(cause) = error.corruption() else { return Err(error) };
             DataDir::mark_corrupt(&dir, &cause)?;
@@ -174,7 +173,7 @@ fn start_and_run(
 /// The directory is locked. Failing here saves startup from waiting for the lock a second time.
 /// Other errors are ignored, because startup reports them later.
 fn check_corruption(config: &ServeConfig) -> Result<Option<String>, DataDirError> {
-    if !config.data_dir.join(stegcluster_platform::datadir::IDENTITY_FILE).exists() {
+    if !config.data_dir.join(stegcluster_config::datadir::IDENTITY_FILE).exists() {
         return Ok(None);
     }
     match DataDir::open(&config.data_dir, &config.id) {

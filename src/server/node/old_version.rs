@@ -11,7 +11,7 @@ use stegcluster_cluster::raft::recover::has_old_membership;
 use stegcluster_cluster::store::{
     Column, Disk, Reader, StoreError, WatchedStore, decode, try_scan,
 };
-use stegcluster_platform::datadir::{DataDir, DataDirError, SETTINGS_FILE, STORE_DIR, load_json};
+use stegcluster_config::datadir::{DataDir, DataDirError, SETTINGS_FILE, STORE_DIR, load_json};
 
 use crate::rocks::{RocksStore, has_old_options};
 

@@ -20,7 +20,7 @@ use stegcluster_cluster::raft::recover::{RaftSummary, inspect, rewrite};
 use stegcluster_cluster::replica::NodeError;
 use stegcluster_cluster::store::{Column, Store, StoreError, WriteDurability};
 use stegcluster_cluster::view::Member;
-use stegcluster_platform::datadir::{self, DataDir, DataDirError, Identity, copy};
+use stegcluster_config::datadir::{self, DataDir, DataDirError, Identity, copy};
 
 use super::old_version;
 

@@ -15,9 +15,9 @@ use stegcluster_cluster::peer::addresses::Location;
 use stegcluster_cluster::peer::envelope::LocalPeer;
 use stegcluster_cluster::peer::link::LinkPool;
 use stegcluster_cluster::replica::NodeError;
+use stegcluster_config::ServeConfig;
+use stegcluster_config::datadir::{DataDirError, Identity, QuarantinedDir, SECRET_FILE};
 use stegcluster_platform::clock;
-use stegcluster_platform::config::ServeConfig;
-use stegcluster_platform::datadir::{DataDirError, Identity, QuarantinedDir, SECRET_FILE};
 use stegcluster_platform::net::faults::FaultGate;
 use tokio_util::sync::CancellationToken;
 

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use stegcluster_cluster::replica::NodeError;
 use stegcluster_cluster::store::Disk;
-use stegcluster_platform::config::resolve::CONFIG_VARIABLE;
-use stegcluster_platform::config::settings;
+use stegcluster_config::resolve::CONFIG_VARIABLE;
+use stegcluster_config::settings;
 use stegcluster_platform::executable::{self, shell_word};
 use stegcluster_platform::{clock, rt};
 use tokio_util::sync::CancellationToken;

@@ -12,12 +12,12 @@ use stegcluster_cluster::raft::recover::RaftSalvage;
 use stegcluster_cluster::replica::NodeError;
 use stegcluster_cluster::store::{Disk, StoreError, WriteDurability};
 use stegcluster_cluster::view::Member;
-use stegcluster_platform::auth::{ClusterSecret, SecretText};
-use stegcluster_platform::clock;
-use stegcluster_platform::datadir::{
+use stegcluster_config::datadir::{
     self, CorruptDir, DURABLE_SEQ_FILE, DataDir, DataDirError, IDENTITY_FILE, Identity,
     SECRET_FILE, STORE_DIR,
 };
+use stegcluster_platform::auth::{ClusterSecret, SecretText};
+use stegcluster_platform::clock;
 
 use super::old_version;
 use super::recover::{OpenMode, RecoverError, check_owner, open, verify};

@@ -7,9 +7,8 @@ use std::sync::Arc;
 
 use stegcluster_cluster::replica::Replica;
 use stegcluster_cluster::view::LeaderView;
-use stegcluster_platform::config::Contact;
-use stegcluster_platform::config::saved::{SavedMember, SavedSettings};
-use stegcluster_platform::local_node;
+use stegcluster_config::saved::{SavedMember, SavedSettings};
+use stegcluster_config::{Contact, local_node};
 
 const WARNING: &str = "settings";
 

@@ -22,9 +22,9 @@ use stegcluster_cluster::raft::Consensus;
 use stegcluster_cluster::replica::Replica;
 use stegcluster_cluster::store::{Batch, Column, StoreError, WriteDurability, load};
 use stegcluster_cluster::view::Member;
+use stegcluster_config::datadir::{old_copies, set_aside_dirs};
+use stegcluster_config::user_dirs::UserDirs;
 use stegcluster_platform::clock;
-use stegcluster_platform::datadir::{old_copies, set_aside_dirs};
-use stegcluster_platform::user_dirs::UserDirs;
 use tokio::sync::Notify;
 
 use crate::service::admin::AdminError;

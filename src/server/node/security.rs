@@ -8,13 +8,13 @@ use std::time::{Duration, UNIX_EPOCH};
 use parking_lot::RwLock;
 use stegcluster_cluster::bootstrap::stored_secret;
 use stegcluster_cluster::replica::{NodeError, Replica};
+use stegcluster_config::datadir::{DataDir, DataDirError, SECRET_FILE};
+use stegcluster_config::saved::SavedSettings;
+use stegcluster_config::{Entry, ServeConfig};
 use stegcluster_platform::auth::tls::ReloadOutcome;
 use stegcluster_platform::auth::{
     ClusterSecret, CredentialError, Keyring, PeerAuth, SecretText, Tls,
 };
-use stegcluster_platform::config::saved::SavedSettings;
-use stegcluster_platform::config::{Entry, ServeConfig};
-use stegcluster_platform::datadir::{DataDir, DataDirError, SECRET_FILE};
 use stegcluster_platform::observe::metrics::Metrics;
 use stegcluster_platform::rt::RaftRt;
 
@@ -226,9 +226,9 @@ impl NodeCredentials {
 #[cfg(test)]
 mod tests {
     use stegcluster_api::ident::ClusterUuid;
+    use stegcluster_config::datadir::{IDENTITY_FILE, Identity};
+    use stegcluster_config::resolve::{Layers, resolve};
     use stegcluster_platform::clock;
-    use stegcluster_platform::config::resolve::{Layers, resolve};
-    use stegcluster_platform::datadir::{IDENTITY_FILE, Identity};
 
     use super::*;
 

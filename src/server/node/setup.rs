@@ -10,8 +10,8 @@ use stegcluster_api::machine::{
 };
 use stegcluster_cluster::peer::addresses::Location;
 use stegcluster_cluster::replica::Replica;
-use stegcluster_platform::config::nodes::Endpoint;
-use stegcluster_platform::config::{Contact, ServeConfig};
+use stegcluster_config::nodes::Endpoint;
+use stegcluster_config::{Contact, ServeConfig};
 use stegcluster_platform::executable::shell_word;
 use stegcluster_platform::net::dns;
 use stegcluster_platform::net::own_address::{self, are_own, is_foreign, is_neighbour};

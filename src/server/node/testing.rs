@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use stegcluster_cluster::replica::{NodeContext, Replica};
 use stegcluster_cluster::store::MemoryStore;
-use stegcluster_platform::config::PeerConfig;
-use stegcluster_platform::config::resolve::{Layers, resolve};
-use stegcluster_platform::datadir::DataDir;
+use stegcluster_config::PeerConfig;
+use stegcluster_config::datadir::DataDir;
+use stegcluster_config::resolve::{Layers, resolve};
 use stegcluster_platform::rt::RaftRt;
 
 /// Opens the replica of node n1, which belongs to no cluster yet. Its peer n2 has the address
@@ -15,7 +15,7 @@ use stegcluster_platform::rt::RaftRt;
 pub fn unjoined_replica(dir: &Path, raft_addr: String) -> Replica {
     let mut config = resolve(&Layers::default()).unwrap().config;
     let http_addr = "127.0.0.1:1".to_owned();
-    config.entry = stegcluster_platform::config::Entry::Form;
+    config.entry = stegcluster_config::Entry::Form;
     config.peers = vec![PeerConfig { name: "n2".parse().unwrap(), http_addr, raft_addr }];
     let datadir = Arc::new(DataDir::open(dir, &config.id).unwrap());
     let rt = RaftRt::new(tokio::runtime::Handle::current());

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use stegcluster_cluster::replica::Replica;
+use stegcluster_config::datadir;
 use stegcluster_platform::observe::metrics::Metrics;
-use stegcluster_platform::{datadir, rt};
+use stegcluster_platform::rt;
 use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
 
 /// Polls the free space, for the node's health and the gauge `disk_free_bytes`, until the node stops.

@@ -10,9 +10,9 @@ use parking_lot::Mutex;
 use rustix::process::{Resource, getrlimit};
 use stegcluster_api::cluster::NodeReport;
 use stegcluster_api::codec::Consistency;
+use stegcluster_config::datadir;
 use stegcluster_imaging::subprocess::{self, Confinement};
 use stegcluster_platform::clock::{self, Instant};
-use stegcluster_platform::datadir;
 
 use super::{Clearance, Service};
 

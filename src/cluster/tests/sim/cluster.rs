@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use stegcluster_api::ident::{NodeName, RaftId};
 use stegcluster_cluster::view::VOTERS_MAX;
-use stegcluster_platform::config::SnapshotConfig;
+use stegcluster_config::SnapshotConfig;
 use stegcluster_platform::sim::{hooks, net, process};
 use tokio::task::JoinHandle;
 

@@ -23,10 +23,8 @@ use stegcluster_cluster::state::NodeState;
 use stegcluster_cluster::store::{Column, MemoryStore, Reader as _, Store, WriteDurability};
 use stegcluster_cluster::submit::ClusterLedger;
 use stegcluster_cluster::view::Member;
-use stegcluster_platform::config::{
-    Entry, PeerConfig, ServeConfig, Settings, SnapshotConfig, Timings,
-};
-use stegcluster_platform::datadir::DataDir;
+use stegcluster_config::datadir::DataDir;
+use stegcluster_config::{Entry, PeerConfig, ServeConfig, Settings, SnapshotConfig, Timings};
 use stegcluster_platform::net;
 use stegcluster_platform::rt::RaftRt;
 use stegcluster_platform::sim::{self, disk, process};

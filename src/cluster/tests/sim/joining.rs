@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use stegcluster_api::admin::Direction;
 use stegcluster_cluster::view::LeaderView;
+use stegcluster_config::SnapshotConfig;
 use stegcluster_platform::clock;
-use stegcluster_platform::config::SnapshotConfig;
 use stegcluster_platform::net::faults::IsolatedPeer;
 use stegcluster_platform::sim::{self, disk};
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 use stegcluster_api::ident::RaftId;
 use stegcluster_cluster::ledger::membership::MembershipTable;
 use stegcluster_cluster::state::NodeState;
+use stegcluster_config::SnapshotConfig;
 use stegcluster_platform::clock;
-use stegcluster_platform::config::SnapshotConfig;
 use stegcluster_platform::sim::net::LinkQuality;
 use stegcluster_platform::sim::{self, process};
 

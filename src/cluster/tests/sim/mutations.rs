@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use stegcluster_platform::config::SnapshotConfig;
+use stegcluster_config::SnapshotConfig;
 use stegcluster_platform::sim;
 use stegcluster_platform::sim::mutation::Bug;
 

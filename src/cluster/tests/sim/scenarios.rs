@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use stegcluster_api::ident::{RaftId, Term};
 use stegcluster_cluster::state::NodeState;
+use stegcluster_config::TimingPreset;
 use stegcluster_platform::clock;
-use stegcluster_platform::config::TimingPreset;
 use stegcluster_platform::sim::net::{self, LinkQuality};
 use stegcluster_platform::sim::{self, random};
 

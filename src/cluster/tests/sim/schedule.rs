@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use stegcluster_cluster::view::VOTERS_MAX;
-use stegcluster_platform::config::{SnapshotConfig, TimingPreset};
+use stegcluster_config::{SnapshotConfig, TimingPreset};
 use stegcluster_platform::sim::random::Rng;
 
 use crate::faults::Fault;

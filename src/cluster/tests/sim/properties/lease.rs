@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use stegcluster_api::ident::{RaftId, Term};
+use stegcluster_config::Timings;
 use stegcluster_platform::clock::{self, Instant};
-use stegcluster_platform::config::Timings;
 use stegcluster_platform::sim::hooks;
 
 /// Maximum duration of a write on a slow disk.

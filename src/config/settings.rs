@@ -11,14 +11,14 @@ use clap::{Arg, ArgAction, Args, Command};
 use serde::Serialize;
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::limits;
+use stegcluster_platform::auth::Invitation;
+use stegcluster_platform::observe::log::LogFormat;
 
-use super::heading::{CLUSTER, PROCESS, SECURITY};
-use super::nodes::{Contacts, NodeList, parse_contacts};
-use super::timings::Timings;
-use super::tls::TlsSettings;
-use super::values::{self, DurationOrNever, UrlOrEmpty, integer, variant};
-use crate::auth::Invitation;
-use crate::observe::log::LogFormat;
+use crate::heading::{CLUSTER, PROCESS, SECURITY};
+use crate::nodes::{Contacts, NodeList, parse_contacts};
+use crate::timings::Timings;
+use crate::tls::TlsSettings;
+use crate::values::{self, DurationOrNever, UrlOrEmpty, integer, variant};
 
 /// The settings that say which node this is, and where it and the others are. The data directory supplies
 /// what they leave open.

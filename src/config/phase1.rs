@@ -4,7 +4,7 @@
 use serde::Deserialize;
 use serde_yaml::{Mapping, Value};
 
-use super::nodes::{Endpoint, RAFT_PORT_OFFSET};
+use crate::nodes::{Endpoint, RAFT_PORT_OFFSET};
 
 /// The sections for which we have no settings.
 const IGNORED_SECTIONS: [&str; 3] = ["stego", "gui", "loadgen"];

@@ -11,12 +11,12 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use stegcluster_api::ident::{ClusterUuid, RaftId};
+use stegcluster_platform::clock;
 
 use super::{
     DURABLE_SEQ_FILE, DataDirError, IDENTITY_FILE, Identity, MARKER_FILE, PROMISES_FILE, STORE_DIR,
     files, io_error, load_json, save_json,
 };
-use crate::clock;
 
 /// Name prefix of a quarantine directory. The name ends with a Unix time in seconds.
 const DIR_PREFIX: &str = "quarantine-";

@@ -67,7 +67,10 @@ impl UserDirs {
         let Some(state) = &self.state else { return Ok(()) };
         let links = state.join(SET_ASIDE_DIR);
         fs::create_dir_all(&links)?;
-        std::os::unix::fs::symlink(dir, links.join(crate::clock::uuid_v4().to_string()))
+        std::os::unix::fs::symlink(
+            dir,
+            links.join(stegcluster_platform::clock::uuid_v4().to_string()),
+        )
     }
 
     /// Returns the directories of [`Self::remember_set_aside`] that still exist, and all that were set aside

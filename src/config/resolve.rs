@@ -9,16 +9,16 @@ use itertools::Itertools as _;
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::limits;
 
-use super::error::{ConfigError, Mismatch, Result, Source};
-use super::file::scalar;
-use super::join::NetworkSettings;
-use super::layer::Layer;
-use super::nodes::{NodeList, can_bind, client_addresses};
-use super::saved::{SavedSettings, flag};
-use super::settings::{self, NodeSettings, Settings};
-use super::{ServeConfig, Timings, defaults};
 use crate::datadir::DataDirError;
+use crate::error::{ConfigError, Mismatch, Result, Source};
+use crate::file::scalar;
+use crate::join::NetworkSettings;
+use crate::layer::Layer;
+use crate::nodes::{NodeList, can_bind, client_addresses};
+use crate::saved::{SavedSettings, flag};
+use crate::settings::{self, NodeSettings, Settings};
 use crate::user_dirs::UserDirs;
+use crate::{ServeConfig, Timings, defaults};
 
 /// The cluster's name, unless the setting `cluster` gives one.
 pub const CLUSTER_DEFAULT: &str = "stegcluster";
@@ -287,9 +287,10 @@ mod tests {
 
     use std::time::Duration;
 
+    use stegcluster_platform::observe::log::LogFormat;
+
     use super::*;
-    use crate::config::{SnapshotConfig, TimingPreset};
-    use crate::observe::log::LogFormat;
+    use crate::{SnapshotConfig, TimingPreset};
 
     const FILE: &str = "\
 cluster: demo

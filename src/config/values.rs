@@ -9,8 +9,7 @@ use std::time::Duration;
 use serde::de::value::Error as ValueError;
 use serde::de::{DeserializeOwned, IntoDeserializer as _};
 use stegcluster_api::limits;
-
-use crate::observe::log::check_filter;
+use stegcluster_platform::observe::log::check_filter;
 
 /// `None` stands for `never`. Clap would take a plain `Option` for a setting that may be unset.
 pub type DurationOrNever = Option<Duration>;

@@ -10,15 +10,15 @@ use itertools::Itertools as _;
 use stegcluster_api::cluster::split_addr;
 use stegcluster_api::ident::{ClusterUuid, NodeName};
 use stegcluster_api::machine::{OUTDATED, invite_advice, is_loopback_host, outdated_advice};
+use stegcluster_platform::auth::Invitation;
+use stegcluster_platform::executable::shell_word;
 
-use super::error::{ConfigError, Mismatch, Result};
-use super::layer::Layer;
-use super::nodes::{Machine, NodeList};
-use super::saved::{ClusterExtent, SavedSettings, is_sole_founder};
-use super::settings::NodeSettings;
-use crate::auth::Invitation;
 use crate::datadir::{DURABLE_SEQ_FILE, DataDir, LIST_PARENT, SECRET_FILE};
-use crate::executable::shell_word;
+use crate::error::{ConfigError, Mismatch, Result};
+use crate::layer::Layer;
+use crate::nodes::{Machine, NodeList};
+use crate::saved::{ClusterExtent, SavedSettings, is_sole_founder};
+use crate::settings::NodeSettings;
 use crate::user_dirs::{FIRST_NODE_DIR, FURTHER_NODE_PREFIX, UserDirs, data_dirs_in};
 
 const ID_DEFAULT: &str = "n1";
@@ -413,15 +413,15 @@ mod tests {
     use std::fs;
 
     use serde_json::json;
+    use stegcluster_platform::auth::{ClusterSecret, InvitationId};
     use uuid::Uuid;
 
-    use super::super::resolve::{Layers, resolve};
-    use super::super::saved::SavedMember;
-    use super::super::{Entry, ServeConfig};
     use super::*;
-    use crate::auth::{ClusterSecret, InvitationId};
     use crate::datadir::{IDENTITY_FILE, Identity, PROMISES_FILE};
+    use crate::resolve::{Layers, resolve};
+    use crate::saved::SavedMember;
     use crate::user_dirs::{LocalNode, RememberedMembership};
+    use crate::{Entry, ServeConfig};
 
     const CLUSTER: ClusterUuid = ClusterUuid(Uuid::from_u128(7 << 100));
     const LAPTOPS: &str = "nodes=n1=203.0.113.1:8081,n2=203.0.113.2:8082,n3=203.0.113.3:8083";

@@ -7,9 +7,9 @@ use itertools::Itertools as _;
 use serde::Deserialize;
 use serde_yaml::{Mapping, Value};
 
-use super::error::{ConfigError, Result, Source};
-use super::layer::{Layer, keys_under, known_key};
-use super::{phase1, settings};
+use crate::error::{ConfigError, Result, Source};
+use crate::layer::{Layer, keys_under, known_key};
+use crate::{phase1, settings};
 
 impl Layer {
     /// Reads a config file. Relative paths are resolved against the file's directory.

@@ -21,7 +21,7 @@
 //! sorted keys.
 
 mod copies;
-#[cfg_attr(feature = "simulation", path = "datadir/files_sim.rs")]
+#[cfg_attr(feature = "simulation", path = "files_sim.rs")]
 mod files;
 mod owners;
 mod quarantine;
@@ -36,8 +36,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use stegcluster_api::ident::{ClusterUuid, FORMAT, InstanceUuid, NodeName, RaftId};
 use stegcluster_api::machine::REJOIN_ADVICE;
-
-use crate::clock;
+use stegcluster_platform::clock;
 
 /// The lock file, which contains the running node's process id.
 pub const LOCK_FILE: &str = "LOCK";
@@ -364,7 +363,7 @@ impl DataDir {
         save_json(&self.path, file, value)
     }
 
-    /// Saves the cluster secret, as encoded by [`crate::auth::SecretText::to_file`]. Blocks on the
+    /// Saves the cluster secret, as encoded by [`stegcluster_platform::auth::SecretText::to_file`]. Blocks on the
     /// disk.
     ///
     /// # Errors
@@ -402,6 +401,7 @@ pub fn space(path: &Path) -> Option<DiskSpace> {
 /// A file belongs to another user, or the disk failed. The remaining files are still changed.
 pub fn make_private(path: &Path) -> io::Result<bool> {
     use std::os::unix::fs::PermissionsExt as _;
+
     let metadata = path.metadata()?;
     let mode = metadata.permissions().mode();
     let private = std::fs::Permissions::from_mode(mode & !0o077);

@@ -9,8 +9,8 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches};
 use itertools::Itertools as _;
 
-use super::error::{ConfigError, Mismatch, Result, Source};
-use super::{settings, values};
+use crate::error::{ConfigError, Mismatch, Result, Source};
+use crate::{settings, values};
 
 /// Known `STEGCLUSTER_` variables that are not `serve` settings.
 const OTHER_VARIABLES: [&str; 8] = [

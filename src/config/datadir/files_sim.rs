@@ -4,8 +4,9 @@
 use std::io;
 use std::path::Path;
 
+use stegcluster_platform::sim::disk;
+
 use super::{DataDirError, io_error};
-use crate::sim::disk;
 
 #[derive(Debug)]
 pub struct Lock;

@@ -20,17 +20,17 @@ use std::{fs, io};
 use parking_lot::Mutex;
 use rustix::process::{Pid, geteuid, getpid, test_kill_process};
 use stegcluster_api::ident::ClusterUuid;
+use stegcluster_platform::auth::access::LOCAL_TOKEN_FILE;
+use stegcluster_platform::auth::certificates::{CertInfo, read_chain};
+use stegcluster_platform::clock;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
-use crate::auth::access::LOCAL_TOKEN_FILE;
-use crate::auth::certificates::{CertInfo, read_chain};
-use crate::clock;
-use crate::config::{Contact, Entry, ServeConfig};
 pub use crate::user_dirs::LocalNode;
 use crate::user_dirs::{RememberedMembership, UserDirs};
+use crate::{Contact, Entry, ServeConfig};
 
 /// The address of each abstract socket is this prefix and the socket's name.
 const PREFIX: &str = "stegcluster/";

@@ -14,13 +14,13 @@ use serde::{Deserialize, Serialize};
 use stegcluster_api::cluster::split_addr;
 use stegcluster_api::ident::{NodeName, RaftId};
 
-use super::error::Source;
-use super::layer::Layer;
-use super::nodes::{Endpoint, Machine};
-use super::{Contact, ServeConfig};
 use crate::datadir::{
     DataDir, DataDirError, PROMISES_FILE, SETTINGS_COPY_FILE, SETTINGS_FILE, load_json,
 };
+use crate::error::Source;
+use crate::layer::Layer;
+use crate::nodes::{Endpoint, Machine};
+use crate::{Contact, ServeConfig};
 
 /// The settings that can restrict a node.
 const RESTRICTING_KEYS: [&str; 4] = ["listen", "raft_listen", "solo_after", "public_url"];
@@ -272,9 +272,9 @@ pub fn flag(key: &str, value: &str) -> String {
 #[cfg(test)]
 #[cfg(not(feature = "simulation"))]
 mod tests {
-    use super::super::resolve::{Layers, resolve};
     use super::*;
     use crate::datadir::QuarantinedDir;
+    use crate::resolve::{Layers, resolve};
 
     const LIST: &str = "nodes=n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3";
 

@@ -1,16 +1,21 @@
-//! Node configuration. Precedence, from highest to lowest: flags, environment variables,
+//! A node's settings and its directory. Precedence, from highest to lowest: flags, environment variables,
 //! `cluster.yaml`, saved restrictions, defaults.
 //!
 //! [`settings`] declares each setting, and [`resolve::resolve`] makes a [`ServeConfig`] of them. `layer` and
-//! `file` read the sources. `data_dir` chooses the node's directory, and [`join`] its addresses. [`saved`] is
-//! what a node keeps for its next start.
+//! `file` read the sources. `dir_choice` chooses the node's directory, and [`join`] its addresses. [`saved`] is
+//! what a node keeps for its next start, and [`datadir`] has its other files. Through [`local_node`], commands
+//! find the nodes of this machine.
 
-mod data_dir;
+#![allow(rustdoc::bare_urls, reason = "some doc comments are also help texts")]
+
+pub mod datadir;
 mod defaults;
+mod dir_choice;
 mod error;
 mod file;
 pub mod join;
 mod layer;
+pub mod local_node;
 pub mod nodes;
 mod phase1;
 pub mod resolve;
@@ -18,6 +23,7 @@ pub mod saved;
 pub mod settings;
 mod timings;
 mod tls;
+pub mod user_dirs;
 mod values;
 
 use std::collections::BTreeMap;
@@ -27,15 +33,15 @@ use std::path::PathBuf;
 use itertools::Itertools as _;
 use stegcluster_api::ident::NodeName;
 use stegcluster_api::limits;
+use stegcluster_platform::auth::TlsFiles;
 
-pub use self::data_dir::{has_known_node, member_dirs, start_advice};
+pub use self::dir_choice::{has_known_node, member_dirs, start_advice};
 pub use self::error::{ConfigError, Source};
 pub use self::join::Entry;
 pub use self::layer::Layer;
 pub use self::nodes::{Contact, PeerConfig};
 pub use self::settings::{Settings, SnapshotConfig};
 pub use self::timings::{TimingPreset, Timings};
-use crate::auth::TlsFiles;
 
 /// The groups of flags in `serve --help`.
 mod heading {

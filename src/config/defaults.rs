@@ -7,11 +7,11 @@ use std::ops::RangeInclusive;
 use stegcluster_api::limits;
 use sysinfo::{Pid, Process, ProcessRefreshKind, ProcessesToUpdate, System};
 
-use super::error::Result;
-use super::layer::Layer;
-use super::settings::{self, Settings, SnapshotConfig};
-use super::timings::{TimingPreset, Timings};
-use super::values::format_duration_or_never;
+use crate::error::Result;
+use crate::layer::Layer;
+use crate::settings::{self, Settings, SnapshotConfig};
+use crate::timings::{TimingPreset, Timings};
+use crate::values::format_duration_or_never;
 
 /// Bounds on the default `memory_mib`. The lower bound fits a 12 MP photo with any method. The
 /// upper bound fits a JPEG of 200 MP.

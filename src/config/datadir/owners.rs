@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 use rustix::process::getuid;
+use stegcluster_platform::auth::access::LOCAL_TOKEN_FILE;
 
 use super::{
     DURABLE_SEQ_FILE, DataDirError, IDENTITY_FILE, LIST_PARENT, LOCK_FILE, MARKER_FILE,
     PROMISES_FILE, SECRET_FILE, SETTINGS_FILE, STORE_DIR, USER_NODES_PARENT,
 };
-use crate::auth::access::LOCAL_TOKEN_FILE;
 
 /// Checks that this process may use the node's files in `dir`. Blocks on the disk.
 ///

@@ -9,9 +9,9 @@ use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use stegcluster_api::limits;
 
-use super::error::Mismatch;
-use super::heading;
-use super::values::{format_duration_or_never, integer, milliseconds, variant};
+use crate::error::Mismatch;
+use crate::heading;
+use crate::values::{format_duration_or_never, integer, milliseconds, variant};
 
 /// Default values for all timings.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Display, Serialize, Deserialize)]

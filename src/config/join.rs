@@ -13,20 +13,20 @@ use stegcluster_api::ident::NodeName;
 use stegcluster_api::machine::{
     OUTDATED, invite_advice, is_loopback_host, outdated_advice, wrong_id,
 };
+use stegcluster_platform::auth::Invitation;
+use stegcluster_platform::executable::shell_word;
+use stegcluster_platform::net::lookup::lookup;
+use stegcluster_platform::net::own_address::{self, are_own, is_neighbour, source_for};
 
-use super::data_dir::{DataDirChoice, has_credential};
-use super::error::{ConfigError, Mismatch, Result, Source};
-use super::layer::Layer;
-use super::nodes::{
+use crate::datadir::DataDir;
+use crate::dir_choice::{DataDirChoice, has_credential};
+use crate::error::{ConfigError, Mismatch, Result, Source};
+use crate::layer::Layer;
+use crate::nodes::{
     Contact, Endpoint, NodeList, PORT_DEFAULT, PeerConfig, Topology, is_default_raft_addr,
 };
-use super::saved::{SavedMember, is_sole_founder};
-use super::settings::NodeSettings;
-use crate::auth::Invitation;
-use crate::datadir::DataDir;
-use crate::executable::shell_word;
-use crate::net::lookup::lookup;
-use crate::net::own_address::{self, are_own, is_neighbour, source_for};
+use crate::saved::{SavedMember, is_sole_founder};
+use crate::settings::NodeSettings;
 
 /// How a node gets into a cluster. A node that is a member already skips that step.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -338,15 +338,15 @@ fn own_host(contacts: &[Contact], saved: Option<&SavedMember>) -> Option<String>
 #[cfg(not(feature = "simulation"))]
 mod tests {
     use stegcluster_api::ident::ClusterUuid;
+    use stegcluster_platform::auth::{ClusterSecret, InvitationId};
     use uuid::Uuid;
 
-    use super::super::ServeConfig;
-    use super::super::nodes::parse_contacts;
-    use super::super::resolve::{Layers, resolve};
-    use super::super::saved::SavedSettings;
     use super::*;
-    use crate::auth::{ClusterSecret, InvitationId};
+    use crate::ServeConfig;
     use crate::datadir::{SETTINGS_COPY_FILE, SETTINGS_FILE};
+    use crate::nodes::parse_contacts;
+    use crate::resolve::{Layers, resolve};
+    use crate::saved::SavedSettings;
 
     const CLUSTER: ClusterUuid = ClusterUuid(Uuid::from_u128(7 << 100));
 

@@ -9,10 +9,10 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use stegcluster_api::cluster::split_addr;
 use stegcluster_api::ident::NodeName;
+use stegcluster_platform::net::lookup::lookup;
+use stegcluster_platform::net::own_address::are_own;
 
-use super::error::Mismatch;
-use crate::net::lookup::lookup;
-use crate::net::own_address::are_own;
+use crate::error::Mismatch;
 
 /// The default Raft port is the client port minus this number: 8081 gives 5001.
 pub const RAFT_PORT_OFFSET: u16 = 3080;

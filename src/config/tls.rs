@@ -2,10 +2,11 @@
 
 use std::path::PathBuf;
 
-use super::error::Mismatch;
-use super::heading;
-use crate::auth::TlsFiles;
-use crate::auth::issue::{CA_CERT, NODE_CERT, NODE_KEY};
+use stegcluster_platform::auth::TlsFiles;
+use stegcluster_platform::auth::issue::{CA_CERT, NODE_CERT, NODE_KEY};
+
+use crate::error::Mismatch;
+use crate::heading;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
 pub(super) struct TlsSettings {
@@ -68,9 +69,9 @@ impl TlsSettings {
 
 #[cfg(test)]
 mod tests {
-    use super::super::resolve::{Layers, resolve};
-    use super::super::{Layer, ServeConfig};
     use super::*;
+    use crate::resolve::{Layers, resolve};
+    use crate::{Layer, ServeConfig};
 
     fn resolved(settings: &[(&str, &str)]) -> Result<ServeConfig, String> {
         let mut flags = Layer::default();

@@ -10,12 +10,12 @@ use std::os::unix::fs::{DirBuilderExt as _, FileExt as _};
 use std::path::{Path, PathBuf};
 
 use rustix::io::Errno;
+use stegcluster_platform::clock;
 
 use super::{
     DURABLE_SEQ_FILE, DataDirError, IDENTITY_FILE, LOCK_FILE, LOST_AND_FOUND, SALVAGE_DIR, files,
     io_error, quarantine,
 };
-use crate::clock;
 
 /// The file that lists the absolute paths of the copies, one per line.
 const COPIES_FILE: &str = "copies.txt";

@@ -5,12 +5,13 @@ use std::io::{self, Seek as _, Write as _};
 use std::path::Path;
 use std::time::Duration;
 
+use stegcluster_platform::auth::access::LOCAL_TOKEN_FILE;
+use stegcluster_platform::clock;
+use stegcluster_platform::rt::sleep_blocking;
+
 use super::{
     DURABLE_SEQ_FILE, DataDirError, IDENTITY_FILE, LOCK_FILE, LOST_AND_FOUND, SECRET_FILE, io_error,
 };
-use crate::auth::access::LOCAL_TOKEN_FILE;
-use crate::clock;
-use crate::rt::sleep_blocking;
 
 const TEMPORARY_SUFFIX: &str = ".tmp";
 
@@ -127,6 +128,7 @@ pub fn replace(dir: &Path, file: &str, bytes: Vec<u8>) -> io::Result<()> {
     let temporary = dir.join(format!("{file}{TEMPORARY_SUFFIX}"));
     // Some of these files contain secrets, so only the owner may read them.
     use std::os::unix::fs::OpenOptionsExt as _;
+
     let mut options = File::options();
     let mut output =
         options.write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;

@@ -10,6 +10,7 @@
 //! - `solo` decides when a node stops waiting for a quorum.
 //! - `peer` is the transport between nodes.
 //! - `store` is the interface to the database.
+//! - `observe` records events, failovers, traffic and metrics.
 //! - `replica` assembles these parts for a real or a simulated node.
 
 #![allow(rustdoc::private_intra_doc_links, reason = "the docs are built with private items")]
@@ -18,6 +19,7 @@ pub mod bootstrap;
 pub mod detector;
 pub mod ledger;
 pub mod membership;
+pub mod observe;
 pub mod peer;
 pub mod raft;
 pub mod replica;
@@ -26,3 +28,4 @@ pub mod state;
 pub mod store;
 pub mod submit;
 pub mod view;
+pub mod watermark_key;

@@ -8,9 +8,10 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use stegcluster_cluster::ledger::backup::BackupHeader;
+use stegcluster_cluster::watermark_key::WatermarkKey;
 use stegcluster_ops::client::StopSignal;
 use stegcluster_ops::fleet::{Fleet, FleetConfig};
-use stegcluster_platform::auth::{ClusterSecret, WatermarkKey, issue};
+use stegcluster_platform::auth::{ClusterSecret, issue};
 use tempfile::TempDir;
 
 use crate::support::{

@@ -305,7 +305,7 @@ fn words_with<'a>(text: &'a str, prefix: &str, is_word_char: fn(char) -> bool) -
 
 #[test]
 fn every_metric_that_is_named_exists() {
-    let table = fs::read_to_string(root().join("src/platform/observe/metrics.rs")).unwrap();
+    let table = fs::read_to_string(root().join("src/cluster/observe/metrics.rs")).unwrap();
     let exists = |metric: &str| {
         let suffixes = ["", "_bucket", "_sum", "_count"];
         suffixes.iter().filter_map(|end| metric.strip_suffix(end)).any(|metric| {

@@ -28,7 +28,8 @@ const LAYERS: &[(&str, Layers)] = &[
     (
         "cluster",
         &[
-            &["store", "view"],
+            &["observe"],
+            &["store", "view", "watermark_key"],
             &["ledger", "peer"],
             &["state"],
             &["detector", "solo"],
@@ -56,7 +57,7 @@ const MUTUAL_IMPORTS: [&str; 2] = ["clock", "sim"];
 
 /// The libraries that only a part of their crate may use. This keeps them easy to replace.
 const LIBRARIES: &[(&str, &[&str])] = &[
-    ("chacha20poly1305", &["src/stego/", "src/platform/auth/watermark_key.rs"]),
+    ("chacha20poly1305", &["src/stego/", "src/cluster/watermark_key.rs"]),
     ("clap_complete", &["src/cli/reference.rs"]),
     ("clap_mangen", &["src/cli/reference.rs"]),
     ("gif", &["src/imaging/codecs/"]),
@@ -73,7 +74,7 @@ const LIBRARIES: &[(&str, &[&str])] = &[
     ("openraft", &["src/cluster/raft/"]),
     ("openraft_rt_tokio", &["src/cluster/raft/"]),
     ("plotters", &["src/plot/"]),
-    ("prometheus", &["src/server/node/status/", "src/platform/observe/"]),
+    ("prometheus", &["src/server/node/status/", "src/cluster/observe/"]),
     // Simulated code must draw its random numbers from the seed.
     ("rand", &["src/cluster/raft/sim_runtime.rs", "src/ops/"]),
     ("rcgen", &["src/platform/auth/"]),

@@ -13,8 +13,10 @@ use stegcluster_api::machine::ISOLATION_ADVICE;
 use stegcluster_config::{Entry, PeerConfig};
 use stegcluster_platform::auth::{PeerAuth, SecretText};
 use stegcluster_platform::clock;
-use stegcluster_platform::observe::events::{EventBus, EventKind};
 use stegcluster_platform::observe::warnings::Warnings;
+
+use crate::observe::events::{EventBus, EventKind};
+
 #[cfg(feature = "simulation")]
 use stegcluster_platform::sim::mutation::{self, Bug};
 

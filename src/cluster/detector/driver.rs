@@ -18,7 +18,6 @@ use stegcluster_api::ident::{RaftId, Term};
 use stegcluster_api::limits::HEADER_READ_TIMEOUT;
 use stegcluster_config::Timings;
 use stegcluster_platform::clock::{self, Instant};
-use stegcluster_platform::observe::events::EventKind;
 use tokio::sync::{Notify, mpsc, watch};
 
 use super::rules::{Action, Event, FailureKind, LivenessTracker};
@@ -27,6 +26,7 @@ use super::suspicion_poll::{self, INCARNATION, WATCH};
 use super::timeouts::Timeouts;
 use super::timer::precise_sleep;
 use super::{DetectorContext, LeaderLiveness, Liveness};
+use crate::observe::events::EventKind;
 use crate::peer::link::{Lane, Link};
 use crate::peer::{PROBE, PeerError};
 use crate::view::{LeaderView, Member, publish};

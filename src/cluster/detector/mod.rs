@@ -21,21 +21,19 @@ mod timer;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
-use tokio::sync::{mpsc, watch};
-
-pub use self::rules::FailureKind;
 pub use driver::run;
-pub use suspicion_poll::mount;
-pub use timeouts::Timeouts;
-
+use parking_lot::Mutex;
 use stegcluster_api::cluster::LeaderState;
 use stegcluster_api::ident::{NodeName, RaftId, Term};
 use stegcluster_config::Timings;
 use stegcluster_platform::clock;
-use stegcluster_platform::observe::events::EventBus;
-use stegcluster_platform::observe::metrics::Metrics;
+pub use suspicion_poll::mount;
+pub use timeouts::Timeouts;
+use tokio::sync::{mpsc, watch};
 
+pub use self::rules::FailureKind;
+use crate::observe::events::EventBus;
+use crate::observe::metrics::Metrics;
 use crate::peer::link::LinkPool;
 use crate::view::LeaderView;
 

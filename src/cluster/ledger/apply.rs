@@ -5,14 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::record::{Record, Watermark, WatermarkId};
-use stegcluster_platform::auth::WatermarkKey;
 
 use super::chain::{ChainHead, encode_link};
-use super::query;
 use super::state::LedgerState;
 use super::test_runs::TestRunChanges;
-use super::{Command, Outcome, keys};
+use super::{Command, Outcome, keys, query};
 use crate::store::{Batch, Column, Reader, StoreError, encode};
+use crate::watermark_key::WatermarkKey;
 
 /// Applies commands, and collects their changes in a batch.
 pub struct Applier<'a> {

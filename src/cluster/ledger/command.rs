@@ -4,9 +4,9 @@ use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use stegcluster_api::ident::{NodeName, RaftId, RecordId};
 use stegcluster_api::record::{KeyId, Record};
-use stegcluster_platform::auth::WatermarkKey;
 
 use super::membership::{Change, Membership, MembershipTable};
+use crate::watermark_key::WatermarkKey;
 
 /// One entry of the replicated log. New variants may be added. Never change the meaning of an old
 /// one, because old logs contain it.

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::record::{Record, WatermarkId};
-use stegcluster_platform::auth::WatermarkKey;
 use stegcluster_types::Digest;
 
 use super::chain::{self, ChainHead};
@@ -15,6 +14,7 @@ use super::keys::range_end;
 use super::state::LedgerState;
 use super::{keys, test_runs};
 use crate::store::{Column, Reader, Store, StoreError, decode, load, try_scan};
+use crate::watermark_key::WatermarkKey;
 
 /// One page of records, and the total record count.
 pub type Page = (Vec<Record>, u64);

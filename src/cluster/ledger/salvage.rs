@@ -10,7 +10,6 @@ use std::fs::File;
 use std::ops::ControlFlow;
 use std::os::unix::fs::FileExt as _;
 
-use crate::store::CarvedEntry;
 use stegcluster_api::ident::RecordId;
 use stegcluster_api::record::{KeyId, Record, WatermarkId};
 use stegcluster_types::Digest;
@@ -20,7 +19,9 @@ use super::chain::{ChainHead, parse_link};
 use super::query::scan_chain;
 use super::state::{LedgerState, STATE_KEY};
 use super::{Command, keys};
-use crate::store::{Column, Result, Store, StoreError, WriteDurability, decode, encode};
+use crate::store::{
+    CarvedEntry, Column, Result, Store, StoreError, WriteDurability, decode, encode,
+};
 
 /// The number of records in one write to the new store.
 const BATCH_RECORDS: usize = 1024;
@@ -377,13 +378,13 @@ fn spool_error(error: std::io::Error) -> StoreError {
 #[cfg(test)]
 mod tests {
     use stegcluster_fixtures::records::{mark_record, record};
-    use stegcluster_platform::auth::WatermarkKey;
 
     use super::*;
     use crate::ledger::apply::tests::apply_all;
     use crate::ledger::query::get;
     use crate::ledger::restore::tests::erasure_of;
     use crate::store::{Batch, MemoryStore, Reader as _};
+    use crate::watermark_key::WatermarkKey;
 
     fn id(text: &str) -> RecordId {
         text.parse().unwrap()

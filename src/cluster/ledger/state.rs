@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use stegcluster_api::ident::{FORMAT_PREVIOUS, InstanceUuid, RaftId};
-use stegcluster_platform::auth::WatermarkKey;
 
 use super::chain::{ChainHead, head_at};
 use super::keys;
 use super::membership::{Membership, MembershipTable};
 use crate::store::{Batch, Column, Reader, StoreError, load};
 use crate::view::Member;
+use crate::watermark_key::WatermarkKey;
 
 /// The ledger's metadata, stored under one key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -14,13 +14,13 @@ use futures_util::stream::FuturesUnordered;
 use stegcluster_api::ident::{InstanceUuid, RaftId};
 use stegcluster_config::ServeConfig;
 use stegcluster_platform::clock::{self, Instant};
-use stegcluster_platform::observe::events::{EventBus, EventKind};
 use stegcluster_platform::observe::warnings::Warnings;
 
 use super::table_changes::Members;
 use crate::bootstrap::message::{JoinRequest, JoinResponse};
 use crate::bootstrap::send_join;
 use crate::ledger::membership::IdStatus;
+use crate::observe::events::{EventBus, EventKind};
 use crate::raft::Consensus;
 use crate::state::{Dismissal, NodeState, Place, REFUSED, StateChannel, refusal_warning};
 use crate::view::LeaderView;

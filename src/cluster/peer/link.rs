@@ -25,8 +25,6 @@ use stegcluster_platform::clock::{self, Instant};
 use stegcluster_platform::net::TrafficClass;
 use stegcluster_platform::net::dial::{self, Body, Connection, DialError};
 use stegcluster_platform::net::faults::{FaultGate, PeerRef, TrafficFlow};
-use stegcluster_platform::observe::history::HistoryRecorder;
-use stegcluster_platform::observe::traffic::{PeerCounts, RpcEvent, TrafficCounters};
 use stegcluster_platform::rt::RaftRt;
 use tokio::sync::{Notify, oneshot, watch};
 
@@ -35,6 +33,8 @@ use super::body::{BudgetShare, read_body};
 use super::envelope::{self, LocalPeer};
 use super::round_trip::{RTO_MAX, RoundTripEstimator};
 use super::{PROBE, PeerError};
+use crate::observe::history::HistoryRecorder;
+use crate::observe::traffic::{PeerCounts, RpcEvent, TrafficCounters};
 
 /// The purpose of a connection. Messages on the same lane may delay each other, but messages on
 /// different lanes never do.

@@ -12,12 +12,12 @@ use serde::de::DeserializeOwned;
 use stegcluster_api::traffic::RpcKind;
 use stegcluster_platform::net::dial;
 use stegcluster_platform::net::faults::TrafficFlow;
-use stegcluster_platform::observe::traffic::RpcEvent;
 use tokio::sync::mpsc;
 
 use super::PeerError;
 use super::frames::{FrameError, FrameReader};
 use super::link::Link;
+use crate::observe::traffic::RpcEvent;
 
 /// Capacity of the outgoing queue. The sender blocks when it is full.
 const QUEUED_FRAMES_MAX: usize = 2;

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use stegcluster_config::Timings;
 use stegcluster_platform::clock;
-use stegcluster_platform::observe::events::{EventBus, EventKind};
-use stegcluster_platform::observe::metrics::Metrics;
 use tokio::sync::mpsc;
 
 use super::Consensus;
 use super::rpc::ConsensusCell;
 use crate::detector::{ElectionRequest, Timeouts};
+use crate::observe::events::{EventBus, EventKind};
+use crate::observe::metrics::Metrics;
 use crate::view::LeaderView;
 
 /// The maximum number of elections after one report of a dead leader. After that, Raft's own

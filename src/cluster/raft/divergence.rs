@@ -274,7 +274,7 @@ mod tests {
     #[tokio::test]
     async fn snapshot_that_lacks_a_watermark_key_is_rejected() {
         let consensus = single_node().await;
-        let key = stegcluster_platform::auth::WatermarkKey::generate();
+        let key = crate::watermark_key::WatermarkKey::generate();
         consensus.propose(Command::AddWatermarkKey { key }).await.unwrap();
         consensus.wait_applied(2).await.unwrap();
         let store = &consensus.ctx.store;

@@ -43,16 +43,14 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use campaign::run_campaigns;
 use futures_util::StreamExt;
+pub use leader_transfer::TransferError;
+pub use members::ConfigChange;
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::ClientWriteError;
 use openraft::raft::WriteOption;
-use tokio::sync::{Semaphore, mpsc, oneshot, watch};
-
-pub use campaign::run_campaigns;
-pub use leader_transfer::TransferError;
-pub use members::ConfigChange;
 pub use roster::Standing;
 pub use rpc::{ConsensusCell, mount};
 pub use snapshot::mount as mount_snapshots;
@@ -62,8 +60,11 @@ use stegcluster_api::ident::{ClusterUuid, LogPosition, RaftId};
 use stegcluster_api::limits::READS_PER_ROUND_MAX;
 use stegcluster_config::{Contact, SnapshotConfig, Timings};
 use stegcluster_platform::clock;
-use stegcluster_platform::observe::metrics::Metrics;
 use stegcluster_platform::rt::RaftRt;
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+
+use crate::observe::metrics::Metrics;
+
 #[cfg(feature = "simulation")]
 use stegcluster_platform::sim::mutation::{self, Bug};
 use types::TypeConfig;

@@ -19,7 +19,6 @@ use stegcluster_api::failover::{MessageKind, Side};
 use stegcluster_api::ident::{NodeName, RaftId, Term};
 use stegcluster_api::traffic::RpcKind;
 use stegcluster_platform::clock;
-use stegcluster_platform::observe::history::HistoryRecorder;
 
 use super::denials::VoteDenials;
 use super::heartbeat::Heartbeats;
@@ -33,6 +32,7 @@ use super::types::{
     LogId, MemberNode, PRE_VOTE, Snapshot, SnapshotHeader, TRANSFER, TypeConfig, VOTE, Vote,
     VoteMessage,
 };
+use crate::observe::history::HistoryRecorder;
 use crate::peer::PeerError;
 use crate::peer::link::{Lane, Link, LinkPool};
 

@@ -14,8 +14,10 @@ use serde::de::DeserializeOwned;
 use stegcluster_api::failover::{MessageKind, Side};
 use stegcluster_api::ident::{NodeName, RaftId, Term};
 use stegcluster_platform::net::faults::{FaultGate, PeerRef, TrafficFlow};
-use stegcluster_platform::observe::events::{EventBus, EventKind};
-use stegcluster_platform::observe::history::OpenMessage;
+
+use crate::observe::events::{EventBus, EventKind};
+use crate::observe::history::OpenMessage;
+
 #[cfg(feature = "simulation")]
 use stegcluster_platform::sim::hooks;
 #[cfg(feature = "simulation")]

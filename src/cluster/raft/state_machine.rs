@@ -13,7 +13,6 @@ use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use stegcluster_platform::clock::{self, Instant};
-use stegcluster_platform::observe::metrics::Metrics;
 use stegcluster_platform::rt::RaftRt;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -26,6 +25,7 @@ use crate::ledger::membership::MembershipTable;
 use crate::ledger::query::Ledger;
 use crate::ledger::state::LedgerState;
 use crate::ledger::{Outcome, RestoreStatus};
+use crate::observe::metrics::Metrics;
 use crate::store::{Batch, Column, Reader, Store, StoreError, WriteDurability, load};
 use crate::view::publish;
 

@@ -11,8 +11,6 @@ use stegcluster_api::ident::RaftId;
 use stegcluster_config::Timings;
 use stegcluster_platform::clock;
 use stegcluster_platform::net::faults::FaultGate;
-use stegcluster_platform::observe::events::EventBus;
-use stegcluster_platform::observe::metrics::Metrics;
 use stegcluster_platform::rt::RaftRt;
 
 use super::log_store::LogStore;
@@ -20,6 +18,8 @@ use super::state_machine::StateMachine;
 use super::testing::single_node;
 use super::types::{TRANSFER, TypeConfig, Vote};
 use crate::detector::{ElectionRequest, LastContact, Suspicion};
+use crate::observe::events::EventBus;
+use crate::observe::metrics::Metrics;
 use crate::peer::PeerError;
 use crate::peer::envelope::LocalPeer;
 use crate::peer::link::{Lane, LinkPool};

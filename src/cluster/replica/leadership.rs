@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use stegcluster_api::ident::NodeName;
-use stegcluster_platform::observe::events::EventKind;
 
 use super::Replica;
+use crate::observe::events::EventKind;
 use crate::view::LeaderView;
 
 /// Reports changes until the node stops.

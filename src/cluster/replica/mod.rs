@@ -24,17 +24,18 @@ use stegcluster_platform::net::faults::FaultGate;
 use stegcluster_platform::net::handshake::PortSecurity;
 use stegcluster_platform::net::serve::ServeLimits;
 use stegcluster_platform::net::{self, TcpListener};
-use stegcluster_platform::observe::events::{EventBus, EventKind};
-use stegcluster_platform::observe::metrics::Metrics;
 use stegcluster_platform::observe::warnings::Warnings;
 use stegcluster_platform::rt::RaftRt;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
+pub use self::error::NodeError;
 use crate::bootstrap::{self, Bootstrap, BootstrapError, MemberIdentity};
 use crate::detector::health::Health;
 use crate::detector::{self, LastContact, Suspicion};
 use crate::membership::{self, Members, Reporter};
+use crate::observe::events::{EventBus, EventKind};
+use crate::observe::metrics::Metrics;
 use crate::peer::addresses::Location;
 use crate::peer::envelope::LocalPeer;
 use crate::peer::link::LinkPool;
@@ -44,8 +45,6 @@ use crate::state::{Dismissal, StateChannel};
 use crate::store::{Disk, LogWriter, Store, StoreError};
 use crate::submit::{ClusterLedger, CodecBacklog, Submitter};
 use crate::view::LeaderView;
-
-pub use self::error::NodeError;
 
 /// How long Raft may take to flush its last entries and stop.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);

@@ -8,10 +8,10 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use stegcluster_api::cluster::{NodeCondition, NodeMode};
 use stegcluster_platform::clock::{self, Instant};
-use stegcluster_platform::observe::events::EventKind;
 
 use super::Replica;
 use crate::detector::Liveness;
+use crate::observe::events::EventKind;
 use crate::solo::{QuorumSample, SoloRules, SoloTimings, SoloTransition};
 use crate::state::{NodeFacts, NodeState, Place};
 

@@ -8,11 +8,11 @@ use std::time::Duration;
 use stegcluster_api::cluster::NodeCondition;
 use stegcluster_api::limits;
 use stegcluster_platform::clock;
-use stegcluster_platform::observe::events::EventKind;
 use tokio::sync::oneshot;
 
 use super::Replica;
 use crate::detector::health::{HealthAction, HealthLimits, HealthRules, HealthSample};
+use crate::observe::events::EventKind;
 use crate::raft::Consensus;
 use crate::store::FreeSpace;
 

@@ -8,8 +8,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use stegcluster_api::limits::LOG_WRITER_QUEUE_MAX;
 use stegcluster_platform::clock;
-use stegcluster_platform::observe::metrics::Metrics;
 use stegcluster_platform::rt::{recv_blocking, start_thread};
+
+use crate::observe::metrics::Metrics;
+
 #[cfg(feature = "simulation")]
 use stegcluster_platform::sim::mutation::{self, Bug};
 use tokio::sync::{mpsc, oneshot};

@@ -7,7 +7,6 @@
 //! - `secret`: the shared cluster secret and its Noise handshake.
 //! - `invitation`: the key with which a new node gets the secret, once.
 //! - `keyring`: the secrets that a node accepts, and their replacement.
-//! - `watermark_key`: the watermark key.
 
 pub mod access;
 pub mod certificates;
@@ -20,7 +19,6 @@ pub mod tls;
 pub mod tls_errors;
 mod tokens;
 mod verify;
-mod watermark_key;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -31,7 +29,6 @@ pub use keyring::{HandshakeKey, KeyKind, Keyring};
 pub use roots::RootCerts;
 pub use secret::{ClusterSecret, SecretText};
 pub use tls::{Tls, TlsFiles};
-pub use watermark_key::{WatermarkKey, WatermarkKeyError};
 
 use stegcluster_api::ident::NodeName;
 

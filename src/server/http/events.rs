@@ -14,10 +14,10 @@ use serde::{Deserialize, Serialize};
 use stegcluster_api::cluster::{ClusterStatus, NodeStatus, TrafficReport};
 use stegcluster_api::ident::Term;
 use stegcluster_api::limits::EVENTS_HISTORY_MAX;
+use stegcluster_cluster::observe::events::{Event, EventKind, SequencedEvent};
+use stegcluster_cluster::observe::traffic::TrafficWatch;
 use stegcluster_platform::clock;
 use stegcluster_platform::net::conn_limit::ConnPermit;
-use stegcluster_platform::observe::events::{Event, EventKind, SequencedEvent};
-use stegcluster_platform::observe::traffic::TrafficWatch;
 use tokio_stream::wrappers::{BroadcastStream, errors::BroadcastStreamRecvError};
 use utoipa::IntoParams;
 

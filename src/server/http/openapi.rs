@@ -13,8 +13,8 @@ use stegcluster_api::cluster::TrafficReport;
 use stegcluster_api::codec::BUSY_MS;
 use stegcluster_api::limits::RETRY_AFTER_S_MAX;
 use stegcluster_api::problem::{Code, Problem};
+use stegcluster_cluster::observe::events::Event;
 use stegcluster_platform::auth::access::Role;
-use stegcluster_platform::observe::events::Event;
 use utoipa::{IntoParams, OpenApi, ToSchema};
 
 use super::dashboard::{self, Asset};

@@ -21,13 +21,13 @@ use stegcluster_api::limits::CONCURRENT_PAGES_MAX;
 use stegcluster_api::record::Record;
 use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_cluster::ledger::{Command, Outcome};
+use stegcluster_cluster::observe::events::{EventBus, EventKind};
+use stegcluster_cluster::observe::metrics::Metrics;
+use stegcluster_cluster::observe::traffic::TrafficCounters;
 use stegcluster_cluster::submit::{LedgerAccess, LedgerFuture, Receipt};
 use stegcluster_imaging::cache::CoverCache;
 use stegcluster_platform::auth::Keyring;
 use stegcluster_platform::observe::activity::ActivityFlag;
-use stegcluster_platform::observe::events::{EventBus, EventKind};
-use stegcluster_platform::observe::metrics::Metrics;
-use stegcluster_platform::observe::traffic::TrafficCounters;
 use stegcluster_platform::rt::ClientRt;
 use tokio::sync::watch;
 use warp::Filter;
@@ -103,7 +103,7 @@ fn router_with_access(
         status_refreshes: ActivityFlag::new(crate::service::testing::STATUS_LIFETIME),
         is_caught_up: Arc::default(),
         admin: AdminHandle::channel(1).0,
-        history: stegcluster_platform::observe::history::HistoryRecorder::new(node.clone()),
+        history: stegcluster_cluster::observe::history::HistoryRecorder::new(node.clone()),
         histories: tokio::sync::mpsc::channel(1).0,
         events: EventBus::new(node),
         traffic: TrafficCounters::default(),

@@ -10,11 +10,11 @@ use serde::{Deserialize, Serialize};
 use stegcluster_api::admin::FaultAction;
 use stegcluster_api::failover::{AlignedHistory, Fact};
 use stegcluster_api::ident::{NodeName, Term};
+use stegcluster_cluster::observe::events::EventKind;
 use stegcluster_cluster::peer::link::Lane;
 use stegcluster_cluster::peer::routes::{Access, Routes};
 use stegcluster_cluster::replica::Replica;
 use stegcluster_platform::clock::{self, millis};
-use stegcluster_platform::observe::events::EventKind;
 use tokio::sync::mpsc;
 
 use crate::service::failover::HistoryRequest;

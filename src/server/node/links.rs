@@ -6,10 +6,10 @@ use std::time::Duration;
 use stegcluster_api::cluster::{LinkStatus, NodeStatus};
 use stegcluster_api::ident::NodeName;
 use stegcluster_cluster::detector::Timeouts;
+use stegcluster_cluster::observe::metrics::Metrics;
 use stegcluster_cluster::peer::ROUND_TRIPS_PER_REQUEST;
 use stegcluster_cluster::replica::Replica;
 use stegcluster_platform::clock;
-use stegcluster_platform::observe::metrics::Metrics;
 
 /// Reads one value of a link, in milliseconds.
 type Field = fn(&LinkStatus) -> f64;

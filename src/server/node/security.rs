@@ -7,6 +7,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use parking_lot::RwLock;
 use stegcluster_cluster::bootstrap::stored_secret;
+use stegcluster_cluster::observe::metrics::Metrics;
 use stegcluster_cluster::replica::{NodeError, Replica};
 use stegcluster_config::datadir::{DataDir, DataDirError, SECRET_FILE};
 use stegcluster_config::saved::SavedSettings;
@@ -15,7 +16,6 @@ use stegcluster_platform::auth::tls::ReloadOutcome;
 use stegcluster_platform::auth::{
     ClusterSecret, CredentialError, Keyring, PeerAuth, SecretText, Tls,
 };
-use stegcluster_platform::observe::metrics::Metrics;
 use stegcluster_platform::rt::RaftRt;
 
 /// How often to check whether the certificates or the secret have changed. The files are small, and

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use stegcluster_cluster::observe::metrics::Metrics;
 use stegcluster_cluster::replica::Replica;
 use stegcluster_config::datadir;
-use stegcluster_platform::observe::metrics::Metrics;
 use stegcluster_platform::rt;
 use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
 

@@ -20,11 +20,11 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 use stegcluster_api::limits::{JOB_TIMEOUT_MAX, JOB_TIMEOUT_MIN, SMALL_JOB_PIXELS_MAX};
+use stegcluster_cluster::observe::metrics::Metrics;
 use stegcluster_cluster::submit::CodecBacklog;
 use stegcluster_imaging::cancel::{CancelFlag, Cancelled};
 use stegcluster_imaging::cost::JobCost;
 use stegcluster_platform::clock::{self, Instant};
-use stegcluster_platform::observe::metrics::Metrics;
 use stegcluster_platform::rt::lower_priority;
 use tokio::sync::oneshot;
 

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::sync::{Arc, OnceLock};
 
 use quick_cache::sync::Cache;
-use stegcluster_platform::auth::WatermarkKey;
+use stegcluster_cluster::watermark_key::WatermarkKey;
 use stegcluster_types::Digest;
 use stegcluster_watermark::{Detector, Embedder, Key};
 

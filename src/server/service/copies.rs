@@ -13,7 +13,7 @@ use stegcluster_api::record::{Parent, Record, WatermarkId};
 use stegcluster_cluster::ledger::index::ImageIndex;
 use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_cluster::store::StoreError;
-use stegcluster_platform::auth::WatermarkKey;
+use stegcluster_cluster::watermark_key::WatermarkKey;
 use stegcluster_types::{Digest, PdqHash};
 use stegcluster_watermark::{
     CopyIndex, Detector, Effort, ParentCopy, Query, RecordedCopy, SimilarImage, SuspectImage,

@@ -12,7 +12,7 @@ use stegcluster_api::keys::{KeyInfo, KeysResponse};
 use stegcluster_api::record::KeyId;
 use stegcluster_cluster::ledger::{Command, Outcome};
 use stegcluster_cluster::submit::SubmitError;
-use stegcluster_platform::auth::WatermarkKey;
+use stegcluster_cluster::watermark_key::WatermarkKey;
 
 use super::{Result, Service, ServiceError};
 

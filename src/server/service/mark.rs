@@ -14,8 +14,8 @@ use stegcluster_api::record::{
 };
 use stegcluster_cluster::store::StoreError;
 use stegcluster_cluster::submit::{Receipt, SubmitError};
+use stegcluster_cluster::watermark_key::WatermarkKey;
 use stegcluster_imaging::cache::CoverCache;
-use stegcluster_platform::auth::WatermarkKey;
 use stegcluster_platform::clock;
 use stegcluster_types::{Digest, Method, PdqHash, Robustness, RobustnessCheck};
 use stegcluster_types::{Metadata, Warning};

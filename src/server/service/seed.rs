@@ -9,7 +9,8 @@ use std::cmp::Reverse;
 use stegcluster_api::ident::{RecordId, TokenName};
 use stegcluster_api::record::Record;
 use stegcluster_cluster::submit::SubmitError;
-use stegcluster_platform::auth::{ClusterSecret, WatermarkKey};
+use stegcluster_cluster::watermark_key::WatermarkKey;
+use stegcluster_platform::auth::ClusterSecret;
 use stegcluster_types::Digest;
 
 use super::{Result, Service, ServiceError};

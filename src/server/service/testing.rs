@@ -13,14 +13,14 @@ use stegcluster_cluster::ledger::apply::Applier;
 use stegcluster_cluster::ledger::query::Ledger;
 use stegcluster_cluster::ledger::state::LedgerState;
 use stegcluster_cluster::ledger::{Command, Outcome};
+use stegcluster_cluster::observe::events::EventBus;
+use stegcluster_cluster::observe::metrics::Metrics;
+use stegcluster_cluster::observe::traffic::TrafficCounters;
 use stegcluster_cluster::store::{MemoryStore, Store, WriteDurability};
 use stegcluster_cluster::submit::{LedgerAccess, LedgerFuture, Receipt, SubmitError};
 use stegcluster_imaging::cache::CoverCache;
 use stegcluster_platform::auth::{ClusterSecret, Keyring};
 use stegcluster_platform::observe::activity::ActivityFlag;
-use stegcluster_platform::observe::events::EventBus;
-use stegcluster_platform::observe::metrics::Metrics;
-use stegcluster_platform::observe::traffic::TrafficCounters;
 use stegcluster_platform::rt::ClientRt;
 use tokio::sync::{mpsc, watch};
 
@@ -158,7 +158,7 @@ impl TestService {
             status_refreshes: ActivityFlag::new(STATUS_LIFETIME),
             is_caught_up: Arc::new(AtomicBool::new(true)),
             admin,
-            history: stegcluster_platform::observe::history::HistoryRecorder::new(node.clone()),
+            history: stegcluster_cluster::observe::history::HistoryRecorder::new(node.clone()),
             histories: tokio::sync::mpsc::channel(1).0,
             events: EventBus::new(node),
             traffic: TrafficCounters::default(),

@@ -9,7 +9,8 @@ use serde::Serialize;
 use stegcluster_api::ident::counted;
 use stegcluster_api::record::{Record, WatermarkId};
 use stegcluster_cluster::ledger::backup::{self, BackupHeader, BackupSummary};
-use stegcluster_platform::auth::{ClusterSecret, WatermarkKey};
+use stegcluster_cluster::watermark_key::WatermarkKey;
+use stegcluster_platform::auth::ClusterSecret;
 use stegcluster_types::Digest;
 
 use super::saved_head::SavedHead;

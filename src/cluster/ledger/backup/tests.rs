@@ -4,16 +4,16 @@ use std::io::{BufReader, Read as _, repeat};
 use std::sync::Arc;
 
 use stegcluster_fixtures::records::{in_format_3, mark_record, record};
-use stegcluster_platform::auth::{ClusterSecret, WatermarkKey};
+use stegcluster_platform::auth::ClusterSecret;
 
 use super::*;
-use crate::ledger::Command;
 use crate::ledger::apply::tests::apply_all;
 use crate::ledger::index::Indexer;
-use crate::ledger::keys;
 use crate::ledger::query::Ledger;
 use crate::ledger::restore::tests::erasure_of;
+use crate::ledger::{Command, keys};
 use crate::store::{Batch, Column, MemoryStore, Store as _, WriteDurability};
+use crate::watermark_key::WatermarkKey;
 
 fn key() -> WatermarkKey {
     format!("{}==", "A".repeat(54)).try_into().unwrap()

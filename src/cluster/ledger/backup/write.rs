@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use stegcluster_api::record::{Erasure, Record};
-use stegcluster_platform::auth::{ClusterSecret, WatermarkKey};
+use stegcluster_platform::auth::ClusterSecret;
 use stegcluster_types::{Digest, Method};
 
 use super::{BackupHeader, BackupState, UnlistedErasures};
@@ -11,6 +11,7 @@ use crate::ledger::export::{Sink, write_stream};
 use crate::ledger::index::Indexer;
 use crate::ledger::query::{Ledger, record_at};
 use crate::store::StoreError;
+use crate::watermark_key::WatermarkKey;
 
 /// What a backup needs besides the ledger.
 pub struct BackupInput {

@@ -7,9 +7,9 @@ use std::time::Duration;
 use stegcluster_api::failover::{AlignedHistory, ArrowKind, Cause, Evidence, Timeline};
 use stegcluster_api::ident::{NodeName, Term};
 use stegcluster_api::traffic::RpcKind;
+use stegcluster_cluster::observe::traffic::TrafficWatch;
 use stegcluster_cluster::view::LeaderView;
 use stegcluster_platform::clock::{self, Instant, millis};
-use stegcluster_platform::observe::traffic::TrafficWatch;
 use stegcluster_platform::sim::{self, process};
 
 use crate::clients;

@@ -13,22 +13,21 @@ use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use stegcluster_api::cluster::{ClusterStatus, NodeCondition, NodeStatus};
 use stegcluster_api::ident::{NodeName, RaftId, Term};
+use stegcluster_cluster::observe::events::{EventKind, SequencedEvent};
 use stegcluster_cluster::peer::PeerError;
 use stegcluster_cluster::peer::link::Lane;
 use stegcluster_cluster::peer::routes::{Access, Routes};
 use stegcluster_cluster::replica::Replica;
 use stegcluster_platform::clock;
 use stegcluster_platform::observe::activity::ActivityFlag;
-use stegcluster_platform::observe::events::{EventKind, SequencedEvent};
 use tokio::sync::{broadcast, watch};
 
-use super::links;
 use super::liveness::{STATUS_AGE_MAX, refresh_status};
 use super::machine::{self, MachineWatch};
-use super::non_members;
 use super::readiness::CatchUp;
 use super::security::NodeCredentials;
 use super::usage::update_usage;
+use super::{links, non_members};
 use crate::http::PauseGate;
 use crate::service::RequestStats;
 

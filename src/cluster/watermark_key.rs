@@ -11,11 +11,10 @@ use chacha20poly1305::aead::AeadInPlace;
 use chacha20poly1305::{KeyInit, XChaCha20Poly1305, XNonce};
 use serde::{Deserialize, Serialize};
 use stegcluster_api::record::{KeyId, TIME_MS_MAX};
+use stegcluster_platform::auth::ClusterSecret;
+use stegcluster_platform::clock;
 use stegcluster_types::Digest;
 use zeroize::{Zeroize, Zeroizing};
-
-use super::ClusterSecret;
-use crate::clock;
 
 const KEY_BYTES: usize = 32;
 /// The key, followed by its creation time as a big-endian `u64`.

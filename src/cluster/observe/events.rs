@@ -7,10 +7,9 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use stegcluster_api::ident::{NodeName, Term};
 use stegcluster_api::limits::{EVENTS_HISTORY_MAX, EVENTS_MAX};
+use stegcluster_platform::clock;
 use tokio::sync::broadcast::{self, Receiver};
 use utoipa::ToSchema;
-
-use crate::clock;
 
 /// A change in the cluster or on one node. `/cluster/events` shows the variant's name as `kind`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]

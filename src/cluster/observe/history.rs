@@ -10,8 +10,7 @@ use stegcluster_api::failover::{
     Fact, MessageKind, NodeHistory, OBSERVATIONS_MAX, Observation, Side,
 };
 use stegcluster_api::ident::{NodeName, Term};
-
-use crate::clock::{self, Instant, millis};
+use stegcluster_platform::clock::{self, Instant, millis};
 
 /// The newest observations of this process. Recording never waits for I/O. Clones share their state.
 #[derive(Debug, Clone)]

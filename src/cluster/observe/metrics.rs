@@ -7,8 +7,8 @@ use prometheus::{
     Encoder, Gauge, GaugeVec, Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec,
     IntGauge, IntGaugeVec, Opts, Registry, TextEncoder,
 };
+use stegcluster_platform::observe::log;
 
-use super::log;
 use super::traffic::TrafficCounters;
 
 /// Builds a metric's options from its name and help text.

@@ -1,38 +1,33 @@
-//! The command-line interface. Start at [`run`]. `cluster`, `image` and `ledger` group the commands
-//! as `--help` does, and the other modules serve all of them. Only this crate uses `anyhow`, and
+//! The command-line interface. Start at [`run`]. `serve`, `status`, `kill_leader`, `bench` and
+//! `failover_drill` are the five main commands. `admin`, `image` and `ledger` have the others, and `shared`
+//! serves all of them. Only this crate uses `anyhow`, and
 //! only [`exit`] defines exit codes.
 //!
 //! This library exists for the binary and its tests. It is not a published API.
 
 #![allow(rustdoc::bare_urls, reason = "some doc comments are also help texts")]
 
-mod cluster;
-mod destination;
-mod duration;
+mod admin;
+mod bench;
 pub mod exit;
-mod files;
-mod flag_order;
-mod help;
+mod failover_drill;
 mod image;
-mod interrupt;
+mod kill_leader;
 mod ledger;
-mod output;
-mod process;
 pub mod reference;
-mod servers;
-mod term;
+mod serve;
+mod shared;
+mod status;
 
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use stegcluster_imaging::subprocess;
 
-use self::cluster::{
-    bench, certs, doctor, failover_drill, healthcheck, kill_leader, members, recover, serve,
-    start_over, status, transfer_leader,
-};
+use self::admin::{certs, doctor, healthcheck, members, recover, start_over, transfer_leader};
 use self::image::{analyze, capacity, embed, extract, mark, reader, trace};
 use self::ledger::{backup, keys, records};
+use self::shared::{destination, flag_order, help, interrupt, output, process};
 
 /// A fault-tolerant steganography and watermarking service on Raft
 ///

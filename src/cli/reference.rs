@@ -14,9 +14,9 @@ use clap_mangen::roff::{Inline, Roff, bold, italic, roman};
 use stegcluster_config::resolve::CONFIG_VARIABLE;
 use stegcluster_config::{datadir, settings};
 
-use super::destination::Destination;
-use super::servers::{SERVERS_VARIABLE, TOKEN_VARIABLE};
 use super::{Cli, exit};
+use crate::shared::destination::Destination;
+use crate::shared::servers::{SERVERS_VARIABLE, TOKEN_VARIABLE};
 
 /// The name of the binary and of the top-level man page.
 const NAME: &str = "stegcluster";

@@ -10,7 +10,8 @@ use stegcluster_stego::analysis;
 use stegcluster_types::analysis::{Analysis, RateEstimates, Verdict};
 
 use super::failure;
-use crate::{exit, files, output};
+use crate::exit;
+use crate::shared::{files, output};
 
 /// Run steganalysis on images, and estimate their LSB payload
 ///

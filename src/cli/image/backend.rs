@@ -21,8 +21,8 @@ use stegcluster_stego::{
 use stegcluster_types::{Digest, EmbedSummary};
 
 use super::dispatch::Worker;
-use crate::files::check_size;
-use crate::servers::ImageClient;
+use crate::shared::files::check_size;
+use crate::shared::servers::ImageClient;
 
 const COVER_CACHE_BYTES: u64 = 256 * 1024 * 1024;
 

@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 
 use super::dispatch::{self, Worker};
 use super::failure;
-use crate::files::{EscapedPath as _, check_stdin, expand, is_image, list};
-use crate::{exit, output};
+use crate::exit;
+use crate::shared::files::{EscapedPath as _, check_stdin, expand, is_image, list};
+use crate::shared::output;
 
 /// The images of one command.
 pub struct Batch {

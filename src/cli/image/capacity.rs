@@ -8,8 +8,9 @@ use stegcluster_stego::{default_cover, default_method, robust_capacity, safe_cap
 use stegcluster_types::{CapacityResponse, Method, MethodCapacity, RobustCapacity};
 
 use super::failure;
-use crate::files::{EscapedPath as _, expand, read_image};
-use crate::{exit, output};
+use crate::exit;
+use crate::shared::files::{EscapedPath as _, expand, read_image};
+use crate::shared::output;
 
 /// Show how much a cover image can hide
 ///

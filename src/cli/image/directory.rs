@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, ensure};
 use stegcluster_stego::limits::SECRET_BYTES_MAX;
 use tar::{Builder, EntryType, Header};
 
-use crate::files::{self, EscapedPath as _};
+use crate::shared::files::{self, EscapedPath as _};
 
 const FILE_MODE: u32 = 0o600;
 /// The mode of directories and executable files.

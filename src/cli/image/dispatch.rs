@@ -12,7 +12,7 @@ use stegcluster_ops::client::{
     ClientError, RetryError, RetryResult, SILENCE_BEFORE_RETRY, TransportError,
 };
 
-use crate::{interrupt, output};
+use crate::shared::{interrupt, output};
 
 /// While an item is unfinished, the workers begin at most this many later ones.
 const ITEMS_AHEAD_MAX: usize = 256;

@@ -19,16 +19,15 @@ use stegcluster_stego::limits::SECRET_BYTES_MAX;
 use stegcluster_types::analysis::StegoQuality;
 use stegcluster_types::{Metadata, Method, OutputFormat, Warning};
 
-use super::analyze;
 use super::backend::{Backend, EmbedOutput};
-use super::directory;
 use super::dispatch::{self, Worker};
-use super::failure;
 use super::passphrase::PassphraseArgs;
-use crate::destination::Destination;
-use crate::files::{self, EscapedPath as _, expand, is_stdio, read, targets};
-use crate::servers::ServersArgs;
-use crate::{exit, output, process};
+use super::{analyze, directory, failure};
+use crate::exit;
+use crate::shared::destination::Destination;
+use crate::shared::files::{self, EscapedPath as _, expand, is_stdio, read, targets};
+use crate::shared::servers::ServersArgs;
+use crate::shared::{output, process};
 
 const SEND_AS_FILE: &str =
     "Send the image as a file. A messenger recompresses photos, which destroys the secret.";

@@ -14,9 +14,10 @@ use stegcluster_types::Warning;
 use super::failure;
 use super::passphrase::{self, PassphraseArgs};
 use super::prompt::{self, Terminal};
-use crate::destination::Destination;
-use crate::files::{self, EscapedPath as _, base_name, expand, read_image};
-use crate::{exit, output, process};
+use crate::exit;
+use crate::shared::destination::Destination;
+use crate::shared::files::{self, EscapedPath as _, base_name, expand, read_image};
+use crate::shared::{output, process};
 
 /// Extract the embedded file from a stego image
 ///

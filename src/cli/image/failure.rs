@@ -8,8 +8,9 @@ use stegcluster_imaging::ImageError;
 use stegcluster_ops::client::{ClientError, RetryError};
 use stegcluster_stego::StegoError;
 
-use crate::files::{EscapedPath as _, ReadError, TooLarge};
-use crate::{exit, interrupt, output};
+use crate::exit;
+use crate::shared::files::{EscapedPath as _, ReadError, TooLarge};
+use crate::shared::{interrupt, output};
 
 /// Calls `work` for each of `files`, also after an error. Reports the errors, and returns their exit code.
 pub fn for_each(

@@ -10,8 +10,8 @@ use stegcluster_api::ident::RecordId;
 use stegcluster_api::recipients::{ListedRecipient, MANIFEST_NAME, starts_formula};
 use stegcluster_api::record::Recipient;
 
-use crate::destination::Destination;
-use crate::files::{self, EscapedPath as _};
+use crate::shared::destination::Destination;
+use crate::shared::files::{self, EscapedPath as _};
 
 /// The file that names the copies that are being requested. It stays behind if a run is interrupted.
 const PENDING_NAME: &str = ".stegcluster-pending";

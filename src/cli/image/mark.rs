@@ -31,10 +31,11 @@ use super::batch::{Batch, BatchImage, Processed};
 use super::dispatch::Worker;
 use super::manifest::Manifest;
 use super::names::{Claim, NameAllocator, NameClaims};
-use crate::destination::Destination;
-use crate::files::{self, EscapedPath as _, is_stdio, is_stdout, read};
-use crate::servers::ServersArgs;
-use crate::{exit, output};
+use crate::exit;
+use crate::shared::destination::Destination;
+use crate::shared::files::{self, EscapedPath as _, is_stdio, is_stdout, read};
+use crate::shared::output;
+use crate::shared::servers::ServersArgs;
 
 /// Watermark a copy of an image for each recipient
 ///

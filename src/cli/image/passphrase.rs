@@ -11,8 +11,8 @@ use stegcluster_stego::{Passphrase, PassphraseKind, StegoError};
 use zeroize::Zeroizing;
 
 use super::prompt::{self, Terminal};
-use crate::files::{EscapedPath as _, expand, is_stdin, open};
-use crate::output;
+use crate::shared::files::{EscapedPath as _, expand, is_stdin, open};
+use crate::shared::output;
 
 /// A key file up to this size is read without reallocation, which would leave copies in memory.
 const KEY_BUFFER_BYTES: usize = 64 * 1024;

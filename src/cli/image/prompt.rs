@@ -12,7 +12,7 @@ use rustix::termios::{Termios, tcgetattr, tcgetpgrp, tcsetattr};
 use stegcluster_platform::rt::sleep_blocking;
 use zeroize::Zeroizing;
 
-use crate::interrupt;
+use crate::shared::interrupt;
 
 /// Linux cuts a line to this size, including its ending, and reports no error (termios(3)).
 const LINE_BYTES_MAX: usize = 4096;

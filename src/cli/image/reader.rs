@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use serde_json::json;
 use stegcluster_server::{READER_NAME, reader_page};
 
-use crate::destination::Destination;
-use crate::{exit, output};
+use crate::exit;
+use crate::shared::destination::Destination;
+use crate::shared::output;
 
 /// Write the web page with which a receiver extracts a file
 ///

@@ -6,8 +6,9 @@ use stegcluster_api::erasure::{ForgetRequest, ForgetResponse};
 use stegcluster_api::limits::SCRUB_TIMEOUT;
 use stegcluster_api::record::Recipient;
 
-use crate::servers::{ServersArgs, connect, require_quorum};
-use crate::{exit, output};
+use crate::exit;
+use crate::shared::output;
+use crate::shared::servers::{ServersArgs, connect, require_quorum};
 
 /// Erase a recipient's name from every node's disk and from later backups
 ///

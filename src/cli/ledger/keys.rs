@@ -5,8 +5,9 @@ use std::time::Duration;
 use stegcluster_api::codec::Consistency;
 use stegcluster_api::keys::{KeyInfo, KeysResponse};
 
-use crate::servers::{ServersArgs, connect, require_quorum};
-use crate::{exit, output};
+use crate::exit;
+use crate::shared::output;
+use crate::shared::servers::{ServersArgs, connect, require_quorum};
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// What is left to do after a rotation.

@@ -17,8 +17,9 @@ use stegcluster_platform::clock;
 use stegcluster_types::Digest;
 
 use super::forget;
-use crate::servers::ServersArgs;
-use crate::{exit, files, output};
+use crate::exit;
+use crate::shared::servers::ServersArgs;
+use crate::shared::{files, output};
 
 /// List or show the ledger's records, or erase a name
 #[derive(Debug, clap::Args)]

@@ -16,10 +16,11 @@ use stegcluster_report::{Report, summary};
 use self::originals::Originals;
 use super::batch::{Batch, Processed};
 use super::dispatch::Worker;
-use crate::destination::Destination;
-use crate::files::{self, EscapedPath as _};
-use crate::servers::ServersArgs;
-use crate::{exit, output};
+use crate::exit;
+use crate::shared::destination::Destination;
+use crate::shared::files::{self, EscapedPath as _};
+use crate::shared::output;
+use crate::shared::servers::ServersArgs;
 
 /// Trace a leaked image, or a crop of it, to its recipient
 ///

@@ -23,8 +23,8 @@ use stegcluster_ops::client::Client;
 use stegcluster_types::{Digest, Warning};
 use stegcluster_watermark::{CoarseFeatures, SuspectImage};
 
-use crate::files::{self, EscapedPath as _, TooLarge};
-use crate::output;
+use crate::shared::files::{self, EscapedPath as _, TooLarge};
+use crate::shared::output;
 
 const LOOKING_UP: &str = "looking up the originals";
 

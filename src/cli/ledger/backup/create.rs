@@ -18,10 +18,11 @@ use stegcluster_ops::discovery::{Cluster, STATUS_TIMEOUT};
 use stegcluster_platform::auth::{ClusterSecret, SecretText};
 
 use super::verify;
-use crate::destination::Destination;
-use crate::files::EscapedPath as _;
-use crate::servers::{ServersArgs, connect, require_quorum};
-use crate::{exit, output};
+use crate::exit;
+use crate::shared::destination::Destination;
+use crate::shared::files::EscapedPath as _;
+use crate::shared::output;
+use crate::shared::servers::{ServersArgs, connect, require_quorum};
 
 /// Back up the ledger and the watermark keys to a file
 ///

@@ -15,9 +15,10 @@ use stegcluster_cluster::ledger::backup::{self, BackupHeader, BackupSummary};
 use stegcluster_ops::client::Client;
 
 use super::verify;
-use crate::files::{EscapedPath as _, is_stdin, is_stream, pipe_buffer};
-use crate::servers::{ServersArgs, connect, require_quorum};
-use crate::{exit, interrupt, output};
+use crate::exit;
+use crate::shared::files::{EscapedPath as _, is_stdin, is_stream, pipe_buffer};
+use crate::shared::servers::{ServersArgs, connect, require_quorum};
+use crate::shared::{interrupt, output};
 
 /// Restore keys and records from a backup into a running cluster
 ///

@@ -14,9 +14,10 @@ use stegcluster_platform::auth::ClusterSecret;
 use stegcluster_types::Digest;
 
 use super::saved_head::SavedHead;
-use crate::files::EscapedPath as _;
+use crate::exit;
 use crate::image::failure;
-use crate::{exit, files, output};
+use crate::shared::files::EscapedPath as _;
+use crate::shared::{files, output};
 
 /// Verify that a backup is unchanged and can be restored
 ///

@@ -1,5 +1,7 @@
 //! `stegcluster serve`: runs a node.
 
+mod local_cluster;
+
 use std::ffi::OsString;
 use std::path::PathBuf;
 
@@ -11,8 +13,8 @@ use stegcluster_ops::fleet::NODES_MAX;
 use stegcluster_platform::observe::log;
 use stegcluster_server::node::{self, ExitReason, ServeError};
 
-use super::local_cluster;
-use crate::{exit, output, process};
+use crate::exit;
+use crate::shared::{output, process};
 
 /// Run a node
 ///

@@ -1,16 +1,18 @@
 //! `stegcluster status`: queries all nodes concurrently, and prints a table or a live view.
 
+mod table;
+
 use std::time::Duration;
 
 use stegcluster_ops::client::StopSignal;
 use stegcluster_ops::discovery::Cluster;
 use stegcluster_ops::health::{Health, HealthReport};
 
-use super::status_table::{StyledLine, WIDE, render};
-use crate::interrupt;
-use crate::servers::ServersArgs;
-use crate::term::{Screen, Style};
-use crate::{duration, exit, output, term};
+use self::table::{StyledLine, WIDE, render};
+use crate::exit;
+use crate::shared::servers::ServersArgs;
+use crate::shared::term::{Screen, Style};
+use crate::shared::{duration, interrupt, output, term};
 
 /// The width of the output without `--wide`, in columns.
 const WIDTH: usize = 80;

@@ -13,8 +13,9 @@ use stegcluster_ops::client::StopSignal;
 use stegcluster_ops::fleet::{Fleet, FleetConfig, FleetError, FleetKind};
 use stegcluster_platform::auth::access::LOCAL_TOKEN_FILE;
 
-use crate::files::EscapedPath as _;
-use crate::{exit, interrupt, output, process};
+use crate::exit;
+use crate::shared::files::EscapedPath as _;
+use crate::shared::{interrupt, output, process};
 
 /// How long the nodes may take to open their data, and to elect a leader.
 const START_TIMEOUT: Duration = Duration::from_secs(60);

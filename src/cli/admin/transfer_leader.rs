@@ -8,8 +8,9 @@ use stegcluster_api::admin::{TransferReport, TransferRequest};
 use stegcluster_api::failover::format_ms;
 use stegcluster_api::ident::NodeName;
 
-use crate::servers::{ServersArgs, connect, require_quorum};
-use crate::{exit, output};
+use crate::exit;
+use crate::shared::output;
+use crate::shared::servers::{ServersArgs, connect, require_quorum};
 
 /// Transfer leadership to another node without failing requests
 ///

@@ -6,8 +6,9 @@ use anyhow::Context as _;
 use stegcluster_config::local_node;
 use stegcluster_ops::client::{Client, RetryPolicy, Servers, StopSignal};
 
-use crate::servers::AuthArgs;
-use crate::{exit, output};
+use crate::exit;
+use crate::shared::output;
+use crate::shared::servers::AuthArgs;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 

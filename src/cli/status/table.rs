@@ -9,7 +9,7 @@ use stegcluster_config::start_advice;
 use stegcluster_ops::client::ClientError;
 use stegcluster_ops::health::{Health, HealthReport, address};
 
-use crate::term::{Style, wrapped};
+use crate::shared::term::{Style, wrapped};
 
 /// The width of `--wide`, which has all columns and the head of the ledger.
 pub(super) const WIDE: usize = usize::MAX;

@@ -17,10 +17,11 @@ use stegcluster_ops::doctor::findings::{Finding, Findings, Severity};
 use stegcluster_ops::doctor::{address, cluster, host, probe};
 use stegcluster_ops::health::Health;
 
-use super::serve::environment;
-use crate::servers::{self, ServersArgs};
-use crate::term::{self, Style};
-use crate::{duration, exit, output};
+use crate::exit;
+use crate::serve::environment;
+use crate::shared::servers::{self, ServersArgs};
+use crate::shared::term::{self, Style};
+use crate::shared::{duration, output};
 
 /// The settings that describe the node to check.
 const NODE_KEYS: [&str; 5] = ["id", "nodes", "listen", "raft_listen", "data_dir"];

@@ -17,9 +17,10 @@ use stegcluster_server::node::recover::SurvivingNode;
 use stegcluster_server::node::salvage::{SalvageReport, salvage};
 
 use super::start_over;
-use crate::files::EscapedPath as _;
-use crate::servers::{AuthArgs, ServersArgs};
-use crate::{exit, output, process, term};
+use crate::exit;
+use crate::shared::files::EscapedPath as _;
+use crate::shared::servers::{AuthArgs, ServersArgs};
+use crate::shared::{output, process, term};
 
 /// Make a new cluster from one node, if the quorum is lost
 ///

@@ -20,7 +20,7 @@ use stegcluster_platform::rt::sleep_blocking;
 use stegcluster_platform::{clock, executable, net};
 use stegcluster_server::node::signals;
 
-use super::exit;
+use crate::exit;
 
 /// Initial restart backoff. It is short to restore redundancy quickly.
 const BACKOFF_MIN: Duration = Duration::from_millis(100);

@@ -19,10 +19,11 @@ use stegcluster_platform::clock;
 use stegcluster_platform::observe::log::{self, escape_controls};
 use stegcluster_types::Metadata;
 
-use super::destination::{self, Content};
-use super::files::{self, EscapedPath as _};
-use super::term::{self, Style};
-use super::{exit, interrupt};
+use crate::exit;
+use crate::shared::destination::{self, Content};
+use crate::shared::files::{self, EscapedPath as _};
+use crate::shared::interrupt;
+use crate::shared::term::{self, Style};
 
 /// The bar that [`progress_bar`] created. Other output is printed above it.
 static PROGRESS_BAR: OnceLock<ProgressBar> = OnceLock::new();

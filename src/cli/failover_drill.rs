@@ -18,11 +18,11 @@ use stegcluster_ops::drill::{
 use stegcluster_ops::health::address;
 use stegcluster_ops::measurement::TIMES;
 
-use super::report::{self, ReportArgs};
-use crate::files::EscapedPath as _;
-use crate::interrupt;
-use crate::servers::{TargetArgs, in_test_run};
-use crate::{exit, output, term};
+use crate::exit;
+use crate::shared::files::EscapedPath as _;
+use crate::shared::report::{self, ReportArgs};
+use crate::shared::servers::{TargetArgs, in_test_run};
+use crate::shared::{interrupt, output, term};
 
 /// The smallest cluster that survives the loss of a node.
 const NODES_MIN: usize = 3;

@@ -22,9 +22,9 @@ use stegcluster_platform::auth::RootCerts;
 use stegcluster_platform::auth::issue::CA_CERT;
 use zeroize::Zeroizing;
 
-use super::files::{EscapedPath as _, first_line};
-use super::help::CONNECTION;
-use super::{interrupt, output};
+use crate::shared::files::{EscapedPath as _, first_line};
+use crate::shared::help::CONNECTION;
+use crate::shared::{interrupt, output};
 
 /// How long to retry while the cluster is unreachable or has no quorum. Outlasts an election, a
 /// restart and the default `solo_after`.

@@ -11,9 +11,9 @@ use stegcluster_config::local_node::{self, LocalNode};
 use stegcluster_config::user_dirs::UserDirs;
 use stegcluster_config::{has_known_node, member_dirs, resolve};
 
-use super::serve;
-use crate::files::EscapedPath as _;
-use crate::{exit, output, process};
+use crate::shared::files::EscapedPath as _;
+use crate::shared::{output, process};
+use crate::{exit, serve};
 
 /// Set a node's data aside, to begin or join another cluster
 ///

@@ -7,9 +7,9 @@ use stegcluster_api::limits::FILES_BYTES_MAX;
 use stegcluster_ops::load::Corpus;
 
 use super::BenchArgs;
-use crate::files::EscapedPath as _;
-use crate::files::{self, is_image};
 use crate::image::passphrase;
+use crate::shared::files::EscapedPath as _;
+use crate::shared::files::{self, is_image};
 
 pub(super) fn load_corpus(args: &BenchArgs) -> anyhow::Result<Corpus> {
     files::check_stdin(&[

@@ -19,10 +19,10 @@ use stegcluster_ops::load::{
 };
 use stegcluster_types::Method;
 
-use super::report::{self, ReportArgs};
-use crate::interrupt;
-use crate::servers::{OUTAGE_TIMEOUT, TargetArgs, in_test_run};
-use crate::{duration, exit, output, process};
+use crate::exit;
+use crate::shared::report::{self, ReportArgs};
+use crate::shared::servers::{OUTAGE_TIMEOUT, TargetArgs, in_test_run};
+use crate::shared::{duration, interrupt, output, process};
 
 /// How long local nodes may take to form a cluster.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);

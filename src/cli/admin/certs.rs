@@ -23,9 +23,10 @@ use stegcluster_platform::net::own_address::are_own;
 use zeroize::Zeroizing;
 
 use super::start_over;
-use crate::files::{self, EscapedPath as _};
+use crate::exit;
 use crate::image::failure;
-use crate::{duration, exit, output};
+use crate::shared::files::{self, EscapedPath as _};
+use crate::shared::{duration, output};
 
 const DEFAULT_DIR: &str = "certs";
 /// Ten years, because rotating the CA affects every node and client.

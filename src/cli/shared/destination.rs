@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use rustix::fs::{FileType, Stat, fstat};
 use tempfile::NamedTempFile;
 
-use super::files::{self, EscapedPath as _, TEMPORARY_PREFIX, parent_dir};
+use crate::shared::files::{self, EscapedPath as _, TEMPORARY_PREFIX, parent_dir};
 
 /// The permissions that a shell's redirection gives a new file. The umask applies to them.
 const SHARED_MODE: u32 = 0o666;

@@ -17,8 +17,9 @@ use stegcluster_ops::drill::{self, DrillPlan, DrillTarget, FaultKind, IterationO
 use stegcluster_ops::measurement::Measurement;
 use stegcluster_platform::executable::shell_word;
 
-use crate::servers::{ServersArgs, connect, in_test_run};
-use crate::{duration, exit, interrupt, output};
+use crate::exit;
+use crate::shared::servers::{ServersArgs, connect, in_test_run};
+use crate::shared::{duration, interrupt, output};
 
 const PROGRAM: &str = "stegcluster";
 /// With `--allow-outage`: how long to wait for a supervisor to restore the quorum.

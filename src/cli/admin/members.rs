@@ -24,8 +24,9 @@ use stegcluster_platform::clock::{self, Instant};
 use stegcluster_platform::executable::shell_word;
 
 use super::install_line::{self, Program};
-use crate::servers::{ServersArgs, connect, require_quorum};
-use crate::{duration, exit, output, term};
+use crate::exit;
+use crate::shared::servers::{ServersArgs, connect, require_quorum};
+use crate::shared::{duration, output, term};
 
 /// Invite, add or remove members of the cluster
 ///

@@ -13,7 +13,7 @@ use stegcluster_ops::client::{Interrupt, StopSignal};
 use stegcluster_platform::rt::sleep_blocking;
 use stegcluster_server::node::signals;
 
-use super::exit;
+use crate::exit;
 
 /// How long a cancelled command may take to end. It may be reading standard input, and never notice.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);

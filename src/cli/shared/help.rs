@@ -53,8 +53,8 @@ pub fn grouped(root: Command) -> Command {
 mod tests {
     use itertools::Itertools as _;
 
-    use super::super::reference::public_command;
     use super::*;
+    use crate::reference::public_command;
 
     #[test]
     fn every_command_is_in_one_group() {

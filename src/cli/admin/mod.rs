@@ -1,0 +1,10 @@
+//! The commands that check, change and repair a cluster. Each has its own module.
+
+pub mod certs;
+pub mod doctor;
+pub mod healthcheck;
+mod install_line;
+pub mod members;
+pub mod recover;
+pub mod start_over;
+pub mod transfer_leader;

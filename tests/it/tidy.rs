@@ -44,7 +44,7 @@ const LAYERS: &[(&str, Layers)] = &[
         &[
             &["advice"],
             &["client", "measurement"],
-            &["fleet", "health", "load", "quorum"],
+            &["fleet", "health", "bench", "quorum"],
             &["discovery", "drill"],
             &["doctor"],
         ],

@@ -239,7 +239,7 @@ impl LoadStats {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::load::request::RequestFailure;
+    use crate::bench::request::RequestFailure;
 
     fn sample(
         meter: &LoadMeter,

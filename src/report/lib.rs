@@ -5,6 +5,7 @@
 mod diagram;
 pub mod frame;
 mod page;
+pub mod plot;
 mod text;
 
 pub use self::diagram::diagram;

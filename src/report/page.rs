@@ -16,11 +16,11 @@ use stegcluster_api::ident::counted;
 use stegcluster_api::record::{Recipient, TIME_MS_MAX, escape_invisible};
 use stegcluster_api::trace::{CopyScore, DetectionMode, MatchKind, TraceResponse, TracedImage};
 use stegcluster_imaging::preview::Preview;
-use stegcluster_plot::{Axis, Figure, Panel, Series, SeriesStyle, colours};
 use stegcluster_types::{Digest, ForgeryCheck};
 
 use super::frame::{self, facts, shortened};
 use super::text::{Entry, Summary, changes, odds, percent, recipient};
+use crate::plot::{Axis, Figure, Panel, Series, SeriesStyle, colours};
 
 const LEAK_SIDE_PIXELS_MAX: u32 = 1600;
 /// An original has no watermark, so the page shows it no larger than necessary.
@@ -432,10 +432,10 @@ fn list(items: &[impl AsRef<str>]) -> Markup {
 mod tests {
     use stegcluster_api::trace::LeadKind;
     use stegcluster_fixtures::images::PHOTO;
+    use stegcluster_fixtures::traces::{copy, lead, naming};
 
     use super::super::text::summary;
     use super::*;
-    use stegcluster_fixtures::traces::{copy, lead, naming};
 
     fn html(name: &str, file: &[u8], response: &TraceResponse) -> String {
         let originals = &BTreeMap::from([(Digest::sha256(b"a"), PHOTO)]);

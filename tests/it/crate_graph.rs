@@ -16,7 +16,6 @@ const FORBIDDEN: &[(&str, &[&[&str]])] = &[
     ("fft", &[IMAGE_CODE, NODE_CODE, &["stegcluster-types"]]),
     ("watermark", &[NODE_CODE, &["stegcluster-stego"]]),
     ("api", &[IMAGE_CODE, &["tokio", "rocksdb", "anyhow"]]),
-    ("plot", &[IMAGE_CODE, NODE_CODE]),
     ("report", &[&["tokio", "rocksdb", "anyhow"]]),
     ("platform", &[IMAGE_CODE, &["openraft", "rocksdb", "anyhow"]]),
     ("config", &[IMAGE_CODE, &["openraft", "rocksdb", "anyhow"]]),

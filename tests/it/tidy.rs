@@ -73,7 +73,7 @@ const LIBRARIES: &[(&str, &[&str])] = &[
     ("multer", &["src/server/http/"]),
     ("openraft", &["src/cluster/raft/"]),
     ("openraft_rt_tokio", &["src/cluster/raft/"]),
-    ("plotters", &["src/plot/"]),
+    ("plotters", &["src/report/plot.rs"]),
     ("prometheus", &["src/server/node/status/", "src/cluster/observe/"]),
     // Simulated code must draw its random numbers from the seed.
     ("rand", &["src/cluster/raft/sim_runtime.rs", "src/ops/"]),

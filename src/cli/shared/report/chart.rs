@@ -1,7 +1,9 @@
 //! Plots the requests of a run over time, with its faults and its new leaders. Begin with [`Chart`].
 
 use stegcluster_ops::bench::timeline::TimeBucket;
-use stegcluster_plot::{Annotation, Axis, Colour, Figure, Panel, Series, SeriesStyle, colours};
+use stegcluster_report::plot::{
+    Annotation, Axis, Colour, Figure, Panel, Series, SeriesStyle, colours,
+};
 
 /// With more events than this, their labels would cover the chart, so only their lines are drawn.
 const LABELS_MAX: usize = 24;

@@ -13,8 +13,8 @@ use stegcluster_cluster::view::{Member, majority};
 use stegcluster_config::datadir::default_copy_path;
 use stegcluster_ops::client::{Client, RetryPolicy, Server, StopSignal};
 use stegcluster_platform::net::lookup::lookup;
-use stegcluster_server::node::recover::SurvivingNode;
-use stegcluster_server::node::salvage::{SalvageReport, salvage};
+use stegcluster_server::node::recovery::recover::SurvivingNode;
+use stegcluster_server::node::recovery::salvage::{SalvageReport, salvage};
 
 use super::start_over;
 use crate::exit;

@@ -75,7 +75,7 @@ mod tests {
     use stegcluster_cluster::store::{Batch, WriteDurability};
     use stegcluster_fixtures::records::record;
 
-    use super::super::recover::{OpenMode, open};
+    use super::super::recovery::recover::{OpenMode, open};
     use super::*;
 
     fn is_refused_after(change: impl FnOnce(&DataDir)) -> bool {

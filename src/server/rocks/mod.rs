@@ -112,7 +112,7 @@ pub(crate) fn has_old_options(dir: &Path) -> bool {
 pub struct RequiredFiles {
     /// Require the database, instead of creating it if it is missing.
     pub store: bool,
-    /// Require the file with the last durable sequence number. `node::recover` sets this to false.
+    /// Require the file with the last durable sequence number. `node::recovery::recover` sets this to false.
     pub seq_file: bool,
 }
 

@@ -19,8 +19,8 @@ use stegcluster_config::datadir::{
 use stegcluster_platform::auth::{ClusterSecret, SecretText};
 use stegcluster_platform::clock;
 
-use super::old_version;
 use super::recover::{OpenMode, RecoverError, check_owner, open, verify};
+use crate::node::old_version;
 use crate::rocks::carve;
 
 /// What was salvaged from a member.
@@ -99,7 +99,7 @@ pub fn salvage(
 
     // Open the directory as a starting node does, and verify every record.
     let datadir = DataDir::open(path, &me.name)?;
-    let store = super::open_store(&datadir, Disk::default())?;
+    let store = crate::node::open_store(&datadir, Disk::default())?;
     verify(&*store).map_err(failed)?;
     let node = me.name;
     Ok(SalvageReport { node, cluster, ledger, has_last_write, lost_secret })

@@ -21,8 +21,8 @@ use stegcluster_platform::clock;
 use stegcluster_platform::net::faults::FaultGate;
 use tokio_util::sync::CancellationToken;
 
-use super::runtimes::Runtimes;
-use super::security::NodeCredentials;
+use crate::node::runtimes::Runtimes;
+use crate::node::security::NodeCredentials;
 
 /// Delay between requests for a new Raft id.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);

@@ -22,7 +22,7 @@ use stegcluster_cluster::store::{Column, Store, StoreError, WriteDurability};
 use stegcluster_cluster::view::Member;
 use stegcluster_config::datadir::{self, DataDir, DataDirError, Identity, copy};
 
-use super::old_version;
+use crate::node::old_version;
 
 /// The locked data directory of a stopped node, and its contents.
 pub struct SurvivingNode {
@@ -154,13 +154,13 @@ pub(super) fn check_owner(path: &Path) -> Result<(), RecoverError> {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(super) enum OpenMode {
+pub(crate) enum OpenMode {
     Read,
     Write,
     Create,
 }
 
-pub(super) fn open(dir: &Path, mode: OpenMode) -> Result<Box<dyn Store>, StoreError> {
+pub(crate) fn open(dir: &Path, mode: OpenMode) -> Result<Box<dyn Store>, StoreError> {
     use stegcluster_cluster::store::{Disk, WatchedStore};
 
     use crate::rocks::{RequiredFiles, RocksStore};

@@ -1,61 +1,43 @@
 //! The warnings of a successful embed.
 
-use std::fmt;
-
 use stegcluster_imaging::loss::Loss;
 use stegcluster_types::{Remedy, Warning};
 
 use super::safety::Risk;
 
 /// A warning for the user about a successful embed.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EmbedWarning {
     /// The result is a PNG, because the secret does not fit into the JPEG.
+    #[error("the result is a PNG, because the JPEG holds only {available_bytes} bytes")]
     JpegTooSmall {
         /// The capacity of the JPEG.
         available_bytes: u64,
     },
     /// The result is a PNG, because the coefficients of this JPEG cannot be changed.
+    #[error("the result is a PNG, because the JPEG cannot be changed: {cause}")]
     JpegUnsuitable {
         /// What is unusual about the JPEG.
         cause: String,
     },
     /// Somebody may read, detect or lose a secret.
+    #[error("{0}")]
     Risk(Risk),
     /// A robust secret needs a change that may show in flat areas.
+    #[error(
+        "sky, skin and other flat areas may look mottled; look at the result, and use a \
+         shorter secret or a photo with more texture"
+    )]
     Visible,
     /// The result tells where the cover was taken.
+    #[error("the image has the GPS position where the photo was taken")]
     Position,
     /// The result has no location, but has text that may name one.
+    #[error("the image keeps free text, such as a caption or keywords, which may name a place")]
     FreeText,
     /// The result lacks a part of the cover.
+    #[error("{0}")]
     Loss(Loss),
-}
-
-impl fmt::Display for EmbedWarning {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Loss(loss) => loss.fmt(f),
-            Self::Position => {
-                f.write_str("the image has the GPS position where the photo was taken")
-            }
-            Self::FreeText => f.write_str(
-                "the image keeps free text, such as a caption or keywords, which may name a place",
-            ),
-            Self::Visible => f.write_str(
-                "sky, skin and other flat areas may look mottled; look at the result, and use a \
-                 shorter secret or a photo with more texture",
-            ),
-            Self::JpegTooSmall { available_bytes } => write!(
-                f,
-                "the result is a PNG, because the JPEG holds only {available_bytes} bytes"
-            ),
-            Self::JpegUnsuitable { cause } => {
-                write!(f, "the result is a PNG, because the JPEG cannot be changed: {cause}")
-            }
-            Self::Risk(risk) => risk.fmt(f),
-        }
-    }
 }
 
 impl From<&EmbedWarning> for Warning {

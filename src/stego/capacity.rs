@@ -58,6 +58,17 @@ impl EmbedPlan {
     pub fn is_plain(&self) -> bool {
         self.method == Method::Lsb && !self.encrypted
     }
+
+    /// Returns what a cover of this shape holds with this plan, without a safe size.
+    pub fn capacity_row(&self, shape: &Shape) -> MethodCapacity {
+        MethodCapacity {
+            method: self.method,
+            bits: self.bits.get(),
+            capacity_bytes: Capacity::new(shape, self).secret_bytes_max().min(SECRET_BYTES_MAX),
+            safe_bytes: None,
+            no_safe_size: None,
+        }
+    }
 }
 
 /// Returns the number of pixels that the salt is computed from. They are at the top of the image,
@@ -167,17 +178,7 @@ fn stc_bytes(carriers: u64) -> u64 {
 
 /// Returns the capacity for each spatial-domain method, least detectable first.
 pub(crate) fn capacities(shape: &Shape, encrypted: bool) -> impl Iterator<Item = MethodCapacity> {
-    let pixels = shape.pixels();
-    let colours = shape.colours;
-    EmbedPlan::all(encrypted).map(move |plan| MethodCapacity {
-        method: plan.method,
-        bits: plan.bits.get(),
-        capacity_bytes: Capacity::from_pixels(pixels, colours, &plan)
-            .secret_bytes_max()
-            .min(SECRET_BYTES_MAX),
-        safe_bytes: None,
-        no_safe_size: None,
-    })
+    EmbedPlan::all(encrypted).map(|plan| plan.capacity_row(shape))
 }
 
 /// Returns the smallest number of pixels that can hold the secret, or `None` if even the largest

@@ -100,7 +100,7 @@ pub(crate) fn has_keyed_payload(cover: &Image, master: &MasterKey) -> bool {
 }
 
 /// Reads the bytes where `lsb` writes the head of a keyed payload.
-fn sequential_head(rows: &[u8], region: &CarrierRegion) -> [u8; HEAD_BYTES] {
+pub(crate) fn sequential_head(rows: &[u8], region: &CarrierRegion) -> [u8; HEAD_BYTES] {
     let mut head = [0; HEAD_BYTES];
     head.copy_from_slice(&region.layout.read(rows, region.first, BitsPerSample::ONE, HEAD_BYTES));
     head

@@ -5,7 +5,7 @@ use stegcluster_imaging::decode::{Image, ImageFile, RowReader, Shape, is_jpeg};
 use stegcluster_types::Method;
 
 use super::capacity::{Capacity, EmbedPlan};
-use super::embed::{keyed_region, salt, salt_rows};
+use super::embed::{keyed_region, salt, salt_rows, sequential_head};
 use super::error::{Result, StegoError};
 use super::limits::ROBUST_SIDE_PIXELS_MIN;
 use super::method::lsb::{BitsPerSample, PixelLayout};
@@ -164,8 +164,7 @@ fn extract_lsb(reader: &mut RowReader<'_>, master: &MasterKey) -> Result<Plainte
         return Err(StegoError::NoPayload);
     }
     let rows = reader.rows(shape.rows_for_carriers(start))?;
-    let mut head = [0; HEAD_BYTES];
-    head.copy_from_slice(&region.layout.read(rows, region.first, BitsPerSample::ONE, HEAD_BYTES));
+    let head = sequential_head(rows, &region);
     let descriptor = envelope::open_head(master, &head, Method::Lsb)?;
     let bytes = body_bytes(&shape, &descriptor)?;
     let rows = reader.rows(shape.rows_for_carriers(start + descriptor.bits.carriers(bytes)))?;

@@ -93,10 +93,10 @@ use stegcluster_imaging::metadata::{has_free_text, has_position};
 use stegcluster_types::analysis::StegoQuality;
 
 use self::cache::PixelCover;
-use self::capacity::{Capacity, EmbedPlan};
+use self::capacity::EmbedPlan;
 use self::embed::Padding;
 use self::error::Result;
-use self::method::jpeg::{JpegCover, JpegParams};
+use self::method::jpeg::JpegCover;
 use self::method::lsb;
 use self::precover::{JpegSource, Precover};
 use self::warning::warnings;
@@ -240,24 +240,25 @@ impl Codec {
     }
 
     fn embed_in_jpeg(&self, params: &EmbedParams<'_>, plan: &EmbedPlan) -> Result<StegoImage> {
-        let EmbedParams { secret, name, passphrase, seed, is_common, .. } = *params;
         let bytes = params.cover.bytes;
         let source = JpegSource::load(&params.cover, &self.cache)?;
         let cover = source.jpeg();
-        let stego = cover.embed(&JpegParams { secret, name, passphrase, seed, is_common })?;
-        let (file, mut losses) = match source.precover() {
-            Some(precover) => precover.conversion.add_metadata(&stego.file, params.metadata),
-            None => precover::keep_metadata(bytes, stego.file, params.metadata),
+        let stego = cover.embed(params)?;
+        let (file, mut losses) = match &source {
+            JpegSource::Converted(precover) => {
+                precover.conversion.add_metadata(&stego.file, params.metadata)
+            }
+            JpegSource::Original(_) => precover::keep_metadata(bytes, stego.file, params.metadata),
         };
         losses.extend(cover.has_stray_data().then_some(Loss::StrayData));
-        let risk = Risk::of_request(plan.encrypted, is_common)
+        let risk = Risk::of_request(plan.encrypted, params.is_common)
             .or_else(|| Risk::of_size(stego.packed_bytes, cover.safe_size()));
         let shape = cover.shape;
         Ok(StegoImage {
             file: file.into(),
             method: plan.method,
             warnings: warnings(risk, stego.overwrites, &losses),
-            cover_info: cover_info(&shape, plan, &Capacity::new(&shape, plan)),
+            cover_info: cover_info(&shape, plan),
             pdq: cover.pdq(),
         })
     }
@@ -407,17 +408,10 @@ fn capacity_response(cover: &ImageFile<'_>, plan: EmbedPlan) -> CapacityResponse
     let shape = cover.upright_shape();
     let jpeg = precover::check_sides(cover).is_ok().then(|| {
         let plan = EmbedPlan { method: Method::Jpeg, bits: lsb::BitsPerSample::ONE, encrypted };
-        let capacity_bytes = Capacity::new(&shape, &plan).secret_bytes_max();
-        MethodCapacity {
-            method: Method::Jpeg,
-            bits: 1,
-            capacity_bytes,
-            safe_bytes: None,
-            no_safe_size: None,
-        }
+        plan.capacity_row(&shape)
     });
     CapacityResponse {
-        cover: cover_info(&shape, &plan, &Capacity::new(&shape, &plan)),
+        cover: cover_info(&shape, &plan),
         method: plan.method,
         encrypted,
         methods: jpeg.into_iter().chain(capacity::capacities(&shape, encrypted)).collect(),
@@ -484,12 +478,12 @@ pub fn safe_capacity_of_file(
     Ok(response)
 }
 
-fn cover_info(shape: &Shape, plan: &EmbedPlan, capacity: &Capacity) -> CoverInfo {
+fn cover_info(shape: &Shape, plan: &EmbedPlan) -> CoverInfo {
     CoverInfo {
         width: shape.width,
         height: shape.height,
         channels: shape.colours,
         lsb_per_channel: plan.bits.get(),
-        capacity_bytes: capacity.secret_bytes_max().min(limits::SECRET_BYTES_MAX),
+        capacity_bytes: plan.capacity_row(shape).capacity_bytes,
     }
 }

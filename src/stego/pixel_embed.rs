@@ -95,7 +95,7 @@ impl Codec {
             file,
             method: plan.method,
             warnings: warnings(risk, overwrites, &cover.losses),
-            cover_info: cover_info(&shape, plan, &capacity),
+            cover_info: cover_info(&shape, plan),
             pdq: cover.pdq,
         })
     }

@@ -19,6 +19,7 @@ use zeroize::Zeroizing;
 use super::adaptive::{self, BLANK_COST, CostMap, MODES, SearchEffort, WET_COST};
 use super::lsb::BitsPerSample;
 use super::side_info::SideInfo;
+use crate::EmbedParams;
 use crate::capacity::{Capacity, EmbedPlan};
 use crate::error::{Result, StegoError};
 use crate::payload::compress::{self, ReserveFn, Secret};
@@ -62,19 +63,6 @@ impl Cacheable for JpegCover {
         let coefficients = luma_bytes * planes;
         self.file_bytes + coefficients + carriers + size_of::<Self>()
     }
-}
-
-/// The parameters of [`JpegCover::embed`].
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct JpegParams<'a> {
-    pub secret: &'a [u8],
-    /// A file name to embed with the secret.
-    pub name: Option<&'a str>,
-    pub passphrase: Option<&'a Passphrase>,
-    /// A different seed gives different encryption keys.
-    pub seed: &'a [u8],
-    /// True for a widely shared cover, which needs a new salt for each embed.
-    pub is_common: bool,
 }
 
 /// A stego JPEG.
@@ -152,7 +140,7 @@ impl JpegCover {
     /// # Errors
     /// [`StegoError::CoverTooSmall`] if the secret does not fit, [`StegoError::UnsuitableJpeg`] if
     /// the file's Huffman tables lack codes for the changes.
-    pub fn embed(&self, params: &JpegParams<'_>) -> Result<JpegStego> {
+    pub fn embed(&self, params: &EmbedParams<'_>) -> Result<JpegStego> {
         let plan = EmbedPlan { encrypted: params.passphrase.is_some(), ..PLAN };
         let capacity = Capacity::new(&self.shape, &plan);
         let packed = compress::pack(params.secret, params.name, capacity.secret_bytes_max());
@@ -248,9 +236,7 @@ pub(crate) fn extract(
     let decoder = decoder.ok_or(StegoError::NoPayload)?;
     let head = decoder.head();
     let descriptor = envelope::open_head(&master, &head, Method::Jpeg)?;
-    let width = u32::from(jpeg.width());
-    let height = u32::from(jpeg.height());
-    let shape = Shape { width, height, colours: 1, alpha: false, sample_bytes: 1 };
+    let shape = Shape::grey(jpeg.width().into(), jpeg.height().into());
     // The size is untrusted, because anyone with the key can forge the payload's header.
     if u64::from(descriptor.body_bytes) > Capacity::new(&shape, &PLAN).body_bytes_max(HEAD_BYTES) {
         return Err(StegoError::NoPayload);
@@ -356,8 +342,19 @@ mod tests {
         Capacity::new(&cover.shape, &PLAN).secret_bytes_max()
     }
 
-    fn params(secret: &[u8]) -> JpegParams<'_> {
-        JpegParams { secret, name: None, passphrase: None, seed: b"seed", is_common: false }
+    fn params(secret: &[u8]) -> EmbedParams<'_> {
+        EmbedParams {
+            cover: crate::CoverFile::new(&[]),
+            secret,
+            name: None,
+            passphrase: None,
+            method: None,
+            format: crate::OutputFormat::Auto,
+            bits: None,
+            seed: b"seed",
+            metadata: crate::MetadataPolicy::Auto,
+            is_common: false,
+        }
     }
 
     fn extract_bytes(file: &[u8], passphrase: Option<&Passphrase>) -> Result<Vec<u8>> {
@@ -375,7 +372,7 @@ mod tests {
             let max = usize::try_from(capacity(&cover)).unwrap();
             for bytes in [0, 1, max / 9, max] {
                 let secret = noise(7, bytes);
-                let keyed = JpegParams { passphrase: Some(&passphrase), ..params(&secret) };
+                let keyed = EmbedParams { passphrase: Some(&passphrase), ..params(&secret) };
                 let encrypted = cover.embed(&keyed).unwrap().file;
                 assert_eq!(
                     cover.embed(&keyed).unwrap().file,
@@ -422,7 +419,7 @@ mod tests {
         let cover = JpegCover::open(&file(256, 128, 85)).unwrap();
         let salted = |seed: &[u8]| {
             let passphrase = Some(&passphrase);
-            let params = JpegParams { seed, passphrase, is_common: true, ..params(b"secret") };
+            let params = EmbedParams { seed, passphrase, is_common: true, ..params(b"secret") };
             let result = cover.embed(&params).unwrap().file;
             assert_eq!(extract_bytes(&result, passphrase).unwrap(), b"secret");
             let luma = read(&result).unwrap().luma().values.clone();

@@ -69,13 +69,6 @@ impl JpegSource {
             Self::Converted(precover) => &precover.jpeg,
         }
     }
-
-    pub fn precover(&self) -> Option<&Precover> {
-        match self {
-            Self::Original(_) => None,
-            Self::Converted(precover) => Some(precover),
-        }
-    }
 }
 
 /// A cover that is not a JPEG, and the JPEG that was made from it.

@@ -78,11 +78,7 @@ impl YuvMatrix {
     #[inline(always)]
     pub fn to_rgb(self, y: f32, u: f32, v: f32) -> [f32; 3] {
         let [r, g, b] = self.0;
-        [
-            r[0] * y + r[1] * u + r[2] * v,
-            g[0] * y + g[1] * u + g[2] * v,
-            b[0] * y + b[1] * u + b[2] * v,
-        ]
+        [dot(r, [y, u, v]), dot(g, [y, u, v]), dot(b, [y, u, v])]
     }
 }
 
@@ -171,6 +167,11 @@ pub(crate) fn light_to_srgb(light: f32) -> f32 {
     if light < 0.003_130_8 { 12.92 * light } else { 1.055 * light.powf(1.0 / 2.4) - 0.055 }
 }
 
+#[inline(always)]
+pub(crate) fn dot(a: [f32; 3], b: [f32; 3]) -> f32 {
+    a[0] * b[0] + a[1] * b[1] + a[2] * b[2]
+}
+
 /// The CICP codes of a colour space (H.273, tables 2 and 3).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Cicp {
@@ -245,7 +246,6 @@ impl Cicp {
         let to_srgb = table(&light_to_srgb);
         let look_up =
             |table: &[f32], value: f32| table[usize::from((value * 65535.0 + 0.5) as u16)];
-        let dot = |a: [f32; 3], b: [f32; 3]| a[0] * b[0] + a[1] * b[1] + a[2] * b[2];
         let colours = usize::from(shape.colours);
         let sample_bytes = shape.sample_bytes;
         for pixel in raster.chunks_exact_mut(shape.pixel_bytes()) {

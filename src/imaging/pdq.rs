@@ -168,8 +168,11 @@ fn median(mut values: Vec<f32>) -> f32 {
 /// Subsampling a large image leaves at least this many pixels on its short side.
 const SIDE_MIN: usize = 1024;
 
-/// Hashes row-major 8-bit samples with 1 to 4 interleaved channels.
-fn hash_samples(width: usize, height: usize, samples: &[u8]) -> DihedralHashes {
+/// Hashes a decoded image of any depth.
+pub fn hash_image(image: &Image) -> DihedralHashes {
+    let width = image.shape.width as usize;
+    let height = image.shape.height as usize;
+    let samples = to_8_bit(image);
     let channels = samples.len() / (width * height);
     let step = (width.min(height) / SIDE_MIN).max(1);
     let to_luma = |pixel: &[u8]| match pixel {
@@ -185,13 +188,6 @@ fn hash_samples(width: usize, height: usize, samples: &[u8]) -> DihedralHashes {
         luma.extend(row.chunks_exact(channels).step_by(step).map(to_luma));
     }
     DihedralHashes::from_luma(width.div_ceil(step), height.div_ceil(step), &luma)
-}
-
-/// Hashes a decoded image of any depth.
-pub fn hash_image(image: &Image) -> DihedralHashes {
-    let width = image.shape.width as usize;
-    let height = image.shape.height as usize;
-    hash_samples(width, height, &to_8_bit(image))
 }
 
 #[cfg(test)]

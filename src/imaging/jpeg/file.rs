@@ -169,17 +169,13 @@ impl<'a> Parser<'a> {
         Ok(())
     }
 
-    /// Moves past the next marker and its segment.
-    fn advance(&mut self) -> Result<Segment, JpegError> {
-        let segment = next_segment(self.bytes, self.position).ok_or(JpegError::Truncated)?;
-        self.position = segment.bytes.end;
-        Ok(segment)
-    }
-
     /// Parses one marker segment. Returns false at the end of the image.
     fn read_segment(&mut self) -> Result<bool, JpegError> {
         // Without EOI, `finish` decides whether the image is complete.
-        let Ok(Segment { kind: marker, bytes }) = self.advance() else { return Ok(false) };
+        let Some(Segment { kind: marker, bytes }) = next_segment(self.bytes, self.position) else {
+            return Ok(false);
+        };
+        self.position = bytes.end;
         match marker {
             0xD9 => {
                 self.has_eoi = true;

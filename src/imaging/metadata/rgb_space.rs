@@ -7,7 +7,7 @@
 use super::icc::tag_data;
 use super::policy::be32;
 use crate::cancel::checkpoint;
-use crate::colour::light_to_srgb;
+use crate::colour::{dot, light_to_srgb};
 use crate::decode::Image;
 
 /// Converts XYZ under the illuminant D50 to linear sRGB. Each row gives one of red, green and blue.
@@ -133,11 +133,6 @@ fn tabulate(function: impl Fn(f32) -> f32) -> Curve {
 /// Returns the `s15Fixed16Number` at the offset `at`.
 fn fixed(data: &[u8], at: usize) -> Option<f32> {
     Some(i32::from_be_bytes(*data.get(at..)?.first_chunk()?) as f32 / 65536.0)
-}
-
-#[inline(always)]
-fn dot(a: [f32; 3], b: [f32; 3]) -> f32 {
-    a[0] * b[0] + a[1] * b[1] + a[2] * b[2]
 }
 
 #[cfg(test)]

@@ -46,11 +46,7 @@ impl PolarCode {
 
     /// Returns the code word of an id.
     pub fn encode(&self, id: u64) -> CodeWord {
-        let word = u128::from(id) << CRC_BITS | u128::from(crc16(id));
-        self.encode_bits(word)
-    }
-
-    fn encode_bits(&self, bits: u128) -> CodeWord {
+        let bits = u128::from(id) << CRC_BITS | u128::from(crc16(id));
         let mut code = [0u64; CODE_BITS / 64];
         for (i, &position) in self.info.iter().enumerate() {
             let position = usize::from(position);

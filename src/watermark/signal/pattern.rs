@@ -180,11 +180,7 @@ impl KeyedRng {
         let mac = self.mac.clone().chain_update(b"mark-1").chain_update(self.counter.to_le_bytes());
         self.counter += 1;
         let block = mac.finalize().into_bytes();
-        self.words.extend(
-            block
-                .rchunks_exact(8)
-                .map(|b| b.iter().rev().fold(0, |word, &byte| word << 8 | u64::from(byte))),
-        );
+        self.words.extend(block.as_chunks().0.iter().rev().copied().map(u64::from_le_bytes));
         self.words.pop().unwrap_or_default()
     }
 

@@ -261,9 +261,7 @@ impl Plane {
     /// Returns the local root mean square, downscaled by `factor`. `sigma` is the standard
     /// deviation of the Gaussian window, in pixels of this plane.
     pub fn local_rms(&self, sigma: f64, factor: f64) -> Self {
-        let mut rms = self.downscaled_product(self, factor).blurred(sigma / factor);
-        rms.values.iter_mut().for_each(|v| *v = v.sqrt());
-        rms
+        self.downscaled_product(self, factor).blurred(sigma / factor).map(f32::sqrt)
     }
 
     /// Applies a Gaussian blur with replicated borders.

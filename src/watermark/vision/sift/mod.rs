@@ -208,15 +208,10 @@ fn enlarged(plane: Plane, zoom: [f64; 2]) -> Plane {
     if zoom == [1.0; 2] {
         return plane;
     }
-    let mut out = Plane::new(
-        (plane.width as f64 * zoom[0]) as usize,
-        (plane.height as f64 * zoom[1]) as usize,
-    );
-    let x_taps = LerpTaps::stretched(plane.width, out.width, zoom[0]);
-    let y_taps = LerpTaps::stretched(plane.height, out.height, zoom[1]);
-    let upsampled = UpsampledPlane::new(&plane, &x_taps, y_taps);
-    (0..out.height).for_each(|y| upsampled.write_row(y, 1.0, out.row_mut(y)));
-    out
+    let taps = |length: usize, zoom: f64| {
+        LerpTaps::stretched(length, (length as f64 * zoom) as usize, zoom)
+    };
+    UpsampledPlane::new(&plane, &taps(plane.width, zoom[0]), taps(plane.height, zoom[1])).to_plane()
 }
 
 /// Raises the Gaussian blur of `plane` from one standard deviation to another, reusing `values`.

@@ -31,7 +31,7 @@ complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "status" -d 
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "doctor" -d 'Diagnose this host and the cluster, and suggest fixes'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "healthcheck" -d 'Check that the node on this host serves requests'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "kill-leader" -d 'Kill the leader, and show a timeline of the failover'
-complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "members" -d 'Invite, add, remove or replace members of the cluster'
+complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "members" -d 'Invite, add or remove members of the cluster'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "recover" -d 'Make a new cluster from one node, if the quorum is lost'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "start-over" -d 'Set a node\'s data aside, to begin or join another cluster'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "transfer-leader" -d 'Transfer leadership to another node without failing requests'
@@ -48,41 +48,36 @@ complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "keys" -d 'L
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "backup" -d 'Create, verify or restore a backup of the ledger'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "certs" -d 'Create a CA and issue TLS certificates'
 complete -c stegcluster -n "__fish_stegcluster_needs_command" -f -a "analyze" -d 'Run steganalysis on images, and estimate their LSB payload'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l local -d 'Run a cluster of N nodes on this machine' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l config -d 'A cluster.yaml with any settings' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l set -d 'Set any key of cluster.yaml' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l id -d 'This node\'s name [default: n1]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l peers -d 'All nodes and their client addresses; this node is optional. PORT defaults to 8081, and RAFT_PORT to PORT minus 3080' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l listen -d 'Listen address for clients [default: this node\'s entry in --peers, or its last port; else 0.0.0.0:8081, and 127.0.0.1:8081 for a single node]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l listen -d 'Listen address for clients' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l raft-listen -d 'Listen address for peers [default: the client port minus 3080]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l data-dir -d 'The node\'s data directory [default: ~/.local/share/stegcluster/node]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l local -d 'Run a cluster of N supervised nodes on this machine, until Ctrl-C. Their data is deleted afterwards, unless --data-dir is given. Only flags configure them, and no environment variable' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l join -d 'The addresses of any members. A new node also needs --invitation. A member needs this flag only after all addresses have changed' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l peers -d 'All nodes, as NAME=HOST[:PORT][/RAFT_PORT],...' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l join -d 'Any members, as HOST[:PORT][/RAFT_PORT],...' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l invitation -d 'The invitation that `stegcluster members invite` printed' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l config -d 'A cluster.yaml with any of these settings' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l data-dir -d 'The node\'s data directory [default: ~/.local/share/stegcluster/node]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l cover -d 'Default cover, for requests that include none [default: a built-in photo]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l solo-after -d 'Time without a quorum before the node enters solo mode, or `never` [default: 5s]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l timings -d 'Lower bounds of the timeouts, which follow the network: lan or wan [default: lan]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l tokens -d 'Require client tokens. The file has one ROLE NAME TOKEN per line, where ROLE is monitor, read, embed or admin. TOKEN may be sha256: and its hash. The file is reloaded when it changes' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l tls-dir -d 'Enable TLS on both ports, with ca.pem, node.pem and node.key from this directory (see `stegcluster certs`)' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l tls-ca -d 'The CA of all nodes, instead of ca.pem in --tls-dir' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l tls-cert -d 'This node\'s certificate, instead of node.pem in --tls-dir' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l tls-key -d 'This node\'s key, instead of node.key in --tls-dir' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l cluster-secret-file -d 'File with a random secret of 32 bytes or more, for peer authentication without certificates' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l codec-threads -d 'Number of image processing threads [default: one per core]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l cluster-secret-file -d 'File with a random secret of 32 bytes or more, the same on all nodes. Without TLS, nodes authenticate each other by it' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l memory-mib -d 'Memory budget in MiB; requests queue when it is exhausted [default: a quarter of the host\'s memory, between 512 and 4096, but at most three quarters of a container\'s limit]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l cover-cache-mib -d 'Cover cache size in MiB, taken from --memory-mib; 0 disables it [default: 512, at most a quarter of --memory-mib]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l log-format -d 'Log format: text or json [default: text]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l log -d 'Log level, such as info, or per-module levels [default: info]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l set -d 'Set any cluster.yaml key, such as timings.probe_misses=4' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l init -d 'Begin a cluster that other machines join by invitation (see `stegcluster members invite`)'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l supervise -d 'Restart the node after a crash'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l open -d 'Without tokens, let anyone who reaches the client port read records, mark and trace. By default only clients on the node\'s own machine may'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l allow-less-protection -d 'Start although a restriction of the last start is missing or looser now: certificates, a secret file, tokens, --listen or --solo-after never. Later starts no longer have it, so use this flag only once'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l print-config -d 'Print the effective configuration as YAML, with each value\'s source, and exit'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l log-format -d 'Log format: text or json' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l log -d 'Log level, or per-module levels such as info,stegcluster_cluster::raft=debug' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l timings -d 'Lower bounds of the timeouts, which follow the network: lan, or wan for round trips over 700 ms [default: lan]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l print-config -d 'Print each setting and its source, and exit'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l supervised -d 'Set by `--supervise` for the node that it starts'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l exit-with-parent -d 'Set by `serve --local` for the supervisors that it starts'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l unannounced -d 'Set by `bench --local` and the drill, to exclude their nodes from local discovery'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l temporary -d 'Set by the command that deletes this node\'s data directory when it ends'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l init -d 'Begin a cluster that others join by invitation'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l supervise -d 'Restart the node after a crash'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l open -d 'Without tokens, let anyone who reaches the client port read records, mark and trace. By default only clients on the node\'s own machine may'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -l allow-less-protection -d 'Start although a restriction of the last start is missing or looser now: certificates, a secret file, tokens, a listen address, public_url or --solo-after never. Later starts no longer have it, so use this only once'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand serve" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l servers -d 'Nodes that you trust, separated by commas: HOST, HOST:PORT, URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l servers -d 'Nodes that you trust, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
@@ -92,23 +87,23 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -s w -l 
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l wide -d 'Show all columns, however wide the table gets, and the head of the ledger\'s hash chain'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -l json -d 'Print JSON instead of the table'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand status" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l servers -d 'Nodes that you trust, separated by commas: HOST, HOST:PORT, URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l servers -d 'Nodes that you trust, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l id -d 'This node\'s name [default: n1]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l peers -d 'All nodes and their client addresses; this node is optional. PORT defaults to 8081, and RAFT_PORT to PORT minus 3080' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l listen -d 'Listen address for clients [default: this node\'s entry in --peers, or its last port; else 0.0.0.0:8081, and 127.0.0.1:8081 for a single node]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l raft-listen -d 'Listen address for peers [default: the client port minus 3080]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l data-dir -d 'The node\'s data directory [default: ~/.local/share/stegcluster/node]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l timeout -d 'How long to wait for each node' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l id -d 'This node\'s name [default: n1]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l listen -d 'Listen address for clients' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l raft-listen -d 'Listen address for peers [default: the client port minus 3080]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l peers -d 'All nodes, as NAME=HOST[:PORT][/RAFT_PORT],...' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l data-dir -d 'The node\'s data directory [default: ~/.local/share/stegcluster/node]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand doctor" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand healthcheck" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand healthcheck" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand healthcheck" -l solo -d 'Also accept a node in solo mode'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand healthcheck" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l servers -d 'Nodes that you trust, separated by commas: HOST, HOST:PORT, URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l servers -d 'Nodes that you trust, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
@@ -121,20 +116,19 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l 
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l allow-outage -d 'Proceed even if losing the leader breaks the quorum'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -l json -d 'Print JSON instead of the timeline'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand kill-leader" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove replace form" -l servers -d 'Nodes that you trust, separated by commas: HOST, HOST:PORT, URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove replace form" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove replace form" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove replace form" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove replace form" -l timeout -d 'How long to wait until a change is done' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove replace form" -l json -d 'Print JSON instead of text'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove replace form" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove replace form" -f -a "invite" -d 'Print the line with which a new machine joins'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove replace form" -f -a "add" -d 'Show how to start a new node with a node list, and wait until it has joined'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove replace form" -f -a "remove" -d 'Remove a node permanently, or withdraw its invitation; a leader transfers leadership first'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove replace form" -f -a "replace" -d 'Add a new node, then remove an old one'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove replace form" -f -a "form" -d 'Bootstrap a new cluster without some of its configured nodes'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove form" -l servers -d 'Nodes that you trust, separated by commas' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove form" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove form" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove form" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove form" -l timeout -d 'How long to wait until a change is done' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove form" -l json -d 'Print JSON instead of text'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove form" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove form" -f -a "invite" -d 'Print the line with which a new machine joins'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove form" -f -a "add" -d 'Show how to start a new node with a node list, and wait until it has joined'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove form" -f -a "remove" -d 'Remove a node permanently, or withdraw its invitation; a leader transfers leadership first'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and not __fish_seen_subcommand_from invite add remove form" -f -a "form" -d 'Bootstrap a new cluster without some of its configured nodes'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l valid-for -d 'How long the invitations are valid' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l servers -d 'Nodes that you trust, separated by commas: HOST, HOST:PORT, URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l servers -d 'Nodes that you trust, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
@@ -142,29 +136,22 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __f
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l install -d 'Print lines for Linux machines that lack stegcluster'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from invite" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -l servers -d 'Nodes that you trust, separated by commas: HOST, HOST:PORT, URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -l servers -d 'Nodes that you trust, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -l timeout -d 'How long to wait until a change is done' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from add" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l servers -d 'Nodes that you trust, separated by commas: HOST, HOST:PORT, URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l servers -d 'Nodes that you trust, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l timeout -d 'How long to wait until a change is done' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from remove" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from replace" -l servers -d 'Nodes that you trust, separated by commas: HOST, HOST:PORT, URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from replace" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from replace" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from replace" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from replace" -l timeout -d 'How long to wait until a change is done' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from replace" -l json -d 'Print JSON instead of text'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from replace" -s h -l help -d 'Print help'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from form" -l without -d 'The nodes that will never start' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from form" -l servers -d 'Nodes that you trust, separated by commas: HOST, HOST:PORT, URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from form" -l servers -d 'Nodes that you trust, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from form" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from form" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand members; and __fish_seen_subcommand_from form" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
@@ -184,7 +171,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand recover" -s h -l
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand start-over" -l data-dir -d 'The data directory of one node [default: all in ~/.local/share/stegcluster]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand start-over" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand start-over" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l servers -d 'Nodes that you trust, separated by commas: HOST, HOST:PORT, URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l servers -d 'Nodes that you trust, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand transfer-leader" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
@@ -209,23 +196,21 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l bits -
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l passphrase-file -d 'Encrypt with the test passphrase in this file, or `-` for standard input' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l seed -d 'Seed for the random secrets' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l report -d 'Also write a report with a chart, as one web page that prints well; replaces that file' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l servers -l server-list -d 'Nodes that you trust, separated by commas: HOST, HOST:PORT, URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l servers -l server-list -d 'Nodes that you trust, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l tls -d 'Enable TLS on the local nodes, with temporary certificates'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l keep -d 'Keep the data and logs of the local nodes, and print their directory'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l no-retry -d 'Do not retry; count every rejection or timeout as a failure'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l verify -d 'Verify each result by reading it back from another node; excluded from latency'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand bench" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l servers -d 'Nodes that you trust, separated by commas: HOST, HOST:PORT, URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l servers -d 'Nodes that you trust, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l local -d 'Start this many temporary nodes on this machine, instead of using the cluster' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l iterations -d 'Number of faults [default: 5, or one for each of --faults if those are more]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l faults -d 'The faults to cause, separated by commas, or all: crash, term, freeze, isolate, isolate-oneway, disk-slow, disk-full, transfer, kill-both-followers, rolling-restart, wipe' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l load -l clients -d 'Number of clients that embed during the drill; 0 for an idle cluster' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l pace-ms -d 'Minimum time between two embeds of one client, in milliseconds' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l secret-bytes -d 'Size of each secret' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l clients -d 'Number of clients that embed during the drill; 0 for an idle cluster' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l seed -d 'Seed for the secrets, the pauses and the order of faults' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l restart-cmd -d 'Let the process exit on crash and term, and restart it with this shell command. STEGCLUSTER_NODE, STEGCLUSTER_HOST and STEGCLUSTER_PORT identify the node' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l slo -d 'Exit with 3 if an SLO is missed. Takes a comma-separated list of MEASURE[.p50|.p99|.max] < LIMIT, such as pause_ms.p99<250,failed<0.1%' -r
@@ -238,7 +223,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" 
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -s v -l verbose -d 'Also show the steps of each failover, the medians, and the checks'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand failover-drill" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l servers -d 'Nodes that you trust, separated by commas: HOST, HOST:PORT, URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l servers -d 'Nodes that you trust, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
@@ -257,13 +242,8 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -s p -l p
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -s v -l verbose -d 'Also show distortion and steganalysis estimates'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -l json -d 'Print a line of JSON for each secret'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand embed" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l servers -d 'Let one of these nodes do the work, as HOST[:PORT] or URLs [default: work locally]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -s o -l out -d 'Where to write the file: a name, an existing directory, or `-` for standard output' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l passphrase-file -d 'Read the passphrase from this file, or `-` for standard input. The whole file counts, so it may be a key with several lines' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l offline -d 'Work locally even if STEGCLUSTER_SERVERS is set'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -s f -l force -d 'Overwrite existing files'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -s p -l passphrase -d 'Ask for the passphrase on the terminal'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand extract" -l json -d 'Print a line of JSON for each image'
@@ -272,16 +252,11 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand reader" -s o -l 
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand reader" -s f -l force -d 'Overwrite an existing file'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand reader" -l json -d 'Print the result as JSON'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand reader" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l servers -d 'Let one of these nodes do the work, as HOST[:PORT] or URLs [default: work locally]' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l offline -d 'Work locally even if STEGCLUSTER_SERVERS is set'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l encrypted -d 'Show the capacity for a file that is encrypted with a passphrase'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l robust -d 'Also test how much the cover holds with `embed --robust`; takes about a second'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -l json -d 'Print a line of JSON for each cover, with the capacity of every method'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand capacity" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l servers -d 'Nodes that you trust, separated by commas: HOST, HOST:PORT, URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l servers -d 'Nodes that you trust, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
@@ -296,7 +271,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -s r -l re
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -s f -l force -d 'Make all copies again, and overwrite existing files'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -l json -d 'Print a line of JSON for each copy'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand mark" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l servers -d 'Nodes that you trust, separated by commas: HOST, HOST:PORT, URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l servers -d 'Nodes that you trust, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
@@ -307,11 +282,11 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -s f -l f
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l stale -d 'Allow a stale read from the first node that responds, even without a quorum'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -l json -d 'Print a line of JSON for each image'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand trace" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -l servers -d 'Nodes that you trust, separated by commas: HOST, HOST:PORT, URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -l servers -d 'Nodes that you trust, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -s h -l help -d 'Print help'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -f -a "list" -d 'List records, newest first'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -f -a "get" -d 'Show one record'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and not __fish_seen_subcommand_from list get forget" -f -a "forget" -d 'Erase a recipient\'s name from every node\'s disk and from later backups'
@@ -320,23 +295,23 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __f
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l image -d 'Only the records of this file: an original, or an unchanged copy' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l since -d 'Only the records since a date (2026-03-01, in UTC), since an RFC 3339 time, or within a duration (7d, 12h)' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l after -d 'Continue a listing after the record with this id' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l servers -d 'Nodes that you trust, separated by commas: HOST, HOST:PORT, URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l servers -d 'Nodes that you trust, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l all -d 'List every matching record'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l stale -d 'Allow a stale read from the first node that responds, even without a quorum'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -l json -d 'Print a line of JSON for each record'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -s h -l help -d 'Print help'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l servers -d 'Nodes that you trust, separated by commas: HOST, HOST:PORT, URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from list" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l servers -d 'Nodes that you trust, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l stale -d 'Allow a stale read from the first node that responds, even without a quorum'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -l json -d 'Print a line of JSON instead of text'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -s h -l help -d 'Print help'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from get" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -l for -d 'The recipient\'s whole name; case does not matter' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -l servers -d 'Nodes that you trust, separated by commas: HOST, HOST:PORT, URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -l servers -d 'Nodes that you trust, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __fish_seen_subcommand_from forget" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
@@ -346,14 +321,14 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand records; and __f
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and not __fish_seen_subcommand_from list rotate" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and not __fish_seen_subcommand_from list rotate" -f -a "list" -d 'Show the id, creation time and state of each key'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and not __fish_seen_subcommand_from list rotate" -f -a "rotate" -d 'Retire the active key, and mark with a new one'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l servers -d 'Nodes that you trust, separated by commas: HOST, HOST:PORT, URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l servers -d 'Nodes that you trust, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -l stale -d 'Allow a stale read from the first node that responds, even without a quorum'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -s h -l help -d 'Print help'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -l servers -d 'Nodes that you trust, separated by commas: HOST, HOST:PORT, URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from list" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -l servers -d 'Nodes that you trust, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand keys; and __fish_seen_subcommand_from rotate" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
@@ -363,7 +338,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and not 
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and not __fish_seen_subcommand_from create verify restore" -f -a "create" -d 'Back up the ledger and the watermark keys to a file'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and not __fish_seen_subcommand_from create verify restore" -f -a "verify" -d 'Verify that a backup is unchanged and can be restored'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and not __fish_seen_subcommand_from create verify restore" -f -a "restore" -d 'Restore keys and records from a backup into a running cluster'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l servers -d 'Nodes that you trust, separated by commas: HOST, HOST:PORT, URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l servers -d 'Nodes that you trust, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from create" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
@@ -376,7 +351,7 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fi
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from verify" -l cluster-secret-file -d 'Also check that this secret decrypts the watermark keys' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from verify" -l json -d 'Print a line of JSON for each backup'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from verify" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l servers -d 'Nodes that you trust, separated by commas: HOST, HOST:PORT, URLs, or the list of `serve --peers`. The other members are discovered [default: the nodes in --config, else in STEGCLUSTER_SERVERS, STEGCLUSTER_CONFIG or /etc/stegcluster/cluster.yaml, else the node on this host]' -r
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l servers -d 'Nodes that you trust, separated by commas' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l config -d 'A cluster.yaml, which lists the nodes and may name their CA' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l token-file -d 'Send the token on the first line of this file, if the nodes run with --tokens [default: the token in STEGCLUSTER_TOKEN, if it is set]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l ca -d 'CA certificate, if the nodes use TLS. Makes https:// the default scheme [default: tls.ca from the config file, or from the node on this host]' -r -F
@@ -384,13 +359,12 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fi
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l partial -d 'Restore the rest even if the secret or a key is lost, or if two records claim one copy. The exit code is still 1'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -l json -d 'Print JSON instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand backup; and __fish_seen_subcommand_from restore" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not __fish_seen_subcommand_from cluster init node host show" -l json -d 'Print a line of JSON for each certificate, instead of text'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not __fish_seen_subcommand_from cluster init node host show" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not __fish_seen_subcommand_from cluster init node host show" -f -a "cluster" -d 'Write one ready directory for each machine of a cluster'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not __fish_seen_subcommand_from cluster init node host show" -f -a "init" -d 'Create the cluster\'s CA'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not __fish_seen_subcommand_from cluster init node host show" -f -a "node" -d 'Issue a node certificate'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not __fish_seen_subcommand_from cluster init node host show" -f -a "host" -d 'Issue a certificate for a host that is not a node, such as a reverse proxy'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not __fish_seen_subcommand_from cluster init node host show" -f -a "show" -d 'Show the subject, hosts and validity of certificates'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not __fish_seen_subcommand_from cluster init node show" -l json -d 'Print a line of JSON for each certificate, instead of text'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not __fish_seen_subcommand_from cluster init node show" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not __fish_seen_subcommand_from cluster init node show" -f -a "cluster" -d 'Write one ready directory for each machine of a cluster'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not __fish_seen_subcommand_from cluster init node show" -f -a "init" -d 'Create the cluster\'s CA'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not __fish_seen_subcommand_from cluster init node show" -f -a "node" -d 'Issue a node certificate'
+complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and not __fish_seen_subcommand_from cluster init node show" -f -a "show" -d 'Show the subject, hosts and validity of certificates'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from cluster" -l peers -d 'All nodes and their client addresses, as in serve --peers [default: the members of this machine\'s cluster]' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from cluster" -l dir -d 'The directory to create, with the CA and one subdirectory for each node' -r -F
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from cluster" -l json -d 'Print a line of JSON for each certificate, instead of text'
@@ -406,12 +380,6 @@ complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fis
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from node" -l valid-for -d 'How long the certificate is valid, in whole days' -r
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from node" -l json -d 'Print a line of JSON for each certificate, instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from node" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from host" -l host -d 'A host name or an IP address that clients use for this host; may be repeated' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from host" -l dir -d 'The directory with ca.pem and ca.key' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from host" -l out -d 'Output directory for ca.pem, node.pem and node.key [default: NAME in --dir]' -r -F
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from host" -l valid-for -d 'How long the certificate is valid, in whole days' -r
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from host" -l json -d 'Print a line of JSON for each certificate, instead of text'
-complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from host" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from show" -l json -d 'Print a line of JSON for each certificate, instead of text'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand certs; and __fish_seen_subcommand_from show" -s h -l help -d 'Print help'
 complete -c stegcluster -n "__fish_stegcluster_using_subcommand analyze" -l json -d 'Print a line of JSON for each image, with the estimates of each colour channel'

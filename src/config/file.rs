@@ -9,6 +9,7 @@ use serde_yaml::{Mapping, Value};
 
 use crate::error::{ConfigError, Result, Source};
 use crate::layer::{Layer, keys_under, known_key};
+use crate::nodes::{Endpoint, PORT_DEFAULT};
 use crate::{phase1, settings};
 
 impl Layer {
@@ -185,10 +186,11 @@ impl YamlFile<'_> {
 /// Returns a node's entry as `ADDRESS[/RAFT]`.
 fn addresses(entry: &Value) -> Result<String, String> {
     let NodeMapping { address, raft } = match entry {
-        Value::String(address) => return Ok(address.clone()),
+        Value::String(address) => NodeMapping { address: address.clone(), raft: Value::Null },
         Value::Mapping(_) => NodeMapping::deserialize(entry).map_err(|error| error.to_string())?,
         other => return Err(format!("must be HOST:PORT, not {}", kind(other))),
     };
+    Endpoint::parse_or(&address, PORT_DEFAULT)?;
     match scalar(&raft) {
         Some(raft) => Ok(format!("{}/{raft}", address.trim_end_matches('/'))),
         None if raft.is_null() => Ok(address),

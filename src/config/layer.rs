@@ -79,7 +79,11 @@ impl Layer {
         self.insert(at, key.trim(), value)
     }
 
-    pub(super) fn insert(&mut self, at: Source, key: &str, text: &str) -> Result<()> {
+    /// Adds a value from the source `at`.
+    ///
+    /// # Errors
+    /// The key is unknown, or was given before.
+    pub fn insert(&mut self, at: Source, key: &str, text: &str) -> Result<()> {
         if let Some(earlier) = self.values.get(key) {
             let cause = format!("given twice; {} sets {:?}", earlier.source, earlier.text);
             return Err(ConfigError::Value { at, key: key.to_owned(), cause });
@@ -123,12 +127,17 @@ impl Layer {
         self.values.iter().map(|(key, value)| (*key, value.text.as_str()))
     }
 
+    fn get(&self, key: &str) -> Option<&SourcedText> {
+        self.values.get(declared(key).get_id().as_str())
+    }
+
+    /// Returns the text of the declared setting `key`.
     pub fn text(&self, key: &str) -> Option<&str> {
-        self.values.get(key).map(|value| value.text.as_str())
+        self.get(key).map(|value| value.text.as_str())
     }
 
     pub(super) fn source(&self, key: &str) -> Source {
-        self.values.get(key).map_or(Source::Default, |value| value.source.clone())
+        self.get(key).map_or(Source::Default, |value| value.source.clone())
     }
 
     /// Returns true if `key` has a value that is no default.
@@ -138,7 +147,8 @@ impl Layer {
 
     /// Points `mismatch` at the first of its settings that has no default value.
     pub(super) fn locate(&self, mismatch: Mismatch) -> ConfigError {
-        let key = mismatch.keys.into_iter().find_or_first(|key| self.has(key)).unwrap_or_default();
+        let key =
+            mismatch.keys.iter().copied().find(|key| self.has(key)).unwrap_or(mismatch.keys[0]);
         ConfigError::Value { at: self.source(key), key: key.to_owned(), cause: mismatch.cause }
     }
 
@@ -147,12 +157,12 @@ impl Layer {
     /// # Errors
     /// [`ConfigError::Value`] for the first invalid value.
     pub(super) fn parse<T: clap::Args>(&self) -> Result<T> {
-        let declared = T::augment_args(Command::new("serve"));
+        let group = T::augment_args(Command::new("serve"));
         // Clap's error does not have the id of its argument, so each setting is first parsed alone.
-        for setting in declared.get_arguments() {
+        for setting in group.get_arguments() {
             self.parse_alone(setting)?;
         }
-        let parsed = self.matches(declared.get_arguments()).and_then(|it| T::from_arg_matches(&it));
+        let parsed = self.matches(group.get_arguments()).and_then(|it| T::from_arg_matches(&it));
         Ok(parsed.expect("each setting is optional or has a default"))
     }
 
@@ -165,8 +175,7 @@ impl Layer {
         T: Display + Clone + Send + Sync + 'static,
     {
         self.set_default(key, &default);
-        let setting = settings::all().find(|it| it.get_id() == key).expect("the key is declared");
-        Ok(self.parse_alone(setting)?.remove_one(key).unwrap_or(default))
+        Ok(self.parse_alone(declared(key))?.remove_one(key).unwrap_or(default))
     }
 
     fn parse_alone(&self, setting: &Arg) -> Result<ArgMatches> {
@@ -232,10 +241,15 @@ impl clap::Args for Layer {
     }
 }
 
+/// Returns the setting that our own code names. A misspelt or renamed key must not count as unset.
+fn declared(key: &str) -> &'static Arg {
+    settings::all().find(|it| it.get_id() == key).expect("the code names only declared keys")
+}
+
 /// Returns the declared key that equals `key`.
 ///
 /// # Errors
-/// There is none. The error lists the keys of its section.
+/// No setting has this key. The error lists the keys of its section.
 pub(super) fn known_key(at: &Source, key: &str) -> Result<&'static str> {
     if let Some(setting) = settings::all().find(|setting| setting.get_id() == key) {
         return Ok(setting.get_id().as_str());

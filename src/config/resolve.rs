@@ -195,8 +195,11 @@ pub fn resolve(layers: &Layers) -> Result<ResolvedConfig> {
 
     layer.replace("cluster", &config.cluster_name);
     layer.replace("id", &config.id);
-    layer.replace("listen", config.listen);
-    layer.replace("raft_listen", config.raft_listen);
+    for (key, address) in [("listen", config.listen), ("raft_listen", config.raft_listen)] {
+        // Without a setting of its own, the address follows from the node list.
+        layer.fall_back(key, address, layer.source("nodes"));
+        layer.replace(key, address);
+    }
     layer.replace("data_dir", config.data_dir.display());
     layer.replace("invitation", "");
     let warnings = [layer.warnings.clone(), topology.warnings].concat();

@@ -3,6 +3,8 @@
 //! A field's name, or its `id`, is its key in `cluster.yaml` and for `--set`. With `long` it also has a
 //! flag, and with `env` a variable. Its doc comment is its text in the help and in the manual. A flag with
 //! a `help_heading` is left out of the short help.
+//!
+//! A field that is neither an `Option` nor a `bool` needs a `default_value`, or a line in `defaults.rs`.
 
 use std::path::PathBuf;
 use std::sync::LazyLock;

@@ -39,8 +39,8 @@ fn the_printed_configuration_shows_values_and_sources_and_can_be_read_back() {
     for (value, source) in [
         ("cluster: demo", "FILE line 1"),
         ("id: n2", "--id"),
-        ("listen: 127.0.0.1:8082", "default"),
-        ("raft_listen: 127.0.0.1:5002", "default"),
+        ("listen: 127.0.0.1:8082", "FILE line 2"),
+        ("raft_listen: 127.0.0.1:5002", "FILE line 2"),
         ("nodes:", "FILE line 2"),
         ("data_dir: /nonexistent/.local/share/stegcluster/node-n2", "default"),
         ("solo_after: never", "FILE line 6"),
@@ -67,7 +67,7 @@ fn invalid_file_is_reported_with_line_and_field() {
     let table = [
         ("cluster: a\n  id: b\n", "line 2: this is not valid YAML"),
         ("cluster: a\nlisten_on: b\n", "line 2: unknown key `listen_on`; known here: cluster, id,"),
-        ("nodes:\n  n1: 10.0.0.1:x\n", "line 1: nodes: node n1: \"10.0.0.1:x\" is not HOST or"),
+        ("nodes:\n  n1: 10.0.0.1:x\n", "line 2: nodes.n1: \"10.0.0.1:x\" is not HOST or"),
         (
             "timings:\n  probe_misses: none\n",
             "line 2: timings.probe_misses: \"none\" is not an integer",

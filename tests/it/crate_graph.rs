@@ -17,7 +17,7 @@ const FORBIDDEN: &[(&str, &[&[&str]])] = &[
     ("watermark", &[NODE_CODE, &["stegcluster-stego"]]),
     ("api", &[IMAGE_CODE, &["tokio", "rocksdb", "anyhow"]]),
     ("report", &[&["tokio", "rocksdb", "anyhow"]]),
-    ("platform", &[IMAGE_CODE, &["openraft", "rocksdb", "anyhow"]]),
+    ("platform", &[IMAGE_CODE, &["openraft", "rocksdb", "clap", "anyhow"]]),
     ("config", &[IMAGE_CODE, &["openraft", "rocksdb", "anyhow"]]),
     ("cluster", &[IMAGE_CODE, &["rocksdb", "warp", "ureq", "anyhow"]]),
     ("ops", &[IMAGE_CODE, &["openraft", "rocksdb", "indicatif", "anyhow"]]),

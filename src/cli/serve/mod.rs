@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use clap::Args;
 use stegcluster_cluster::replica::NodeError;
 use stegcluster_config::resolve::{self, Layers, ResolvedConfig};
-use stegcluster_config::{Layer, datadir, local_node, settings};
+use stegcluster_config::{Layer, Source, datadir, local_node, settings};
 use stegcluster_ops::fleet::NODES_MAX;
 use stegcluster_platform::observe::log;
 use stegcluster_server::node::{self, ExitReason, ServeError};
@@ -137,7 +137,7 @@ fn run_local(nodes: u8, mut flags: Layer) -> anyhow::Result<exit::Code> {
     let shared = flags.iter().filter(|(key, _)| *key != "data_dir");
     let shared = shared.map(|(key, text)| format!("--set={key}={text}").into()).collect();
     // Report an invalid setting here, and not in the log of each node.
-    flags.assignment("nodes=n1=127.0.0.1")?;
+    flags.insert(Source::Flag("--local".to_owned()), "nodes", "n1=127.0.0.1")?;
     resolve::resolve(&Layers { flags, ..Layers::default() })?;
     local_cluster::run(nodes.into(), data_dir, shared)
 }

@@ -298,14 +298,14 @@ impl Node {
             None
         };
         let client_port = net::reserve(config.listen, "client port").await?;
-        let settings = config.clone();
+        let owned = config.clone();
         let opened = Arc::clone(&datadir);
-        runtimes.raft.blocking(move || prepare_data_dir(&settings, &opened)).await;
+        runtimes.raft.blocking(move || prepare_data_dir(&owned, &opened)).await;
         let opened = Arc::clone(&datadir);
         let watched = disk.clone();
         let store = runtimes.raft.blocking(move || open_store(&opened, watched)).await?;
         *database = Some(Arc::clone(&store));
-        let settings = config.clone();
+        let owned = config.clone();
         let rt = runtimes.raft.clone();
         let context = NodeContext {
             disk: disk.clone(),
@@ -314,17 +314,14 @@ impl Node {
         };
         let backlog = context.codec_backlog.clone();
         let opened = Arc::clone(&datadir);
-        let opening = move || Replica::open(&settings, rt, store, opened, context);
+        let opening = move || Replica::open(&owned, rt, store, opened, context);
         let replica = runtimes.raft.blocking(opening).await?;
         warn_about_config(config, &replica.warnings);
-        let settings = config.clone();
+        let owned = config.clone();
         let warnings = replica.warnings.clone();
         let opening = move || {
-            let access = AccessControl::open(
-                settings.settings.tokens.as_deref(),
-                &settings.data_dir,
-                warnings,
-            )?;
+            let access =
+                AccessControl::open(owned.settings.tokens.as_deref(), &owned.data_dir, warnings)?;
             local_node::keep_admin_token(access.local_token_path());
             // All credentials have proved usable, and the node has not used the network yet.
             let member = match SavedSettings::load(datadir.path()) {
@@ -332,7 +329,7 @@ impl Node {
                 Err(DataDirError::Corrupt { .. }) => None,
                 loaded => loaded?.member,
             };
-            SavedSettings::save(&datadir, &settings, member)?;
+            SavedSettings::save(&datadir, &owned, member)?;
             Ok::<_, NodeError>(access)
         };
         let access = runtimes.client.blocking(opening).await?;

@@ -32,7 +32,8 @@ use crate::shared::{duration, output, term};
 ///
 /// Once a cluster has formed, a node needs an invitation, the cluster's secret or a certificate. At most
 /// five members vote; further ones are non-voting. Run these commands on the host of a member.
-/// `stegcluster status` lists the members. To replace one, remove it, and then invite or add the new node.
+/// `stegcluster status` lists the members. To replace one, invite or add the new node, and remove the old
+/// one. If the old one is down, remove it first.
 #[derive(Debug, clap::Args)]
 #[command(
     mut_args(|arg| arg.global(true)),

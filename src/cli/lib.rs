@@ -21,8 +21,9 @@ mod status;
 
 use std::process::ExitCode;
 
-use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use stegcluster_imaging::subprocess;
+use stegcluster_ops::discovery::DiscoveryError;
 
 use self::admin::{certs, doctor, healthcheck, members, recover, start_over, transfer_leader};
 use self::image::{analyze, capacity, embed, extract, mark, reader, trace};
@@ -154,8 +155,25 @@ fn parse_and_run() -> anyhow::Result<exit::Code> {
         Ok(HiddenCommand::Restart(args)) => process::restart(args),
         Err(_) => {
             let cli = Cli::from_arg_matches(&matches);
-            cli.unwrap_or_else(|error| error.exit()).command.run()
+            let code = match cli.unwrap_or_else(|error| error.exit()).command.run() {
+                Ok(code) => code,
+                // A stale read would fail in the same way.
+                Err(error) if error.is::<DiscoveryError>() => return Err(error),
+                Err(error) => output::report(exit::from_error(&error), "", &error),
+            };
+            if code == exit::NO_QUORUM && can_add_stale(&matches) {
+                output::error(&"to read one node's ledger without a quorum, add --stale");
+            }
+            Ok(code)
         }
+    }
+}
+
+/// Returns true if the command has `--stale`, and the user has not given it.
+fn can_add_stale(matches: &ArgMatches) -> bool {
+    match matches.subcommand() {
+        Some((_, inner)) => can_add_stale(inner),
+        None => matches!(matches.try_get_one::<bool>("stale"), Ok(Some(false))),
     }
 }
 
@@ -198,6 +216,26 @@ impl Command {
             Self::Backup(args) => backup::run(&args),
             Self::Certs(args) => certs::run(&args),
             Self::Analyze(args) => analyze::run(&args),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stale_is_advised_only_where_it_can_be_added() {
+        for (line, expected) in [
+            ("stegcluster trace a.png", true),
+            ("stegcluster backup create --out a", true),
+            ("stegcluster keys list", true),
+            ("stegcluster keys list --stale", false),
+            ("stegcluster keys rotate", false),
+            ("stegcluster kill-leader", false),
+        ] {
+            let matches = Cli::command().try_get_matches_from(line.split(' ')).unwrap();
+            assert_eq!(can_add_stale(&matches), expected, "{line}");
         }
     }
 }

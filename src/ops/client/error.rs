@@ -165,19 +165,14 @@ impl ClientError {
         } else if matches!(&status.nodes[..], [only] if !only.voter) {
             "this node has not joined its cluster yet; `stegcluster doctor` says why".to_owned()
         } else if down.is_empty() || (is_formed && up >= needed) {
-            "enough nodes respond, but they cannot commit; run `stegcluster doctor`. Until then, \
-             read with --stale"
-                .to_owned()
+            "enough nodes respond, but they cannot commit; run `stegcluster doctor`".to_owned()
         } else if is_formed {
             format!(
-                "{count}. Start or reconnect {names}. Until then, read with --stale. If their disks \
-                 are lost, only `stegcluster recover` helps"
+                "{count}. Start or reconnect {names}. If their disks are lost, only \
+                 `stegcluster recover` helps"
             )
         } else {
-            format!(
-                "{count}. Start {names}, or see `stegcluster members form --help`. Until then, read \
-                 with --stale"
-            )
+            format!("{count}. Start {names}, or see `stegcluster members form --help`")
         };
         Self::NoQuorum { advice }
     }

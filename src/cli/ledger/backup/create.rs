@@ -250,8 +250,7 @@ impl std::io::Write for Sink<'_> {
 fn with_advice(error: ClientError) -> anyhow::Error {
     match error {
         ClientError::Rejected { server, code: Some(Code::NoQuorum), .. } => {
-            let advice = format!("{server} may lack records. To save what it has, add --stale");
-            ClientError::NoQuorum { advice }.into()
+            ClientError::NoQuorum { advice: format!("{server} may lack records") }.into()
         }
         ClientError::NoResponse { .. } => anyhow::Error::new(error).context(
             "the node did not send its whole ledger. Its log names the cause; for damaged files, \
@@ -367,7 +366,7 @@ mod tests {
         let advice = |error| format!("{:#}", with_advice(error));
         let body = br#"{"error":"x","code":"no_quorum"}"#;
         let no_quorum = advice(ClientError::rejected(SERVER, 503, None, body));
-        assert!(no_quorum.contains(SERVER) && no_quorum.ends_with("add --stale"), "{no_quorum}");
+        assert_eq!(no_quorum, format!("no quorum: {SERVER} may lack records"));
         let cause = TransportError::ResponseTimeout;
         let broken = advice(ClientError::NoResponse { server: SERVER.into(), cause });
         assert!(broken.contains("RUNBOOK.md") && broken.ends_with("timed out"), "{broken}");

@@ -14,8 +14,9 @@ const SUPERVISED: [&str; 2] = ["serve", "healthcheck"];
 
 /// Each flag that several commands have, and words that its help has in all of them. A new command must use
 /// such a flag for the same purpose, or else choose another name.
-const SHARED_FLAGS: [(&str, &[&str]); 33] = [
+const SHARED_FLAGS: [(&str, &[&str]); 34] = [
     ("allow-outage", &["quorum"]),
+    ("bits", &["bits per sample"]),
     ("ca", &["CA certificate"]),
     ("clients", &["number of clients"]),
     ("cluster-secret-file", &["secret"]),

@@ -118,7 +118,7 @@ pub struct BenchArgs {
     #[arg(long, value_name = "METHOD", help_heading = TEST_DATA, hide_short_help = true)]
     method: Option<Method>,
     /// Payload bits per sample, 1 to 4; only lsb supports more than 1
-    #[arg(long, hide = true, value_name = "N")]
+    #[arg(long, value_name = "N", help_heading = TEST_DATA, hide_short_help = true)]
     bits: Option<u8>,
     /// Encrypt with the test passphrase in this file, or `-` for standard input
     #[arg(long, value_name = "FILE", help_heading = TEST_DATA, hide_short_help = true)]

@@ -77,7 +77,7 @@ pub struct EmbedArgs {
     #[arg(long, value_name = "METHOD")]
     method: Option<Method>,
     /// Payload bits per sample, 1 to 4; only lsb supports more than 1
-    #[arg(long, hide = true, value_name = "N")]
+    #[arg(long, value_name = "N", hide_short_help = true)]
     bits: Option<u8>,
     /// Make a secret of up to 4 KiB survive scaling and recompression, as by a messenger, but not
     /// cropping. Needs a strong passphrase, gives a JPEG, and is detectable

@@ -55,7 +55,7 @@ use crate::shared::servers::ServersArgs;
 /// brightness. A weak watermark gets a warning. If it is unreadable, no copy is made.
 ///
 /// Copies keep colour profile, orientation, credit, caption and camera settings. They lose all
-/// other metadata, such as unmarked previews and the GPS position.
+/// other metadata, such as unmarked previews, the GPS position and place names.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster mark photo.jpg --for press --for legal

@@ -19,7 +19,7 @@ fn root() -> &'static Path {
 }
 
 /// Returns all files under `dir` with one of these extensions, skipping build output.
-fn files(dir: &str, extensions: &[&str]) -> Vec<PathBuf> {
+pub(crate) fn files(dir: &str, extensions: &[&str]) -> Vec<PathBuf> {
     let mut found = Vec::new();
     let mut dirs = vec![root().join(dir)];
     while let Some(dir) = dirs.pop() {
@@ -44,7 +44,7 @@ fn pages() -> Vec<(PathBuf, String)> {
     pages.map(|path| (path.clone(), fs::read_to_string(path).unwrap())).collect()
 }
 
-fn name(path: &Path) -> String {
+pub(crate) fn name(path: &Path) -> String {
     path.strip_prefix(root()).unwrap().display().to_string()
 }
 

@@ -1,0 +1,139 @@
+//! Checks that the commands and flags in the product's messages and pages exist.
+
+use std::collections::BTreeSet;
+
+use clap::{Arg, Command};
+use stegcluster::reference::public_command;
+
+use crate::docs::{files, name};
+use crate::lexer::{TokenKind, tokens, without_tests};
+
+/// The words after "stegcluster" where it is a noun, or part of a key's label.
+const PROSE: &[&str] = &[
+    "backup mark",
+    "before",
+    "can",
+    "invitation",
+    "lacks",
+    "manual",
+    "no",
+    "node",
+    "on",
+    "peer",
+    "secret",
+    "that",
+    "watermark",
+];
+/// The other programs whose flags we name.
+const OTHER_PROGRAMS: [&str; 3] = ["curl", "rsvg-convert", "wsl"];
+/// Parts of the paths of files that have none of our messages.
+const IGNORED_PATHS: [&str; 4] = ["/test", "/vendor/", "/examples/", "/server/build.rs"];
+
+/// Returns the string literals of a Rust file, or the lines of a page or a script.
+fn texts(path: &str, source: &str) -> Vec<String> {
+    if !path.ends_with(".rs") {
+        let is_comment = |line: &str| line.trim_start().starts_with(['/', '*']);
+        let without_css_variables =
+            |line: &str| line.replace("(--", "").replace("\"--", "").replace("`--", "");
+        return source.lines().filter(|it| !is_comment(it)).map(without_css_variables).collect();
+    }
+    let mut texts = Vec::new();
+    for token in without_tests(&tokens(source)) {
+        // A single word is an argument of a child process, and may be a hidden flag.
+        if let TokenKind::Str(text) = token.kind
+            && text.contains(' ')
+        {
+            let joined: String = text.split("\\\n").map(str::trim_start).collect();
+            texts.push(joined.replace("\\n", "\n"));
+        }
+    }
+    texts
+}
+
+fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|c: char| !c.is_ascii_alphanumeric() && c != '-')
+}
+
+fn is_name(word: &str) -> bool {
+    word.starts_with(|c: char| c.is_ascii_lowercase())
+}
+
+/// Returns the flags that the help of `command` and of its subcommands shows.
+fn flags(command: &Command) -> BTreeSet<&str> {
+    let own = command.get_arguments().filter(|arg| !arg.is_hide_set()).filter_map(Arg::get_long);
+    own.chain(command.get_subcommands().flat_map(flags)).collect()
+}
+
+/// Returns the flags that the file at `path` may name without their command.
+fn flags_of_file<'a>(root: &'a Command, path: &str) -> BTreeSet<&'a str> {
+    let command = if let Some(module) = path.strip_prefix("src/cli/") {
+        module.split(['/', '.']).find_map(|part| root.find_subcommand(part.replace('_', "-")))
+    } else if path.starts_with("src/ops/client/") {
+        // Every command prints these errors. This one has hardly more than the connection flags.
+        root.find_subcommand("status")
+    } else {
+        None
+    };
+    // Any command may say how to start a node.
+    &flags(command.unwrap_or(root)) | &flags(root.find_subcommand("serve").unwrap())
+}
+
+fn has_only_flags(text: &str, allowed: &BTreeSet<&str>) -> bool {
+    let named = words(text).filter_map(|word| word.strip_prefix("--"));
+    named.filter(|flag| is_name(flag)).all(|flag| allowed.contains(flag))
+}
+
+/// Returns true if `arguments` name a command, and only its flags.
+fn is_command_line(root: &Command, arguments: &str) -> bool {
+    let mut command = root;
+    for word in words(arguments).take_while(|word| is_name(word)) {
+        match command.find_subcommand(word) {
+            Some(inner) => command = inner,
+            None if command.has_subcommands() => return false,
+            None => break,
+        }
+    }
+    has_only_flags(arguments, &flags(command))
+}
+
+/// Returns the clauses of `text` that name an unknown command or flag.
+fn wrong_clauses(root: &Command, file_flags: &BTreeSet<&str>, text: &str) -> Vec<String> {
+    let is_prose =
+        |rest: &str| PROSE.iter().any(|it| format!("{rest} ").starts_with(&format!("{it} ")));
+    let is_right = |clause: &str| match clause.split_once("stegcluster ") {
+        Some((before, rest)) if !is_prose(rest) => {
+            has_only_flags(before, file_flags) && is_command_line(root, rest)
+        }
+        _ if words(clause).any(|word| OTHER_PROGRAMS.contains(&word)) => true,
+        _ => has_only_flags(clause, file_flags),
+    };
+    let text = text.replace(". ", "\n").replace(", ", "\n");
+    let clauses = text.split(['\n', '`', ';', '|', '&', '(', ')']);
+    clauses.filter(|clause| !is_right(clause)).map(str::to_owned).collect()
+}
+
+#[test]
+fn every_command_and_flag_in_a_message_exists() {
+    let root = public_command();
+    for wrong in ["add --stale", "see stegcluster members list", "run `stegcluster status --force`"]
+    {
+        let file_flags = flags_of_file(&root, "src/cli/image/mark.rs");
+        assert_eq!(wrong_clauses(&root, &file_flags, wrong).len(), 1, "{wrong}");
+    }
+    let mut errors = Vec::new();
+    let mut checked = 0;
+    for file in files("src", &[".rs", ".js", ".html"]) {
+        let path = name(&file);
+        if IGNORED_PATHS.iter().any(|part| path.contains(part)) {
+            continue;
+        }
+        let file_flags = flags_of_file(&root, &path);
+        for text in texts(&path, &std::fs::read_to_string(file).unwrap()) {
+            checked += text.matches("stegcluster ").count();
+            let wrong = wrong_clauses(&root, &file_flags, &text);
+            errors.extend(wrong.iter().map(|clause| format!("{path}: {clause}")));
+        }
+    }
+    assert!(errors.is_empty(), "\n{}", errors.join("\n"));
+    assert!(checked > 150, "only {checked} commands were found");
+}

@@ -200,7 +200,9 @@ fn measure(args: &BenchArgs, interrupt: &Interrupt) -> anyhow::Result<Measuremen
     };
     let client = Client::new(target.servers().clone(), policy, interrupt.forced.clone());
     let run = TestRun::generate();
-    let client = client.waiting_for_work(ATTEMPT_TIMEOUT, NODE_SILENCE_MAX).with_test_run(&run);
+    let client = client
+        .waiting_for_work(ATTEMPT_TIMEOUT..=ATTEMPT_TIMEOUT, NODE_SILENCE_MAX)
+        .with_test_run(&run);
     in_test_run(&run, &mut target, |_| {
         send_load(&client, &plan, interrupt, args.target.local.is_some())
     })

@@ -12,7 +12,7 @@ use stegcluster_config::nodes::client_addresses;
 use stegcluster_config::resolve::CONFIG_VARIABLE;
 use stegcluster_ops::client::{
     Client, ClientError, RetryPolicy, SILENCE_BEFORE_RETRY, Server, Servers, StopSignal, TestRun,
-    Token, WORK_TIMEOUT,
+    Token, WORK_TIMEOUTS,
 };
 use stegcluster_ops::discovery::{Cluster, SeedServers};
 use stegcluster_ops::drill::DrillTarget;
@@ -253,7 +253,7 @@ impl ImageClient {
         let client = connect(cluster.prefer_quorum(servers), IMAGE_RETRY_TIMEOUT);
         Self {
             client: client
-                .waiting_for_work(WORK_TIMEOUT, SILENCE_BEFORE_RETRY)
+                .waiting_for_work(WORK_TIMEOUTS, SILENCE_BEFORE_RETRY)
                 .on_exposed_upload(note_exposure),
             is_single_node: cluster.best().is_some_and(|status| status.nodes.len() == 1),
         }

@@ -2,9 +2,13 @@
 //! [`Client::waiting_for_work`].
 //!
 //! No fixed timeout suits an image: a slow node needs minutes, and a frozen one should cost seconds. A
-//! node limits the time of each request itself. So the client only has to notice a node that has stopped.
+//! node limits the time of each request itself. So the client has to notice a node that has stopped.
+//!
+//! A probe cannot see that a NAT has dropped the request's connection, or that a load balancer has given
+//! the request to a frozen node. So an attempt also has a timeout, which doubles whenever it expires.
 
 use std::collections::HashMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::thread::{self, ThreadId};
 use std::time::Duration;
@@ -24,15 +28,16 @@ pub const SILENCE_BEFORE_RETRY: Duration = Duration::from_secs(3);
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// A node is probed after this fraction of the silence that ends its requests.
 const PROBES_PER_SILENCE: u32 = 4;
-/// No setting lets a node take longer for one job.
-pub const WORK_TIMEOUT: Duration =
-    Duration::from_secs(QUEUE_TIMEOUT_S_MAX).saturating_add(JOB_TIMEOUT_MAX);
+/// The timeout of a request's first attempt, and the limit of its growth. The first is twice what a node
+/// allows a small job by default, with its wait in the queue. No setting lets a node exceed the last.
+pub const WORK_TIMEOUTS: RangeInclusive<Duration> = Duration::from_mins(3)
+    ..=Duration::from_secs(QUEUE_TIMEOUT_S_MAX).saturating_add(JOB_TIMEOUT_MAX);
 
 /// The connections of a client that waits for its nodes' work.
 pub(super) struct LongRequests {
     /// Asks whether a node runs. It allows for a link that an upload fills.
     prober: Agent,
-    work_timeout: Duration,
+    work_timeouts: RangeInclusive<Duration>,
     silence_before_retry: Duration,
     /// One for each of the client's servers.
     watches: Vec<Mutex<ServerWatch>>,
@@ -75,17 +80,21 @@ impl ServerWatch {
 }
 
 impl Client {
-    /// Makes each attempt of a request with retries last as long as its node runs, up to `work_timeout`.
+    /// Makes each attempt of a request with retries last as long as its node runs, within `work_timeouts`.
     /// [`RetryPolicy::total_timeout`](super::RetryPolicy::total_timeout) then does not count the first
     /// attempt on each node. A request leaves its node after `silence_before_retry`, if another one responds.
-    pub fn waiting_for_work(self, work_timeout: Duration, silence_before_retry: Duration) -> Self {
+    pub fn waiting_for_work(
+        self,
+        work_timeouts: RangeInclusive<Duration>,
+        silence_before_retry: Duration,
+    ) -> Self {
         let timeout = silence_before_retry + self.servers.slack;
         let prober = transport::agent(timeout, &self.servers, &self.stop);
         let watches = self.servers.iter().map(|_| Mutex::default()).collect();
         Self {
             long_requests: Some(Arc::new(LongRequests {
                 prober,
-                work_timeout,
+                work_timeouts,
                 silence_before_retry,
                 watches,
             })),
@@ -95,12 +104,24 @@ impl Client {
 }
 
 impl LongRequests {
+    fn timeout(&self, doublings: u32) -> Duration {
+        let doubled = self.work_timeouts.start().saturating_mul(2_u32.saturating_pow(doublings));
+        doubled.min(*self.work_timeouts.end())
+    }
+
+    /// Returns true if `error` is the end of a timeout that can still grow.
+    pub fn may_need_longer(&self, error: &ClientError, doublings: u32) -> bool {
+        matches!(error, ClientError::NoResponse { cause: TransportError::ResponseTimeout, .. })
+            && self.timeout(doublings) < *self.work_timeouts.end()
+    }
+
     /// Sends `request` once, and abandons it if the server at `index` falls silent.
     pub fn send(
         self: &Arc<Self>,
         client: &Client,
         index: usize,
         request: &RawRequest,
+        doublings: u32,
     ) -> ClientResult<RawResponse> {
         let server = client.servers.nth(index);
         let agent = self.begin(client, index);
@@ -111,7 +132,7 @@ impl LongRequests {
             server.url(),
             token,
             request,
-            self.work_timeout,
+            self.timeout(doublings),
             &on_progress,
         );
         let mut watch = self.watches[index].lock();

@@ -26,7 +26,7 @@ use std::time::Duration;
 use ureq::Agent;
 
 pub use error::{ClientError, RetryError, TransportError, missing_files_advice, recovery_advice};
-pub use long_request::{SILENCE_BEFORE_RETRY, WORK_TIMEOUT};
+pub use long_request::{SILENCE_BEFORE_RETRY, WORK_TIMEOUTS};
 pub(crate) use servers::SLOW_ROUND_TRIP;
 pub use servers::{AdminRelay, ParseServerError, Server, Servers};
 pub use stop::{Interrupt, StopGuard, StopSignal};
@@ -469,11 +469,12 @@ impl Client {
         server_index: usize,
         request: &RawRequest,
         remaining: Duration,
+        timeout_doublings: u32,
     ) -> ClientResult<RawResponse> {
         let server = self.servers.nth(server_index);
         self.report_exposure(server, request);
         if let Some(long_requests) = &self.long_requests {
-            return long_requests.send(self, server_index, request);
+            return long_requests.send(self, server_index, request, timeout_doublings);
         }
         let timeout = self.policy.attempt_timeout.min(remaining);
         transport::send(&self.agent, server.url(), self.servers.token_for(server), request, timeout)
@@ -490,6 +491,7 @@ impl Client {
         let mut deadline = started + self.policy.total_timeout;
         let mut backoff_until = vec![None; self.servers.len()];
         let mut attempts: u32 = 0;
+        let mut timeout_doublings = 0;
         let mut outcome_unknown = false;
         let mut last = ClientError::Stopped;
         let mut too_small = None;
@@ -517,10 +519,22 @@ impl Client {
             let server_index = choice.server;
             attempts += 1;
             self.states.lock()[server_index].outstanding += 1;
-            let response = self.attempt(server_index, request, remaining);
+            let response = self.attempt(server_index, request, remaining, timeout_doublings);
             self.end_attempt(server_index, response.as_ref().err());
+            if let (Some(long_requests), Err(error)) = (&self.long_requests, &response)
+                && long_requests.may_need_longer(error, timeout_doublings)
+            {
+                timeout_doublings += 1;
+                deadline += now.elapsed();
+                outcome_unknown = true;
+                refused_since = clock::now();
+                last = error.clone();
+                continue;
+            }
             // The time for which a node has worked must leave each other node its attempt.
-            if self.long_requests.is_some() && attempts as usize <= self.servers.len() {
+            if self.long_requests.is_some()
+                && (attempts - timeout_doublings) as usize <= self.servers.len()
+            {
                 deadline += now.elapsed();
             }
             let bytes = request.body.as_ref().map_or(0, Vec::len)

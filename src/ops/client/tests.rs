@@ -220,7 +220,7 @@ fn client_waits_for_a_node_that_works_and_leaves_one_that_is_frozen() {
         let client = client_with(&[first, &good.server], policy)
             .with_attempt_timeout(Duration::from_millis(1));
         client
-            .waiting_for_work(WORK_TIMEOUT, SILENCE_BEFORE_RETRY)
+            .waiting_for_work(WORK_TIMEOUTS, SILENCE_BEFORE_RETRY)
             .commit(0, &id())
             .unwrap()
             .server_index
@@ -229,7 +229,7 @@ fn client_waits_for_a_node_that_works_and_leaves_one_that_is_frozen() {
         scope.spawn(|| assert_eq!(server_for(&frozen), 1));
         // These requests share one watcher.
         let shared =
-            client(&[&frozen, &good.server]).waiting_for_work(WORK_TIMEOUT, SILENCE_BEFORE_RETRY);
+            client(&[&frozen, &good.server]).waiting_for_work(WORK_TIMEOUTS, SILENCE_BEFORE_RETRY);
         for client in [shared.clone(), shared] {
             scope.spawn(move || assert_eq!(client.commit(0, &id()).unwrap().server_index, 1));
         }
@@ -247,6 +247,26 @@ fn client_waits_for_a_node_that_works_and_leaves_one_that_is_frozen() {
         connections.take(SILENCE_BEFORE_RETRY.as_secs() as usize * 2).for_each(reply);
         reply(request);
     });
+}
+
+#[test]
+fn request_without_a_response_is_sent_again_until_its_timeout_suffices() {
+    const FIRST_TIMEOUT: Duration = Duration::from_millis(100);
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let server: Server = listener.local_addr().unwrap().to_string().parse().unwrap();
+    std::thread::spawn(move || {
+        let mut connections = listener.incoming().map(Result::unwrap);
+        let _dead = connections.next();
+        for mut stream in connections {
+            read_request(&mut stream);
+            StopSignal::new().wait(FIRST_TIMEOUT * 3);
+            let body = record_json();
+            let _ =
+                write!(stream, "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+        }
+    });
+    let client = client(&[&server]).waiting_for_work(FIRST_TIMEOUT..=TIMEOUT, TIMEOUT);
+    assert!(client.commit(0, &id()).unwrap().attempts > 1);
 }
 
 #[test]

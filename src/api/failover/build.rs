@@ -196,7 +196,8 @@ impl<'a> Draft<'a> {
         let Evidence { old_leader, old_term, faults, acks_ms, .. } = evidence;
         let origin_ms = faults[0].at_ms;
         let gaps = gaps(acks_ms.unwrap_or_default(), origin_ms);
-        let election_pause = if is_failover { self.election_pause(&gaps) } else { None };
+        let election_pause =
+            if is_failover { self.election_pause(&gaps, &faults[0]) } else { None };
         self.happenings.extend(faults.iter().map(|it| (it.at_ms, Happening::Fault(it))));
         let mut previous = (old_leader, old_term);
         let mut first_win_ms = None;
@@ -219,7 +220,8 @@ impl<'a> Draft<'a> {
             .map(|it| self.add_return(it, old_leader, old_term, first_commit_ms))
             .collect();
         let pauses: Vec<Pause> = if acks_ms.is_some() {
-            let other = longest(gaps).filter(|gap| Some(*gap) != election_pause);
+            let other = longest(gaps)
+                .filter(|gap| election_pause.is_none_or(|it| gap.length_ms() > it.length_ms()));
             election_pause.into_iter().chain(other).collect()
         } else {
             // A leader takes writes until it transfers its leadership.
@@ -261,11 +263,20 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Returns the longest of the `gaps` that began before the next leader's first commit.
-    fn election_pause(&self, gaps: &[Pause]) -> Option<Pause> {
+    /// Returns the longest of the `gaps` that began before the next leader's first commit. If `fault`
+    /// keeps the old leader from committing, the pause lasts at least from then until the election.
+    fn election_pause(&self, gaps: &[Pause], fault: &Fault) -> Option<Pause> {
         let election = self.elections.first()?;
         let commit_ms = self.recorded_commit_ms(*election).unwrap_or(election.won_ms);
-        longest(gaps.iter().copied().filter(|gap| gap.from_ms < commit_ms))
+        let mut pause = longest(gaps.iter().copied().filter(|gap| gap.from_ms < commit_ms))?;
+        // An earlier response is a late one, to a write that was committed before the fault.
+        if matches!(fault.cause, Cause::Crash | Cause::Wipe | Cause::Freeze | Cause::Isolation)
+            && let Some(last) = gaps.iter().find(|gap| gap.to_ms >= election.began_ms)
+        {
+            pause.from_ms = pause.from_ms.min(fault.at_ms);
+            pause.to_ms = pause.to_ms.max(last.to_ms);
+        }
+        Some(pause)
     }
 
     /// Returns when the winner of `election` has recorded its first commit.

@@ -75,7 +75,7 @@ fn crash_has_its_three_times_its_steps_and_its_lanes() {
     let timeline =
         timeline(&crash(0.0, 0.0), Cause::Crash, 100.0, &[20.0, 98.0, 101.0, 116.0, 120.0]);
     let expected =
-        Times { elected_ms: Some(10.0), pause_ms: Some(15.0), caught_up_ms: Some(1100.0) };
+        Times { elected_ms: Some(10.0), pause_ms: Some(16.0), caught_up_ms: Some(1100.0) };
     assert_eq!(timeline.times, expected);
     assert_eq!(
         labels(&timeline),
@@ -88,7 +88,7 @@ fn crash_has_its_three_times_its_steps_and_its_lanes() {
             "n3 votes for n2",
             "n2 is elected for term 2",
             "n2 commits its first entry",
-            "writes resume after a pause of 15 ms",
+            "writes resume after a pause of 16 ms",
             "n1 starts again",
             "n1 has caught up",
         ]
@@ -188,6 +188,15 @@ fn longer_pause_after_the_election_counts_and_both_are_shown() {
     let timeline = timeline(&crash(0.0, 0.0), Cause::Crash, 100.0, &[99.0, 116.0, 120.0, 150.0]);
     let expected = [Pause { from_ms: -1.0, to_ms: 16.0 }, Pause { from_ms: 20.0, to_ms: 50.0 }];
     assert_eq!((timeline.times.pause_ms, timeline.pauses), (Some(30.0), expected.into()));
+}
+
+#[test]
+fn late_response_does_not_end_the_pause_before_the_election() {
+    for (last_ms, from_ms) in [(90.0, -10.0), (93.0, 0.0)] {
+        let acks_ms = [last_ms, 104.0, 116.0, 120.0];
+        let timeline = timeline(&crash(0.0, 0.0), Cause::Crash, 100.0, &acks_ms);
+        assert_eq!(timeline.pauses, [Pause { from_ms, to_ms: 16.0 }]);
+    }
 }
 
 #[test]

@@ -159,11 +159,22 @@ impl ClientError {
                 "{id} has an injected fault, and other nodes may have one too; see `stegcluster status`"
             )
         } else if status.refused {
-            format!("{count}. The nodes run, but refuse each other; `stegcluster doctor` says why")
+            format!(
+                "{count}. The node at a member's address refuses this one; see `stegcluster status`"
+            )
         } else if let Some(advice) = unreached_advice(status) {
             advice
         } else if matches!(&status.nodes[..], [only] if !only.voter) {
             "this node has not joined its cluster yet; `stegcluster doctor` says why".to_owned()
+        } else if is_formed
+            && up >= needed
+            && status.nodes.iter().any(|it| !it.voter && !it.responds)
+        {
+            let absent = status.nodes.iter().filter(|node| !node.responds).map(|node| &node.id);
+            format!(
+                "other members may have become voters. Start or reconnect {}, or run `stegcluster doctor`",
+                itertools::join(absent, ", ")
+            )
         } else if down.is_empty() || (is_formed && up >= needed) {
             "enough nodes respond, but they cannot commit; run `stegcluster doctor`".to_owned()
         } else if is_formed {
@@ -316,5 +327,20 @@ mod tests {
             assert_eq!(error.outcome_unknown(), unknown, "{status} {body}");
             assert_eq!(error.is_retryable(), retryable, "{status} {body}");
         }
+    }
+
+    #[test]
+    fn absent_members_are_named_although_the_known_voters_respond() {
+        let node = |(name, is_voter): (&str, bool)| NodeStatus {
+            voter: is_voter,
+            responds: is_voter,
+            ..NodeStatus::unknown(name.parse().unwrap(), "a:1", "a:2")
+        };
+        let status = ClusterStatus {
+            cluster_uuid: Some(stegcluster_api::ident::ClusterUuid(uuid::Uuid::nil())),
+            nodes: [("n1", true), ("n2", true), ("n3", false)].map(node).into(),
+            ..ClusterStatus::default()
+        };
+        assert!(ClientError::no_quorum(&status).to_string().contains("Start or reconnect n3,"));
     }
 }

@@ -266,7 +266,7 @@ fn node_health(probe: &NodeProbe, findings: &mut Findings) {
         findings.problem(format!("health of {name}"), "a fault is injected", advice);
     }
     if probe.status.as_ref().is_ok_and(|status| status.refused) {
-        let advice = "its warning says why; correct its settings, or stop it";
+        let advice = "see its warnings";
         findings.problem(format!("membership of {name}"), "its peers refuse it", advice);
     }
 }

@@ -73,7 +73,7 @@ fn report_no_leader(best: &ClusterStatus, statuses: &[&ClusterStatus], findings:
     let refused = statuses.iter().filter(|status| status.refused);
     let refused = refused.filter_map(|status| status.node.as_ref()).join(", ");
     if !refused.is_empty() {
-        let text = format!("no quorum: the peers of {refused} run, but refuse it");
+        let text = format!("no quorum: a node at a member's address refuses {refused}");
         findings.problem("leader", text, "fix the cause in its warning; see above");
         return;
     }
@@ -93,9 +93,10 @@ fn report_no_leader(best: &ClusterStatus, statuses: &[&ClusterStatus], findings:
         findings.problem("leader", text, advice);
         return;
     }
-    // Use the longest list of voters that any node reports.
-    let lists = statuses.iter().map(|status| status.nodes.iter().filter(|node| node.voter));
-    let voters = lists.map(Vec::from_iter).max_by_key(Vec::len).unwrap_or_default();
+    // The votes may have moved while a node was away, so the newest log counts.
+    let informed = statuses.iter().filter(|status| status.nodes.iter().any(|node| node.voter));
+    let newest = informed.max_by_key(|status| status.own().map(|own| own.last_log));
+    let voters = newest.unwrap_or(&best).nodes.iter().filter(|node| node.voter).collect_vec();
     let (up, down): (Vec<_>, Vec<_>) =
         voters.iter().map(|voter| &voter.id).partition(|id| nodes.iter().any(|own| own.id == **id));
     let quorum = voters.len() / 2 + 1;
@@ -222,5 +223,13 @@ mod tests {
             status.cluster_uuid = None;
         }
         assert_eq!(findings_for(&[single])[0].1, "no cluster yet: 1 of 3 configured nodes respond");
+    }
+
+    #[test]
+    fn voters_are_those_of_the_newest_log() {
+        let mut newest = probe("n2", 12, &[]);
+        newest.status.as_mut().unwrap().nodes[0].voter = false;
+        let findings = findings_for(&[newest, probe("n1", 9, &[])]);
+        assert_eq!(findings[0].1, "no quorum: 1 of 2 voters respond, 2 are needed");
     }
 }

@@ -376,4 +376,13 @@ mod tests {
         let text = text(&[Ok(status)], 80);
         assert!(text.contains("Follower  not replicating") && !text.contains("DOWN"), "{text}");
     }
+
+    #[test]
+    fn narrow_table_shows_that_a_node_that_is_down_has_no_vote() {
+        let mut leader = status("n1", Role::Leader, 3);
+        leader.nodes[1].responds = false;
+        leader.nodes[1].voter = false;
+        leader.nodes[1].raft_id = Some(2);
+        assert!(text(&[Ok(leader)], 60).contains("DOWN, no vote"));
+    }
 }

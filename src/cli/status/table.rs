@@ -74,8 +74,10 @@ fn detector(node: &NodeStatus) -> String {
 
 /// Returns the node's state in a word or two.
 fn state(node: &NodeStatus) -> String {
+    let is_non_voting = !node.voter && node.raft_id.is_some();
     match node.mode {
         _ if node.condition == Some(NodeCondition::StuckRuntime) => "STUCK".to_owned(),
+        _ if !node.responds && is_non_voting => "DOWN, no vote".to_owned(),
         _ if !node.responds => "DOWN".to_owned(),
         _ if node.is_missing_files() => NodeCondition::MissingFiles.to_string(),
         NodeMode::Failed => node.condition.unwrap_or_default().to_string(),
@@ -84,7 +86,7 @@ fn state(node: &NodeStatus) -> String {
             None | Some(NodeCondition::Healthy) => "unhealthy".to_owned(),
             Some(condition) => condition.to_string(),
         },
-        NodeMode::Normal if !node.voter && node.raft_id.is_some() => "non-voting".to_owned(),
+        NodeMode::Normal if is_non_voting => "non-voting".to_owned(),
         NodeMode::Normal => "up".to_owned(),
         NodeMode::Forming | NodeMode::Joining | NodeMode::Solo | NodeMode::Faulted => {
             node.mode.to_string()
@@ -302,7 +304,7 @@ fn notes(report: &HealthReport, status: &ClusterStatus) -> Vec<StyledLine> {
     }
     for name in &status.invited {
         let note = format!(
-            "{name} is invited, and may join; `stegcluster members remove {name}` ends that"
+            "{name} is invited, and has not joined; `stegcluster members remove {name}` withdraws that"
         );
         notes.push((note, Style::Plain));
     }

@@ -161,6 +161,8 @@ const FAULT_TOLERANT_SIZE: usize = 3;
 /// Interval between status requests during a membership change.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a status may lack a change that was just made.
+const STATUS_AGE_MAX: Duration = Duration::from_secs(2);
 /// How long the leader may take to count the voters again after a change.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Slightly longer than the server's timeout for a membership change.
@@ -260,16 +262,26 @@ impl MemberChange {
         }
     }
 
-    /// Prints `result`, and how many nodes the cluster can lose after the change.
-    fn log_result(&self, result: &str) -> Result<()> {
-        let deadline = clock::now() + SETTLE_TIMEOUT;
+    /// Returns the first status that `is_wanted`, or else the last one within `timeout`.
+    fn await_status(
+        &self,
+        timeout: Duration,
+        is_wanted: impl Fn(&ClusterStatus) -> bool,
+    ) -> Result<ClusterStatus> {
+        let deadline = clock::now() + timeout;
         let mut status = self.status()?;
-        while !is_settled(&status)
+        while !is_wanted(&status)
             && clock::now() < deadline
             && !self.client.stop_signal().wait(POLL_INTERVAL)
         {
             status = self.status().unwrap_or(status);
         }
+        Ok(status)
+    }
+
+    /// Prints `result`, and how many nodes the cluster can lose after the change.
+    fn log_result(&self, result: &str) -> Result<()> {
+        let status = self.await_status(SETTLE_TIMEOUT, is_settled)?;
         self.log(&format!("{result}; the cluster can lose {}", status.can_lose));
         Ok(())
     }
@@ -391,14 +403,18 @@ impl MemberChange {
     }
 
     fn remove(&mut self, name: &NodeName) -> Result<()> {
-        let status = self.status()?;
+        let is_known = |status: &ClusterStatus| {
+            status.invited.contains(name)
+                || find_node(status, name).is_some_and(|node| node.raft_id.is_some())
+        };
+        let status = self.await_status(STATUS_AGE_MAX, is_known)?;
+        ensure!(
+            is_known(&status),
+            "{name} is not a member, and is not invited; see stegcluster status"
+        );
         if status.invited.contains(name) {
             return self.withdraw(name);
         }
-        ensure!(
-            find_node(&status, name).is_some_and(|node| node.raft_id.is_some()),
-            "{name} is not a member, and is not invited; see stegcluster status"
-        );
         // A removed node exits. If it is the only one that this command trusts, its peers report the result.
         let is_only_source = status.node.as_ref() == Some(name) && self.client.servers().len() == 1;
         if is_only_source {

@@ -264,9 +264,10 @@ fn cluster(nodes: &[PeerConfig], own: Option<&OwnLedger>, dir: &Path) -> anyhow:
     let line =
         |node| format!("{}/  for the machine at {}\n", node_dir(node).escaped(), node.http_addr);
     let ledger = match own {
-        Some(_) if keeps_ledger => {
-            "The cluster keeps its ledger. First stop all of its nodes.\n".to_owned()
-        }
+        Some(_) if keeps_ledger => "The cluster keeps its ledger. First stop all of its nodes.\n\
+             Afterwards, make a new backup: earlier ones open only with the old\n\
+             cluster.secret, so copy that from a data directory now.\n"
+            .to_owned(),
         Some(own) => format!(
             "These nodes begin a new, empty ledger. To run one on this machine, first set the ledger in {} aside with \
              `stegcluster start-over`. To secure that ledger instead, run `stegcluster serve --init`, invite any other machines, and run this \

@@ -124,6 +124,9 @@ impl BenchReport {
     ) -> Self {
         let named =
             |(server, stats): (&usize, &GroupStats)| (monitor.name(client, *server), stats.into());
+        // A node that has completed no request gets a row too.
+        let idle =
+            (0..client.servers().len()).map(|server| named((&server, &GroupStats::default())));
         let by_mode = totals.by_mode.iter().map(|(mode, stats)| (mode.to_string(), stats.into()));
         let open = plan.rate_rps.is_some();
         let age_ms = clock::now().saturating_duration_since(totals.started).as_millis() as u64;
@@ -154,7 +157,7 @@ impl BenchReport {
             service_ms: open.then(|| totals.service.percentiles()),
             send_delay_ms: open.then(|| totals.send_delay.percentiles()),
             max_gap_ms: millis(totals.longest_gap()),
-            per_node: totals.per_server.iter().map(named).collect(),
+            per_node: idle.chain(totals.per_server.iter().map(named)).collect(),
             by_mode: by_mode.collect(),
             elections: monitor.elections(),
             leader_changes: changes(monitor, totals.started),

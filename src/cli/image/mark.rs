@@ -493,10 +493,13 @@ impl Marker<'_> {
             return Ok(Some(view));
         }
         let owner = view.record.mark.as_ref().map_or("nobody", |mark| mark.display_recipient());
-        if owner != recipient.as_str() {
-            worker
-                .warn(path, &format!("this is a copy for {owner}; do not send it to {recipient}"));
-        }
+        let difference = if owner == recipient.as_str() {
+            "this is a copy of another file, or the image or its metadata has changed since"
+                .to_owned()
+        } else {
+            format!("this is a copy for {owner}; do not send it to {recipient}")
+        };
+        worker.warn(path, &difference);
         Ok(None)
     }
 

@@ -114,8 +114,8 @@ impl ScanArgs {
 }
 
 /// The note for an `--image` without records.
-const NO_EXACT_MATCH: &str = "no record matches; --image finds only an original or an unchanged \
-                              copy, so try `stegcluster trace` for an edited one";
+const NO_EXACT_MATCH: &str = "no record matches; --image finds only an unchanged file, and even a \
+                              rating is a change. Use --for, or try `stegcluster trace` for a copy";
 
 /// Lists or shows records, or erases a name.
 ///

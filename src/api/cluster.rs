@@ -422,11 +422,15 @@ impl std::fmt::Display for QuorumCount {
         let respond = if responding == 1 { "responds" } else { "respond" };
         let are = if needed == 1 { "is" } else { "are" };
         let total = counted(nodes, "node");
-        write!(f, "{responding} of {total} {respond}, and ")?;
-        if !has_cluster && responding >= needed {
-            return write!(f, "all {nodes} are needed to form a new cluster");
+        write!(f, "{responding} of {total} {respond}, ")?;
+        if !self.lacks_nodes() {
+            let lack = if has_cluster { "working leader" } else { "cluster yet" };
+            return write!(f, "but this node has no {lack}");
         }
-        write!(f, "{needed} {are} needed")?;
+        if !has_cluster && responding >= needed {
+            return write!(f, "and all {nodes} are needed to form a new cluster");
+        }
+        write!(f, "and {needed} {are} needed")?;
         if !has_cluster {
             write!(f, "; a new cluster first needs all {nodes}")?;
         }
@@ -557,6 +561,11 @@ mod tests {
             count(0, 3, &[0, 1]),
             "2 of 3 nodes respond, and all 3 are needed to form a new cluster"
         );
+        assert_eq!(
+            count(3, 3, &[0, 1]),
+            "2 of 3 nodes respond, but this node has no working leader"
+        );
+        assert_eq!(count(0, 2, &[0, 1]), "2 of 2 nodes respond, but this node has no cluster yet");
         assert_eq!(count(0, 1, &[0]), "no cluster has admitted it yet");
     }
 

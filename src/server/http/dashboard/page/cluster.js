@@ -60,7 +60,8 @@ function showTiles(all) {
   const up = voters.filter(isUp);
   const me = status.nodes.find((node) => node.id === status.node);
   const solo = me?.mode === "solo";
-  tile("quorum", status.quorum ? "reached" : solo ? "solo" : "lost", `${up.length} of ${plural(voters.length, "voter")} up`, status.quorum ? "good" : solo ? "warn" : "bad");
+  const lack = !status.quorum && up.length > voters.length / 2 ? ", no working leader" : "";
+  tile("quorum", status.quorum ? "reached" : solo ? "solo" : "lost", `${up.length} of ${plural(voters.length, "voter")} up${lack}`, status.quorum ? "good" : solo ? "warn" : "bad");
   byId("tile-voters").replaceChildren(...voters.map((node) => h("span", { class: isUp(node) ? "dot" : "dot down", title: `${node.id} is ${faultState(node) || (isUp(node) ? "up" : "down")}` })));
   const records = Math.max(0, ...all.map((node) => node.records));
   const commit = Math.max(0, ...all.map((node) => node.commit));

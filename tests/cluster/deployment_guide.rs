@@ -126,6 +126,7 @@ fn assert_four_tests_pass(network: Network, load: Load) {
         assert_80_cols(&machines.wait("n2", "stegcluster status", 5, &waiting));
         let count = ["2 of 3 nodes respond, and all 3 are needed"];
         machines.check("n2", "stegcluster records list", 5, &count);
+        machines.check("n2", "grep -F '(2/3 votes)' log", 1, &[]);
         machines.start_listed_node("n3");
         assert_cluster_forms(machines);
         machines.wait_logged(&["discovered peer n1", "discovered peer n3", "became LEADER"]);

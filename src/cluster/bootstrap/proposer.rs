@@ -38,7 +38,7 @@ const VOTE_TIMEOUT: Duration = HELLO_TIMEOUT.saturating_mul(2);
 /// A node warns of missing nodes only after this time. Nodes that are started together find each
 /// other sooner.
 const WARN_AFTER: Duration = Duration::from_secs(1);
-/// A waiting node logs this many attempts, one per [`WARN_AFTER`]. By default, solo mode follows.
+/// A lone node logs this many attempts, one per [`WARN_AFTER`]. By default, solo mode follows.
 const LOGGED_ATTEMPTS_MAX: u32 = 4;
 /// The maximum number of Paxos rounds in [`Bootstrap::form_without`].
 const ATTEMPTS: usize = 5;
@@ -81,14 +81,14 @@ impl ProgressLog {
                 tracing::info!(%peer, "discovered peer {peer}");
             }
         }
-        let votes = present.len();
-        let is_waiting = votes < nodes && !present.iter().any(HelloResponse::has_cluster);
+        // The deployment guide expects this line from a lone node. Two of three votes would win.
+        let is_alone = nodes > 1 && matches!(present, [own] if !own.has_cluster());
         let attempt = self.attempts + 1;
-        if is_waiting && attempt <= LOGGED_ATTEMPTS_MAX && waited >= WARN_AFTER * attempt {
+        if is_alone && attempt <= LOGGED_ATTEMPTS_MAX && waited >= WARN_AFTER * attempt {
             self.attempts = attempt;
             tracing::info!(
                 attempt,
-                "did not win election for term 1 ({votes}/{nodes} votes): the first election \
+                "did not win election for term 1 (1/{nodes} votes): the first election \
                  starts only when all configured nodes respond"
             );
         }

@@ -120,15 +120,15 @@ fn enter(replica: &Replica, state: NodeState, isolated: Duration) {
     let node = replica.config.id.clone();
     if before == NodeState::Solo {
         if !matches!(state, NodeState::Failed(_)) {
-            tracing::warn!("quorum restored: leaving solo mode");
+            tracing::warn!("quorum reached: leaving solo mode");
         }
         replica.emit(EventKind::SoloEnded { node });
     } else if state == NodeState::Solo {
         let term = replica.views.borrow().term.0;
         tracing::warn!(
             elapsed_ms = clock::millis(isolated),
-            "no quorum: entering solo mode. This node is isolated (no peers responding) or in a \
-             minority, and grace period passed. Becoming LEADER anyway for term {term}, of \
+            "no quorum: entering solo mode. This node is isolated (no peers responding) or has no \
+             working leader, and grace period passed. Becoming LEADER anyway for term {term}, of \
              itself only: it embeds and extracts, but makes no records"
         );
         replica.emit(EventKind::SoloStarted { node });

@@ -37,6 +37,7 @@ fn leader_transfers_leadership_on_sigterm() {
 
     assert_eq!(cluster.terminate(old), Some(0), "unclean shutdown");
     assert!(cluster.nodes[old].log().contains("transferring leadership"));
+    assert!(!cluster.nodes[old].log().contains("ERROR"), "{}", cluster.nodes[old].log());
     // Do not wait here: there must be a new leader before the old one has stopped.
     let status = cluster.running().next().and_then(|node| node.client.status()).unwrap();
     assert_eq!(status.term, term + 1, "only the planned election: {status:#?}");

@@ -50,6 +50,8 @@ fn leader_changed(before: &LeaderView, view: &LeaderView, replica: &Replica) {
     let events = &replica.events;
     let leader = view.leader_member().map(|leader| leader.name.clone());
     let term = view.term.0;
+    let is_planned = replica.consensus.get().is_some_and(|it| it.is_transferring());
+    let is_deposed = before.is_leader() && !is_planned;
     match &leader {
         // The only voter elects itself at each start, which is no sign of a fault.
         Some(_) if view.is_leader() && view.voters().count() == 1 => {
@@ -58,11 +60,11 @@ fn leader_changed(before: &LeaderView, view: &LeaderView, replica: &Replica) {
         Some(_) if view.is_leader() => {
             tracing::warn!(term, "won election and became LEADER for term {term}");
         }
-        Some(leader) if before.is_leader() => {
+        Some(leader) if is_deposed => {
             tracing::warn!(%leader, term, "stepped down: another node is the leader");
         }
         Some(leader) => tracing::info!(%leader, term, "following the leader"),
-        None if before.is_leader() => tracing::warn!(term, "stepped down: no leader yet"),
+        None if is_deposed => tracing::warn!(term, "stepped down: no leader yet"),
         None => tracing::info!(term, "no leader at present"),
     }
     if leader.is_some() {

@@ -71,6 +71,8 @@ const LEADER_TIMEOUT: Duration = Duration::from_millis(300);
 const TOKEN_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Shutdown timeout for the client runtime. Must exceed `limits::DRAIN_TIMEOUT`.
 const CLIENT_STOP_TIMEOUT: Duration = Duration::from_secs(7);
+/// How long shutdown waits for the Raft port and the background tasks, before it stops Raft.
+const RAFT_CALLERS_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Why a node exited without an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -386,6 +388,9 @@ impl Node {
             if tokio::time::timeout(CLIENT_STOP_TIMEOUT, clients.stop()).await.is_err() {
                 tracing::warn!("some requests did not finish in time");
             }
+            // Stop Raft's callers before Raft, which logs each late call as an error. Ignore a
+            // timeout: a write without a quorum ends only when Raft does.
+            let _ = tokio::time::timeout(RAFT_CALLERS_TIMEOUT, replica.rt.stop()).await;
             return replica.shutdown().await.and(result);
         }
         publisher.send_last_status().await;

@@ -167,9 +167,15 @@ async fn first_byte(_stream: &TcpStream) -> io::Result<u8> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
-/// Rejects a client that uses the wrong protocol. An HTTP client receives an error response.
+/// Rejects a client that uses the wrong protocol. An HTTP client receives an error response, and a
+/// node without TLS an alert.
 async fn reject(stream: TcpStream, security: &PortSecurity) -> HandshakeError {
     let byte = first_byte(&stream).await.unwrap_or(0);
+    if noise::HELLOS.contains(&byte) {
+        // Ignore errors: the node may have disconnected.
+        let _ = send_last(stream, &[noise::TLS_ALERT], UNAUTHENTICATED_BYTES_MAX as u64).await;
+        return HandshakeError::rejected("it is a node without TLS");
+    }
     if !byte.is_ascii_uppercase() {
         return HandshakeError::rejected("it speaks neither HTTP nor the protocol of this port");
     }
@@ -186,10 +192,9 @@ async fn reject(stream: TcpStream, security: &PortSecurity) -> HandshakeError {
     HandshakeError::rejected("it speaks plain HTTP")
 }
 
-/// Sends an HTTP response, where `head` is the status and headers. Then reads until EOF, because
-/// closing with unread data sends a reset that can discard the response. Has no timeout.
+/// Sends an HTTP response, where `head` is the status and headers. Has no timeout.
 pub(super) async fn respond(
-    mut stream: impl ReadWrite,
+    stream: impl ReadWrite,
     head: &str,
     body: &str,
     discarded_bytes_max: u64,
@@ -198,7 +203,17 @@ pub(super) async fn respond(
         "HTTP/1.1 {head}\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
         body.len()
     );
-    stream.write_all(response.as_bytes()).await?;
+    send_last(stream, response.as_bytes(), discarded_bytes_max).await
+}
+
+/// Sends `bytes`. Then reads until EOF, because closing with unread data sends a reset that can
+/// discard them.
+async fn send_last(
+    mut stream: impl ReadWrite,
+    bytes: &[u8],
+    discarded_bytes_max: u64,
+) -> io::Result<()> {
+    stream.write_all(bytes).await?;
     stream.shutdown().await?;
     tokio::io::copy(&mut stream.take(discarded_bytes_max), &mut tokio::io::sink()).await.map(drop)
 }
@@ -282,6 +297,20 @@ mod tests {
             let (_client, accepted) = tokio::join!(connecting, accept(incoming, &security));
             assert_eq!(accepted.is_ok(), is_accepted, "{version:?}");
         }
+    }
+
+    #[tokio::test]
+    async fn node_without_tls_learns_that_its_peer_requires_it() {
+        let ca = new_ca();
+        let security = PortSecurity::Peers(PeerAuth::Tls(node("n1", &ca, &[&ca])));
+        let secret = ClusterSecret::from_bytes(b"sixteen bytes or more").unwrap();
+        let auth = PeerAuth::Secret(Keyring::configured(secret));
+        let (outgoing, incoming) = socket_pair().await;
+        let (connected, _) =
+            tokio::join!(connect(outgoing, &auth, None), accept(incoming, &security));
+        assert!(
+            matches!(connected, Err(HandshakeError::Rejected(it)) if it.contains("requires TLS"))
+        );
     }
 
     #[tokio::test]

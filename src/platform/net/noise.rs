@@ -56,6 +56,8 @@ pub(super) const HELLOS: [u8; 3] = [HELLO, HELLO_ANONYMOUS, HELLO_INVITED];
 const ACCEPTED: u8 = 0x02;
 /// The one-byte response to a client with the wrong secret.
 const WRONG_SECRET: u8 = 0x03;
+/// The response of a port that requires TLS: the first byte of an alert (RFC 8446 section 5.1).
+pub(super) const TLS_ALERT: u8 = 0x15;
 /// Maximum plaintext per frame, in bytes. Larger messages are rare, and span several frames.
 const PLAINTEXT_MAX: usize = 16 * 1024;
 const CIPHERTEXT_MAX: usize = PLAINTEXT_MAX + NoiseCipher::TAG_BYTES;
@@ -95,8 +97,7 @@ pub(super) async fn connect(mut stream: TcpStream, keyring: &Keyring) -> Result<
                     "it requires a secret that this node lacks (secret_file); add --cluster-secret-file with a copy of it"
                 }
             },
-            // The first byte of a TLS alert.
-            0x15 => "it requires TLS, and this node has no tls.cert",
+            TLS_ALERT => "it requires TLS, and this node has no tls.cert",
             _ => "it sent an invalid handshake response",
         }));
     }

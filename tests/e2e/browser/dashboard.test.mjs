@@ -589,16 +589,12 @@ describe("three nodes", () => {
     }
   });
 
-  test("the keyboard reaches everything, and the theme is kept", async () => {
+  test("the keyboard reaches everything", async () => {
     await withPage(cluster.url("n1"), {}, async (page) => {
       await page.keyboard.press("Tab");
       assert.equal(await page.evaluate(() => document.activeElement.textContent), "Skip to the content");
       await page.keyboard.press("Enter");
       assert.equal(await page.evaluate(() => document.activeElement.id), "main");
-      await page.selectOption("#theme", "dark");
-      const dark = await page.evaluate(() => getComputedStyle(document.body).backgroundColor);
-      await page.reload();
-      assert.equal(await page.evaluate(() => getComputedStyle(document.body).backgroundColor), dark);
       await page.focus('nav a[href="#/extract"]');
       await page.keyboard.press("Enter");
       await page.waitForSelector("#view-extract:not([hidden])");

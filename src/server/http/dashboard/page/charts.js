@@ -153,5 +153,4 @@ function fit() {
 
 addEventListener("resize", fit);
 const remakeAll = () => charts.forEach((chart) => chart.remake());
-document.documentElement.addEventListener("themechange", remakeAll);
 matchMedia("(prefers-color-scheme: dark)").addEventListener("change", remakeAll);

@@ -18,13 +18,6 @@ import { startRouter } from "./router.js";
 import { startStreams } from "./streams.js";
 import { startTrace } from "./trace.js";
 
-function startThemeSwitch() {
-  const { choices, get, set } = globalThis.stegclusterTheme;
-  const select = byId("theme");
-  select.value = get();
-  select.addEventListener("change", () => set(choices.includes(select.value) ? select.value : "system"));
-}
-
 /** The style sheet lays out a page in full screen for a projector. */
 function startProjector() {
   const button = byId("projector");
@@ -35,7 +28,6 @@ function startProjector() {
   addEventListener("hashchange", leave);
 }
 
-startThemeSwitch();
 startProjector();
 startAccess();
 startConfirm();

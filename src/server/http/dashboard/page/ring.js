@@ -339,7 +339,6 @@ export function startRing() {
   startLegend();
   readColors();
   new ResizeObserver(resize).observe(canvas);
-  document.documentElement.addEventListener("themechange", readColors);
   matchMedia("(prefers-color-scheme: dark)").addEventListener("change", readColors);
   setInterval(updateRates, 1000);
   on("status", show);

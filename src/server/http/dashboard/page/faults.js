@@ -9,6 +9,9 @@ import { state } from "./state.js";
 import { ownNode, reachable } from "./streams.js";
 
 const message = byId("fault-message");
+// A confirmation soon becomes outdated. The banner shows a fault for as long as it lasts.
+const DONE_SHOWN_MS = 8000;
+let hideTimer;
 
 const durations = (seconds) => seconds.map((s) => (s ? [String(s * 1000), `${s} s`] : ["", "until it is restored"]));
 
@@ -33,6 +36,10 @@ function showDone(text) {
   message.textContent = text;
   message.className = "message good";
   announce(text);
+  clearTimeout(hideTimer);
+  hideTimer = setTimeout(() => {
+    message.hidden = message.classList.contains("good");
+  }, DONE_SHOWN_MS);
 }
 
 /** Returns true if the command was executed. */

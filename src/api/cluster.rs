@@ -439,6 +439,12 @@ impl std::fmt::Display for QuorumCount {
 }
 
 impl NodeStatus {
+    /// Returns true if the node has no known fault, but the leader does not count it yet.
+    pub fn is_catching_up(&self) -> bool {
+        let works = self.mode == NodeMode::Normal && self.condition == Some(NodeCondition::Healthy);
+        self.responds && works && !self.healthy
+    }
+
     /// Returns true if the node runs without its files, so that a restart would lose its data.
     pub fn is_missing_files(&self) -> bool {
         self.responds && self.condition == Some(NodeCondition::MissingFiles)

@@ -82,6 +82,7 @@ fn state(node: &NodeStatus) -> String {
         _ if node.is_missing_files() => NodeCondition::MissingFiles.to_string(),
         NodeMode::Failed => node.condition.unwrap_or_default().to_string(),
         NodeMode::Faulted if node.faults.contains(&FaultAction::Isolate) => ISOLATED.to_owned(),
+        _ if node.is_catching_up() && node.last_error.is_none() => "catching up".to_owned(),
         NodeMode::Normal if !node.healthy => match node.condition {
             None | Some(NodeCondition::Healthy) => "unhealthy".to_owned(),
             Some(condition) => condition.to_string(),

@@ -74,6 +74,7 @@ impl Service {
         match own.mode {
             NodeMode::Faulted => Err(NotReady::NoQuorum),
             NodeMode::Failed => Err(NotReady::Unhealthy(condition)),
+            _ if own.is_catching_up() => Err(NotReady::Behind),
             _ if !own.healthy => Err(NotReady::Unhealthy(condition)),
             NodeMode::Forming => Err(NotReady::NoQuorum),
             NodeMode::Joining => Err(NotReady::Joining),

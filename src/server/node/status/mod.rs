@@ -125,7 +125,8 @@ impl StatusPublisher {
             published: watch::Sender::default(),
         };
         let own = publisher.own_status();
-        publisher.published.send_replace(Arc::new(publisher.cluster_status(own, &BTreeMap::new())));
+        let status = publisher.cluster_status(own, &PeerMap::new(), &mut BTreeMap::new());
+        publisher.published.send_replace(Arc::new(status));
         publisher
     }
 
@@ -282,6 +283,7 @@ impl StatusPublisher {
         let mut conditions = self.replica.health.subscribe();
         let (_, mut events) = self.replica.events.subscribe(0);
         let mut healthy: BTreeMap<NodeName, bool> = BTreeMap::new();
+        let mut lagging = BTreeMap::new();
         let mut catch_up = CatchUp::default();
         let mut published_at = clock::now();
         loop {
@@ -304,7 +306,7 @@ impl StatusPublisher {
             self.mark_dead_leader();
             self.update_warnings();
             let known = self.peers.lock().clone();
-            let status = self.cluster_status(self.own_status(), &known);
+            let status = self.cluster_status(self.own_status(), &known, &mut lagging);
             healthy.retain(|name, _| {
                 let known = status.nodes.iter().any(|node| node.id == *name);
                 if !known {
@@ -322,7 +324,9 @@ impl StatusPublisher {
             for node in &status.nodes {
                 let gauge = metrics.peer_healthy.with_label_values(&[node.id.as_str()]);
                 gauge.set(i64::from(node.healthy));
-                if healthy.insert(node.id.clone(), node.healthy) == Some(!node.healthy) {
+                if !node.is_catching_up()
+                    && healthy.insert(node.id.clone(), node.healthy) == Some(!node.healthy)
+                {
                     self.report_health(node);
                 }
             }
@@ -431,9 +435,43 @@ mod tests {
     use stegcluster_cluster::view::Member;
 
     use super::super::testing::unjoined_replica;
-    use stegcluster_cluster::view::LeaderView;
+    use stegcluster_cluster::view::{LeaderView, ReplicationHealth};
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn lagging_voter_catches_up_until_its_log_stops_growing() {
+        let dir = tempfile::tempdir().unwrap();
+        let replica = unjoined_replica(dir.path(), "127.0.0.1:1".to_owned());
+        let raft_id = RaftId(1);
+        let name = replica.config.id.clone();
+        let me =
+            Member { raft_id, name, http_addr: "a:1".into(), raft_addr: "a:2".into(), voter: true };
+        let report = ReplicationHealth {
+            term: Term(1),
+            commits: true,
+            can_lose: 0,
+            stalled: [raft_id].into(),
+        };
+        let view =
+            LeaderView { members: vec![me], replication: Some(report), ..LeaderView::default() };
+        replica.views.send_replace(Arc::new(view));
+        let publisher = StatusPublisher::new(
+            replica,
+            Default::default(),
+            Default::default(),
+            Default::default(),
+        );
+        let mut lagging = BTreeMap::new();
+        for (index, is_catching_up) in [(1, true), (2, true), (2, false), (3, true)] {
+            let mut own = publisher.own_status();
+            own.mode = stegcluster_api::cluster::NodeMode::Normal;
+            own.last_log.index = index;
+            let own = &publisher.cluster_status(own, &PeerMap::new(), &mut lagging).nodes[0];
+            assert_eq!((own.healthy, own.is_catching_up()), (false, is_catching_up));
+            tokio::time::advance(Duration::from_secs(60)).await;
+        }
+    }
 
     #[tokio::test]
     async fn removed_node_leaves_the_metrics() {

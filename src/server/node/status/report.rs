@@ -1,6 +1,8 @@
 //! Builds this node's status and the cluster's, from the replica and the polled peers.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use stegcluster_api::admin::FaultAction;
 use stegcluster_api::cluster::{
@@ -20,6 +22,15 @@ use crate::node::{links, non_members};
 
 /// The dashboard draws this many entries of each node's log.
 const LOG_TAIL_ENTRIES: usize = 12;
+/// A lagging voter is `not replicating` once its log has not grown for this long. On a link of
+/// 100 ms, the leader counted a restarted node again after 1.6 s.
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Where the log of a voter ends, and since when.
+pub(super) struct LogEnd {
+    index: u64,
+    since: clock::Instant,
+}
 
 impl StatusPublisher {
     /// Returns the mode of a node in `state`, or `Faulted` if an injected fault hides it.
@@ -108,7 +119,13 @@ impl StatusPublisher {
     }
 
     /// Builds the cluster status. The leader and the voters come from this node's Raft view.
-    pub(super) fn cluster_status(&self, own: NodeStatus, peers: &PeerMap) -> ClusterStatus {
+    /// `lagging` remembers, between calls, the voters that respond and that the leader does not count.
+    pub(super) fn cluster_status(
+        &self,
+        own: NodeStatus,
+        peers: &PeerMap,
+        lagging: &mut BTreeMap<NodeName, LogEnd>,
+    ) -> ClusterStatus {
         let view = Arc::clone(&self.replica.views.borrow());
         // A solo node reports no leader, even if it still receives heartbeats.
         let leader = if own.mode == NodeMode::Solo { None } else { view.leader_member() };
@@ -128,10 +145,20 @@ impl StatusPublisher {
         let warnings = &self.replica.warnings;
         warnings.update("secrets", secret_replacement(&nodes).or_else(|| secret_mismatch(&nodes)));
         let commit = nodes.iter().map(|node| node.commit).max().unwrap_or(0);
+        let earlier = std::mem::take(lagging);
+        let timeout = self.replica.links.extended(PROGRESS_TIMEOUT);
         for node in &mut nodes {
             node.lag = commit.saturating_sub(node.applied);
             if node.healthy && node.mode != NodeMode::Solo && view.is_stalled(&node.id) {
-                (node.healthy, node.condition) = (false, Some(NodeCondition::NotReplicating));
+                node.healthy = false;
+                let since = match earlier.get(&node.id) {
+                    Some(end) if end.index == node.last_log.index => end.since,
+                    _ => clock::now(),
+                };
+                lagging.insert(node.id.clone(), LogEnd { index: node.last_log.index, since });
+                if since.elapsed() >= timeout {
+                    node.condition = Some(NodeCondition::NotReplicating);
+                }
             }
         }
         let voters_up = nodes.iter().filter(|node| node.voter && node.healthy).count();

@@ -131,7 +131,8 @@ function fillRow(row, node) {
   row.mode.hidden = node.mode === "normal" || (node.mode === "faulted" && node.faults.length > 0) || node.role === "Unknown";
   setText(row.mode, node.mode);
   setClass(row.mode, `pill ${["faulted", "failed"].includes(node.mode) ? "bad" : "warn"}`);
-  const health = node.responds && node.condition && node.condition !== "healthy" ? node.condition : node.healthy ? "healthy" : "down";
+  const unhealthy = node.responds && node.mode === "normal" ? "catching up" : "down";
+  const health = node.responds && node.condition && node.condition !== "healthy" ? node.condition : node.healthy ? "healthy" : unhealthy;
   setText(row.health, faultState(node) || health);
   setClass(row.health, `pill ${!node.healthy || node.faults.length ? "bad" : health === "healthy" ? "good" : "warn"}`);
   setText(row.detail, detailOf(node));

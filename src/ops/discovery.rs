@@ -4,6 +4,7 @@
 //! nodes, the user's own and those with TLS, and only they get files, names, passphrases and tokens. It
 //! uses the other members that these list as any visitor could.
 
+use std::net::SocketAddr;
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -43,6 +44,22 @@ fn not_found() -> String {
         "no node runs on this host. {}. Or name your cluster with --servers or STEGCLUSTER_CONFIG",
         start_advice()
     )
+}
+
+/// Returns what to do if the user's node does not respond, without the last full stop.
+pub fn own_node_advice() -> String {
+    local_node::running().iter().find_map(lost_address_advice).unwrap_or_else(start_advice)
+}
+
+fn lost_address_advice(node: &LocalNode) -> Option<String> {
+    let ip = node.address.parse::<SocketAddr>().ok()?.ip();
+    if !node.is_trusted || !own_address::is_foreign(ip) {
+        return None;
+    }
+    Some(format!(
+        "Your node runs, but this machine no longer has its address {ip}. Connect that network \
+         again, or restart the node with another --listen"
+    ))
 }
 
 /// The reason why a command cannot use the discovered cluster.
@@ -587,7 +604,7 @@ impl Cluster {
         }
         self.best().ok_or_else(|| {
             if let SeedOrigin::StoppedNode(_) = self.origin {
-                return DiscoveryError::OwnNodeDown { advice: start_advice() };
+                return DiscoveryError::OwnNodeDown { advice: own_node_advice() };
             }
             if self.failures.iter().any(|(_, error)| error.is_access_denied())
                 && let Err(not_own) = self.trusted()
@@ -790,6 +807,15 @@ fn is_same_node(a: &ClusterStatus, b: &ClusterStatus) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn running_node_without_its_address_gets_other_advice() {
+        for (address, is_lost) in [("203.0.113.9:8081", true), ("127.0.0.1:8081", false)] {
+            let node =
+                LocalNode { address: address.into(), is_trusted: true, ..LocalNode::default() };
+            assert_eq!(lost_address_advice(&node).is_some(), is_lost, "{address}");
+        }
+    }
 
     #[test]
     fn only_connect_timeouts_without_any_response_suggest_a_slow_link() {

@@ -5,8 +5,8 @@ use stegcluster_api::admin::{Direction, FaultAction};
 use stegcluster_api::cluster::{ClusterStatus, NodeCondition, NodeMode, NodeStatus, Role};
 use stegcluster_api::failover::format_ms;
 use stegcluster_api::ident::{NodeName, counted};
-use stegcluster_config::start_advice;
 use stegcluster_ops::client::ClientError;
+use stegcluster_ops::discovery::own_node_advice;
 use stegcluster_ops::health::{Health, HealthReport, address};
 
 use crate::shared::term::{Style, wrapped};
@@ -246,7 +246,7 @@ fn notes(report: &HealthReport, status: &ClusterStatus) -> Vec<StyledLine> {
     if !report.verified {
         let note = format!(
             "{UNVERIFIED} {}. Or name a member that you trust with --servers",
-            start_advice()
+            own_node_advice()
         );
         return vec![(note, Style::Warning)];
     }

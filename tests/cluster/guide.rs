@@ -5,7 +5,7 @@
 //! Attributes after `sh` in a code fence control where and how the block runs:
 //!
 //! - `n1` to `n5`: the machine. `all` stands for the first three.
-//! - `stays`: each line starts a node, which keeps running.
+//! - `stays`: each line starts a node, which keeps running. With `all`, a block of three lines has one for each machine.
 //! - `stops`: first stop all nodes.
 //! - `pastes`: each printed line starts a node on the next machine, from `n2` on.
 //! - `afresh`: only for machines without a cluster, so a run of the whole page leaves it out.
@@ -14,7 +14,7 @@
 //! - `until`: repeat the block until it prints the content of the next `text` block.
 //! - `diagnoses`: `status` and `doctor` may exit with 3.
 //!
-//! In a `text` block, a line `…` stands for any lines.
+//! In a `text` block, a line `…` stands for any lines. Of a block `text begins`, only the first line must match.
 //!
 //! A block that begins with `text as logged by n2` lists messages that must be in the logs.
 //!
@@ -68,7 +68,11 @@ fn masked(text: &str) -> Vec<String> {
     text.lines().map(line).collect()
 }
 
-fn output_matches(page: &str, stdout: &str) -> bool {
+fn output_matches(block: &Block, stdout: &str) -> bool {
+    let page = match block.text.split_once('\n') {
+        Some((first, _)) if block.is("begins") => &format!("{first}\n…"),
+        _ => &block.text,
+    };
     let exact = EXACT_OUTPUT.iter().filter(|part| page.contains(*part));
     lines_match(&masked(page), &masked(stdout)) && exact.into_iter().all(|it| stdout.contains(it))
 }
@@ -99,17 +103,19 @@ pub fn run(machines: &mut Machines, page: &str, block: &Block, expected: Option<
     }
     let is_target =
         |machine: &&str| block.is(machine) || (block.is("all") && FOUNDERS.contains(machine));
-    for machine in MACHINES.into_iter().filter(is_target) {
-        if block.is("stays") {
-            block.text.lines().for_each(|line| machines.start_node(machine, line));
+    let lines = Vec::from_iter(block.text.lines());
+    for (index, machine) in MACHINES.into_iter().filter(is_target).enumerate() {
+        if block.is("stays") && block.is("all") && lines.len() == FOUNDERS.len() {
+            machines.start_node(machine, lines[index]);
+        } else if block.is("stays") {
+            lines.iter().for_each(|line| machines.start_node(machine, line));
         } else if block.is("beside") {
             machines.start_background(machine, &block.text);
         } else {
             let mut last = None;
             let is_expected = |output: &Output| {
                 let stdout = String::from_utf8_lossy(&output.stdout);
-                output.status.success()
-                    && expected.is_none_or(|page| output_matches(&page.text, &stdout))
+                output.status.success() && expected.is_none_or(|page| output_matches(page, &stdout))
             };
             let mut attempt = || {
                 let output = machines.run(machine, &script);
@@ -142,7 +148,9 @@ pub fn run(machines: &mut Machines, page: &str, block: &Block, expected: Option<
 
 /// Returns the documented output of `blocks[index]`.
 pub fn expected_output(blocks: &[Block], index: usize) -> Option<&Block> {
-    blocks.get(index + 1).filter(|next| next.language == "text" && next.words.is_empty())
+    blocks
+        .get(index + 1)
+        .filter(|next| next.language == "text" && (next.words.is_empty() || next.is("begins")))
 }
 
 /// Runs every block that specifies a machine. Returns the output of each.
@@ -191,16 +199,28 @@ fn run_readme(machines: &mut Machines, text: &str) -> usize {
     outputs.len()
 }
 
-#[test]
-fn readme_examples_work_in_their_order_without_a_warning() {
-    let readme = match static_binary() {
+/// Returns the README, as far as the binary under test can run it.
+fn readme() -> String {
+    match static_binary() {
         Some(_) => README.to_owned(),
         // A development build cannot be installed on other machines. It also needs a minute for
         // the whole load, which `deployment_guide` already sends.
         None => README.replace("invite --install", "invite").replace("--reqs 200", "--reqs 20"),
-    };
+    }
+}
+
+#[test]
+fn readme_five_commands_work_with_the_list() {
+    let readme = readme();
+    let section = readme.split("\n## ").find(|it| it.starts_with("Five commands")).unwrap();
+    let section = section.replace("sh n1 stays", "sh").replace(" afresh", "");
+    on_machines(3, &[], |machines| assert_eq!(run_page(machines, "README.md", &section).len(), 5));
+}
+
+#[test]
+fn readme_examples_work_in_their_order_without_a_warning() {
     on_machines(3, &[], |machines| {
-        assert_eq!(run_readme(machines, &readme), 7);
+        assert_eq!(run_readme(machines, &readme()), 9);
         machines.wait_formed();
         assert_eq!(machines.wait_healthy("n1").warnings, [""; 0]);
     });

@@ -268,7 +268,7 @@ log: {format: json, filter: debug}
         let table = [
             (
                 "log:\n  colour: red\n",
-                "c.yaml line 2: unknown key `log.colour`; known here: format, filter",
+                "c.yaml line 2: unknown key `log.colour`; known here: log.format, log.filter",
             ),
             ("log: text\n", "c.yaml line 1: log: must hold format, filter, not a string"),
             ("- n1\n", "c.yaml line 1: the file must hold keys and values, not a list"),

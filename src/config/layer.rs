@@ -254,8 +254,10 @@ pub(super) fn known_key(at: &Source, key: &str) -> Result<&'static str> {
     if let Some(setting) = settings::all().find(|setting| setting.get_id() == key) {
         return Ok(setting.get_id().as_str());
     }
-    let in_section = key.find('.').map(|dot| keys_under(&key[..=dot]));
-    let known = in_section.filter(|keys| !keys.is_empty()).unwrap_or_else(|| keys_under(""));
+    let section = key.split('.').next();
+    let keys = settings::all().map(|setting| setting.get_id().as_str());
+    let in_section = keys.filter(|known| known.split('.').next() == section).join(", ");
+    let known = if in_section.is_empty() { keys_under("") } else { in_section };
     let cause = format!("unknown key `{key}`; known here: {known}");
     Err(ConfigError::Syntax { at: at.clone(), cause })
 }
@@ -304,6 +306,8 @@ mod tests {
         assert_eq!(error.to_string(), "--set: listen: given twice; --listen sets \"a:1\"");
         assert!(layer.assignment("nonsense").unwrap_err().to_string().contains("KEY=VALUE"));
         assert!(layer.assignment("a.b=1").unwrap_err().to_string().contains("unknown key `a.b`"));
+        let error = layer.assignment("timings=wan").unwrap_err().to_string();
+        assert!(error.contains("known here: timings.preset, "), "{error}");
     }
 
     #[test]

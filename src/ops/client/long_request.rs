@@ -14,7 +14,7 @@ use std::thread::{self, ThreadId};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use stegcluster_api::limits::{JOB_TIMEOUT_MAX, QUEUE_TIMEOUT_S_MAX};
+use stegcluster_api::limits::JOB_TIMEOUT_MAX;
 use stegcluster_platform::clock::{self, Instant};
 use stegcluster_platform::net::{dns, own_address};
 use ureq::Agent;
@@ -29,9 +29,10 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// A node is probed after this fraction of the silence that ends its requests.
 const PROBES_PER_SILENCE: u32 = 4;
 /// The timeout of a request's first attempt, and the limit of its growth. The first is twice what a node
-/// allows a small job by default, with its wait in the queue. No setting lets a node exceed the last.
-pub const WORK_TIMEOUTS: RangeInclusive<Duration> = Duration::from_mins(3)
-    ..=Duration::from_secs(QUEUE_TIMEOUT_S_MAX).saturating_add(JOB_TIMEOUT_MAX);
+/// allows a small job by default, with its wait in the queue. The last leaves the largest job two minutes of
+/// waiting.
+pub const WORK_TIMEOUTS: RangeInclusive<Duration> =
+    Duration::from_mins(3)..=JOB_TIMEOUT_MAX.saturating_add(Duration::from_mins(2));
 
 /// The connections of a client that waits for its nodes' work.
 pub(super) struct LongRequests {

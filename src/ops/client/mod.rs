@@ -524,6 +524,9 @@ impl Client {
             if let (Some(long_requests), Err(error)) = (&self.long_requests, &response)
                 && long_requests.may_need_longer(error, timeout_doublings)
             {
+                if let Some(watchdog) = &watchdog {
+                    watchdog.set_retry_reason(error.retry_message());
+                }
                 timeout_doublings += 1;
                 deadline += now.elapsed();
                 outcome_unknown = true;

@@ -251,7 +251,7 @@ fn client_waits_for_a_node_that_works_and_leaves_one_that_is_frozen() {
 
 #[test]
 fn request_without_a_response_is_sent_again_until_its_timeout_suffices() {
-    const FIRST_TIMEOUT: Duration = Duration::from_millis(100);
+    const FIRST_TIMEOUT: Duration = Duration::from_secs(1);
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let server: Server = listener.local_addr().unwrap().to_string().parse().unwrap();
     std::thread::spawn(move || {
@@ -259,13 +259,14 @@ fn request_without_a_response_is_sent_again_until_its_timeout_suffices() {
         let _dead = connections.next();
         for mut stream in connections {
             read_request(&mut stream);
-            StopSignal::new().wait(FIRST_TIMEOUT * 3);
+            StopSignal::new().wait(FIRST_TIMEOUT * 3 / 2);
             let body = record_json();
             let _ =
                 write!(stream, "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
         }
     });
-    let client = client(&[&server]).waiting_for_work(FIRST_TIMEOUT..=TIMEOUT, TIMEOUT);
+    let policy = RetryPolicy { total_timeout: FIRST_TIMEOUT, ..policy() };
+    let client = client_with(&[&server], policy).waiting_for_work(FIRST_TIMEOUT..=TIMEOUT, TIMEOUT);
     assert!(client.commit(0, &id()).unwrap().attempts > 1);
 }
 

@@ -41,7 +41,7 @@ fn report_leader(best: &ClusterStatus, findings: &mut Findings) {
         }
     };
     if !best.healthy || (voters > 1 && best.can_lose == 0) {
-        let advice = "repair the nodes and links that `stegcluster status` names";
+        let advice = "repair the nodes and links that `stegcluster status` names, unless they are catching up";
         findings.warn("leader", text, advice);
     } else {
         findings.ok("leader", text);

@@ -440,7 +440,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn lagging_voter_catches_up_until_its_log_stops_growing() {
+    async fn lagging_voter_catches_up_until_its_lag_stops_shrinking() {
         let dir = tempfile::tempdir().unwrap();
         let replica = unjoined_replica(dir.path(), "127.0.0.1:1".to_owned());
         let raft_id = RaftId(1);
@@ -463,10 +463,12 @@ mod tests {
             Default::default(),
         );
         let mut lagging = BTreeMap::new();
-        for (index, is_catching_up) in [(1, true), (2, true), (2, false), (3, true)] {
+        for (lag, is_catching_up) in
+            [(9, true), (5, true), (5, false), (8, false), (6, false), (4, true)]
+        {
             let mut own = publisher.own_status();
             own.mode = stegcluster_api::cluster::NodeMode::Normal;
-            own.last_log.index = index;
+            own.commit = own.applied + lag;
             let own = &publisher.cluster_status(own, &PeerMap::new(), &mut lagging).nodes[0];
             assert_eq!((own.healthy, own.is_catching_up()), (false, is_catching_up));
             tokio::time::advance(Duration::from_secs(60)).await;

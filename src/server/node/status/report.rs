@@ -22,13 +22,14 @@ use crate::node::{links, non_members};
 
 /// The dashboard draws this many entries of each node's log.
 const LOG_TAIL_ENTRIES: usize = 12;
-/// A lagging voter is `not replicating` once its log has not grown for this long. On a link of
+/// A lagging voter is `not replicating` once its lag has not shrunk for this long. On a link of
 /// 100 ms, the leader counted a restarted node again after 1.6 s.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Where the log of a voter ends, and since when.
-pub(super) struct LogEnd {
-    index: u64,
+/// The smallest lag that a voter has reached, and when.
+#[derive(Clone, Copy)]
+pub(super) struct LeastLag {
+    entries: u64,
     since: clock::Instant,
 }
 
@@ -124,7 +125,7 @@ impl StatusPublisher {
         &self,
         own: NodeStatus,
         peers: &PeerMap,
-        lagging: &mut BTreeMap<NodeName, LogEnd>,
+        lagging: &mut BTreeMap<NodeName, LeastLag>,
     ) -> ClusterStatus {
         let view = Arc::clone(&self.replica.views.borrow());
         // A solo node reports no leader, even if it still receives heartbeats.
@@ -151,12 +152,12 @@ impl StatusPublisher {
             node.lag = commit.saturating_sub(node.applied);
             if node.healthy && node.mode != NodeMode::Solo && view.is_stalled(&node.id) {
                 node.healthy = false;
-                let since = match earlier.get(&node.id) {
-                    Some(end) if end.index == node.last_log.index => end.since,
-                    _ => clock::now(),
+                let least = match earlier.get(&node.id) {
+                    Some(least) if least.entries <= node.lag => *least,
+                    _ => LeastLag { entries: node.lag, since: clock::now() },
                 };
-                lagging.insert(node.id.clone(), LogEnd { index: node.last_log.index, since });
-                if since.elapsed() >= timeout {
+                lagging.insert(node.id.clone(), least);
+                if least.since.elapsed() >= timeout {
                     node.condition = Some(NodeCondition::NotReplicating);
                 }
             }

@@ -118,7 +118,10 @@ impl Criterion {
         }
         let in_time = times_ms.iter().flatten().filter(|&&ms| ms <= ELECTION_MS_MAX).count();
         let elections = counted(times_ms.len(), "election");
-        let measured = format!("{in_time} of {elections} took at most {ELECTION_MS_MAX} ms");
+        let mut measured = format!("{in_time} of {elections} took at most {ELECTION_MS_MAX} ms");
+        if times_ms.contains(&None) {
+            measured += "; after some fault, no leader was elected";
+        }
         Self { goal, measured, is_met: Some(in_time == times_ms.len()) }
     }
 

@@ -378,6 +378,15 @@ mod tests {
     }
 
     #[test]
+    fn remembered_leader_that_is_down_is_marked() {
+        let mut restarted = status("n1", Role::Follower, 3);
+        restarted.leader_id = Some(restarted.nodes[1].id.clone());
+        restarted.nodes[1].responds = false;
+        let text = text(&[Ok(restarted)], 80);
+        assert!(text.contains("leader n2 (down)"), "{text}");
+    }
+
+    #[test]
     fn narrow_table_shows_that_a_node_that_is_down_has_no_vote() {
         let mut leader = status("n1", Role::Leader, 3);
         leader.nodes[1].responds = false;

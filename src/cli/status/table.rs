@@ -141,7 +141,9 @@ fn summary(status: &ClusterStatus) -> String {
         return format!("cluster {} has not formed yet{waiting}{missing}", status.cluster_name);
     }
     let listed = status.nodes.iter().find(|node| node.responds && node.role == Role::Leader);
+    let is_down = |name| status.nodes.iter().any(|node| &node.id == name && !node.responds);
     let leader = match (&status.leader_id, listed, &status.node) {
+        (Some(leader), ..) if is_down(leader) => format!("{leader} (down)"),
         (Some(leader), ..) => leader.to_string(),
         (None, Some(leader), _) if leader.mode == NodeMode::Solo => format!("{} (solo)", leader.id),
         (None, Some(leader), Some(own)) => format!("{} (without {own})", leader.id),

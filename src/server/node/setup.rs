@@ -100,9 +100,10 @@ pub fn diagnose(status: &ClusterStatus, seen: &Surroundings, data_dir: &Path) ->
         && own.faults.is_empty()
     {
         return Some(format!(
-            "no other member responds at its last known address. If they work together elsewhere, restart \
-             this node with --join and the address of one. If all addresses have changed, restart each \
-             of the others with `stegcluster serve --join {}`. If that does not help, {ISOLATION_ADVICE}",
+            "no other member responds at its last known address. Start those that do not run. If they \
+             work together elsewhere, restart this node with --join and the address of one. If all \
+             addresses have changed, restart each of the others with `stegcluster serve --join {}`. \
+             If that does not help, {ISOLATION_ADVICE}",
             shell_word(join)
         ));
     }

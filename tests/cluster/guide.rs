@@ -62,7 +62,7 @@ fn masked(text: &str) -> Vec<String> {
             out.push('#');
         }
         // A table shows a long time in seconds.
-        out.replace("#ms", "#s")
+        if out == "ms" { "s".to_owned() } else { out }
     };
     let line = |line: &str| line.split_whitespace().map(word).collect::<Vec<_>>().join(" ");
     text.lines().map(line).collect()

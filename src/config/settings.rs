@@ -25,6 +25,7 @@ use crate::values::{self, DurationOrNever, UrlOrEmpty, integer, variant};
 /// The settings that say which node this is, and where it and the others are. The data directory supplies
 /// what they leave open.
 #[derive(Debug, Args)]
+#[allow(rustdoc::broken_intra_doc_links, reason = "in a help text, brackets mean optional")]
 pub(super) struct NodeSettings {
     /// The cluster's display name
     #[arg(value_parser = values::cluster_name)]

@@ -149,6 +149,9 @@ pub struct NodeStatus {
     pub applied: u64,
     /// How many entries the node is behind the highest commit index known in the cluster.
     pub lag: u64,
+    /// How much the node has received of a snapshot. 0 while it receives none.
+    #[serde(default)]
+    pub snapshot_bytes: u64,
     /// Milliseconds since the last message from this node; 0 for the reporting node itself.
     #[schema(required)]
     pub last_contact_ms: Option<f64>,

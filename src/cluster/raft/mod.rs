@@ -41,6 +41,7 @@ pub mod testing;
 mod tests;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 pub use campaign::run_campaigns;
@@ -140,6 +141,8 @@ pub struct Consensus {
     view: watch::Receiver<Arc<LeaderView>>,
     /// Held while this node receives and installs a snapshot.
     snapshot_lock: Arc<tokio::sync::Mutex<()>>,
+    /// See [`Self::snapshot_bytes`]. Only the holder of `snapshot_lock` changes it.
+    snapshot_bytes: Arc<AtomicU64>,
     /// A single permit, held during a leadership transfer.
     transferring: Arc<Semaphore>,
     /// The queue of linearizable reads that need a read index.
@@ -233,6 +236,7 @@ impl Consensus {
             raft,
             view,
             snapshot_lock: Arc::default(),
+            snapshot_bytes: Arc::default(),
             transferring,
             reads,
             denials,

@@ -7,6 +7,7 @@
 //! the response.
 
 use std::io;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -171,6 +172,13 @@ fn paced_body(
     dial::streamed(stream::iter([Ok(line)]).chain(ledger))
 }
 
+impl Consensus {
+    /// Returns how much this node has received of a snapshot, or 0 while it receives none.
+    pub fn snapshot_bytes(&self) -> u64 {
+        self.snapshot_bytes.load(Ordering::Relaxed)
+    }
+}
+
 /// Mounts the handler that receives snapshots.
 pub fn mount(routes: &mut Routes, cell: &ConsensusCell, contact: &LastContact) {
     let cell = Arc::clone(cell);
@@ -197,6 +205,7 @@ pub fn mount(routes: &mut Routes, cell: &ConsensusCell, contact: &LastContact) {
                 let result =
                     install(&consensus, &contact, &envelope.from, header, rest, body, &read_bytes)
                         .await;
+                consensus.snapshot_bytes.store(0, Ordering::Relaxed);
                 drop(guard);
                 result
             });
@@ -289,6 +298,7 @@ async fn install(
                 contact.record(leader_of(&vote), term_of(&vote));
             }
             read_bytes.send_modify(|bytes| *bytes += chunk.as_ref().map_or(0, Bytes::len));
+            consensus.snapshot_bytes.store(*read_bytes.borrow() as u64, Ordering::Relaxed);
             // If `send` fails, the importer has stopped and returns its own error.
             if sender.send(chunk).await.is_err() || broken {
                 break;

@@ -165,11 +165,15 @@ fn silent_snapshot_gives_way_to_the_next() {
         process::spawn_on(leader.ip, silent);
         sim::advance(Duration::from_secs(1)).await;
         assert!(clients::ledger_of(behind) != clients::ledger_of(leader));
+        let receiver = behind.running().unwrap().replica;
+        let snapshot_bytes = || receiver.consensus.get().unwrap().snapshot_bytes();
+        assert!(snapshot_bytes() > 0);
 
         let next = send(replica, to, body, Ending::Complete, Duration::from_secs(6));
         process::spawn_on(leader.ip, next).await.unwrap();
         let is_installed = clients::ledger_of(behind) == clients::ledger_of(leader);
         ensure(&cluster, is_installed, || "the silent snapshot blocks the next".into());
+        assert_eq!(snapshot_bytes(), 0);
     });
 }
 

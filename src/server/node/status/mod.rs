@@ -440,7 +440,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn lagging_voter_catches_up_until_its_lag_stops_shrinking() {
+    async fn lagging_voter_catches_up_while_its_lag_shrinks_or_its_snapshot_grows() {
         let dir = tempfile::tempdir().unwrap();
         let replica = unjoined_replica(dir.path(), "127.0.0.1:1".to_owned());
         let raft_id = RaftId(1);
@@ -463,12 +463,25 @@ mod tests {
             Default::default(),
         );
         let mut lagging = BTreeMap::new();
-        for (lag, is_catching_up) in
-            [(9, true), (5, true), (5, false), (8, false), (6, false), (4, true)]
-        {
+        for (lag, snapshot_bytes, is_catching_up) in [
+            (9, 0, true),
+            (5, 0, true),
+            (5, 0, false),
+            (8, 0, false),
+            (6, 0, false),
+            (4, 0, true),
+            (7, 100, true),
+            (8, 200, true),
+            (8, 200, false),
+            (8, 0, false),
+            (8, 100, false),
+            (8, 300, true),
+            (2, 0, true),
+        ] {
             let mut own = publisher.own_status();
             own.mode = stegcluster_api::cluster::NodeMode::Normal;
             own.commit = own.applied + lag;
+            own.snapshot_bytes = snapshot_bytes;
             let own = &publisher.cluster_status(own, &PeerMap::new(), &mut lagging).nodes[0];
             assert_eq!((own.healthy, own.is_catching_up()), (false, is_catching_up));
             tokio::time::advance(Duration::from_secs(60)).await;

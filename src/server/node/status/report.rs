@@ -22,15 +22,27 @@ use crate::node::{links, non_members};
 
 /// The dashboard draws this many entries of each node's log.
 const LOG_TAIL_ENTRIES: usize = 12;
-/// A lagging voter is `not replicating` once its lag has not shrunk for this long. On a link of
-/// 100 ms, the leader counted a restarted node again after 1.6 s.
-const PROGRESS_TIMEOUT: Duration = Duration::from_secs(3);
+/// A lagging voter is `not replicating` once it has made no progress for this long. On a link of
+/// 100 ms, the leader counted a restarted node again after 1.6 s. An idle node polls its peers every 3 s.
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The smallest lag that a voter has reached, and when.
+/// The furthest point that a lagging voter has reached, and when. So a snapshot that fails again and
+/// again is no progress.
 #[derive(Clone, Copy)]
-pub(super) struct LeastLag {
-    entries: u64,
+pub(super) struct Progress {
+    lag: u64,
+    snapshot_bytes: u64,
     since: clock::Instant,
+}
+
+impl Progress {
+    fn of(node: &NodeStatus) -> Self {
+        Self { lag: node.lag, snapshot_bytes: node.snapshot_bytes, since: clock::now() }
+    }
+
+    fn is_passed_by(&self, node: &NodeStatus) -> bool {
+        node.lag < self.lag || node.snapshot_bytes > self.snapshot_bytes
+    }
 }
 
 impl StatusPublisher {
@@ -61,6 +73,7 @@ impl StatusPublisher {
             (own.role, own.quorum_ack_ms) = consensus.role();
             own.write_age_ms =
                 consensus.writing_since().map(|since| clock::millis(since.elapsed()));
+            own.snapshot_bytes = consensus.snapshot_bytes();
             own.transferring = consensus.is_transferring();
             if !state.has_quorum() {
                 own.denied = consensus.denials();
@@ -125,7 +138,7 @@ impl StatusPublisher {
         &self,
         own: NodeStatus,
         peers: &PeerMap,
-        lagging: &mut BTreeMap<NodeName, LeastLag>,
+        lagging: &mut BTreeMap<NodeName, Progress>,
     ) -> ClusterStatus {
         let view = Arc::clone(&self.replica.views.borrow());
         // A solo node reports no leader, even if it still receives heartbeats.
@@ -152,12 +165,12 @@ impl StatusPublisher {
             node.lag = commit.saturating_sub(node.applied);
             if node.healthy && node.mode != NodeMode::Solo && view.is_stalled(&node.id) {
                 node.healthy = false;
-                let least = match earlier.get(&node.id) {
-                    Some(least) if least.entries <= node.lag => *least,
-                    _ => LeastLag { entries: node.lag, since: clock::now() },
+                let progress = match earlier.get(&node.id) {
+                    Some(progress) if !progress.is_passed_by(node) => *progress,
+                    _ => Progress::of(node),
                 };
-                lagging.insert(node.id.clone(), least);
-                if least.since.elapsed() >= timeout {
+                lagging.insert(node.id.clone(), progress);
+                if progress.since.elapsed() >= timeout {
                     node.condition = Some(NodeCondition::NotReplicating);
                 }
             }

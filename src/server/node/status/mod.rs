@@ -324,7 +324,10 @@ impl StatusPublisher {
             for node in &status.nodes {
                 let gauge = metrics.peer_healthy.with_label_values(&[node.id.as_str()]);
                 gauge.set(i64::from(node.healthy));
-                if !node.is_catching_up()
+                // This includes a restarted node that is still opening its store.
+                let may_catch_up = lagging.contains_key(&node.id)
+                    && node.condition != Some(NodeCondition::NotReplicating);
+                if !may_catch_up
                     && healthy.insert(node.id.clone(), node.healthy) == Some(!node.healthy)
                 {
                     self.report_health(node);

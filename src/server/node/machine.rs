@@ -17,6 +17,8 @@ use super::setup::{self, Surroundings, own_contacts};
 
 /// The interval between two checks.
 pub const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The subject of the warning that says why this node works with no other.
+pub const SETUP_WARNING: &str = "setup";
 
 /// The checks of this machine, and their latest results.
 #[derive(Debug)]
@@ -72,9 +74,9 @@ impl MachineWatch {
             None
         };
         if is_certain {
-            replica.warnings.update("setup", diagnosis);
+            replica.warnings.update(SETUP_WARNING, diagnosis);
         } else {
-            replica.warnings.update_if_lasting("setup", diagnosis);
+            replica.warnings.update_if_lasting(SETUP_WARNING, diagnosis);
         }
         self.clock_error_ms = self.clock.check(ClockReading::now());
         replica.metrics.clock_skew_seconds.set(self.clock_error_ms as f64 / 1e3);

@@ -339,10 +339,14 @@ impl StatusPublisher {
     }
 
     fn update_warnings(&self) {
-        self.replica.warnings.check_log();
+        let warnings = &self.replica.warnings;
+        warnings.check_log();
+        // The next check of the machine would come too late for the first status with a quorum.
+        if self.replica.state.get().has_quorum() && self.replica.views.borrow().members.len() > 1 {
+            warnings.clear(machine::SETUP_WARNING);
+        }
         non_members::update_warnings(&self.replica);
         let Some(consensus) = self.replica.consensus.get() else { return };
-        let warnings = &self.replica.warnings;
         warnings.update_for_nodes("diverged", consensus.diverged_peers(), |peers| {
             format!(
                 "the ledgers have diverged: this node has other records than {peers}. Keep all data \
@@ -435,36 +439,56 @@ async fn wait_for_fault(events: &mut broadcast::Receiver<SequencedEvent>) {
 
 #[cfg(test)]
 mod tests {
-    use stegcluster_cluster::view::Member;
+    use stegcluster_cluster::state::NodeState;
+    use stegcluster_cluster::view::{LeaderView, Member, ReplicationHealth};
 
     use super::super::testing::unjoined_replica;
-    use stegcluster_cluster::view::{LeaderView, ReplicationHealth};
-
     use super::*;
+
+    fn publisher_of(replica: Replica) -> StatusPublisher {
+        StatusPublisher::new(replica, Default::default(), Default::default(), Default::default())
+    }
+
+    fn voter(id: u64, name: &str) -> Member {
+        Member {
+            raft_id: RaftId(id),
+            name: name.parse().unwrap(),
+            http_addr: "127.0.0.1:2".to_owned(),
+            raft_addr: "127.0.0.1:3".to_owned(),
+            voter: true,
+        }
+    }
+
+    #[tokio::test]
+    async fn advice_for_a_lone_node_ends_with_the_first_quorum() {
+        let dir = tempfile::tempdir().unwrap();
+        let replica = unjoined_replica(dir.path(), "127.0.0.1:1".to_owned());
+        let members = vec![voter(1, replica.config.id.as_str()), voter(9, "n9")];
+        replica.views.send_replace(Arc::new(LeaderView { members, ..LeaderView::default() }));
+        replica.warnings.set(machine::SETUP_WARNING, "no other member responds".to_owned());
+        let publisher = publisher_of(replica.clone());
+        for has_quorum in [false, true] {
+            replica.state.set(NodeState::Member { has_quorum });
+            publisher.update_warnings();
+            assert_eq!(replica.warnings.has(machine::SETUP_WARNING), !has_quorum);
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn lagging_voter_catches_up_while_its_lag_shrinks_or_its_snapshot_grows() {
         let dir = tempfile::tempdir().unwrap();
         let replica = unjoined_replica(dir.path(), "127.0.0.1:1".to_owned());
-        let raft_id = RaftId(1);
-        let name = replica.config.id.clone();
-        let me =
-            Member { raft_id, name, http_addr: "a:1".into(), raft_addr: "a:2".into(), voter: true };
+        let me = voter(1, replica.config.id.as_str());
         let report = ReplicationHealth {
             term: Term(1),
             commits: true,
             can_lose: 0,
-            stalled: [raft_id].into(),
+            stalled: [me.raft_id].into(),
         };
         let view =
             LeaderView { members: vec![me], replication: Some(report), ..LeaderView::default() };
         replica.views.send_replace(Arc::new(view));
-        let publisher = StatusPublisher::new(
-            replica,
-            Default::default(),
-            Default::default(),
-            Default::default(),
-        );
+        let publisher = publisher_of(replica);
         let mut lagging = BTreeMap::new();
         for (lag, snapshot_bytes, is_catching_up) in [
             (9, 0, true),
@@ -496,23 +520,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let replica = unjoined_replica(dir.path(), "127.0.0.1:1".to_owned());
         let (views, metrics) = (replica.views.clone(), Arc::clone(&replica.metrics));
-        let status = StatusPublisher::new(
-            replica,
-            Default::default(),
-            Default::default(),
-            NodeCredentials::default(),
-        );
+        let status = publisher_of(replica);
         let (_responded, responses) = watch::channel(());
         let mut publishing = Box::pin(status.publish_changes(responses));
         assert!(futures_util::poll!(&mut publishing).is_pending());
-        let joined = Member {
-            raft_id: RaftId(9),
-            name: "n9".parse().unwrap(),
-            http_addr: "127.0.0.1:2".to_owned(),
-            raft_addr: "127.0.0.1:3".to_owned(),
-            voter: true,
-        };
-        for (members, shown) in [(vec![joined], true), (vec![], false)] {
+        for (members, shown) in [(vec![voter(9, "n9")], true), (vec![], false)] {
             views.send_replace(Arc::new(LeaderView { members, ..LeaderView::default() }));
             assert!(futures_util::poll!(&mut publishing).is_pending());
             assert_eq!(metrics.render().contains("peer_healthy{peer=\"n9\"}"), shown);

@@ -74,7 +74,7 @@ pub struct ClusterStatus {
     pub can_lose: u32,
     /// Problems on this node that an operator should fix.
     pub warnings: Vec<String>,
-    /// True if this node's peers refuse it. `warnings` says why.
+    /// True if the node at a peer's address refuses this one. `warnings` says why.
     #[serde(default)]
     pub refused: bool,
     /// True if the ledger and the watermark key are deleted when the cluster stops, as with `serve

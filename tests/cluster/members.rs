@@ -18,11 +18,11 @@ const INVITATION_DIGITS: usize = 48;
 fn assert_refused(cluster: &Cluster, index: usize, cause: &str) {
     let client = &cluster.nodes[index].client;
     let is_refusal = |warning: &String| {
-        warning.contains("this node's peers refuse it") && warning.contains(cause)
+        warning.contains("another node refuses this one") && warning.contains(cause)
     };
     cluster.wait(cause, |_| client.status().filter(|it| it.warnings.iter().any(is_refusal)));
     cluster.wait_solo(index);
-    assert_records_need_a_quorum(cluster, index, "Its peers refuse it");
+    assert_records_need_a_quorum(cluster, index, "Another node refuses this one");
     assert_eq!(client.get("/readyz").unwrap().status, 503);
 }
 

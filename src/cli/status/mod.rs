@@ -259,11 +259,11 @@ mod tests {
         let mut refused = status("n2", Role::Leader, 3);
         (refused.quorum, refused.leader_id) = (false, None);
         refused.nodes[1].mode = NodeMode::Solo;
-        refused.warnings.push("this node's peers refuse it: another secret".into());
+        refused.warnings.push("another node refuses this one: another secret".into());
         refused.refused = true;
         let text = text(&[Ok(leader), Ok(refused)], usize::MAX);
         assert!(
-            text.contains("n2: this node's peers refuse it") && !text.contains("DOWN"),
+            text.contains("n2: another node refuses this one") && !text.contains("DOWN"),
             "{text}"
         );
     }

@@ -160,7 +160,8 @@ impl ClientError {
             )
         } else if status.refused {
             format!(
-                "{count}. The node at a member's address refuses this one; see `stegcluster status`"
+                "{count}. The node at a member's address refuses this one; `stegcluster status` says why. \
+                 Start any member that is down"
             )
         } else if let Some(advice) = unreached_advice(status) {
             advice

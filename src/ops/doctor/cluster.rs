@@ -129,7 +129,7 @@ fn raft_ports(probes: &[NodeProbe], findings: &mut Findings) {
     for (port, by) in &unreachable {
         let text = format!("not reached by {}", by.join(", "));
         let advice = "start that node, or open this port between the nodes; the client port \
-                      alone is not enough";
+                      alone is not enough. If another node responds there, check the address and the secret";
         findings.problem(format!("Raft port of {port}"), text, advice);
     }
     reached.retain(|(port, _)| !unreachable.contains_key(port));
@@ -267,6 +267,6 @@ fn node_health(probe: &NodeProbe, findings: &mut Findings) {
     }
     if probe.status.as_ref().is_ok_and(|status| status.refused) {
         let advice = "see its warnings";
-        findings.problem(format!("membership of {name}"), "its peers refuse it", advice);
+        findings.problem(format!("membership of {name}"), "another node refuses it", advice);
     }
 }

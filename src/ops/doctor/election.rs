@@ -74,7 +74,11 @@ fn report_no_leader(best: &ClusterStatus, statuses: &[&ClusterStatus], findings:
     let refused = refused.filter_map(|status| status.node.as_ref()).join(", ");
     if !refused.is_empty() {
         let text = format!("no quorum: a node at a member's address refuses {refused}");
-        findings.problem("leader", text, "fix the cause in its warning; see above");
+        findings.problem(
+            "leader",
+            text,
+            "see its warning above, and start any member that is down",
+        );
         return;
     }
     if let [only] = &best.nodes[..]

@@ -296,7 +296,7 @@ fn explain(error: &SubmitError, cluster: &ClusterStatus) -> String {
             }
             let count = cluster.quorum_count();
             let advice = if cluster.refused {
-                "Its peers refuse it. Correct what `stegcluster status` names"
+                "Another node refuses this one; `stegcluster status` says why. Start any member that is down"
             } else if count.lacks_nodes() {
                 "Start or reconnect the others"
             } else {

@@ -344,7 +344,7 @@ async fn recover_beside_a_second_survivor(_seed: u64) -> Outcome {
     let is_acknowledged = clients::put_new(&cluster, survivor).await;
     ensure(&cluster, !is_acknowledged, "the survivor acknowledged a record");
     let warnings = survivor.running().unwrap().replica.warnings.list();
-    let is_refused = warnings.iter().any(|warning| warning.contains("peers refuse it"));
+    let is_refused = warnings.iter().any(|warning| warning.contains("refuses this one"));
     ensure(&cluster, is_refused, "the survivor does not say that its peers refuse it");
 
     survivor.kill();

@@ -72,8 +72,9 @@ pub enum DiscoveryError {
     Unreachable(#[source] ClientError),
     /// The user's own node does not respond, and the other members have no TLS.
     #[error(
-        "your own node does not respond, and any device may have another member's address. {advice}. For \
-         `embed` and `bench`, or with a token, you can instead name a member that you trust with --servers"
+        "your own node does not respond. {advice}. Without TLS, commands avoid the other members, because a \
+         stranger may have taken an address. For `embed` and `bench`, or with a token, you can name a member \
+         that you trust with --servers"
     )]
     OwnNodeDown { advice: String },
     /// A request failed, or there was no server to ask.

@@ -243,7 +243,7 @@ impl clap::Args for Layer {
 
 /// Returns the setting that our own code names. A misspelt or renamed key must not count as unset.
 fn declared(key: &str) -> &'static Arg {
-    settings::all().find(|it| it.get_id() == key).expect("the code names only declared keys")
+    settings::with_key(key).expect("the code names only declared keys")
 }
 
 /// Returns the declared key that equals `key`.
@@ -251,7 +251,7 @@ fn declared(key: &str) -> &'static Arg {
 /// # Errors
 /// No setting has this key. The error lists the keys of its section.
 pub(super) fn known_key(at: &Source, key: &str) -> Result<&'static str> {
-    if let Some(setting) = settings::all().find(|setting| setting.get_id() == key) {
+    if let Some(setting) = settings::with_key(key) {
         return Ok(setting.get_id().as_str());
     }
     let section = key.split('.').next();

@@ -175,6 +175,11 @@ pub fn with_variable(name: &str) -> Option<&'static Arg> {
     all().find(|setting| setting.get_env().is_some_and(|variable| variable == name))
 }
 
+/// Returns the setting with this `key`.
+pub(super) fn with_key(key: &str) -> Option<&'static Arg> {
+    all().find(|setting| setting.get_id() == key)
+}
+
 /// Returns the settings that have a flag, for a command line. They take any text there, because the values
 /// are parsed only after all sources are merged.
 pub fn flags() -> impl Iterator<Item = Arg> {

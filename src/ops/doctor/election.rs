@@ -40,7 +40,7 @@ fn report_leader(best: &ClusterStatus, findings: &mut Findings) {
             format!("{leader} leads, in term {term}; {voters} voters, {can_lose} more may be lost")
         }
     };
-    if !best.healthy || (voters > 1 && best.can_lose == 0) {
+    if !best.healthy {
         let advice = "repair the nodes and links that `stegcluster status` names, unless they are catching up";
         findings.warn("leader", text, advice);
     } else {
@@ -218,6 +218,18 @@ mod tests {
         assert_eq!(texts[0], "no leader, though 2 of 3 voters respond");
         assert_eq!(texts[1], format!("n2 denied n1: {newer}"));
         assert_eq!(texts[2], "n2 has the newest log, which ends with entry 12 of term 2");
+    }
+
+    #[test]
+    fn two_healthy_voters_get_only_the_warning_about_their_number() {
+        let mut status = probe("n1", 9, &[]).status.unwrap();
+        status.nodes.pop();
+        status.healthy = true;
+        let mut findings = Findings::new("cluster");
+        report_leader(&status, &mut findings);
+        let warnings = findings.list.iter().filter(|finding| finding.level != Severity::Ok);
+        let texts = warnings.map(|finding| finding.text.as_str()).collect_vec();
+        assert_eq!(texts, ["2, which survive no more failures than 1"]);
     }
 
     #[test]

@@ -768,6 +768,9 @@ impl Cluster {
             let advice = match names.is_empty() {
                 true if healthy.len() > 2 => "fix what `stegcluster status` reports".to_owned(),
                 true => "add nodes".to_owned(),
+                false if unhealthy.iter().all(|node| node.is_catching_up()) => {
+                    format!("wait for {} to catch up", names.join(", "))
+                }
                 false => format!("bring back {}", names.join(", ")),
             };
             return Err(DiscoveryError::WouldLoseQuorum { advice });

@@ -166,14 +166,14 @@ async def peer_session(node, secret):
         yield session
 
 
-def peer_head(path, length, envelope):
-    fields = {f"x-stegcluster-{name}": value for name, value in {"wire": 4, **envelope}.items()}
+def peer_head(path, length, envelope, data_format):
+    fields = {f"x-stegcluster-{name}": value for name, value in {"wire": data_format, **envelope}.items()}
     lines = [f"POST {path} HTTP/1.1", "Host: localhost", f"Content-Length: {length}"]
     lines += (f"{name}: {value}" for name, value in fields.items())
     return ("\r\n".join(lines) + "\r\n\r\n").encode()
 
 
-RemovedNode = collections.namedtuple("RemovedNode", "name raft_id cluster secret")
+RemovedNode = collections.namedtuple("RemovedNode", "name raft_id cluster secret format")
 
 
 def forged_messages(removed, victim_id):
@@ -212,7 +212,7 @@ class Attacker:
         body_bytes = 60_000
         frames_per_write = 500
         async with peer_session(node, PUBLIC_SECRET) as session:
-            await session.send(peer_head("/bootstrap/hello", body_bytes + 1, {"from": "stranger"}))
+            await session.send(peer_head("/bootstrap/hello", body_bytes + 1, {"from": "stranger"}, self.removed.format))
             for _ in range(body_bytes // frames_per_write):
                 await session.send(*[b" "] * frames_per_write)
                 await asyncio.sleep(0.01)
@@ -224,7 +224,7 @@ class Attacker:
         body = json.dumps(message).encode()
         envelope = {"from": self.removed.name, "cluster": self.removed.cluster, "crc32": zlib.crc32(body)}
         async with peer_session(node, self.removed.secret) as session:
-            await session.send(peer_head(path, len(body), envelope), body)
+            await session.send(peer_head(path, len(body), envelope, self.removed.format), body)
             return await session.read_status()
 
     async def large_bodies(self, _node, _attempt):
@@ -234,7 +234,7 @@ class Attacker:
         envelope = {"from": secrets.choice([self.removed.name, member]), "cluster": self.removed.cluster}
         async with peer_session(node, self.removed.secret) as session:
             # The last byte never comes, so the node must keep the others.
-            await session.send(peer_head("/service/put-all", LARGE_BODY_BYTES + 1, envelope))
+            await session.send(peer_head("/service/put-all", LARGE_BODY_BYTES + 1, envelope, self.removed.format))
             for _ in range(LARGE_BODY_BYTES // FRAME_BYTES):
                 await session.send(b" " * FRAME_BYTES)
                 await asyncio.sleep(0)
@@ -416,7 +416,9 @@ def remove_last_node(args, cluster, directory):
     subprocess.run([*remove, f"--token-file={token_file}"], check=True, stdout=subprocess.DEVNULL)
     cluster.nodes.pop().kill()
     secret = Path(node.data_dir, "cluster.secret").read_bytes().split()[0]
-    return RemovedNode(node.name, raft_id, status["cluster_uuid"], secret)
+    # With an older format, the attacks would fail for that reason alone.
+    data_format = json.loads(Path(cluster.nodes[0].data_dir, "identity.json").read_text())["format"]
+    return RemovedNode(node.name, raft_id, status["cluster_uuid"], secret, data_format)
 
 
 def start_intruder(args, cluster, directory):

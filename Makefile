@@ -192,7 +192,7 @@ release: reader cargo-deb cargo-cyclonedx ## Build everything for a release: bin
 $(TARGET_DIR)/release/stegcluster:
 	$(MAKE) build
 
-publish: ## Publish the files of `make release` on GitHub, for the pushed tag TAG=v0.4.0; needs gh
+publish: ## Publish the files of `make release` on GitHub, for the pushed tag TAG=v0.5.0; needs gh
 	@./packaging/scripts/check-tag.sh "$$TAG"
 	./packaging/scripts/publish.sh "$(PACKAGES_DIR)" "$$TAG"
 

@@ -475,7 +475,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn lagging_voter_catches_up_while_its_lag_shrinks_or_its_snapshot_grows() {
+    async fn lagging_voter_catches_up_while_it_applies_entries_or_its_snapshot_grows() {
         let dir = tempfile::tempdir().unwrap();
         let replica = unjoined_replica(dir.path(), "127.0.0.1:1".to_owned());
         let me = voter(1, replica.config.id.as_str());
@@ -490,24 +490,24 @@ mod tests {
         replica.views.send_replace(Arc::new(view));
         let publisher = publisher_of(replica);
         let mut lagging = BTreeMap::new();
-        for (lag, snapshot_bytes, is_catching_up) in [
-            (9, 0, true),
-            (5, 0, true),
-            (5, 0, false),
-            (8, 0, false),
-            (6, 0, false),
-            (4, 0, true),
-            (7, 100, true),
-            (8, 200, true),
-            (8, 200, false),
-            (8, 0, false),
-            (8, 100, false),
-            (8, 300, true),
-            (2, 0, true),
+        for (applied, commit, snapshot_bytes, is_catching_up) in [
+            // A restarted node learns only later how far it is behind.
+            (1, 1, 0, true),
+            (2, 9, 0, true),
+            (2, 9, 0, false),
+            (3, 9, 0, true),
+            (3, 9, 100, true),
+            (3, 9, 200, true),
+            (3, 9, 200, false),
+            (3, 9, 0, false),
+            (3, 9, 100, false),
+            (3, 9, 300, true),
+            (8, 9, 0, true),
         ] {
             let mut own = publisher.own_status();
             own.mode = stegcluster_api::cluster::NodeMode::Normal;
-            own.commit = own.applied + lag;
+            own.applied = applied;
+            own.commit = commit;
             own.snapshot_bytes = snapshot_bytes;
             let own = &publisher.cluster_status(own, &PeerMap::new(), &mut lagging).nodes[0];
             assert_eq!((own.healthy, own.is_catching_up()), (false, is_catching_up));

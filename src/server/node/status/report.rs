@@ -30,18 +30,18 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
 /// again is no progress.
 #[derive(Clone, Copy)]
 pub(super) struct Progress {
-    lag: u64,
+    applied: u64,
     snapshot_bytes: u64,
     since: clock::Instant,
 }
 
 impl Progress {
     fn of(node: &NodeStatus) -> Self {
-        Self { lag: node.lag, snapshot_bytes: node.snapshot_bytes, since: clock::now() }
+        Self { applied: node.applied, snapshot_bytes: node.snapshot_bytes, since: clock::now() }
     }
 
     fn is_passed_by(&self, node: &NodeStatus) -> bool {
-        node.lag < self.lag || node.snapshot_bytes > self.snapshot_bytes
+        node.applied > self.applied || node.snapshot_bytes > self.snapshot_bytes
     }
 }
 

@@ -15,8 +15,8 @@ pub fn check(probes: &[NodeProbe], findings: &mut Findings) {
     let statuses = probes.iter().filter_map(|probe| probe.status.as_ref().ok()).collect_vec();
     let sources = probes.iter().filter(|probe| probe.is_source);
     let Some(best) = most_current(sources.filter_map(|probe| probe.status.as_ref().ok())) else {
-        let advice = "start the nodes; a majority of them is enough";
-        findings.problem("leader", "unknown: no node responds", advice);
+        let advice = "start them. Other members may still work: see `stegcluster status`";
+        findings.problem("leader", "unknown: no node responds, of those that were asked", advice);
         return;
     };
     match classify(best, &statuses) {
@@ -47,7 +47,7 @@ fn report_leader(best: &ClusterStatus, findings: &mut Findings) {
         findings.ok("leader", text);
     }
     if voters > 1 && voters.is_multiple_of(2) {
-        let text = format!("{voters}, which survive no more failures than {}", voters - 1);
+        let text = format!("{voters}, which is no safer than {}", voters - 1);
         findings.warn("number of voters", text, "1, 3 or 5 are usual: add or remove one");
     }
 }
@@ -229,7 +229,7 @@ mod tests {
         report_leader(&status, &mut findings);
         let warnings = findings.list.iter().filter(|finding| finding.level != Severity::Ok);
         let texts = warnings.map(|finding| finding.text.as_str()).collect_vec();
-        assert_eq!(texts, ["2, which survive no more failures than 1"]);
+        assert_eq!(texts, ["2, which is no safer than 1"]);
     }
 
     #[test]

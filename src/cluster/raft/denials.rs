@@ -83,7 +83,7 @@ impl VoteDenials {
 }
 
 /// Infers why a vote was denied. If terms and logs do not explain it, the voter must have had
-/// recent contact with a leader.
+/// recent contact with a leader. A voter that has just started assumes that it had.
 fn denial_reason(
     request: &VoteRequest<TypeConfig>,
     response: &VoteResponse<TypeConfig>,
@@ -104,7 +104,10 @@ fn denial_reason(
         let cause = "it voted for another node in this term".to_owned();
         (DenialReason::VotedForAnother, cause)
     } else {
-        (DenialReason::HasLeader, "it had recent contact with a leader".to_owned())
+        (
+            DenialReason::HasLeader,
+            "it had recent contact with a leader, or has just started".to_owned(),
+        )
     }
 }
 
@@ -137,7 +140,10 @@ mod tests {
             ),
             (response(leader(5, 2), log(2, 9)), "it is in term 5 already"),
             (response(leader(3, 2), log(2, 9)), "it voted for another node in this term"),
-            (response(leader(2, 2), log(1, 4)), "it had recent contact with a leader"),
+            (
+                response(leader(2, 2), log(1, 4)),
+                "it had recent contact with a leader, or has just started",
+            ),
         ];
         let denials = VoteDenials::default();
         let voter: NodeName = "n2".parse().unwrap();

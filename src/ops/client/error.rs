@@ -177,7 +177,8 @@ impl ClientError {
                 itertools::join(absent, ", ")
             )
         } else if down.is_empty() || (is_formed && up >= needed) {
-            "enough nodes respond, but they cannot commit; run `stegcluster doctor`".to_owned()
+            "enough nodes respond, but they cannot commit; run `stegcluster doctor` if this lasts"
+                .to_owned()
         } else if is_formed {
             format!(
                 "{count}. Start or reconnect {names}. If their disks are lost, only \

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 
+use clap::Command;
 use stegcluster_api::problem::Code as ProblemCode;
 use stegcluster_cluster::bootstrap::BootstrapError;
 use stegcluster_cluster::replica::NodeError;
@@ -134,21 +135,25 @@ const CLUSTER_CODES: [CodeDoc; 2] = [
     (UNREACHABLE, "no node responds"),
     (NO_QUORUM, "the nodes have no quorum, or belong to different clusters"),
 ];
-/// The commands that never exit with one of [`CLUSTER_CODES`].
-const LOCAL_COMMANDS: &[&str] =
-    &["serve", "healthcheck", "recover", "certs", "extract", "capacity", "analyze"];
 
-/// Returns the exit codes of a subcommand, in ascending order.
-pub fn codes(command: &str) -> Vec<CodeDoc> {
+/// Returns the exit codes of `command`, in ascending order. `top` is the top-level subcommand that
+/// it belongs to.
+pub fn codes(command: &Command, top: &str) -> Vec<CodeDoc> {
     let mut codes = BTreeMap::from(COMMON_CODES);
-    if !LOCAL_COMMANDS.contains(&command) {
+    if uses_cluster(command) {
         codes.extend(CLUSTER_CODES);
     }
-    if command != "serve" {
+    if top != "serve" {
         codes.insert(INTERRUPTED, "interrupted, as by Ctrl-C");
     }
-    codes.extend(own_codes(command).iter().copied());
+    codes.extend(own_codes(top).iter().copied());
     codes.into_iter().collect()
+}
+
+/// Returns true if `command` or one of its subcommands takes `--servers`.
+fn uses_cluster(command: &Command) -> bool {
+    command.get_arguments().any(|arg| arg.get_id() == "servers")
+        || command.get_subcommands().any(uses_cluster)
 }
 
 /// Returns the codes that only `command` has, or that have a more exact meaning there.
@@ -235,7 +240,7 @@ mod tests {
     #[test]
     fn codes_are_sorted_and_start_at_zero() {
         for command in public_command().get_subcommands() {
-            let codes = codes(command.get_name());
+            let codes = codes(command, command.get_name());
             assert!(codes.is_sorted_by(|a, b| a.0 < b.0), "{}", command.get_name());
             assert_eq!(codes[0].0, OK, "{}", command.get_name());
         }
@@ -250,10 +255,23 @@ mod tests {
     #[test]
     fn code_2_is_a_usage_error_in_every_command() {
         let root = public_command();
-        for name in root.get_subcommands().map(clap::Command::get_name).filter(|it| *it != "serve")
-        {
-            assert!(codes(name).contains(&USAGE_ERROR), "{name}");
+        for command in root.get_subcommands().filter(|it| it.get_name() != "serve") {
+            let name = command.get_name();
+            assert!(codes(command, name).contains(&USAGE_ERROR), "{name}");
         }
+    }
+
+    #[test]
+    fn only_commands_that_use_a_cluster_list_its_codes() {
+        let root = public_command();
+        let lists_unreachable = |path: &[&str]| {
+            let command = path.iter().fold(&root, |it, name| it.find_subcommand(name).unwrap());
+            codes(command, path[0]).iter().any(|(code, _)| *code == UNREACHABLE)
+        };
+        assert!(lists_unreachable(&["backup"]));
+        assert!(lists_unreachable(&["backup", "create"]));
+        assert!(!lists_unreachable(&["backup", "verify"]));
+        assert!(!lists_unreachable(&["start-over"]));
     }
 
     #[test]

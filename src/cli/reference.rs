@@ -119,7 +119,7 @@ fn page(command: &Command, man: &Man, top: Option<&str>) -> io::Result<Vec<u8>> 
     }
     let mut rest = Roff::new();
     examples(&mut rest, command);
-    exit_status(&mut rest, top);
+    exit_status(&mut rest, command, top);
     if top == Some("serve") {
         configuration(&mut rest);
         node_files(&mut rest);
@@ -153,11 +153,11 @@ fn item(roff: &mut Roff, head: impl Into<Inline>, text: &str) {
     roff.text([roman(text)]);
 }
 
-fn exit_status(roff: &mut Roff, top: Option<&str>) {
+fn exit_status(roff: &mut Roff, command: &Command, top: Option<&str>) {
     roff.control("SH", ["EXIT STATUS"]);
     match top {
-        Some(command) => {
-            for (code, meaning) in exit::codes(command) {
+        Some(top) => {
+            for (code, meaning) in exit::codes(command, top) {
                 item(roff, bold(code.to_string()), meaning);
             }
         }

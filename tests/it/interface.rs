@@ -146,8 +146,10 @@ fn each_command_has_json_the_connection_flags_and_the_common_exit_codes() {
         }
         let flags: BTreeSet<_> = command.get_arguments().filter_map(Arg::get_long).collect();
         assert!(flags.contains("json"), "{name} has no --json");
-        let codes: BTreeSet<_> =
-            exit::codes(name.split(' ').next().unwrap()).iter().map(|(code, _)| *code).collect();
+        let codes: BTreeSet<_> = exit::codes(&command, name.split(' ').next().unwrap())
+            .iter()
+            .map(|(code, _)| *code)
+            .collect();
         let mut expected = vec![exit::OK, exit::FAILED, exit::USAGE, exit::INTERRUPTED];
         if flags.contains("servers") {
             assert!(

@@ -102,6 +102,18 @@ fn stale_backup_of_a_solo_node_restores_with_its_secret() {
 }
 
 #[test]
+fn empty_node_without_a_quorum_does_not_overwrite_a_backup() {
+    let (_dir, [file, _]) = paths();
+    fs::write(&file, "an earlier backup").unwrap();
+    let mut cluster = Cluster::configured(3, &["solo_after=2100ms"]);
+    cluster.start(0);
+    cluster.wait_solo(0);
+    let args = ["backup", "create", "--stale", "--force", "--out", &file];
+    expect_output(&cluster, &args, 1, "has no records");
+    assert_eq!(fs::read_to_string(&file).unwrap(), "an earlier backup");
+}
+
+#[test]
 fn stale_backup_of_a_named_node_never_comes_from_another() {
     let (_dir, [file, _]) = paths();
     let cluster = Cluster::formed(3, &[]);

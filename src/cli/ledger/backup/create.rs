@@ -124,6 +124,14 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
     let mut reader = BufReader::new(temporary.reopen().with_context(context)?);
     let BackupSummary { header, defect } =
         backup::read(&mut reader, &mut |_, _| anyhow::Ok(())).context("the backup is corrupt")?;
+    let has_quorum = cluster.best().is_some_and(|status| status.quorum);
+    if args.stale && !has_quorum && header.state.head.records == 0 {
+        bail!(
+            "the node at {} has no records, and no quorum confirms that the ledger is empty; back up \
+             another node, on its host or with --servers",
+            server.address()
+        );
+    }
     let (source, others): (Vec<_>, Vec<_>) =
         members.iter().partition(|member| member.server.as_ref() == Some(server));
     let mut problems = Vec::from_iter(defect.map(|defect| defect.to_string()));

@@ -366,7 +366,7 @@ impl Cluster {
         for (server, mut response) in fetch_statuses(cluster.seeds.with_list(others), timeout) {
             // Behind a port mapping, a member's address may lead to an unrelated node.
             if response.as_ref().is_ok_and(|status| !cluster.includes(status)) {
-                let cause = "a node of another cluster responds at this address".to_owned();
+                let cause = "the node at this address does not belong to this cluster".to_owned();
                 response = Err(ClientError::Untrusted { server: server.to_string(), cause });
             }
             // A member speaks only for itself.

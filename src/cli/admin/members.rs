@@ -26,7 +26,7 @@ use stegcluster_platform::executable::shell_word;
 use super::install_line::{self, Program};
 use crate::exit;
 use crate::shared::servers::{ServersArgs, connect, require_quorum};
-use crate::shared::{duration, output, term};
+use crate::shared::{duration, interrupt, output, term};
 
 /// Invite, add or remove members of the cluster
 ///
@@ -255,10 +255,9 @@ impl MemberChange {
                 return Ok(());
             }
             ensure!(clock::now() < deadline, "{goal}: timed out; see stegcluster status");
-            ensure!(
-                !self.client.stop_signal().wait(POLL_INTERVAL),
-                "{goal}: interrupted; see stegcluster status"
-            );
+            if self.client.stop_signal().wait(POLL_INTERVAL) {
+                return Err(interrupt::error()).context(goal.to_owned());
+            }
         }
     }
 
@@ -355,11 +354,7 @@ impl MemberChange {
             let own = match self.client.status(server, STATUS_TIMEOUT) {
                 Ok(own) => own,
                 Err(ClientError::NotSent { .. }) => {
-                    let start = serve_command(new, status);
-                    log(format!(
-                        "waiting for {name}; copy cluster.secret from a member's data directory to \
-                         that of {name}, and start {name} on its machine: {start}"
-                    ));
+                    log(format!("waiting for {name}; {}", start_advice(new, server, status)));
                     return Ok(false);
                 }
                 Err(error) => {
@@ -531,6 +526,22 @@ fn serve_command(new: &NewNode, status: &ClusterStatus) -> String {
     serve_line(&flags, status)
 }
 
+/// Says how to start the node `new`, which will listen at `server`.
+fn start_advice(new: &NewNode, server: &Server, status: &ClusterStatus) -> String {
+    let name = &new.name;
+    if server.has_tls() {
+        return format!(
+            "start {name} on its machine, with its certificate, the cluster's CA, secret and tokens, and \
+             a cluster.yaml for {name}"
+        );
+    }
+    format!(
+        "copy cluster.secret from a member's data directory to that of {name}, and start {name} on its \
+         machine: {}",
+        serve_command(new, status)
+    )
+}
+
 /// Returns the command with which `node` joins. `join` and `invitation` are texts from a server. With a
 /// `program`, the command first installs it.
 fn join_command(
@@ -620,6 +631,17 @@ mod tests {
         );
         let expected = "stegcluster serve --id n4 --peers 'n1=[::1]:8081/5001,n4=[::1]:8084' --data-dir n4 --set 'cluster=lab 2'";
         assert_eq!(command, expected);
+    }
+
+    #[test]
+    fn node_with_tls_is_told_to_use_its_certificate() {
+        let advice = |text: &str| {
+            let new: NewNode = text.parse().unwrap();
+            start_advice(&new, &new.server, &ClusterStatus::default())
+        };
+        assert!(advice("n4=10.0.0.4:8081").contains("cluster.secret"));
+        let with_tls = advice("n4=https://10.0.0.4:8081");
+        assert!(with_tls.contains("certificate") && !with_tls.contains("cluster.secret"));
     }
 
     #[test]

@@ -268,7 +268,7 @@ fn describe_peer(member: &Member, status: Option<&ClusterStatus>) -> String {
     let name = &member.name;
     let address = &member.http_addr;
     let Some(own) = status.and_then(ClusterStatus::own) else {
-        return format!("{name} at {address}: no response\n");
+        return format!("{name} at {address}: no node of this cluster responds\n");
     };
     format!(
         "{name} at {address}: responds; its log ends with entry {} of term {}\n",

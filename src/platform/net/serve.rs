@@ -439,7 +439,7 @@ impl GatedListener {
             }
             let accepting = async {
                 match &self.listener {
-                    Some(listener) => accept(listener, slots).await,
+                    Some(listener) => accept(listener, self.class, slots).await,
                     None => std::future::pending().await,
                 }
             };
@@ -475,10 +475,15 @@ impl GatedListener {
 
 /// # Cancel safety
 /// Safe: a connection stays in the backlog until this returns it.
-async fn accept(listener: &TcpListener, slots: &Arc<Semaphore>) -> std::io::Result<AcceptedConn> {
+async fn accept(
+    listener: &TcpListener,
+    class: TrafficClass,
+    slots: &Arc<Semaphore>,
+) -> std::io::Result<AcceptedConn> {
     let slot = Arc::clone(slots).acquire_owned().await.map_err(std::io::Error::other)?;
     let (stream, client) = listener.accept().await?;
     stream.set_nodelay(true)?;
+    class.mark_stream(&stream);
     Ok(AcceptedConn { stream, client, slot })
 }
 
@@ -537,6 +542,17 @@ mod tests {
             () = server => panic!("the server has stopped"),
             () = clients => {}
         }
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn connection_from_before_the_server_started_is_marked() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let mut gated =
+            GatedListener::new(listener, TrafficClass::Signalling, &FaultGate::default());
+        let stream = gated.accept(&Arc::new(Semaphore::new(1))).await.unwrap().stream;
+        assert_eq!(socket2::SockRef::from(&stream).tos_v4().unwrap() >> 2, 40);
     }
 
     #[tokio::test]

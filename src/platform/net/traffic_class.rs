@@ -31,6 +31,11 @@ impl TrafficClass {
         self.mark(&listener.into());
     }
 
+    /// Marks an accepted connection, which may have entered the backlog before its listener was marked.
+    pub(super) fn mark_stream(self, stream: &TcpStream) {
+        self.mark(&stream.into());
+    }
+
     fn mark(self, socket: &socket2::SockRef<'_>) {
         /// The DSCP takes the upper six bits of its byte.
         const CS5: u32 = 40 << 2;
@@ -50,6 +55,8 @@ impl TrafficClass {
     }
 
     pub(super) fn mark_listener(self, _listener: &TcpListener) {}
+
+    pub(super) fn mark_stream(self, _stream: &TcpStream) {}
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 //! request that both nodes have recorded bounds the offset between them from both sides (Duda et al.,
 //! "Estimating global time in distributed systems", 1987).
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use super::history::{AlignedHistory, Fact, MessageKind, NodeHistory, Observation, Side};
@@ -94,6 +95,7 @@ pub(super) fn merge<'a>(
     let mut offsets: Vec<f64> = histories.iter().map(|it| it.started_ms).collect();
     let pairings = pair(halves(histories, terms), &offsets);
     correct(&mut offsets, &pairings);
+    anchor(&mut offsets, &pairings, histories);
     let mut merged = Merged {
         sightings: Vec::new(),
         exchanges: pairings.iter().map(|pairing| exchange(pairing, &offsets)).collect(),
@@ -186,6 +188,29 @@ fn correct(offsets: &mut [f64], pairings: &[Pairing<'_>]) {
             let replied_ms = receiver.end_ms + offsets[receiver.clock];
             offsets[sender.clock] = offsets[sender.clock].max(replied_ms - sender.end_ms);
         }
+    }
+}
+
+/// Moves all paired clocks back by the same amount, until the most precise one is where the observer has
+/// read it, or another is as early as its reading allows. Otherwise one reading whose response has waited
+/// behind images would make all nodes late.
+fn anchor(offsets: &mut [f64], pairings: &[Pairing<'_>], histories: &[AlignedHistory]) {
+    let mut clocks = BTreeSet::new();
+    for pairing in pairings {
+        if let Pairing::Both { sender, receiver } = pairing {
+            clocks.extend([sender.clock, receiver.clock]);
+        }
+    }
+    let error_ms = |clock: &usize| histories[*clock].error_ms_max;
+    let Some(most_precise) = clocks.iter().min_by(|a, b| error_ms(a).total_cmp(&error_ms(b)))
+    else {
+        return;
+    };
+    let moved_ms = |clock: &usize| offsets[*clock] - histories[*clock].started_ms;
+    let slack_ms = |clock: &usize| moved_ms(clock) + error_ms(clock);
+    let back_ms = clocks.iter().map(slack_ms).fold(moved_ms(most_precise), f64::min);
+    for clock in clocks {
+        offsets[clock] -= back_ms;
     }
 }
 

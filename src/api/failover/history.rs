@@ -104,13 +104,16 @@ pub struct AlignedHistory {
     pub history: NodeHistory,
     /// When the node's process started, in milliseconds on the observer's clock.
     pub started_ms: f64,
+    /// `started_ms` is wrong by at most this many milliseconds, in either direction.
+    pub error_ms_max: f64,
 }
 
 impl AlignedHistory {
     /// Aligns a history that the observer requested at `sent_ms` and got at `received_ms`. The error is at
     /// most half of that round trip (Cristian, "Probabilistic clock synchronization", 1989).
     pub fn new(history: NodeHistory, sent_ms: f64, received_ms: f64) -> Self {
-        Self { started_ms: sent_ms.midpoint(received_ms) - history.now_ms, history }
+        let started_ms = sent_ms.midpoint(received_ms) - history.now_ms;
+        Self { history, started_ms, error_ms_max: (received_ms - sent_ms) / 2.0 }
     }
 
     /// Fetches a node's history from `first_term` on, and aligns it with the observer's clock `now_ms`.
@@ -123,19 +126,17 @@ impl AlignedHistory {
         // This request may open the connection, whose handshake would spoil the alignment.
         let history =
             request(first_term).await.filter(|it| it.observations.len() <= OBSERVATIONS_MAX)?;
-        let mut started_ms = None;
-        let mut fastest_ms = f64::INFINITY;
+        let mut readings = Vec::new();
         for _ in 0..CLOCK_READINGS {
             let sent_ms = now_ms();
             // An empty history takes the least time.
             let reading = request(u64::MAX).await;
             let received_ms = now_ms();
             let Some(reading) = reading.filter(|it| it.is_same_process(&history)) else { break };
-            if received_ms - sent_ms < fastest_ms {
-                fastest_ms = received_ms - sent_ms;
-                started_ms = Some(Self::new(reading, sent_ms, received_ms).started_ms);
-            }
+            readings.push(Self::new(reading, sent_ms, received_ms));
         }
-        Some(Self { history, started_ms: started_ms? })
+        let fastest =
+            readings.into_iter().min_by(|a, b| a.error_ms_max.total_cmp(&b.error_ms_max))?;
+        Some(Self { history, ..fastest })
     }
 }

@@ -20,7 +20,7 @@ fn history(
     let observe = |(at_ms, term, fact)| Observation { at_ms: at_ms - started_ms, term, fact };
     let observations = facts.into_iter().map(observe).collect();
     let history = NodeHistory { node: name(node), process: 1, now_ms: 0.0, observations };
-    AlignedHistory { history, started_ms: started_ms + error_ms }
+    AlignedHistory { history, started_ms: started_ms + error_ms, error_ms_max: error_ms.abs() }
 }
 
 fn message(kind: MessageKind, side: Side, peer: &str, took_ms: f64) -> Fact {
@@ -138,6 +138,16 @@ fn no_effect_precedes_its_cause_however_wrong_the_alignment_is() {
 }
 
 #[test]
+fn one_slow_clock_reading_does_not_change_the_time_of_the_election() {
+    for (n2_error_ms, n3_error_ms) in [(30.0, 0.0), (0.0, 30.0), (-30.0, 0.0), (0.0, -30.0)] {
+        let histories = crash(n2_error_ms, n3_error_ms);
+        let times = timeline(&histories, Cause::Crash, 100.0, &[98.0, 160.0]).times;
+        // A message takes 0.5 ms, so the messages bound the offset no closer than that.
+        assert!((times.elected_ms.unwrap() - 10.0).abs() <= 0.5, "{times:?}");
+    }
+}
+
+#[test]
 fn nodes_alone_tell_when_and_why_a_leader_failed() {
     let mut histories = crash(0.0, 0.0);
     let timeline = Timeline::of_election(2, &histories).unwrap();
@@ -160,7 +170,7 @@ fn what_happened_long_before_or_after_changes_no_time() {
     let expected = Timeline::of_election(2, &crash(0.0, 0.0)).unwrap().times;
     let mut histories = crash(0.0, 0.0);
     let mut add = |index: usize, at_ms: f64, fact| {
-        let AlignedHistory { history, started_ms } = &mut histories[index];
+        let AlignedHistory { history, started_ms, .. } = &mut histories[index];
         history.observations.insert(0, Observation { at_ms: at_ms - *started_ms, term: 1, fact });
     };
     // The clocks have drifted by 180 ms since this poll.

@@ -124,7 +124,7 @@ impl RaftClient {
             // TCP would resend a lost packet only after openraft's fixed timeout.
             link.call_hedged(path, &VoteMessage::from(request.clone()), option.soft_ttl()).await
         } else {
-            Err(link.unreachable("it has not responded since this node started"))
+            Err(link.unreachable("no member has responded there since this node started"))
         };
         self.denials.record(&self.name, request, &response);
         response

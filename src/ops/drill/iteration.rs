@@ -37,8 +37,9 @@ const JITTER_MS: u64 = 120;
 /// Minimum time that the workload runs after a failover.
 const COOL_DOWN: Duration = Duration::from_millis(150);
 
-/// How long a node may take to record that it has caught up, after its status has shown that.
-const HISTORY_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a node may take to record that it has caught up, after its status has shown that. This must
+/// allow several fetches of the histories, whose requests may wait behind images.
+const HISTORY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The result of one fault.
 #[derive(Debug)]

@@ -124,7 +124,8 @@ impl RaftClient {
             // TCP would resend a lost packet only after openraft's fixed timeout.
             link.call_hedged(path, &VoteMessage::from(request.clone()), option.soft_ttl()).await
         } else {
-            Err(link.unreachable("no member has responded there since this node started"))
+            let cause = "waiting for it to respond as a member, and for the rollback check";
+            Err(link.unreachable(cause))
         };
         self.denials.record(&self.name, request, &response);
         response

@@ -191,9 +191,11 @@ fn correct(offsets: &mut [f64], pairings: &[Pairing<'_>]) {
     }
 }
 
-/// Moves all paired clocks back by the same amount, until the most precise one is where the observer has
-/// read it, or another is as early as its reading allows. Otherwise one reading whose response has waited
-/// behind images would make all nodes late.
+/// Moves all paired clocks back by the same amount. `correct` only moves clocks forward, so one slow reading
+/// would make all nodes late.
+///
+/// The most precise clock returns to where the observer has read it, but no clock gets earlier than its own
+/// reading allows.
 fn anchor(offsets: &mut [f64], pairings: &[Pairing<'_>], histories: &[AlignedHistory]) {
     let mut clocks = BTreeSet::new();
     for pairing in pairings {

@@ -139,7 +139,9 @@ fn no_effect_precedes_its_cause_however_wrong_the_alignment_is() {
 
 #[test]
 fn one_slow_clock_reading_does_not_change_the_time_of_the_election() {
-    for (n2_error_ms, n3_error_ms) in [(30.0, 0.0), (0.0, 30.0), (-30.0, 0.0), (0.0, -30.0)] {
+    // In the last case, only the slow reading shows that the faster one is too early.
+    let errors_ms = [(30.0, 0.0), (0.0, 30.0), (-30.0, 0.0), (0.0, -30.0), (-5.0, 30.0)];
+    for (n2_error_ms, n3_error_ms) in errors_ms {
         let histories = crash(n2_error_ms, n3_error_ms);
         let times = timeline(&histories, Cause::Crash, 100.0, &[98.0, 160.0]).times;
         // A message takes 0.5 ms, so the messages bound the offset no closer than that.

@@ -100,8 +100,9 @@ async fn watch(
 fn histories(cluster: &Cluster, began: Instant, error_ms: f64) -> Vec<AlignedHistory> {
     let align = |(index, host): (usize, &Arc<Host>)| {
         let history = host.running().unwrap().replica.links.history().since(Term(0));
-        let now_ms = millis(began.elapsed()) + error_ms * (index as f64 - 1.0);
-        AlignedHistory::new(history, now_ms, now_ms)
+        let offset_ms = error_ms * (index as f64 - 1.0);
+        let now_ms = millis(began.elapsed()) + offset_ms;
+        AlignedHistory::new(history, now_ms - offset_ms.abs(), now_ms + offset_ms.abs())
     };
     cluster.hosts.iter().enumerate().map(align).collect()
 }

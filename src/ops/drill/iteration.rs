@@ -38,7 +38,7 @@ const JITTER_MS: u64 = 120;
 const COOL_DOWN: Duration = Duration::from_millis(150);
 
 /// How long a node may take to record that it has caught up, after its status has shown that. This must
-/// allow several fetches of the histories, whose requests may wait behind images.
+/// allow several fetches of the histories, whose requests may wait behind images. Tuned on the simulated hotspot.
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The result of one fault.

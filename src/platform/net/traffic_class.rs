@@ -26,7 +26,7 @@ impl TrafficClass {
         socket.connect(address).await
     }
 
-    /// Marks the connections that reach `listener` from now on.
+    /// Marks the connections that reach `listener` from now on, beginning with their SYN-ACK.
     pub(super) fn mark_listener(self, listener: &TcpListener) {
         self.mark(&listener.into());
     }

@@ -647,7 +647,10 @@ fn traffic_outcome<T>(result: &Result<T, PeerError>) -> RpcEvent {
             | PeerError::OtherNode { .. },
         ) => RpcEvent::Rejected,
         Err(
-            PeerError::Unreachable { .. } | PeerError::Timeout { .. } | PeerError::Malformed { .. },
+            PeerError::Unreachable { .. }
+            | PeerError::NotAsked { .. }
+            | PeerError::Timeout { .. }
+            | PeerError::Malformed { .. },
         ) => RpcEvent::Lost,
     }
 }

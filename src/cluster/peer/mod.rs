@@ -36,6 +36,11 @@ pub enum PeerError {
     /// There is no connection, or it broke. The message may have arrived.
     #[error("{peer} cannot be reached: {cause}")]
     Unreachable { peer: String, cause: String },
+    /// A vote request was not sent, because of the rollback check. The peer may be down, or may run.
+    #[error(
+        "{peer} was not asked: it must first respond as a member, and the rollback check must pass"
+    )]
+    NotAsked { peer: String },
     /// The peer is not the expected node, or it does not trust this node.
     #[error("{peer} and this node do not trust each other: {cause}")]
     Untrusted { peer: String, cause: String },
@@ -67,6 +72,7 @@ impl PeerError {
             Self::Refused { .. }
             | Self::OtherNode { .. }
             | Self::Unreachable { .. }
+            | Self::NotAsked { .. }
             | Self::Timeout { .. }
             | Self::Malformed { .. } => false,
         }

@@ -124,8 +124,7 @@ impl RaftClient {
             // TCP would resend a lost packet only after openraft's fixed timeout.
             link.call_hedged(path, &VoteMessage::from(request.clone()), option.soft_ttl()).await
         } else {
-            let cause = "waiting for it to respond as a member, and for the rollback check";
-            Err(link.unreachable(cause))
+            Err(PeerError::NotAsked { peer: link.addr().to_owned() })
         };
         self.denials.record(&self.name, request, &response);
         response

@@ -138,7 +138,9 @@ fn denials(nodes: &[&NodeStatus], findings: &mut Findings) {
                 DenialReason::NewerTerm | DenialReason::VotedForAnother => {
                     "the votes were split; the next election should succeed".to_owned()
                 }
-                DenialReason::NoResponse => format!("start {by}, or open its Raft port for {id}"),
+                DenialReason::NoResponse => format!(
+                    "if {by} is down, start it; otherwise check its Raft port, and the log of {id}"
+                ),
             };
             let text = format!("{by} {denial} {id}: {}", denial.cause);
             findings.problem(format!("votes of term {term}"), text, advice);

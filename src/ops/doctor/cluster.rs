@@ -129,7 +129,8 @@ fn raft_ports(probes: &[NodeProbe], findings: &mut Findings) {
     for (port, by) in &unreachable {
         let text = format!("not reached by {}", by.join(", "));
         let advice = "start that node, or open this port between the nodes; the client port \
-                      alone is not enough. If another node responds there, check the address and the secret";
+                      alone is not enough. If another node responds there, check the address and the secret. \
+                      If the node has lost its data, use stegcluster members invite NAME";
         findings.problem(format!("Raft port of {port}"), text, advice);
     }
     reached.retain(|(port, _)| !unreachable.contains_key(port));

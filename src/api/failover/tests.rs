@@ -143,8 +143,10 @@ fn one_slow_clock_reading_does_not_change_the_time_of_the_election() {
     let errors_ms = [(30.0, 0.0), (0.0, 30.0), (-30.0, 0.0), (0.0, -30.0), (-5.0, 30.0)];
     for (n2_error_ms, n3_error_ms) in errors_ms {
         let histories = crash(n2_error_ms, n3_error_ms);
-        let times = timeline(&histories, Cause::Crash, 100.0, &[98.0, 160.0]).times;
+        let Timeline { origin_ms, times, .. } =
+            timeline(&histories, Cause::Crash, 100.0, &[98.0, 160.0]);
         // A message takes 0.5 ms, so the messages bound the offset no closer than that.
+        assert!((origin_ms - 100.0).abs() <= 0.5, "the fault has moved to {origin_ms} ms");
         assert!((times.elected_ms.unwrap() - 10.0).abs() <= 0.5, "{times:?}");
     }
 }

@@ -170,6 +170,7 @@ fn details(report: &BenchReport) -> Markup {
             ("Failed", "The request got no successful response, even after its retries on other nodes."),
             ("Median", "Half of the successful requests took at most this long, with their retries."),
             ("99 %", "All but one in a hundred took at most this long."),
+            ("Pause", "In a failover, the time until the new leader's first commit. A client may wait longer."),
         ]))
     }
 }

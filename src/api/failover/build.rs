@@ -264,14 +264,20 @@ impl<'a> Draft<'a> {
     }
 
     /// Returns the longest of the `gaps` that began before the next leader's first commit. If `fault`
-    /// keeps the old leader from committing, the pause lasts at least from then until the election.
+    /// keeps the old leader from committing, the pause lasts at least from then until a follower has
+    /// stored the next leader's first entry.
     fn election_pause(&self, gaps: &[Pause], fault: &Fault) -> Option<Pause> {
         let election = self.elections.first()?;
         let commit_ms = self.recorded_commit_ms(*election).unwrap_or(election.won_ms);
         let mut pause = longest(gaps.iter().copied().filter(|gap| gap.from_ms < commit_ms))?;
+        // The leader records its commit a moment after it has responded, so that time is no lower bound.
+        let stored_ms = match self.exchanges(MessageKind::FirstEntry, election.term).next() {
+            Some(entry) => clamp(entry.replied_ms, &(election.won_ms..=commit_ms)),
+            None => election.won_ms,
+        };
         // An earlier response is a late one, to a write that was committed before the fault.
         if matches!(fault.cause, Cause::Crash | Cause::Wipe | Cause::Freeze | Cause::Isolation)
-            && let Some(last) = gaps.iter().find(|gap| gap.to_ms >= election.began_ms)
+            && let Some(last) = gaps.iter().find(|gap| gap.to_ms >= stored_ms)
         {
             pause.from_ms = pause.from_ms.min(fault.at_ms);
             pause.to_ms = pause.to_ms.max(last.to_ms);

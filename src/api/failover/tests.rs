@@ -205,11 +205,15 @@ fn longer_pause_after_the_election_counts_and_both_are_shown() {
 }
 
 #[test]
-fn late_response_does_not_end_the_pause_before_the_election() {
-    for (last_ms, from_ms) in [(90.0, -10.0), (93.0, 0.0)] {
-        let acks_ms = [last_ms, 104.0, 116.0, 120.0];
+fn late_response_shortens_neither_the_pause_nor_the_election() {
+    // It arrives before the vote, during the vote, or before a follower has the first entry.
+    for (last_ms, late_ms, from_ms) in
+        [(90.0, 104.0, -10.0), (93.0, 104.0, 0.0), (90.0, 107.0, -10.0), (90.0, 112.0, -10.0)]
+    {
+        let acks_ms = [last_ms, late_ms, 116.0, 120.0];
         let timeline = timeline(&crash(0.0, 0.0), Cause::Crash, 100.0, &acks_ms);
         assert_eq!(timeline.pauses, [Pause { from_ms, to_ms: 16.0 }]);
+        assert_eq!(timeline.times.elected_ms, Some(10.0));
     }
 }
 

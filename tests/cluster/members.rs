@@ -167,9 +167,16 @@ fn node_with_another_secret_is_refused_until_it_has_the_right_one() {
     cluster.start(2);
     assert_refused(&cluster, 2, "secret");
 
+    // A node that has exited refuses nobody.
+    cluster.kill(0);
+    cluster.kill(1);
+    cluster.wait("the warning ends", |cluster| {
+        cluster.nodes[2].client.status().filter(|status| !status.refused)
+    });
+
     cluster.kill(2);
     fs::write(&file, secret).unwrap();
-    cluster.start(2);
+    (0..3).for_each(|index| cluster.start(index));
     cluster.wait_healthy();
 }
 

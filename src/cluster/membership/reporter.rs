@@ -128,6 +128,7 @@ impl Reporter {
             addrs.iter().map(String::as_str).map(send).collect();
         let mut dismissal = None;
         let mut refusals = BTreeSet::new();
+        let mut is_any_silent = false;
         while let Some(response) = responses.next().await {
             match response {
                 Ok(JoinResponse::Admitted) => {
@@ -136,12 +137,15 @@ impl Reporter {
                 }
                 Ok(response) => dismissal = dismissal.or(response.dismissal()),
                 Err(error) if error.is_refusal() => _ = refusals.insert(error.to_string()),
-                Err(_) => {}
+                Err(error) => is_any_silent |= error.is_silence(),
             }
+        }
+        // A silent node may be the one that has refused this node, so the warning outlasts a silence.
+        if refusals.is_empty() && !is_any_silent {
+            self.warnings.clear(REFUSED);
         }
         // The other founders of a new cluster learn its secret a moment after this node.
         let is_forming = view.applied == 0 && started.elapsed() < ISOLATED_INTERVAL;
-        // The warning ends only with a quorum, so that it outlasts a silence of these peers.
         if let Some(cause) = refusals.first()
             && dismissal.is_none()
             && !is_forming

@@ -282,6 +282,8 @@ fn our_own_advice_keeps_the_ledger(machines: &mut Machines, way: WayIn) {
 
     assert!(machines.stop_nodes("n2"));
     machines.check("n2", &format!("rm -r {NODE_DIR}"), 0, &[]);
+    let doctor = machines.transcript("n2", "stegcluster doctor");
+    assert!(doctor.has("The data of n2 is gone") && !doctor.has("as n1"), "{}", doctor.text);
     let advice = machines.advice("n2", "stegcluster serve", "members invite");
     paste_invitation(machines, &advice, "n3", "n2");
     machines.wait_formed();

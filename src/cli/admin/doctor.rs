@@ -82,8 +82,8 @@ pub fn run(args: DoctorArgs) -> anyhow::Result<exit::Code> {
         machine.ok(format!("node at {}", node.address), "runs on this host");
     }
     let title = if running.is_empty() {
-        match refusal {
-            Some(refusal) => host::refused(&refusal, &mut machine),
+        match &refusal {
+            Some(refusal) => host::refused(refusal, &mut machine),
             None => host::check(&resolved.config, &mut machine),
         }
         if let Some(confinement) = subprocess::confinement() {
@@ -94,7 +94,8 @@ pub fn run(args: DoctorArgs) -> anyhow::Result<exit::Code> {
                 &mut machine,
             );
         }
-        args.title(&resolved)
+        // After a refusal, the id is only that of a new machine.
+        if refusal.is_some() { "this machine".to_owned() } else { args.title(&resolved) }
     } else {
         "this machine (to check a node's ports and disk, give its --id, --peers and --data-dir)"
             .to_owned()

@@ -326,7 +326,7 @@ pub fn in_test_run<T>(
         && !error.suggests_no_quorum()
     {
         output::eprint(&format!(
-            "could not delete the test records ({error}); the cluster deletes them within a minute"
+            "could not delete the test records ({error}); a cluster with a quorum deletes them within a minute"
         ));
     }
     result

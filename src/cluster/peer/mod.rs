@@ -36,7 +36,7 @@ pub enum PeerError {
     /// There is no connection, or it broke. The message may have arrived.
     #[error("{peer} cannot be reached: {cause}")]
     Unreachable { peer: String, cause: String },
-    /// A vote request was not sent, because of the rollback check. The peer may be down, or may run.
+    /// A vote request was not sent, because of the rollback check. The peer may be running.
     #[error(
         "{peer} was not asked: it must first respond as a member, and the rollback check must pass"
     )]

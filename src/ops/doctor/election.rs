@@ -139,7 +139,7 @@ fn denials(nodes: &[&NodeStatus], findings: &mut Findings) {
                     "the votes were split; the next election should succeed".to_owned()
                 }
                 DenialReason::NoResponse => format!(
-                    "if {by} is down, start it; otherwise check its Raft port, and the log of {id}"
+                    "if {by} is down, start it; otherwise check its Raft port, and what {id} logs"
                 ),
             };
             let text = format!("{by} {denial} {id}: {}", denial.cause);

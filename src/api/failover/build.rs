@@ -203,9 +203,10 @@ impl<'a> Draft<'a> {
         let mut first_win_ms = None;
         let mut first_commit_ms = None;
         for election in self.elections.clone() {
-            // The write that ends the pause was committed by the winner, whatever the clocks say.
+            // A write that ends the pause after this time was committed by the winner.
+            let stored_ms = self.first_stored_ms(election);
             let window = match election_pause {
-                Some(pause) if pause.to_ms >= election.began_ms => origin_ms..=pause.to_ms,
+                Some(pause) if pause.to_ms >= stored_ms => origin_ms..=pause.to_ms,
                 Some(_) | None => origin_ms..=f64::INFINITY,
             };
             self.add_detection(election, previous, &window);
@@ -270,11 +271,7 @@ impl<'a> Draft<'a> {
         let election = self.elections.first()?;
         let commit_ms = self.recorded_commit_ms(*election).unwrap_or(election.won_ms);
         let mut pause = longest(gaps.iter().copied().filter(|gap| gap.from_ms < commit_ms))?;
-        // The leader records its commit a moment after it has responded, so that time is no lower bound.
-        let stored_ms = match self.exchanges(MessageKind::FirstEntry, election.term).next() {
-            Some(entry) => clamp(entry.replied_ms, &(election.won_ms..=commit_ms)),
-            None => election.won_ms,
-        };
+        let stored_ms = self.first_stored_ms(*election);
         // An earlier response is a late one, to a write that was committed before the fault.
         if matches!(fault.cause, Cause::Crash | Cause::Wipe | Cause::Freeze | Cause::Isolation)
             && let Some(last) = gaps.iter().find(|gap| gap.to_ms >= stored_ms)
@@ -283,6 +280,15 @@ impl<'a> Draft<'a> {
             pause.to_ms = pause.to_ms.max(last.to_ms);
         }
         Some(pause)
+    }
+
+    /// Returns when a follower first had the winner's first entry, or else when `election` was won. The
+    /// winner acknowledges no write before that. It may do so just before it records its first commit.
+    fn first_stored_ms(&self, election: Election<'_>) -> f64 {
+        let entries = self.exchanges(MessageKind::FirstEntry, election.term);
+        let stored_ms = entries.map(|it| it.replied_ms).reduce(f64::min).unwrap_or(election.won_ms);
+        let commit_ms = self.recorded_commit_ms(election).unwrap_or(election.won_ms);
+        clamp(stored_ms, &(election.won_ms..=commit_ms))
     }
 
     /// Returns when the winner of `election` has recorded its first commit.

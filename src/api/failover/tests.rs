@@ -215,6 +215,8 @@ fn late_response_shortens_neither_the_pause_nor_the_election() {
         assert_eq!(timeline.pauses, [Pause { from_ms, to_ms: 16.0 }]);
         assert_eq!(timeline.times.elected_ms, Some(10.0));
     }
+    let timeline = timeline(&crash(0.0, 0.0), Cause::Stop, 100.0, &[90.0, 107.0, 116.0, 120.0]);
+    assert_eq!(timeline.times.elected_ms, Some(10.0));
 }
 
 #[test]

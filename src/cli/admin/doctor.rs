@@ -94,7 +94,7 @@ pub fn run(args: DoctorArgs) -> anyhow::Result<exit::Code> {
                 &mut machine,
             );
         }
-        // After a refusal, the id is only that of a new machine.
+        // After a refusal, the id may be only the default of a new machine.
         if refusal.is_some() { "this machine".to_owned() } else { args.title(&resolved) }
     } else {
         "this machine (to check a node's ports and disk, give its --id, --peers and --data-dir)"

@@ -71,7 +71,8 @@ impl Scenario {
                 let others = [(node + 1) % 3, (node + 2) % 3];
                 others.into_iter().for_each(|other| cluster.kill(other));
                 cluster.wait_solo(node);
-                if node == 0 {
+                // Without a quorum, the backup of an empty ledger is refused.
+                if node == 0 && !self.leaks.is_empty() {
                     self.back_up(cluster, &["--stale"]);
                 }
                 others.into_iter().for_each(|other| cluster.start(other));

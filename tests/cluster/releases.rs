@@ -40,7 +40,12 @@ const V0_4_0: Release = Release {
     backup_head: "690cd01a5438387a5d5533c3ceccc4bf5a6f9f63b6940e63ee1df0585d704659+dbda9bfc031ddb78+eb0b7fc884ce34ca",
     has_mark_options: true,
 };
-const RELEASES: [Release; 4] = [V0_1_0, V0_2_0, V0_3_0, V0_4_0];
+const V0_5_0: Release = Release {
+    version: "0.5.0",
+    backup_head: "8efadf520e1994aeb4f932bb5108527b38c281c45d40f0b9cb2608cbfe831ee9+d3643bc7098b12f6+4c194eb927a7b3ea",
+    has_mark_options: true,
+};
+const RELEASES: [Release; 5] = [V0_1_0, V0_2_0, V0_3_0, V0_4_0, V0_5_0];
 const BACKUP_RECORDS: usize = 54;
 
 impl Release {
@@ -120,11 +125,13 @@ fn data_directories_before_0_4_0_are_refused_and_untouched() {
 }
 
 #[test]
-fn data_directories_of_0_4_0_keep_their_records_and_keys() {
-    if !stegcluster_fixtures::has_tools(&["tar", "gzip"]) {
-        return;
+fn data_directories_since_0_4_0_keep_their_records_and_keys() {
+    if stegcluster_fixtures::has_tools(&["tar", "gzip"]) {
+        [V0_4_0, V0_5_0].iter().for_each(check_data_directories);
     }
-    let release = &V0_4_0;
+}
+
+fn check_data_directories(release: &Release) {
     let mut cluster = unpack(release);
     (0..3).for_each(|index| cluster.start(index));
     cluster.wait_healthy();

@@ -11,7 +11,7 @@ binary=$(cd "$(dirname "$1")" && pwd)/${1##*/}
 photo=$(cd "$(dirname "$0")/../../assets" && pwd)/dandelions.jpg
 mkdir -p "$2"
 cd "$2"
-rm -f photo.jpg photo.{press,legal}.jpg plan.txt key.txt {holiday,received}.jpg extracted.txt leak.{jpg,html} drill.html n[123].log
+rm -f photo.jpg photo.{press,legal}.jpg plan.txt key.txt {holiday,received}.jpg cluster.png extracted.txt leak.{jpg,html} drill.html n[123].log
 
 # The settings of a real cluster must not reach the demo, and later commands must not remember its nodes.
 unset "${!STEGCLUSTER_@}"
@@ -65,11 +65,14 @@ done
 await stegcluster status --servers "$n1" || fail "the nodes did not form a cluster"
 run stegcluster status --servers "$n1"
 
-step "2/6 Hide a file in a photo, and mark a copy for each of two recipients, through n1"
+step "2/6 Hide a file without a node, embed through the cluster, and mark a copy for each of two recipients"
 cp "$photo" photo.jpg
 echo 'meet at noon' >plan.txt
 echo 'five random words are better' >key.txt
-run stegcluster embed plan.txt --cover photo.jpg --robust --passphrase-file key.txt --out holiday.jpg --servers "$n1"
+run stegcluster embed plan.txt --cover photo.jpg --robust --passphrase-file key.txt --out holiday.jpg
+run curl -sSf -H 'Accept: image/png' -H 'Idempotency-Key: demo' -F file=@plan.txt -o cluster.png "$n1/api/v1/embed"
+run stegcluster records get demo --servers "$n2"
+stegcluster extract cluster.png --out - 2>/dev/null | cmp -s - plan.txt || fail "cluster.png does not hold plan.txt"
 run stegcluster mark photo.jpg --for press --for legal --servers "$n1"
 
 step "3/6 Kill the leader"

@@ -4,7 +4,7 @@
 #   packaging/scripts/setup.sh [demo] [static] [browser] [alerts] [python] [jq] [namespaces] [containers] [kubernetes]
 #     [cross-compiler] [emulators] [third-party] [lints]
 #
-# `demo`: also jpegtran, which crops an image in `make demo` and in the README.
+# `demo`: also curl and jpegtran, which send and crop an image in `make demo` and in the README.
 # `static`: also the static C and C++ libraries for `make static`.
 # `alerts`: also promtool, which tests the alert rules.
 # `python`: also Python with venv, into which `make check` installs ruff.
@@ -305,7 +305,7 @@ need() { for tool in "$@"; do have "$tool" || missing="$missing $tool"; done; }
 have_compiler || missing="$missing compiler"
 have_libclang || missing="$missing libclang"
 need make
-! wants demo || need jpegtran
+! wants demo || need jpegtran curl
 ! wants static || have_static_libraries || missing="$missing static_libraries"
 ! wants jq || need jq
 ! wants python || have_python || missing="$missing python3"

@@ -205,7 +205,7 @@ impl Command {
             Self::TransferLeader(args) => transfer_leader::run(args),
             Self::Bench(args) => bench::run(&args),
             Self::FailoverDrill(args) => failover_drill::run(args),
-            Self::Embed(args) => embed::run(args),
+            Self::Embed(args) => embed::run(&args),
             Self::Extract(args) => extract::run(args),
             Self::Reader(args) => reader::run(&args),
             Self::Capacity(args) => capacity::run(args),

@@ -73,7 +73,7 @@ pub enum DiscoveryError {
     /// The user's own node does not respond, and the other members have no TLS.
     #[error(
         "your own node does not respond. {advice}. Without TLS, commands avoid the other members, because a \
-         stranger may have taken an address. For `embed` and `bench`, or with a token, you can name a member \
+         stranger may have taken an address. For `bench`, or with a token, you can name a member \
          that you trust with --servers"
     )]
     OwnNodeDown { advice: String },

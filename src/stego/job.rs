@@ -2,41 +2,11 @@
 
 use stegcluster_imaging::decode::ImageInfo;
 use stegcluster_types::analysis::StegoQuality;
-use stegcluster_types::{Digest, EmbedSummary, Format, Method, OutputFormat};
+use stegcluster_types::{Digest, EmbedSummary, Format, Method};
 
 use crate::cost::{self, JobCost};
 use crate::error::Result;
 use crate::{Codec, EmbedParams, StegoImage, defaults_to_jpeg, embed, embed_robust, method_for};
-
-/// The options of an embed that decide its method.
-#[derive(Debug, Clone, Copy)]
-pub struct MethodOptions {
-    /// See [`EmbedParams::method`].
-    pub method: Option<Method>,
-    /// See [`EmbedParams::bits`].
-    pub bits: Option<u8>,
-    /// See [`EmbedParams::format`].
-    pub format: OutputFormat,
-    /// True if there is a passphrase.
-    pub encrypted: bool,
-    /// True for [`embed_robust`].
-    pub robust: bool,
-}
-
-impl MethodOptions {
-    /// Returns the method for `cover`. `None` stands for a lossless cover. Without a passphrase, `jpeg`
-    /// may later fall back to a PNG: see [`EmbedWarning`](crate::EmbedWarning).
-    ///
-    /// # Errors
-    /// The method conflicts with the format.
-    pub fn method_for(&self, cover: Option<&ImageInfo>) -> Result<Method> {
-        if self.robust {
-            return Ok(Method::Jpeg);
-        }
-        let prefers_jpeg = cover.is_some_and(defaults_to_jpeg);
-        method_for(prefers_jpeg, self.method, self.bits, self.format, self.encrypted)
-    }
-}
 
 /// What a job does besides an ordinary embed.
 #[derive(Debug, Clone, Copy, Default)]
@@ -49,10 +19,11 @@ pub struct JobOptions {
 
 impl JobOptions {
     fn method_for(self, params: &EmbedParams<'_>, cover: &ImageInfo) -> Result<Method> {
+        if self.robust {
+            return Ok(Method::Jpeg);
+        }
         let EmbedParams { method, bits, format, .. } = *params;
-        let encrypted = params.passphrase.is_some();
-        MethodOptions { method, bits, format, encrypted, robust: self.robust }
-            .method_for(Some(cover))
+        method_for(defaults_to_jpeg(cover), method, bits, format, params.passphrase.is_some())
     }
 }
 

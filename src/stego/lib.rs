@@ -77,7 +77,7 @@ pub use self::enlarge::{
 };
 pub use self::error::StegoError;
 #[cfg(feature = "native")]
-pub use self::job::{EmbedJob, EmbedOutcome, JobOptions, MethodOptions};
+pub use self::job::{EmbedJob, EmbedOutcome, JobOptions};
 #[cfg(feature = "native")]
 pub use self::method::robust::{embed_robust, robust_capacity};
 pub use self::payload::compress::{Secret, output_name};

@@ -138,7 +138,7 @@ fn commands_report_lost_quorum_despite_unreachable_hosts() {
             );
         }
         let last = machines.leader();
-        machines.check(last, "echo x > x && stegcluster embed x --out a.png", 0, &[]);
+        machines.check(last, "echo x | stegcluster embed - --out a.png", 0, &[]);
         for peer in peers_of(last) {
             machines.lan().set_link(index_of(peer), "down");
         }
@@ -146,7 +146,6 @@ fn commands_report_lost_quorum_despite_unreachable_hosts() {
         std::thread::scope(|scope| {
             let code = 5;
             for command in [
-                "embed x --out b.png",
                 "mark a.png --for a --for b --for c",
                 "trace a.png",
                 "backup create --out backup",
@@ -202,21 +201,16 @@ fn drill_starts_temporary_nodes_only_if_no_cluster_is_configured_or_running() {
 }
 
 #[test]
-fn embed_waits_for_a_node_that_is_starting() {
+fn command_waits_for_a_node_that_is_starting() {
     on_shared_machines(|machines| {
-        let embed = "echo noon | stegcluster embed - --out a.png";
         machines.check("n1", "mkfifo slow.yaml", 0, &[]);
         // This node does not listen until it has read its settings.
         machines.start_node("n1", "stegcluster serve --config slow.yaml");
         // The limit is below the time for which the command waits.
-        machines.wait("n1", "echo noon | timeout 2 stegcluster embed - --out a.png", 124, &[]);
-        machines.check("n2", embed, 4, &["--offline", "no node runs on this host"]);
-        machines.check(
-            "n2",
-            &format!("{embed} --offline && stegcluster extract a.png --out -"),
-            0,
-            &["noon"],
-        );
+        machines.wait("n1", "timeout 2 stegcluster records list", 124, &[]);
+        machines.check("n2", "stegcluster records list", 4, &["no node runs on this host"]);
+        let hide = "echo noon | stegcluster embed - --out - | stegcluster extract - --out -";
+        machines.check("n2", hide, 0, &["noon"]);
         machines.check("n2", "stegcluster capacity", 0, &["at most"]);
         machines.kill_nodes("n1");
     });
@@ -226,7 +220,7 @@ fn embed_waits_for_a_node_that_is_starting() {
 fn bench_on_a_solo_node_embeds_but_cannot_commit() {
     on_shared_machines(|machines| {
         machines.start_listed_node("n1");
-        machines.wait("n1", "echo x > x && stegcluster embed x --out a.png", 0, &[]);
+        machines.wait("n1", "stegcluster status", 5, &["solo"]);
         let bench = |mode| format!("stegcluster bench --mode {mode} --clients 2 --reqs 2");
         machines.check("n1", &bench("commit"), 5, &["ok 0, failed", "1 of 3 nodes responds"]);
         machines.check("n1", &bench("embed"), 0, &["ok 4, failed 0", "4 embeds made no record"]);

@@ -137,12 +137,6 @@ fn batch_uses_all_nodes_keeps_its_order_and_survives_a_crash() {
     assert!(nodes.chunks(2).all(|of_image| of_image[0] == of_image[1]), "{nodes:?}");
     let traced = office.expect("$S trace --json first/ida/?.png 2>/dev/null", 0, "");
     assert_eq!(texts(&traced, "/file"), ["first/ida/a.png", "first/ida/b.png", "first/ida/c.png"]);
-    let embedded = office.expect(
-        "touch 1 2 3; mkdir stego; $S embed 1 2 3 --json --out stego 2>/dev/null",
-        0,
-        "",
-    );
-    assert!(BTreeSet::from_iter(texts(&embedded, "/node")).len() > 1, "{embedded}");
 
     let mut child = office.shell(&mark("second")).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap);
@@ -151,7 +145,7 @@ fn batch_uses_all_nodes_keeps_its_order_and_survives_a_crash() {
     output.extend(lines);
     assert!(child.wait().unwrap().success(), "{output}");
     assert_eq!(texts(&output, "/file"), expected_files("second"));
-    assert_eq!(office.records(), 12 + 3 + 12);
+    assert_eq!(office.records(), 12 + 12);
 }
 
 #[test]
@@ -295,7 +289,7 @@ fn commands_use_pipes_and_spare_the_terminal() {
     office.expect(&format!("echo n | {forget}"), 1, "nothing was erased");
     office.expect("echo y | $S records forget --for anna", 1, "needs --yes");
     office.expect("$S records list --for anna", 0, "a.png");
-    assert_eq!(office.records(), 2);
+    assert_eq!(office.records(), 1);
 }
 
 #[test]

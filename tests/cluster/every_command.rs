@@ -60,7 +60,8 @@ fn arguments(command: &str) -> &'static str {
 
 fn make_files(machines: &Machines) {
     let script = "mkdir empty; echo meet at noon > note.txt
-                  stegcluster embed note.txt --out old.png --idempotency-key old
+                  stegcluster embed note.txt --out old.png
+                  curl -sSf -o /dev/null -H 'Idempotency-Key: old' -F file=x localhost:8081/api/v1/embed
                   stegcluster backup create --out old.jsonl";
     machines.check("n1", script, 0, &["written to"]);
 }

@@ -140,8 +140,8 @@ make_results() {
   stegcluster mark photo.jpg --for anna --format png --out - > leaked.png
   cp leaked.png downloads
   stegcluster embed letter.pdf --out holiday.png
-  stegcluster embed letters/ --out letters.png
-  stegcluster embed 'letters/*.pdf' --out images
+  tar c letters | stegcluster embed - --out letters.png
+  for name in a b; do stegcluster embed letters/$name.pdf --out images/$name.png; done
   stegcluster backup create --out ledger.jsonl > backup.log
   for copy in kept/secret old/cluster.secret; do cp "$HOME/data/n1/cluster.secret" $copy; done
 }

@@ -9,7 +9,7 @@ use stegcluster_api::limits::BODY_BYTES_MAX;
 use stegcluster_stego::default_cover;
 use stegcluster_types::Robustness;
 
-use crate::support::Cluster;
+use crate::support::{Cluster, command};
 use crate::watermarks::{expect, expect_output};
 
 const LOSSY_FILES: [(&str, &[u8]); 3] = [
@@ -133,9 +133,21 @@ fn secret_in_a_marked_copy_does_not_hide_the_recipient() {
     expect_output(&space.cluster, &["mark", &original, "--for", "anna"], 0, "strong watermark");
     let (secret, copy) = (space.write("secret", b"noon"), space.path("photo.anna.jpg"));
     let (misnamed, stego) = (space.path("stego.webp"), space.path("stego.jpg"));
-    let embed = |out| ["embed", &secret, "--cover", &copy, "--out", out];
-    expect_output(&space.cluster, &embed(&misnamed), 1, "is a .png or a .jpg");
-    expect(&space.cluster, 0, &embed(&stego));
+    let embed = |out| {
+        let args = ["embed", &secret, "--cover", &copy, "--out", out].map(str::to_owned);
+        command(&args).output().unwrap()
+    };
+    let refused = embed(&misnamed);
+    assert_eq!(refused.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("is a .png or a .jpg"));
+    assert!(embed(&stego).status.success());
+    expect_output(&space.cluster, &["trace", &stego], 0, "the copy made for anna");
+
+    // A node records its embed.
+    let fields = [("file", &b"noon"[..]), ("cover", &fs::read(&copy).unwrap())];
+    let client = &space.cluster.nodes[0].client;
+    let reply = client.form("/api/v1/embed", &[("accept", "image/jpeg")], &fields).unwrap();
+    let stego = space.write("recorded.jpg", &reply.body);
     let output = expect_output(&space.cluster, &["trace", &stego], 0, "the copy made for anna");
     assert!(output.contains("this exact file was made by n1 with jpeg"), "{output}");
 }

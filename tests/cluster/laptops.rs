@@ -176,7 +176,8 @@ fn assert_stranger_gets_no_names(machines: &Machines) {
         machines.check("n4", &format!("stegcluster {command} --servers 10.0.0.1"), code, &[part])
     };
     on_stranger("records list", 1, "this cluster is private");
-    on_stranger("mark photo.jpg --for Ida", 1, "--open");
+    let refused = on_stranger("mark photo.jpg --for Ida", 1, "--open");
+    assert!(refused.contains("is not encrypted"), "{refused}");
     on_stranger("status", 0, "healthy:");
     on_stranger("bench --clients 2 --reqs 5 --verify", 0, "failed 0 ");
     machines.check(
@@ -186,7 +187,9 @@ fn assert_stranger_gets_no_names(machines: &Machines) {
         &["only temporary test records"],
     );
     fs::write(machines.home("n4").join("note.txt"), "meet at noon").unwrap();
-    on_stranger("embed note.txt --out note.png", 0, "is not encrypted");
+    let hide =
+        "curl -sSf -H 'Accept: image/png' -F file=@note.txt -o note.png 10.0.0.1:8081/api/v1/embed";
+    machines.check("n4", hide, 0, &[]);
     let extract = "curl -s -H 'Accept: application/octet-stream' -F file=@note.png \
                    10.0.0.1:8081/api/v1/extract";
     machines.check("n4", extract, 0, &["meet at noon"]);
@@ -246,7 +249,7 @@ fn our_own_advice_keeps_the_ledger(machines: &mut Machines, way: WayIn) {
     // The user has not named the saved peers.
     machines.check(
         "n2",
-        "stegcluster embed photo.jpg --out a.png",
+        "stegcluster mark photo.jpg --for Tom",
         4,
         &["your own node does not respond"],
     );

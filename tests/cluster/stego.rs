@@ -88,23 +88,6 @@ fn commands_and_http_read_a_passphrase_alike() {
 }
 
 #[test]
-fn a_directory_is_an_archive_over_http() {
-    let cluster = Cluster::formed(1, &[]);
-    std::fs::create_dir(cluster.dir().join("letters")).unwrap();
-    std::fs::write(cluster.dir().join("letters/a.txt"), SECRET).unwrap();
-    run(&cluster, "embed letters --out a.png");
-    run(&cluster, "extract a.png --out copy.tar");
-    let archive = std::fs::read(cluster.dir().join("copy.tar")).unwrap();
-    assert!(archive.windows(SECRET.len()).any(|window| window == SECRET));
-
-    let image = std::fs::read(cluster.dir().join("a.png")).unwrap();
-    let accept = [("accept", "application/octet-stream")];
-    let reply = cluster.nodes[0].client.form("/api/extract", &accept, &[("file", &image)]).unwrap();
-    assert_eq!(reply.header("x-recovered-mime"), "application/x-tar");
-    assert!(reply.header("content-disposition").contains("filename=\"letters.tar\""));
-}
-
-#[test]
 fn embed_is_idempotent_across_nodes() {
     let cluster = Cluster::formed(3, &[]);
     let [first, second, third] = &cluster.nodes[..] else { panic!("three nodes") };

@@ -92,7 +92,7 @@ fn secret_without_a_passphrase_is_found() {
     let images = TestImages::new();
     let [secret, stego] = ["letter.png", "stego.png"].map(|name| images.path(name));
     let [secret, stego] = [&secret, &stego].map(|path| path.to_str().unwrap());
-    let embedded = stegcluster(&["embed", "--offline", secret, "--out", stego], &[]);
+    let embedded = stegcluster(&["embed", secret, "--out", stego], &[]);
     assert!(stderr(&embedded).contains("there is no passphrase"), "{}", stderr(&embedded));
     let output = images.analyze(&["stego.png"]);
     assert_eq!(output.status.code(), Some(3));

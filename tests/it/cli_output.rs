@@ -80,7 +80,7 @@ fn common_errors_match_snapshot() {
     fs::write(path("there.png"), "no image").unwrap();
     fs::write(path("cluster.yaml"), "nodes:\n  n1: 10.0.0.1:8081\nnode: n1\n").unwrap();
     let (existing, absent, yaml) = (path("there.png"), path("absent.png"), path("cluster.yaml"));
-    let (pattern, taken) = (path("*.gif"), format!("--out={existing}"));
+    let taken = format!("--out={existing}");
     let out = format!("--out={}", path("out.bin"));
     let data = format!("--data-dir={}", path(""));
     let cases: &[&[&str]] = &[
@@ -97,11 +97,10 @@ fn common_errors_match_snapshot() {
         &["members", "remvoe", "n2"],
         &["members", "add", "n4"],
         &["members", "remove", NO_SERVER, "n2"],
-        &["embed", NO_SERVER, &existing, &taken],
-        &["embed", NO_SERVER, &existing, &out],
-        &["embed", NO_SERVER, &pattern, &out],
-        &["embed", NO_SERVER, &existing, &existing, &out],
-        &["embed", "--offline", "--cover", &existing, &existing, &out],
+        &["embed", &existing, &taken],
+        &["embed", &absent, &out],
+        &["embed", &existing, &existing, &out],
+        &["embed", "--cover", &existing, &existing, &out],
         &["extract", &existing, &out],
         &["extract", &absent, &out],
         &["capacity", &existing],

@@ -1,22 +1,19 @@
-//! Tests a directory as the secret.
+//! Tests an archive as the secret.
 
 use stegcluster_fixtures::has_tools;
 
 use crate::workspace::Workspace;
 
-/// Returns a workspace in which `a.png` holds the directory `letters`.
+/// Returns a workspace in which `a.png` holds `letters.tar`.
 fn embedded() -> Workspace {
     let dir = Workspace::new();
     dir.write("letters/a.txt", "first");
-    dir.write("letters/.hidden/run", "second");
-    dir.write(&format!("letters/{}", "\u{e9}".repeat(100)), "");
-    dir.ok("mkdir letters/empty out; chmod 755 letters/.hidden/run");
-    dir.ok("$EMBED letters/ --method spread --idempotency-key one --out a.png");
+    dir.ok("mkdir out; tar cf letters.tar letters; $EMBED letters.tar --out a.png");
     dir
 }
 
 #[test]
-fn a_directory_comes_back_as_one_archive_that_is_not_executable() {
+fn an_archive_comes_back_as_one_file_that_is_not_executable() {
     if !has_tools(&["tar", "diff"]) {
         return;
     }
@@ -24,7 +21,7 @@ fn a_directory_comes_back_as_one_archive_that_is_not_executable() {
     let summary = dir.ok("umask 0; cd out; $EXTRACT ../a.png");
     assert!(summary.contains("written to letters.tar; list it with `tar tvf`"), "{summary}");
     assert_eq!(dir.ok("cd out; ls -A; ls -l letters.tar | cut -c-10"), "letters.tar\n-rw-------\n");
-    dir.ok("tar xf out/letters.tar -C out; diff -r letters out/letters; test -x out/letters/.hidden/run");
+    dir.ok("tar xf out/letters.tar -C out; diff -r letters out/letters");
     let json = dir.ok("$EXTRACT a.png --out new/ --json");
     assert!(json.contains(r#""file":"new/letters.tar""#), "{json}");
 }
@@ -42,16 +39,10 @@ fn a_directory_of_version_0_2_0_is_not_unpacked() {
 }
 
 #[test]
-fn the_image_does_not_depend_on_times_modes_or_the_path() {
-    let dir = embedded();
-    dir.ok("touch -t 200102030000 letters letters/a.txt; chmod 640 letters/a.txt");
-    dir.ok("$EMBED letters/empty/.. --method spread --idempotency-key one --out b.png");
-    let read = |name| std::fs::read(dir.path(name)).unwrap();
-    assert!(read("a.png") == read("b.png"), "the images differ");
-}
-
-#[test]
 fn nothing_is_overwritten_silently_or_through_a_link() {
+    if !has_tools(&["tar"]) {
+        return;
+    }
     let dir = embedded();
     dir.ok("ln -s ../letters/a.txt out/letters.tar");
     dir.fails("$EXTRACT a.png --out out", "exists already");
@@ -60,24 +51,6 @@ fn nothing_is_overwritten_silently_or_through_a_link() {
 }
 
 #[test]
-fn links_and_special_files_are_not_embedded() {
-    let dir = Workspace::new();
-    for create in ["ln -s ../note.txt d/x", "mkfifo d/x"] {
-        dir.ok(&format!("rm -rf d; mkdir d; {create}"));
-        dir.fails("$EMBED d --out a.png", "d/x is a link or a special file");
-    }
-}
-
-#[test]
-fn a_small_directory_fits_into_a_small_cover() {
-    if !has_tools(&["tar", "diff"]) {
-        return;
-    }
-    let dir = Workspace::new();
-    // This cover holds 200 bytes.
-    image::RgbImage::new(24, 24).save(dir.path("cover.png")).unwrap();
-    dir.write("letters/a.txt", "first");
-    dir.write("letters/b.txt", "second");
-    dir.ok("mkdir out; $EMBED letters --out a.png; $EXTRACT a.png --out - | tar x -C out");
-    dir.ok("diff -r letters out/letters");
+fn a_directory_is_refused_with_advice() {
+    Workspace::new().fails("mkdir d; $EMBED d --out a.png", "d is a directory; pack it");
 }

@@ -97,19 +97,34 @@ fn a_gps_position_is_either_removed_or_named() {
 }
 
 #[test]
-fn several_results_say_once_how_to_send_them() {
+fn embed_asks_no_node_and_gives_a_new_image_each_time() {
+    let node = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    node.set_nonblocking(true).unwrap();
     let dir = Workspace::new();
-    let output = dir.run("cp note.txt other.txt; $EMBED note.txt other.txt --out images/");
-    assert_eq!(stderr(&output).matches("Send the image as a file").count(), 1);
-    assert_eq!(stderr(&output).matches("`stegcluster reader`").count(), 1);
+    dir.write("key", "five random words are better");
+    let embed = format!(
+        "STEGCLUSTER_SERVERS={} $EMBED note.txt --passphrase-file key",
+        node.local_addr().unwrap()
+    );
+    dir.ok(&format!("{embed} --out a.png; {embed} --out b.png; ! cmp a.png b.png"));
+    assert_eq!(dir.ok("$EXTRACT a.png --passphrase-file key --out -"), "noon");
+    assert_eq!(node.accept().unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
+}
+
+#[test]
+fn only_a_result_says_how_to_send_it() {
+    let dir = Workspace::new();
+    let said = stderr(&dir.run("$EMBED note.txt --out b.png"));
+    assert!(said.contains("Send the image as a file") && said.contains("`stegcluster reader`"));
     assert!(!stderr(&dir.run("$EMBED missing --out a.png")).contains("as a file"));
 }
 
 #[test]
 fn each_file_of_a_batch_gets_one_line_of_json_even_if_it_fails() {
     let dir = Workspace::new();
+    let embedded = dir.ok("$EMBED note.txt --out stego/note.txt.png --json");
+    assert!(embedded.starts_with(r#"{"file":"stego/note.txt.png","input":"note.txt","#));
     for (script, done, failed, code) in [
-        ("$EMBED note.txt absent --out stego/", "stego/note.txt.png", "absent", "unreadable"),
         (
             "$EXTRACT stego/note.txt.png cover.png --out new/",
             "new/note.txt",

@@ -171,9 +171,8 @@ fn commands_about_files_print_one_line_for_each_input() {
     let dir = Workspace::new();
     let backup = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/releases/0.2.0/backup.jsonl");
     dir.write("backup.jsonl", std::fs::read(backup).unwrap());
-    dir.ok("$S certs init");
+    dir.ok("$S certs init; $EMBED note.txt --out stego/note.txt.png");
     for (command, input, file) in [
-        ("embed --offline --out stego/", "note.txt", "stego/note.txt.png"),
         ("extract --out secrets/", "stego/note.txt.png", "secrets/note.txt"),
         ("capacity", "cover.png", "cover.png"),
         ("analyze", "cover.png", "cover.png"),

@@ -96,7 +96,7 @@ fn unusable_sources_are_rejected() {
     dir.write("empty", "\n");
     dir.write("mark", "\u{feff}\r\n");
     for (script, message) in [
-        ("$EMBED - --passphrase-file - --out a.png", "the passphrase and a secret cannot both"),
+        ("$EMBED - --passphrase-file - --out a.png", "the passphrase and the secret cannot both"),
         ("$EXTRACT - --passphrase-file /dev/stdin", "the passphrase and an image cannot both"),
         ("$EMBED note.txt --passphrase-file empty --out a.png", "empty has no passphrase"),
         ("$EMBED note.txt --passphrase-file mark --out a.png", "mark has no passphrase"),

@@ -87,7 +87,6 @@ const LIBRARIES: &[(&str, &[&str])] = &[
     ("serde_yaml", &["src/config/"]),
     ("simple_dns", &["src/platform/net/stub_resolver.rs"]),
     ("snow", &["src/platform/auth/secret.rs"]),
-    ("tar", &["src/cli/image/directory.rs"]),
     ("tiff", &["src/imaging/codecs/"]),
     ("tokio_rustls", &["src/platform/net/handshake.rs"]),
     ("tracing_appender", &["src/platform/observe/log_queue.rs"]),

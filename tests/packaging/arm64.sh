@@ -45,7 +45,7 @@ cat >image/init <<'END'
 /busybox grep -m 1 KernelPageSize /proc/self/smaps
 /stegcluster doctor | /busybox grep sandbox
 echo 'from arm64' >secret
-/stegcluster embed --offline secret --cover photo.heic --out stego.png
+/stegcluster embed secret --cover photo.heic --out stego.png
 echo "extracted: $(/stegcluster extract stego.png --out -)"
 /busybox poweroff -f
 END

@@ -27,17 +27,14 @@ HERE = pathlib.Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 sys.path.append(str(ROOT / "benches" / "system"))
 
-from nodes import Cluster, fill  # noqa: E402
+from nodes import Cluster, fill, post_form  # noqa: E402
 
 KEYED = ["--passphrase-file", "passphrase.txt"]
 STEGO_IMAGES = {
-    "lsb.png": ["--method", "lsb"],
     "lsb-3-bits.png": ["--method", "lsb", "--bits", "3"],
-    "spread.png": ["--method", "spread"],
     "adaptive.png": ["--method", "adaptive"],
     "jpeg.jpg": [],
     "keyed-lsb.png": ["--method", "lsb", *KEYED],
-    "keyed-spread.png": ["--method", "spread", *KEYED],
     "keyed-adaptive.png": ["--method", "adaptive", *KEYED],
     "keyed-jpeg.jpg": KEYED,
 }
@@ -74,7 +71,13 @@ class Release:
         photo.crop((200, 200, 328, 328)).save(self.work / "cover.jpg", quality=90)
         for name, flags in STEGO_IMAGES.items():
             cover = self.work / f"cover{pathlib.Path(name).suffix}"
-            self.run(node, "embed", "secret.txt", "--cover", cover, "--out", f"stego/{name}", *flags)
+            embed = [self.binary, "embed", "secret.txt", "--cover", cover, "--out", f"stego/{name}", *flags]
+            subprocess.run(embed, cwd=self.out, check=True)
+        # This image has a record.
+        fields = {"file": (self.out / "secret.txt").read_bytes(), "cover": (self.work / "cover.png").read_bytes()}
+        status, image = post_form(node, "embed", fields, "image/png")
+        assert status == 200, image
+        (self.out / "stego/lsb.png").write_bytes(image)
 
 
 def start(cluster, binary):

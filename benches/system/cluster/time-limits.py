@@ -75,11 +75,11 @@ def commit(node):
 
 
 def commands_without_a_quorum(binary):
-    failed_ms = duration_ms(run, binary, "embed PHOTO --out a.png", None, 4)
-    yield Measurement("`embed` without a node fails", failed_ms, 2000)
+    failed_ms = duration_ms(run, binary, "trace PHOTO", None, 4)
+    yield Measurement("`trace` without a node fails", failed_ms, 2000)
     reads = ["trace PHOTO PHOTO PHOTO", "records list", "records list --image PHOTO", "records get a"]
     others = [
-        "embed PHOTO --out a.png", "mark PHOTO --for a --for b --for c --out .", "backup create --out backup",
+        "mark PHOTO --for a --for b --for c --out .", "backup create --out backup",
         "members remove n2", "transfer-leader", "kill-leader", "failover-drill", "bench --clients 20 --reqs 200",
     ]
     for solo_after, lines in [("never", reads + others), ("2100ms", reads)]:

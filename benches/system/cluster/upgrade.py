@@ -136,7 +136,10 @@ class Upgrade:
         # Now only the watermark identifies the copy, and not its hash.
         copy.write_bytes(copy.read_bytes() + b"changed")
         stego = self.directory / f"{recipient}.jpg"
-        self.command(version, node, "embed", "secret", "--cover", PHOTO, "--out", stego)
+        status, image = post_form(node, "embed", {"file": SECRET, "cover": PHOTO.read_bytes()}, "image/jpeg")
+        if status != 200:
+            raise SystemExit(f"FAILED: {node.name} does not embed: {image}")
+        stego.write_bytes(image)
         self.results.append((recipient, copy, stego))
 
     def trace(self, version, node, recipient, copy):
@@ -183,7 +186,6 @@ class Upgrade:
 
     def run(self, writer_count):
         """Returns the problems that the final audit finds."""
-        (self.directory / "secret").write_bytes(SECRET)
         for node in self.cluster.nodes:
             self.start(node, "old")
         self.cluster.wait_healthy()

@@ -126,7 +126,7 @@ def compare(binary, path, name, work):
     """Returns the outcome, the best PSNR in dB, and a remark."""
     out = work / "ours.png"
     out.unlink(missing_ok=True)
-    result = run(binary, "embed", "--offline", work / "empty", "--cover", path, "--method", "lsb",
+    result = run(binary, "embed", work / "empty", "--cover", path, "--method", "lsb",
                  "--out", out)
     if result.returncode:
         return "rejected", None, result.stderr.decode(errors="replace").strip()

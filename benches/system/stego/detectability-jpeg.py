@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures how well a trained detector finds secrets in JPEGs, for several embedding methods.
 
-  ours-png    `stegcluster embed --offline` with a passphrase, from the uncompressed pixels
+  ours-png    `stegcluster embed` with a passphrase, from the uncompressed pixels
   SI-UNIWARD  the published method for that: conseal's costs with an ideal code, in all modes
   ours        the same command, from the JPEG
   binary      an ideal code with the limits of our format: one bit in each of 20 modes
@@ -201,8 +201,8 @@ def embed(binary, cover, suffix, secret_bytes, seed):
     secret, key, result = (cover.with_name(name) for name in ("s", "key", "ours" + suffix))
     secret.write_bytes(random.Random(seed).randbytes(secret_bytes))
     key.write_text(f"passphrase {seed}\n")
-    subprocess.run([binary, "embed", "--offline", secret, "--cover", cover, "--passphrase-file",
-                    key, "--idempotency-key", f"photo-{seed}", "--out", result, "--force"],
+    subprocess.run([binary, "embed", secret, "--cover", cover, "--passphrase-file",
+                    key, "--out", result, "--force"],
                    check=True, capture_output=True)
     return result
 

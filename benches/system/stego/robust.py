@@ -210,8 +210,7 @@ class Offline:
 
     def embed(self, cover, secret):
         """Writes `stego`. Returns the warnings, or None if the cover was rejected."""
-        flags = ["--offline", "--robust", "--cover", cover, "--out", self.stego, "--force", "--json",
-                 "--idempotency-key", "benchmark"]
+        flags = ["--robust", "--cover", cover, "--out", self.stego, "--force", "--json"]
         response = self.run("embed", "-", *flags, stdin=secret)
         return response and [warning["message"] for warning in json.loads(response)["warnings"]]
 

@@ -79,9 +79,8 @@ class Stegcluster:
         return next(row for row in methods if row["method"] == "adaptive")
 
     def embed(self, secret_bytes):
-        file = self.run("embed", "-", "--offline", "--cover", self.cover, "--passphrase-file", self.key, "--out", "-",
-                        "--method", self.method, "--idempotency-key", f"embed-{self.random.getrandbits(64)}",
-                        secret=self.random.randbytes(secret_bytes))
+        file = self.run("embed", "-", "--cover", self.cover, "--passphrase-file", self.key, "--out", "-",
+                        "--method", self.method, secret=self.random.randbytes(secret_bytes))
         return Image.open(io.BytesIO(file))
 
 

@@ -1,33 +1,28 @@
-//! `stegcluster embed`: embeds files in cover images.
+//! `stegcluster embed`: embeds a file in a cover image, on this machine.
 
 use std::path::{Path, PathBuf};
-use std::sync::Once;
 
-use anyhow::Result;
-use parking_lot::Mutex;
-use stegcluster_api::codec::NO_RECORD;
-use stegcluster_api::ident::{RecordId, counted};
-use stegcluster_api::limits::FILES_BYTES_MAX;
-use stegcluster_imaging::decode::probe;
+use anyhow::{Context as _, Result};
+use stegcluster_imaging::decode::CoverFile;
 use stegcluster_imaging::limits::DECODE_BYTES_MAX;
 use stegcluster_ops::advice::warning_text;
-use stegcluster_ops::client::{EmbedRequest, RetryError};
-use stegcluster_platform::clock;
-use stegcluster_stego::MethodOptions;
-use stegcluster_stego::Passphrase;
 use stegcluster_stego::limits::SECRET_BYTES_MAX;
-use stegcluster_types::analysis::StegoQuality;
-use stegcluster_types::{Metadata, Method, OutputFormat, Warning};
+use stegcluster_stego::{
+    Codec, CoverCache, CoverNeeds, EmbedOutcome, EmbedParams, JobOptions, Passphrase, StegoError,
+    choose_cover, default_cover,
+};
+use stegcluster_types::{EmbedSummary, Metadata, Method, OutputFormat};
+use zeroize::Zeroizing;
 
-use super::backend::{Backend, EmbedOutput};
-use super::dispatch::{self, Worker};
+use super::failure;
 use super::passphrase::PassphraseArgs;
-use super::{analyze, directory, failure};
 use crate::exit;
 use crate::shared::destination::Destination;
-use crate::shared::files::{self, EscapedPath as _, expand, is_stdio, read, targets};
-use crate::shared::servers::ServersArgs;
+use crate::shared::files::{self, EscapedPath as _, is_stdio};
 use crate::shared::{output, process};
+
+/// The size of the random seed, from which the salt and the nonce derive.
+const SEED_BYTES: usize = 32;
 
 const SEND_AS_FILE: &str =
     "Send the image as a file. A messenger recompresses photos, which destroys the secret.";
@@ -35,6 +30,8 @@ const GET_READER: &str =
     "The receiver needs only a browser, and the page that `stegcluster reader` writes.";
 
 /// Hide a file in a cover image (steganography)
+///
+/// Needs no server, and records nothing. To hide several files, pack them into one archive first.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster embed letter.pdf --out holiday.png
@@ -43,28 +40,18 @@ const GET_READER: &str =
   stegcluster embed letter.pdf --cover phone.heic --out holiday.jpg
   stegcluster embed note.txt --cover photo.jpg --robust -p --out holiday.jpg
   stegcluster embed letter.pdf --method lsb --out holiday.png
-  stegcluster embed letter.pdf --cover photo.jpg --verbose --out holiday.jpg
-  stegcluster embed --offline 'letters/*.pdf' --out images/
-  stegcluster embed letters/ --cover photo.jpg --out holiday.jpg
+  tar c letters | stegcluster embed - --cover photo.jpg --out holiday.jpg
   echo 'meet at noon' | stegcluster embed - --out - > holiday.png")]
 pub struct EmbedArgs {
-    #[command(flatten)]
-    servers: ServersArgs,
-    /// Run locally without a server; nothing is recorded in the ledger
-    #[arg(long)]
-    offline: bool,
-    /// Files to embed, or directories, which become tar archives; accepts glob patterns, and `-` for
-    /// standard input
-    #[arg(value_name = "SECRET", required = true)]
-    secrets: Vec<PathBuf>,
-    /// Output file, or `-` for standard output. For several secrets, give an existing directory:
-    /// each stego image is named after its secret, plus .png or .jpg
+    /// The file to embed, or `-` for standard input
+    secret: PathBuf,
+    /// The stego image to write, or `-` for standard output
     #[arg(long, short, value_name = "FILE")]
     out: PathBuf,
-    /// Overwrite existing files
+    /// Overwrite an existing file
     #[arg(long, short)]
     force: bool,
-    /// Cover image [default: the node's default cover]
+    /// Cover image [default: a built-in photo, which is public]
     #[arg(long, value_name = "FILE")]
     cover: Option<PathBuf>,
     /// Output format: png, jpeg, or auto (jpeg for a lossy cover without alpha, such as a JPEG or
@@ -85,9 +72,6 @@ pub struct EmbedArgs {
     robust: bool,
     #[command(flatten)]
     passphrase: PassphraseArgs,
-    /// The id of the new record. Use the same key again to retry an embed whose outcome is unknown
-    #[arg(long, value_name = "KEY")]
-    idempotency_key: Option<RecordId>,
     /// The cover's metadata to keep: all, no-location or none [default: all if cover and result are
     /// JPEGs, so that the file looks untouched, but no-location with --robust; otherwise none]
     ///
@@ -95,255 +79,127 @@ pub struct EmbedArgs {
     /// the position, place names, the maker note, the thumbnail and private data.
     #[arg(long, value_name = "WHICH")]
     metadata: Option<Metadata>,
-    /// Also show distortion and steganalysis estimates
-    #[arg(long, short)]
-    verbose: bool,
-    /// Print a line of JSON for each secret
+    /// Print a line of JSON
     #[arg(long)]
     json: bool,
 }
 
-/// Embeds each file and writes its stego image. A failure does not stop the remaining files.
+/// Embeds the file, and writes its stego image.
 ///
 /// # Errors
-/// The cover or passphrase cannot be read, an output file exists, or the backend cannot be opened.
-pub fn run(args: EmbedArgs) -> Result<exit::Code> {
+/// The flags conflict, the cover or the passphrase cannot be read, or the output file exists.
+pub fn run(args: &EmbedArgs) -> Result<exit::Code> {
     process::disable_core_dumps();
     let has_key = !args.robust || args.passphrase.is_given();
     anyhow::ensure!(has_key, "--robust needs a passphrase; add -p or --passphrase-file");
     let source = args.passphrase.source()?;
-    let secrets = expand(&args.secrets)?;
     files::check_stdin(&[
         ("the passphrase", args.passphrase.passphrase_file.as_slice()),
         ("the cover", args.cover.as_slice()),
-        ("a secret", &secrets),
+        ("the secret", std::slice::from_ref(&args.secret)),
     ])?;
-    let bytes_max = if args.offline { DECODE_BYTES_MAX } else { FILES_BYTES_MAX };
-    let read_cover = |path| files::read_image(path, bytes_max);
+    let format = output_format(args)?;
+    let out = Destination::open_binary(&args.out, args.force)?;
+    let read_cover = |path| files::read_image(path, DECODE_BYTES_MAX);
     let cover = args.cover.as_deref().map(read_cover).transpose()?;
-    if files::is_out_dir(&args.out, secrets.len()) {
-        files::create_dir(&args.out)?;
-    }
-    let format = output_format(&args)?;
-    let is_jpeg_allowed = !args.robust || format != OutputFormat::Png;
-    anyhow::ensure!(
-        is_jpeg_allowed,
-        "--robust gives a JPEG; name the output .jpg, and request no PNG"
-    );
-    // Only the names in a directory depend on this. The backend reports an invalid cover.
-    let info = match cover.as_deref() {
-        Some(cover) if args.out.is_dir() => probe(cover).ok(),
-        Some(_) | None => None,
-    };
-    let EmbedArgs { method, bits, robust, .. } = args;
-    let options =
-        MethodOptions { method, bits, format, robust, encrypted: args.passphrase.is_given() };
-    let extension =
-        if options.method_for(info.as_ref()) == Ok(Method::Jpeg) { "jpg" } else { "png" };
-    let targets = targets(&secrets, &args.out, |name| format!("{name}.{extension}"))?;
-    if args.idempotency_key.is_some() && secrets.len() != 1 {
-        anyhow::bail!(
-            "--idempotency-key works with one file only, and {} are given",
-            secrets.len()
-        );
-    }
-    // The output falls back to PNG if the secret exceeds the JPEG capacity.
-    let may_become_png = extension == "jpg" && !args.robust && args.out.is_dir();
-    let open = |path: &Path| Destination::open_binary(path, args.force);
-    let to_secret = |(path, target): (PathBuf, PathBuf)| {
-        Ok(Secret {
-            path,
-            target: open(&target)?,
-            png_target: may_become_png.then(|| open(&target.with_extension("png"))).transpose()?,
-            id: args.idempotency_key.clone().unwrap_or_else(|| clock::uuid_v7().into()),
-        })
-    };
-    let secrets: Vec<Secret> =
-        secrets.into_iter().zip(targets).map(to_secret).collect::<Result<_>>()?;
-    let backend = if args.offline {
-        Backend::offline()
-    } else {
-        match args.servers.image_client() {
-            Ok(nodes) => Backend::Cluster(Box::new(nodes)),
-            Err(error) if exit::from_error(&error) == exit::UNREACHABLE => {
-                let message = format!("{error:#}. To embed without a node, add --offline");
-                return Ok(output::fail(exit::UNREACHABLE, &message));
-            }
-            Err(error) => return Err(error),
-        }
-    };
+    let secret = read_secret(&args.secret)?;
     let passphrase = source.map(|it| it.for_embedding(args.robust)).transpose()?;
-    let request = EmbedRequest {
-        secret: &[],
-        name: None,
-        cover: cover.as_deref(),
-        passphrase: passphrase.as_ref().map(Passphrase::as_str),
-        method: args.method,
-        format,
-        bits: args.bits,
-        metadata: args.metadata,
-        report: args.verbose,
-        robust: args.robust,
+    let outcome = match embed(args, format, &secret, cover.as_deref(), passphrase.as_ref()) {
+        Ok(outcome) => outcome,
+        Err(error) => {
+            return Ok(failure::report(&args.secret, args.cover.as_deref(), &error, args.json));
+        }
     };
-    Ok(Embedder { args: &args, backend, request }.embed_all(&secrets))
+    out.write(&outcome.stego.file)?;
+    print_result(args, &outcome.summary())?;
+    Ok(exit::OK)
 }
 
-/// A file or directory to embed.
-struct Secret {
-    path: PathBuf,
-    /// Where its stego image goes.
-    target: Destination,
-    /// Where that image goes instead, if it was to be a JPEG and is a PNG.
-    png_target: Option<Destination>,
-    id: RecordId,
+fn read_secret(path: &Path) -> Result<Vec<u8>> {
+    anyhow::ensure!(
+        is_stdio(path) || !path.is_dir(),
+        "{} is a directory; pack it into one file with `tar` or `zip`, and embed that file",
+        path.escaped()
+    );
+    files::read(path, SECRET_BYTES_MAX)
 }
 
-/// What all secrets of one run have in common.
-struct Embedder<'a> {
-    args: &'a EmbedArgs,
-    backend: Backend,
-    /// It lacks the secret and its name.
-    request: EmbedRequest<'a>,
+fn embed(
+    args: &EmbedArgs,
+    format: OutputFormat,
+    secret: &[u8],
+    cover: Option<&[u8]>,
+    passphrase: Option<&Passphrase>,
+) -> Result<EmbedOutcome> {
+    let name = (!is_stdio(&args.secret)).then(|| files::base_name(&args.secret));
+    let needs = CoverNeeds {
+        secret_bytes: secret.len() as u64,
+        name: name.as_deref(),
+        encrypted: passphrase.is_some(),
+        method: args.method,
+        bits: args.bits,
+        format,
+    };
+    // A robust secret gains nothing from an enlarged default cover.
+    let chosen = choose_cover(cover.or(args.robust.then(default_cover)), &needs)?;
+    let mut seed = Zeroizing::new([0; SEED_BYTES]);
+    getrandom::fill(seed.as_mut_slice())
+        .map_err(anyhow::Error::msg)
+        .context("cannot get random numbers")?;
+    let params = EmbedParams {
+        cover: CoverFile::new(&chosen.file),
+        secret,
+        name: name.as_deref(),
+        passphrase,
+        method: chosen.method,
+        format,
+        bits: chosen.bits,
+        seed: seed.as_slice(),
+        metadata: args.metadata.into(),
+        is_common: chosen.is_common,
+    };
+    let options = JobOptions { robust: args.robust, ..JobOptions::default() };
+    let info = params.cover.open().map_err(StegoError::Image)?.info();
+    let job = Codec::plan(&params, options, &info)?;
+    Ok(Codec::new(CoverCache::new(0)).run(job, &params)?)
 }
 
-impl Embedder<'_> {
-    /// Embeds the secrets, reports their errors, and returns the exit code.
-    fn embed_all(&self, secrets: &[Secret]) -> exit::Code {
-        let mut code = exit::OK;
-        let mut has_result = false;
-        let progress = (secrets.len() > 1).then(|| output::progress_bar(secrets.len()));
-        let finish = |secret: &Secret, result: Result<()>| {
-            progress.inspect(|bar| bar.inc(1));
-            let Err(error) = result else {
-                has_result = true;
-                return;
-            };
-            let cover = self.args.cover.as_deref();
-            let failed = failure::report(&secret.path, cover, &error, self.args.json);
-            code = exit::worst(code, failed);
-        };
-        let server_count = self.backend.server_count();
-        // A node warns if another record has the cover of an encrypted secret. The first secret goes alone,
-        // so that the warnings do not depend on which node is faster.
-        let mut goes_alone = self.request.cover.is_some() && self.request.passphrase.is_some();
-        let turn = Mutex::new(());
-        let wait_for_first = |secret| {
-            let turn = turn.lock();
-            (secret, std::mem::take(&mut goes_alone).then_some(turn))
-        };
-        let embed = |(secret, _turn), worker: &Worker| self.embed(secret, worker);
-        let not_tried = dispatch::run(secrets, server_count, wait_for_first, embed, finish);
-        progress.inspect(|bar| bar.finish_and_clear());
-        if self.args.json {
-            not_tried.iter().for_each(|secret| failure::print_not_tried(&secret.path));
-        }
-        if !not_tried.is_empty() {
-            output::error(&format!("{} not tried", counted(not_tried.len(), "secret")));
-        }
-        if has_result && !self.args.robust {
-            output::eprint(SEND_AS_FILE);
-        }
-        if has_result {
-            output::eprint(GET_READER);
-        }
-        code
-    }
-
-    /// Embeds one secret, and writes its stego image.
-    fn embed(&self, secret: &Secret, worker: &Worker) -> Result<()> {
-        let Secret { path, target, png_target, id } = secret;
-        let is_directory = !is_stdio(path) && path.is_dir();
-        let name = match files::base_name(path) {
-            name if is_directory => Some(format!("{name}.tar")),
-            name => (!is_stdio(path)).then(|| name.into_owned()),
-        };
-        let bytes =
-            if is_directory { directory::pack(path)? } else { read(path, SECRET_BYTES_MAX)? };
-        let request = EmbedRequest { secret: &bytes, name: name.as_deref(), ..self.request };
-        let embedded = self.backend.embed(id, &request, worker).inspect_err(|error| {
-            // A retry with another id could create a second record.
-            if error.downcast_ref().is_some_and(|error: &RetryError| error.outcome_unknown) {
-                worker.warn(
-                    path,
-                    &format!("the record may exist already; repeat with --idempotency-key {id}"),
-                );
-            }
-        })?;
-        let target = match png_target {
-            Some(png_target) if embedded.summary.method != Method::Jpeg => png_target,
-            Some(_) | None => target,
-        };
-        target.write(&embedded.image)?;
-        let target = target.path().to_owned();
-        let text = if self.args.json {
-            output::json_line(Some(path), Some(&target), &embedded.json)?
-        } else {
-            describe(&embedded, bytes.len(), &target)
-        };
-        let warnings = embedded.summary.warnings;
-        worker.defer(move || {
-            output::print(&text);
-            warnings.iter().for_each(|warning| print_warning(&target, warning));
-        });
-        Ok(())
-    }
-}
-
-/// Prints a warning about the stego image `target`. A batch says only once that a node has no quorum.
-fn print_warning(target: &Path, warning: &Warning) {
-    static NO_RECORD_PRINTED: Once = Once::new();
-    let print = || output::warn(target, &warning_text(warning));
-    if warning.code == NO_RECORD {
-        NO_RECORD_PRINTED.call_once(print);
+fn print_result(args: &EmbedArgs, summary: &EmbedSummary) -> Result<()> {
+    output::print(&if args.json {
+        output::json_line(Some(&args.secret), Some(&args.out), summary)?
     } else {
-        print();
+        format!(
+            "{} bytes embedded in {} ({} bytes) with the {} method\n",
+            summary.secret_size_bytes,
+            args.out.escaped(),
+            summary.payload_size_bytes,
+            if summary.robust { "robust".to_owned() } else { summary.method.to_string() },
+        )
+    });
+    summary.warnings.iter().for_each(|warning| output::warn(&args.out, &warning_text(warning)));
+    if !args.robust {
+        output::eprint(SEND_AS_FILE);
     }
+    output::eprint(GET_READER);
+    Ok(())
 }
 
 /// Returns `--format`, or else the format that the extension of `--out` names. Rejects an extension
 /// that would misstate the file's format.
 fn output_format(args: &EmbedArgs) -> Result<OutputFormat> {
-    let (out, requested) = (&args.out, args.format.unwrap_or_default());
-    if out.is_dir() || !files::has_image_extension(out) {
-        return Ok(requested);
-    }
-    let named = match files::extension(out).as_str() {
+    let out = &args.out;
+    let requested = args.format.unwrap_or_default();
+    let format = match files::extension(out).as_str() {
+        _ if !files::has_image_extension(out) => requested,
         "png" => OutputFormat::Png,
         "jpg" | "jpeg" | "jpe" | "jfif" => OutputFormat::Jpeg,
         _ => anyhow::bail!("cannot write {}: a stego image is a .png or a .jpg", out.escaped()),
     };
-    let agrees = requested == OutputFormat::Auto || requested == named;
+    let agrees = requested == OutputFormat::Auto || requested == format;
     anyhow::ensure!(agrees, "--format {requested} does not match the name {}", out.escaped());
-    Ok(named)
-}
-
-/// Returns the text about a stego image. `size` is that of its secret, in bytes.
-fn describe(embedded: &EmbedOutput, size: usize, target: &Path) -> String {
-    let EmbedOutput { image, summary, record_note, .. } = embedded;
-    let mut text = format!(
-        "{size} bytes embedded in {} ({} bytes) with the {} method; {record_note}\n",
-        target.escaped(),
-        image.len(),
-        if summary.robust { "robust".to_owned() } else { summary.method.to_string() },
+    anyhow::ensure!(
+        !args.robust || format != OutputFormat::Png,
+        "--robust gives a JPEG; name the output .jpg, and request no PNG"
     );
-    if let Some(quality) = &summary.quality {
-        text += &report(quality, summary.method == Method::Jpeg);
-    }
-    text
-}
-
-/// Renders the quality report as text.
-fn report(quality: &StegoQuality, is_jpeg: bool) -> String {
-    let changed = format!(
-        "{} samples changed ({:.3} %), {:.4} bits per pixel, PSNR {}\n\n",
-        quality.changed_samples,
-        quality.changed_fraction * 100.0,
-        quality.bits_per_pixel,
-        quality.psnr_db.map_or_else(|| "infinite".to_owned(), |psnr| format!("{psnr:.1} dB")),
-    );
-    let rows = [("cover", &quality.before), ("result", &quality.after)]
-        .map(|(name, estimates)| analyze::estimates_row(vec![name.to_owned()], estimates, is_jpeg));
-    let header = [&["IMAGE"], analyze::ESTIMATES_HEADER].concat();
-    let advice: String = quality.advice.iter().map(|line| format!("\n{line}\n")).collect();
-    changed + &output::table(&header, &rows) + &advice
+    Ok(format)
 }

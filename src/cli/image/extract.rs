@@ -24,7 +24,7 @@ use crate::shared::{output, process};
 /// Needs no server, and records nothing.
 ///
 /// The file is written to the current directory, under its original name. Existing files are not
-/// overwritten. An embedded directory is written as a tar archive. If an image has no unencrypted
+/// overwritten. An archive is not unpacked. If an image has no unencrypted
 /// file, the command asks for a passphrase on the terminal. Once it has a passphrase, it rejects
 /// images without one.
 #[derive(Debug, clap::Args)]

@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, HashSet};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use itertools::Itertools as _;
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -26,7 +28,6 @@ use stegcluster_ops::client::{Client, ClientError, MarkRequest, RetryError};
 use stegcluster_platform::clock;
 use stegcluster_types::{Background, CopyFormat, Digest, Metadata, Robustness, Warning};
 
-use super::backend::decode_base64;
 use super::batch::{Batch, BatchImage, Processed};
 use super::dispatch::Worker;
 use super::manifest::Manifest;
@@ -451,7 +452,7 @@ impl Marker<'_> {
     ) -> anyhow::Result<()> {
         let paths: Vec<PathBuf> = candidates.iter().map(|it| it.path().to_owned()).collect();
         let mut response = self.request_copy(source, to, &paths, worker)?;
-        let copy = decode_base64(&std::mem::take(&mut response.image_b64))?;
+        let copy = STANDARD.decode(std::mem::take(&mut response.image_b64))?;
         let path =
             self.final_path(&self.wanted_path(&source.place, to, &response.media_type), worker)?;
         let destination = match candidates.into_iter().find(|it| it.path() == path) {

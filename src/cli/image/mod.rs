@@ -1,12 +1,9 @@
-//! The commands that work on images. Each has its own module. `backend` embeds in the
-//! cluster or offline, and `batch` runs a command on many files. `passphrase` gets a passphrase,
-//! if necessary with a `prompt`. `directory` packs a directory that is the secret.
+//! The commands that work on images. Each has its own module. `batch` runs a command on many files, and
+//! `passphrase` gets a passphrase.
 
 pub mod analyze;
-mod backend;
 mod batch;
 pub mod capacity;
-mod directory;
 mod dispatch;
 pub mod embed;
 pub mod extract;

@@ -88,17 +88,13 @@ pub fn check_stdin(inputs: &[(&str, &[PathBuf])]) -> Result<()> {
     Ok(())
 }
 
-/// Returns the file's name without its directory, or `stdin` for standard input. Resolves a path
-/// such as `.`.
+/// Returns the file's name without its directory, or `stdin` for standard input.
 pub fn base_name(file: &Path) -> Cow<'_, str> {
     if is_stdio(file) {
-        return "stdin".into();
+        "stdin".into()
+    } else {
+        file.file_name().unwrap_or_default().to_string_lossy()
     }
-    if let Some(name) = file.file_name() {
-        return name.to_string_lossy();
-    }
-    let resolved = file.canonicalize().unwrap_or_default();
-    resolved.file_name().map_or("root".into(), |name| name.to_string_lossy().into_owned().into())
 }
 
 /// Extensions that claim that a file is an image.
@@ -276,34 +272,6 @@ pub fn is_out_dir(out: &Path, inputs: usize) -> bool {
 pub fn create_dir(dir: &Path) -> Result<()> {
     fs::create_dir_all(dir)
         .with_context(|| format!("cannot create the directory {}", dir.escaped()))
-}
-
-/// Returns the output path for each input file. If `out` is a directory, that is
-/// `out/rename(name)`. Otherwise `out` is the output path of the only input.
-///
-/// # Errors
-/// There are several files but `out` is not a directory, or two results would have the same name.
-pub fn targets(
-    files: &[PathBuf],
-    out: &Path,
-    rename: impl Fn(&str) -> String,
-) -> Result<Vec<PathBuf>> {
-    if !out.is_dir() {
-        anyhow::ensure!(
-            files.len() == 1,
-            "{} files need a directory for the results, and {} is not a directory",
-            files.len(),
-            out.escaped()
-        );
-        return Ok(vec![out.to_owned()]);
-    }
-    let mut targets: Vec<PathBuf> = Vec::new();
-    for file in files {
-        let target = out.join(rename(&base_name(file)));
-        anyhow::ensure!(!targets.contains(&target), "two files would go to {}", target.escaped());
-        targets.push(target);
-    }
-    Ok(targets)
 }
 
 /// Checks that writing to `path` would not overwrite a file, so that commands can fail early.

@@ -222,41 +222,17 @@ impl ServersArgs {
         Ok(connect(self.cluster()?.ledger_servers()?, timeout))
     }
 
-    /// Returns a client for uploads of images. It prefers nodes with a quorum.
-    ///
-    /// # Errors
-    /// See [`Self::client`].
-    pub fn image_client(&self) -> anyhow::Result<ImageClient> {
-        let cluster = self.cluster()?;
-        Ok(ImageClient::new(&cluster, &cluster.trusted()?))
-    }
-
-    /// Like [`Self::image_client`], but for `mark` and `trace`, which need the records.
+    /// Returns a client for `mark` and `trace`. It prefers nodes with a quorum, and waits as long as a node
+    /// works on an image.
     ///
     /// # Errors
     /// See [`Self::client`].
     pub fn watermark_client(&self) -> anyhow::Result<Client> {
         let cluster = self.cluster()?;
-        Ok(ImageClient::new(&cluster, &cluster.ledger_servers()?).client)
-    }
-}
-
-/// A client that waits as long as a node works on an image.
-pub struct ImageClient {
-    pub client: Client,
-    /// True if the cluster has only one node.
-    pub is_single_node: bool,
-}
-
-impl ImageClient {
-    fn new(cluster: &Cluster, servers: &Servers) -> Self {
-        let client = connect(cluster.prefer_quorum(servers), IMAGE_RETRY_TIMEOUT);
-        Self {
-            client: client
-                .waiting_for_work(WORK_TIMEOUTS, SILENCE_BEFORE_RETRY)
-                .on_exposed_upload(note_exposure),
-            is_single_node: cluster.best().is_some_and(|status| status.nodes.len() == 1),
-        }
+        let servers = cluster.prefer_quorum(&cluster.ledger_servers()?);
+        Ok(connect(servers, IMAGE_RETRY_TIMEOUT)
+            .waiting_for_work(WORK_TIMEOUTS, SILENCE_BEFORE_RETRY)
+            .on_exposed_upload(note_exposure))
     }
 }
 

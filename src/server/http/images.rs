@@ -242,7 +242,7 @@ fn image_response(service: &Service, embedded: EmbedResult) -> Response {
 ///
 /// Works on any node, with or without a quorum. A missing payload, a corrupt payload and a wrong
 /// passphrase are deliberately indistinguishable. Send `Accept: application/octet-stream` to get
-/// the raw secret. A directory comes as a tar archive.
+/// the raw secret.
 #[utoipa::path(
     post, path = "/api/v1/extract", tag = "Images",
     request_body(content = inline(ExtractForm), content_type = "multipart/form-data"),

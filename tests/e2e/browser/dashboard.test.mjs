@@ -305,10 +305,11 @@ describe("three nodes", () => {
     });
   });
 
-  test("a directory is an archive to download, and an old passphrase gets a warning", async () => {
+  test("an archive is a file to download, and an old passphrase gets a warning", async () => {
     const letters = await mkdtemp(path.join(cluster.dir, "letters-"));
     await writeFile(path.join(letters, "a.txt"), SECRET);
-    const image = execFileSync(process.env.STEGCLUSTER, ["embed", "--offline", letters, "--out", "-"], { stdio: "pipe", maxBuffer: Infinity });
+    execFileSync("tar", ["cf", `${letters}.tar`, "-C", letters, "a.txt"]);
+    const image = execFileSync(process.env.STEGCLUSTER, ["embed", `${letters}.tar`, "--out", "-"], { stdio: "pipe", maxBuffer: Infinity });
     await withPage(cluster.url("n1"), {}, async (page) => {
       await show(page, "extract");
       await page.setInputFiles("#extract-image input", { name: "a.png", mimeType: "image/png", buffer: image });

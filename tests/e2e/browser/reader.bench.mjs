@@ -58,7 +58,7 @@ async function readerMs(browser, image) {
 }
 
 writeFileSync(key, PASSPHRASE);
-for (const [name, flags] of Object.entries(KINDS)) run("embed", "--offline", "-", "--cover", photo, "--out", join(dir, name), ...flags);
+for (const [name, flags] of Object.entries(KINDS)) run("embed", "-", "--cover", photo, "--out", join(dir, name), ...flags);
 for (const [browserName, launch] of Object.entries(LAUNCHERS)) {
   const browser = await launch();
   for (const name of Object.keys(KINDS)) {

@@ -26,7 +26,7 @@ function write(name, content) {
 }
 
 function embed(name, secret, ...flags) {
-  execFileSync(STEGCLUSTER, ["embed", "--offline", secret, "--out", join(dir, name), ...flags], { stdio: "pipe" });
+  execFileSync(STEGCLUSTER, ["embed", secret, "--out", join(dir, name), ...flags], { stdio: "pipe" });
   return join(dir, name);
 }
 

@@ -206,14 +206,14 @@ fn backup_passes_through_any_pipe_but_not_through_a_terminal() {
         return;
     }
     let office = Office::new();
-    office.expect("$S mark kit/a.png --for anna --out /dev/stdout > copy", 0, "strong");
+    office.expect("$S mark kit/a.png --for anna --out - > copy", 0, "strong");
     office.expect(
         "mkfifo pipe; timeout 60 $S backup restore pipe & \
-         $S backup create --force --out pipe; test -p pipe; wait $!",
+         $S backup create --out - > pipe; wait $!",
         0,
         "1 already there",
     );
-    office.expect("$S backup create --out /dev/stdout > backup", 0, "written to standard output");
+    office.expect("$S backup create --out - > backup", 0, "written to standard output");
     office.expect("$S backup verify backup", 0, "1 record");
     office.expect(
         "SHELL=/bin/sh script -qec '\"$S\" backup create --out -' /dev/null",
@@ -226,15 +226,10 @@ fn backup_passes_through_any_pipe_but_not_through_a_terminal() {
 fn backup_arrives_unchanged_or_is_refused() {
     let office = Office::new();
     office.expect("$S mark kit/a.png --for anna --out copies", 0, "strong");
-    office.expect("ln -s /dev/stdout out; $S backup create --out out | cat > piped", 0, "written");
-    office.expect("$S backup create --out out > redirected; test -L out", 0, "written");
-    office.expect(
-        "exec 3<> held; $S backup create -f --out /dev/fd/3; cat <&3 > third",
-        0,
-        "written",
-    );
+    office.expect("$S backup create --out - | cat > piped", 0, "written");
+    office.expect("$S backup create --out - > redirected", 0, "written");
     office.expect("cp piped appended; $S backup create -f --out appended >> appended", 0, "");
-    for backup in ["piped", "redirected", "third", "appended"] {
+    for backup in ["piped", "redirected", "appended"] {
         office.expect(&format!("$S backup verify {backup}"), 0, "1 record");
     }
     let secret = office.cluster.nodes[0].data_dir.join("cluster.secret");
@@ -245,14 +240,12 @@ fn backup_arrives_unchanged_or_is_refused() {
 
     for (script, error) in [
         ("$S backup create --out -", "would corrupt it"),
-        ("$S backup create -f --out /dev/stderr > other", "would corrupt it"),
-        ("$S backup create -f --out /dev/fd/3 > other 3>&1", "would corrupt it"),
         ("$S backup create --out piped >> piped", "exists already"),
         ("$S backup create --out - 1< piped", "Bad file descriptor"),
         ("$S backup create --out /dev/fd/12", "cannot write /dev/fd/12"),
         ("$S backup create -f --out kit", "kit is a directory"),
-        ("mkfifo pipe; $S backup create --out pipe", "--force writes into it"),
-        ("ln -s piped link; $S backup create -f --out link", "link is a symbolic link"),
+        ("mkfifo pipe; $S backup create -f --out pipe", "pipe is a link, a pipe or a device"),
+        ("ln -s piped link; $S backup create -f --out link", "link is a link"),
     ] {
         office.expect(script, 1, error);
     }

@@ -45,8 +45,9 @@ fn nothing_is_overwritten_silently_or_through_a_link() {
     }
     let dir = embedded();
     dir.ok("ln -s ../letters/a.txt out/letters.tar");
-    dir.fails("$EXTRACT a.png --out out", "exists already");
-    dir.ok("$EXTRACT a.png --out out --force");
+    dir.fails("$EXTRACT a.png", "exists already");
+    dir.fails("$EXTRACT a.png --out out", "is a link");
+    dir.fails("$EXTRACT a.png --out out --force", "is a link");
     assert_eq!(dir.ok("cat letters/a.txt; ls -A out"), "firstletters.tar\n");
 }
 

@@ -26,7 +26,7 @@ use crate::shared::{files, output};
   stegcluster analyze holiday.png
   stegcluster analyze --json *.png | jq .estimates.verdict")]
 pub struct AnalyzeArgs {
-    /// Images; accepts glob patterns, and `-` for standard input
+    /// Images, or `-` for standard input
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
     /// Print a line of JSON for each image, with the estimates of each colour channel
@@ -55,7 +55,7 @@ struct FileAnalysis {
 pub fn run(args: &AnalyzeArgs) -> anyhow::Result<exit::Code> {
     let mut results = Vec::new();
     let mut code = exit::OK;
-    let failures = failure::for_each(&files::expand(&args.files)?, args.json, |file| {
+    let failures = failure::for_each(&args.files, args.json, |file| {
         let bytes = files::read_image(file, DECODE_BYTES_MAX)?;
         let analysis = analysis::analyze(&bytes)?;
         let is_lossy = probe(&bytes)?.is_lossy;

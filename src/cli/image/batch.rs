@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::dispatch::{self, Worker};
 use super::failure;
 use crate::exit;
-use crate::shared::files::{EscapedPath as _, check_stdin, expand, is_image, list};
+use crate::shared::files::{EscapedPath as _, check_stdin, is_image, list};
 use crate::shared::output;
 
 /// The images of one command.
@@ -45,7 +45,7 @@ impl Batch {
     /// # Errors
     /// A pattern is invalid or matches nothing.
     pub fn new(args: &[PathBuf], recursive: bool, is_json: bool) -> anyhow::Result<Self> {
-        let paths = expand(args)?;
+        let paths = args.to_vec();
         check_stdin(&[("an image", &paths)])?;
         let mut batch = Self {
             images: Vec::new(),

@@ -9,7 +9,7 @@ use stegcluster_types::{CapacityResponse, Method, MethodCapacity, RobustCapacity
 
 use super::failure;
 use crate::exit;
-use crate::shared::files::{EscapedPath as _, expand, read_image};
+use crate::shared::files::{EscapedPath as _, read_image};
 use crate::shared::output;
 
 /// Show how much a cover image can hide
@@ -20,9 +20,9 @@ use crate::shared::output;
   stegcluster capacity
   stegcluster capacity photo.jpg --encrypted
   stegcluster capacity photo.jpg --robust
-  stegcluster capacity '*.jpg'")]
+  stegcluster capacity *.jpg")]
 pub struct CapacityArgs {
-    /// Cover images; accepts glob patterns, and `-` for standard input [default: the default cover]
+    /// Cover images, or `-` for standard input [default: the default cover]
     #[arg(value_name = "COVER")]
     covers: Vec<PathBuf>,
     /// Show the capacity for a file that is encrypted with a passphrase
@@ -39,9 +39,9 @@ pub struct CapacityArgs {
 /// Prints the capacity of each cover.
 ///
 /// # Errors
-/// A pattern matches nothing.
+/// The default cover cannot be measured.
 pub fn run(args: CapacityArgs) -> anyhow::Result<exit::Code> {
-    let covers = expand(&args.covers)?;
+    let covers = &args.covers;
     // `None` selects the default cover.
     let print_capacity = |cover: Option<&Path>| -> anyhow::Result<()> {
         let bytes = cover.map(|cover| read_image(cover, DECODE_BYTES_MAX)).transpose()?;
@@ -62,7 +62,7 @@ pub fn run(args: CapacityArgs) -> anyhow::Result<exit::Code> {
     if covers.is_empty() {
         print_capacity(None)?;
     }
-    Ok(failure::for_each(&covers, args.json, |cover| print_capacity(Some(cover))))
+    Ok(failure::for_each(covers, args.json, |cover| print_capacity(Some(cover))))
 }
 
 /// Returns the sizes that a sender chooses between. They are those of the default methods.

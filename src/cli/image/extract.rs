@@ -16,7 +16,7 @@ use super::passphrase::{self, PassphraseArgs};
 use super::prompt::{self, Terminal};
 use crate::exit;
 use crate::shared::destination::Destination;
-use crate::shared::files::{self, EscapedPath as _, base_name, expand, read_image};
+use crate::shared::files::{self, EscapedPath as _, base_name, read_image};
 use crate::shared::{output, process};
 
 /// Extract the embedded file from a stego image
@@ -31,10 +31,10 @@ use crate::shared::{output, process};
 #[command(after_help = "Examples:
   stegcluster extract holiday.png
   stegcluster extract holiday.png --passphrase-file key.txt --out letter.pdf
-  stegcluster extract 'images/*.png' --out letters/
+  stegcluster extract images/*.png --out letters/
   stegcluster extract letters.png --out - | tar t")]
 pub struct ExtractArgs {
-    /// Stego images; accepts glob patterns, and `-` for standard input
+    /// Stego images, or `-` for standard input
     #[arg(value_name = "IMAGE", required = true)]
     images: Vec<PathBuf>,
     /// Where to write the file: a name, an existing directory, or `-` for standard output
@@ -62,10 +62,10 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
     // A pager at the end of a pipe changes the terminal too, and might restore it without echo.
     let may_mute = may_ask && prompt::is_echoing() && !is_stdout_a_pipe();
     let muted = if may_mute { Terminal::mute() } else { None };
-    let images = expand(&args.images)?;
+    let images = &args.images;
     files::check_stdin(&[
         ("the passphrase", args.passphrase.passphrase_file.as_slice()),
-        ("an image", &images),
+        ("an image", images),
     ])?;
     let open = |path: &Path| Destination::open(path, args.force).map(Destination::private);
     let out = match &args.out {
@@ -122,7 +122,7 @@ pub fn run(args: ExtractArgs) -> anyhow::Result<exit::Code> {
         written.push(target);
         Ok(())
     };
-    Ok(failure::for_each(&images, args.json, extract))
+    Ok(failure::for_each(images, args.json, extract))
 }
 
 /// What `--out` names.

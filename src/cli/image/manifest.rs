@@ -52,7 +52,7 @@ impl Manifest {
         let path = manifest.path();
         let rows = read_rows(&path)?;
         if rows.is_none() {
-            files::check_overwrite(&path, force).context("another file has the manifest's name")?;
+            Destination::open(&path, force).context("another file has the manifest's name")?;
         }
         for row in rows.unwrap_or_default() {
             if dir.join(&row[FILE_COLUMN]).exists() {

@@ -34,7 +34,7 @@ use super::manifest::Manifest;
 use super::names::{Claim, NameAllocator, NameClaims};
 use crate::exit;
 use crate::shared::destination::Destination;
-use crate::shared::files::{self, EscapedPath as _, is_stdio, is_stdout, read};
+use crate::shared::files::{self, EscapedPath as _, is_stdio, read};
 use crate::shared::output;
 use crate::shared::servers::ServersArgs;
 
@@ -60,12 +60,12 @@ use crate::shared::servers::ServersArgs;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   stegcluster mark photo.jpg --for press --for legal
-  stegcluster mark 'slides/*.png' --for-file newsrooms.txt --out copies/
+  stegcluster mark slides/*.png --for-file newsrooms.txt --out copies/
   stegcluster mark shoot/ --for press --format jpeg --out copies/")]
 pub struct MarkArgs {
     #[command(flatten)]
     servers: ServersArgs,
-    /// Images or directories; accepts glob patterns, and `-` for standard input
+    /// Images or directories, or `-` for standard input
     #[arg(value_name = "IMAGE", required = true)]
     images: Vec<PathBuf>,
     /// Recipient of a copy; may be repeated
@@ -219,7 +219,7 @@ pub fn run(args: &MarkArgs) -> anyhow::Result<exit::Code> {
 /// Chooses the layout, and checks that `--out` can take it.
 fn prepare_layout(args: &MarkArgs, batch: &Batch, recipients: usize) -> anyhow::Result<Layout> {
     match &args.out {
-        Some(out) if is_stdout(out) => {
+        Some(out) if is_stdio(out) => {
             let is_single = !batch.is_several() && recipients == 1;
             anyhow::ensure!(is_single, "--out - takes only one copy; name a directory");
             // Reject a terminal before any node is asked.
@@ -484,7 +484,7 @@ impl Marker<'_> {
         path: &Path,
         worker: &Worker,
     ) -> anyhow::Result<Option<RecordView>> {
-        if self.args.force || is_stdout(path) || !path.is_file() {
+        if self.args.force || is_stdio(path) || !path.is_file() {
             return Ok(None);
         }
         let Some(view) = self.record_of_copy(file_digest(path)?, worker)? else {
@@ -587,7 +587,7 @@ impl Marker<'_> {
         loop {
             let path = self.free_path(wanted, worker)?;
             let is_new = self.names.lock().reserve(&path);
-            if is_new && files::check_overwrite(&path, self.args.force).is_ok() {
+            if is_new && Destination::open(&path, self.args.force).is_ok() {
                 return Ok(path);
             }
         }

@@ -11,7 +11,7 @@ use stegcluster_stego::{Passphrase, PassphraseKind, StegoError};
 use zeroize::Zeroizing;
 
 use super::prompt::{self, Terminal};
-use crate::shared::files::{EscapedPath as _, expand, is_stdin, open};
+use crate::shared::files::{EscapedPath as _, is_stdin, open};
 use crate::shared::output;
 
 /// A key file up to this size is read without reallocation, which would leave copies in memory.
@@ -68,10 +68,9 @@ impl PassphraseArgs {
 fn is_flag_followed_by_word() -> bool {
     std::env::args_os().tuple_windows().any(|(flag, next)| {
         let is_flag = next.as_encoded_bytes().starts_with(b"-");
-        let names_files = || expand(&[next.into()]).is_ok_and(|files| files[0].exists());
         ["-p", "-fp", "--passphrase"].iter().any(|spelling| flag == *spelling)
             && !is_flag
-            && !names_files()
+            && !Path::new(&next).exists()
     })
 }
 

@@ -8,12 +8,13 @@
 use std::fs::{self, File};
 use std::io::{self, IsTerminal as _, Seek as _, Write as _};
 use std::os::fd::AsFd;
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use parking_lot::Mutex;
-use rustix::fs::{FileType, Stat, fstat};
+use rustix::fs::{FileType, fstat};
 use tempfile::NamedTempFile;
 
 use crate::shared::files::{self, EscapedPath as _, TEMPORARY_PREFIX, parent_dir};
@@ -96,29 +97,20 @@ enum Kind {
         force: bool,
     },
     Stdout(File),
-    /// A pipe, a device or an open file descriptor.
-    Stream(File),
 }
 
 impl Destination {
-    /// Checks that `path` can be written, and opens it if it is a [stream](files::is_stream). If it is
-    /// standard output, all later text goes to standard error. A pipe waits for its reader.
+    /// Checks that `path` can be written. If it is `-`, all later text goes to standard error.
     ///
     /// # Errors
-    /// `path` cannot be written, or it exists and `force` is not set.
+    /// `path` cannot be written, or it exists and is no regular file, or it exists and `force` is not set.
     pub fn open(path: &Path, force: bool) -> Result<Self> {
         let context = || format!("cannot write {}", path.escaped());
-        let is_stream = files::is_stream(path);
-        if !is_stream && path.is_dir() {
-            bail!("{} is a directory; name a file in it", path.escaped());
-        }
-        files::check_overwrite(path, force)?;
-        let kind = if files::is_stdout(path) {
+        let kind = if files::is_stdio(path) {
             reserve_stdout(Content::File);
             Kind::Stdout(duplicate(io::stdout()).with_context(context)?)
-        } else if is_stream {
-            Kind::Stream(File::options().write(true).open(path).with_context(context)?)
         } else {
+            check_replaceable(path, force)?;
             // Missing directories are created only with the file. A dangling link is not missing.
             let dir = parent_dir(path).ancestors().find(|dir| dir.symlink_metadata().is_ok());
             tempfile::tempfile_in(dir.unwrap_or(Path::new("."))).with_context(context)?;
@@ -151,25 +143,25 @@ impl Destination {
     pub fn describe(&self) -> String {
         match self.kind {
             Kind::Stdout(_) => "standard output".to_owned(),
-            Kind::NewFile { .. } | Kind::Stream(_) => self.path.escaped(),
+            Kind::NewFile { .. } => self.path.escaped(),
         }
     }
 
-    fn stream(&self) -> Option<&File> {
+    fn stdout(&self) -> Option<&File> {
         match &self.kind {
             Kind::NewFile { .. } => None,
-            Kind::Stdout(stream) | Kind::Stream(stream) => Some(stream),
+            Kind::Stdout(stream) => Some(stream),
         }
     }
 
-    /// Returns true unless this is a new file.
-    pub fn is_stream(&self) -> bool {
-        self.stream().is_some()
+    /// Returns true if this is standard output.
+    pub fn is_stdout(&self) -> bool {
+        self.stdout().is_some()
     }
 
     /// Returns true if this is a terminal.
     pub fn is_terminal(&self) -> bool {
-        self.stream().is_some_and(File::is_terminal)
+        self.stdout().is_some_and(File::is_terminal)
     }
 
     fn check_not_terminal(&self) -> Result<()> {
@@ -182,14 +174,12 @@ impl Destination {
 
     /// Returns true if the command's messages would end up here too.
     pub fn receives_messages(&self) -> bool {
-        let Some(Ok(stream)) = self.stream().map(fstat) else { return false };
-        // /dev/null may take everything.
-        if FileType::from_raw_mode(stream.st_mode) == FileType::CharacterDevice {
+        let (Some(Ok(stdout)), Ok(stderr)) = (self.stdout().map(fstat), fstat(io::stderr())) else {
             return false;
-        }
-        let receives_text =
-            matches!(self.kind, Kind::Stream(_)) && is_open_as(&stream, io::stdout());
-        receives_text || is_open_as(&stream, io::stderr())
+        };
+        // /dev/null may take everything.
+        let is_device = FileType::from_raw_mode(stdout.st_mode) == FileType::CharacterDevice;
+        !is_device && (stdout.st_dev, stdout.st_ino) == (stderr.st_dev, stderr.st_ino)
     }
 
     /// Writes the whole result. A new file gets its directory too.
@@ -200,8 +190,8 @@ impl Destination {
         if !is_printable(bytes) {
             self.check_not_terminal()?;
         }
-        let write = || match self.stream() {
-            Some(mut stream) => self.truncate().and_then(|()| stream.write_all(bytes)),
+        let write = || match self.stdout() {
+            Some(mut stdout) => stdout.write_all(bytes),
             None => {
                 let mut draft = self.draft()?;
                 draft.write_all(bytes)?;
@@ -211,20 +201,12 @@ impl Destination {
         write().with_context(|| format!("cannot write {}", self.path.escaped()))
     }
 
-    /// Empties the file behind a descriptor. Until the result is there, the file keeps its content.
-    fn truncate(&self) -> io::Result<()> {
-        match &self.kind {
-            Kind::Stream(stream) if stream.metadata()?.is_file() => stream.set_len(0),
-            Kind::Stream(_) | Kind::Stdout(_) | Kind::NewFile { .. } => Ok(()),
-        }
-    }
-
     /// Creates a temporary file, in which a command can build a large result and check it.
     ///
     /// # Errors
     /// No directory is writable.
     pub fn draft(&self) -> io::Result<NamedTempFile> {
-        if self.is_stream() {
+        if self.is_stdout() {
             return files::pipe_buffer();
         }
         let dir = parent_dir(&self.path);
@@ -242,11 +224,10 @@ impl Destination {
         let persisted = match &self.kind {
             Kind::NewFile { force: true } => draft.persist(&self.path),
             Kind::NewFile { force: false } => draft.persist_noclobber(&self.path),
-            Kind::Stdout(stream) | Kind::Stream(stream) => {
+            Kind::Stdout(stream) => {
                 // A pipe may wait for its reader until Ctrl-C. A file without a name cannot stay behind.
                 let mut buffer = draft.into_file();
                 buffer.rewind()?;
-                self.truncate()?;
                 return io::copy(&mut buffer, &mut &*stream).map(drop);
             }
         };
@@ -254,8 +235,19 @@ impl Destination {
     }
 }
 
-fn is_open_as(file: &Stat, descriptor: impl AsFd) -> bool {
-    fstat(descriptor).is_ok_and(|open| (open.st_dev, open.st_ino) == (file.st_dev, file.st_ino))
+/// Checks that a new file may take the place of whatever has the name `path`.
+fn check_replaceable(path: &Path, force: bool) -> Result<()> {
+    let name = path.escaped();
+    let is_directory = path.is_dir() || path.as_os_str().as_bytes().ends_with(b"/");
+    ensure!(!is_directory, "{name} is a directory; name a file in it");
+    let Ok(existing) = path.symlink_metadata() else { return Ok(()) };
+    // Following a link would let whoever made it choose the file that is overwritten.
+    ensure!(
+        existing.is_file(),
+        "{name} is a link, a pipe or a device; name a regular file, or `-` for standard output"
+    );
+    ensure!(force, "{name} exists already; --force overwrites it");
+    Ok(())
 }
 
 /// Returns true if `bytes` is text that cannot control a terminal.
@@ -281,7 +273,21 @@ mod tests {
         Destination::open(&file, true).unwrap().write(b"second").unwrap();
         assert_eq!(fs::read(&file).unwrap(), b"second");
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "a temporary file remains");
-        Destination::open(Path::new("/dev/null"), true).unwrap().write(b"gone").unwrap();
+    }
+
+    #[test]
+    fn force_replaces_only_a_regular_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let dangling = dir.path().join("link");
+        std::os::unix::fs::symlink("absent", &dangling).unwrap();
+        for path in [Path::new("/dev/null"), Path::new("/dev/stdout"), &dangling] {
+            let error = Destination::open(path, true).unwrap_err().to_string();
+            assert!(error.contains("is a link, a pipe or a device"), "{error}");
+        }
+        for path in [dir.path(), &dir.path().join("absent/")] {
+            let error = Destination::open(path, true).unwrap_err().to_string();
+            assert!(error.contains("is a directory"), "{error}");
+        }
     }
 
     #[test]

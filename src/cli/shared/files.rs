@@ -1,15 +1,13 @@
-//! Interprets the paths on a command line, and reads them. Globs are expanded, and `-` means standard
-//! input or output. `destination` writes files.
+//! Interprets the paths on a command line, and reads them. `-` means standard input or output.
+//! `destination` writes files.
 
 use std::borrow::Cow;
 use std::fs;
 use std::io::{self, Read};
-use std::os::fd::RawFd;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
-use rustix::stdio::raw_stdout;
 use stegcluster_api::record::escape_invisible;
 use stegcluster_imaging::format::{self, SNIFF_BYTES, sniff};
 use tempfile::NamedTempFile;
@@ -38,40 +36,6 @@ pub fn is_stdio(path: &Path) -> bool {
 /// Returns true if reading `path` consumes standard input.
 pub fn is_stdin(path: &Path) -> bool {
     [STDIO, "/dev/stdin", "/dev/fd/0"].iter().any(|name| path == Path::new(name))
-}
-
-/// Linux follows no more symbolic links than this in one path.
-const LINKS_MAX: usize = 40;
-
-/// Returns the file descriptor of this process that `path` names, directly or through symbolic
-/// links. For example, `/dev/fd/3` names 3, whatever file is open there.
-fn named_descriptor(path: &Path) -> Option<RawFd> {
-    let follow = |link: &PathBuf| Some(parent_dir(link).join(link.read_link().ok()?));
-    let mut names = std::iter::successors(Some(path.to_owned()), follow).take(LINKS_MAX);
-    names.find_map(|name| {
-        if name == Path::new("/dev/stdout") {
-            return Some(raw_stdout());
-        }
-        let number = name.strip_prefix("/dev/fd").or_else(|_| name.strip_prefix("/proc/self/fd"));
-        number.ok()?.to_str()?.parse().ok()
-    })
-}
-
-/// Returns true if `path` is `-`, `/dev/stdout`, or another name of standard output. The name of a
-/// file to which standard output is redirected does not count.
-pub fn is_stdout(path: &Path) -> bool {
-    is_stdio(path) || named_descriptor(path) == Some(raw_stdout())
-}
-
-/// Returns true if `path` is a stream: `-`, an open descriptor such as `/dev/fd/3`, a pipe or a
-/// device. Nobody can read a stream twice, and a new file must not replace it.
-pub fn is_stream(path: &Path) -> bool {
-    if is_stdout(path) {
-        return true;
-    }
-    // A descriptor must be open already. Later, this process may use its number for something else.
-    let Ok(metadata) = path.metadata() else { return false };
-    if metadata.is_file() { named_descriptor(path).is_some() } else { !metadata.is_dir() }
 }
 
 /// Checks that at most one file is standard input. Each of `inputs` has a description, and files.
@@ -127,33 +91,6 @@ pub fn is_image(path: &Path) -> bool {
     read.is_err()
         || format::is_image(&start)
         || has_image_extension(path) && !start.starts_with(b"\0\x05\x16\x07")
-}
-
-/// Expands the glob patterns (`*`, `?`, `[...]`) in `args`. Existing paths are taken literally.
-/// Quoting a pattern lets users exceed the OS limit on argument length.
-///
-/// # Errors
-/// A pattern is invalid or matches nothing.
-pub fn expand(args: &[PathBuf]) -> Result<Vec<PathBuf>> {
-    let mut files = Vec::new();
-    for name in args {
-        let text = name.to_string_lossy();
-        if is_stdio(name) || name.exists() || !text.contains(['*', '?', '[']) {
-            files.push(name.clone());
-            continue;
-        }
-        let pattern = name.escaped();
-        let matches = glob::glob(&text).with_context(|| format!("invalid pattern {pattern}"))?;
-        let before = files.len();
-        for path in matches {
-            let path = path.with_context(|| format!("cannot search for {pattern}"))?;
-            if path.is_file() {
-                files.push(path);
-            }
-        }
-        anyhow::ensure!(files.len() > before, "no file matches {pattern}");
-    }
-    Ok(files)
 }
 
 /// Returns the entries of `dir`, sorted by name.
@@ -261,7 +198,7 @@ pub fn first_line(path: &Path) -> Result<Zeroizing<String>> {
 
 /// Returns true if `out` names a directory for the results of `inputs` files. It need not exist.
 pub fn is_out_dir(out: &Path, inputs: usize) -> bool {
-    let can_be_dir = !is_stdout(out) && !out.exists() && !has_image_extension(out);
+    let can_be_dir = !is_stdio(out) && !out.exists() && !has_image_extension(out);
     out.is_dir() || out.as_os_str().as_bytes().ends_with(b"/") || inputs > 1 && can_be_dir
 }
 
@@ -272,23 +209,6 @@ pub fn is_out_dir(out: &Path, inputs: usize) -> bool {
 pub fn create_dir(dir: &Path) -> Result<()> {
     fs::create_dir_all(dir)
         .with_context(|| format!("cannot create the directory {}", dir.escaped()))
-}
-
-/// Checks that writing to `path` would not overwrite a file, so that commands can fail early.
-///
-/// # Errors
-/// The file exists, and `force` is not set.
-pub fn check_overwrite(path: &Path, force: bool) -> Result<()> {
-    if force || is_stdout(path) || path.symlink_metadata().is_err() {
-        return Ok(());
-    }
-    if is_stream(path) {
-        anyhow::bail!(
-            "{} is a pipe, a device or a file descriptor; --force writes into it",
-            path.escaped()
-        );
-    }
-    anyhow::bail!("{} exists already; --force overwrites it", path.escaped())
 }
 
 /// The names of our temporary files begin with this.
@@ -337,51 +257,5 @@ mod tests {
         assert!(error.contains("1099511627776 bytes, and the limit is 9000"), "{error}");
         let error = read(Path::new("/dev/zero"), 9000).unwrap_err().root_cause().to_string();
         assert!(error.contains("over 9000 bytes"), "{error}");
-    }
-
-    #[test]
-    fn descriptors_are_streams_under_any_name() {
-        let dir = tempfile::tempdir().unwrap();
-        let link = |name: &str, target: &str| {
-            let path = dir.path().join(name);
-            std::os::unix::fs::symlink(target, &path).unwrap();
-            path
-        };
-        let stdout =
-            [link("out", "/dev/stdout"), link("twice", "out"), link("proc", "/proc/self/fd/1")];
-        assert!(stdout.iter().all(|path| is_stdout(path) && is_stream(path)));
-        let open = tempfile::tempfile().unwrap();
-        let open = format!("/dev/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&open));
-        for path in [link("open", &open), link("null", "/dev/null")] {
-            assert!(is_stream(&path) && !is_stdout(&path), "{path:?}");
-        }
-        fs::write(dir.path().join("file"), b"").unwrap();
-        for path in [
-            link("linked", "file"),
-            link("loop", "loop"),
-            link("closed", "/dev/fd/999"),
-            link("here", "."),
-            link("lost", "absent"),
-        ] {
-            assert!(!is_stream(&path), "{path:?}");
-        }
-    }
-
-    #[test]
-    fn expands_globs_but_not_existing_names() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = |name: &str| dir.path().join(name);
-        for name in ["b.png", "a.png", "c.jpg", "odd[1].png"] {
-            fs::write(path(name), b"").unwrap();
-        }
-        let args = [path("?.png"), path("odd[1].png"), PathBuf::from("-")];
-        let expanded = expand(&args).unwrap();
-        assert_eq!(
-            expanded,
-            [path("a.png"), path("b.png"), path("odd[1].png"), PathBuf::from("-")]
-        );
-        let error = expand(&[path("*.gif")]).unwrap_err().to_string();
-        assert!(error.starts_with("no file matches"), "{error}");
-        assert_eq!(expand(&[path("absent.png")]).unwrap(), [path("absent.png")]);
     }
 }

@@ -233,7 +233,7 @@ pub fn emit_json(as_json: bool, value: &impl Serialize) -> anyhow::Result<()> {
 /// The file name does not end with `.html`.
 pub fn html_path(text: &str) -> Result<PathBuf, &'static str> {
     let path = PathBuf::from(text);
-    if ["html", "htm"].contains(&files::extension(&path).as_str()) || files::is_stdout(&path) {
+    if ["html", "htm"].contains(&files::extension(&path).as_str()) || files::is_stdio(&path) {
         Ok(path)
     } else {
         Err("a report is a web page; use a name that ends with .html")

@@ -40,7 +40,7 @@ use crate::shared::servers::ServersArgs;
 pub struct TraceArgs {
     #[command(flatten)]
     servers: ServersArgs,
-    /// Images or directories; accepts glob patterns, and `-` for standard input
+    /// Images or directories, or `-` for standard input
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
     /// The file that was marked, even with new keywords, or a directory of such files; may be repeated

@@ -67,7 +67,7 @@ impl Originals {
     ) -> Result<Self> {
         let mut known = Vec::new();
         let mut skipped = 0;
-        let paths = files::expand(args)?;
+        let paths = args.to_vec();
         let is_batch = paths.len() > 1;
         let has_directory = paths.iter().any(|path| path.is_dir());
         for path in output::with_progress(LOOKING_UP, paths.into_iter()) {

@@ -34,7 +34,7 @@ use crate::shared::servers::{ServersArgs, connect, require_quorum};
 /// A node whose files were deleted while it runs is backed up as with --stale. If the cluster's
 /// secret was in those files, the keys get a new one, which is saved beside FILE.
 ///
-/// If FILE is a pipe or a device, the backup goes there even if it is incomplete. If the keys then
+/// With `--out -`, the backup is written even if it is incomplete. If the keys then
 /// need a new secret, it is saved in the working directory.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
@@ -140,15 +140,15 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
 
     // An incomplete backup is better than none, but must not replace a complete one.
     let is_complete = problems.is_empty();
-    let out = if is_complete || out.is_stream() {
+    let out = if is_complete || out.is_stdout() {
         out
     } else {
         Destination::open(&args.out.with_added_extension("incomplete"), true)?
     };
-    let name = if out.is_stream() { Path::new(PIPED_NAME) } else { out.path() };
+    let name = if out.is_stdout() { Path::new(PIPED_NAME) } else { out.path() };
     let secret_file = save_secret(&new_secret, &header, name)?;
     out.publish(temporary).with_context(context)?;
-    if !out.is_stream() {
+    if !out.is_stdout() {
         sync_parent(out.path()).with_context(context)?;
     }
     let created = CreatedBackup {
@@ -180,11 +180,6 @@ pub fn run(args: &CreateArgs) -> Result<exit::Code> {
 /// Opens `path` before the download, and checks that a backup would arrive there unchanged.
 fn open_destination(path: &Path, force: bool) -> Result<Destination> {
     let out = Destination::open(path, force)?.private();
-    // Replacing the link would leave an old backup in its target. Following it would let whoever made
-    // the link choose the file that is overwritten.
-    if !out.is_stream() && path.is_symlink() {
-        bail!("{} is a symbolic link; name the file that it leads to", path.escaped());
-    }
     if out.is_terminal() {
         bail!(
             "a terminal changes line endings, which corrupts a backup; redirect the output or name a \

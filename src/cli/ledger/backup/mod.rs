@@ -32,7 +32,7 @@ enum BackupCommand {
 pub fn run(args: &BackupArgs) -> anyhow::Result<exit::Code> {
     match &args.command {
         BackupCommand::Create(args) => create::run(args),
-        BackupCommand::Verify(args) => verify::run(args),
+        BackupCommand::Verify(args) => Ok(verify::run(args)),
         BackupCommand::Restore(args) => restore::run(args),
     }
 }

@@ -16,7 +16,7 @@ use stegcluster_ops::client::Client;
 
 use super::verify;
 use crate::exit;
-use crate::shared::files::{EscapedPath as _, is_stdin, is_stream, pipe_buffer};
+use crate::shared::files::{EscapedPath as _, is_stdio, pipe_buffer};
 use crate::shared::servers::{ServersArgs, connect, require_quorum};
 use crate::shared::{interrupt, output};
 
@@ -103,11 +103,11 @@ pub fn run(args: &RestoreArgs) -> Result<exit::Code> {
 
 /// Opens a backup, which is read twice. Copies standard input or a pipe to a temporary file.
 fn open_seekable(path: &Path) -> io::Result<File> {
-    if !is_stream(path) {
+    if !is_stdio(path) && path.is_file() {
         return File::open(path);
     }
     let mut stream: Box<dyn io::Read> =
-        if is_stdin(path) { Box::new(io::stdin()) } else { Box::new(File::open(path)?) };
+        if is_stdio(path) { Box::new(io::stdin()) } else { Box::new(File::open(path)?) };
     let mut file = pipe_buffer()?.into_file();
     io::copy(&mut stream, &mut file)?;
     file.rewind()?;

@@ -29,7 +29,7 @@ use crate::shared::{files, output};
   stegcluster backup verify ledger.jsonl --head 5f0c... \\
       --cluster-secret-file kept/secret")]
 pub struct VerifyArgs {
-    /// Backup files; accepts glob patterns, and `-` for standard input
+    /// Backup files, or `-` for standard input
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
     /// Also check that the file includes this head. The head from `backup create` covers records and keys,
@@ -60,11 +60,8 @@ struct Verification {
 }
 
 /// Checks each backup.
-///
-/// # Errors
-/// A pattern matches nothing.
-pub fn run(args: &VerifyArgs) -> Result<exit::Code> {
-    Ok(failure::for_each(&files::expand(&args.files)?, args.json, |path| {
+pub fn run(args: &VerifyArgs) -> exit::Code {
+    failure::for_each(&args.files, args.json, |path| {
         let checked = check(path, args)?;
         if args.json {
             output::print(&output::json_line(Some(path), None, &checked)?);
@@ -74,7 +71,7 @@ pub fn run(args: &VerifyArgs) -> Result<exit::Code> {
             }
         }
         Ok(())
-    }))
+    })
 }
 
 /// Verifies one backup.

@@ -3,6 +3,9 @@
 //! Several nodes work at once, each on one image. An image waits for the earlier ones that may want its
 //! names, so the names do not depend on which node is faster.
 
+mod manifest;
+mod names;
+
 use std::collections::{BTreeMap, HashSet};
 use std::path::{Path, PathBuf};
 
@@ -28,10 +31,10 @@ use stegcluster_ops::client::{Client, ClientError, MarkRequest, RetryError};
 use stegcluster_platform::clock;
 use stegcluster_types::{Background, CopyFormat, Digest, Metadata, Robustness, Warning};
 
+use self::manifest::Manifest;
+use self::names::{Claim, NameAllocator, NameClaims};
 use super::batch::{Batch, BatchImage, Processed};
 use super::dispatch::Worker;
-use super::manifest::Manifest;
-use super::names::{Claim, NameAllocator, NameClaims};
 use crate::exit;
 use crate::shared::destination::Destination;
 use crate::shared::files::{self, EscapedPath as _, is_stdio, read};

@@ -9,8 +9,8 @@ use utoipa::ToSchema;
 use crate::display_as_json;
 
 /// The requested format of a watermarked copy.
-/// - `auto`: A JPEG stays a JPEG. Other lossy images become a JPEG or WebP of at most twice their
-///   size, and lossless images a PNG.
+/// - `auto`: A lossless image becomes a PNG. A lossy one becomes a WebP if it is a WebP or an AVIF, or has an
+///   alpha channel, and else a JPEG.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum CopyFormat {

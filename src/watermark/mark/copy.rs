@@ -46,8 +46,8 @@ const LOSSY_BOOSTS: [f32; 3] = [1.0, 1.4, 2.0];
 const NOISE_SCORE: f32 = 6.0;
 /// The watermark is weak if the image's long side has fewer pixels than this.
 const LONG_SIDE_ROBUST: u32 = 512;
-/// Below this quality, `auto` prefers WebP to JPEG.
-const JPEG_QUALITY_MIN: u8 = 80;
+/// The quality of a lossy encoder until a trial copy has adjusted it.
+const INITIAL_QUALITY: u8 = 80;
 /// A lossy copy of a lossy original gets a warning if it is more than this many times as large.
 const LOSSY_GROWTH_MAX: u64 = 2;
 /// The same limit if the original or the copy is lossless.
@@ -70,6 +70,41 @@ impl CopyOptions {
     /// Returns true if the copies of a JPEG with a luma component keep its DCT coefficients.
     pub fn keeps_jpeg(&self) -> bool {
         matches!(self.format, CopyFormat::Auto | CopyFormat::Jpeg)
+    }
+
+    /// Returns the media type of the copies of `source`. Decodes no pixels, so a client can name the
+    /// copies before it requests them.
+    pub fn media_type(&self, source: &mut ImageFile<'_>) -> &'static str {
+        if self.keeps_jpeg() && jpeg::coefficient_bytes(source.bytes()).is_some() {
+            return "image/jpeg";
+        }
+        let (metadata, _) = source.ancillary().filtered(self.metadata);
+        match self.lossy_format(source, &metadata) {
+            Some(LossyFormat::Jpeg) => "image/jpeg",
+            Some(LossyFormat::WebP) => "image/webp",
+            None => "image/png",
+        }
+    }
+
+    /// Returns the format in which a decoded image is encoded again, or `None` for PNG.
+    fn lossy_format(
+        &self,
+        source: &ImageFile<'_>,
+        metadata: &AncillaryChunks,
+    ) -> Option<LossyFormat> {
+        match self.format {
+            CopyFormat::Jpeg => Some(LossyFormat::Jpeg),
+            CopyFormat::WebP => Some(LossyFormat::WebP),
+            CopyFormat::Auto if source.is_lossy() => {
+                let shape = source.shape();
+                // The formats of the web are so compact that a JPEG of twice the size would be coarse.
+                let is_compact = matches!(source.format(), FileFormat::WebP | FileFormat::Avif);
+                let format =
+                    if is_compact || shape.alpha { LossyFormat::WebP } else { LossyFormat::Jpeg };
+                check_format(format, &shape, metadata).is_ok().then_some(format)
+            }
+            CopyFormat::Auto | CopyFormat::Png => None,
+        }
     }
 }
 
@@ -216,7 +251,7 @@ impl HostImage {
             thumbnail,
         };
         drop(upright);
-        host.calibrate(embedder, options.format == CopyFormat::Auto)?;
+        host.calibrate(embedder)?;
         Ok(host)
     }
 
@@ -272,7 +307,7 @@ impl HostImage {
 
     /// Selects the lowest strength whose trial copy passes the checks, and the lossy encoder for
     /// it. A photo that stays a JPEG or becomes a PNG needs no trial.
-    fn calibrate(&mut self, embedder: &Embedder, may_be_webp: bool) -> Result<(), ImageError> {
+    fn calibrate(&mut self, embedder: &Embedder) -> Result<(), ImageError> {
         if let HostData::Jpeg(jpeg) = &self.data {
             let gain = |strength| quantisation_gain(jpeg, embedder.signal(&self.plan, strength, 0));
             let boost = gain(self.strength.without_low_band());
@@ -300,7 +335,7 @@ impl HostImage {
             if best.is_ample() {
                 break;
             }
-            let checks = self.check_trial_copy(embedder, strength, may_be_webp)?;
+            let checks = self.check_trial_copy(embedder, strength)?;
             let trial = Trial::new(strength, self.encoder(), &checks);
             if trial.is_ample() || trial.merit > best.merit + MERIT_MARGIN {
                 best = trial;
@@ -314,12 +349,11 @@ impl HostImage {
     }
 
     /// Checks a trial copy. Also adjusts the lossy encoder, so that the copy of a lossy original is
-    /// at most twice as large. With `may_be_webp`, that can replace JPEG by WebP.
+    /// at most twice as large.
     fn check_trial_copy(
         &mut self,
         embedder: &Embedder,
         strength: Strength,
-        may_be_webp: bool,
     ) -> Result<Vec<RobustnessCheck>, ImageError> {
         let subject = if self.page.is_some() { Subject::TrialPage } else { Subject::TrialPhoto };
         let checker = Checker { embedder, signal: signal_of(strength), subject };
@@ -334,14 +368,6 @@ impl HostImage {
                 let bytes_max = bytes_max.saturating_sub(metadata.bytes() as u64);
                 let bytes_max = self.is_lossy.then_some(bytes_max);
                 *encoder = encoder.format.fit(&marked, bytes_max)?;
-                let is_coarse = encoder.quality < JPEG_QUALITY_MIN;
-                if may_be_webp
-                    && encoder.format == LossyFormat::Jpeg
-                    && is_coarse
-                    && check_format(LossyFormat::WebP, &marked.shape, metadata).is_ok()
-                {
-                    *encoder = LossyFormat::WebP.fit(&marked, bytes_max)?;
-                }
                 encoder.encode(&marked, metadata)?
             }
         };
@@ -440,24 +466,14 @@ fn open_raster(
     let (metadata, losses) = source.ancillary().filtered(options.metadata);
     let losses = source.conversion_losses().into_iter().chain(losses);
     warnings.extend(losses.unique().map(WatermarkWarning::Loss));
-    let is_lossy = source.is_lossy();
-    let is_webp = source.format() == FileFormat::WebP;
+    let format = options.lossy_format(&source, &metadata);
     let mut image = source.decode_upright()?;
     // A background does not replace this: it would leave a faint image in the low bits.
     clear_hidden_colours(&mut image);
     let is_transparent = options.background.is_none() && contrasting_background(&image).is_some();
-    let format = match options.format {
-        CopyFormat::Jpeg if is_transparent => return Err(WatermarkError::TransparentJpeg),
-        CopyFormat::Jpeg => Some(LossyFormat::Jpeg),
-        CopyFormat::WebP => Some(LossyFormat::WebP),
-        CopyFormat::Auto if is_lossy => {
-            let jpeg = (!is_transparent && !is_webp).then_some(LossyFormat::Jpeg);
-            jpeg.into_iter()
-                .chain([LossyFormat::WebP])
-                .find(|&format| check_format(format, &image.shape, &metadata).is_ok())
-        }
-        CopyFormat::Auto | CopyFormat::Png => None,
-    };
+    if is_transparent && format == Some(LossyFormat::Jpeg) {
+        return Err(WatermarkError::TransparentJpeg);
+    }
     if let Some(format) = format {
         check_format(format, &image.shape, &metadata)?;
     }
@@ -471,7 +487,7 @@ fn open_raster(
         let shape = Shape { sample_bytes: 1, ..image.shape };
         image = Image { shape, raster: to_8_bit(&image).into_owned() };
     }
-    let encoder = format.map(|format| LossyEncoder { format, quality: JPEG_QUALITY_MIN });
+    let encoder = format.map(|format| LossyEncoder { format, quality: INITIAL_QUALITY });
     Ok(Raster { white: white_level(&image), image, metadata, encoder })
 }
 

@@ -66,8 +66,9 @@ fn repeated_run_makes_only_the_missing_copies() {
         1,
         "list: line 1: this may be",
     );
-    office.expect(&format!("echo 'Weber, Tom <t@x.org>' > list; {MARK}"), 0, "(1 copy, 0 weak)");
-    office.expect(&format!("echo ida >> list; {MARK}"), 0, "kept 1 copy of an earlier run");
+    let list = |address: &str| format!(r#"printf 'name,email\n"Weber, Tom",{address}\n'"#);
+    office.expect(&format!("{} > list; {MARK}", list("t@x.org")), 0, "(1 copy, 0 weak)");
+    office.expect(&format!("echo ida, >> list; {MARK}"), 0, "kept 1 copy of an earlier run");
     let manifest = office.expect("cat new/out/manifest.csv", 0, "\nida,,ida/a.png,");
     assert!(manifest.contains("\n\"Weber, Tom\",t@x.org,\"Weber, Tom/a.png\","), "{manifest}");
 
@@ -77,11 +78,7 @@ fn repeated_run_makes_only_the_missing_copies() {
     assert_eq!(office.records(), 2);
 
     let other_list = "$S mark kit --for-file - --out new/out";
-    office.expect(
-        &format!("echo 'Weber, Tom <u@x.org>' | {other_list}"),
-        1,
-        "address t@x.org, not",
-    );
+    office.expect(&format!("{} | {other_list}", list("u@x.org")), 1, "address t@x.org, not");
     office.expect(&format!("echo ida | {other_list}"), 0, "earlier copies for Weber, Tom");
 
     let swap = "cp new/out/Weber*/a.png new/out/ida";
@@ -92,16 +89,17 @@ fn repeated_run_makes_only_the_missing_copies() {
 #[test]
 fn namesake_in_another_mailing_gets_another_copy() {
     let office = Office::new();
-    let mark =
-        |list: &str, out: &str| format!("printf '{list}' | $S mark kit --for-file - -o {out}");
-    office.expect(&mark("Max <a@x.org>", "first"), 0, "");
-    office.expect(&mark("Eva <e@x.org>", "second"), 0, "");
-    office.expect(&mark(r"Eva <e@x.org>\nMax <b@y.org>", "second"), 0, "kept 1 copy");
+    let mark = |list: &str, out: &str| {
+        format!(r"printf 'name,email\n{list}' | $S mark kit --for-file - -o {out}")
+    };
+    office.expect(&mark("Max,a@x.org", "first"), 0, "");
+    office.expect(&mark("Eva,e@x.org", "second"), 0, "");
+    office.expect(&mark(r"Eva,e@x.org\nMax,b@y.org", "second"), 0, "kept 1 copy");
     office.expect("cmp first/Max/a.png second/Max/a.png", 1, "differ");
     assert_eq!(office.expect("LC_ALL=C ls -A second", 0, ""), "Eva\nMax\nmanifest.csv\n");
 
-    office.expect(&mark("max <b@y.org>", "first"), 1, "address a@x.org, not b@y.org");
-    office.expect(&mark(r"Max <a@x.org>\nMax <b@y.org>", "first"), 1, "would get its copies twice");
+    office.expect(&mark("max,b@y.org", "first"), 1, "address a@x.org, not b@y.org");
+    office.expect(&mark(r"Max,a@x.org\nMax,b@y.org", "first"), 1, "would get its copies twice");
     assert_eq!(office.records(), 3);
 }
 

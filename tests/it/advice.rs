@@ -117,7 +117,7 @@ fn every_command_and_flag_in_a_message_exists() {
     let root = public_command();
     for wrong in ["add --stale", "see stegcluster members list", "run `stegcluster status --force`"]
     {
-        let file_flags = flags_of_file(&root, "src/cli/image/mark.rs");
+        let file_flags = flags_of_file(&root, "src/cli/image/mark/mod.rs");
         assert_eq!(wrong_clauses(&root, &file_flags, wrong).len(), 1, "{wrong}");
     }
     let mut errors = Vec::new();

@@ -68,7 +68,6 @@ const LIBRARIES: &[(&str, &[&str])] = &[
     ("jxl_oxide", &["src/imaging/codecs/"]),
     ("landlock", &["src/imaging/sandbox.rs"]),
     ("libc", &["src/imaging/sandbox.rs"]),
-    ("mailparse", &["src/api/recipients/lines.rs"]),
     ("moxcms", &["src/imaging/colour.rs"]),
     ("multer", &["src/server/http/"]),
     ("openraft", &["src/cluster/raft/"]),

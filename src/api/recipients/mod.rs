@@ -22,9 +22,6 @@ pub const MANIFEST_NAME: &str = "manifest.csv";
 pub const LIST_BYTES_MAX: usize = 1 << 20;
 /// The most recipients in one list.
 pub const RECIPIENTS_MAX: usize = 10_000;
-/// The longest name with its address, in bytes. That is the longest line of a mail (RFC 5322). The time
-/// of the mail parser grows with the square of its input, and nothing can stop it.
-const MAILBOX_BYTES_MAX: usize = 998;
 /// File systems allow 255 bytes. The rest is for a suffix and an extension.
 const DIRECTORY_BYTES_MAX: usize = 120;
 /// A spreadsheet runs a cell with such a start as a formula.
@@ -57,19 +54,14 @@ pub enum LineFault {
     )]
     SeveralNames,
     #[error(
-        "it is unclear which name belongs to which address; write each recipient as \
-         \"Name\" <address>, or add a header such as name,email"
+        "this list mixes mail addresses with other text; write one name on each line, or CSV with the \
+         header name,email"
     )]
     Addresses,
     #[error(
-        "a name with its address has more than {MAILBOX_BYTES_MAX} bytes; check its quotes, and put \
-         a comma after each address"
+        "this is no plain list; write one name on each line, or CSV with the header name,email"
     )]
-    LongMailbox,
-    #[error("this line of a mail names no recipient; paste only the addresses")]
-    MailField,
-    #[error("this is a vCard; export the contacts as CSV")]
-    VCard,
+    OtherFormat,
     #[error("several columns may be the name; keep only one of them")]
     SeveralNameColumns,
     #[error(
@@ -94,13 +86,11 @@ impl LineFault {
 /// How a list was read.
 /// - `lines`: One name on each line. A comma is part of the name.
 /// - `csv`: A table with a header, separated by commas, semicolons or tabs.
-/// - `addresses`: Mail addresses with optional names (RFC 5322), as a mail program copies them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ListFormat {
     Lines,
     Csv,
-    Addresses,
 }
 
 /// Response to `POST /api/recipients`.
@@ -161,7 +151,7 @@ impl RecipientList {
         let mut warnings = Vec::new();
         let (format, listed) = match table::parse(&text, &mut warnings)? {
             Some(entries) => (ListFormat::Csv, entries),
-            None => lines::parse(&text, &mut warnings)?,
+            None => (ListFormat::Lines, lines::parse(&text, &mut warnings)?),
         };
         if listed.len() > RECIPIENTS_MAX {
             return Err(ListError::TooLarge);
@@ -284,5 +274,5 @@ fn has_address(text: &str) -> bool {
 
 /// Returns true if `text` is one mail address, and nothing else.
 fn is_address(text: &str) -> bool {
-    has_address(text) && !text.contains(|c: char| c.is_whitespace() || ",;\"<>".contains(c))
+    has_address(text) && !text.contains(|c: char| c.is_whitespace() || ",;:\"<>()".contains(c))
 }

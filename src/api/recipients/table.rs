@@ -138,7 +138,7 @@ pub(super) fn parse(
         warnings.push(format!("{} is read as a header, and gets no copy", escape_invisible(title)));
         let is_title = |line: &str| line.trim().trim_matches('"') == title;
         let rest: Vec<&str> = text.lines().map(|it| if is_title(it) { "" } else { it }).collect();
-        return Ok(Some(lines::parse(&rest.join("\n"), warnings)?.1));
+        return Ok(Some(lines::parse(&rest.join("\n"), warnings)?));
     }
     check_quotes(text, delimiter.into())?;
     let mut entries = Vec::new();

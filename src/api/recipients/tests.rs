@@ -46,16 +46,8 @@ fn csv_header_selects_the_columns() {
 }
 
 #[test]
-fn addresses_are_read_as_mail_programs_copy_them() {
-    for list in [
-        "\"Weber, Tom\" <t@x.org>, Zoë <z@x.org>",
-        "To: Weber, Tom <t@x.org>; 'Zoë' <z@x.org>;",
-        "'Weber, Tom' <'t@x.org'>; Zoë <z@x.org>",
-        "Weber, Tom (t@x.org),\n=?utf-8?q?Zo=C3=AB?= <z@x.org>",
-    ] {
-        assert_eq!(read(list), "Weber, Tom=t@x.org|Zoë=z@x.org", "{list}");
-    }
-    assert_eq!(read("a@x.org, b@x.org\npress"), "a@x.org=a@x.org|b@x.org=b@x.org|press");
+fn bare_addresses_are_their_own_names() {
+    assert_eq!(read("a@x.org,\n\"b@x.org\""), "a@x.org=a@x.org|b@x.org=b@x.org");
 }
 
 #[test]
@@ -68,7 +60,7 @@ fn ambiguous_lists_are_rejected_with_their_line() {
         ("ida\n\nAnna Weber,Post", 3, SeveralNames),
         ("Ann Lee, Bob Ray\nCy Young, Di Fox", 1, SeveralNames),
         ("张三，李四", 1, SeveralNames),
-        ("To: a@x.org\nFrom: Me <me@x.org>", 2, MailField),
+        ("To: a@x.org\nFrom: Me <me@x.org>", 1, Addresses),
         ("Name,Notes\nAnn,\"big\nBob,27\" screen", 2, OpenQuote),
         ("anna; bob", 1, SeveralNames),
         ("\"anna\",\"bob\"", 1, SeveralNames),
@@ -83,7 +75,11 @@ fn ambiguous_lists_are_rejected_with_their_line() {
         ("Anna\n<a@x.org>", 2, Addresses),
         ("Tom Weber\nt@x.org\n\nIda Lund\ni@x.org", 2, Addresses),
         ("t@x.org\nTom Weber", 2, Addresses),
-        ("BEGIN:VCARD\nVERSION:3.0\nFN:Tom Weber\nEND:VCARD", 1, VCard),
+        ("BEGIN:VCARD\nVERSION:3.0\nFN:Tom Weber\nEND:VCARD", 1, OtherFormat),
+        ("[\n\"anna\",\n\"bob\"\n]", 1, OtherFormat),
+        ("{\\rtf1\\ansi\nanna}", 1, OtherFormat),
+        ("Tom Weber <t@x.org>", 1, Addresses),
+        ("a@x.org, b@x.org", 1, Addresses),
         ("name,recipient\na,b", 1, SeveralNameColumns),
         ("name,email\n\nWeber, Tom,t@x.org", 3, RowLength { columns: 2, cells: 3 }),
         ("name,outlet\nanna,\"Post\nbob,Herald", 2, OpenQuote),
@@ -101,7 +97,7 @@ fn ambiguous_lists_are_rejected_with_their_line() {
 
 #[test]
 fn namesakes_get_their_addresses_and_repeats_get_one_copy() {
-    let list = "Tom <a@x.org>, Tom <b@x.org>, Ida <i@x.org>, Ida <I@x.org>";
+    let list = "name,email\nTom,a@x.org\nTom,b@x.org\nIda,i@x.org\nIda,I@x.org";
     assert_eq!(read(list), "Tom <a@x.org>=a@x.org|Tom <b@x.org>=b@x.org|Ida=i@x.org");
     assert!(parse(list).unwrap().warnings[0].starts_with("the name Ida is repeated"));
 }
@@ -116,21 +112,6 @@ fn directories_are_portable_and_unique() {
     assert_eq!(starts, expected);
     assert_ne!(directories[1], directories[2]);
     assert_eq!(parse("a:b").unwrap().recipients[0].directory, directories[2]);
-}
-
-#[test]
-fn line_may_have_any_number_of_mailboxes_but_no_long_one() {
-    let mailbox = |n| format!("\"Weber, \\\"Tom\\\" {n}\" <t{n}@x.org> (Post, Berlin), ");
-    let line: String = (0..2000).map(mailbox).collect();
-    assert_eq!(parse(line).unwrap().recipients[1999].name.as_str(), "Weber, \"Tom\" 1999");
-    for start in ["a@x.org ", "a@x.org, \"", "(a@x.org ", "name\na@x.org, "] {
-        let list = format!("{start}{} {}", ",=?".repeat(170_000), "?=x".repeat(170_000));
-        let result = parse(list);
-        assert!(
-            matches!(result, Err(ListError::Line { fault: LineFault::LongMailbox, .. })),
-            "{start}"
-        );
-    }
 }
 
 #[test]

@@ -270,7 +270,8 @@ mod tests {
     fn pending_record_is_only_for_the_same_person_and_file() {
         let dir = tempfile::tempdir().unwrap();
         let person = |list: &str| RecipientList::parse(list.as_bytes(), &[]).unwrap().recipients;
-        let (tom, namesake) = (&person("Tom <a@x.org>")[0], &person("Tom <b@x.org>")[0]);
+        let (tom, namesake) =
+            (&person("name,email\nTom,a@x.org")[0], &person("name,email\nTom,b@x.org")[0]);
         let path = dir.path().join("a.png");
         let record: RecordId = "r1".parse().unwrap();
         Manifest::open(dir.path(), false).unwrap().set_pending(tom, &path, &record).unwrap();

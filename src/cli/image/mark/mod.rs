@@ -76,8 +76,7 @@ pub struct MarkArgs {
     recipients: Vec<Recipient>,
     /// A list of recipients; `-` is standard input
     ///
-    /// One name on each line, CSV with a header such as name,email, or addresses from a mail
-    /// program. An ambiguous list is rejected.
+    /// One name on each line, or CSV with a header such as name,email. Any other list is rejected.
     #[arg(long, value_name = "FILE")]
     for_file: Option<PathBuf>,
     /// Name of the image in the ledger [default: its file name]

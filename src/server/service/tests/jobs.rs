@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use stegcluster_api::recipients::{LIST_BYTES_MAX, LineFault, ListError, RecipientList};
+use stegcluster_api::recipients::{LIST_BYTES_MAX, ListError, RecipientList};
 use stegcluster_fixtures::images::PHOTO;
 use stegcluster_imaging::cancel::{CancelFlag, Cancelled};
 use stegcluster_imaging::decode::{CoverFile, ImageFile, ProbedFile};
@@ -179,10 +179,8 @@ fn header() {
 }
 
 fn recipients() {
-    let parse = |list: String| RecipientList::parse(list.as_bytes(), &[]).unwrap_err();
-    assert_eq!(parse(" ".repeat(LIST_BYTES_MAX + 1)), ListError::TooLarge);
-    let error = parse(format!("a@example.org, {}", "=?".repeat(1000)));
-    assert_eq!(error, ListError::Line { number: 1, fault: LineFault::LongMailbox });
+    let list = " ".repeat(LIST_BYTES_MAX + 1);
+    assert_eq!(RecipientList::parse(list.as_bytes(), &[]), Err(ListError::TooLarge));
 }
 
 fn pixel_digest() {

@@ -9,7 +9,6 @@ const DEBOUNCE_MS = 250;
 const FORMATS = {
   lines: "read as one name on each line; a comma is part of the name",
   csv: "read as a table with a header",
-  addresses: "read as e-mail addresses",
 };
 
 const textarea = byId("mark-names");
